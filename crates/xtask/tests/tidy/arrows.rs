@@ -12,22 +12,26 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("hcl", &["go"]),
     ("wire", &["go"]),
     ("acl", &["go", "hcl"]),
-    ("state", &["go", "acl", "filter", "wire"]),
+    ("ca", &["go", "acl", "wire"]),
+    ("state", &["go", "acl", "ca", "filter", "wire"]),
     ("gossip", &["wire"]),
     ("replica", &["acl", "state", "wire"]),
     // Shell.
     ("disk", &["replica"]),
     ("net", &["go", "gossip", "wire"]),
     ("discover", &["net", "wire"]),
-    ("server", &["go", "acl", "disk", "filter", "net", "replica", "state", "wire"]),
-    ("agent", &["go", "acl", "discover", "filter", "gossip", "net", "server", "state", "wire"]),
+    ("server", &["go", "acl", "ca", "disk", "filter", "net", "replica", "state", "wire"]),
+    ("agent", &["go", "acl", "ca", "discover", "filter", "gossip", "net", "server", "state", "wire"]),
     // Face.
     ("ui", &[]),
-    ("api", &["go", "acl", "agent", "filter", "hcl", "net", "server", "state", "ui", "wire"]),
+    ("api", &["go", "acl", "ca", "agent", "filter", "hcl", "net", "server", "state", "ui", "wire"]),
     ("dns", &["acl", "agent", "net", "server", "state", "wire"]),
     // Assembly.
     ("config", &["go", "acl", "hcl", "wire"]),
-    ("curule", &["go", "acl", "agent", "api", "config", "discover", "dns", "gossip", "net", "server", "state", "wire"]),
+    (
+        "curule",
+        &["go", "acl", "ca", "agent", "api", "config", "discover", "dns", "gossip", "net", "server", "state", "wire"],
+    ),
 ];
 
 /// The crates for tests and measurements. Crates that ship may use them only in their tests.

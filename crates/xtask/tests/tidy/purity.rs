@@ -7,10 +7,10 @@ use std::fs;
 use crate::assert_tidy;
 use crate::tree::{Package, packages, sources_of};
 
-const PURE: [&str; 8] = ["acl", "filter", "go", "gossip", "hcl", "replica", "state", "wire"];
+const PURE: [&str; 9] = ["acl", "ca", "filter", "go", "gossip", "hcl", "replica", "state", "wire"];
 
 /// Libraries that compute and do nothing else.
-const LIBRARIES: [&str; 17] = [
+const LIBRARIES: [&str; 22] = [
     "aws-lc-rs",
     "base64",
     "bytes",
@@ -18,10 +18,14 @@ const LIBRARIES: [&str; 17] = [
     "flate2",
     "hex",
     "imbl",
+    "pem",
+    "percent-encoding",
     "protobuf",
     "raft",
     // For the trait: the source of randomness is an argument.
     "rand",
+    // Only to read keys and to sign: keys are generated outside.
+    "rcgen",
     "regex",
     "serde",
     "serde_json",
@@ -29,6 +33,8 @@ const LIBRARIES: [&str; 17] = [
     "slog",
     "thiserror",
     "weezl",
+    "x509-parser",
+    "yasna",
 ];
 
 /// Words that are banned in pure code, and why.
