@@ -17,6 +17,7 @@ mod error;
 mod failover;
 mod federation;
 mod founding;
+pub mod import;
 mod leadership;
 pub mod lookup;
 mod mirror;

@@ -8,6 +8,7 @@ pub mod child;
 pub mod client;
 pub mod commands;
 pub(crate) mod file;
+mod import;
 mod keygen;
 pub mod text;
 mod tls;

@@ -1,10 +1,11 @@
 //! Detects the data directory of a HashiCorp Consul server. Starting there without its data would look like data loss,
-//! so the agent refuses to start; `snapshot extract` reads the data.
+//! so the agent refuses to start; `import` and `snapshot extract` read the data.
 //!
 //! Always true: nothing is written before the check. The directory of a Consul client agent holds no raft state and is
 //! taken over.
 
 mod bolt;
+mod copy;
 mod extract;
 mod wal;
 
@@ -13,6 +14,7 @@ use std::path::{Path, PathBuf};
 
 use replica::StoreError;
 
+pub use self::copy::copy_without_raft;
 pub use self::extract::{Extracted, extract_consul_state};
 use crate::raft_dir;
 
@@ -51,8 +53,9 @@ pub(crate) fn refusal(raft: &Path, found: &Path) -> StoreError {
     let data_dir = found.ancestors().find(|dir| dir.ends_with("raft")).and_then(Path::parent).unwrap_or(raft);
     let (found, raft, data_dir) = (found.display(), raft.display(), data_dir.display());
     StoreError::Broken(format!(
-        "{found} belongs to a HashiCorp Consul server; nothing was changed. To keep its data: 1. run `snapshot extract \
-         {data_dir} backup.snap`, or `consul snapshot save backup.snap` while Consul still runs; 2. move {raft} away; 3. start \
+        "{found} belongs to a HashiCorp Consul server; nothing was changed. To keep its data, run `import {data_dir} \
+         NEW_DATA_DIR` and use the new directory. Or: 1. run `snapshot extract {data_dir} backup.snap`, or `consul \
+         snapshot save backup.snap` while Consul still runs; 2. move {raft} away; 3. start \
          this agent and run `snapshot restore backup.snap`"
     ))
 }
