@@ -3,6 +3,7 @@
 
 mod agent_command;
 mod banner;
+mod completion;
 mod definitions;
 mod files;
 mod identities;
@@ -35,6 +36,11 @@ pub const BUILD_DATE: &str = "1970-01-01T00:00:01Z";
 fn main() -> ExitCode {
     if std::env::args_os().next().is_some_and(|name| name == agent::program::LAUNCHER) {
         return ExitCode::from(agent::program::launch(std::env::args_os().skip(1)));
+    }
+    if let Some(line) = completion::requested_line() {
+        let mut io = Io::of_process();
+        completion::candidates(&line).iter().for_each(|candidate| io.say(candidate));
+        return ExitCode::SUCCESS;
     }
     let mut arguments: Vec<String> =
         std::env::args_os().map(|argument| argument.to_string_lossy().into_owned()).collect();

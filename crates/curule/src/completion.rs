@@ -1,0 +1,58 @@
+//! Shell completion. As with Consul, `complete -C curule curule` makes the shell run the binary itself, with the
+//! unfinished command line in `COMP_LINE` and the cursor's position in `COMP_POINT`.
+
+use std::collections::BTreeSet;
+use std::env;
+
+use api::cli::commands;
+
+/// The command line up to the cursor, if a shell is asking for completions.
+pub(crate) fn requested_line() -> Option<String> {
+    let line = env::var("COMP_LINE").ok().filter(|line| !line.is_empty())?;
+    let cursor = env::var("COMP_POINT").ok().and_then(|point| point.parse().ok()).unwrap_or(usize::MAX);
+    Some(line.chars().take(cursor).collect())
+}
+
+/// The commands or flags that complete the last word of `line`.
+pub(crate) fn candidates(line: &str) -> BTreeSet<String> {
+    let Some((finished, word)) = line.rsplit_once(char::is_whitespace) else { return BTreeSet::new() };
+    let path: Vec<&str> = finished.split_whitespace().skip(1).take_while(|word| !word.starts_with('-')).collect();
+    let path = path.join(" ");
+    let all = if word.starts_with('-') { flags(&path) } else { subcommands(&path) };
+    all.into_iter().filter(|candidate| candidate.starts_with(word)).collect()
+}
+
+fn subcommands(path: &str) -> Vec<String> {
+    let paths = commands::all().map(|command| command.path).chain(["agent"]);
+    let split = paths.map(|other| other.rsplit_once(' ').unwrap_or(("", other)));
+    split.filter(|(parent, _)| *parent == path).map(|(_, name)| name.to_owned()).collect()
+}
+
+fn flags(path: &str) -> Vec<String> {
+    let flags = match path {
+        "agent" => config::flags::all(),
+        _ => commands::find(path).map(|command| command.flags.concat()).unwrap_or_default(),
+    };
+    flags.iter().filter(|flag| !flag.is_hidden).map(|flag| format!("-{}", flag.name)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::candidates;
+
+    #[test]
+    fn commands_and_flags_are_completed() {
+        for (line, expected) in [
+            ("consul key", "keygen keyring"),
+            ("consul a", "acl agent"),
+            ("consul  kv ", "delete export get import put"),
+            ("consul kv get -token x -rec", "-recurse"),
+            ("consul agent -bootstrap", "-bootstrap -bootstrap-expect"),
+            ("consul kv get ", ""),
+            ("consul unknown -", ""),
+            ("consul", ""),
+        ] {
+            assert_eq!(Vec::from_iter(candidates(line)).join(" "), expected, "{line}");
+        }
+    }
+}
