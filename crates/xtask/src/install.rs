@@ -4,7 +4,7 @@ use std::process::Command;
 
 use anyhow::{Result, bail};
 
-use crate::step::{run, succeeds};
+use crate::step::{output, run, succeeds};
 
 /// Programs that some tests start: how to see that one is there, and Debian's package that holds it.
 const PROGRAMS: [(&[&str], &str); 4] = [
@@ -25,6 +25,20 @@ pub fn programs_for_tests() {
             eprintln!("==> {error:#}");
         }
     }
+}
+
+/// Installs those of these Debian packages that are missing. In `program:package`, the program may also come from
+/// another source.
+pub fn debian_packages(packages: &[&str], reason: &str) -> Result<()> {
+    for entry in packages {
+        let (program, package) = entry.split_once(':').unwrap_or((entry, entry));
+        let status = output(Command::new("dpkg-query").args(["--show", "--showformat=${db:Status-Status}", package]));
+        let is_on_path = program != *entry && succeeds(Command::new("sh").args(["-c", "command -v \"$0\"", program]));
+        if !is_on_path && !status.is_ok_and(|status| status == "installed") {
+            install(package, reason)?;
+        }
+    }
+    Ok(())
 }
 
 /// Installs a Debian package; `reason` tells the user why it is needed.

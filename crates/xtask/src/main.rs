@@ -4,9 +4,12 @@
 //! that edits. What they need besides Rust (components of the toolchain, Python environments) they fetch, or say what
 //! is missing.
 
+mod cargo_install;
 mod fuzz;
 mod install;
+mod manual;
 mod order;
+mod package;
 mod proof;
 mod properties;
 mod python;
@@ -26,6 +29,8 @@ const USAGE: &str = "Usage: cargo xtask <command>
 
   test                      format, lints, every test, Python clients; stops at the first failure
   fix                       formats, and applies what clippy can fix by itself
+  package [binary]          builds a tarball, a Debian package and a container image into target/packages
+  manual [page]             only the commands of the manual in `test`, which also test the packages
   fuzz [target] [seconds]   fuzzes one target (default: each in turn), 60 seconds unless told
   properties [cases] [seed] property tests with other inputs than `test` uses (default: 10000 cases, a new seed)
   sim [seeds] [first]       simulates clusters and how they begin (default: 100 seeds, from 1), and breaks rules on purpose
@@ -45,6 +50,10 @@ fn main() -> ExitCode {
         ["ui"] => proof::ui_only(),
         ["ui", "measure"] => measure_ui(),
         ["screenshots"] => screenshots(),
+        ["manual"] => proof::manual_only(""),
+        ["manual", page] => proof::manual_only(page),
+        ["package"] => package::package(None),
+        ["package", binary] => package::package(Some(binary)),
         ["fix"] => fix(),
         ["order"] => order::order(),
         ["fuzz", ref rest @ ..] => fuzz::run(rest),

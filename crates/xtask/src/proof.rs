@@ -4,13 +4,15 @@ use std::process::Command;
 
 use anyhow::{Result, bail};
 
+use crate::cargo_install;
 use crate::install;
+use crate::manual;
 use crate::python;
 use crate::step::{Steps, cargo, line, run, succeeds};
 use crate::tally::Tally;
 use crate::ui;
 
-const STEPS: usize = 4 + python::STEPS + ui::STEPS;
+const STEPS: usize = 6 + python::STEPS + ui::STEPS;
 
 pub fn test() -> Result<()> {
     for component in ["rustfmt", "clippy"] {
@@ -32,6 +34,9 @@ pub fn test() -> Result<()> {
     tested?;
     python::flows(&mut steps)?;
     ui::check(&mut steps, &mut tally)?;
+    manual::check("", &mut steps, &mut tally)?;
+    steps.announce("installation from a git repository");
+    cargo_install::check(&mut tally)?;
     steps.done();
     tally.report();
     Ok(())
@@ -46,10 +51,18 @@ pub fn python_only() -> Result<()> {
 }
 
 pub fn ui_only() -> Result<()> {
-    let mut steps = Steps::new(1 + ui::STEPS);
+    build_and_check(ui::STEPS, ui::check)
+}
+
+pub fn manual_only(page: &str) -> Result<()> {
+    build_and_check(1, |steps, tally| manual::check(page, steps, tally))
+}
+
+fn build_and_check(step_count: usize, check: impl FnOnce(&mut Steps, &mut Tally) -> Result<()>) -> Result<()> {
+    let mut steps = Steps::new(1 + step_count);
     let mut tally = Tally::default();
     steps.run(&mut cargo("build --workspace --quiet"))?;
-    ui::check(&mut steps, &mut tally)?;
+    check(&mut steps, &mut tally)?;
     steps.done();
     tally.report();
     Ok(())

@@ -58,8 +58,16 @@ impl Tally {
         Ok(())
     }
 
+    /// Counts a test that has passed outside of a test runner.
+    pub fn pass(&mut self, test: &str) {
+        println!("passed: {test}");
+        self.passed += 1;
+    }
+
     /// Notes tests that this machine can't run.
     pub fn skip(&mut self, tests: &str, reason: &str) {
+        // `counts` subtracts every skipped test from the passed ones.
+        self.passed += 1;
         self.skipped.push(format!("{tests}: {reason}"));
     }
 

@@ -1,0 +1,172 @@
+//! Runs the commands of the manual, which also tests the packages.
+//!
+//! A page in `docs/` becomes one Bash script: its blocks fenced as `sh`, and its hidden `<!-- test` comments with setup
+//! and checks. The script runs in an empty directory and in its own network namespace, unless the page names another
+//! [`Place`]. `<!-- test needs a b -->` names the Debian packages that a page needs.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf, absolute};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context as _, Result, ensure};
+
+use crate::install::debian_packages;
+use crate::package;
+use crate::step::{Steps, output, run};
+use crate::tally::Tally;
+
+const PAGE_SECONDS_MAX: &str = "600";
+const PACKAGES: &str = "target/debug/packages";
+const DEBIAN_ROOT: &str = "target/debian-root";
+const NAMESPACES: [&str; 6] = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
+
+/// Where a page runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Place {
+    OwnNetwork,
+    /// `<!-- test in a fresh Debian -->`: as root under systemd, with the packages in the working directory.
+    FreshDebian,
+    /// `<!-- test with downloads -->`: in this machine's network, with an agent at `CONSUL_HTTP_ADDR`.
+    Host,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct Page {
+    place: Place,
+    needs: Vec<String>,
+    script: String,
+}
+
+/// Runs the pages whose file name contains `filter`. Pages that this machine cannot run are listed as skipped.
+pub(crate) fn check(filter: &str, steps: &mut Steps, tally: &mut Tally) -> Result<()> {
+    steps.announce("the commands of the manual, and the packages");
+    lint(tally)?;
+    let mut paths: Vec<PathBuf> = fs::read_dir("docs")?.map(|entry| Ok(entry?.path())).collect::<Result<_>>()?;
+    paths.retain(|path| path.is_file() && path.to_string_lossy().contains(filter));
+    paths.sort();
+    let mut has_packages = false;
+    for path in paths {
+        let (name, page) = (path.display().to_string(), Page::parse(&fs::read_to_string(&path)?));
+        if page.script.is_empty() {
+            continue;
+        }
+        if let Err(error) = page.prepare() {
+            tally.skip(&name, &format!("{error:#}"));
+            continue;
+        }
+        if page.place == Place::FreshDebian && !has_packages {
+            build_packages()?;
+            has_packages = true;
+        }
+        page.run().with_context(|| format!("the commands of {name} failed"))?;
+        tally.pass(&name);
+    }
+    Ok(())
+}
+
+/// Lints the shell scripts of the packages and of these tests.
+fn lint(tally: &mut Tally) -> Result<()> {
+    if let Err(error) = debian_packages(&["shellcheck:shellcheck"], "it lints the shell scripts") {
+        tally.skip("lints of shell scripts", &format!("{error:#}"));
+        return Ok(());
+    }
+    run(Command::new("sh").args(["-c", "shellcheck packaging/debian/p* packaging/image/*.sh tests/manual/*.sh"]))
+}
+
+impl Page {
+    fn parse(markdown: &str) -> Self {
+        let mut page = Page { place: Place::OwnNetwork, needs: Vec::new(), script: String::new() };
+        let mut in_block = false;
+        for line in markdown.lines() {
+            match line.trim() {
+                "```sh" | "<!-- test" => in_block = true,
+                "```" | "-->" => in_block = false,
+                "<!-- test in a fresh Debian -->" => page.place = Place::FreshDebian,
+                "<!-- test with downloads -->" => page.place = Place::Host,
+                _ if in_block => page.script.extend([line, "\n"]),
+                text => {
+                    let needs = text.strip_prefix("<!-- test needs ").unwrap_or_default().trim_end_matches("-->");
+                    page.needs.extend(needs.split_whitespace().map(str::to_owned));
+                }
+            }
+        }
+        page
+    }
+
+    /// Installs what the page needs. An error says why this machine cannot run it.
+    fn prepare(&self) -> Result<()> {
+        let needs: Vec<&str> = self.needs.iter().map(String::as_str).chain(["curl:curl"]).collect();
+        debian_packages(&needs, "the manual uses it")?;
+        if self.place == Place::FreshDebian {
+            debian_packages(&package::TOOLS, "the packages are built with it")?;
+            create_debian_root()?;
+        }
+        Page { place: self.place, needs: Vec::new(), script: String::new() }.run().context("no place to run it")
+    }
+
+    fn run(&self) -> Result<()> {
+        let dir = tempfile::tempdir().context("no temporary directory")?;
+        let script = format!(". \"$REPOSITORY/tests/manual/functions.sh\"\nset -x\n{}", self.script);
+        fs::write(dir.path().join("page.sh"), script)?;
+        let log_path = dir.path().join("page.log");
+        let log = File::options().create(true).append(true).open(&log_path)?;
+        let path = format!("{}:{}:/usr/sbin", absolute("target/debug")?.display(), std::env::var("PATH")?);
+        let mut command = Command::new("timeout");
+        command.args(["--kill-after=10", PAGE_SECONDS_MAX]).current_dir(&dir);
+        command.env("PATH", path).env("REPOSITORY", std::env::current_dir()?).env("PACKAGES", absolute(PACKAGES)?);
+        command.env_remove("CONSUL_HTTP_ADDR").env_remove("CONSUL_HTTP_TOKEN");
+        let agent = (self.place == Place::Host).then(|| conformance::start(&["-dev"]));
+        command.envs(agent.iter().map(|agent| ("CONSUL_HTTP_ADDR", agent.http.to_string())));
+        match self.place {
+            Place::OwnNetwork => {
+                command.args(NAMESPACES).args(["--map-root-user", "sh", "-c", "ip link set lo up && bash page.sh"])
+            }
+            Place::FreshDebian => {
+                command.args(NAMESPACES).arg(absolute("tests/manual/boot.sh")?).arg(absolute(DEBIAN_ROOT)?)
+            }
+            Place::Host => command.args(["bash", "page.sh"]),
+        };
+        let status = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).status()?;
+        ensure!(status.success(), "{status}\n{}", String::from_utf8_lossy(&fs::read(log_path)?));
+        Ok(())
+    }
+}
+
+/// Packages the debug build. Without its symbols this takes seconds.
+fn build_packages() -> Result<()> {
+    let binary = tempfile::NamedTempFile::new().context("no temporary file")?.into_temp_path();
+    run(Command::new("strip").args(["target/debug/curule", "-o"]).arg(&binary))?;
+    if Path::new(PACKAGES).exists() {
+        fs::remove_dir_all(PACKAGES)?;
+    }
+    package::build(&binary, Path::new(PACKAGES)).map(drop)
+}
+
+/// Creates a minimal system of this machine's release, once.
+fn create_debian_root() -> Result<()> {
+    debian_packages(&["debootstrap", "systemd-container"], "the packages are tested in a fresh Debian")?;
+    if Path::new(DEBIAN_ROOT).exists() {
+        return Ok(());
+    }
+    let release = output(Command::new("sh").args(["-c", ". /etc/os-release && echo $VERSION_CODENAME"]))?;
+    let dir = tempfile::tempdir_in("target").context("no temporary directory")?;
+    let root = dir.path().join("root");
+    // In its own mount namespace, an interrupted debootstrap leaves nothing mounted.
+    let mut debootstrap = Command::new("unshare");
+    debootstrap.args(["--mount", "debootstrap", "--variant=minbase", "--include=systemd,umoci,jq", &release]);
+    output(debootstrap.arg(&root))?;
+    Ok(fs::rename(root, DEBIAN_ROOT)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Page, Place};
+
+    #[test]
+    fn shell_blocks_and_hidden_blocks_form_the_script() {
+        let markdown = "<!-- test needs a b -->\n<!-- test with downloads -->\ntext\n```sh\none\n```\n```hcl\nno\n```\n\
+                        <!-- test\ntwo\n-->\n    no\n";
+        let expected = Page { place: Place::Host, needs: vec!["a".into(), "b".into()], script: "one\ntwo\n".into() };
+        assert_eq!(Page::parse(markdown), expected);
+    }
+}

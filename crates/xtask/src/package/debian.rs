@@ -1,0 +1,37 @@
+//! The Debian package, built by `dpkg-deb`.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context as _, Result};
+
+use super::VERSION;
+use super::tree::{FILE, MODIFIED, PROGRAM, Tree};
+use crate::step::output;
+
+/// Adds the control files to `root`, and packs it.
+pub(super) fn build(root: &Tree, architecture: &str, package: &Path) -> Result<()> {
+    let size = output(Command::new("du").args(["-sk", "--apparent-size"]).arg(root.path("")))?;
+    let control = fs::read_to_string("packaging/debian/control")?
+        .replace("@VERSION@", VERSION)
+        .replace("@ARCHITECTURE@", architecture)
+        .replace("@SIZE@", size.split('\t').next().unwrap_or_default())
+        .replace("@LIBRARIES@", &libraries(&root.path("usr/bin/curule"))?);
+    root.write("DEBIAN/control", control, FILE)?;
+    for (name, mode) in [("conffiles", FILE), ("postinst", PROGRAM), ("prerm", PROGRAM), ("postrm", PROGRAM)] {
+        root.copy(format!("packaging/debian/{name}"), &format!("DEBIAN/{name}"), mode)?;
+    }
+    let mut dpkg = Command::new("dpkg-deb");
+    dpkg.env("SOURCE_DATE_EPOCH", MODIFIED).args(["--root-owner-group", "-Zgzip", "-z6", "--build"]);
+    output(dpkg.arg(root.path("")).arg(package)).map(drop)
+}
+
+/// The packages of the shared libraries that `binary` needs, with their minimum versions.
+fn libraries(binary: &Path) -> Result<String> {
+    // dpkg-shlibdeps only runs in a source package.
+    let source = Tree::new()?;
+    source.write("debian/control", "Source: curule\n", FILE)?;
+    let line = output(Command::new("dpkg-shlibdeps").arg("-O").arg(binary).current_dir(source.path("")))?;
+    Ok(line.strip_prefix("shlibs:Depends=").context("dpkg-shlibdeps found no libraries")?.to_owned())
+}

@@ -1,0 +1,84 @@
+//! `package`: builds a tarball, a Debian package and a container image from the files in `packaging/`.
+//!
+//! It runs on Debian or Ubuntu. The tarball and the package need at least the C library of the machine that built them.
+
+mod debian;
+mod image;
+mod man;
+mod tree;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context as _, Result};
+
+use self::tree::{FILE, PROGRAM, Tree};
+use crate::install::debian_packages;
+use crate::step::{Steps, cargo, output, run};
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The Debian packages that building needs.
+pub(crate) const TOOLS: [&str; 5] = ["dpkg-dev", "busybox", "tini", "curl", "ca-certificates"];
+
+/// Packages `binary`, or else a fully optimized build.
+pub(crate) fn package(binary: Option<&str>) -> Result<()> {
+    debian_packages(&TOOLS, "the packages are built with it")?;
+    let mut steps = Steps::new(1 + usize::from(binary.is_none()));
+    if binary.is_none() {
+        steps.run(&mut cargo("build --locked --release -p curule --target-dir target"))?;
+    }
+    steps.announce("tarball, Debian package and container image");
+    for path in build(Path::new(binary.unwrap_or("target/release/curule")), Path::new("target/packages"))? {
+        println!("{}", path.display());
+    }
+    steps.done();
+    Ok(())
+}
+
+/// Writes the three packages into `dir`, and returns their paths.
+pub(crate) fn build(binary: &Path, dir: &Path) -> Result<[PathBuf; 3]> {
+    fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
+    let architecture = output(Command::new("dpkg").arg("--print-architecture"))?;
+    let name = format!("curule_{VERSION}_{architecture}");
+    let [tarball, deb, oci] = ["tar.gz", "deb", "oci.tar"].map(|extension| dir.join(format!("{name}.{extension}")));
+    let root = installed_files(binary)?;
+    run(root.tar(&tarball).args(["--gzip", &format!("--transform=s,^\\.,{name},S"), "."]))?;
+    debian::build(&root, &architecture, &deb)?;
+    image::build(&root.path("usr/bin/curule"), &architecture, &oci)?;
+    Ok([tarball, deb, oci])
+}
+
+/// The files of the tarball and the Debian package.
+fn installed_files(binary: &Path) -> Result<Tree> {
+    let root = Tree::new()?;
+    root.copy(binary, "usr/bin/curule", PROGRAM)?;
+    for (source, target) in [
+        ("packaging/consul.service", "usr/lib/systemd/system/consul.service"),
+        ("packaging/consul.hcl", "etc/consul.d/consul.hcl"),
+        ("packaging/consul.env", "etc/consul.d/consul.env"),
+        ("packaging/completions/curule.bash", "usr/share/bash-completion/completions/curule"),
+        ("packaging/completions/curule.zsh", "usr/share/zsh/vendor-completions/_curule"),
+        ("packaging/completions/curule.fish", "usr/share/fish/vendor_completions.d/curule.fish"),
+        ("LICENSE", "usr/share/doc/curule/copyright"),
+        ("README.md", "usr/share/doc/curule/README.md"),
+    ] {
+        root.copy(source, target, FILE)?;
+    }
+    for page in output(Command::new("find").args(["docs", "-type", "f"]))?.lines() {
+        root.copy(page, &format!("usr/share/doc/curule/{page}"), FILE)?;
+    }
+    for (name, text) in man::pages(&root.path("usr/bin/curule"))? {
+        root.write(&format!("usr/share/man/man1/{name}.1"), text, FILE)?;
+    }
+    run(Command::new("gzip").args(["--best", "--no-name", "--recursive"]).arg(root.path("usr/share/man")))?;
+    for (link, target) in [
+        ("usr/bin/consul", "curule"),
+        ("usr/share/man/man1/consul.1.gz", "curule.1.gz"),
+        ("usr/share/bash-completion/completions/consul", "curule"),
+        ("usr/share/fish/vendor_completions.d/consul.fish", "curule.fish"),
+    ] {
+        root.link(link, target)?;
+    }
+    Ok(root)
+}

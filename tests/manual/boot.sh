@@ -1,0 +1,21 @@
+#!/bin/sh
+# Boots a copy of the Debian root $1 without a network, and runs ./page.sh in it as root. Needs its own mount namespace.
+set -eu
+cp -a "$1" root
+cat >root/etc/systemd/system/page.service <<EOF
+[Unit]
+SuccessAction=exit
+FailureAction=exit
+[Service]
+Environment=REPOSITORY=/mnt
+WorkingDirectory=/root
+ExecStart=/bin/bash page.sh
+StandardOutput=append:/page.log
+EOF
+cp page.sh root/root
+[ ! -d "$PACKAGES" ] || cp -r "$PACKAGES/." root/root
+# systemd-nspawn expects /run to be a tmpfs.
+mount -t tmpfs tmpfs /run
+trap 'cat root/page.log' EXIT
+systemd-nspawn --quiet --register=no --keep-unit --private-network --console=passive --directory=root \
+    --machine=fresh --bind-ro="$REPOSITORY:/mnt" --boot systemd.unit=page.service

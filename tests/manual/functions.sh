@@ -1,0 +1,46 @@
+#!/bin/bash
+# Functions for the hidden `<!-- test` blocks of the manual. Each page runs as one script, after this file.
+# REPOSITORY is the checkout. The working directory is the page's own.
+set -eu
+trap stop_all EXIT
+
+# Repeats a command line until it succeeds, for about a minute.
+eventually() {
+    for _ in $(seq 300); do
+        eval "$1" >/dev/null 2>&1 && return
+        sleep 0.2
+    done
+    eval "$1"
+}
+
+fails() {
+    ! eval "$1"
+}
+
+# Checks that the output of the command line $2 contains the text $1.
+prints() {
+    (set +x && eval "$2") 2>&1 | tee -a /dev/stderr | grep -F -e "$1" >/dev/null
+}
+
+wait_for_leader() {
+    eventually 'curl -s http://127.0.0.1:8500/v1/status/leader | grep 8300'
+}
+
+start_agent() {
+    curule agent -dev >agent.log &
+    wait_for_leader
+}
+
+# Kills the page's background jobs.
+stop_all() {
+    for job in $(jobs -p); do
+        kill -9 "$job" 2>/dev/null || true
+    done
+    wait
+}
+
+# Installs the package and configures a single server. For pages that run in a fresh Debian.
+install_server() {
+    dpkg -i ./curule_*.deb
+    echo 'server = true  bootstrap_expect = 1  bind_addr = "127.0.0.1"' >/etc/consul.d/server.hcl
+}
