@@ -6,6 +6,7 @@ use std::io::{Read, Write};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use state::acl::AclCommand;
+use state::ca::CaCommand;
 use state::config_entry::{ConfigEntryRequest, Entry, KINDS, Op};
 use state::snapshot::{Foreign, Record, Restore};
 use state::{Command, Index, Limits, State};
@@ -73,25 +74,26 @@ pub fn encode(command: &Command) -> Result<Vec<u8>, Error> {
         Command::CoordinateBatchUpdate(batch) => {
             // Compat: the reference flags this one, for servers older than coordinates.
             let entry = log_entry::encode(MessageType::COORDINATE_BATCH_UPDATE, batch);
-            entry.map(|mut entry| {
-                entry[0] |= IGNORABLE;
-                entry
-            })
+            entry.map(ignorable)
         }
         Command::PreparedQuery(request) => log_entry::encode(MessageType::PREPARED_QUERY, request),
         Command::Txn(request) => log_entry::encode(MessageType::TXN, request),
         Command::Autopilot(request) => log_entry::encode(MessageType::AUTOPILOT, request),
         Command::ConfigEntry(request) => log_entry::encode(MessageType::CONFIG_ENTRY, request),
         Command::Acl(command) => encode_acl(command),
-        // Servers of a version before it pass over it.
-        Command::SystemMetadata(request) => {
-            log_entry::encode(MessageType::SYSTEM_METADATA, request).map(|mut entry| {
-                entry[0] |= IGNORABLE;
-                entry
-            })
+        Command::Ca(CaCommand::Change(request)) => log_entry::encode(MessageType::CONNECT_CA, request),
+        Command::Ca(CaCommand::Leaf(request)) => {
+            log_entry::encode(MessageType::CONNECT_CA_LEAF, request).map(ignorable)
         }
+        // Servers of a version before it pass over it.
+        Command::SystemMetadata(request) => log_entry::encode(MessageType::SYSTEM_METADATA, request).map(ignorable),
     };
     Ok(entry?)
+}
+
+fn ignorable(mut entry: Vec<u8>) -> Vec<u8> {
+    entry[0] |= IGNORABLE;
+    entry
 }
 
 fn encode_acl(command: &AclCommand) -> Result<Vec<u8>, msgpack::Error> {
@@ -126,6 +128,8 @@ pub fn word(command: &Command) -> &'static str {
         Command::Autopilot(_) => "autopilot",
         Command::ConfigEntry(_) => "config_entry",
         Command::SystemMetadata(_) => "system_metadata",
+        Command::Ca(CaCommand::Change(_)) => "ca",
+        Command::Ca(CaCommand::Leaf(_)) => "ca.leaf",
         Command::Acl(AclCommand::Legacy(_)) => "acl",
         Command::Acl(AclCommand::Bootstrap(_) | AclCommand::TokenSet(_) | AclCommand::TokenDelete(_)) => "acl.token",
         Command::Acl(AclCommand::PolicySet(_) | AclCommand::PolicyDelete(_)) => "acl.policy",
@@ -162,6 +166,8 @@ pub fn decode(entry: &[u8]) -> Result<Option<Command>, Error> {
         MessageType::ACL_AUTH_METHOD_SET => Command::Acl(AclCommand::AuthMethodSet(msgpack::from_slice(body)?)),
         MessageType::ACL_AUTH_METHOD_DELETE => Command::Acl(AclCommand::AuthMethodDelete(msgpack::from_slice(body)?)),
         MessageType::SYSTEM_METADATA => Command::SystemMetadata(msgpack::from_slice(body)?),
+        MessageType::CONNECT_CA => Command::Ca(CaCommand::Change(msgpack::from_slice(body)?)),
+        MessageType::CONNECT_CA_LEAF => Command::Ca(CaCommand::Leaf(msgpack::from_slice(body)?)),
         _ if ignorable => return Ok(None),
         unknown => return Err(Error::UnknownKind(unknown.number())),
     };
@@ -213,6 +219,9 @@ fn write_record(writer: &mut state_bin::Writer<&mut dyn Write>, record: Record) 
         Record::AclBindingRule(rule) => writer.write(MessageType::ACL_BINDING_RULE_SET, &rule),
         Record::AclAuthMethod(method) => writer.write(MessageType::ACL_AUTH_METHOD_SET, &method),
         Record::SystemMetadata(fact) => writer.write(MessageType::SYSTEM_METADATA, &fact),
+        Record::CaRoot(root) => writer.write(MessageType::CONNECT_CA, &root),
+        Record::CaProviderState(key) => writer.write(MessageType::CONNECT_CA_PROVIDER_STATE, &key),
+        Record::CaConfig(config) => writer.write(MessageType::CONNECT_CA_CONFIG, &config),
         Record::LockDelay(delay) => writer.write(LOCK_DELAY, &delay),
         Record::Restored(index) => writer.write(RESTORED, &index),
         Record::Index { name, value } => writer.write(MessageType::INDEX, &IndexRow { key: name, value }),
@@ -256,6 +265,9 @@ fn read_record(kind: MessageType, body: RawValue) -> Result<Record, Error> {
         MessageType::ACL_BINDING_RULE_SET => Record::AclBindingRule(value(&body)?),
         MessageType::ACL_AUTH_METHOD_SET => Record::AclAuthMethod(value(&body)?),
         MessageType::SYSTEM_METADATA => Record::SystemMetadata(value(&body)?),
+        MessageType::CONNECT_CA => Record::CaRoot(value(&body)?),
+        MessageType::CONNECT_CA_PROVIDER_STATE => Record::CaProviderState(value(&body)?),
+        MessageType::CONNECT_CA_CONFIG => Record::CaConfig(value(&body)?),
         LOCK_DELAY => Record::LockDelay(value(&body)?),
         RESTORED => Record::Restored(value(&body)?),
         MessageType::INDEX => {

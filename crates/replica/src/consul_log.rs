@@ -254,14 +254,14 @@ mod tests {
             entry(2, 0, &put("again"), b""),
             entry(3, 0, first, &[8, 9, 16, 0, 24, 2]),
             entry(4, 0, second, &[8, 9, 16, 1, 24, 2]),
-            entry(5, 0, &[13, 0xc0], b""),
+            entry(5, 0, &[30, 0xc0], b""),
         ] {
             replay.add(Coding::Binary, &bytes).unwrap();
         }
         assert_eq!(replay.add(Coding::Binary, &entry(9, 1, b"", b"")).unwrap_err(), "the entries 6 to 8 are missing");
         let replayed = replay.finish();
         assert_eq!((replayed.index, replayed.term, replayed.entries), (5, 2, 5));
-        assert_eq!(replayed.passed_over.into_iter().collect::<Vec<_>>(), [("ConnectCA".to_owned(), 1)]);
+        assert_eq!(replayed.passed_over.into_iter().collect::<Vec<_>>(), [("FederationState".to_owned(), 1)]);
         let keys: Vec<_> = replayed
             .state
             .records()

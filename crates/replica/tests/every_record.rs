@@ -13,9 +13,9 @@ use state::system_metadata::SystemMetadataRequest;
 use state::{Command, Index, Limits, Outcome, State};
 use wire::json::{self, Options};
 
-/// Access control as a Consul 1.22 wrote it, then a root certificate, of which only the bytes are known.
+/// Access control as a Consul 1.22 wrote it, then a federation state, of which only the bytes are known.
 const BEGINNING: [&[u8]; 2] =
-    [include_bytes!("../src/acl_records.bin"), b"\x0d\x82\xa2ID\xa1x\xa4Name\xa3\xff\xfe\xfd"];
+    [include_bytes!("../src/acl_records.bin"), b"\x1e\x82\xa2ID\xa1x\xa4Name\xa3\xff\xfe\xfd"];
 
 /// All kinds. A new one has to be named here, and to be in the state below.
 fn kind(record: &Record) -> &'static str {
@@ -34,6 +34,9 @@ fn kind(record: &Record) -> &'static str {
         Record::AclBindingRule(_) => "binding rule",
         Record::AclAuthMethod(_) => "auth method",
         Record::SystemMetadata(_) => "system metadata",
+        Record::CaRoot(_) => "CA root",
+        Record::CaProviderState(_) => "CA key",
+        Record::CaConfig(_) => "CA config",
         Record::LockDelay(_) => "lock-delay",
         Record::Restored(_) => "restored",
         Record::Index { .. } => "index",
@@ -41,7 +44,7 @@ fn kind(record: &Record) -> &'static str {
     }
 }
 
-const KINDS: usize = 18;
+const KINDS: usize = 21;
 
 fn decode<T: DeserializeOwned>(text: &str) -> T {
     json::from_slice(text.as_bytes(), Options::STRICT).unwrap()
@@ -73,6 +76,11 @@ fn full() -> State {
         Command::PreparedQuery(decode(
             r#"{"Op": "create", "Query": {"ID": "q", "Name": "near", "Service": {"Service": "web"}}}"#,
         )),
+        Command::Ca(state::ca::CaCommand::Change(decode(
+            r#"{"Op": "replace", "Index": 1000, "Config": {"Provider": "consul", "Config": {"LeafCertTTL": "1h"}},
+                "Roots": [{"ID": "a", "Active": true}, {"ID": "b", "RotatedOutAt": "2026-01-01T00:00:00Z"}],
+                "ProviderState": {"ID": "p", "PrivateKey": "k"}}"#,
+        ))),
         Command::Autopilot(decode(r#"{"Config": {"CleanupDeadServers": true}}"#)),
         Command::ConfigEntry(ConfigEntryRequest { op: Op::Upsert, datacenter: String::new(), entry }),
         Command::SystemMetadata(SystemMetadataRequest::set("a", "b".to_owned())),

@@ -6,7 +6,7 @@
 use ::acl::Authorizer;
 
 use crate::{
-    Error, Index, State, Topic, Touched, acl, autopilot, catalog, config_entry, coordinate, kv, prepared_query,
+    Error, Index, State, Topic, Touched, acl, autopilot, ca, catalog, config_entry, coordinate, kv, prepared_query,
     session, system_metadata, tombstone, txn,
 };
 
@@ -25,6 +25,7 @@ pub enum Command {
     Autopilot(autopilot::AutopilotSetConfigRequest),
     ConfigEntry(config_entry::ConfigEntryRequest),
     Acl(acl::AclCommand),
+    Ca(ca::CaCommand),
     SystemMetadata(system_metadata::SystemMetadataRequest),
 }
 
@@ -116,6 +117,7 @@ impl Command {
             Command::Txn(request) => request.authorize(state, may),
             Command::Autopilot(request) => request.authorize(state, may),
             Command::ConfigEntry(request) => request.authorize(state, may),
+            Command::Ca(command) => command.authorize(may),
             Command::Acl(command) => command.authorize(may),
             Command::SystemMetadata(request) => request.authorize(may),
         }
@@ -136,7 +138,7 @@ impl Command {
             Command::Autopilot(request) => request.prepare(state),
             Command::ConfigEntry(request) => request.prepare(state),
             // Their endpoints need the time and new ids: see the functions beside the nouns.
-            Command::Acl(_) | Command::SystemMetadata(_) => Ok(()),
+            Command::Acl(_) | Command::Ca(_) | Command::SystemMetadata(_) => Ok(()),
         }
     }
 
@@ -164,6 +166,7 @@ pub(crate) fn dispatch(state: &mut State, apply: &mut Apply, command: Command) -
         Command::Txn(request) => txn::apply(state, apply, request),
         Command::Autopilot(request) => autopilot::apply(state, apply, request),
         Command::ConfigEntry(request) => config_entry::apply(state, apply, request),
+        Command::Ca(command) => ca::apply(state, apply, command),
         Command::Acl(command) => acl::apply(state, apply, command),
         Command::SystemMetadata(request) => system_metadata::apply(state, apply, request),
     }

@@ -16,6 +16,7 @@
 
 pub mod acl;
 pub mod autopilot;
+pub mod ca;
 pub mod catalog;
 mod command;
 pub mod config_entry;
@@ -61,6 +62,7 @@ pub struct State {
     pub(crate) autopilot: autopilot::Table,
     pub(crate) config_entry: config_entry::Table,
     pub(crate) acl: acl::Table,
+    pub(crate) ca: std::sync::Arc<ca::Authority>,
     pub(crate) system_metadata: system_metadata::Table,
     /// Limits that `prepare` holds requests to.
     pub limits: Limits,

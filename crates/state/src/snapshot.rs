@@ -9,7 +9,7 @@
 use bytes::Bytes;
 
 use crate::{
-    Index, State, acl, autopilot, catalog, config_entry, coordinate, kv, prepared_query, session, system_metadata,
+    Index, State, acl, autopilot, ca, catalog, config_entry, coordinate, kv, prepared_query, session, system_metadata,
     tombstone,
 };
 
@@ -30,6 +30,12 @@ pub enum Record {
     PreparedQuery(Box<prepared_query::PreparedQuery>),
     /// Type 9.
     Autopilot(autopilot::Config),
+    /// Type 13.
+    CaRoot(Box<ca::Root>),
+    /// Type 14.
+    CaProviderState(Box<ca::ProviderState>),
+    /// Type 15.
+    CaConfig(Box<ca::Config>),
     /// Type 22.
     ConfigEntry(Box<config_entry::Entry>),
     /// Type 17.
@@ -99,6 +105,7 @@ impl State {
             .chain(tombstones)
             .chain(queries)
             .chain(autopilot)
+            .chain(self.ca.records())
             .chain(entries)
             .chain(facts)
             .chain(foreign)
@@ -142,6 +149,9 @@ impl Restore {
             Record::PreparedQuery(query) => state.prepared_query.restore(*query, &mut state.indexes),
             Record::Autopilot(config) => state.autopilot.restore(config, &mut state.indexes),
             Record::ConfigEntry(entry) => state.config_entry.restore(*entry, &mut state.indexes),
+            Record::CaRoot(root) => ca::restore_root(state, *root),
+            Record::CaProviderState(key) => ca::restore_key(state, *key),
+            Record::CaConfig(config) => ca::restore_config(state, *config),
             Record::AclToken(token) => acl::restore_token(state, *token),
             Record::AclPolicy(policy) => acl::restore_policy(state, *policy),
             Record::AclRole(role) => acl::restore_role(state, *role),

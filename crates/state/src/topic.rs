@@ -57,6 +57,8 @@ pub enum Topic {
     ConfigEntry(&'static str, Arc<str>),
     /// The autopilot configuration.
     Autopilot,
+    /// The roots and the configuration of the certificate authority.
+    Ca,
     /// All ACL tokens.
     AclTokens,
     /// One ACL token. Lower-cased accessor.

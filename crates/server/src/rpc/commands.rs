@@ -27,9 +27,11 @@ pub fn method(command: &Command) -> Option<&'static str> {
         Command::ConfigEntry(request) if request.op.deletes() => Some("ConfigEntry.Delete"),
         Command::ConfigEntry(_) => Some("ConfigEntry.Apply"),
         // Those are for leaders only.
-        Command::Tombstone(_) | Command::CoordinateBatchUpdate(_) | Command::Acl(_) | Command::SystemMetadata(_) => {
-            None
-        }
+        Command::Tombstone(_)
+        | Command::CoordinateBatchUpdate(_)
+        | Command::Acl(_)
+        | Command::Ca(_)
+        | Command::SystemMetadata(_) => None,
     }
 }
 
@@ -50,9 +52,11 @@ pub(crate) fn pack(command: &Command) -> Result<Vec<u8>, msgpack::Error> {
         Command::Txn(request) => msgpack::to_vec(request),
         Command::Autopilot(request) => msgpack::to_vec(request),
         Command::ConfigEntry(request) => msgpack::to_vec(request),
-        Command::Tombstone(_) | Command::CoordinateBatchUpdate(_) | Command::Acl(_) | Command::SystemMetadata(_) => {
-            msgpack::to_vec(&Empty {})
-        }
+        Command::Tombstone(_)
+        | Command::CoordinateBatchUpdate(_)
+        | Command::Acl(_)
+        | Command::Ca(_)
+        | Command::SystemMetadata(_) => msgpack::to_vec(&Empty {}),
     }
 }
 
