@@ -23,10 +23,21 @@ const JITTER: f64 = 0.2;
 impl Pool {
     /// Says how many were reached; fails if none was.
     pub(super) async fn join(&self, addresses: &[String]) -> Result<usize, String> {
-        let mut peers = Vec::new();
+        self.join_any(addresses, Vec::new()).await
+    }
+
+    /// The same for the addresses of the configuration, which may name cloud providers. Those of the API may not: a
+    /// provider's arguments decide which files are read and where this machine's credentials are sent.
+    async fn join_configured(&self, addresses: &[String]) -> Result<usize, String> {
         let mut errors = Vec::new();
-        for written in discovered(addresses, &mut errors).await {
-            match self.resolve(&written).await {
+        let addresses = discovered(addresses, &mut errors).await;
+        self.join_any(&addresses, errors).await
+    }
+
+    async fn join_any(&self, addresses: &[String], mut errors: Vec<String>) -> Result<usize, String> {
+        let mut peers = Vec::new();
+        for written in addresses {
+            match self.resolve(written).await {
                 Ok(found) => peers.extend(found),
                 Err(error) => errors.push(format!("Failed to resolve {written}: {error}")),
             }
@@ -62,7 +73,7 @@ impl Pool {
         tracing::info!(target: "agent", cluster, "Joining cluster...");
         let mut told = None;
         for attempt in 1_u64.. {
-            let error = match self.join(&settings.addresses).await {
+            let error = match self.join_configured(&settings.addresses).await {
                 Ok(reached) => {
                     tracing::info!(
                         target: "agent",
