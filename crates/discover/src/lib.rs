@@ -1,19 +1,19 @@
 //! Cloud auto-join: finds the addresses of agents through a cloud's API (`retry_join = ["provider=aws tag_key=…"]`).
 //!
 //! One file per provider. The arguments are those of Consul's auto-join. `endpoint` may name another address of the
-//! API, for private clouds and tests.
+//! API, for private clouds and tests. [`aws`] also signs the bearer tokens of `aws-iam` logins.
 //!
 //! Always true: requests go only to the API of the given provider, and to the metadata service of its machines if there
 //! are no other credentials. Messages show neither arguments nor responses that may contain a secret.
 
 mod arguments;
-mod aws;
+pub mod aws;
 mod azure;
 mod digitalocean;
 mod gce;
 mod k8s;
 mod request;
-mod signature;
+mod srv;
 
 use std::time::SystemTime;
 
@@ -23,7 +23,7 @@ use crate::request::Caller;
 /// What a variable of the environment holds.
 pub type Variables<'a> = &'a (dyn Fn(&str) -> Option<String> + Sync);
 
-const PROVIDERS: [&str; 5] = ["aws", "azure", "digitalocean", "gce", "k8s"];
+const PROVIDERS: [&str; 6] = ["aws", "azure", "digitalocean", "gce", "k8s", "srv"];
 
 /// Whether this text names a provider, not an address.
 #[must_use]
@@ -38,9 +38,6 @@ pub fn check(text: &str) -> Result<Arguments, String> {
     if !PROVIDERS.contains(&provider) {
         let known = PROVIDERS.join(", ");
         return Err(format!("cloud auto-join with provider={provider} is not supported yet; these are: {known}"));
-    }
-    if provider == "aws" && arguments.get("service") == "ecs" {
-        return Err("cloud auto-join with provider=aws and service=ecs is not supported yet".to_owned());
     }
     if provider == "k8s" && !arguments.get("kubeconfig").is_empty() {
         return Err(
@@ -60,7 +57,8 @@ pub async fn addresses(text: &str, variables: Variables<'_>) -> Result<Vec<Strin
     let caller = Caller::new(variables);
     let provider = arguments.get("provider");
     let found = match provider {
-        "aws" => aws::addresses(&arguments, &caller, SystemTime::now()).await,
+        "aws" => aws::addresses(&arguments, &caller).await,
+        "srv" => srv::addresses(&arguments).await,
         "azure" => azure::addresses(&arguments, &caller).await,
         "digitalocean" => digitalocean::addresses(&arguments, &caller).await,
         "gce" => gce::addresses(&arguments, &caller, SystemTime::now()).await,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
+use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
@@ -48,8 +49,10 @@ impl StandIn {
     }
 
     async fn find(&self, text: &str, variables: &[(&str, &str)]) -> Result<Vec<String>, String> {
-        let variables: BTreeMap<String, String> = variables
+        // No test may reach the real metadata service, whatever goes wrong.
+        let variables: BTreeMap<String, String> = [("AWS_EC2_METADATA_SERVICE_ENDPOINT", "http://{here}")]
             .iter()
+            .chain(variables)
             .map(|(name, value)| ((*name).to_owned(), value.replace("{here}", &self.address)))
             .collect();
         let text = text.replace("{here}", &format!("http://{}", self.address));
@@ -249,12 +252,39 @@ async fn an_overloaded_api_is_asked_again_and_a_refusal_is_told() {
 fn what_is_not_supported_is_named() {
     for (text, part) in [
         ("provider=vsphere x=s3cret", "provider=vsphere is not supported yet; these are: aws, azure"),
-        ("provider=aws service=ecs", "service=ecs is not supported yet"),
         ("provider=k8s kubeconfig=/root/.kube/config", "kubeconfig is not supported yet"),
         ("provider=gce zone_pattern=\"(\"", "zone_pattern: "),
         ("provider=aws tag_key", "tag_key: missing '='"),
     ] {
         let error = check(text).unwrap_err();
         assert!(error.contains(part) && !error.contains("s3cret"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn aws_lists_ecs_tasks_with_a_tag_in_all_clusters() {
+    let task = |role: &str, status: &str, address: &str| {
+        let details = json!([{ "name": "subnetId", "value": "s" }, { "name": "privateIPv4Address", "value": address }]);
+        let tags = json!([{ "key": "role", "value": role }]);
+        json!({ "desiredStatus": status, "tags": tags, "attachments": [{ "details": details }] })
+    };
+    let tasks = [
+        task("server", "RUNNING", "10.0.0.1"),
+        task("web", "RUNNING", "10.0.0.2"),
+        task("server", "STOPPED", "10.0.0.3"),
+    ];
+    let api = StandIn::start(vec![
+        (".ListClusters", ok(&[r#"{"clusterArns": ["empty"], "nextToken": "more"}"#, r#"{"clusterArns": ["b"]}"#])),
+        (".ListTasks", ok(&[r#"{"taskArns": []}"#, r#"{"taskArns": ["1", "2", "3"]}"#])),
+        (".DescribeTasks", ok(&[&json!({ "tasks": tasks }).to_string()])),
+    ])
+    .await;
+    let text = "provider=aws service=ecs ecs_family=consul region=eu-west-1 tag_key=role tag_value=server \
+                access_key_id=id secret_access_key=s endpoint={here}";
+    assert_eq!(api.find(text, &[]).await.unwrap(), ["10.0.0.1"]);
+    let parts =
+        ["/eu-west-1/ecs/aws4_request", r#""nextToken":"more""#, r#""family":"consul""#, r#""cluster":"b""#, "TAGS"];
+    for (request, part) in api.requests().iter().zip(parts) {
+        assert!(request.contains(part), "{part} is missing in {request}");
     }
 }

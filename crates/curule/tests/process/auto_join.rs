@@ -3,6 +3,8 @@
 use std::io::{Read, Write};
 use std::net::TcpListener;
 
+use conformance::json;
+
 use crate::harness::{Home, wait_until};
 
 /// The API of a Kubernetes cluster with one pod, at this port of the machine. It lives as long as the process.
@@ -40,4 +42,30 @@ fn an_unknown_cloud_is_refused_without_its_arguments() {
     let said = home.refused();
     assert!(said.contains("retry_join: cloud auto-join with provider=vsphere is not supported yet"), "{said}");
     assert!(!said.contains("s3cret"), "{said}");
+}
+
+#[test]
+fn srv_records_name_hosts_and_ports_also_if_they_need_tcp() {
+    let home = Home::dev().config("dns_config { enable_truncate = true }");
+    let agent = home.start();
+    let dns = agent.get("/v1/agent/self").json()["DebugConfig"]["DNSPort"].clone();
+    let text = format!("provider=srv service=serf domain=service.consul endpoint=127.0.0.1:{dns}");
+    let runtime = tokio::runtime::Runtime::new().expect("there are threads");
+    let find = || runtime.block_on(discover::addresses(&text, &|_| None));
+    assert!(find().is_err_and(|error| error.ends_with("NXDOMAIN")));
+    for port in 1..=9 {
+        let service = json!({ "Service": "serf", "ID": port.to_string(), "Port": port });
+        agent
+            .put_json("/v1/catalog/register", &json!({ "Node": "a", "Address": "127.0.0.1", "Service": service }))
+            .status(200);
+        let found = find().expect("there are records");
+        assert!(found.len() == port && found.contains(&format!("a.node.dc1.consul:{port}")), "{found:?}");
+    }
+}
+
+#[test]
+fn the_join_api_asks_no_provider() {
+    let home = Home::dev();
+    // A provider would complain about its missing arguments.
+    home.start().put("/v1/agent/join/provider=srv", "").status(500).contains("Failed to resolve provider=srv");
 }

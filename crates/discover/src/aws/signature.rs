@@ -1,5 +1,6 @@
 //! Signatures of requests to AWS (Signature Version 4).
 
+use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 use aws_lc_rs::{digest, hmac};
@@ -13,10 +14,12 @@ pub struct Credentials {
     pub session_token: String,
 }
 
-/// A POST request with a form.
+/// A POST request.
 pub struct Signed<'a> {
     pub host: &'a str,
     pub path: &'a str,
+    /// More headers to sign. The content type is that of a form unless it is among them.
+    pub headers: &'a [(&'a str, &'a str)],
     pub body: &'a str,
     pub region: &'a str,
     pub service: &'a str,
@@ -25,16 +28,20 @@ pub struct Signed<'a> {
 pub const CONTENT_TYPE: &str = "application/x-www-form-urlencoded; charset=utf-8";
 
 impl Signed<'_> {
-    /// The headers `X-Amz-Date` and `Authorization`.
-    pub fn headers(&self, credentials: &Credentials, now: SystemTime) -> (String, String) {
+    /// All headers of the signed request except `Host`, with names in lower case.
+    pub fn headers(&self, credentials: &Credentials, now: SystemTime) -> BTreeMap<String, String> {
         let time = timestamp(now);
         let day = &time[..8];
         let mut headers = vec![("content-type", CONTENT_TYPE), ("host", self.host), ("x-amz-date", time.as_str())];
         if !credentials.session_token.is_empty() {
             headers.push(("x-amz-security-token", &credentials.session_token));
         }
-        let listed: String = headers.iter().map(|(name, value)| format!("{name}:{value}\n")).collect();
-        let names: Vec<&str> = headers.iter().map(|(name, _)| *name).collect();
+        let headers =
+            headers.iter().chain(self.headers).map(|(name, value)| (name.to_lowercase(), (*value).to_owned()));
+        let mut headers: BTreeMap<String, String> = headers.collect();
+        let single_spaced = |value: &str| value.split_ascii_whitespace().collect::<Vec<_>>().join(" ");
+        let listed: String = headers.iter().map(|(name, value)| format!("{name}:{}\n", single_spaced(value))).collect();
+        let names: Vec<&str> = headers.keys().map(String::as_str).collect();
         let names = names.join(";");
         let request = format!("POST\n{}\n\n{listed}\n{names}\n{}", self.path, sha256(self.body));
         let scope = format!("{day}/{}/{}/aws4_request", self.region, self.service);
@@ -47,7 +54,9 @@ impl Signed<'_> {
         let id = &credentials.access_key_id;
         let authorization =
             format!("AWS4-HMAC-SHA256 Credential={id}/{scope}, SignedHeaders={names}, Signature={signature}");
-        (time, authorization)
+        headers.insert("authorization".to_owned(), authorization);
+        headers.remove("host");
+        headers
     }
 }
 
@@ -89,6 +98,7 @@ mod tests {
         let signed = Signed {
             host: "example.amazonaws.com",
             path: "/",
+            headers: &[],
             body: "Param1=value1",
             region: "us-east-1",
             service: "service",
@@ -111,7 +121,7 @@ mod tests {
                 "AWS4-HMAC-SHA256 Credential=AKIDEXAMPLE/20150830/us-east-1/service/aws4_request, \
                  SignedHeaders=content-type;host;{names}, Signature={signature}"
             );
-            assert_eq!(signed.headers(&credentials, now), ("20150830T123600Z".to_owned(), expected));
+            assert_eq!(signed.headers(&credentials, now)["authorization"], expected);
         }
     }
 }
