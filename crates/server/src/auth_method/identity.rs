@@ -22,6 +22,10 @@ pub(super) enum Fields {
         list: Claims<Vec<String>>,
     },
     ServiceAccount(ServiceAccount),
+    /// An IAM role or user. Its other fields are the values of the identity.
+    IamEntity {
+        tags: Claims<String>,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,6 +39,13 @@ pub(super) struct ServiceAccount {
 }
 
 const CLAIMS: Shape = Struct(&[("value", Map(&Text)), ("list", Map(&List(&Text)))]);
+const IAM_ENTITY: Shape = Struct(&[
+    ("entity_name", Text),
+    ("entity_id", Text),
+    ("account_id", Text),
+    ("entity_path", Text),
+    ("entity_tags", Map(&Text)),
+]);
 const SERVICE_ACCOUNT: Shape =
     Struct(&[("serviceaccount", Struct(&[("namespace", Text), ("name", Text), ("uid", Text)]))]);
 
@@ -53,6 +64,7 @@ impl Identity {
         match self.fields {
             Fields::Claims { .. } => &CLAIMS,
             Fields::ServiceAccount(_) => &SERVICE_ACCOUNT,
+            Fields::IamEntity { .. } => &IAM_ENTITY,
         }
     }
 }
@@ -63,6 +75,8 @@ impl Record for Identity {
             (Fields::Claims { value, .. }, "value") => Value::Map(value),
             (Fields::Claims { list, .. }, "list") => Value::Map(list),
             (Fields::ServiceAccount(account), "serviceaccount") => Value::Struct(account),
+            (Fields::IamEntity { tags }, "entity_tags") => Value::Map(tags),
+            (Fields::IamEntity { .. }, _) => Value::Str(self.values.get(name).map_or("", String::as_str)),
             _ => Value::Nil,
         }
     }

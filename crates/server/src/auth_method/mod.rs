@@ -7,12 +7,11 @@
 //!
 //! Always true:
 //! - There is no identity unless the token has passed all rules of its method.
-//! - Only the hosts that the method names are contacted: no redirect is followed, no file or socket of this machine is
-//!   opened, and every answer is bounded in size and time.
+//! - Only the hosts that the method names, or those of AWS, are contacted: no redirect is followed, no file or socket of
+//!   this machine is opened, and every answer is bounded in size and time.
 //! - Error texts are those of Consul 1.22.
-//!
-//! Not here: methods of type `aws-iam`. They are refused.
 
+mod aws_iam;
 mod claims;
 mod identity;
 mod issuer;
@@ -47,6 +46,7 @@ pub struct Verifier {
 
 /// A method's parsed configuration.
 enum Method {
+    AwsIam(aws_iam::Method),
     Jwt(jwt::Method),
     Kubernetes(kubernetes::Method),
 }
@@ -57,7 +57,7 @@ impl Verifier {
     pub async fn check(&self, method: &AuthMethod) -> Result<(), Error> {
         let checked = match Method::read(method) {
             Ok(Method::Jwt(method)) => method.check(&self.outside, &self.issuers).await,
-            Ok(Method::Kubernetes(_)) => Ok(()),
+            Ok(Method::AwsIam(_) | Method::Kubernetes(_)) => Ok(()),
             Err(reason) => Err(reason),
         };
         checked.map_err(|reason| Error::failed(format!("Invalid Auth Method: {reason}")))
@@ -67,6 +67,7 @@ impl Verifier {
     pub async fn verify(&self, method: &AuthMethod, bearer: &Secret) -> Result<Identity, Error> {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let verified = match Method::stored(method)? {
+            Method::AwsIam(method) => method.verify(&self.outside, bearer.expose()).await,
             Method::Jwt(method) => method.verify(&self.outside, &self.issuers, bearer.expose(), now).await,
             Method::Kubernetes(method) => method.verify(&self.outside, bearer.expose()).await,
         };
@@ -93,6 +94,7 @@ pub fn binding_rule(state: &State, rule: BindingRule, fresh_id: &str) -> Result<
 impl Method {
     fn read(method: &AuthMethod) -> Result<Method, String> {
         match method.r#type.as_str() {
+            "aws-iam" => aws_iam::Method::read(method).map(Method::AwsIam),
             "jwt" => jwt::Method::read(method).map(Method::Jwt),
             "kubernetes" => kubernetes::Method::read(method).map(Method::Kubernetes),
             other => Err(format!("auth methods of type {} are not supported yet", quote(other))),
@@ -110,6 +112,7 @@ impl Method {
     /// An identity with all possible variables, but no values.
     fn blank(&self) -> Identity {
         match self {
+            Method::AwsIam(method) => method.identity(aws_iam::Entity::default()),
             Method::Jwt(method) => method.identity(BTreeMap::new(), BTreeMap::new()),
             Method::Kubernetes(_) => kubernetes::identity("", "", ""),
         }

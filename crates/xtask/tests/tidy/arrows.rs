@@ -20,11 +20,11 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("disk", &["replica"]),
     ("net", &["go", "gossip", "wire"]),
     ("discover", &["net", "wire"]),
-    ("server", &["go", "acl", "ca", "disk", "filter", "net", "replica", "state", "wire"]),
+    ("server", &["go", "acl", "ca", "discover", "disk", "filter", "net", "replica", "state", "wire"]),
     ("agent", &["go", "acl", "ca", "discover", "filter", "gossip", "net", "server", "state", "wire"]),
     // Face.
     ("ui", &[]),
-    ("api", &["go", "acl", "ca", "agent", "filter", "hcl", "net", "server", "state", "ui", "wire"]),
+    ("api", &["go", "acl", "ca", "agent", "discover", "filter", "hcl", "net", "server", "state", "ui", "wire"]),
     ("dns", &["acl", "agent", "net", "server", "state", "wire"]),
     // Assembly.
     ("config", &["go", "acl", "hcl", "wire"]),

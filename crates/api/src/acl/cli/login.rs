@@ -1,7 +1,6 @@
 //! `login` and `logout`: exchange a bearer token for an ACL token through an auth method, and destroy that ACL token.
 //!
 //! Always true: a login request carries no ACL token.
-//! Not here: the flags for AWS. They sign requests for an auth method that our servers do not support.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,8 +11,8 @@ use go::flags::{Flag, Kind};
 use go::reason;
 use serde::Serialize;
 
-use crate::acl::cli::fetch;
 use crate::acl::cli::token::Token;
+use crate::acl::cli::{aws_login, fetch};
 use crate::cli::client::{CLIENT, NAMESPACE, PARTITION, Request, SERVER};
 use crate::cli::file::{PRIVATE, replace};
 use crate::cli::{Command, Exit, Invocation};
@@ -35,6 +34,7 @@ const LOGIN: Command = Command {
             Flag::new("token-sink-file", Kind::Text, "The file that the secret of the new token is written to."),
             Flag::new("meta", Kind::Map, "Metadata of the token, written key=value. May be given several times."),
         ],
+        aws_login::FLAGS,
         CLIENT,
         SERVER,
         NAMESPACE,
@@ -68,29 +68,41 @@ fn login(invocation: &mut Invocation<'_>) -> Exit {
     if !parsed.arguments.is_empty() {
         return Err("Should have no non-flag arguments.".into());
     }
-    for flag in ["method", "token-sink-file", "bearer-token-file"] {
+    for flag in ["method", "token-sink-file"] {
         if parsed.text(flag).is_empty() {
             return Err(format!("Missing required '-{flag}' flag").into());
         }
     }
-    let (source, sink) = (parsed.text("bearer-token-file").to_owned(), parsed.text("token-sink-file").to_owned());
-    let bearer = fs::read(&source).map_err(|error| format!("open {source}: {}", reason(&error)))?;
-    let bearer = hcl::decode(&bearer).map_err(|error| format!("{source}: {error}"))?;
-    if bearer.trim().is_empty() {
-        return Err(format!("No bearer token found in {source}").into());
-    }
+    invocation.ask_as("");
+    let bearer = match aws_login::bearer_token(invocation)? {
+        Some(bearer) => bearer,
+        None => read_bearer_token(invocation.parsed.text("bearer-token-file"))?,
+    };
+    let parsed = &invocation.parsed;
+    let sink = parsed.text("token-sink-file").to_owned();
     let sent = Sent {
         auth_method: parsed.text("method").to_owned(),
-        bearer_token: Secret::new(bearer.trim()),
+        bearer_token: Secret::new(bearer),
         meta: parsed.map("meta"),
     };
-    invocation.ask_as("");
     let request =
         Request::post("/v1/acl/login").json(&sent).map_err(|failure| format!("Error logging in: {failure}"))?;
     let token: Token = fetch(invocation, request, "Error logging in")?;
     replace(Path::new(&sink), token.secret_id.expose().as_bytes(), PRIVATE)
         .map_err(|error| format!("Error writing token to file sink: {error}"))?;
     Ok(0)
+}
+
+fn read_bearer_token(source: &str) -> Result<String, String> {
+    if source.is_empty() {
+        return Err("Missing required '-bearer-token-file' flag".to_owned());
+    }
+    let bearer = fs::read(source).map_err(|error| format!("open {source}: {}", reason(&error)))?;
+    let bearer = hcl::decode(&bearer).map_err(|error| format!("{source}: {error}"))?;
+    if bearer.trim().is_empty() {
+        return Err(format!("No bearer token found in {source}"));
+    }
+    Ok(bearer.trim().to_owned())
 }
 
 fn logout(invocation: &mut Invocation<'_>) -> Exit {

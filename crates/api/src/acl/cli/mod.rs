@@ -6,6 +6,7 @@
 
 mod agent_token;
 mod auth_method;
+mod aws_login;
 mod binding_rule;
 mod bootstrap;
 mod expanded;

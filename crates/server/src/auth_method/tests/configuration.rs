@@ -129,13 +129,6 @@ async fn kubernetes_needs_its_three_settings() {
     }
 }
 
-#[tokio::test]
-async fn what_cannot_be_verified_cannot_be_configured() {
-    let config = json!({ "BoundIAMPrincipalARNs": ["arn:aws:iam::123456789012:role/a"] });
-    let text = "Invalid Auth Method: auth methods of type \"aws-iam\" are not supported yet";
-    assert_eq!(told("aws-iam", &config).await, text);
-}
-
 #[test]
 fn binding_rules_know_what_their_method_knows() {
     let mut state = State::default();
