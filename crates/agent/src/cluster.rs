@@ -15,6 +15,7 @@ use acl::{AllowAll, Authorizer, ForwardedToken, Need, Secret};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use server::endpoint::Endpoint;
+use server::limits::{CallLimits, Exceeded};
 use server::lookup::{Source, TokenCache};
 use server::rpc::{Datacenters, Hold, RpcClient, RpcQuery, method_of};
 use server::{
@@ -150,6 +151,16 @@ impl Cluster {
         }
     }
 
+    pub fn set_call_limits(&self, limits: CallLimits) {
+        self.far().limiter.configure(limits);
+    }
+
+    /// Counts a call against this agent's rate limit and, on a server, against its request limits.
+    fn admit(&self, method: &'static str) -> Result<(), Error> {
+        self.far().limiter.admit()?;
+        self.server().map_or(Ok(()), |server| server.admit_request(method))
+    }
+
     /// The server that answers the next attempt: the leader, or any server. `None` if no server is known.
     fn target(&self, needs_leader: bool) -> Option<Target> {
         match self {
@@ -207,13 +218,17 @@ impl Cluster {
                     }
                 }
             };
+            let is_overloaded = failed == Error::RateLimited(Exceeded::Server);
             let next = match self {
+                Cluster::Remote { .. } if is_overloaded => Next::Pause,
                 _ if !again(&failed) => Next::GiveUp,
                 // A server waits for a leader, however it misses one.
                 Cluster::Local { .. } | Cluster::Abroad { .. } => Next::Pause,
                 Cluster::Remote { servers, .. } => attempts.failed(&failed, servers.len(), limit, Instant::now()),
             };
-            if let (Cluster::Remote { servers, .. }, Some(server), true) = (self, there, is_unreachable(&failed)) {
+            if let (Cluster::Remote { servers, .. }, Some(server), true) =
+                (self, there, is_overloaded || is_unreachable(&failed))
+            {
                 servers.failed(server);
             }
             match next {
@@ -259,6 +274,9 @@ impl Cluster {
     pub async fn write(&self, command: Command, may: &dyn Authorizer) -> Result<Outcome, Error> {
         if let Some((owner, may)) = self.owner(method_of(&command), may) {
             return Box::pin(owner.write(command, &*may)).await;
+        }
+        if let Some(method) = method_of(&command) {
+            self.admit(method)?;
         }
         if let Some(server) = self.server() {
             if !server.is_leader() {
@@ -316,6 +334,7 @@ impl Cluster {
         if let Some((owner, may)) = self.owner(Some(Q::METHOD), &**may) {
             return Box::pin(owner.read_shared(query, options, &may, None)).await;
         }
+        self.admit(Q::METHOD)?;
         let read = self.read_once(query, options, may, key).await?;
         let Some(max_stale) = options.max_stale.filter(|_| options.mode == ReadMode::Stale) else { return Ok(read) };
         let last_contact = match &read {
@@ -401,6 +420,7 @@ impl Cluster {
         options: &ReadOptions,
         may: &Arc<dyn Authorizer>,
     ) -> Result<Bytes, Error> {
+        self.admit(Q::METHOD)?;
         let (far, asked_at) = (self.far(), Instant::now());
         self.ask_blocking(options.mode != ReadMode::Stale, options.blocks(), may_be_asked_again, |target| {
             let options = options.after(asked_at.elapsed());
@@ -417,11 +437,12 @@ impl Cluster {
         may: &Arc<dyn Authorizer>,
     ) -> Result<Answer<Q::Answer>, Error> {
         let Cluster::Remote { far, servers, .. } = self else { return self.read(query, options, may).await };
+        self.admit(Q::METHOD)?;
         let mut failed = Error::NoLeader;
         for _ in 0..servers.len() {
             let Some(server) = servers.pick() else { break };
             match far.read(server, query, options, &**may).await {
-                Err(error) if is_unreachable(&error) => {
+                Err(error) if is_unreachable(&error) || error == Error::RateLimited(Exceeded::Server) => {
                     servers.failed(server);
                     failed = error;
                 }
@@ -433,6 +454,7 @@ impl Cluster {
 
     /// Does what has an endpoint of its own, here or where it can be done.
     pub async fn run<E: Endpoint>(&self, request: &E, may: &Arc<dyn Authorizer>) -> Result<E::Answer, Error> {
+        self.admit(E::METHOD)?;
         let far = self.far();
         self.ask(E::BY_LEADER, was_not_heard, |target| async move {
             match target {
@@ -496,6 +518,7 @@ impl Cluster {
 
     /// Calls a method that any server answers, and that changes nothing, of a client agent.
     pub(crate) async fn call_any<R: DeserializeOwned>(&self, method: &str) -> Result<R, Error> {
+        self.far().limiter.admit()?;
         let far = self.far();
         self.ask(false, may_be_asked_again, |target| async move {
             far.ask(elsewhere(target)?, method, &Empty {}, &AllowAll).await
@@ -512,6 +535,7 @@ impl Cluster {
 
     /// Resets the expiry of a session; `None` when it does not exist.
     pub async fn renew_session(&self, id: &str, may: &dyn Authorizer) -> Result<Option<Arc<Session>>, Error> {
+        self.admit("Session.Renew")?;
         let far = self.far();
         self.ask(true, may_be_asked_again, |target| async move {
             match target {
@@ -546,6 +570,7 @@ impl Cluster {
 
     /// The whole state as an archive.
     pub async fn save_snapshot(&self, mode: ReadMode, may: &dyn Authorizer) -> Result<(Bytes, QueryMeta), Error> {
+        self.far().limiter.admit()?;
         let far = self.far();
         self.ask(mode != ReadMode::Stale, may_be_asked_again, |target| async move {
             match target {
@@ -561,6 +586,7 @@ impl Cluster {
 
     /// Puts an archive's state in the place of the present one.
     pub async fn restore_snapshot(&self, archive: Bytes, may: &dyn Authorizer) -> Result<(), Error> {
+        self.far().limiter.admit()?;
         let (far, archive) = (self.far(), &archive);
         self.ask(true, was_not_heard, |target| async move {
             match target {

@@ -12,6 +12,7 @@ use gossip::serf::consul;
 use gossip::serf::member::MemberStatus;
 use rand::Rng;
 use server::{Founding, Server};
+use wire::duration::GoDuration;
 
 use crate::Agent;
 use crate::membership::Reporter;
@@ -161,6 +162,18 @@ impl Agent {
                 target: "agent.server",
                 "this server leaves, but is still in raft's configuration: the others need its vote"
             );
+        }
+    }
+
+    /// Keeps a server that has left running for `time`, so that the calls of client agents finish or move to other
+    /// servers. Returns at once if there are no client agents.
+    pub async fn drain(&self, time: Duration) {
+        let Some(server) = self.cluster().server() else { return };
+        server.mark_left();
+        let members = self.lan_view().unwrap_or_default();
+        if members.iter().any(|member| member.status == MemberStatus::Alive && consul::server(member).is_none()) {
+            tracing::info!(target: "agent.server", drain_time = %GoDuration::from(time), "Waiting to drain RPC traffic");
+            tokio::time::sleep(time).await;
         }
     }
 

@@ -8,7 +8,7 @@
 //! the reference.
 //!
 //! Not here: validation of service and check definitions (they are carried as written, see [`definition`]), the node ID
-//! file, reloading.
+//! file.
 
 mod address_template;
 pub mod debug_config;
@@ -19,6 +19,7 @@ mod deprecated;
 mod error;
 pub mod flags;
 pub mod host;
+pub mod reload;
 pub mod resolve;
 pub mod runtime;
 pub mod schema;

@@ -404,7 +404,10 @@ fn warnings_are_the_references() {
 
 #[test]
 fn keys_without_effect_are_told() {
-    warns("auto_reload_config = true", &["config key \"auto_reload_config\" is not supported yet and has no effect"]);
+    warns(
+        "raft_prevote_disabled = true",
+        &["config key \"raft_prevote_disabled\" is not supported yet and has no effect"],
+    );
     warns("peering { enabled = true }", &["config key \"peering\" is not supported yet and has no effect"]);
 }
 

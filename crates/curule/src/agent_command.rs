@@ -14,6 +14,7 @@ use config::{Flags, Loaded, debug_config};
 use go::flags::Fault;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::definitions::Definitions;
 use crate::identities::Identities;
@@ -22,7 +23,10 @@ use crate::orders::{self, Order, Signal, order};
 use crate::pid_file::PidFile;
 use crate::role::Role;
 use crate::systemd::Systemd;
-use crate::{COMPATIBLE_VERSION, banner, definitions, initial_config, node_id, settings, usage, watches};
+use crate::{
+    COMPATIBLE_VERSION, auto_reload, banner, definitions, initial_config, node_id, rate_limits, settings, usage,
+    watches,
+};
 
 /// Runs an agent until it is told to stop; returns the exit code.
 pub fn run(arguments: &[String]) -> u8 {
@@ -70,15 +74,16 @@ struct Prepared {
 
 impl Prepared {
     fn new(flags: Flags, arguments: Vec<String>) -> Result<Self, String> {
+        let started = SystemTime::now();
         let loaded = config::load_here(flags).map_err(|error| error.to_string())?;
         let Loaded { runtime, warnings } = definitions::checked(loaded)?;
         let logbook = Logbook::install(settings::logbook(&runtime)?)
             .map_err(|error| format!("Failed to setup logging: {error}"))?;
         let identities = Identities::load(&runtime)?;
-        let node_id = node_id::determine(&runtime.node_id, settings::data_dir(&runtime).as_deref())
+        let fresh_id = if runtime.disable_host_node_id { node_id::random } else { node_id::of_host };
+        let node_id = node_id::determine(&runtime.node_id, settings::data_dir(&runtime).as_deref(), fresh_id)
             .map_err(|error| format!("failed to setup node ID: {error}"))?;
         let telemetry = Telemetry::install(settings::telemetry(&runtime));
-        let started = SystemTime::now();
         Ok(Prepared { arguments, runtime, warnings, node_id, identities, started, logbook, telemetry })
     }
 }
@@ -120,6 +125,13 @@ async fn serve(flags: Flags, arguments: Vec<String>) -> u8 {
     code
 }
 
+/// What has caused a reload.
+#[derive(Clone, Copy, PartialEq)]
+enum Trigger {
+    Operator,
+    FileChange,
+}
+
 /// A running agent: its parts, in the order in which they are started.
 struct Running {
     pid_file: PidFile,
@@ -127,6 +139,8 @@ struct Running {
     api: Arc<Api>,
     listeners: Listeners,
     watches: watches::Running,
+    file_watcher: Option<AbortOnDropHandle<()>>,
+    orders: mpsc::Sender<Order>,
     /// The configuration in use.
     runtime: Arc<Mutex<Runtime>>,
     /// The command line, which is read again at a reload.
@@ -148,6 +162,7 @@ impl Running {
         register_configured(role.agent(), &runtime)?;
         role.agent().start_sync();
 
+        let file_watcher = auto_reload::watch(&arguments, &runtime, started, orders);
         let api_settings = settings::api(&runtime, &node_id, started);
         let runtime = Arc::new(Mutex::new(runtime));
         let agent = role.agent().clone();
@@ -169,6 +184,8 @@ impl Running {
             api,
             listeners,
             watches,
+            file_watcher,
+            orders: orders.clone(),
             runtime,
             arguments,
             identities,
@@ -197,10 +214,11 @@ impl Running {
                     tracing::info!(target: "agent", %signal, "Caught");
                     match self.is_graceful(signal) {
                         Some(graceful) => break (graceful, None),
-                        None => drop(self.reload()),
+                        None => drop(self.reload(Trigger::Operator)),
                     }
                 }
-                Some(Order::Reload(answer)) => drop(answer.send(self.reload())),
+                Some(Order::Reload(answer)) => drop(answer.send(self.reload(Trigger::Operator))),
+                Some(Order::FilesChanged) => drop(self.reload(Trigger::FileChange)),
                 Some(Order::Leave(left)) => break (true, Some(left)),
                 None => break (true, None),
             }
@@ -236,9 +254,12 @@ impl Running {
     async fn stop(self, graceful: bool, left: Option<orders::Answer>) {
         self.systemd.stopping();
         let agent = self.role.agent().clone();
+        drop(self.file_watcher);
         drop(self.watches);
         if graceful {
             agent.leave().await;
+            let drain_time = self.runtime.lock().performance.leave_drain_time;
+            agent.drain(drain_time.to_std()).await;
         } else {
             agent.abandon_pools();
         }
@@ -254,12 +275,12 @@ impl Running {
     }
 
     /// Reloads the configuration, and reports the result to the log and to systemd.
-    fn reload(&mut self) -> Result<(), String> {
+    fn reload(&mut self, trigger: Trigger) -> Result<(), String> {
         let is_ready = self.systemd.is_ready();
         if is_ready {
             self.systemd.reloading();
         }
-        let reloaded = self.apply_configuration();
+        let reloaded = self.apply_configuration(trigger);
         if let Err(error) = &reloaded {
             tracing::error!(target: "agent", error, "Reload config failed");
         }
@@ -270,10 +291,14 @@ impl Running {
     }
 
     /// Reads the configuration again and applies what may change while running.
-    fn apply_configuration(&mut self) -> Result<(), String> {
+    fn apply_configuration(&mut self, trigger: Trigger) -> Result<(), String> {
+        let read_at = SystemTime::now();
         let flags = Flags::parse(&self.arguments).map_err(|error| error.to_string())?;
         let loaded = config::load_here(flags).map_err(|error| error.to_string()).and_then(definitions::checked)?;
-        let runtime = loaded.runtime;
+        let mut runtime = loaded.runtime;
+        if trigger == Trigger::FileChange && config::reload::keep_tls_policy(&self.runtime.lock(), &mut runtime) {
+            tracing::warn!(target: "agent", "auto_reload_config does not apply changed TLS settings; run `reload` for that");
+        }
         for warning in &loaded.warnings {
             tracing::warn!("{warning}");
         }
@@ -288,6 +313,11 @@ impl Running {
         self.listeners.dns_settings.store(Arc::new(dns));
         self.logbook.set_level(settings::logbook(&runtime)?.level);
         self.telemetry.set_filter(settings::telemetry(&runtime).filter);
+        rate_limits::apply(&runtime, agent.cluster());
+        self.file_watcher = auto_reload::watch(&self.arguments, &runtime, read_at, &self.orders);
+        for key in config::reload::keys_that_need_a_restart(&self.runtime.lock(), &runtime) {
+            tracing::warn!(target: "agent", key, "a changed config key takes effect only after a restart");
+        }
         *self.runtime.lock() = runtime;
         tracing::info!("configuration reloaded");
         self.watches = watches.start();

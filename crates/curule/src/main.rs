@@ -2,16 +2,19 @@
 //! it behaves the same.
 
 mod agent_command;
+mod auto_reload;
 mod banner;
 mod completion;
 mod definitions;
 mod files;
 mod identities;
 mod initial_config;
+mod last_seen;
 mod listeners;
 mod node_id;
 mod orders;
 mod pid_file;
+mod rate_limits;
 mod role;
 mod settings;
 mod systemd;

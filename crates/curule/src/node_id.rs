@@ -4,11 +4,13 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
+use sha2::{Digest as _, Sha512};
+
 /// Length of a UUID in its usual form, the only one that is taken.
 const UUID_CHARS: usize = 36;
 
-/// The configured ID, else the one in the file, else a new one. The file is updated.
-pub fn determine(configured: &str, data_dir: Option<&Path>) -> io::Result<String> {
+/// The configured ID, else the one in the file, else one from `fresh`. The file is updated.
+pub fn determine(configured: &str, data_dir: Option<&Path>, fresh: fn() -> String) -> io::Result<String> {
     if !configured.is_empty()
         && let Err(error) = uuid::Uuid::parse_str(configured)
     {
@@ -41,27 +43,35 @@ pub fn determine(configured: &str, data_dir: Option<&Path>) -> io::Result<String
     }
 }
 
-fn fresh() -> String {
+/// An ID that is always the same on this machine, and the same as Consul's (`disable_host_node_id = false`).
+pub fn of_host() -> String {
+    let host_id = agent::host::Host::collect().host.map(|host| host.host_id).filter(|id| !id.is_empty());
+    let Some(host_id) = host_id else { return random() };
+    let digest = Sha512::digest(host_id.to_lowercase());
+    uuid::Uuid::from_bytes(std::array::from_fn(|at| digest[at])).to_string()
+}
+
+pub fn random() -> String {
     uuid::Uuid::new_v4().to_string()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::determine;
+    use super::{determine, random};
 
     #[test]
     fn an_id_is_kept() {
         let dir = std::env::temp_dir().join(format!("curule-node-id-{}", uuid::Uuid::new_v4()));
-        let first = determine("", Some(&dir)).unwrap();
-        assert_eq!(determine("", Some(&dir)).unwrap(), first);
+        let first = determine("", Some(&dir), random).unwrap();
+        assert_eq!(determine("", Some(&dir), random).unwrap(), first);
         let chosen = "11111111-2222-3333-4444-55555555555A";
-        assert_eq!(determine(chosen, Some(&dir)).unwrap(), chosen.to_lowercase());
-        assert_eq!(determine("", Some(&dir)).unwrap(), chosen.to_lowercase());
+        assert_eq!(determine(chosen, Some(&dir), random).unwrap(), chosen.to_lowercase());
+        assert_eq!(determine("", Some(&dir), random).unwrap(), chosen.to_lowercase());
         std::fs::write(dir.join("node-id"), "zork").unwrap();
-        assert!(determine("", Some(&dir)).is_err());
+        assert!(determine("", Some(&dir), random).is_err());
         std::fs::remove_file(dir.join("node-id")).unwrap();
         std::fs::create_dir(dir.join("node-id")).unwrap();
-        let error = determine("", Some(&dir)).unwrap_err().to_string();
+        let error = determine("", Some(&dir), random).unwrap_err().to_string();
         assert_eq!(error, format!("open {}: is a directory", dir.join("node-id").display()));
         std::fs::remove_dir_all(dir).unwrap();
     }

@@ -14,6 +14,8 @@ const WAITING_MAX: usize = 16;
 pub enum Order {
     Signal(Signal),
     Reload(Answer),
+    /// Reload because of `auto_reload_config`.
+    FilesChanged,
     /// Leave the cluster and stop. Answered when the agent has left its pools.
     Leave(Answer),
 }
@@ -82,7 +84,7 @@ pub async fn stop_signal(inbox: &mut mpsc::Receiver<Order>, why_not: &str) -> Si
             }
             Some(Order::Signal(signal)) => return signal,
             // Dropping the order tells its sender that the agent is stopping.
-            Some(Order::Reload(_) | Order::Leave(_)) => {}
+            Some(Order::Reload(_) | Order::FilesChanged | Order::Leave(_)) => {}
             None => return std::future::pending().await,
         }
     }

@@ -16,7 +16,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::listeners::cannot_listen;
-use crate::settings;
+use crate::{last_seen, rate_limits, settings};
 
 /// How often the state is counted for the metrics, as in the reference.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
@@ -43,14 +43,17 @@ impl Role {
 
     /// Starts a server: its state, its RPC port, its pools.
     async fn server(runtime: &Runtime, node_id: &str, tasks: Settings, tls: Policy) -> Result<Self, String> {
+        last_seen::check(runtime)?;
         let config = server::Config { tasks, ..settings::server(runtime, node_id, tls.clone()) };
         let server = tokio::task::spawn_blocking(move || Server::start(config))
             .await
             .map_err(|error| error.to_string())?
             .map_err(|error| format!("Failed to start Consul server: {error}"))?;
+        last_seen::keep_writing(runtime);
         let far = settings::far(runtime, tls.clone());
         server.federate(settings::federation(runtime, far.clone())?);
         let cluster = Cluster::local(server.clone(), settings::coordinates(runtime), far.clone());
+        rate_limits::apply(runtime, &cluster);
         let agent = Agent::start(settings::agent(runtime, node_id), cluster);
         let stop = CancellationToken::new();
         let dispatcher = Dispatcher {
@@ -72,6 +75,7 @@ impl Role {
     async fn client(runtime: &Runtime, node_id: &str, tls: Policy) -> Result<Self, String> {
         let servers = Servers::default();
         let cluster = Cluster::remote(settings::far(runtime, tls), servers.clone(), settings::lookups(runtime)?);
+        rate_limits::apply(runtime, &cluster);
         let agent = Agent::start(settings::agent(runtime, node_id), cluster);
         agent.enter_pools(settings::gossip(runtime, node_id)).await?;
         tokio::spawn(agent.clone().keep_servers_known(servers));

@@ -71,11 +71,12 @@ pub fn lookups(runtime: &Runtime) -> Result<agent::TokenCache, String> {
         "extend-cache" | "async-cache" => DownPolicy::ExtendCache,
         other => return Err(format!("Unsupported down ACL policy: {other}")),
     };
+    let role_ttl = if runtime.merged.has("acl.role_ttl") { runtime.acl.role_ttl } else { runtime.acl.policy_ttl };
     Ok(agent::TokenCache::new(LookupSettings {
         enabled: runtime.acl.enabled,
         default: default_policy(runtime),
         down,
-        ttl: runtime.acl.token_ttl.to_std(),
+        ttl: role_ttl.min(runtime.acl.policy_ttl).min(runtime.acl.token_ttl).to_std(),
     }))
 }
 
@@ -112,6 +113,7 @@ pub fn far(runtime: &Runtime, tls: Policy) -> RpcClient {
         pool: Pool::with_tls(limits, tls),
         datacenter: runtime.datacenter.as_str().into(),
         hold: runtime.performance.rpc_hold_timeout.to_std(),
+        limiter: Arc::default(),
     }
 }
 
@@ -274,6 +276,7 @@ pub fn gossip(runtime: &Runtime, node_id: &str) -> agent::GossipSettings {
         }
         _ => None,
     };
+    let advertised = runtime.merged.text("advertise_reconnect_timeout");
     let key = runtime.encrypt.key.expose();
     agent::GossipSettings {
         server: runtime.server.then(|| ServerTags {
@@ -299,6 +302,7 @@ pub fn gossip(runtime: &Runtime, node_id: &str) -> agent::GossipSettings {
             protocol: CONSUL_PROTOCOL,
             build: format!("{COMPATIBLE_VERSION}:"),
         },
+        advertise_reconnect_timeout: advertised.and_then(|text| GoDuration::parse(text).ok()).map(GoDuration::to_std),
         encrypt: (!key.is_empty()).then(|| key.to_owned()),
         verify_incoming: runtime.encrypt.verify_incoming,
         verify_outgoing: runtime.encrypt.verify_outgoing,

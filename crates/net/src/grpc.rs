@@ -39,6 +39,7 @@ pub enum Code {
     Unknown = 2,
     InvalidArgument = 3,
     /// The client has to start the call again.
+    ResourceExhausted = 8,
     Aborted = 10,
     /// There is no such method.
     Unimplemented = 12,

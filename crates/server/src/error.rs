@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::limits::Exceeded;
+
 /// A failed read or write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Error {
@@ -19,6 +21,8 @@ pub enum Error {
     CannotStart(String),
     /// Too many writes are waiting.
     Busy,
+    /// A configured rate limit was exceeded; nothing was done.
+    RateLimited(Exceeded),
     /// The write was handed in, but no answer came in time: it may or may not happen.
     TimedOut,
     /// Leadership was lost after the write was handed in: it may or may not happen.
@@ -44,6 +48,7 @@ impl fmt::Display for Error {
             Error::StorageFull(reason) => write!(f, "raft apply failed: no space for the log: {reason}"),
             Error::StorageBroken(reason) => write!(f, "raft apply failed: storage failed: {reason}"),
             Error::Busy => f.write_str("rate limit exceeded, try again later"),
+            Error::RateLimited(limit) => f.write_str(limit.text()),
             Error::TimedOut => f.write_str("raft apply failed: timed out enqueuing operation"),
             Error::LeadershipLost => f.write_str("leadership lost while committing log"),
             // Compat: in the reference's words, which say that another server was asked.

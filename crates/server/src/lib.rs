@@ -19,6 +19,7 @@ mod federation;
 mod founding;
 pub mod import;
 mod leadership;
+pub mod limits;
 pub mod lookup;
 mod mirror;
 mod monitoring;
@@ -189,6 +190,9 @@ pub(crate) struct Shared {
     state: ArcSwap<State>,
     stats: ArcSwap<Stats>,
     leads: AtomicBool,
+    /// Whether this server has left the cluster and is about to stop.
+    has_left: AtomicBool,
+    request_limiter: limits::RequestLimiter,
     /// Whether the state may be shown; once it may, it always may.
     has_caught_up: AtomicBool,
     lease: Lease,
@@ -386,6 +390,8 @@ impl Server {
             state: ArcSwap::from_pointee(replica.state().clone()),
             stats: ArcSwap::from_pointee(replica.stats()),
             leads: AtomicBool::new(replica.is_leader()),
+            has_left: AtomicBool::new(false),
+            request_limiter: limits::RequestLimiter::default(),
             has_caught_up: AtomicBool::new(replica.has_caught_up()),
             lease: replica.lease(),
             position: changing::Sender::new(Arc::new(replica_thread::position(&replica))),

@@ -36,7 +36,7 @@ pub struct LookupSettings {
     pub enabled: bool,
     pub default: DefaultPolicy,
     pub down: DownPolicy,
-    /// `acl.token_ttl`
+    /// The shortest of `acl.token_ttl`, `policy_ttl` and `role_ttl`: a token is cached with its policies and roles.
     pub ttl: Duration,
 }
 
@@ -140,6 +140,8 @@ impl TokenCache {
                 self.kept.lock().remove(token.expose());
                 Err(state::Error::from(Denied::unknown_token()).into())
             }
+            // A client must not be able to bring the down policy into force by using up a rate limit.
+            Err(error @ Error::RateLimited(_)) => Err(error),
             Err(error) => {
                 tracing::warn!(target: "agent.client.acl", %error, "no server says what a token may do");
                 if let (DownPolicy::ExtendCache, Some(known)) = (self.settings.down, &known) {

@@ -1,6 +1,7 @@
 //! Chooses the server that answers a request, before the request is evaluated.
 
 use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
 
 use crate::Server;
 
@@ -27,5 +28,15 @@ impl Server {
     pub(crate) fn leader_elsewhere(&self) -> Option<SocketAddr> {
         let leader = self.leader().filter(|leader| leader.id != self.node_id())?;
         self.address_of(&leader).parse().ok()
+    }
+
+    /// Notes that this server has left the cluster. Calls stop waiting for a leader here, so that their agents can repeat
+    /// them at another server.
+    pub fn mark_left(&self) {
+        self.shared.has_left.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_left(&self) -> bool {
+        self.shared.has_left.load(Ordering::Relaxed)
     }
 }

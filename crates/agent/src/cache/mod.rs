@@ -16,6 +16,7 @@ use std::time::Duration;
 use acl::{Authorizer, Secret};
 use parking_lot::Mutex;
 use rand::Rng;
+use server::limits::Bucket;
 use server::rpc::{RpcQuery, unpack};
 use server::{Answer, Error, ReadMode, ReadOptions};
 use state::Index;
@@ -277,7 +278,15 @@ async fn refresh<Q: RpcQuery>(cache: ReadCache, cluster: Cluster, query: Q, may:
     let mut index = Index(0);
     let mut failures = 0;
     let mut has_answer = false;
+    let mut bucket = Bucket::default();
     loop {
+        if let Some(rate) = cluster.far().limiter.limits().cache_refresh
+            && let Err(wait) = bucket.take(rate, Instant::now().into_std())
+        {
+            // In steps, since a reload may raise the rate.
+            tokio::time::sleep(wait.min(RETRY_MAX)).await;
+            continue;
+        }
         let options = ReadOptions { min_index: index, wait: REFRESH_WAIT, mode: ReadMode::Stale, max_stale: None };
         let asked_at = Instant::now();
         let read = cluster.read_packed(&query, &options, &may).await;

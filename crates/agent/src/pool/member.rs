@@ -330,7 +330,7 @@ pub(super) fn name_of(kind: PoolKind) -> &'static str {
 fn tags(all: &GossipSettings, kind: PoolKind) -> gossip::serf::member::Tags {
     match &all.server {
         Some(server) => consul::server_tags(&all.tags, server, kind),
-        None => consul::client_tags(&all.tags, None),
+        None => consul::client_tags(&all.tags, all.advertise_reconnect_timeout),
     }
 }
 

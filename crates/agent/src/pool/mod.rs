@@ -104,6 +104,8 @@ pub struct GossipSettings {
     /// Servers only.
     pub wan: Option<PoolSettings>,
     pub tags: AgentTags,
+    /// A client agent asks the others to forget it after it has been unreachable for this long.
+    pub advertise_reconnect_timeout: Option<Duration>,
     /// Absent for client agents.
     pub server: Option<ServerTags>,
     /// Base64 of the key of a new keyring.

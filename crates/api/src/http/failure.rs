@@ -5,6 +5,7 @@ use std::fmt;
 
 use http::StatusCode;
 use http::header::{HeaderName, HeaderValue};
+use server::limits::Exceeded;
 
 /// An error response. Its body is the bare text, without a newline.
 #[derive(Debug)]
@@ -80,7 +81,12 @@ impl From<server::Error> for Failure {
     fn from(error: server::Error) -> Self {
         match error {
             server::Error::Refused(error) => error.into(),
-            server::Error::Busy => Failure::new(StatusCode::TOO_MANY_REQUESTS, error.to_string()),
+            server::Error::RateLimited(Exceeded::Leader) => {
+                Failure::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
+            }
+            server::Error::Busy | server::Error::RateLimited(_) => {
+                Failure::new(StatusCode::TOO_MANY_REQUESTS, error.to_string())
+            }
             other => Failure::internal(other.to_string()),
         }
     }

@@ -25,7 +25,7 @@ fn only_what_is_missed_is_worth_a_warning() {
         ("disable_remote_exec = false", "disable_remote_exec"),
         ("connect { enabled = true }", "connect"),
         ("ports { grpc = 8502 }", "ports.grpc"),
-        ("limits { request_limits { mode = \"enforcing\" } }", "limits.request_limits.mode"),
+        ("raft_logstore { verification { enabled = true } }", "raft_logstore.verification.enabled"),
     ] {
         let warning = format!("config key {key:?} is not supported yet and has no effect");
         assert_eq!(accepted(text).warnings, [warning], "{text}");

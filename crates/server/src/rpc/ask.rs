@@ -16,10 +16,9 @@ use wire::msgpack;
 
 use super::commands;
 use super::envelope::{Options, RpcQuery, pack_query, unpack_answer};
+use crate::limits::{CallLimiter, Exceeded};
 use crate::{Answer, Error, ReadMode, ReadOptions};
 
-/// A call that does not block is given so long.
-pub(super) const CALL_WAIT: Duration = Duration::from_secs(30);
 /// Pauses between attempts begin and end with this.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
@@ -56,13 +55,19 @@ pub struct RpcClient {
     pub datacenter: Arc<str>,
     /// `rpc_hold_timeout`.
     pub hold: Duration,
+    pub limiter: Arc<CallLimiter>,
 }
 
 impl RpcClient {
     /// The same for another datacenter's servers.
     #[must_use]
     pub fn of_datacenter(&self, datacenter: &str) -> RpcClient {
-        RpcClient { pool: self.pool.of_datacenter(datacenter), datacenter: datacenter.into(), hold: self.hold }
+        RpcClient { pool: self.pool.of_datacenter(datacenter), datacenter: datacenter.into(), ..self.clone() }
+    }
+
+    /// How long a call that does not block may take.
+    pub(super) fn timeout(&self) -> Duration {
+        self.limiter.limits().timeout
     }
 
     /// Calls a method with arguments that are encoded already.
@@ -80,7 +85,7 @@ impl RpcClient {
     ) -> Result<R, Error> {
         let args = msgpack::to_vec(asked).and_then(|args| commands::with_token(args, &self.datacenter, may.secret()));
         let args = args.map_err(|error| Error::Remote(error.to_string()))?;
-        let body = self.call(server, method, args, self.hold + CALL_WAIT).await?;
+        let body = self.call(server, method, args, self.timeout()).await?;
         msgpack::from_slice(&body).map_err(|error| Error::Remote(error.to_string()))
     }
 
@@ -106,14 +111,14 @@ impl RpcClient {
         let args = pack_query(query, Options::of(&self.datacenter, options, may)).map_err(|error| unfit(&error))?;
         // The server adds a sixteenth of the wait.
         let blocks = options.blocks() + options.blocks() / 16;
-        self.call(server, Q::METHOD, args, blocks + self.hold + CALL_WAIT).await
+        self.call(server, Q::METHOD, args, blocks + self.timeout()).await
     }
 
     /// Has a command replicated there.
     pub async fn write(&self, server: SocketAddr, command: &Command, may: &dyn Authorizer) -> Result<Outcome, Error> {
         let Some(method) = commands::method(command) else { return Err(Error::NoLeader) };
         let args = commands::pack(command).and_then(|args| commands::with_token(args, &self.datacenter, may.secret()));
-        let body = self.call(server, method, args.map_err(|error| unfit(&error))?, self.hold + CALL_WAIT).await?;
+        let body = self.call(server, method, args.map_err(|error| unfit(&error))?, self.timeout()).await?;
         commands::unpack_outcome(command, &body).map_err(|error| unfit(&error))
     }
 
@@ -130,7 +135,7 @@ impl RpcClient {
         let args = super::Fields::all(&renewal)
             .and_then(|fields| fields.and(super::Fields::all(&options)?).encode())
             .map_err(|error| unfit(&error))?;
-        let body = self.call(server, "Session.Renew", args, self.hold + CALL_WAIT).await?;
+        let body = self.call(server, "Session.Renew", args, self.timeout()).await?;
         let fields = super::Fields::decode(&body).map_err(|error| unfit(&error))?;
         let sessions: Vec<Arc<Session>> = fields.get("Sessions").map_err(|error| unfit(&error))?;
         Ok(sessions.into_iter().next())
@@ -160,7 +165,10 @@ pub(crate) fn failed(error: CallError) -> Error {
     match error {
         CallError::Remote(text) if text == "No cluster leader" => Error::NoLeader,
         CallError::Remote(text) if text == "No path to datacenter" => Error::NoPath,
-        CallError::Remote(text) => commands::refusal(&text).map_or(Error::Remote(text), Error::Refused),
+        CallError::Remote(text) => match Exceeded::parse(&text) {
+            Some(limit) => Error::RateLimited(limit),
+            None => commands::refusal(&text).map_or(Error::Remote(text), Error::Refused),
+        },
         error if error.never_sent() => Error::Unreachable(error.to_string()),
         CallError::TimedOut => Error::TimedOut,
         error => Error::Interrupted(error.to_string()),

@@ -257,7 +257,12 @@ mod tests {
     }
 
     fn far() -> RpcClient {
-        RpcClient { pool: Pool::new(PoolLimits::default()), datacenter: "dc1".into(), hold: Duration::ZERO }
+        RpcClient {
+            pool: Pool::new(PoolLimits::default()),
+            datacenter: "dc1".into(),
+            hold: Duration::ZERO,
+            limiter: Default::default(),
+        }
     }
 
     /// Datacenters of which the second has these servers.

@@ -35,6 +35,7 @@ impl Dispatcher {
         let options = msgpack::from_slice(&args).or_else(|_| fields_of(&args)?.read());
         let options: Options = options.unwrap_or_default();
         let method = self.methods.find(name)?;
+        self.server.admit_request(method.name).map_err(|error| error.to_string())?;
         let datacenter = self.datacenter_of(method, &options);
         if *datacenter != *self.far.datacenter {
             return self.relay(method, datacenter, args, &options).await;
@@ -58,7 +59,7 @@ impl Dispatcher {
             match answered {
                 Ok(body) => return Ok(body),
                 // Nothing was done: once more, when somebody leads.
-                Err(Error::NoLeader | Error::Unreachable(_)) if hold.pause().await => {}
+                Err(Error::NoLeader | Error::Unreachable(_)) if !self.server.has_left() && hold.pause().await => {}
                 Err(Error::Unreachable(_)) => return Err(Error::NoLeader.to_string()),
                 Err(Error::Remote(text)) => return Err(text),
                 Err(error) => return Err(error.to_string()),

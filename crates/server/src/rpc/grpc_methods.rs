@@ -127,6 +127,11 @@ impl Service for Dispatcher {
         let (dispatcher, options) = (self.clone(), options(metadata));
         match path {
             SUBSCRIBE if self.streaming => {
+                if let Err(error) = self.server.admit_request(SUBSCRIBE) {
+                    return Box::pin(
+                        async move { Err(Status::new(Code::ResourceExhausted, error.to_string())).into() },
+                    );
+                }
                 let messages: Messages = streaming::subscribe(&self.server, &self.far.datacenter, &message);
                 Box::pin(async { messages.into() })
             }
@@ -155,7 +160,7 @@ impl RpcClient {
         let request = TransferLeaderRequest { id: id.unwrap_or_default().to_owned() }.encode_to_vec();
         let stream = self.pool.grpc(server).await.map_err(|error| Error::Unreachable(error.to_string()))?;
         let calling = call(stream, TRANSFER_LEADER, metadata, &request);
-        let called = tokio::time::timeout(self.hold + super::ask::CALL_WAIT, calling).await;
+        let called = tokio::time::timeout(self.timeout(), calling).await;
         called.map_err(|_| Error::TimedOut)?.map(drop).map_err(|status| match status.code {
             Code::Unavailable => Error::Interrupted(status.message),
             // Compat: this error has no prefix, unlike those of other calls.
@@ -185,7 +190,12 @@ mod tests {
 
     fn dispatcher(streaming: bool) -> Dispatcher {
         let server = Server::start(config(None)).unwrap();
-        let far = RpcClient { pool: Pool::new(PoolLimits::default()), datacenter: "dc1".into(), hold: Duration::ZERO };
+        let far = RpcClient {
+            pool: Pool::new(PoolLimits::default()),
+            datacenter: "dc1".into(),
+            hold: Duration::ZERO,
+            limiter: Default::default(),
+        };
         Dispatcher { server, far, methods: Methods::new(Vec::new()), streaming }
     }
 

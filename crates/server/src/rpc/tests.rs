@@ -122,7 +122,12 @@ async fn guarded() -> Dispatcher {
     let config = Config { acls: Some(DefaultPolicy::Deny), ..config(None) };
     let server = Server::start(config).unwrap();
     server.settle_acls(&Secret::new("root")).await.unwrap();
-    let far = RpcClient { pool: Pool::new(PoolLimits::default()), datacenter: "dc1".into(), hold: Duration::ZERO };
+    let far = RpcClient {
+        pool: Pool::new(PoolLimits::default()),
+        datacenter: "dc1".into(),
+        hold: Duration::ZERO,
+        limiter: Default::default(),
+    };
     let dispatcher = Dispatcher { server, far, methods: Methods::new(Vec::new()), streaming: false };
     for (method, args) in WRITES {
         dispatcher.answer(method, with(args, "root")).await.unwrap_or_else(|error| panic!("{method}: {error}"));

@@ -1,0 +1,60 @@
+//! `server_rejoin_age_max`: a server that has been down for too long does not start.
+//!
+//! Its old peers' addresses may belong to another cluster by now. As in Consul, a running server notes the time in
+//! `server_metadata.json`.
+
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
+use std::{fs, io};
+
+use config::Runtime;
+use serde_json::{Value, json};
+
+use crate::settings;
+
+const FIELD: &str = "last_seen_unix";
+/// Short compared with the smallest `server_rejoin_age_max`, which is six hours.
+const WRITE_INTERVAL: Duration = Duration::from_secs(600);
+
+/// Refuses a server that last ran too long ago. One without the file may start.
+pub fn check(runtime: &Runtime) -> Result<(), String> {
+    let Some(path) = path(runtime) else { return Ok(()) };
+    let shown = path.display();
+    let last_seen = match fs::read(&path) {
+        Ok(json) => serde_json::from_slice::<Value>(&json).ok().and_then(|metadata| metadata[FIELD].as_u64()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        Err(error) => return Err(format!("error reading server metadata: open {shown}: {}", go::reason(&error))),
+    };
+    let last_seen = last_seen
+        .ok_or_else(|| format!("error reading server metadata: {shown} has no {FIELD}; delete it to start"))?;
+    let max = runtime.server_rejoin_age_max;
+    if now_s().saturating_sub(last_seen) <= max.to_std().as_secs() {
+        return Ok(());
+    }
+    Err(format!(
+        "refusing to rejoin cluster because server has been offline for more than the configured \
+         server_rejoin_age_max ({max}) - consider wiping your data dir, or delete only {shown} to start with the old data"
+    ))
+}
+
+/// Keeps the file up to date for as long as the process runs.
+pub fn keep_writing(runtime: &Runtime) {
+    let Some(path) = path(runtime) else { return };
+    let write = move || agent::persist::write_private(&path, json!({ FIELD: now_s() }).to_string().as_bytes());
+    tokio::spawn(async move {
+        while let Ok(written) = tokio::task::spawn_blocking(write.clone()).await {
+            if let Err(error) = written {
+                tracing::warn!(target: "agent", %error, "failed to write server metadata");
+            }
+            tokio::time::sleep(WRITE_INTERVAL).await;
+        }
+    });
+}
+
+fn path(runtime: &Runtime) -> Option<PathBuf> {
+    Some(settings::data_dir(runtime)?.join("server_metadata.json"))
+}
+
+fn now_s() -> u64 {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
+}
