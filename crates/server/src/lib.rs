@@ -9,6 +9,7 @@
 mod answers;
 mod archive;
 pub mod auth_method;
+pub mod ca;
 mod change_times;
 #[cfg(test)]
 mod cluster_tests;
@@ -215,6 +216,7 @@ pub(crate) struct Shared {
     /// What this server copies from the primary datacenter.
     replicated: replication::Replicated,
     mirrors: mirror::Mirrors,
+    ca: ca::Ca,
     /// Held while this server tries to found a cluster.
     founding: tokio::sync::Mutex<()>,
     /// Joined at shutdown.
@@ -408,6 +410,7 @@ impl Server {
             federation: OnceLock::new(),
             replicated: replication::Replicated::default(),
             mirrors: mirror::Mirrors::new(config.mirrors.clone()),
+            ca: ca::Ca::default(),
             founding: tokio::sync::Mutex::new(()),
             thread: Mutex::new(None),
             config,
@@ -685,11 +688,15 @@ impl Server {
         let (state, index) = read.map_err(Error::BadArchive)?;
         if self.has_peers() {
             drop(state);
-            return self.restore_through_the_log(&archive).await;
+            self.restore_through_the_log(&archive).await?;
+        } else {
+            let (answer, restored) = oneshot::channel();
+            self.inbox.send(Request::Restore { state: Box::new(state), archive: index, answer })?;
+            self.await_answer(restored).await??;
         }
-        let (answer, restored) = oneshot::channel();
-        self.inbox.send(Request::Restore { state: Box::new(state), archive: index, answer })?;
-        self.await_answer(restored).await?
+        // The archive may have no certificate authority.
+        self.shared.ca.check.notify_one();
+        Ok(())
     }
 
     /// Where there are other servers, the archive is replicated, and replaces the state of all at the same entry.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use acl::{Authorizer, ForwardedToken};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use state::ca::CaRoots;
 use state::prepared_query::PreparedQueryExecute;
 use state::{Command, Query, Seen};
 use wire::duration::GoDuration;
@@ -56,6 +57,11 @@ pub(super) fn all() -> Vec<Method> {
         run::<endpoint::RaftRemove>(),
         run_as::<endpoint::RaftRemove>("Operator.RaftRemovePeerByAddress"),
         run::<endpoint::TransferLeader>(),
+        run::<crate::ca::ConfigurationGet>(),
+        run::<crate::ca::ConfigurationSet>(),
+        run::<crate::ca::Sign>(),
+        run::<crate::ca::SignIntermediate>(),
+        Method::packed(CaRoots::METHOD, By::AnyServerIfStale, ca_roots),
         query::<state::acl::TokenRead>(),
         query::<state::acl::TokenList>(),
         query::<state::acl::TokenBatchRead>(),
@@ -167,6 +173,11 @@ fn login() -> Method {
         let may: Arc<dyn Authorizer> = Arc::new(ForwardedToken::refusing(call.options.token.clone()));
         call.server.run(call.read::<Login>()?, &may).await
     })
+}
+
+async fn ca_roots(call: Call) -> Result<Vec<u8>, Error> {
+    let answer = call.server.ca_roots(&call.options.read_options()).await?;
+    pack_answer(&CaRoots {}, answer, &call.datacenter).map_err(|error| unreadable(&error))
 }
 
 async fn renew(call: Call) -> Result<Vec<u8>, Error> {

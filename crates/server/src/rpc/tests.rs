@@ -194,7 +194,8 @@ async fn no_method_tells_or_does_what_a_token_does_not_allow() {
             "TokenID": "zqx", "TokenIDType": "secret", "IncludeLocal": true, "IncludeGlobal": true}}"#
     );
     let mut telling = 0;
-    for method in dispatcher.methods.queries() {
+    // Roots are public.
+    for method in dispatcher.methods.queries().into_iter().filter(|method| *method != "ConnectCA.Roots") {
         let holds_mark = |answer: &Answered| {
             answer.as_ref().is_ok_and(|body| body.windows(MARK.len()).any(|window| window == MARK.as_bytes()))
         };
