@@ -6,6 +6,7 @@
 //! - The catalog follows: at once by notice, and by comparison if a notice was lost.
 //! - A check that is gone runs no more.
 
+mod ca;
 mod cache;
 mod central;
 pub mod check;
@@ -44,6 +45,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 
+pub use crate::ca::{LeafRequest, LeafSubject, Watched};
 pub use crate::cache::{CacheControl, Cached};
 pub use crate::check::running::Counts;
 pub use crate::client::Servers;
@@ -85,6 +87,7 @@ struct Shared {
     persist: Persist,
     tokens: tokens::Tokens,
     events: Events,
+    certificates: ca::Certificates,
     /// Set once the pools are entered.
     pools: OnceLock<Arc<Pools>>,
     /// A member came, went or changed.
@@ -120,6 +123,7 @@ impl Agent {
             definitions: Mutex::default(),
             runners,
             events: Events::default(),
+            certificates: ca::Certificates::default(),
             pools: OnceLock::new(),
             servers_changed: Notify::new(),
             server_up: Notify::new(),

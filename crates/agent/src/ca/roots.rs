@@ -1,0 +1,79 @@
+//! Follows the trusted roots with a blocking query.
+//!
+//! Always true: the last known roots stay available while no server can be reached.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use acl::{AllowAll, Authorizer};
+use server::{Answer, Error, ReadMode, ReadOptions};
+use state::Index;
+use state::ca::{CaRoots, Roots};
+use tokio::sync::watch;
+
+use super::{Latest, Watched, publish, schedule};
+use crate::{Agent, Cluster};
+
+/// A server that answers blocking queries at once must not make this agent spin.
+const UNCHANGED_PAUSE: Duration = Duration::from_millis(100);
+
+impl Agent {
+    /// The roots of this datacenter.
+    #[must_use]
+    pub fn watch_roots(&self) -> Watched<Roots> {
+        self.shared.certificates.roots.get_or_init(|| self.follow_roots(self.cluster().clone())).clone()
+    }
+
+    pub(super) fn follow_roots(&self, cluster: Cluster) -> Watched<Roots> {
+        let (agent, (sender, receiver)) = (self.clone(), watch::channel(None));
+        tokio::spawn(async move {
+            tokio::select! {
+                () = follow(&cluster, &sender) => {}
+                () = sender.closed() => {}
+                () = agent.stopped() => {}
+            }
+        });
+        receiver
+    }
+}
+
+impl Cluster {
+    /// Call this before reading [`CaRoots`]. On a server, it does what the RPC method does for other agents.
+    pub async fn await_ca(&self) -> Result<(), Error> {
+        match self.server() {
+            Some(server) => server.await_ca().await,
+            None => Ok(()),
+        }
+    }
+
+    /// The roots of any server, once their index is above `known`.
+    pub(super) async fn roots(&self, known: Index) -> Result<Answer<Roots>, Error> {
+        self.await_ca().await?;
+        let options = ReadOptions::blocking(known, None, ReadMode::Stale, &mut rand::rng());
+        self.read(&CaRoots {}, &options, &(Arc::new(AllowAll) as Arc<dyn Authorizer>)).await
+    }
+}
+
+async fn follow(cluster: &Cluster, sender: &watch::Sender<Latest<Roots>>) {
+    let (mut known, mut failures) = (Index(0), 0);
+    loop {
+        match cluster.roots(known).await {
+            Ok(Answer { answer, meta }) => {
+                publish(sender, Ok(Arc::new(answer)));
+                if meta.index == known {
+                    tokio::time::sleep(UNCHANGED_PAUSE).await;
+                }
+                (known, failures) = (meta.index, 0);
+            }
+            Err(error) => {
+                tracing::debug!(target: "agent.leaf-certs", %error, "failed to read the CA roots");
+                if !matches!(*sender.borrow(), Some(Ok(_))) {
+                    publish(sender, Err(error));
+                }
+                (known, failures) = (Index(0), failures + 1);
+                tokio::time::sleep(schedule::retry(failures, rand::random())).await;
+                cluster.any_server().await;
+            }
+        }
+    }
+}
