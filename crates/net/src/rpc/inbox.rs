@@ -12,6 +12,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::time::{Instant, timeout_at};
+use wire::msgpack::ValueScanner;
 use wire::rpc::{Extent, MessageScanner};
 
 /// Buffer size for a new message: most calls fit.
@@ -89,6 +90,8 @@ pub(super) enum NoMessage {
     Io(io::Error),
     #[error("malformed message: {0}")]
     Malformed(wire::msgpack::Error),
+    #[error("request header exceeds limits.rpc_max_header_bytes ({0})")]
+    LongHeader(usize),
     #[error("message came too slowly")]
     Late,
     /// All inboxes together hold too many bytes.
@@ -106,11 +109,22 @@ pub(super) struct Inbox {
     buffer: BytesMut,
     scanner: MessageScanner,
     share: Share,
+    header_max: usize,
 }
 
 impl Inbox {
     pub(super) fn new(budget: Budget) -> Inbox {
-        Inbox { buffer: BytesMut::new(), scanner: MessageScanner::new(), share: Share { budget, mine: 0 } }
+        Inbox {
+            buffer: BytesMut::new(),
+            scanner: MessageScanner::new(),
+            share: Share { budget, mine: 0 },
+            header_max: usize::MAX,
+        }
+    }
+
+    /// Refuses a message as soon as its header is longer than this.
+    pub(super) fn with_header_max(self, header_max: usize) -> Inbox {
+        Inbox { header_max, ..self }
     }
 
     /// Whether nothing of the next message has arrived.
@@ -127,6 +141,9 @@ impl Inbox {
     ) -> Result<Message, NoMessage> {
         let mut begun = None;
         loop {
+            if self.buffer.get(..self.header_max).is_some_and(|start| ValueScanner::new().advance(start) == Ok(None)) {
+                return Err(NoMessage::LongHeader(self.header_max));
+            }
             if let Some(extent) = self.scanner.advance(&self.buffer).map_err(NoMessage::Malformed)? {
                 return Ok(self.take(extent));
             }

@@ -4,12 +4,18 @@
 //! Always true: a call has a stream to itself from its first byte to the last of its answer; a stream goes back only
 //! when the answer was whole, so a call that is dropped, late or broken closes its stream; an error says whether the call
 //! can have been heard; an address that cannot be reached is not dialled at every call.
+//!
+//! Compat: servers of Consul 2.0.4 and later close a stream that is idle for `rpc_handshake_timeout` (5 s). A call that
+//! crosses that close fails just like one that was executed and lost its answer, so a write could not be repeated safely.
+//! The pool avoids the race instead: it reuses a stream only within [`PoolLimits::stream_reuse`].
+//!
 //! Not here: which address to ask, and whether to ask again.
 
 use std::collections::HashMap;
 use std::fmt;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,8 +23,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpSocket;
-use tokio::sync::{Semaphore, mpsc, oneshot};
-use tokio::time::{Instant, timeout_at};
+use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
+use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::debug;
 use wire::msgpack;
@@ -47,6 +53,8 @@ const FOR_EVER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 const LEAVING_MAX: usize = 64;
 /// Wishes for a stream that a session has not come to.
 const WISHES: usize = 64;
+/// How often streams that are too old for reuse are closed. Consul logs an error if it has to close them itself.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What a pool allows itself.
 #[derive(Clone, Copy, Debug)]
@@ -58,6 +66,8 @@ pub struct PoolLimits {
     pub calls_per_session: usize,
     /// Streams that are kept on one session while no call uses them.
     pub idle_streams: usize,
+    /// A stream is reused only this long after its last call was sent. The server's idle timer starts later than that.
+    pub stream_reuse: Duration,
     /// How long a session is kept that no call uses. It goes with the next beat of `keep_alive` after that.
     pub idle_session: Duration,
     /// As in [`super::Limits`].
@@ -73,6 +83,7 @@ impl Default for PoolLimits {
             source: None,
             calls_per_session: 2048,
             idle_streams: 32,
+            stream_reuse: Duration::from_millis(100),
             idle_session: Duration::from_secs(120),
             keep_alive: Duration::from_secs(30),
             keep_alive_timeout: Duration::from_secs(10),
@@ -198,13 +209,14 @@ impl Pool {
         let Ok(_room) = timeout_at(deadline, room).await.map_err(|_| busy())? else {
             return Err(CallError::Closed { never_sent: true });
         };
-        let conversation = match &mut lease.conversation {
+        let conversation = match lease.link.reusable(self.shared.limits.stream_reuse) {
             Some(conversation) => conversation,
-            none => match timeout_at(deadline, lease.link.open()).await.map_err(|_| busy())? {
-                Some(stream) => none.insert(Conversation::new(stream, self.shared.budget.clone())),
+            None => match timeout_at(deadline, lease.link.open()).await.map_err(|_| busy())? {
+                Some(stream) => Conversation::new(stream, self.shared.budget.clone()),
                 None => return Err(CallError::Closed { never_sent: true }),
             },
         };
+        let conversation = lease.conversation.insert(conversation);
         timeout_at(deadline, conversation.ask(method, args)).await.map_err(|_| busy())??;
         let answer = timeout_at(deadline, conversation.answer()).await.map_err(|_| CallError::TimedOut)??;
         lease.link.proven(&self.shared, address);
@@ -350,6 +362,8 @@ struct Link {
     wishes: mpsc::Sender<oneshot::Sender<MuxStream>>,
     /// Calls that may still begin.
     room: Arc<Semaphore>,
+    /// Notified when a stream becomes idle.
+    returned: Notify,
     // Held for moments between which nothing waits.
     state: Mutex<LinkState>,
 }
@@ -372,6 +386,7 @@ impl Link {
         let link = Arc::new(Link {
             wishes,
             room: Arc::new(Semaphore::new(limits.calls_per_session)),
+            returned: Notify::new(),
             state: Mutex::new(LinkState {
                 alive: true,
                 proven: false,
@@ -419,12 +434,14 @@ impl Link {
         over: CancellationToken,
     ) -> String {
         let mut wish: Option<oneshot::Sender<MuxStream>> = None;
+        let mut sweep = pin!(self.sweep(limits.stream_reuse));
         loop {
             tokio::select! {
                 () = over.cancelled() => {
                     session.close().await;
                     return "shut down".to_owned();
                 }
+                () = &mut sweep => sweep.set(self.sweep(limits.stream_reuse)),
                 next = wished.recv(), if wish.is_none() => wish = next,
                 happening = session.next(wish.is_some()) => match happening {
                     Happening::New(stream) => {
@@ -444,6 +461,27 @@ impl Link {
                 },
             }
         }
+    }
+
+    /// Waits until a stream has been idle for a while, then closes those that are too old for reuse.
+    async fn sweep(&self, reuse: Duration) {
+        self.returned.notified().await;
+        sleep(SWEEP_INTERVAL).await;
+        for mut conversation in self.state.lock().idle.extract_if(.., |idle| idle.sent.elapsed() >= reuse) {
+            conversation.stream.end();
+        }
+    }
+
+    /// The idle stream that was used last, unless the server might close it before a call arrives.
+    fn reusable(&self, reuse: Duration) -> Option<Conversation> {
+        let mut state = self.state.lock();
+        while let Some(mut conversation) = state.idle.pop() {
+            if conversation.sent.elapsed() < reuse && conversation.stream.is_quiet() {
+                return Some(conversation);
+            }
+            conversation.stream.end();
+        }
+        None
     }
 
     /// Whether it was not used for long, in which case it will not be.
@@ -468,12 +506,7 @@ impl Link {
             return None;
         }
         state.calls += 1;
-        // The one used last: the others grow old and go.
-        let mut conversation = state.idle.pop();
-        while conversation.as_mut().is_some_and(|conversation| !conversation.stream.is_quiet()) {
-            conversation = state.idle.pop();
-        }
-        Some(Lease { link: Arc::clone(self), conversation, idle_streams: limits.idle_streams })
+        Some(Lease { link: Arc::clone(self), conversation: None, idle_streams: limits.idle_streams })
     }
 
     /// A new stream; `None` if the session is over.
@@ -504,10 +537,11 @@ impl Drop for Lease {
         let mut state = self.link.state.lock();
         state.calls -= 1;
         state.used = Instant::now();
-        let Some(Conversation { mut stream, inbox, calls, at }) = self.conversation.take() else { return };
+        let Some(Conversation { mut stream, inbox, calls, sent, at }) = self.conversation.take() else { return };
         match at {
             Between::Calls if state.alive && state.idle.len() < self.idle_streams && inbox.is_empty() => {
-                state.idle.push(Conversation { stream, inbox, calls, at });
+                state.idle.push(Conversation { stream, inbox, calls, sent, at });
+                self.link.returned.notify_one();
             }
             Between::Calls | Between::CallAndEnd => stream.end(),
             // Compat: a reset stream is an error in the reference's log and its metrics, an ended one is not. But who
@@ -528,6 +562,8 @@ struct Conversation {
     inbox: Inbox,
     /// The number of the last call.
     calls: u64,
+    /// When the last call was sent.
+    sent: Instant,
     at: Between,
 }
 
@@ -544,12 +580,13 @@ enum Between {
 
 impl Conversation {
     fn new(stream: MuxStream, budget: Budget) -> Conversation {
-        Conversation { stream, inbox: Inbox::new(budget), calls: 0, at: Between::Calls }
+        Conversation { stream, inbox: Inbox::new(budget), calls: 0, sent: Instant::now(), at: Between::Calls }
     }
 
     /// Sends a call. One that is not whole is not acted on.
     async fn ask(&mut self, method: &str, args: &[u8]) -> Result<(), CallError> {
         self.calls += 1;
+        self.sent = Instant::now();
         let header = RequestHeader { service_method: method.to_owned(), seq: self.calls };
         let mut request = Vec::with_capacity(64 + method.len() + args.len());
         msgpack::write_to(&mut request, &header).map_err(|_| CallError::Closed { never_sent: true })?;

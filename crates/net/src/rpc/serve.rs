@@ -60,6 +60,8 @@ pub struct Limits {
     pub handshake_timeout: Duration,
     /// `limits.rpc_max_conns_per_client`: connections of one address. Zero is any number.
     pub connections_per_client: usize,
+    /// `limits.rpc_max_header_bytes`: the header of a call, which holds its method and its number.
+    pub header_max: usize,
     /// Connections of all addresses together.
     pub connections: usize,
     /// Streams of one session. A client agent has one for each query that blocks.
@@ -83,6 +85,7 @@ impl Default for Limits {
         Limits {
             handshake_timeout: Duration::from_secs(5),
             connections_per_client: 100,
+            header_max: 512,
             connections: share_of_open_files(OPEN_FILES_DIVISOR),
             streams_per_session: 4096,
             buffered_max: 4 * wire::rpc::MAX_MESSAGE,

@@ -18,6 +18,7 @@ use super::{BoxedStream, CallError, Handler, Limits, Pool, PoolLimits, serve};
 use crate::tls::rpc::Policy;
 
 mod hostile;
+mod idle_streams;
 mod tls;
 
 /// No test waits longer for anything.
@@ -319,4 +320,18 @@ async fn a_connection_can_be_one_conversation() {
     timeout(PATIENCE, stream.read_exact(&mut got)).await.unwrap().unwrap();
     assert_eq!(got, want);
     port.close().await;
+}
+
+#[tokio::test]
+async fn headers_are_limited_but_not_bodies() {
+    let (long_name, long_body) = ("x".repeat(600), body(&"x".repeat(600)));
+    let port = Port::open(Limits::default()).await;
+    let pool = pool();
+    assert_eq!(pool.call(port.address, "Test.Echo", long_body.clone(), PATIENCE).await.unwrap(), long_body);
+    let refused = pool.call(port.address, &long_name, body(""), PATIENCE).await;
+    assert_eq!(refused, Err(CallError::Closed { never_sent: false }));
+    assert_eq!(port.answers.calls.load(Ordering::SeqCst), 1);
+
+    let generous = Port::open(Limits { header_max: 1024, ..Limits::default() }).await;
+    assert!(matches!(pool.call(generous.address, &long_name, body(""), PATIENCE).await, Err(CallError::Remote(_))));
 }
