@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use state::Error;
-use state::catalog::{Locality, NodeService, Proxy, ServiceAddress, ServiceConnect, Weights, faults, faults_text};
+use state::catalog::{
+    Locality, NodeService, Proxy, ServiceAddress, ServiceConnect, ServicePort, Weights, faults, faults_text,
+};
 
 use crate::check::Status;
 use crate::check::definition::CheckType;
@@ -27,6 +29,7 @@ pub struct ServiceDefinition {
     pub tagged_addresses: BTreeMap<String, ServiceAddress>,
     pub meta: BTreeMap<String, String>,
     pub port: i64,
+    pub ports: Vec<ServicePort>,
     pub socket_path: String,
     pub check: Option<CheckType>,
     #[serde(deserialize_with = "check_types")]
@@ -60,6 +63,8 @@ fn check_types<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Vec<
 
 /// Metadata keys with this prefix are the agent's own.
 const RESERVED_META: &str = "consul-";
+/// The longest DNS label.
+const LABEL_BYTES_MAX: usize = 63;
 
 impl ServiceDefinition {
     /// Returns the errors that the reference returns before it registers a service over the API.
@@ -80,6 +85,9 @@ impl ServiceDefinition {
         }
         self.validate_checks("check")?;
         if let Some(sidecar) = self.connect.as_ref().and_then(|connect| connect.sidecar_service.as_deref()) {
+            if !self.ports.is_empty() {
+                return Err(Error::invalid("MultiPort cannot be used with Consul Connect."));
+            }
             sidecar.validate_checks("check in sidecar_service")?;
         }
         self.sidecar().map(drop)
@@ -108,6 +116,23 @@ impl ServiceDefinition {
         Ok(())
     }
 
+    /// A warning for each port whose name is no DNS label.
+    pub fn port_warnings(&self) -> impl Iterator<Item = String> {
+        self.ports.iter().filter_map(|ServicePort { name, .. }| {
+            let reason = if !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
+                "invalid characters. Valid characters include all alpha-numerics and dashes"
+            } else if name.len() > LABEL_BYTES_MAX {
+                "it being too long. Valid lengths are between 1 and 63 bytes"
+            } else {
+                return None;
+            };
+            Some(format!(
+                "Service {:?} port name {name:?} will not be discoverable via DNS due to {reason}.",
+                self.name
+            ))
+        })
+    }
+
     /// The checks of `check` and `checks`, in this order.
     pub fn all_checks(&self) -> impl Iterator<Item = &CheckType> {
         self.check.iter().filter(|check| !check.is_empty()).chain(&self.checks)
@@ -130,6 +155,7 @@ impl ServiceDefinition {
             tagged_addresses: Some(self.tagged_addresses.clone()).filter(|addresses| !addresses.is_empty()),
             meta: Some(self.meta.clone()).filter(|meta| !meta.is_empty()),
             port: self.port,
+            ports: self.ports.clone(),
             socket_path: self.socket_path.clone(),
             weights: Some(self.weights.clone().unwrap_or(Weights { passing: 1, warning: 1 })),
             enable_tag_override: self.enable_tag_override,

@@ -202,10 +202,10 @@ fn unknown_keys_are_all_told() {
     refuses("zork = 1", "failed to parse f.hcl: 1 error occurred:\n\t* invalid config key zork\n\n");
     refuses(
         "zork = 1 ports { foo = 1 } service { name=\"x\" bar=\"y\" check { q = 1 } proxy { config { a = 1 } zz=1 } } \
-         services = [{Name=\"a\", Ports={}}]",
+         services = [{Name=\"a\", Doors={}}]",
         "failed to parse f.hcl: 6 errors occurred:\n\t* invalid config key ports.foo\n\t* invalid config key \
          service.check.q\n\t* invalid config key service.proxy.zz\n\t* invalid config key service.bar\n\t* invalid \
-         config key services[0].Ports\n\t* invalid config key zork\n\n",
+         config key services[0].Doors\n\t* invalid config key zork\n\n",
     );
 }
 

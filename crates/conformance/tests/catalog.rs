@@ -32,7 +32,7 @@ fn a_service_row_joins_node_and_service() {
             "TaggedAddresses": {"wan": "1.2.3.4"}, "NodeMeta": {"k": "v"}, "ServiceKind": "",
             "ServiceID": service, "ServiceName": service, "ServiceTags": ["b", "A"], "ServiceAddress": "",
             "ServiceWeights": {"Passing": 1, "Warning": 1}, "ServiceMeta": {"x": "y"}, "ServicePort": 80,
-            "ServiceSocketPath": "", "ServiceEnableTagOverride": false,
+            "ServicePorts": null, "ServiceSocketPath": "", "ServiceEnableTagOverride": false,
             "ServiceProxy": {"Mode": "", "MeshGateway": {}, "Expose": {}}, "ServiceConnect": {},
             "ServiceLocality": null, "CreateIndex": index, "ModifyIndex": index}])
     );

@@ -76,6 +76,7 @@ pub fn checked(mut loaded: Loaded) -> Result<Loaded, String> {
         let body = written.body();
         let statuses = body["Checks"].as_array().into_iter().flatten().filter_map(|check| check["Status"].as_str());
         warnings.extend(statuses.filter_map(status_fault).map(|fault| format!("service {name:?}: {fault}")));
+        warnings.extend(definition.port_warnings());
         // Compat: the API refuses such an address, a file may have it.
         if matches!(definition.address.as_str(), "0.0.0.0" | "::" | "[::]") {
             warnings.push(format!(

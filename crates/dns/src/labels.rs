@@ -76,11 +76,12 @@ impl Labels {
     }
 }
 
-/// The datacenter or peer to look in.
+/// The datacenter or peer to look in, and the port to look for.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Place<'a> {
     pub(crate) datacenter: Option<&'a str>,
     pub(crate) peer: Option<&'a str>,
+    pub(crate) port: Option<&'a str>,
 }
 
 /// The object to look up.
@@ -169,7 +170,7 @@ fn query_name(labels: &Labels, parts: usize) -> &str {
     }
 }
 
-/// Parses nothing, `<datacenter>`, or pairs that are either `<datacenter>.dc` or `<peer>.peer`, but not both.
+/// Parses nothing, `<datacenter>`, or pairs: `<name>.port`, and either `<datacenter>.dc` or `<peer>.peer`.
 fn place(labels: &Labels, from: usize) -> Option<Place<'_>> {
     let mut place = Place::default();
     match labels.len() - from {
@@ -180,6 +181,7 @@ fn place(labels: &Labels, from: usize) -> Option<Place<'_>> {
                 match labels.at(index + 1) {
                     "dc" => place.datacenter = Some(labels.at(index)),
                     "peer" => place.peer = Some(labels.at(index)),
+                    "port" => place.port = Some(labels.at(index)),
                     _ => return None,
                 }
             }
@@ -245,9 +247,9 @@ mod tests {
         assert_eq!(parse(&Labels::new(&name, 1), srv), expected, "{below_zone}");
     }
 
-    const HERE: Place<'static> = Place { datacenter: None, peer: None };
-    const DC: Place<'static> = Place { datacenter: Some("dc1"), peer: None };
-    const PEER: Place<'static> = Place { datacenter: None, peer: Some("east") };
+    const HERE: Place<'static> = Place { datacenter: None, peer: None, port: None };
+    const DC: Place<'static> = Place { datacenter: Some("dc1"), peer: None, port: None };
+    const PEER: Place<'static> = Place { datacenter: None, peer: Some("east"), port: None };
 
     #[test]
     fn names_say_what_is_looked_for() {

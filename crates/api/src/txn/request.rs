@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use state::Index;
-use state::catalog::{Locality, Node, NodeService, Proxy, ServiceAddress, ServiceConnect, Weights};
+use state::catalog::{Locality, Node, NodeService, Proxy, ServiceAddress, ServiceConnect, ServicePort, Weights};
 use state::health::{Definition, HealthCheck};
 use state::kv::Octets;
 
@@ -140,6 +140,7 @@ pub(super) struct SentService {
     tags: Vec<String>,
     meta: Option<BTreeMap<String, String>>,
     port: i64,
+    ports: Vec<ServicePort>,
     address: String,
     socket_path: String,
     tagged_addresses: Option<BTreeMap<String, ServiceAddress>>,
@@ -173,6 +174,8 @@ struct SentWeights {
 impl From<SentService> for NodeService {
     fn from(sent: SentService) -> NodeService {
         let weights = Weights { passing: sent.weights.passing, warning: sent.weights.warning };
+        // A client may send back what it has read, which shows the default port in `Port` too.
+        let repeats_default = sent.ports.iter().any(|port| port.default && port.port == sent.port);
         NodeService {
             kind: sent.kind,
             id: sent.id,
@@ -181,7 +184,8 @@ impl From<SentService> for NodeService {
             address: sent.address,
             tagged_addresses: sent.tagged_addresses,
             meta: sent.meta,
-            port: sent.port,
+            port: if repeats_default { 0 } else { sent.port },
+            ports: sent.ports,
             socket_path: sent.socket_path,
             weights: Some(weights).filter(|weights| weights.passing != 0 || weights.warning != 0),
             enable_tag_override: sent.enable_tag_override,

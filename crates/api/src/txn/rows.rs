@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use state::Index;
-use state::catalog::{Locality, NodeService, Proxy, ServiceAddress, ServiceConnect, Weights};
+use state::catalog::{Locality, NodeService, Proxy, ServiceAddress, ServiceConnect, ServicePort, Weights};
 use state::health::{Definition, HealthCheck};
 
 /// `structs.NodeService`.
@@ -25,6 +25,8 @@ pub(super) struct KeptService<'a> {
     meta: Option<&'a BTreeMap<String, String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     port: Option<i64>,
+    #[serde(skip_serializing_if = "<[ServicePort]>::is_empty")]
+    ports: &'a [ServicePort],
     #[serde(skip_serializing_if = "str::is_empty")]
     socket_path: &'a str,
     weights: Option<&'a Weights>,
@@ -49,6 +51,7 @@ impl<'a> KeptService<'a> {
             tagged_addresses: service.tagged_addresses.as_ref(),
             meta: service.meta.as_ref(),
             port: Some(service.port).filter(|port| *port != 0),
+            ports: &service.ports,
             socket_path: &service.socket_path,
             weights: service.weights.as_ref(),
             enable_tag_override: service.enable_tag_override,

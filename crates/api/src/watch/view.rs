@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use state::catalog::ServicePort;
 
 use crate::kv::cli::Entry;
 use crate::watch::{Cursor, Reply, Subject};
@@ -113,6 +114,8 @@ struct Service {
     tags: Option<Vec<String>>,
     meta: Option<BTreeMap<String, String>>,
     port: i64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    ports: Vec<ServicePort>,
     address: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     socket_path: String,

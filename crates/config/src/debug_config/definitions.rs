@@ -74,6 +74,7 @@ fn service_members(given: Value) -> Value {
             "Meta": {},
             "Name": "",
             "Port": 0,
+            "Ports": [],
             "Proxy": null,
             "SocketPath": "",
             "TaggedAddresses": {},
@@ -83,6 +84,7 @@ fn service_members(given: Value) -> Value {
         given,
     );
     change_each(&mut shown["Checks"], service_check);
+    change_each(&mut shown["Ports"], |port| filled(json!({"Default": false, "Name": "", "Port": 0}), port));
     change(&mut shown["Proxy"], proxy);
     change(&mut shown["Connect"], |connect| {
         let mut shown = filled(json!({"Native": false, "PeerMeta": null, "SidecarService": null}), connect);

@@ -12,6 +12,7 @@ pub static SERVICE: Schema = Schema {
         Key::of("tagged_addresses", Shape::SectionMap(&SERVICE_ADDRESS)),
         text_map("meta"),
         integer("port"),
+        sections("ports", &PORT),
         text("socket_path"),
         whole("check", &CHECK),
         sections("checks", &CHECK),
@@ -21,6 +22,7 @@ pub static SERVICE: Schema = Schema {
         whole("proxy", &PROXY),
         whole("connect", &CONNECT),
         whole("locality", &LOCALITY),
+        Key::of("ai", Shape::Free),
     ],
 };
 
@@ -65,6 +67,8 @@ pub static CHECK: Schema = Schema {
 
 static SERVICE_ADDRESS: Schema = Schema { keys: &[text("address"), integer("port")] };
 
+static PORT: Schema = Schema { keys: &[text("name"), integer("port"), boolean("default")] };
+
 static WEIGHTS: Schema = Schema { keys: &[integer("passing"), integer("warning")] };
 
 pub(super) static LOCALITY: Schema = Schema { keys: &[text("region"), text("zone")] };
@@ -96,6 +100,7 @@ static UPSTREAM: Schema = Schema {
         text("destination_partition"),
         text("destination_peer"),
         text("destination_name"),
+        text("destination_port"),
         text("datacenter"),
         text("local_bind_address"),
         integer("local_bind_port"),

@@ -26,11 +26,9 @@ impl<R: Rng> Answerer<'_, R> {
             return (Err(Miss::Name), true);
         };
         let result = match lookup {
-            Lookup::Service { service, tag, place } => {
-                self.service(asked, place.datacenter, by_tag(service, tag, place), found)
-            }
-            Lookup::Connect { service, place } => self.service(asked, place.datacenter, mesh(service), found),
-            Lookup::Ingress { service, place } => self.service(asked, place.datacenter, ingress(service), found),
+            Lookup::Service { service, tag, place } => self.service(asked, place, by_tag(service, tag, place), found),
+            Lookup::Connect { service, place } => self.service(asked, place, mesh(service), found),
+            Lookup::Ingress { service, place } => self.service(asked, place, ingress(service), found),
             // Nothing has a virtual address here. Compat: no error, and no SOA record either.
             Lookup::Virtual { .. } => Ok(()),
             Lookup::Node { node, place } => self.node(asked, node, place, found),

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use domain::base::Name;
@@ -60,14 +61,17 @@ impl<R: Rng> Answerer<'_, R> {
     pub(super) fn service(
         &mut self,
         asked: Asked<'_>,
-        datacenter: Option<&str>,
+        place: Place<'_>,
         query: ServiceQuery,
         found: &mut Found,
     ) -> Result<(), Miss> {
         let query = healthy(query, self.settings());
-        let (context, datacenter) = (self.context, self.elsewhere(datacenter));
+        let (context, datacenter) = (self.context, self.elsewhere(place.datacenter));
         let known = context.ask_in(datacenter, &query).map_err(|wanted| self.missed(wanted))?;
         let mut instances = known.answer;
+        if let (Some(name), Rtype::SRV) = (place.port, asked.question.rtype) {
+            select_port(&mut instances, name);
+        }
         instances.shuffle(self.rng);
         let ttl_s = self.settings().service_ttl.of(&query.0.service_name);
         let result = self.instances(asked, &instances, ttl_s, found);
@@ -167,7 +171,7 @@ impl<R: Rng> Answerer<'_, R> {
         let mut given = HashSet::with_capacity(instances.len());
         for instance in instances {
             let (node, service) = (&*instance.node, &*instance.service);
-            if !given.insert((&node.node, &service.address, service.port)) {
+            if !given.insert((&node.node, &service.address, service.default_port())) {
                 continue;
             }
             let node_name = name::below(&[&node.node, "node", &node.datacenter], zone);
@@ -192,7 +196,7 @@ impl<R: Rng> Answerer<'_, R> {
                 owner: asked.question.name.clone(),
                 ttl_s,
                 // Compat: both are cut to their width.
-                content: Content::Srv { weight: weight(instance) as u16, port: service.port as u16, target },
+                content: Content::Srv { weight: weight(instance) as u16, port: service.default_port() as u16, target },
             });
             found.additional.append(&mut aside);
             if let Some(owner) = node_name.filter(|_| self.settings().enable_additional_node_meta_txt) {
@@ -217,6 +221,15 @@ impl<R: Rng> Answerer<'_, R> {
         }
         records
     }
+}
+
+/// Keeps the instances that have a port of this name, and makes it their port.
+fn select_port(instances: &mut Vec<CheckServiceNode>, name: &str) {
+    instances.retain_mut(|instance| {
+        let Some(port) = instance.service.port_named(name) else { return false };
+        Arc::make_mut(&mut instance.service).port = port;
+        true
+    });
 }
 
 fn at(owner: Option<&Name<Bytes>>, ttl_s: u32, ip: IpAddr) -> Vec<Record> {

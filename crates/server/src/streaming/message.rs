@@ -211,6 +211,18 @@ pub(super) struct NodeService {
     pub peer_name: String,
     #[prost(message, optional, tag = "19")]
     pub locality: Option<Locality>,
+    #[prost(message, repeated, tag = "20")]
+    pub ports: Vec<ServicePort>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct ServicePort {
+    #[prost(int32, tag = "1")]
+    pub port: i32,
+    #[prost(string, tag = "2")]
+    pub name: String,
+    #[prost(bool, tag = "3")]
+    pub is_default: bool,
 }
 
 /// Ports and weights have 32 bits on the wire, as they have in use.
@@ -230,7 +242,16 @@ impl From<&catalog::NodeService> for NodeService {
             tags: service.tags.clone(),
             address: service.address.clone(),
             meta: service.meta.clone().unwrap_or_default(),
-            port: narrow(service.port),
+            port: narrow(service.default_port()),
+            ports: service
+                .ports
+                .iter()
+                .map(|named| ServicePort {
+                    port: narrow(named.port),
+                    name: named.name.clone(),
+                    is_default: named.default,
+                })
+                .collect(),
             weights: service
                 .weights
                 .as_ref()

@@ -171,7 +171,7 @@ impl Record for NodeService {
             "Address" => Value::Str(&self.address),
             "TaggedAddresses" => Value::map(self.tagged_addresses.as_ref()),
             "Meta" => Value::map(self.meta.as_ref()),
-            "Port" => Value::Int(self.port),
+            "Port" => Value::Int(self.default_port()),
             "SocketPath" => Value::Str(&self.socket_path),
             "Weights" => self.weights.as_ref().map_or(Value::Nil, |weights| Value::Struct(weights)),
             "EnableTagOverride" => Value::Bool(self.enable_tag_override),

@@ -22,6 +22,7 @@ pub(crate) mod index;
 mod node;
 mod overview;
 mod permit;
+mod port;
 mod proxy;
 mod query;
 mod register;
@@ -42,6 +43,7 @@ pub(crate) use self::node::fold;
 pub use self::node::{Locality, Node, StringMap, meta_matches};
 pub use self::overview::{CatalogSummary, HealthSummary, InternalCatalogOverview};
 pub use self::permit::{Permit, Records};
+pub use self::port::ServicePort;
 pub use self::proxy::{
     AccessLogs, Expose, ExposePath, MeshGateway, Proxy, ServiceConnect, TransparentProxy, Upstream, faults, faults_text,
 };

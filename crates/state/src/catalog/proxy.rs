@@ -185,6 +185,7 @@ pub fn faults(service: &NodeService, for_agent: bool) -> Vec<String> {
     if service.connect.native && service.port == 0 && service.socket_path.is_empty() {
         faults.push("Port or SocketPath must be set for a Connect native service.".into());
     }
+    super::port::faults(service, &mut faults);
     faults
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::node::{Locality, Node, StringMap};
+use super::port::{self, ServicePort};
 use super::proxy::{Proxy, ServiceConnect};
 use super::service::{NodeService, ServiceAddress, Weights};
 use super::table::Instance;
@@ -66,7 +67,8 @@ impl Serialize for ServiceNode {
             service_weights: service.weights.as_ref().unwrap_or(&ONE_EACH),
             // Compat: never null in this shape.
             service_meta: service.meta.as_ref().unwrap_or(&NO_META),
-            service_port: service.port,
+            service_port: service.default_port(),
+            service_ports: Some(&service.ports[..]).filter(|ports| !ports.is_empty()),
             service_socket_path: &service.socket_path,
             service_enable_tag_override: service.enable_tag_override,
             service_proxy: &service.proxy,
@@ -102,6 +104,7 @@ impl<'de> Deserialize<'de> for ServiceNode {
             tagged_addresses: flat.service_tagged_addresses,
             meta: flat.service_meta,
             port: flat.service_port,
+            ports: flat.service_ports,
             socket_path: flat.service_socket_path,
             weights: flat.service_weights,
             enable_tag_override: flat.service_enable_tag_override,
@@ -141,6 +144,7 @@ struct Flat<'a> {
     service_weights: &'a Weights,
     service_meta: &'a StringMap,
     service_port: i64,
+    service_ports: Option<&'a [ServicePort]>,
     service_socket_path: &'a str,
     service_enable_tag_override: bool,
     service_proxy: &'a Proxy,
@@ -172,6 +176,7 @@ struct OwnedFlat {
     service_weights: Option<Weights>,
     service_meta: Option<StringMap>,
     service_port: i64,
+    service_ports: Vec<ServicePort>,
     service_socket_path: String,
     service_enable_tag_override: bool,
     service_proxy: Proxy,
@@ -188,6 +193,7 @@ struct OwnedFlat {
 #[serde(default, rename_all = "PascalCase")]
 pub struct CheckServiceNode {
     pub node: Arc<Node>,
+    #[serde(serialize_with = "port::with_default")]
     pub service: Arc<NodeService>,
     pub checks: Vec<Arc<HealthCheck>>,
 }

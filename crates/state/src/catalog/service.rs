@@ -9,6 +9,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::node::{Locality, StringMap};
+use super::port::ServicePort;
 use super::proxy::{Proxy, ServiceConnect};
 use crate::Index;
 
@@ -59,6 +60,8 @@ pub struct NodeService {
     pub meta: Option<StringMap>,
     #[serde(skip_serializing_if = "is_zero")]
     pub port: i64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ports: Vec<ServicePort>,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub socket_path: String,
     pub weights: Option<Weights>,
@@ -94,9 +97,10 @@ impl NodeService {
     pub fn imply_addresses(&mut self) {
         let Ok(ip) = self.address.parse::<std::net::IpAddr>() else { return };
         let family = if ip.is_ipv4() { "ipv4" } else { "ipv6" };
+        let port = self.default_port();
         let addresses = self.tagged_addresses.get_or_insert_default();
         for network in ["lan", "wan"] {
-            let implied = ServiceAddress { address: self.address.clone(), port: self.port };
+            let implied = ServiceAddress { address: self.address.clone(), port };
             addresses.entry(format!("{network}_{family}")).or_insert(implied);
         }
     }
@@ -130,6 +134,7 @@ impl NodeService {
             && self.tagged_addresses == other.tagged_addresses
             && self.meta == other.meta
             && self.port == other.port
+            && self.ports == other.ports
             && self.weights == other.weights
             && self.enable_tag_override == other.enable_tag_override
             && self.proxy == other.proxy

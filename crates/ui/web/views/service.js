@@ -16,7 +16,7 @@ import { checks, dated } from "./checks.js";
  * @typedef {{ Node: { Node: string, Address: string, Datacenter: string, Meta: Record<string, string> | null },
  *   Service: { ID: string, Service: string, Kind?: string, Tags: string[] | null, Address: string, Port: number,
  *     SocketPath?: string, Meta: Record<string, string> | null, Weights?: { Passing: number, Warning: number },
- *     EnableTagOverride?: boolean },
+ *     EnableTagOverride?: boolean, Ports?: { Name: string, Port: number, Default: boolean }[] },
  *   Checks: Check[], Returned: boolean, Reasons: string[] }} Instance
  */
 
@@ -192,8 +192,9 @@ class Service extends Filtered {
 export function address({ Node, Service }) {
   if (Service.SocketPath) return Service.SocketPath;
   const host = Service.Address || Node.Address;
-  if (!Service.Port) return host;
-  return host.includes(":") ? `[${host}]:${Service.Port}` : `${host}:${Service.Port}`;
+  const port = Service.Port || Service.Ports?.find((named) => named.Default)?.Port;
+  if (!port) return host;
+  return host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`;
 }
 
 customElements.define("service-view", Service);

@@ -113,6 +113,10 @@ async fn register(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, 
     api.agent.may_register_service(&definition, &*asker.may)?;
     // Compat: a token in the definition counts in configuration files only.
     api.agent.register_service(&definition, &asker.token, Source::Api, replace)?;
+    // One warning is enough: a single request must not fill the log.
+    if let Some(warning) = definition.port_warnings().next() {
+        tracing::warn!(target: "agent", "{warning}");
+    }
     api.agent.synced().await;
     Ok(Reply::empty())
 }

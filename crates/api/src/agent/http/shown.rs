@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use state::catalog::{
-    AccessLogs, Expose, Locality, MeshGateway, NodeService, Proxy, ServiceAddress, ServiceConnect, TransparentProxy,
-    Upstream, Weights,
+    AccessLogs, Expose, Locality, MeshGateway, NodeService, Proxy, ServiceAddress, ServiceConnect, ServicePort,
+    TransparentProxy, Upstream, Weights,
 };
 use state::health::HealthCheck;
 
@@ -21,6 +21,8 @@ pub(super) struct AgentService<'a> {
     tags: &'a [String],
     meta: &'a BTreeMap<String, String>,
     port: i64,
+    #[serde(skip_serializing_if = "<[ServicePort]>::is_empty")]
+    ports: &'a [ServicePort],
     address: &'a str,
     #[serde(skip_serializing_if = "str::is_empty")]
     socket_path: &'a str,
@@ -60,7 +62,8 @@ impl<'a> AgentService<'a> {
             service: &service.service,
             tags: &service.tags,
             meta: service.meta.as_ref().unwrap_or(&NO_META),
-            port: service.port,
+            port: service.default_port(),
+            ports: &service.ports,
             address: &service.address,
             socket_path: &service.socket_path,
             tagged_addresses: service.tagged_addresses.as_ref().filter(|addresses| !addresses.is_empty()),

@@ -241,7 +241,7 @@ fn rows_have_the_shape_of_the_reference() {
         serde_json::to_value(row).unwrap(),
         json!({"ID":"","Node":"n","Address":"1","Datacenter":"dc1","TaggedAddresses":null,"NodeMeta":null,
             "ServiceKind":"","ServiceID":"web","ServiceName":"web","ServiceTags":[],"ServiceAddress":"",
-            "ServiceWeights":{"Passing":1,"Warning":1},"ServiceMeta":{},"ServicePort":0,"ServiceSocketPath":"",
+            "ServiceWeights":{"Passing":1,"Warning":1},"ServiceMeta":{},"ServicePort":0,"ServicePorts":null,"ServiceSocketPath":"",
             "ServiceEnableTagOverride":false,"ServiceProxy":{"Mode":"","MeshGateway":{},"Expose":{}},
             "ServiceConnect":{},"ServiceLocality":null,"CreateIndex":5,"ModifyIndex":5})
     );
