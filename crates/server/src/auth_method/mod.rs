@@ -91,6 +91,12 @@ pub fn binding_rule(state: &State, rule: BindingRule, fresh_id: &str) -> Result<
     admit::binding_rule(state, rule, fresh_id, &variables, |selector| blank.check_selector(selector))
 }
 
+/// Calls `admit::token_name_format` with the variables of the method.
+pub(crate) fn token_name_format(method: &mut AuthMethod) -> Result<(), Error> {
+    let blank = Method::stored(method)?.blank();
+    admit::token_name_format(method, &blank.values)
+}
+
 impl Method {
     fn read(method: &AuthMethod) -> Result<Method, String> {
         match method.r#type.as_str() {

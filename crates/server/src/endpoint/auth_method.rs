@@ -12,7 +12,7 @@ use state::acl::{
 use state::{Seen, execute};
 
 use super::{Endpoint, fresh_id};
-use crate::auth_method::binding_rule;
+use crate::auth_method::{binding_rule, token_name_format};
 use crate::{Error, Server};
 
 fn missing(what: &str) -> Error {
@@ -39,9 +39,10 @@ impl Endpoint for AuthMethodSet {
         if !server.keeps_tokens() {
             return Err(state::Error::failed("Token replication is required for auth methods to function").into());
         }
-        let method = admit::auth_method(&state, self.auth_method, Lifetimes::default(), true)?;
+        let mut method = admit::auth_method(&state, self.auth_method, Lifetimes::default(), true)?;
         drop(state);
         server.shared.verifier.check(&method).await?;
+        token_name_format(&mut method)?;
         let name = method.name.clone();
         let batch = AuthMethodBatchSet { auth_methods: vec![method] };
         let state = server.change_acls(AclCommand::AuthMethodSet(batch)).await?;

@@ -59,7 +59,8 @@ impl Endpoint for Login {
         }
         let selected = |selector: &str| identity.selected(selector);
         let datacenter = &server.shared.config.datacenter;
-        let token = admit::login(&state, &method, &identity.values, selected, datacenter, &description)?;
+        let mut token = admit::login(&state, &method, &identity.values, selected, datacenter, &description)?;
+        token.name = admit::token_name(&method, &identity.values, rand::random())?;
         let token = admit::new_token(&state, token, fresh(), wall_clock(), Lifetimes::default(), Origin::Login)?;
         store(server, token, Origin::Login).await
     }

@@ -35,6 +35,9 @@ pub struct AuthMethod {
     /// `local` (also when empty) or `global`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub token_locality: String,
+    /// The template for the names of its tokens.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub token_name_format: String,
     pub config: Option<Map<String, Value>>,
     pub create_index: Index,
     pub modify_index: Index,
@@ -54,6 +57,8 @@ pub struct AuthMethodStub<'a> {
     pub description: &'a str,
     #[serde(skip_serializing_if = "str::is_empty")]
     pub token_locality: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub token_name_format: &'a str,
     pub create_index: Index,
     pub modify_index: Index,
 }
@@ -118,6 +123,7 @@ impl AuthMethod {
             display_name: &self.display_name,
             description: &self.description,
             token_locality: &self.token_locality,
+            token_name_format: &self.token_name_format,
             create_index: self.create_index,
             modify_index: self.modify_index,
         }

@@ -27,6 +27,9 @@ use crate::{Apply, Error, Index, State, Topic};
     rename_all = "PascalCase"
 )]
 pub struct Token {
+    /// Set at a login, from the `TokenNameFormat` of the auth method.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub name: String,
     /// Identifies the token without revealing its secret.
     #[serde(rename = "AccessorID")]
     pub accessor_id: String,
@@ -70,6 +73,8 @@ pub struct Token {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct TokenStub<'a> {
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub name: &'a str,
     #[serde(rename = "AccessorID")]
     pub accessor_id: &'a str,
     #[serde(rename = "SecretID", serialize_with = "exposed")]
@@ -226,6 +231,7 @@ impl Token {
     #[must_use]
     pub fn stub(&self) -> TokenStub<'_> {
         TokenStub {
+            name: &self.name,
             accessor_id: &self.accessor_id,
             secret_id: &self.secret_id,
             description: &self.description,

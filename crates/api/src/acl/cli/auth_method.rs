@@ -21,6 +21,11 @@ const CONTENT: &[Flag] = &[
     Flag::new("max-token-ttl", Kind::Duration, "How long tokens of the auth method live."),
     Flag::new("token-locality", Kind::Text, "Where its tokens hold: local or global."),
     Flag::new(
+        "token-name-format",
+        Kind::Text,
+        "Template for the names of its tokens, such as ${auth_method_name}-${value.user}.",
+    ),
+    Flag::new(
         "config",
         Kind::Text,
         "The configuration, in JSON: as it is, in a file (@path), or on standard input (-).",
@@ -115,6 +120,8 @@ struct AuthMethod {
     description: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     token_locality: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    token_name_format: String,
     /// Absent in lists.
     #[serde(skip_serializing_if = "Option::is_none")]
     config: Option<Map<String, Value>>,
@@ -157,6 +164,9 @@ impl AuthMethod {
             }
             if !self.token_locality.is_empty() {
                 line("TokenLocality:", &self.token_locality);
+            }
+            if !self.token_name_format.is_empty() {
+                line("TokenNameFormat: ", &self.token_name_format);
             }
             if !self.namespace_rules.is_empty() {
                 line("NamespaceRules:", "");
@@ -257,6 +267,7 @@ fn described(invocation: &Invocation<'_>) -> AuthMethod {
         display_name: text("display-name"),
         description: text("description"),
         token_locality: text("token-locality"),
+        token_name_format: text("token-name-format"),
         max_token_ttl: ttl.unwrap_or_default(),
         ..AuthMethod::default()
     }
@@ -313,6 +324,7 @@ fn update(invocation: &mut Invocation<'_>) -> Exit {
             display_name: either(new.display_name, present.display_name),
             description: either(new.description, present.description),
             token_locality: either(new.token_locality, present.token_locality),
+            token_name_format: either(new.token_name_format, present.token_name_format),
             max_token_ttl: if new.max_token_ttl.is_zero() { present.max_token_ttl } else { new.max_token_ttl },
             config: Some(config),
             ..present

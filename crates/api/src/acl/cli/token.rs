@@ -162,6 +162,8 @@ const LIST: Command = Command {
 pub struct Token {
     create_index: u64,
     modify_index: u64,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    name: String,
     #[serde(rename = "AccessorID")]
     pub accessor_id: String,
     #[serde(rename = "SecretID", with = "::acl::secret::exposed")]
@@ -208,6 +210,9 @@ impl Token {
     pub fn head(&self, meta: bool) -> String {
         let mut out = String::new();
         let mut line = |title: &str, value: &str| out.push_str(&format!("{title:18}{value}\n"));
+        if !self.name.is_empty() {
+            line("Name:", &self.name);
+        }
         line("AccessorID:", &self.accessor_id);
         line("SecretID:", self.secret_id.expose());
         for (title, value) in [("Partition:", &self.partition), ("Namespace:", &self.namespace)] {

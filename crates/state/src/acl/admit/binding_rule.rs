@@ -111,6 +111,16 @@ fn bound_template(rule: &BindingRule, values: &BTreeMap<String, String>) -> Resu
 
 /// `text` with each `${name}` replaced by its value in lower case. `$${` stands for a literal `${`.
 pub fn interpolated(text: &str, values: &BTreeMap<String, String>) -> Result<String, Error> {
+    // Compat: bound names are lower case, whatever the identity's own spelling.
+    interpolated_as(text, values, str::to_lowercase)
+}
+
+/// Like [`interpolated`], with each value passed through `convert`.
+pub(super) fn interpolated_as(
+    text: &str,
+    values: &BTreeMap<String, String>,
+    convert: fn(&str) -> String,
+) -> Result<String, Error> {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
     let column = |rest: &str| text.len() - rest.len() + 1;
@@ -135,8 +145,7 @@ pub fn interpolated(text: &str, values: &BTreeMap<String, String>) -> Result<Str
             let at = column(inside) + (inside.len() - inside.trim_start().len());
             return refuse(format!("error interpreting template: 1:{at}: unknown variable accessed: {name}"));
         };
-        // Compat: bound names are lower case, whatever the identity's own spelling.
-        out.push_str(&value.to_lowercase());
+        out.push_str(&convert(value));
         rest = &inside[end + 1..];
     }
     out.push_str(rest);

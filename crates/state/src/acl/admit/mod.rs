@@ -13,6 +13,7 @@ mod role;
 #[cfg(test)]
 mod tests;
 mod token;
+mod token_name;
 
 use go::quote;
 use wire::duration::GoDuration;
@@ -23,6 +24,7 @@ pub use self::login::{description, login};
 pub use self::policy::{deletable_policy, policy};
 pub use self::role::{deletable_role, role};
 pub use self::token::{Fresh, Origin, changed_token, cloned_token, deletable_token, logout, new_token};
+pub use self::token_name::{token_name, token_name_format};
 use super::identity::{Link, NODE_TEMPLATE, NodeIdentity, SERVICE_TEMPLATE, Template, TemplatedPolicy};
 use crate::prepared_query::check_uuid;
 use crate::{Error, State};

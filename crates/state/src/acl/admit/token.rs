@@ -127,6 +127,10 @@ pub fn changed_token(state: &State, mut token: Token, now: GoTime) -> Result<Tok
     } else if token.auth_method != existing.auth_method {
         return refuse(format!("Cannot change AuthMethod of {accessor}"));
     }
+    // Older clients do not send the name back.
+    if token.name.is_empty() {
+        token.name.clone_from(&existing.name);
+    }
     let other_end = token.expires().is_some_and(|end| existing.expires() != Some(end));
     if !token.expiration_ttl.is_zero() || other_end {
         return refuse(format!("Cannot change expiration time of {accessor}"));
