@@ -1,5 +1,6 @@
 //! What of the configuration concerns the API.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -16,6 +17,7 @@ pub struct Settings {
     pub primary_datacenter: String,
     pub node_name: String,
     pub node_id: String,
+    pub bind_addr: IpAddr,
     pub bootstrap: bool,
     pub build_date: String,
     /// The version that this agent reports.
@@ -33,6 +35,7 @@ pub struct Settings {
     pub key_list_policy: bool,
     pub kv_max_value_size: usize,
     pub txn_max_req_len: usize,
+    pub validates_kv_keys: bool,
     pub printable_paths_only: bool,
     pub translate_wan_addrs: bool,
     pub block_endpoints: Vec<String>,
@@ -51,6 +54,15 @@ pub struct Settings {
     pub max_conns_per_client: Arc<AtomicUsize>,
     /// A client has to be done with its side of TLS within this time.
     pub https_handshake_timeout: Duration,
+    /// How long a request body may take to arrive. `Duration::MAX` for no limit.
+    pub read_timeout: Duration,
+    /// How long a request head may take to arrive.
+    pub read_header_timeout: Duration,
+    /// How long a client may take to read a response. The wait of a blocking query does not count. `Duration::MAX` for
+    /// no limit.
+    pub write_timeout: Duration,
+    /// How long a connection is kept between requests.
+    pub idle_timeout: Duration,
     /// A request head may take this many bytes.
     pub max_header_bytes: usize,
 }

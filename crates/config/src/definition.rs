@@ -47,6 +47,9 @@ pub struct Locality {
 
 const KINDS: &[&str] = &["connect-proxy", "mesh-gateway", "terminating-gateway", "ingress-gateway", "api-gateway"];
 
+/// Keys that only Consul Enterprise acts on. They are left out, with a warning.
+const ENTERPRISE_KEYS: &[&str] = &["ai", "destination_port"];
+
 fn text<'a>(section: &'a Section, key: &str) -> &'a str {
     section.text(key).unwrap_or_default()
 }
@@ -66,7 +69,10 @@ fn api_name(key: &str) -> String {
 }
 
 fn tree(section: &Section) -> Map<String, Value> {
-    let members = section.iter().map(|(key, setting)| (api_name(key), value(setting)));
+    let members = section
+        .iter()
+        .filter(|(key, _)| !ENTERPRISE_KEYS.contains(key))
+        .map(|(key, setting)| (api_name(key), value(setting)));
     members.filter(|(_, value)| !is_zero(value)).collect()
 }
 

@@ -74,6 +74,7 @@ pub struct Runtime {
     pub disable_coordinates: bool,
     pub disable_host_node_id: bool,
     pub disable_keyring_file: bool,
+    pub disable_kv_key_validation: bool,
     pub disable_http_unprintable_char_filter: bool,
     pub disable_remote_exec: bool,
     pub disable_update_check: bool,
@@ -258,6 +259,12 @@ pub struct Http {
     pub use_cache: bool,
     /// 0 for the server's own limit.
     pub max_header_bytes: i64,
+    /// `None` for no limit.
+    pub read_timeout: Option<GoDuration>,
+    pub read_header_timeout: GoDuration,
+    /// `None` for no limit.
+    pub write_timeout: Option<GoDuration>,
+    pub idle_timeout: GoDuration,
 }
 
 /// How TLS is spoken on each kind of port.
@@ -285,6 +292,8 @@ pub struct Tls {
     /// `TLSv1_3` or an older version, of which none before 1.2 is spoken.
     pub min_version: String,
     pub cipher_suites: Vec<String>,
+    /// The key exchange groups; empty for the defaults of the TLS library.
+    pub ecdh_curves: Vec<String>,
 }
 
 #[derive(Debug, Clone)]
@@ -321,6 +330,7 @@ pub struct Limits {
     pub https_handshake_timeout: GoDuration,
     pub rpc_max_burst: i64,
     pub rpc_max_conns_per_client: i64,
+    pub rpc_max_header_bytes: i64,
     pub rpc_rate: Option<f64>,
     pub kv_max_value_size: u64,
     pub txn_max_req_len: u64,

@@ -21,6 +21,7 @@ const NO_EFFECT: &[&str] = &[
     "default_intention_policy",
     "disable_remote_exec",
     "experiments",
+    "federation_state_anti_entropy_sync_interval",
     "peering",
     "ports.expose_max_port",
     "ports.expose_min_port",
@@ -97,10 +98,25 @@ pub(crate) fn enterprise(written: &mut Written) -> Vec<String> {
     if written.bool("audit.enabled") == Some(true) || !written.root.section_map("audit.sink").is_empty() {
         keys.push("audit");
     }
-    for path in ["license_path", "reporting.license.enabled"] {
+    for path in [
+        "license_path",
+        "reporting.license.enabled",
+        "reporting.snapshot_retention_time",
+        "global_registry",
+        "limits.http_max_request_body_size",
+    ] {
         if written.has(path) {
             keys.push(path);
         }
+    }
+    let services = written.root.sections("services").iter().chain(written.root.section("service"));
+    let services = services.flat_map(|service| [Some(service), service.section("connect.sidecar_service")]).flatten();
+    if services.clone().any(|service| service.has("ai")) {
+        keys.push("service.ai");
+    }
+    if services.flat_map(|service| service.sections("proxy.upstreams")).any(|upstream| upstream.has("destination_port"))
+    {
+        keys.push("service.proxy.upstreams.destination_port");
     }
     keys.iter().map(|key| format!("{key:?} is a Consul Enterprise configuration and will have no effect")).collect()
 }

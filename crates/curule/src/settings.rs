@@ -140,10 +140,13 @@ pub fn follows_primary(runtime: &Runtime) -> bool {
 
 /// Bounds of the RPC port.
 pub fn rpc_limits(runtime: &Runtime) -> net::rpc::Limits {
+    let defaults = net::rpc::Limits::default();
+    let header_max = usize::try_from(runtime.limits.rpc_max_header_bytes).ok().filter(|bytes| *bytes > 0);
     net::rpc::Limits {
+        header_max: header_max.unwrap_or(defaults.header_max),
         handshake_timeout: runtime.limits.rpc_handshake_timeout.to_std(),
         connections_per_client: usize::try_from(runtime.limits.rpc_max_conns_per_client).unwrap_or(0),
-        ..net::rpc::Limits::default()
+        ..defaults
     }
 }
 
@@ -358,6 +361,7 @@ pub fn api(runtime: &Runtime, node_id: &str, started: SystemTime) -> api::Settin
         primary_datacenter: runtime.primary_datacenter.clone(),
         node_name: runtime.node_name.clone(),
         node_id: node_id.to_owned(),
+        bind_addr: runtime.addresses.bind,
         bootstrap: runtime.bootstrap,
         version: COMPATIBLE_VERSION.to_owned(),
         build_date: BUILD_DATE.to_owned(),
@@ -369,6 +373,7 @@ pub fn api(runtime: &Runtime, node_id: &str, started: SystemTime) -> api::Settin
         key_list_policy: runtime.acl.enable_key_list_policy,
         kv_max_value_size: size(runtime.limits.kv_max_value_size),
         txn_max_req_len: size(runtime.limits.txn_max_req_len),
+        validates_kv_keys: !runtime.disable_kv_key_validation,
         printable_paths_only: !runtime.disable_http_unprintable_char_filter,
         translate_wan_addrs: runtime.translate_wan_addrs,
         // Without its slash an entry would block nothing.
@@ -397,6 +402,10 @@ pub fn api(runtime: &Runtime, node_id: &str, started: SystemTime) -> api::Settin
         disable_coordinates: runtime.disable_coordinates,
         max_conns_per_client: Arc::new(AtomicUsize::new(max_conns(runtime))),
         https_handshake_timeout: runtime.limits.https_handshake_timeout.to_std(),
+        read_timeout: http.read_timeout.map_or(Duration::MAX, |timeout| timeout.to_std()),
+        read_header_timeout: http.read_header_timeout.to_std(),
+        write_timeout: http.write_timeout.map_or(Duration::MAX, |timeout| timeout.to_std()),
+        idle_timeout: http.idle_timeout.to_std(),
         max_header_bytes: match usize::try_from(http.max_header_bytes) {
             Ok(bytes) if bytes > 0 => bytes.max(8192),
             _ => HEADER_BYTES,
@@ -416,7 +425,8 @@ pub fn https(runtime: &Runtime) -> Option<tls::server::Settings> {
         verify_incoming: https.verify_incoming,
         is_tls13_only: is_tls13_only(https),
         cipher_suites: https.cipher_suites.clone(),
-        alpn: vec![b"http/1.1".to_vec()],
+        ecdh_curves: https.ecdh_curves.clone(),
+        alpn: vec![b"h2".to_vec(), b"http/1.1".to_vec()],
     })
 }
 
@@ -436,6 +446,7 @@ pub fn internal_rpc(runtime: &Runtime) -> tls::rpc::Settings {
         },
         is_tls13_only: is_tls13_only(rpc),
         cipher_suites: rpc.cipher_suites.clone(),
+        ecdh_curves: rpc.ecdh_curves.clone(),
     }
 }
 

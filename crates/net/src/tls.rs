@@ -24,7 +24,7 @@ use arc_swap::ArcSwap;
 use error::x509_text;
 use p521::P521;
 use rustls::client::danger::ServerCertVerifier;
-use rustls::crypto::{CryptoProvider, aws_lc_rs};
+use rustls::crypto::{CryptoProvider, SupportedKxGroup, aws_lc_rs};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{RootCertStore, SupportedProtocolVersion};
 use tokio_rustls::TlsConnector;
@@ -207,9 +207,12 @@ fn authorities(ca_file: Option<&Path>, ca_path: Option<&Path>) -> Result<Vec<Cer
 }
 
 /// The cryptography provider with these cipher suites of TLS 1.2, by their registered names, or with all if the list is
-/// empty. The suites of TLS 1.3 cannot be chosen and are always there.
-fn provider(cipher_suites: &[String]) -> Arc<CryptoProvider> {
+/// empty. The suites of TLS 1.3 cannot be chosen and are always there. `ecdh_curves` replace the key exchange groups.
+fn provider(cipher_suites: &[String], ecdh_curves: &[String]) -> Arc<CryptoProvider> {
     let mut provider = aws_lc_rs::default_provider();
+    if !ecdh_curves.is_empty() {
+        provider.kx_groups = ecdh_curves.iter().filter_map(|name| key_exchange_group(name)).collect();
+    }
     if !cipher_suites.is_empty() {
         provider.cipher_suites.retain(|suite| {
             let name = format!("{:?}", suite.suite());
@@ -217,6 +220,18 @@ fn provider(cipher_suites: &[String]) -> Arc<CryptoProvider> {
         });
     }
     Arc::new(provider)
+}
+
+/// A group by its name in `tls_ecdh_curves`.
+fn key_exchange_group(name: &str) -> Option<&'static dyn SupportedKxGroup> {
+    match name {
+        "X25519MLKEM768" => Some(aws_lc_rs::kx_group::X25519MLKEM768),
+        "X25519" => Some(aws_lc_rs::kx_group::X25519),
+        "P-256" => Some(aws_lc_rs::kx_group::SECP256R1),
+        "P-384" => Some(aws_lc_rs::kx_group::SECP384R1),
+        "P-521" => Some(&P521),
+        _ => None,
+    }
 }
 
 fn versions(is_tls13_only: bool) -> &'static [&'static SupportedProtocolVersion] {

@@ -21,10 +21,15 @@ pub fn lenient<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
 
 /// Reads a body that has no configured limit.
 pub async fn whole(req: &mut Request) -> Result<Bytes, Failure> {
-    req.body(BODY_MAX, |size| {
+    at_most(req, BODY_MAX).await
+}
+
+/// Reads a body, or fails with 413 if it has more than `limit` bytes.
+pub(super) async fn at_most(req: &mut Request, limit: usize) -> Result<Bytes, Failure> {
+    req.body(limit, |size| {
         Failure::new(
             http::StatusCode::PAYLOAD_TOO_LARGE,
-            format!("Request body({size} bytes) too large, max size: {BODY_MAX} bytes."),
+            format!("Request body({size} bytes) too large, max size: {limit} bytes."),
         )
     })
     .await

@@ -1,4 +1,4 @@
-//! HTTPS: the same API through TLS.
+//! HTTPS: the same API through TLS, with HTTP/1 here and HTTP/2 in `http2.rs`.
 //!
 //! A blocking query keeps its HTTP connection in memory while it waits. Without TLS that memory is freed (`serve.rs`);
 //! here it would save little compared to the state of the TLS connection.
@@ -22,7 +22,7 @@ use super::pace::{PATIENCE, Paced};
 use super::progress::Progress;
 use super::serve::{contents, may_wait, speech, stopped};
 use super::socket::Socket;
-use super::{answer, farewell};
+use super::{answer, farewell, http2};
 use crate::Api;
 
 /// The first bytes of plain HTTP requests, as many as in the header of a TLS record.
@@ -57,8 +57,15 @@ pub(super) async fn connection(
         },
         () = stopped(&mut stop) => return,
     };
+    if stream.get_ref().1.alpn_protocol() == Some(b"h2") {
+        // Boxed, so that other connections do not keep room for it.
+        if let Err(error) = Box::pin(http2::connection(api, stream, remote, stop)).await {
+            tracing::debug!(%error, "a connection ended early");
+        }
+        return;
+    }
     let progress = Progress::default();
-    let stream = Lenient::new(Paced::new(stream, PATIENCE), progress.clone());
+    let stream = Lenient::new(Paced::new(stream, PATIENCE, api.settings.write_timeout), progress.clone());
     let builder = speech(&api, progress.clone());
     let service = service_fn({
         let stop = stop.clone();
@@ -67,7 +74,7 @@ pub(super) async fn connection(
             let (api, mut stop) = (Arc::clone(&api), stop.clone());
             async move {
                 let (head, body) = request.into_parts();
-                let (waits, body) = (may_wait(&head), contents(&head, body));
+                let (waits, body) = (may_wait(&head), contents(&api, &head, body));
                 tokio::select! {
                     wire = answer(&api, head, body, remote) => Ok(wire),
                     () = stopped(&mut stop), if waits => Err(io::Error::other("stopping")),

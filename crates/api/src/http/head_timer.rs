@@ -1,4 +1,4 @@
-//! Timeouts for request heads: long while a connection is idle, short once a head has begun to arrive.
+//! Timeouts for request heads: long between requests, short on a new connection and once a head has begun to arrive.
 //!
 //! Each connection has one timer, which all waits share. The HTTP library starts a wait for each request and cancels it
 //! a moment later, and adding and removing a timer each time would be expensive. Instead, the timer of an earlier wait
@@ -17,12 +17,6 @@ use hyper::rt::{Sleep, Timer};
 use parking_lot::Mutex;
 
 use super::progress::Progress;
-
-/// How long an idle connection is kept. Go's clients keep theirs for 90 s, others for up to 5 min. If the server closed
-/// first, a request that is just being sent would be lost.
-pub(super) const IDLE_WAIT: Duration = Duration::from_secs(600);
-/// A request head must have arrived this long after its first byte.
-pub(super) const HEAD_WAIT: Duration = Duration::from_secs(60);
 
 /// In a mutex since the library may share its timer; one connection never contends for it.
 type Alarm = Arc<Mutex<Option<Pin<Box<tokio::time::Sleep>>>>>;
@@ -72,7 +66,7 @@ impl Future for Wait {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        if self.progress.has_bytes()
+        if (self.progress.has_bytes() || !self.progress.was_used())
             && let Some(head_wait) = self.head_wait.take()
         {
             self.deadline = tokio::time::Instant::now() + head_wait;
@@ -104,9 +98,16 @@ mod tests {
 
     const HOUR: Duration = Duration::from_secs(3600);
 
+    /// A connection that has had a request.
+    fn used() -> Progress {
+        let progress = Progress::default();
+        progress.note_bytes();
+        progress
+    }
+
     #[tokio::test]
     async fn each_wait_ends_when_it_should() {
-        let (timer, begin) = (HeadTimer::new(Progress::default(), HOUR), Instant::now());
+        let (timer, begin) = (HeadTimer::new(used(), HOUR), Instant::now());
         let after = |millis| (begin + Duration::from_millis(millis)).into_std();
         let soon = Duration::from_millis(1);
         // This wait is cancelled, and its timer stays set.
@@ -123,7 +124,7 @@ mod tests {
     #[tokio::test]
     async fn a_head_that_has_begun_has_a_time_of_its_own() {
         let head_wait = Duration::from_millis(50);
-        let progress = Progress::default();
+        let progress = used();
         let timer = HeadTimer::new(progress.clone(), head_wait);
         let mut wait = timer.sleep(HOUR);
         assert!(timeout(head_wait * 2, wait.as_mut()).await.is_err(), "nothing has arrived yet");

@@ -1,15 +1,18 @@
 //! From a request on the wire to an answer on the wire.
 //!
 //! One pipeline for every route, in the reference's order: printable path, canonical path, route, blocked
-//! prefixes, OPTIONS, method, write access, tenancy, token, guard, handler, encoding. What a handler returns
+//! prefixes, OPTIONS, method, write access, tenancy, body limit, token, guard, handler, encoding. What a handler returns
 //! is either a [`Reply`] or a [`Failure`]; it never touches the connection.
 
+mod body_limit;
 pub mod decode;
 mod encode;
 mod encrypted;
 mod failure;
 mod farewell;
 mod head_timer;
+mod http2;
+mod http2_fallback;
 mod lenient;
 mod log;
 mod options;
@@ -195,6 +198,10 @@ async fn dispatch(api: &Api, route: &Route, req: &mut Request) -> Result<Reply, 
         return Err(crate::acl::http::disabled());
     }
     options::tenancy(req)?;
+    if body_limit::applies_to(route.pattern) {
+        // Boxed, so that parked queries do not keep room for it.
+        Box::pin(body_limit::enforce(req)).await?;
+    }
     if let Some(datacenter) = elsewhere(api, req) {
         // What the token may do is decided there.
         let asker = api.resolve_for(datacenter, token(req));

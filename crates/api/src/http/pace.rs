@@ -1,8 +1,9 @@
 //! How long a client may keep us waiting: for the rest of a request's body, or until it takes more of an answer.
 //!
-//! Always true: a client that transfers at least [`BYTES_PER_SECOND`] has no time limit. One that transfers nothing is
-//! dropped after [`PATIENCE`]. A slower one uses up its time bit by bit, so that no client can hold a connection
-//! forever by sending a byte now and then. Time counts only while we wait for the client.
+//! Always true: a client that transfers nothing is dropped after [`PATIENCE`]. One that is slower than
+//! [`BYTES_PER_SECOND`] uses up that time bit by bit, so that no client can hold a connection forever by sending a byte
+//! now and then. At any speed, a transfer fails after `http_config.read_timeout` or `write_timeout`, counted from the
+//! first time that we wait for the client.
 
 use std::io;
 use std::pin::Pin;
@@ -10,7 +11,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::time::{Instant, Sleep, sleep};
+use tokio::time::{Instant, Sleep, sleep_until};
 
 /// How long a client may transfer nothing.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
@@ -20,33 +21,45 @@ const BYTES_PER_SECOND: u64 = 4096;
 /// The time that one client has left.
 pub(super) struct Pace {
     patience: Duration,
+    /// The limit of a whole transfer.
+    timeout: Duration,
+    /// When the current transfer first waited for the client.
+    since: Option<Instant>,
     /// `None` while nothing was used.
     used: Option<Box<Used>>,
 }
 
 struct Used {
     left: Duration,
-    /// Runs while the client is waited for.
-    alarm: Option<Pin<Box<Sleep>>>,
+    /// While the client is waited for: since when, and the timer.
+    wait: Option<(Instant, Pin<Box<Sleep>>)>,
 }
 
 impl Pace {
-    pub(super) fn new(patience: Duration) -> Self {
-        Pace { patience, used: None }
+    pub(super) fn new(patience: Duration, timeout: Duration) -> Self {
+        Pace { patience, timeout, since: None, used: None }
     }
 
     /// Call this when waiting for the client. Ready when its time is used up.
     pub(super) fn poll_over(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let used = self.used.get_or_insert_with(|| Box::new(Used { left: self.patience, alarm: None }));
-        let left = used.left;
-        used.alarm.get_or_insert_with(|| Box::pin(sleep(left))).as_mut().poll(cx)
+        let now = Instant::now();
+        let Some(rest) = self.timeout.checked_sub(now - *self.since.get_or_insert(now)) else { return Poll::Ready(()) };
+        let used = self.used.get_or_insert_with(|| Box::new(Used { left: self.patience, wait: None }));
+        let (_, alarm) = used.wait.get_or_insert_with(|| (now, Box::pin(sleep_until(now + used.left.min(rest)))));
+        alarm.as_mut().poll(cx)
+    }
+
+    /// The transfer is complete. The next one has the whole timeout again.
+    pub(super) fn finish(&mut self) {
+        self.moved(0);
+        self.since = None;
     }
 
     /// The client has moved this many bytes.
     pub(super) fn moved(&mut self, bytes: usize) {
         let Some(used) = &mut self.used else { return };
-        if let Some(alarm) = used.alarm.take() {
-            used.left = alarm.deadline().saturating_duration_since(Instant::now());
+        if let Some((began, _)) = used.wait.take() {
+            used.left = used.left.saturating_sub(began.elapsed());
         }
         used.left += Duration::from_millis((bytes as u64).saturating_mul(1000) / BYTES_PER_SECOND);
         if used.left >= self.patience {
@@ -55,15 +68,15 @@ impl Pace {
     }
 }
 
-/// A stream that fails with a timeout if the client reads too slowly.
+/// A stream that fails with a timeout if the client reads too slowly. A flush completes a transfer.
 pub(super) struct Paced<S> {
     stream: S,
     pace: Pace,
 }
 
 impl<S> Paced<S> {
-    pub(super) fn new(stream: S, patience: Duration) -> Self {
-        Paced { stream, pace: Pace::new(patience) }
+    pub(super) fn new(stream: S, patience: Duration, timeout: Duration) -> Self {
+        Paced { stream, pace: Pace::new(patience, timeout) }
     }
 
     fn follow<T>(&mut self, cx: &mut Context<'_>, step: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
@@ -95,6 +108,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Paced<S> {
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let step = Pin::new(&mut self.stream).poll_flush(cx);
+        if step.is_ready() {
+            self.pace.finish();
+        }
         self.follow(cx, step)
     }
 
@@ -141,7 +157,7 @@ mod tests {
                 }
             }
         });
-        let written = Paced::new(server, PATIENCE).write_all(&vec![0; bytes]).await;
+        let written = Paced::new(server, PATIENCE, Duration::MAX).write_all(&vec![0; bytes]).await;
         reading.abort();
         written
     }

@@ -11,6 +11,7 @@ pub(super) struct Progress(Arc<Shared>);
 struct Shared {
     body_length: AtomicU64,
     has_bytes: AtomicBool,
+    was_used: AtomicBool,
 }
 
 /// The length is unknown: no request was read, or its head does not say.
@@ -35,6 +36,12 @@ impl Progress {
     /// The client has sent something.
     pub(super) fn note_bytes(&self) {
         self.0.has_bytes.store(true, Ordering::Relaxed);
+        self.0.was_used.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the client has ever sent something.
+    pub(super) fn was_used(&self) -> bool {
+        self.0.was_used.load(Ordering::Relaxed)
     }
 
     /// Whether the client has sent something since [`Progress::await_bytes`].

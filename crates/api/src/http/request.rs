@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use http::Method;
 use http::header::HeaderName;
 use http_body::Body;
-use http_body_util::BodyExt;
+use http_body_util::{BodyExt, Full};
 use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
 
@@ -142,6 +142,11 @@ impl Request {
     #[must_use]
     pub fn content_length(&self) -> Option<u64> {
         self.header("content-length").and_then(|text| text.parse().ok())
+    }
+
+    /// Makes a body that was read available again.
+    pub(super) fn put_back(&mut self, body: Bytes) {
+        *self.body.get_mut() = Some(Full::new(body).map_err(|never| match never {}).boxed_unsync());
     }
 
     /// Reads the whole body, refusing more than `limit` bytes with `too_large`.

@@ -26,13 +26,13 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::{Notify, Semaphore, watch};
 
-use super::head_timer::{HEAD_WAIT, HeadTimer, IDLE_WAIT};
+use super::head_timer::HeadTimer;
 use super::lenient::Lenient;
 use super::log::Origin;
 use super::pace::{PATIENCE, Paced};
 use super::progress::Progress;
 use super::socket::Socket;
-use super::upload::Upload;
+use super::upload::{RequestBody, Upload};
 use super::{Incoming, Wire, answer, encrypted, farewell, raw_response};
 use crate::Api;
 
@@ -240,7 +240,7 @@ type Stream = Lenient<Paced<Socket>>;
 /// request.
 async fn connection(api: Arc<Api>, socket: Socket, remote: Option<SocketAddr>, mut stop: watch::Receiver<bool>) {
     let progress = Progress::default();
-    let mut stream = Lenient::new(Paced::new(socket.clone(), PATIENCE), progress.clone());
+    let mut stream = Lenient::new(Paced::new(socket.clone(), PATIENCE, api.settings.write_timeout), progress.clone());
     let client = Arc::new(Client { api, socket, remote, progress });
     let mut ready = None;
     // Boxed, so that a waiting connection does not keep the memory of this future.
@@ -262,7 +262,7 @@ async fn connection(api: Arc<Api>, socket: Socket, remote: Option<SocketAddr>, m
                 return;
             }
             drop(wire);
-            if behind.is_empty() && stream.is_read() && !goes_on(&client.socket, &mut stop).await {
+            if behind.is_empty() && stream.is_read() && !goes_on(&client, &mut stop).await {
                 return;
             }
             stream.rewind(behind);
@@ -281,13 +281,15 @@ async fn deliver(stream: &mut Stream, mut head: Vec<u8>, body: &[u8]) -> io::Res
     let (with_head, rest) = body.split_at(body.len().min(TOGETHER_BYTES));
     head.extend_from_slice(with_head);
     stream.write_all(&head).await?;
-    stream.write_all(rest).await
+    stream.write_all(rest).await?;
+    stream.flush().await
 }
 
 /// Waits for the next request. `false` if the client disconnects or is idle for too long, or if we stop.
-async fn goes_on(socket: &Socket, stop: &mut watch::Receiver<bool>) -> bool {
+async fn goes_on(client: &Client, stop: &mut watch::Receiver<bool>) -> bool {
+    let idle_timeout = client.api.settings.idle_timeout;
     tokio::select! {
-        goes_on = tokio::time::timeout(IDLE_WAIT, socket.goes_on()) => goes_on.unwrap_or(false),
+        goes_on = tokio::time::timeout(idle_timeout, client.socket.goes_on()) => goes_on.unwrap_or(false),
         () = stopped(stop) => false,
     }
 }
@@ -357,10 +359,10 @@ async fn speak(
 pub(super) fn speech(api: &Api, progress: Progress) -> http1::Builder {
     let mut builder = http1::Builder::new();
     builder
-        .timer(HeadTimer::new(progress, HEAD_WAIT))
+        .timer(HeadTimer::new(progress, api.settings.read_header_timeout))
         // Compat: Go writes header names in title case, and some clients compare them so.
         .title_case_headers(true)
-        .header_read_timeout(IDLE_WAIT)
+        .header_read_timeout(api.settings.idle_timeout)
         .max_buf_size(api.settings.max_header_bytes);
     builder
 }
@@ -384,7 +386,7 @@ async fn respond(
 ) -> Result<Wire, Waits> {
     let (head, body) = request.into_parts();
     let may_wait = body.is_end_stream() && may_wait(&head);
-    let body = contents(&head, body);
+    let body = contents(&client.api, &head, body);
     if !may_wait {
         return Ok(answer(&client.api, head, body, client.remote).await);
     }
@@ -401,12 +403,12 @@ async fn respond(
 }
 
 /// Wraps a request body for the handlers.
-pub(super) fn contents(head: &http::request::Parts, body: hyper::body::Incoming) -> Incoming {
+pub(super) fn contents(api: &Api, head: &http::request::Parts, body: impl RequestBody) -> Incoming {
     if body.is_end_stream() {
         // Boxing an empty body does not allocate.
         Empty::new().map_err(|never: Infallible| match never {}).boxed_unsync()
     } else {
-        Upload::new(head, body).boxed_unsync()
+        Upload::new(head, body, api.settings.read_timeout).boxed_unsync()
     }
 }
 

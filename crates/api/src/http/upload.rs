@@ -12,7 +12,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
 
 use super::pace::{PATIENCE, Pace};
 
@@ -21,23 +20,31 @@ const DRAIN_TIME: Duration = Duration::from_secs(30);
 /// How much of the rest is read and discarded.
 const DRAIN_BYTES: usize = 256 << 20;
 
-pub(super) struct Upload {
+/// A request body of HTTP/1 or HTTP/2.
+pub(super) trait RequestBody:
+    Body<Data = Bytes, Error: std::error::Error + Send + Sync> + Send + Unpin + 'static
+{
+}
+
+impl RequestBody for hyper::body::Incoming {}
+
+pub(super) struct Upload<B: RequestBody> {
     /// `None` once it has ended.
-    body: Option<Incoming>,
+    body: Option<B>,
     pace: Pace,
     /// The client waits for `100 Continue` before it sends the body (`Expect: 100-continue`). Reading the body sends
     /// that.
     is_held_back: bool,
 }
 
-impl Upload {
-    pub(super) fn new(head: &http::request::Parts, body: Incoming) -> Self {
+impl<B: RequestBody> Upload<B> {
+    pub(super) fn new(head: &http::request::Parts, body: B, timeout: Duration) -> Self {
         let is_held_back = head.headers.contains_key(http::header::EXPECT);
-        Upload { body: Some(body), pace: Pace::new(PATIENCE), is_held_back }
+        Upload { body: Some(body), pace: Pace::new(PATIENCE, timeout), is_held_back }
     }
 }
 
-impl Body for Upload {
+impl<B: RequestBody> Body for Upload<B> {
     type Data = Bytes;
     type Error = io::Error;
 
@@ -70,7 +77,7 @@ impl Body for Upload {
     }
 }
 
-impl Drop for Upload {
+impl<B: RequestBody> Drop for Upload<B> {
     fn drop(&mut self) {
         let Some(body) = self.body.take() else { return };
         if self.is_held_back || body.is_end_stream() {
@@ -84,7 +91,7 @@ impl Drop for Upload {
 }
 
 /// Discards the rest of a body. The HTTP library sends the answer meanwhile, because it reads and writes at the same time.
-async fn drain(mut body: Incoming) {
+async fn drain(mut body: impl RequestBody) {
     let mut drained = 0;
     let reading = async {
         while drained < DRAIN_BYTES

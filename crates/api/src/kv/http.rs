@@ -7,6 +7,7 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use state::kv::{Entry, Key, KeyList, KeyQuery, KvGet, KvKeys, KvList, KvsRequest, Octets, Op};
 use state::{Command, Index, Outcome};
 
+use super::key_name;
 use super::search::Search;
 use crate::Api;
 use crate::http::{Answer, Answered, Asker, Body, Failure, Guard, Reply, Request, Route, read_options, serve_query};
@@ -23,9 +24,17 @@ pub fn routes() -> Vec<Route> {
     vec![Route { pattern: "/v1/kv/", methods: &["GET", "PUT", "DELETE"], guard: Guard::Executed, handler: serve }]
 }
 
-/// Each branch is boxed by itself, so that a parked read is not as large as the largest of them.
 fn serve<'a>(api: &'a Api, req: &'a mut Request, asker: &'a Asker) -> Answer<'a> {
     let key = Key::from(req.rest_octets("/v1/kv/"));
+    match key_name::fault(&key) {
+        Some(fault) if !api.settings.validates_kv_keys => key_name::warn(fault, serve_key(api, req, asker, key)),
+        Some(fault) if key_name::may_create(req) => key_name::refuse(fault),
+        _ => serve_key(api, req, asker, key),
+    }
+}
+
+/// Each branch is boxed by itself, so that a parked read is not as large as the largest of them.
+fn serve_key<'a>(api: &'a Api, req: &'a mut Request, asker: &'a Asker, key: Key) -> Answer<'a> {
     match req.method {
         Method::PUT => Box::pin(put(api, req, asker, key)),
         Method::DELETE => Box::pin(delete(api, req, asker, key)),

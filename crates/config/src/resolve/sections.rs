@@ -21,6 +21,8 @@ const MAX_RAFT_MULTIPLIER: i64 = 10;
 const METRIC_HIDDEN_BY_DEFAULT: &str = "rpc.server.call";
 
 const KEEPALIVE_MIN: GoDuration = GoDuration(1_000_000_000);
+const HTTP_TIMEOUT_MIN: GoDuration = GoDuration(1_000_000_000);
+const HTTP_IDLE_TIMEOUT_MIN: GoDuration = GoDuration(10_000_000_000);
 
 impl Reader<'_> {
     pub(super) fn acl(&mut self) -> Acl {
@@ -193,7 +195,20 @@ impl Reader<'_> {
             response_headers,
             use_cache: self.merged.bool("http_config.use_cache").unwrap_or(true),
             max_header_bytes: self.integer("http_config.max_header_bytes"),
+            read_timeout: self.optional_timeout("http_config.read_timeout"),
+            read_header_timeout: self.timeout("http_config.read_header_timeout", HTTP_TIMEOUT_MIN),
+            write_timeout: self.optional_timeout("http_config.write_timeout"),
+            idle_timeout: self.timeout("http_config.idle_timeout", HTTP_IDLE_TIMEOUT_MIN),
         }
+    }
+
+    fn timeout(&mut self, path: &str, min: GoDuration) -> GoDuration {
+        self.faults.duration_of_at_least(path, self.merged.text(path), min)
+    }
+
+    /// A timeout that zero or a negative value turns off.
+    fn optional_timeout(&mut self, path: &str) -> Option<GoDuration> {
+        (self.duration(path).nanos() > 0).then(|| self.timeout(path, HTTP_TIMEOUT_MIN))
     }
 
     /// What the reference refuses, it refuses in this order.
@@ -251,6 +266,7 @@ impl Reader<'_> {
             verify_server_hostname,
             min_version: text("tls_min_version"),
             cipher_suites: cipher_suites::split(&cipher_suites).map(str::to_owned).collect(),
+            ecdh_curves: self.ecdh_curves(section),
         })
     }
 
@@ -273,6 +289,7 @@ impl Reader<'_> {
             rpc_client_timeout: self.duration("limits.rpc_client_timeout"),
             rpc_max_burst: self.integer("limits.rpc_max_burst"),
             rpc_max_conns_per_client: self.integer("limits.rpc_max_conns_per_client"),
+            rpc_max_header_bytes: self.integer("limits.rpc_max_header_bytes"),
             rpc_rate: self.rate("limits.rpc_rate"),
             kv_max_value_size: self.merged.unsigned("limits.kv_max_value_size").unwrap_or(0),
             txn_max_req_len: self.merged.unsigned("limits.txn_max_req_len").unwrap_or(0),
@@ -395,6 +412,7 @@ impl Reader<'_> {
             "auto_config.authorization.static.clock_skew_leeway",
             "advertise_reconnect_timeout",
             "connect.test_ca_leaf_root_change_spread",
+            "federation_state_anti_entropy_sync_interval",
             "primary_gateways_interval",
             "raft_logstore.verification.interval",
         ] {
@@ -448,6 +466,7 @@ impl Reader<'_> {
                 ));
             }
             self.check_cipher_suites(section);
+            self.check_ecdh_curves(section);
         }
         Ok(())
     }

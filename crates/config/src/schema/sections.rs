@@ -175,18 +175,24 @@ pub(super) static HTTP_CONFIG: Schema = Schema {
         text_map("response_headers"),
         boolean("use_cache"),
         integer("max_header_bytes"),
+        text("read_timeout"),
+        text("read_header_timeout"),
+        text("write_timeout"),
+        text("idle_timeout"),
     ],
 };
 
 pub(super) static LIMITS: Schema = Schema {
     keys: &[
         integer("http_max_conns_per_client"),
+        integer("http_max_request_body_size"),
         text("https_handshake_timeout"),
         section("request_limits", &REQUEST_LIMITS),
         text("rpc_client_timeout"),
         text("rpc_handshake_timeout"),
         integer("rpc_max_burst"),
         integer("rpc_max_conns_per_client"),
+        integer("rpc_max_header_bytes"),
         float("rpc_rate"),
         unsigned("kv_max_value_size"),
         unsigned("txn_max_req_len"),
@@ -294,6 +300,7 @@ static TLS_PROTOCOL: Schema = Schema {
         text("key_file"),
         text("tls_min_version"),
         text("tls_cipher_suites"),
+        text("tls_ecdh_curves"),
         boolean("verify_incoming"),
         boolean("verify_outgoing"),
         boolean("verify_server_hostname"),
@@ -344,6 +351,7 @@ pub(super) static SEGMENT: Schema =
 
 pub(super) static KV_MIRROR: Schema = Schema { keys: &[text("datacenter"), text("prefix"), text("token")] };
 
-pub(super) static REPORTING: Schema = Schema { keys: &[section("license", &REPORTING_LICENSE)] };
+pub(super) static REPORTING: Schema =
+    Schema { keys: &[section("license", &REPORTING_LICENSE), text("snapshot_retention_time")] };
 
 static REPORTING_LICENSE: Schema = Schema { keys: &[boolean("enabled")] };

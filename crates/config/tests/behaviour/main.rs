@@ -1,6 +1,7 @@
 //! Whole configurations, as people have them: what is accepted, what is refused, and what is said about it.
 
 mod addresses;
+mod consul_2;
 mod encodings;
 mod protection;
 mod secrets;

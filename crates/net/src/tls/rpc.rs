@@ -39,6 +39,8 @@ pub struct Settings {
     pub is_tls13_only: bool,
     /// Those of TLS 1.2 that may be used, by their registered names; empty for all.
     pub cipher_suites: Vec<String>,
+    /// Key exchange groups, by their names in `tls_ecdh_curves`; empty for the defaults.
+    pub ecdh_curves: Vec<String>,
 }
 
 /// How servers are called.
@@ -85,6 +87,7 @@ impl Settings {
             verify_incoming: self.verify_incoming,
             is_tls13_only: self.is_tls13_only,
             cipher_suites: self.cipher_suites.clone(),
+            ecdh_curves: self.ecdh_curves.clone(),
             alpn: Vec::new(),
         };
         // Sessions are few and last, so none is resumed. A ticket that nobody reads would lie in the way of those who only
@@ -95,7 +98,7 @@ impl Settings {
     }
 
     fn connector(&self, checks_name: bool) -> Result<TlsConnector, SettingsError> {
-        let provider = provider(&self.cipher_suites);
+        let provider = provider(&self.cipher_suites, &self.ecdh_curves);
         let authorities = authorities(self.ca_file.as_deref(), self.ca_path.as_deref())?;
         let by_name = GoVerifier::new(authorities, Arc::clone(&provider))?;
         let verifier: Arc<dyn ServerCertVerifier> =

@@ -29,6 +29,8 @@ pub struct Settings {
     pub is_tls13_only: bool,
     /// Those of TLS 1.2 that may be used, by their registered names; empty for all.
     pub cipher_suites: Vec<String>,
+    /// Key exchange groups, by their names in `tls_ecdh_curves`; empty for the defaults.
+    pub ecdh_curves: Vec<String>,
     /// Application protocols to choose from, best first.
     pub alpn: Vec<Vec<u8>>,
 }
@@ -40,7 +42,7 @@ impl Settings {
     }
 
     pub(super) fn read(&self) -> Result<rustls::ServerConfig, SettingsError> {
-        let provider = provider(&self.cipher_suites);
+        let provider = provider(&self.cipher_suites, &self.ecdh_curves);
         let builder = rustls::ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(versions(self.is_tls13_only))?;
         let builder = if self.verify_incoming {

@@ -58,6 +58,7 @@ struct ShortConfig<'a> {
     server: bool,
     version: &'a str,
     build_date: &'a str,
+    bind_addr: std::net::IpAddr,
 }
 
 #[derive(Serialize)]
@@ -83,6 +84,7 @@ async fn about(api: &Api, _req: &mut Request, _asker: &Asker) -> Result<Reply, F
             server: api.cluster.server().is_some(),
             version: &settings.version,
             build_date: &settings.build_date,
+            bind_addr: settings.bind_addr,
         },
         debug_config: (api.hooks.debug_config)(),
         coord: api.agent.own_coordinate(false).await.filter(|_| !settings.disable_coordinates),

@@ -247,3 +247,18 @@ async fn tls_inside_of_tls_is_closed() {
     let _ = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut said)).await.unwrap();
     assert!(said.is_empty());
 }
+
+#[tokio::test]
+async fn both_sides_need_a_key_exchange_group_in_common() {
+    let authority = Authority::new();
+    let strict = authority.strict(SERVER);
+    let with = |group: &str| Settings { ecdh_curves: vec![group.to_owned()], ..strict.clone() };
+    let groups = ["X25519MLKEM768", "X25519", "P-256", "P-384", "P-521"];
+    for accepted in groups {
+        let port = port(&with(accepted)).await;
+        for offered in groups {
+            let answer = caller(&with(offered)).call(port.address, "Test.Echo", body(""), PATIENCE).await;
+            assert_eq!(answer.is_ok(), accepted == offered, "{accepted} and {offered}: {answer:?}");
+        }
+    }
+}
