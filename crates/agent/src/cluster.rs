@@ -8,7 +8,7 @@
 
 use std::future::Future;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use acl::{AllowAll, Authorizer, ForwardedToken, Need, Secret};
@@ -33,6 +33,9 @@ use crate::cache::{CacheControl, Cached, Question, ReadCache};
 use crate::client::Servers;
 use crate::coordinates::{CoordinateBatches, Coordinates};
 use crate::retry::{Attempts, Next};
+
+/// Counts the requests to servers, including the server in this process.
+static REQUESTS: LazyLock<metrics::Counter> = LazyLock::new(|| metrics::counter!("consul.client.rpc"));
 
 /// Where commands and queries go.
 #[derive(Clone)]
@@ -194,6 +197,7 @@ impl Cluster {
     where
         F: Future<Output = Result<T, Error>>,
     {
+        REQUESTS.increment(1);
         if let Cluster::Abroad { far, datacenters } = self {
             return datacenters.ask(&far.datacenter, again, |server| attempt(Target::There(server))).await;
         }
@@ -234,7 +238,12 @@ impl Cluster {
             match next {
                 Next::OtherServer => {}
                 Next::Pause if hold.pause().await => {}
-                Next::Pause | Next::GiveUp => return Err(self.unanswered(failed)),
+                Next::Pause | Next::GiveUp => {
+                    if matches!(self, Cluster::Remote { .. }) {
+                        metrics::counter!("consul.client.rpc.failed").increment(1);
+                    }
+                    return Err(self.unanswered(failed));
+                }
             }
         }
     }
@@ -288,6 +297,7 @@ impl Cluster {
             } else if !server.has_peers() {
                 // No other server can take over, so the command is not kept for another attempt.
                 let known = looked_up(server, may)?;
+                REQUESTS.increment(1);
                 return server.write(command, known.as_deref().unwrap_or(may)).await;
             }
         }

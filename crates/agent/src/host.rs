@@ -2,16 +2,18 @@
 //!
 //! Always true: unknown values are zero, as in the reference. If a whole part cannot be read, it is null, and `Errors`
 //! has an entry for it.
-//! Not here: other systems than Linux, values over time.
+//! Not here: other systems than Linux.
 
 mod cpu;
 mod disk;
 mod memory;
+mod meter;
 mod platform;
 
 pub use cpu::Cpu;
 pub use disk::Disk;
 pub use memory::Memory;
+pub use meter::HostMeter;
 pub use platform::Platform;
 
 use std::fs;

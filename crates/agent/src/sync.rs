@@ -188,6 +188,7 @@ async fn write_steps(agent: &Agent, compared: Compared, is_last: bool) -> Pushed
             Err(Error::Refused(state::Error::Denied(denied))) => {
                 // Rests until the next comparison; the others go on.
                 tracing::warn!(step = %step.name(), %denied, "blocked by ACLs");
+                metrics::counter!(blocked_metric(&step)).increment(1);
                 agent.settle(&step);
             }
             Err(error) => {
@@ -201,6 +202,16 @@ async fn write_steps(agent: &Agent, compared: Compared, is_last: bool) -> Pushed
         }
     }
     pushed
+}
+
+fn blocked_metric(step: &Step) -> &'static str {
+    match step {
+        Step::Node(_) => "consul.acl.blocked.node.registration",
+        Step::Service { .. } => "consul.acl.blocked.service.registration",
+        Step::Check { .. } => "consul.acl.blocked.check.registration",
+        Step::RemoveService { .. } => "consul.acl.blocked.service.deregistration",
+        Step::RemoveCheck { .. } => "consul.acl.blocked.check.deregistration",
+    }
 }
 
 /// Writes one step. `false` if the catalog has changed, so that it must be compared again.

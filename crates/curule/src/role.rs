@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use agent::telemetry::{Members, StateUsage, record_usage};
+use agent::telemetry::record_version;
 use agent::{Agent, Cluster, Servers};
 use config::runtime::{Listen, Runtime};
 use net::tls::rpc::Policy;
@@ -103,10 +103,8 @@ impl Role {
     }
 
     /// Keeps the gauges of the server and of its state set.
-    pub fn report(&self, datacenter: String) {
-        if let Role::Server { agent, server, .. } = self {
-            tokio::spawn(report(agent.clone(), server.clone(), datacenter));
-        }
+    pub fn report(&self, _datacenter: String) {
+        tokio::spawn(report(self.agent().clone()));
     }
 
     /// Ends what the role has begun; the agent is stopped by then.
@@ -135,30 +133,14 @@ fn listen(
 }
 
 /// Sets the gauges of the server and of what the state holds, once in each interval of the metrics.
-async fn report(agent: Agent, server: Server, datacenter: String) {
+async fn report(agent: Agent) {
     let mut pause = SETTLED_AFTER;
     loop {
-        server.report().await;
-        let (state, members) = (server.state(), members(&agent));
-        // The walk over all instances is short, but not so short that a worker thread should do it.
-        let counted = tokio::task::spawn_blocking(move || StateUsage {
-            services: state::usage::services(&state),
-            kv_entries: state::usage::keys(&state),
-            members,
-        });
-        if let Ok(usage) = counted.await {
-            record_usage(&datacenter, &usage);
-        }
+        record_version(crate::COMPATIBLE_VERSION);
+        agent.report_health().await;
+        agent.report_usage().await;
         // The allocator gives freed pages back when large ones come and go; an agent at rest has none that do.
         drop(std::hint::black_box(Vec::<u8>::with_capacity(LARGE)));
         tokio::time::sleep(std::mem::replace(&mut pause, REPORT_INTERVAL)).await;
     }
-}
-
-/// The members of the LAN pool, in whatever state they are.
-fn members(agent: &Agent) -> Members {
-    let members = agent.members(false).unwrap_or_default();
-    let count =
-        |role: &str| members.iter().filter(|member| member.tags.get("role").is_some_and(|is| is == role)).count();
-    Members { servers: count("consul"), clients: count("node") }
 }

@@ -10,6 +10,7 @@
 
 #[cfg(test)]
 mod failed_sync_tests;
+mod meter;
 mod scan;
 #[cfg(test)]
 mod shortage_tests;
@@ -86,6 +87,7 @@ pub(crate) struct DiskLog<F: Files> {
     /// Why nothing can be written any more.
     fenced: Option<StoreError>,
     buffer: Vec<u8>,
+    meter: meter::Meter,
 }
 
 impl<F: Files> DiskLog<F> {
@@ -137,6 +139,7 @@ impl<F: Files> DiskLog<F> {
             places: found.places,
             fenced: None,
             buffer: Vec::new(),
+            meter: meter::Meter::new(),
         };
         if log.segments.is_empty() {
             log.segments.push_back(newest);
@@ -191,6 +194,7 @@ impl<F: Files> DiskLog<F> {
         files::refill_reserve();
         self.append = self.append.wrapping_add(1);
         self.segments.push_back(number);
+        self.meter.rotated();
         Ok(())
     }
 
@@ -324,6 +328,7 @@ impl<F: Files> LogStore for DiskLog<F> {
             });
         }
         if let Some(new) = hard_state_record {
+            metrics::counter!("consul.raft.wal.stable_sets").increment(1);
             let record = self.record(Kind::HardState, true, 0, new.term);
             segment::put(&mut self.buffer, record, &encode(new)?);
         }
@@ -335,6 +340,7 @@ impl<F: Files> LogStore for DiskLog<F> {
         }
         if let Some(first) = entries.first() {
             let keep = first.index.saturating_sub(self.first);
+            self.meter.appended(entries, (self.places.len() as u64).saturating_sub(keep));
             self.places.truncate(usize::try_from(keep).unwrap_or(usize::MAX));
             self.places.extend(places);
         }
@@ -367,6 +373,7 @@ impl<F: Files> LogStore for DiskLog<F> {
                 rest = later;
             }
         }
+        meter::count_read(&entries);
         Ok(entries)
     }
 
@@ -423,6 +430,7 @@ impl<F: Files> LogStore for DiskLog<F> {
             self.segments.pop_front();
             self.places.drain(..count);
             self.first += count as u64;
+            metrics::counter!("consul.raft.wal.head_truncations").increment(count as u64);
             removed = true;
         }
         if !removed {

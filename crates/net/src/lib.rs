@@ -11,5 +11,6 @@ pub mod gossip;
 pub mod grpc;
 pub mod http_client;
 pub mod listen;
+pub mod meter;
 pub mod rpc;
 pub mod tls;

@@ -92,8 +92,16 @@ async fn ours(name: &str, key: Option<&[u8]>) -> Ours {
         }
         above_told.lock().unwrap().push(output);
     };
-    let member =
-        Member { machine, outputs, clock, envelope, above, stream_timeout: STREAM_TIMEOUT, stop: stop.clone() };
+    let member = Member {
+        machine,
+        outputs,
+        clock,
+        envelope,
+        above,
+        stream_timeout: STREAM_TIMEOUT,
+        network: "lan",
+        stop: stop.clone(),
+    };
     let (handle, _task) = drive(sockets, member);
     let keeper = handle.clone();
     tokio::spawn(async move {

@@ -32,6 +32,7 @@ mod membership;
 pub mod message;
 mod moment;
 mod peers;
+mod probe;
 pub mod restore;
 mod storage;
 #[cfg(test)]
@@ -57,6 +58,7 @@ use crate::membership::recover_configuration;
 pub use crate::message::RaftMessage;
 pub use crate::moment::Moment;
 pub use crate::peers::{Outbox, Outgoing, Unconnected};
+pub use crate::probe::{Probe, Unwatched};
 use crate::storage::leads_to;
 pub use crate::timing::Timing;
 use crate::view::LogView;
@@ -127,26 +129,6 @@ pub struct Turn {
     /// What the leader's tasks have to say.
     pub notices: Vec<leader::Notice>,
 }
-
-/// Looks on while a replica works, for metrics; it cannot change anything.
-pub trait Probe: Send {
-    /// So many entries are about to be stored.
-    fn storing(&mut self, _entries: usize) {}
-    /// They are.
-    fn stored(&mut self) {}
-    /// A command is about to be applied.
-    fn applying(&mut self) {}
-    /// It is; `kind` is its word in metric names (`kvs`, `register`).
-    fn applied(&mut self, _kind: &'static str) {}
-    /// A leader's snapshot has taken the place of the state.
-    fn installed(&mut self) {}
-}
-
-/// Nobody looks on.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Unwatched;
-
-impl Probe for Unwatched {}
 
 /// Facts about raft that operators look at.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -395,6 +377,7 @@ impl Replica {
         self.drive(now, &mut turn)?;
         self.look_around(now, &mut turn);
         self.take_own_answers(now, &mut turn);
+        self.probe.turned(self.is_leader());
         Ok(turn)
     }
 
@@ -455,6 +438,7 @@ impl Replica {
     fn drive(&mut self, now: Moment, turn: &mut Turn) -> Result<(), Error> {
         loop {
             self.settle();
+            self.probe.role(self.role());
             if let Some(error) = self.node.store().failure().cloned() {
                 return self.append_failed(error, now, turn);
             }
@@ -539,7 +523,6 @@ impl Replica {
     }
 
     fn apply_command(&mut self, index: Index, command: Command, now: Moment, turn: &mut Turn) -> Outcome {
-        let kind = codec::word(&command);
         let locked: Vec<state::kv::Key> = command.locks().into_iter().cloned().collect();
         if let Command::Tombstone(reap) = &command {
             self.tasks.tombstones_removed(reap.reap_index);
@@ -547,9 +530,9 @@ impl Replica {
         if matches!(command, Command::Acl(_)) {
             self.tasks.acls_changed(now);
         }
-        self.probe.applying();
+        self.probe.applying(&command);
         let Applied { outcome, touched, effects, .. } = self.state.apply(index, command);
-        self.probe.applied(kind);
+        self.probe.applied();
         let has_locked = match &outcome {
             Outcome::Decided(done) => *done,
             Outcome::Txn(response) => response.errors.is_none(),

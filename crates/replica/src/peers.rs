@@ -92,6 +92,7 @@ impl Replica {
                 _ => {}
             }
         }
+        self.probe.received(&message);
         // Errors are about peers that are not there any more.
         let _ = self.node.step(message);
         self.settle();
@@ -148,6 +149,7 @@ impl Replica {
                 parcel.configuration = Some(view.configuration.clone());
                 state = Some(self.state.clone());
             }
+            self.probe.sending(&peer, &parcel.message);
             self.outbox.send(Outgoing { peer, number, parcel, state });
         }
     }

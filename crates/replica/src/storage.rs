@@ -94,7 +94,6 @@ impl Replica {
         self.restoring.abandon();
         self.state = state;
         self.tasks.replace_state(&self.state, now);
-        self.probe.installed();
         turn.changed = true;
         turn.changed_hands = true;
         turn.touched.note(state::Topic::Everything);

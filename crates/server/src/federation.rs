@@ -73,7 +73,8 @@ impl Server {
     /// Does what has an endpoint of its own, in the primary datacenter if that owns what is changed.
     pub async fn run<E: Endpoint>(&self, request: E, may: &Arc<dyn Authorizer>) -> Result<E::Answer, Error> {
         let Some(primary) = self.primary_elsewhere().filter(|_| request.is_primary_s(self, &**may)) else {
-            return request.run(self, may).await;
+            let timer = self.time_call(Some(E::METHOD), None);
+            return request.run(self, may).await.inspect(|_| timer.succeeded());
         };
         let datacenters = self.datacenters()?;
         let far = &datacenters.far(primary);

@@ -24,7 +24,6 @@ pub mod limits;
 pub mod lookup;
 mod mirror;
 mod monitoring;
-mod probe;
 mod queue;
 mod read;
 mod recovery;
@@ -48,6 +47,7 @@ use std::time::{Duration, Instant};
 use acl::{Authorizer, DefaultPolicy};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use net::meter::{millis, record_ms};
 use net::tls::rpc::Policy;
 use parking_lot::Mutex;
 use replica::founding::{Standing, Wish};
@@ -67,6 +67,7 @@ pub use crate::endpoint::RaftServer;
 pub use crate::error::Error;
 pub use crate::federation::Federation;
 pub use crate::mirror::{Mirror, MirrorList, MirrorStatus};
+pub use crate::monitoring::RPC_CALL_METRIC;
 pub use replica::founding::Founding;
 pub use replica::leader;
 pub use replica::{Peer, Role, Stats, number_of};
@@ -208,8 +209,7 @@ pub(crate) struct Shared {
     verifier: auth_method::Verifier,
     feeds: streaming::Feeds,
     change_times: change_times::ChangeTimes,
-    /// Counts reads; held, since finding a metric by name costs more than counting.
-    queries: metrics::Counter,
+    meters: monitoring::Meters,
     queued_bytes: Arc<AtomicUsize>,
     /// Set once, if there can be other datacenters.
     federation: OnceLock<Federation>,
@@ -371,11 +371,12 @@ impl Server {
             Configuration::founding(rand::random_range(1..u64::MAX), [this])
         });
         let settings = replica_settings(&config, founding);
-        let (mut replica, _) = Replica::open(store, settings, now(), Box::new(probe::Timing::new()), Box::new(post))
-            .map_err(|error| Error::CannotStart(error.to_string()))?;
+        let (mut replica, _) =
+            Replica::open(store, settings, now(), Box::new(monitoring::ReplicaMeter::new()), Box::new(post))
+                .map_err(|error| Error::CannotStart(error.to_string()))?;
         replica.set_tasks(config.tasks.clone());
         leadership::settle(&mut replica).map_err(|error| Error::CannotStart(error.to_string()))?;
-        metrics::gauge!("consul.raft.fsm.lastRestoreDuration").set(began.elapsed().as_secs_f64() * 1000.0);
+        monitoring::record_restore(began);
         let registry = Arc::new(Registry::default());
         let reception = transport::RaftReceiver {
             inbox: inbox.clone(),
@@ -404,7 +405,7 @@ impl Server {
             tokens: tokens::Tokens::new(&config.datacenter, config.acls),
             feeds: streaming::Feeds::default(),
             change_times,
-            queries: metrics::counter!("consul.rpc.query"),
+            meters: monitoring::Meters::default(),
             registry,
             queued_bytes,
             federation: OnceLock::new(),
@@ -589,7 +590,8 @@ impl Server {
     /// Authorizes, checks, replicates and applies a command; returns what it came to once it is stable.
     pub async fn write(&self, command: Command, may: &dyn Authorizer) -> Result<Outcome, Error> {
         self.shared.mirrors.refuse(&command)?;
-        self.write_unguarded(command, may).await
+        let timer = self.time_call(rpc::method_of(&command), None);
+        self.write_unguarded(command, may).await.inspect(|_| timer.succeeded())
     }
 
     /// The same, also to keys that are copied from another datacenter.
@@ -621,13 +623,15 @@ impl Server {
         // What is in the log must be readable for ever: nothing goes in that does not come out again.
         codec::decode(&data).map_err(unfit)?;
         let (answer, outcome) = oneshot::channel();
-        let (locks, metric) = (Locks::of(&command), metric(&command));
+        let meter = &self.shared.meters.requests;
+        let (locks, timer) = (Locks::of(&command), meter.timer(&command));
         drop(command);
         self.inbox.send(Request::Write(Write { data, locks, answer }))?;
         let outcome = self.await_answer(outcome).await??;
-        replica_thread::record_ms("consul.raft.commitTime", started);
-        if let Some(metric) = metric {
-            replica_thread::record_ms(metric, started);
+        let took = millis(started.elapsed());
+        meter.commit.record(took);
+        if let Some(timer) = timer {
+            timer.record(took);
         }
         match outcome {
             Outcome::Failed(error) => Err(Error::Refused(error)),
@@ -654,7 +658,7 @@ impl Server {
             // Another one may lead by now, whose timer was not reset.
             self.confirm().await?;
         }
-        replica_thread::record_ms("consul.session.renew", started);
+        record_ms("consul.session.renew", started);
         renewed
     }
 
@@ -681,6 +685,8 @@ impl Server {
 
     /// Puts the state of an archive in the place of the present one. It is stable when this returns.
     pub async fn restore_snapshot(&self, archive: Bytes) -> Result<(), Error> {
+        metrics::counter!("consul.raft.restore").increment(1);
+        let _timer = net::meter::Timer::start(metrics::histogram!("consul.raft.restoreUserSnapshot"));
         let limits = self.shared.config.limits;
         let bytes = archive.clone();
         let read = tokio::task::spawn_blocking(move || replica::restore::read(&bytes, limits)).await;
@@ -725,17 +731,4 @@ impl Server {
 
 fn unfit(error: codec::Error) -> Error {
     Error::Refused(state::Error::failed(format!("the request cannot be stored: {error}")))
-}
-
-/// The metric of the endpoint that such a command comes through, where the reference has one.
-fn metric(command: &Command) -> Option<&'static str> {
-    match command {
-        Command::Register(_) => Some("consul.catalog.register"),
-        Command::Deregister(_) => Some("consul.catalog.deregister"),
-        Command::Kvs(_) => Some("consul.kvs.apply"),
-        Command::Session(_) => Some("consul.session.apply"),
-        Command::PreparedQuery(_) => Some("consul.prepared-query.apply"),
-        Command::Txn(_) => Some("consul.txn.apply"),
-        _ => None,
-    }
 }

@@ -15,6 +15,7 @@ use state::acl::{ANONYMOUS_SECRET, Resolved, TokenAnswer, TokenRead};
 use tokio::time::Instant;
 
 use crate::Error;
+use crate::monitoring::TOKENS;
 
 /// How many tokens are cached. When the cache is full, it is cleared.
 const KEPT_MAX: usize = 4096;
@@ -102,6 +103,7 @@ impl TokenCache {
         if !self.settings.enabled {
             return Ok(self.carrier(token));
         }
+        let _timer = net::meter::Timer::start(TOKENS.resolve.clone());
         Ok(match self.look_up(cluster, token).await? {
             Known::Fresh(known) => known.may,
             Known::Down(known) => self.while_down(token, known),
@@ -125,8 +127,10 @@ impl TokenCache {
     async fn look_up(&self, cluster: &impl Source, token: &Secret) -> Result<Known, Error> {
         let known = self.kept.lock().get(token.expose()).cloned();
         if let Some(known) = known.as_ref().filter(|known| Instant::now() < known.until) {
+            TOKENS.hits.increment(1);
             return Ok(Known::Fresh(known.clone()));
         }
+        TOKENS.misses.increment(1);
         match self.ask(cluster, token).await {
             Ok((said, may)) => {
                 let number = match known {

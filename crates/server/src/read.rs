@@ -170,14 +170,15 @@ impl Server {
         may: &Arc<dyn Authorizer>,
         key: Option<&str>,
     ) -> Result<SharedAnswer<Q::Answer>, Error> {
-        self.shared.queries.increment(1);
+        self.shared.meters.requests.queries.increment(1);
+        let timer = self.time_call(Some(Q::METHOD), Some(options));
         // Only blocking queries need the time.
         let deadline = (!options.min_index.is_zero()).then(|| Instant::now() + options.wait);
         let mut awake = Awake::First;
         // The index of the answer that was not new.
         let mut known = Index::default();
         let (mut may, number) = (Arc::clone(may), may.number());
-        loop {
+        let answer = loop {
             if awake != Awake::First
                 && let Some(secret) = may.secret()
             {
@@ -199,7 +200,7 @@ impl Server {
                 if !is_proven && !self.holds_lease() {
                     continue;
                 }
-                return Ok(SharedAnswer::Kept(encoded));
+                break SharedAnswer::Kept(encoded);
             }
             let registration = {
                 let (state, mut seen) = (self.state(), Seen::default());
@@ -220,7 +221,7 @@ impl Server {
                         // The lease has expired meanwhile: confirm leadership and try again.
                         continue;
                     }
-                    return Ok(SharedAnswer::Fresh { answer: self.answer(found, options.mode, &*may), seen, state });
+                    break SharedAnswer::Fresh { answer: self.answer(found, options.mode, &*may), seen, state };
                 }
                 known = found.index;
                 if awake == Awake::Touched {
@@ -238,7 +239,10 @@ impl Server {
                 Ok(()) if registration.signal().is_replaced() => Awake::Replaced,
                 Ok(()) => Awake::Touched,
             };
-        }
+        };
+        timer.succeeded();
+        self.shared.meters.services.count(query, &answer);
+        Ok(answer)
     }
 
     /// Watches what was seen in a state: [`Registration::touched`] returns at the first change since.
@@ -254,7 +258,12 @@ impl Server {
             ReadMode::Stale if !self.has_caught_up() => Err(Error::NoLeader),
             ReadMode::Stale => Ok(true),
             ReadMode::Default if self.holds_lease() => Ok(false),
-            ReadMode::Default | ReadMode::Consistent => self.confirm().await.map(|()| true),
+            ReadMode::Default | ReadMode::Consistent => {
+                let started = Instant::now();
+                self.confirm().await?;
+                self.shared.meters.requests.consistent_read.record(net::meter::millis(started.elapsed()));
+                Ok(true)
+            }
         }
     }
 

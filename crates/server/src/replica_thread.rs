@@ -8,6 +8,7 @@ use std::sync::mpsc::Receiver;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use net::meter::record_ms;
 use replica::founding::Wish;
 use replica::{
     Configuration, Moment, ProposalId, RaftMessage, Replica, Role, SnapshotMeta, Stats, StoreError, Turn, codec,
@@ -16,6 +17,7 @@ use state::txn::{TxnError, TxnResponse};
 use state::{Index, Outcome, State};
 use tokio::sync::oneshot;
 
+use crate::monitoring::Saturation;
 use crate::queue::Queue;
 use crate::{Error, Locks, Position, Request, Shared, Write, leadership, now, wall_clock};
 
@@ -73,6 +75,7 @@ impl ReplicaLoop {
     pub fn run(mut self, requests: &Receiver<Request>) {
         let (mut queue, mut batch) = (Queue::default(), Vec::new());
         let mut go_on = true;
+        let mut saturation = Saturation::new("consul.raft.thread.main.saturation");
         while go_on && queue.next(requests, self.patience(), &mut batch) {
             let at = now();
             for request in batch.drain(..) {
@@ -81,6 +84,7 @@ impl ReplicaLoop {
             self.turn();
             self.snapshot_written(false);
             self.snapshot_if_due();
+            saturation.add(Duration::from_nanos(now().0.saturating_sub(at.0)));
         }
         self.snapshot_written(true);
     }
@@ -337,7 +341,9 @@ impl ReplicaLoop {
         if self.snapshot.is_some() || replica.is_restoring() || !(is_due || is_urgent) {
             return;
         }
+        let began = Instant::now();
         let (state, meta) = (replica.state().clone(), replica.snapshot_meta());
+        record_ms("consul.raft.fsm.snapshot", began);
         let Some(dir) = config.data_dir.clone() else {
             // Without a disk the log is not needed for recovery, so applied entries may be dropped.
             self.next_snapshot = Instant::now() + config.snapshot_interval;
@@ -351,9 +357,14 @@ impl ReplicaLoop {
         // The clone does not change, so it can be written while the replica continues.
         let spawned = std::thread::Builder::new().name("snapshot".to_owned()).spawn(move || {
             let started = Instant::now();
-            let write = &mut |out: &mut dyn std::io::Write| codec::write_snapshot(&state, out).map_err(io_error);
+            let write = &mut |out: &mut dyn std::io::Write| {
+                record_ms("consul.raft.snapshot.create", started);
+                let _timer = net::meter::Timer::start(metrics::histogram!("consul.fsm.persist"));
+                codec::write_snapshot(&state, out).map_err(io_error)
+            };
             disk::write_snapshot(&dir, meta, write)?;
-            record_ms("consul.raft.snapshot.create", started);
+            record_ms("consul.raft.snapshot.persist", started);
+            record_ms("consul.raft.snapshot.takeSnapshot", began);
             Ok(meta)
         });
         match spawned {
@@ -396,7 +407,6 @@ impl ReplicaLoop {
         if !replica.is_alone() {
             return Err(failed(replica::Error::NoChange("other servers have a say in what the state is".to_owned())));
         }
-        let started = Instant::now();
         let meta = replica.restore_meta(archive);
         if let Some(dir) = &self.shared.config.data_dir {
             let mut state = state.clone();
@@ -411,8 +421,6 @@ impl ReplicaLoop {
         match replica.replace_state(state, meta, now()) {
             Ok(turn) => {
                 self.publish(turn);
-                metrics::counter!("consul.raft.restore").increment(1);
-                record_ms("consul.raft.restoreUserSnapshot", started);
                 Ok(())
             }
             Err(error) => {
@@ -432,16 +440,14 @@ pub(crate) fn position(replica: &Replica) -> Position {
     }
 }
 
-/// Logs and counts a change of role.
+/// Logs a change of role.
 fn tell_role(led: bool, replica: &Replica) {
     let leader = replica.leader().map(|peer| peer.address.as_str());
     match (led, replica.is_leader()) {
         (false, true) => {
-            metrics::counter!("consul.raft.state.leader").increment(1);
             tracing::info!(target: "agent.server", "cluster leadership acquired");
         }
         (true, false) => {
-            metrics::counter!("consul.raft.state.follower").increment(1);
             tracing::info!(target: "agent.server", "cluster leadership lost");
         }
         _ => {
@@ -469,10 +475,6 @@ fn refused_lock(locks: &Locks, is_delayed: impl Fn(&[u8]) -> bool) -> Option<Out
             (!errors.is_empty()).then(|| Outcome::Txn(TxnResponse::failed(errors)))
         }
     }
-}
-
-pub(crate) fn record_ms(name: &'static str, started: Instant) {
-    metrics::histogram!(name).record(started.elapsed().as_secs_f64() * 1000.0);
 }
 
 fn io_error(error: codec::Error) -> std::io::Error {

@@ -8,7 +8,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use acl::{AllowAll, Authorizer, DefaultPolicy, Secret, TokenAuthorizer};
 use arc_swap::ArcSwapOption;
@@ -17,6 +17,7 @@ use state::acl::{Rights, resolve};
 use state::{Seen, State, Topic};
 use wire::time::GoTime;
 
+use crate::monitoring::TOKENS;
 use crate::{Error, Server};
 
 /// So many resolved tokens are kept; beyond it all are forgotten, which costs each its next look-up.
@@ -92,7 +93,10 @@ impl Tokens {
     /// What a secret may do in this state; the empty one is the anonymous token's.
     pub fn authorizer(&self, state: &State, secret: &str) -> Result<Arc<dyn Authorizer>, Error> {
         let Some(default) = self.default else { return Ok(Arc::clone(&self.everybody)) };
-        self.resolved(state, secret, default).map(|resolved| resolved.may)
+        let started = Instant::now();
+        let resolved = self.resolved(state, secret, default);
+        TOKENS.resolve.record(net::meter::millis(started.elapsed()));
+        resolved.map(|resolved| resolved.may)
     }
 
     /// The same, and notes in `seen` what would change it.
@@ -110,9 +114,11 @@ impl Tokens {
                 && kept.rights.are_of(state)
                 && known.ends.is_none_or(|ends| wall_clock() < ends)
             {
+                TOKENS.hits.increment(1);
                 return Ok(known.clone());
             }
         }
+        TOKENS.misses.increment(1);
         let told = || {
             let may = self.told.read().get(secret).cloned()?;
             Some(Resolved { may, ends: None, topics: Arc::default() })

@@ -383,7 +383,11 @@ impl RaftReceiver {
         }
         self.acquaintances.note(&greeting.id, &greeting.address);
         if greeting.purpose == Purpose::Snapshot {
-            return self.receive_snapshot(stream, &greeting).await;
+            let started = std::time::Instant::now();
+            self.receive_snapshot(stream, &greeting).await?;
+            net::meter::record_ms("consul.raft.rpc.installSnapshot", started);
+            crate::monitoring::record_restore(started);
+            return Ok(());
         }
         loop {
             read_frame(&mut stream, &mut bytes, message::BYTES_MAX).await.map_err(broken)?;

@@ -56,6 +56,11 @@ pub fn keys(state: &State) -> usize {
     state.kv.len()
 }
 
+/// Number of config entries of each kind.
+pub fn config_entries(state: &State) -> impl Iterator<Item = (&'static str, usize)> {
+    crate::config_entry::KINDS.iter().map(|kind| (*kind, state.config_entry.of_kind(kind).count()))
+}
+
 /// The counts of this datacenter.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(transparent)]

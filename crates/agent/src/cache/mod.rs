@@ -225,7 +225,9 @@ impl ReadCache {
             return question.open(kept, Some(age));
         }
         let options = ReadOptions { mode: ReadMode::Stale, max_stale: None, ..question.options.clone() };
-        match cluster.read_packed(question.query, &options, question.may).await {
+        let read = cluster.read_packed(question.query, &options, question.may).await;
+        count_fetch(&read);
+        match read {
             Ok(body) => {
                 let answer = unpack(question.query, &body, question.options.mode)?;
                 let (mut shelf, now) = (self.shelf.lock(), Instant::now());
@@ -291,6 +293,7 @@ async fn refresh<Q: RpcQuery>(cache: ReadCache, cluster: Cluster, query: Q, may:
         let asked_at = Instant::now();
         let read = cluster.read_packed(&query, &options, &may).await;
         let read = read.and_then(|body| Ok((unpack(&query, &body, ReadMode::Stale)?.meta.index, body)));
+        count_fetch(&read);
         match read {
             Ok((new_index, body)) => {
                 let is_news = !has_answer || new_index != index || asked_at.elapsed() > TOO_SOON;
@@ -325,6 +328,11 @@ async fn refresh<Q: RpcQuery>(cache: ReadCache, cluster: Cluster, query: Q, may:
             tokio::time::sleep(pause).await;
         }
     }
+}
+
+fn count_fetch<T>(result: &Result<T, Error>) {
+    let name = if result.is_ok() { "consul.cache.fetch_success" } else { "consul.cache.fetch_error" };
+    metrics::counter!(name).increment(1);
 }
 
 /// The pause after this many failures in a row. Random, so that agents do not all retry at the same moment.

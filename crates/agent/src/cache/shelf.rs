@@ -109,6 +109,7 @@ impl<T> BoundedEntries<T> {
         self.make_room(1, ENTRY_BYTES);
         self.bytes += ENTRY_BYTES;
         let entry = Entry { kept: None, asked_at: now, rights: key.rights, attached };
+        report_size(self.entries.len() + 1);
         &self.entries.entry(key.question).or_insert(entry).attached
     }
 
@@ -150,12 +151,16 @@ impl<T> BoundedEntries<T> {
     fn drop_entry(&mut self, question: &[u8; 32]) -> Option<T> {
         let entry = self.entries.remove(question)?;
         self.bytes -= entry.bytes();
+        report_size(self.entries.len());
         Some(entry.attached)
     }
 
     /// Drops entries that were not read for [`TTL`].
     pub fn expire(&mut self, now: Instant) {
+        let before = self.entries.len();
         self.entries.retain(|_, entry| entry.asked_at + TTL > now);
+        metrics::counter!("consul.cache.evict_expired").increment((before - self.entries.len()) as u64);
+        report_size(self.entries.len());
         self.bytes = self.entries.values().map(Entry::bytes).sum();
     }
 
@@ -170,6 +175,10 @@ impl<T> BoundedEntries<T> {
             self.drop_entry(&oldest);
         }
     }
+}
+
+fn report_size(entries: usize) {
+    metrics::gauge!("consul.cache.entries_count").set(entries as f64);
 }
 
 #[cfg(test)]

@@ -54,7 +54,7 @@ impl Platform {
     }
 }
 
-fn uptime(root: &Root) -> f64 {
+pub(super) fn uptime(root: &Root) -> f64 {
     root.text("proc/uptime").split_whitespace().next().and_then(|text| text.parse().ok()).unwrap_or(0.0)
 }
 

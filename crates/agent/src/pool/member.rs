@@ -7,6 +7,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use gossip::coordinate::Coordinate;
+use gossip::delegate::NodeState;
 use gossip::envelope::Envelope;
 use gossip::memberlist::{Joined, budget};
 use gossip::serf::consul::{self, LanAdmission, PoolKind, WanAdmission};
@@ -112,6 +113,7 @@ impl Pool {
                 Output::Event(Event::Members(_)) => changed.notify_one(),
                 // Nobody fires events in the WAN pool.
                 Output::Event(Event::User(event)) if is_lan => {
+                    metrics::counter!(format!("consul.serf.events.{}", event.name), "network" => "lan").increment(1);
                     if told.try_send(PoolEvent::User(event)).is_err() {
                         tracing::warn!("a user event was lost: too many wait");
                     }
@@ -150,6 +152,7 @@ impl Pool {
             envelope: shown_envelope,
             above,
             stream_timeout: STREAM_TIMEOUT,
+            network: if settings.kind == PoolKind::Lan { "lan" } else { "wan" },
             stop: stop.clone(),
         };
         let (handle, _task) = drive(sockets, member);
@@ -268,6 +271,25 @@ impl Pool {
         let stats = |serf: &mut Serf, _, _: &mut Vec<Output>| serf.stats();
         let stats = self.shared.handle.run(stats).await.ok()?;
         Some(stats.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
+    }
+
+    /// Sets the gauges of this pool.
+    pub(super) async fn report(&self, network: &'static str) {
+        let report = move |serf: &mut Serf, _, _: &mut Vec<Output>| {
+            let list = serf.memberlist();
+            metrics::gauge!("consul.memberlist.health.score", "network" => network).set(list.health_score());
+            for (state, name) in [
+                (NodeState::Alive, "alive"),
+                (NodeState::Suspect, "suspect"),
+                (NodeState::Dead, "dead"),
+                (NodeState::Left, "left"),
+            ] {
+                metrics::gauge!("consul.memberlist.node.instances", "network" => network, "node_state" => name)
+                    .set(list.count(state) as f64);
+            }
+        };
+        // A pool that has stopped has nothing to report.
+        let _ = self.shared.handle.run(report).await;
     }
 
     pub(super) async fn own_coordinate(&self) -> Option<Coord> {

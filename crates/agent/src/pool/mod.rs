@@ -241,6 +241,15 @@ impl Agent {
         self.pool(wan)?.stats().await
     }
 
+    /// Sets the gauges of the pools.
+    pub(crate) async fn report_pools(&self) {
+        for (wan, network) in [(false, "lan"), (true, "wan")] {
+            if let Some(pool) = self.pool(wan) {
+                pool.report(network).await;
+            }
+        }
+    }
+
     /// Where this agent is in the pool's network coordinates.
     pub async fn own_coordinate(&self, wan: bool) -> Option<Coord> {
         self.pool(wan)?.own_coordinate().await

@@ -67,6 +67,12 @@ impl Record {
 }
 
 fn put(path: &Path, write: &SnapshotWrite) -> io::Result<()> {
+    let name = match write {
+        SnapshotWrite::Append(_) | SnapshotWrite::AppendDurably(_) => "consul.serf.snapshot.appendLine",
+        SnapshotWrite::Replace(_) => "consul.serf.snapshot.compact",
+    };
+    let network = if path.ends_with(LAN_FILE) { "lan" } else { "wan" };
+    let _timer = net::meter::Timer::start(metrics::histogram!(name, "network" => network));
     let open = || OpenOptions::new().create(true).append(true).mode(MODE).open(path);
     match write {
         SnapshotWrite::Append(line) => open()?.write_all(line.as_bytes()),

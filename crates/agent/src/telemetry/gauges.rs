@@ -1,4 +1,4 @@
-//! Gauges that are set at intervals: about this process, and about the size of the state.
+//! Gauges about this process.
 //!
 //! Always true: unknown values are left out, never shown as zero.
 //! Not here: the reference's gauges about its garbage collector and heap objects, which have no meaning here.
@@ -6,7 +6,6 @@
 use std::fs;
 
 use metrics::gauge;
-use state::usage::ServiceUsage;
 
 /// Clock ticks in a second as `/proc` counts them; fixed by the kernel's interface.
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -22,6 +21,7 @@ pub(super) struct Process {
     pub(super) virtual_bytes: f64,
     pub(super) open_fds: f64,
     pub(super) max_fds: f64,
+    pub(super) threads: f64,
 }
 
 impl Process {
@@ -41,6 +41,7 @@ impl Process {
             resident_bytes: bytes("VmRSS:"),
             allocated_bytes: bytes("RssAnon:"),
             virtual_bytes: bytes("VmSize:"),
+            threads: field(20)?,
             open_fds: fs::read_dir("/proc/self/fd").map_or(0.0, |entries| entries.count() as f64),
             max_fds: number_after(&limits, "Max open files").unwrap_or(0.0),
         })
@@ -65,44 +66,6 @@ pub fn record_runtime() {
     if let Ok(runtime) = tokio::runtime::Handle::try_current() {
         // The closest thing to goroutines: tasks that have not finished.
         gauge!("consul.runtime.num_goroutines").set(runtime.metrics().num_alive_tasks() as f64);
-    }
-}
-
-/// Members of the datacenter, by kind.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Members {
-    pub servers: usize,
-    pub clients: usize,
-}
-
-/// The size of one datacenter's state.
-#[derive(Debug, Clone, Default)]
-pub struct StateUsage {
-    pub services: ServiceUsage,
-    pub kv_entries: usize,
-    pub members: Members,
-}
-
-/// Sets `consul.state.*` and `consul.members.*`. Servers do this every ten seconds.
-///
-/// The reference's gauges for config entries and peerings are left out.
-pub fn record_usage(datacenter: &str, usage: &StateUsage) {
-    let services = &usage.services;
-    let counts = [
-        ("consul.state.nodes", services.nodes),
-        ("consul.state.services", services.services),
-        ("consul.state.service_instances", services.service_instances),
-        ("consul.state.billable_service_instances", services.billable_service_instances),
-        ("consul.state.kv_entries", usage.kv_entries),
-        ("consul.members.servers", usage.members.servers),
-        ("consul.members.clients", usage.members.clients),
-    ];
-    for (name, count) in counts {
-        gauge!(name, "datacenter" => datacenter.to_owned()).set(count as f64);
-    }
-    for (kind, count) in &services.connect_service_instances {
-        gauge!("consul.state.connect_instances", "datacenter" => datacenter.to_owned(), "kind" => kind.clone())
-            .set(*count as f64);
     }
 }
 

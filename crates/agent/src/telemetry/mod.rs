@@ -11,16 +11,19 @@
 //! Not here: HTTP (`api`).
 
 mod aggregate;
+mod declared;
 mod gauges;
 mod name;
 mod prometheus;
 mod push;
+mod report;
 mod series;
 mod summary;
 
-pub use gauges::{Members, StateUsage, record_runtime, record_usage};
+pub use gauges::record_runtime;
 pub use name::Filter;
 pub use push::Receivers;
+pub use report::record_version;
 pub use series::MAX_SERIES;
 pub use summary::{GaugeValue, MetricsSummary, PointValue, SampledValue};
 
@@ -153,6 +156,22 @@ impl Telemetry {
         }
     }
 
+    /// Declares the metrics of an agent to Prometheus. Call it before they are recorded.
+    pub fn declare(&self, is_server: bool) {
+        if self.prometheus_retention == 0 {
+            return;
+        }
+        for (kind, name, help) in declared::AGENT.iter().chain(if is_server { declared::SERVER } else { &[] }) {
+            self.describe(*kind, &KeyName::from_const_str(name), &SharedString::const_str(help));
+        }
+    }
+
+    /// Whether the filter lets a counter or timer through.
+    #[must_use]
+    pub fn allows(&self, name: &str) -> bool {
+        self.filter.read().allows(&self.naming.text(Kind::Sample, name))
+    }
+
     /// Replaces the filter, also for the series that exist.
     pub fn set_filter(&self, filter: Filter) {
         // Set the filter first, then update the existing series: one that is created meanwhile either reads the new
@@ -233,18 +252,27 @@ impl Telemetry {
         }
         let now = unix_seconds(now);
         let mut text = prometheus::Text::default();
+        let filter = self.filter.read().clone();
         for ((kind, name), help) in &*self.described.lock() {
-            text.describe(*kind, &self.naming.text(*kind, name), help);
+            let name = self.naming.text(*kind, name);
+            if filter.allows(&name) {
+                text.describe(*kind, &name, help);
+            }
         }
-        let is_shown = |touched: u64| touched != 0 && touched.saturating_add(self.prometheus_retention) >= now;
+        let is_shown = |name: &Name, touched: u64| {
+            let is_recent = touched.saturating_add(self.prometheus_retention) >= now;
+            touched != 0 && (is_recent || (name.is_permanent && filter.allows(&name.text)))
+        };
         for table in [&self.gauges, &self.counters, &self.samples] {
             for series in table.all() {
                 match series {
-                    Series::Gauge(gauge) if is_shown(gauge.touched(now)) => text.gauge(&gauge.name, gauge.value()),
+                    Series::Gauge(gauge) if is_shown(&gauge.name, gauge.touched(now)) => {
+                        text.gauge(&gauge.name, gauge.value())
+                    }
                     Series::Gauge(_) => {}
                     Series::Sampled(sampled) => {
                         let totals = sampled.totals(now);
-                        if is_shown(totals.touched) {
+                        if is_shown(&sampled.name, totals.touched) {
                             text.sampled(sampled.kind, &sampled.name, &totals);
                         } else if totals.touched != 0 {
                             sampled.forget_totals();
@@ -279,7 +307,7 @@ impl Telemetry {
         for series in self.gauges.all() {
             let Series::Gauge(gauge) = series else { continue };
             if let Some(value) = gauge_value(&gauge) {
-                let Name { text, sort_key, labels } = gauge.name.clone();
+                let Name { text, sort_key, labels, .. } = gauge.name.clone();
                 gauges.insert(sort_key, GaugeValue { name: text, value, labels });
             }
         }
@@ -311,7 +339,9 @@ impl Telemetry {
             Kind::Sample => &self.samples,
         };
         table.get_or_insert(key, |key| {
-            let name = self.naming.name(kind, key);
+            let mut name = self.naming.name(kind, key);
+            name.is_permanent = (kind == Kind::Gauge || name.labels.is_empty())
+                && self.described.lock().contains_key(&(kind, key.name().to_owned()));
             let kept = self.filter.read().allows(&name.text);
             let hostless = self.naming.text(Kind::Counter, key.name());
             let outlets = self.queues.outlets(kind, &name.text, &hostless, key);

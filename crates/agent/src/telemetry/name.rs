@@ -36,6 +36,8 @@ pub(super) struct Name {
     /// What lists are sorted by: the name and the labels in the order of the call site.
     pub(super) sort_key: String,
     pub(super) labels: BTreeMap<String, String>,
+    /// The series stays in the Prometheus text when it is not updated.
+    pub(super) is_permanent: bool,
 }
 
 impl Naming {
@@ -46,7 +48,7 @@ impl Naming {
             sort_key.push_str(&spaceless(&format!(";{}={}", label.key(), label.value())));
         }
         let labels = key.labels().map(|label| (label.key().to_owned(), label.value().to_owned())).collect();
-        Name { text, sort_key, labels }
+        Name { text, sort_key, labels, is_permanent: false }
     }
 
     pub(super) fn text(&self, kind: Kind, written: &str) -> String {

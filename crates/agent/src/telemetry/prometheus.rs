@@ -113,9 +113,9 @@ fn write_family(text: &mut String, name: &str, family: &Family) {
     }
 }
 
-/// Names have no dots, spaces, dashes, slashes or equals signs in this format.
+/// Replaces the characters that this format forbids. Names can contain user text, such as the name of an event.
 fn flattened(name: &str) -> String {
-    name.replace(['.', ' ', '-', '/', '='], "_")
+    name.replace(|c: char| !c.is_ascii_alphanumeric() && c != ':', "_")
 }
 
 fn rendered(labels: &BTreeMap<String, String>) -> String {
@@ -149,10 +149,14 @@ pub(super) fn go_float(value: f64) -> String {
     format!("{digits}e{sign}{:02}", exponent.abs())
 }
 
-/// The process metrics that every Prometheus client exports.
+/// The process metrics that every Prometheus client exports, and equivalents of those of Go's runtime.
 pub(super) fn add_process(text: &mut Text) {
     let Some(process) = Process::read() else { return };
     let gauges = [
+        ("go_memstats_alloc_bytes", "Resident anonymous memory in bytes.", process.allocated_bytes),
+        ("go_memstats_heap_alloc_bytes", "Resident anonymous memory in bytes.", process.allocated_bytes),
+        ("go_memstats_sys_bytes", "Resident memory size in bytes.", process.resident_bytes),
+        ("go_threads", "Number of threads.", process.threads),
         ("process_max_fds", "Maximum number of open file descriptors.", process.max_fds),
         ("process_open_fds", "Number of open file descriptors.", process.open_fds),
         ("process_resident_memory_bytes", "Resident memory size in bytes.", process.resident_bytes),
@@ -161,6 +165,10 @@ pub(super) fn add_process(text: &mut Text) {
     ];
     for (name, help, value) in gauges {
         text.put_plain(Kind::Gauge, name, help, value);
+    }
+    if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+        let tasks = runtime.metrics().num_alive_tasks() as f64;
+        text.put_plain(Kind::Gauge, "go_goroutines", "Number of asynchronous tasks.", tasks);
     }
     let cpu = "Total user and system CPU time spent in seconds.";
     text.put_plain(Kind::Counter, "process_cpu_seconds_total", cpu, process.cpu_seconds);

@@ -293,6 +293,7 @@ impl Series {
             Series::Gauge(_) => false,
             Series::Sampled(sampled) => {
                 Arc::strong_count(sampled) == 1
+                    && !sampled.name.is_permanent
                     && sampled.absolute.load(Ordering::Relaxed) == 0
                     && sampled.peek().count == 0
                     && sampled.settled.lock().touched < since
@@ -337,6 +338,13 @@ impl Hasher for PassHash {
     }
 }
 
+/// Series that are named by requests may fill only half of a table, so that they cannot displace the others.
+fn limit_for(key: &Key) -> usize {
+    let is_from_request =
+        key.name().starts_with("consul.serf.events.") || key.labels().any(|label| label.key() == "service");
+    if is_from_request { MAX_SERIES / 2 } else { MAX_SERIES }
+}
+
 type Shard = HashMap<Key, Series, BuildHasherDefault<PassHash>>;
 
 /// All series of one kind, found by key.
@@ -360,7 +368,7 @@ impl Table {
         if let Some(series) = shard.get(key) {
             return Some(series.clone());
         }
-        if self.len.fetch_add(1, Ordering::Relaxed) >= MAX_SERIES {
+        if self.len.fetch_add(1, Ordering::Relaxed) >= limit_for(key) {
             self.len.fetch_sub(1, Ordering::Relaxed);
             self.refused.fetch_add(1, Ordering::Relaxed);
             return None;

@@ -179,7 +179,10 @@ async fn the_stream_tells_each_interval_once() {
 fn text(telemetry: &Telemetry, seconds: u64) -> String {
     let all = telemetry.prometheus_at(at(seconds)).unwrap();
     assert!(all.contains("\n# TYPE process_cpu_seconds_total counter\nprocess_cpu_seconds_total "));
-    all.lines().filter(|line| !line.contains("process_")).map(|line| format!("{line}\n")).collect()
+    all.lines()
+        .filter(|line| !line.contains("process_") && !line.contains("go_"))
+        .map(|line| format!("{line}\n"))
+        .collect()
 }
 
 #[test]
@@ -292,4 +295,32 @@ async fn the_task_ends_intervals_and_sets_gauges() {
     };
     assert!(is_set());
     task.abort();
+}
+
+#[test]
+fn described_metrics_keep_their_values() {
+    let telemetry = with_prometheus();
+    with_local_recorder(&*telemetry, || {
+        describe_counter!("consul.raft.state.leader", "Elections.");
+        counter!("consul.raft.state.leader").increment(2);
+    });
+    telemetry.advance(at(10));
+    telemetry.advance(at(1000));
+    assert!(text(&telemetry, 1001).contains("consul_raft_state_leader 2\n"));
+    telemetry.set_filter(Filter { default: false, ..Filter::default() });
+    assert_eq!(text(&telemetry, 1002), "");
+}
+
+#[test]
+fn names_from_requests_neither_displace_other_metrics_nor_break_the_text() {
+    let telemetry = with_prometheus();
+    with_local_recorder(&*telemetry, || {
+        counter!("consul.serf.events.a{\nb").increment(1);
+        for service in 0..MAX_SERIES {
+            counter!("consul.health.service.query", "service" => service.to_string()).increment(1);
+        }
+        counter!("consul.raft.apply").increment(1);
+    });
+    let text = text(&telemetry, 4);
+    assert!(text.contains("\nconsul_raft_apply 1\n") && text.contains("\nconsul_serf_events_a__b 1\n"));
 }

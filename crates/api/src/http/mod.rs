@@ -133,6 +133,7 @@ async fn answer_any(
     if let Ok(reply) = &mut result {
         common_headers(api, &mut reply.headers);
     }
+    measured.count(&api.settings.node_name, result.is_ok());
     measured.took(&method, started.elapsed());
     match result {
         Ok(reply) => finish(api, reply, pretty, is_gzip),

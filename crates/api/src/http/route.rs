@@ -13,6 +13,7 @@ use metrics::{Histogram, histogram};
 
 use super::{Failure, Reply, Request};
 use crate::Api;
+use crate::catalog::meter::RouteMeter;
 
 /// Who may use a route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -111,9 +112,17 @@ const METHODS: [Method; 4] = [Method::GET, Method::PUT, Method::DELETE, Method::
 pub struct Measured {
     pub route: Route,
     timings: Timings,
+    results: OnceLock<Option<RouteMeter>>,
 }
 
 impl Measured {
+    /// Counts the result of a request, if the route has counters.
+    pub fn count(&self, node: &str, succeeded: bool) {
+        if let Some(meter) = self.results.get_or_init(|| RouteMeter::of(self.route.pattern, node)) {
+            meter.count(succeeded);
+        }
+    }
+
     /// Takes note of an answer.
     pub fn took(&self, method: &Method, span: Duration) {
         let named =
@@ -144,7 +153,8 @@ impl Routes {
     /// Orders the table for look-up. Patterns are unique.
     #[must_use]
     pub fn new(routes: Vec<Route>) -> Self {
-        let measured = routes.into_iter().map(|route| Measured { route, timings: Timings::default() });
+        let measured =
+            routes.into_iter().map(|route| Measured { route, timings: Timings::default(), results: OnceLock::new() });
         let (mut exact, mut prefixes) = (HashMap::new(), HashMap::new());
         for known in measured {
             let pattern = known.route.pattern;

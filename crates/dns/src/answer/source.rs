@@ -133,7 +133,10 @@ impl Fetched {
 
 fn known<Q: RpcQuery>(read: Result<Answer<Q::Answer>, server::Error>) -> Known {
     let found: Result<Found<Q::Answer>, Error> = match read {
-        Ok(answer) => Ok(Found::new(answer.meta.index, answer.answer)),
+        Ok(answer) => {
+            crate::serve::count_if_stale(answer.meta.last_contact);
+            Ok(Found::new(answer.meta.index, answer.answer))
+        }
         Err(server::Error::Refused(error)) => Err(error),
         // Compat: no name leads to a datacenter that does not exist.
         Err(error @ server::Error::NoPath) => Err(Error::not_found(error.to_string())),

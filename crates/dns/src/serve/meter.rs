@@ -2,12 +2,21 @@
 //!
 //! Always true: counting a request of a usual type allocates nothing.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use domain::base::iana::Rtype;
 use metrics::Histogram;
 
 use crate::answer::Subject;
+
+/// Data counts as stale if its server has not heard from the leader for this long.
+const STALE_AFTER: Duration = Duration::from_secs(5);
+
+pub(crate) fn count_if_stale(last_contact: Duration) {
+    if last_contact > STALE_AFTER {
+        metrics::counter!("consul.dns.stale_queries").increment(1);
+    }
+}
 
 pub(super) struct Meter {
     node_name: String,

@@ -30,6 +30,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::datagrams::Datagrams;
 use self::meter::Meter;
+pub(crate) use self::meter::count_if_stale;
 use crate::answer::{
     Aliases, Answered, Context, Fetched, Freshness, Kept, Outcome, Subject, Transport, answer, answer_and_keep,
 };
@@ -184,6 +185,9 @@ impl Responder {
         let now_s = now_s();
         if self.elsewhere(&settings).is_some() {
             return Answered { outcome: Outcome::Fetch, subject: Subject::Elsewhere };
+        }
+        if let Some(follower) = self.sources.cluster.as_ref().and_then(Cluster::server).filter(|own| !own.is_leader()) {
+            count_if_stale(follower.last_contact());
         }
         let source = Some(source);
         let context = Context {

@@ -23,18 +23,12 @@ impl Awareness {
         self.score
     }
 
-    /// Returns whether the score changed.
-    pub(super) fn worse_by(&mut self, points: u32) -> bool {
-        let before = self.score;
-        self.score = before.saturating_add(points).min(self.max - 1);
-        self.score != before
+    pub(super) fn worse_by(&mut self, points: u32) {
+        self.score = self.score.saturating_add(points).min(self.max - 1);
     }
 
-    /// Returns whether the score changed.
-    pub(super) fn better(&mut self) -> bool {
-        let before = self.score;
-        self.score = before.saturating_sub(1);
-        self.score != before
+    pub(super) fn better(&mut self) {
+        self.score = self.score.saturating_sub(1);
     }
 
     pub(super) fn scale(&self, time: Duration) -> Duration {
@@ -49,17 +43,17 @@ mod tests {
     #[test]
     fn the_score_stays_within_its_bounds_and_scales_time() {
         let mut awareness = Awareness::new(8);
-        assert!(!awareness.better());
-        assert!(awareness.worse_by(3));
+        awareness.better();
+        awareness.worse_by(3);
         assert_eq!(awareness.scale(Duration::from_secs(1)), Duration::from_secs(4));
-        assert!(awareness.worse_by(100));
-        assert!(!awareness.worse_by(1));
+        awareness.worse_by(100);
+        awareness.worse_by(1);
         assert_eq!(awareness.score(), 7);
-        assert!(awareness.better());
+        awareness.better();
         assert_eq!(awareness.score(), 6);
 
         let mut off = Awareness::new(0);
-        assert!(!off.worse_by(5));
+        off.worse_by(5);
         assert_eq!(off.scale(Duration::from_secs(1)), Duration::from_secs(1));
     }
 }

@@ -267,6 +267,12 @@ impl Memberlist {
         self.roster.len()
     }
 
+    /// The number of known members in this state.
+    #[must_use]
+    pub fn count(&self, state: crate::delegate::NodeState) -> usize {
+        self.roster.iter().filter(|entry| entry.node.state == state).count()
+    }
+
     /// 0 if this member keeps up with the protocol, more if not.
     #[must_use]
     pub fn health_score(&self) -> u32 {
@@ -335,18 +341,6 @@ impl Memberlist {
 
     fn complain<D>(&mut self, turn: &mut Turn<'_, D>, level: Level, line: impl FnOnce() -> String) {
         self.journal.line(turn.now, turn.outputs, level, line);
-    }
-
-    fn health_worse<D>(&mut self, turn: &mut Turn<'_, D>, points: u32) {
-        if self.awareness.worse_by(points) {
-            turn.sample("memberlist.health.score", self.awareness.score().into());
-        }
-    }
-
-    fn health_better<D>(&mut self, turn: &mut Turn<'_, D>) {
-        if self.awareness.better() {
-            turn.sample("memberlist.health.score", self.awareness.score().into());
-        }
     }
 }
 

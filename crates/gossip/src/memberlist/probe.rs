@@ -105,7 +105,7 @@ impl Memberlist {
                             "Was able to connect to {name} over TCP but UDP probes failed, network may be misconfigured"
                         )
                     });
-                    self.health_better(turn);
+                    self.awareness.better();
                 } else {
                     self.fail_probe(turn, probe.target.name, probe.incarnation, nacks_wanted, nacks);
                 }
@@ -167,7 +167,7 @@ impl Memberlist {
     ) {
         // If no nacks were expected, each failure costs us one point.
         let missed = if nacks_wanted == 0 { 1 } else { nacks_wanted.saturating_sub(nacks) };
-        self.health_worse(turn, missed);
+        self.awareness.worse_by(missed);
         self.complain(turn, Level::Info, || format!("Suspect {node} has failed, no acks received"));
         let from = self.config.name.clone();
         self.take_suspect(turn, Suspect { incarnation, node, from });
@@ -184,7 +184,7 @@ impl Memberlist {
             return;
         };
         self.finish_probe(turn, &probe);
-        self.health_better(turn);
+        self.awareness.better();
         // A later ack may have come through another member, so it does not measure the round trip.
         if matches!(probe.phase, Phase::Direct { .. }) {
             let rtt = turn.now.saturating_sub(probe.sent);

@@ -174,7 +174,7 @@ impl Memberlist {
             return;
         }
         self.complain(turn, Level::Warn, || format!("Refuting an alive message for '{}'", told.node.name));
-        self.refute(turn, told.incarnation);
+        self.refute(told.incarnation);
         turn.count("memberlist.msg.alive", 1);
     }
 
@@ -196,7 +196,7 @@ impl Memberlist {
         }
         if suspect.node == self.config.name {
             self.complain(turn, Level::Warn, || format!("Refuting a suspect message (from: {})", suspect.from));
-            self.refute(turn, suspect.incarnation);
+            self.refute(suspect.incarnation);
             return;
         }
         let terms = Terms {
@@ -243,7 +243,7 @@ impl Memberlist {
         self.suspicions.remove(&dead.node);
         if dead.node == self.config.name && !self.leaving {
             self.complain(turn, Level::Warn, || format!("Refuting a dead message (from: {})", dead.from));
-            self.refute(turn, dead.incarnation);
+            self.refute(dead.incarnation);
             return;
         }
         turn.count("memberlist.msg.dead", 1);
@@ -259,11 +259,11 @@ impl Memberlist {
 
     /// Announces our real state with an incarnation above `accused`. That this is necessary suggests that our
     /// connection is bad, so our health score gets worse.
-    fn refute<D: Delegate>(&mut self, turn: &mut Turn<'_, D>, accused: u32) {
+    fn refute(&mut self, accused: u32) {
         // The highest incarnation cannot be raised. The reference starts again at zero there, which others do not
         // believe either.
         self.incarnation = self.incarnation.max(accused).saturating_add(1);
-        self.health_worse(turn, 1);
+        self.awareness.worse_by(1);
         let incarnation = self.incarnation;
         let Some(own) = self.roster.get_mut(&self.config.name) else { return };
         own.incarnation = incarnation;

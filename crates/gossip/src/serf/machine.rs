@@ -350,6 +350,12 @@ impl Serf {
         self.pool.snapshot_text()
     }
 
+    /// The layer below, for metrics.
+    #[must_use]
+    pub fn memberlist(&self) -> &Memberlist {
+        &self.list
+    }
+
     /// What `consul info` shows of a pool.
     #[must_use]
     pub fn stats(&self) -> BTreeMap<&'static str, String> {

@@ -26,6 +26,7 @@ use super::nonce;
 use super::sockets::Sockets;
 use super::streams::{NoMessage, Shared};
 use crate::listen::canonical;
+use crate::meter::Timer;
 
 /// Packets that are read in one go, before other events are handled.
 const PACKETS_AT_ONCE: usize = 64;
@@ -142,6 +143,8 @@ pub struct Member<M: Machine, A> {
     pub above: A,
     /// [`STREAM_TIMEOUT`], but for tests.
     pub stream_timeout: Duration,
+    /// The pool's label in metrics: `lan` or `wan`.
+    pub network: &'static str,
     pub stop: CancellationToken,
 }
 
@@ -155,7 +158,7 @@ where
     let (commands, waiting) = mpsc::channel(COMMANDS_MAX);
     let handle = Handle { commands, address: sockets.address() };
     let driver = Driver {
-        shared: Shared::new(member.envelope),
+        shared: Shared::new(member.envelope, member.network),
         sockets,
         machine: member.machine,
         outputs: member.outputs,
@@ -292,6 +295,8 @@ where
         self.waiting.retain(|_, waiting| waiting.until > now);
         if self.clock.now() >= self.machine.deadline() {
             self.last_tick = self.clock.now();
+            let _timer =
+                Timer::start(metrics::histogram!("consul.memberlist.gossip", "network" => self.shared.network));
             self.handle(Input::Tick).await;
         }
     }
@@ -310,7 +315,7 @@ where
                 // An earlier packet of ours could not be delivered. That does not concern the next one.
                 Err(_) => continue,
             };
-            metrics::counter!("consul.memberlist.udp.received").increment(len as u64);
+            metrics::counter!("consul.memberlist.udp.received", "network" => self.shared.network).increment(len as u64);
             let opened = self.shared.envelope.load().open_packet(&buffer[..len]);
             let messages = match opened {
                 Ok(opened) => {
@@ -334,7 +339,7 @@ where
 
     /// Begins to read a stream that was opened to us.
     fn admit(&mut self, mut stream: TcpStream, from: SocketAddr) {
-        metrics::counter!("consul.memberlist.tcp.accept").increment(1);
+        metrics::counter!("consul.memberlist.tcp.accept", "network" => self.shared.network).increment(1);
         if self.arriving.len() + self.waiting.len() + self.answering.len() >= STREAMS_MAX {
             metrics::counter!("curule.gossip.stream.refused").increment(1);
             self.complaints.say(from, "Too many streams are open");
@@ -394,8 +399,12 @@ where
                 self.waiting.remove(&stream);
             }
             Output::Log { level, line } => log(level, &line),
-            Output::Count { name, by } => metrics::counter!(format!("consul.{name}")).increment(by),
-            Output::Sample { name, value } => metrics::histogram!(format!("consul.{name}")).record(value),
+            Output::Count { name, by } => {
+                metrics::counter!(format!("consul.{name}"), "network" => self.shared.network).increment(by)
+            }
+            Output::Sample { name, value } => {
+                metrics::histogram!(format!("consul.{name}"), "network" => self.shared.network).record(value)
+            }
         }
     }
 
@@ -405,7 +414,8 @@ where
             tracing::error!("memberlist: {} messages do not fit into a packet", messages.len());
             return;
         };
-        metrics::counter!("consul.memberlist.udp.sent").increment(packet.len() as u64);
+        metrics::counter!("consul.memberlist.udp.sent", "network" => self.shared.network)
+            .increment(packet.len() as u64);
         if let Err(error) = self.sockets.send(to, &packet).await {
             // If the packet needs an answer, the machine notices that none comes.
             tracing::debug!("memberlist: failed to send a packet to {to}: {error}");

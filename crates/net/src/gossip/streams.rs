@@ -33,6 +33,8 @@ const DRAIN_MAX: usize = 1024 * 1024;
 #[derive(Debug, Clone)]
 pub(super) struct Shared {
     pub(super) envelope: Arc<ArcSwap<Envelope>>,
+    /// The pool's label in metrics.
+    pub(super) network: &'static str,
     kept: Arc<AtomicUsize>,
 }
 
@@ -72,8 +74,8 @@ impl Drop for Share<'_> {
 }
 
 impl Shared {
-    pub(super) fn new(envelope: Arc<ArcSwap<Envelope>>) -> Shared {
-        Shared { envelope, kept: Arc::default() }
+    pub(super) fn new(envelope: Arc<ArcSwap<Envelope>>, network: &'static str) -> Shared {
+        Shared { envelope, network, kept: Arc::default() }
     }
 
     /// Reads the message of a stream that was opened to us. Errors are sent back if the reference does so, too.
@@ -93,6 +95,7 @@ impl Shared {
     /// Answers on a stream that was opened to us, and ends it.
     pub(super) async fn answer(&self, stream: &mut TcpStream, message: &[u8], deadline: Instant) -> io::Result<()> {
         let sealed = self.envelope.load().seal_reply(message, nonce());
+        self.count_sent(message, &sealed);
         timeout_at(deadline, send(stream, &sealed)).await??;
         timeout_at(deadline, stream.shutdown()).await??;
         let mut dropped = 0;
@@ -123,10 +126,11 @@ impl Shared {
             .map_err(|error| ExchangeError::Unreachable(error.to_string()))?;
         // Compat: pings and user messages over TCP are not counted.
         if message.first() == Some(&kind::PUSH_PULL) {
-            metrics::counter!("consul.memberlist.tcp.connect").increment(1);
+            metrics::counter!("consul.memberlist.tcp.connect", "network" => self.network).increment(1);
         }
         let envelope = self.envelope.load_full();
         let sealed = envelope.seal_stream(message, nonce());
+        self.count_sent(message, &sealed);
         match timeout_at(deadline, send(&mut stream, &sealed)).await {
             Err(_) => return Err(ExchangeError::TimedOut),
             Ok(Err(error)) => return Err(ExchangeError::Unreachable(error.to_string())),
@@ -153,6 +157,13 @@ impl Shared {
         })
     }
 
+    fn count_sent(&self, message: &[u8], sealed: &[u8]) {
+        metrics::counter!("consul.memberlist.tcp.sent", "network" => self.network).increment(sealed.len() as u64);
+        if message.first() == Some(&kind::PUSH_PULL) {
+            metrics::gauge!("consul.memberlist.size.local", "network" => self.network).set(message.len() as f64);
+        }
+    }
+
     async fn read(
         &self,
         stream: &mut (impl AsyncRead + Unpin),
@@ -169,6 +180,10 @@ impl Shared {
                 Ok(Ok(len)) => len,
             };
             if let Some(message) = reader.push(&chunk[..len]).map_err(NoMessage::Refused)? {
+                if message.first() == Some(&kind::PUSH_PULL) {
+                    metrics::histogram!("consul.memberlist.size.remote", "network" => self.network)
+                        .record(message.len() as f64);
+                }
                 return Ok(message);
             }
             share.set(reader.buffered())?;
@@ -177,7 +192,6 @@ impl Shared {
 }
 
 async fn send(stream: &mut (impl AsyncWrite + Unpin), sealed: &[u8]) -> io::Result<()> {
-    metrics::counter!("consul.memberlist.tcp.sent").increment(sealed.len() as u64);
     stream.write_all(sealed).await?;
     stream.flush().await
 }

@@ -92,6 +92,7 @@ async fn node(envelope: Envelope, stream_timeout: Duration) -> Node {
         envelope: envelope.clone(),
         above: move |said| drop(tell.send(said)),
         stream_timeout,
+        network: "lan",
         stop: stop.clone(),
     };
     let (handle, task) = drive(sockets, member);
@@ -357,7 +358,7 @@ async fn serf(name: &str, stop: &CancellationToken) -> Handle<Serf> {
     let machine = Serf::new(setup, clock.now(), &mut outputs).unwrap();
     let envelope = Arc::new(ArcSwap::from_pointee(Envelope::default()));
     let stop = stop.clone();
-    let member = Member { machine, outputs, clock, envelope, above: drop, stream_timeout: BOUND, stop };
+    let member = Member { machine, outputs, clock, envelope, above: drop, stream_timeout: BOUND, network: "lan", stop };
     drive(sockets, member).0
 }
 

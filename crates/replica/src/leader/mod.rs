@@ -294,6 +294,10 @@ impl Tasks {
         [self.sessions.deadline(), self.tombstones.deadline(), looks].into_iter().flatten().min()
     }
 
+    fn is_due(&self, task: Task, now: Moment) -> bool {
+        self.next_look.get(&task).is_some_and(|at| *at <= now) && !self.waits(task)
+    }
+
     fn waits(&self, task: Task) -> bool {
         self.proposed.values().any(|proposed| proposed.task == task)
     }
@@ -310,8 +314,7 @@ impl Tasks {
         actions.extend(self.tombstones.due(look.now).map(timer));
         let mut notices = Vec::new();
         for task in TASKS {
-            let is_due = self.next_look.get(&task).is_some_and(|at| *at <= look.now);
-            if is_due && !self.waits(task) {
+            if self.is_due(task, look.now) {
                 let (found, pause_ns) = self.run(task, look, &mut notices);
                 self.next_look.insert(task, look.now.after_ns(pause_ns));
                 actions.extend(found.into_iter().map(|(what, about)| Action { task: Some(task), about, what }));

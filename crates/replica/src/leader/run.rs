@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use wire::time::GoTime;
 
-use super::{Action, Look, Member, Progress, Report, Settings, Tasks, What};
+use super::{Action, Look, Member, Progress, Report, Settings, Task, Tasks, What};
 use crate::{Error, Moment, OWN, ProposalId, Replica, Turn, codec};
 
 impl Replica {
@@ -56,6 +56,10 @@ impl Replica {
             return;
         }
         let progress = self.all_progress(now);
+        let reconciles = self.tasks.is_due(Task::Catalog, now);
+        if reconciles {
+            self.probe.reconciling();
+        }
         let (actions, notices) = self.tasks.due(&Look {
             state: &self.state,
             servers: &self.node.store().configuration,
@@ -68,6 +72,9 @@ impl Replica {
             now,
             wall: self.wall,
         });
+        if reconciles {
+            self.probe.reconciled();
+        }
         turn.notices.extend(notices);
         for action in actions {
             self.carry_out(action, now, turn);
@@ -99,7 +106,7 @@ impl Replica {
                 let checked = checked.map_err(|error| Error::Unfit(error.to_string()));
                 let encoded =
                     checked.and_then(|()| codec::encode(command).map_err(|error| Error::Unfit(error.to_string())));
-                encoded.and_then(|data| self.propose(id, data))
+                encoded.and_then(|data| self.propose(id, data)).inspect(|()| self.probe.task_proposed(id, command))
             }
             What::Change(change) => self.change(id, change),
             What::ForceLeave(name) => {
@@ -120,6 +127,7 @@ impl Replica {
     /// Answers to the tasks' own proposals concern nobody outside.
     pub(crate) fn take_own_answers(&mut self, now: Moment, turn: &mut Turn) {
         for (id, answer) in turn.answers.extract_if(.., |(id, _)| id.0 >= OWN) {
+            self.probe.task_answered(id);
             turn.notices.extend(self.tasks.answered(id.0, answer.as_ref().map(Some), now));
         }
         for id in turn.confirmed.extract_if(.., |id| id.0 >= OWN) {
