@@ -33,7 +33,7 @@ use ::agent::{Agent, Cluster};
 use net::connections::Connections;
 
 use crate::http::{Asker, Decides, Failure, Route, Routes};
-pub use crate::settings::Settings;
+pub use crate::settings::{GrpcPorts, Settings};
 
 /// Everything that handlers need.
 pub struct Api {

@@ -65,4 +65,12 @@ pub struct Settings {
     pub idle_timeout: Duration,
     /// A request head may take this many bytes.
     pub max_header_bytes: usize,
+    pub grpc_ports: GrpcPorts,
+}
+
+/// The gRPC ports that this agent serves.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct GrpcPorts {
+    pub plaintext: Option<u16>,
+    pub tls: Option<u16>,
 }

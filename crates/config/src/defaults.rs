@@ -63,6 +63,7 @@ const GENERAL: &[(&str, Default)] = &[
     ("http_config.read_header_timeout", Text("10s")),
     ("http_config.read_timeout", Text("15m")),
     ("http_config.write_timeout", Text("15m")),
+    ("limits.grpc_max_conns_per_client", Integer(100)),
     ("limits.http_max_conns_per_client", Integer(200)),
     ("limits.https_handshake_timeout", Text("5s")),
     ("limits.request_limits.mode", Text("disabled")),

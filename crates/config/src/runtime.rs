@@ -324,6 +324,9 @@ impl fmt::Debug for Watch {
 
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
+    pub grpc_keepalive_interval: GoDuration,
+    pub grpc_keepalive_timeout: GoDuration,
+    pub grpc_max_conns_per_client: i64,
     pub http_max_conns_per_client: i64,
     pub rpc_client_timeout: GoDuration,
     pub rpc_handshake_timeout: GoDuration,

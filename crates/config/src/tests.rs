@@ -415,7 +415,7 @@ fn keys_without_effect_are_told() {
 fn protection_that_is_not_built_is_refused() {
     for (text, setting) in [
         ("auto_encrypt { tls = true }", "auto_encrypt.tls = true"),
-        ("tls { grpc { cert_file = \"x\" } }", "tls.grpc.cert_file"),
+        ("tls { grpc { use_auto_cert = true } }", "tls.grpc.use_auto_cert = true"),
     ] {
         let fault =
             format!("{setting} is not supported yet; refusing to start rather than run without this protection");

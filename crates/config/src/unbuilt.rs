@@ -12,8 +12,6 @@ use crate::written::{Setting, Written};
 /// Not here: keys that make no difference, because the behaviour is the same either way, such as `disable_update_check`
 /// (nothing is ever checked) or `use_streaming_backend` (reads wake at once in any case).
 const NO_EFFECT: &[&str] = &[
-    "addresses.grpc",
-    "addresses.grpc_tls",
     "auto_config",
     "auto_encrypt",
     "cloud",
@@ -25,8 +23,6 @@ const NO_EFFECT: &[&str] = &[
     "peering",
     "ports.expose_max_port",
     "ports.expose_min_port",
-    "ports.grpc",
-    "ports.grpc_tls",
     "ports.proxy_max_port",
     "ports.proxy_min_port",
     "primary_gateways",
@@ -123,26 +119,12 @@ pub(crate) fn enterprise(written: &mut Written) -> Vec<String> {
 
 /// Settings that ask for protection which is not built: running without it would be silently less secure.
 pub(crate) fn refusals(merged: &Written) -> Vec<String> {
-    const SWITCHES: &[&str] = &[
-        "auto_config.enabled",
-        "auto_encrypt.allow_tls",
-        "auto_encrypt.tls",
-        "tls.grpc.verify_incoming",
-        "tls.grpc.use_auto_cert",
-    ];
-    const TEXTS: &[&str] = &["tls.grpc.ca_file", "tls.grpc.ca_path", "tls.grpc.cert_file", "tls.grpc.key_file"];
-    let mut settings: Vec<String> =
-        SWITCHES.iter().filter(|path| merged.bool(path) == Some(true)).map(|path| format!("{path} = true")).collect();
-    settings.extend(
-        TEXTS
-            .iter()
-            .filter(|path| merged.text(path).is_some_and(|text| !text.is_empty()))
-            .map(|path| (*path).to_owned()),
-    );
-    settings
-        .into_iter()
-        .map(|setting| {
-            format!("{setting} is not supported yet; refusing to start rather than run without this protection")
+    const SWITCHES: &[&str] =
+        &["auto_config.enabled", "auto_encrypt.allow_tls", "auto_encrypt.tls", "tls.grpc.use_auto_cert"];
+    let refused = SWITCHES.iter().filter(|path| merged.bool(path) == Some(true));
+    refused
+        .map(|path| {
+            format!("{path} = true is not supported yet; refusing to start rather than run without this protection")
         })
         .collect()
 }

@@ -17,6 +17,7 @@ use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::definitions::Definitions;
+use crate::grpc::Grpc;
 use crate::identities::Identities;
 use crate::listeners::Listeners;
 use crate::orders::{self, Order, Signal, order};
@@ -136,6 +137,7 @@ enum Trigger {
 struct Running {
     pid_file: PidFile,
     role: Role,
+    grpc: Grpc,
     api: Arc<Api>,
     listeners: Listeners,
     watches: watches::Running,
@@ -163,7 +165,9 @@ impl Running {
         role.agent().start_sync();
 
         let file_watcher = auto_reload::watch(&arguments, &runtime, started, orders);
-        let api_settings = settings::api(&runtime, &node_id, started);
+        let methods: net::grpc::server::Methods = Box::new(|path, _, _| Err(net::grpc::unknown(path, &[])).into());
+        let grpc = Grpc::open(&runtime, identities.grpc.as_ref(), methods)?;
+        let api_settings = settings::api(&runtime, &node_id, started, grpc.ports);
         let runtime = Arc::new(Mutex::new(runtime));
         let agent = role.agent().clone();
         let observers = (Arc::clone(&telemetry), Arc::clone(&logbook));
@@ -181,6 +185,7 @@ impl Running {
         let running = Running {
             pid_file,
             role,
+            grpc,
             api,
             listeners,
             watches,
@@ -268,6 +273,7 @@ impl Running {
         }
         tracing::info!(target: "agent", "Requesting shutdown");
         self.listeners.close().await;
+        drop(self.grpc);
         agent.stop();
         self.role.end().await;
         drop(self.pid_file);
@@ -310,6 +316,7 @@ impl Running {
         agent.reconfigure_own_tokens(settings::own_tokens(&runtime));
         register_configured(agent, &runtime)?;
         self.api.settings.max_conns_per_client.store(settings::max_conns(&runtime), Ordering::Relaxed);
+        self.grpc.reload(&runtime);
         self.listeners.dns_settings.store(Arc::new(dns));
         self.logbook.set_level(settings::logbook(&runtime)?.level);
         self.telemetry.set_filter(settings::telemetry(&runtime).filter);

@@ -18,6 +18,7 @@ fn text(runtime: &Runtime, node_id: &str) -> String {
     let port = |port: Option<u16>| port.map_or(-1, i32::from);
     let (addresses, ports) = (&runtime.addresses, &runtime.ports);
     let client: Vec<String> = addresses.client.iter().map(ToString::to_string).collect();
+    let grpc = crate::grpc::ports(runtime);
     let segment = if runtime.server { "<all>" } else { "" };
     let policy = &runtime.acl.default_policy;
     let rows = [
@@ -30,12 +31,13 @@ fn text(runtime: &Runtime, node_id: &str) -> String {
         (
             "Client Addr",
             format!(
-                // Nothing listens for gRPC yet, whatever is configured.
-                "[{}] (HTTP: {}, HTTPS: {}, gRPC: -1, gRPC-TLS: -1, DNS: {})",
+                "[{}] (HTTP: {}, HTTPS: {}, gRPC: {}, gRPC-TLS: {}, DNS: {})",
                 client.join(" "),
                 port(ports.http),
-                // Without a certificate nothing listens there either.
+                // Without a certificate nothing listens there.
                 port(ports.https.filter(|_| settings::https(runtime).is_some())),
+                port(grpc.plaintext),
+                port(grpc.tls),
                 port(ports.dns)
             ),
         ),

@@ -8,20 +8,27 @@ use std::path::Path;
 use config::runtime::{Runtime, Tls};
 use go::reason;
 use net::tls::rpc::Policy;
-use net::tls::server::Acceptor;
+use net::tls::server::{Acceptor, Settings};
 use net::tls::{SettingsError, check_authorities};
 
 use crate::settings;
 
-/// The certificates for HTTPS (`None` if there are none), and the TLS policy for the RPC port.
-pub fn identities(runtime: &Runtime) -> Result<(Option<Acceptor>, Policy), String> {
-    Ok((https(runtime)?, internal_rpc(runtime)?))
+/// The certificates for HTTPS, if there are any.
+pub fn https(runtime: &Runtime) -> Result<Option<Acceptor>, String> {
+    acceptor("https", &runtime.tls.https, settings::https(runtime))
 }
 
-fn https(runtime: &Runtime) -> Result<Option<Acceptor>, String> {
-    let acceptor = settings::https(runtime).map(|https| https.load()).transpose();
-    let acceptor = acceptor.map_err(|error| tls_fault("https", error))?;
-    authorities("https", &runtime.tls.https)?;
+/// The certificates for gRPC, if there are any and `ports.grpc_tls` is on.
+pub fn grpc(runtime: &Runtime) -> Result<Option<Acceptor>, String> {
+    if runtime.ports.grpc_tls.is_none() {
+        return Ok(None);
+    }
+    acceptor("grpc", &runtime.tls.grpc, settings::grpc_tls(runtime))
+}
+
+fn acceptor(section: &str, tls: &Tls, settings: Option<Settings>) -> Result<Option<Acceptor>, String> {
+    let acceptor = settings.map(|settings| settings.load()).transpose().map_err(|error| tls_fault(section, error))?;
+    authorities(section, tls)?;
     Ok(acceptor)
 }
 
@@ -38,7 +45,7 @@ fn authorities(section: &str, tls: &Tls) -> Result<(), String> {
 }
 
 /// The message for an error in the files of a section of `tls`.
-pub fn tls_fault(section: &str, error: SettingsError) -> String {
+fn tls_fault(section: &str, error: SettingsError) -> String {
     match error {
         SettingsError::Identity(reason) => format!("tls.{section}: Failed to load cert/key pair: {reason}"),
         other => format!("tls.{section}: {other}"),
@@ -49,7 +56,7 @@ pub fn tls_fault(section: &str, error: SettingsError) -> String {
 /// another one.
 pub fn faults(runtime: &Runtime) -> Vec<String> {
     let log = log_file(&runtime.logging.file);
-    let faults = [https(runtime).map(drop), internal_rpc(runtime).map(drop), log];
+    let faults = [https(runtime).map(drop), internal_rpc(runtime).map(drop), grpc(runtime).map(drop), log];
     let faults = faults.into_iter().filter_map(Result::err);
     faults.map(|fault| format!("an agent would not start on this machine: {fault}")).collect()
 }

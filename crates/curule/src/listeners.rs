@@ -1,6 +1,6 @@
 //! The sockets that serve clients: HTTP, HTTPS and DNS.
 //!
-//! Not here: the RPC port (`role.rs`), gossip (`agent`).
+//! Not here: the RPC port (`role.rs`), gRPC (`grpc.rs`), gossip (`agent`).
 
 use std::sync::Arc;
 
@@ -47,10 +47,7 @@ impl Listeners {
                 Listen::Unix(path) => api::http::Listener::unix(path),
             };
             let listener = listener.map_err(|error| cannot_listen("tcp", listen, &error))?;
-            if let Listen::Unix(path) = listen {
-                let owned = settings::socket_owner(&runtime.unix_sockets).and_then(|owner| owner.own(path));
-                owned.map_err(|error| format!("Failed setting up socket: {error}"))?;
-            }
+            own_socket(runtime, listen)?;
             self.serve_http(api, listener);
         }
         Ok(())
@@ -100,6 +97,13 @@ impl Listeners {
             let _ = serving.await;
         }
     }
+}
+
+/// Applies `unix_sockets` to a Unix socket that was just bound.
+pub fn own_socket(runtime: &Runtime, listen: &Listen) -> Result<(), String> {
+    let Listen::Unix(path) = listen else { return Ok(()) };
+    let owned = settings::socket_owner(&runtime.unix_sockets).and_then(|owner| owner.own(path));
+    owned.map_err(|error| format!("Failed setting up socket: {error}"))
 }
 
 /// The message for a socket that cannot be opened. Scripts search logs for it.

@@ -7,6 +7,7 @@ mod banner;
 mod completion;
 mod definitions;
 mod files;
+mod grpc;
 mod identities;
 mod initial_config;
 mod last_seen;

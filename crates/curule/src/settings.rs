@@ -285,9 +285,8 @@ pub fn gossip(runtime: &Runtime, node_id: &str) -> agent::GossipSettings {
         server: runtime.server.then(|| ServerTags {
             rpc_port: runtime.ports.server,
             wan_serf_port: wan.as_ref().and(runtime.ports.serf_wan),
-            // Nothing listens for gRPC yet.
-            grpc_port: None,
-            grpc_tls_port: None,
+            grpc_port: crate::grpc::ports(runtime).plaintext,
+            grpc_tls_port: crate::grpc::ports(runtime).tls,
             raft_protocol: RAFT_PROTOCOL,
             bootstrap: runtime.bootstrap,
             bootstrap_expect: u32::try_from(runtime.bootstrap_expect).unwrap_or(0),
@@ -353,7 +352,7 @@ fn joining(written: &Join) -> agent::JoinSettings {
     }
 }
 
-pub fn api(runtime: &Runtime, node_id: &str, started: SystemTime) -> api::Settings {
+pub fn api(runtime: &Runtime, node_id: &str, started: SystemTime, grpc_ports: api::GrpcPorts) -> api::Settings {
     let http = &runtime.http;
     let networks = http.allow_write_from.iter();
     api::Settings {
@@ -366,6 +365,7 @@ pub fn api(runtime: &Runtime, node_id: &str, started: SystemTime) -> api::Settin
         version: COMPATIBLE_VERSION.to_owned(),
         build_date: BUILD_DATE.to_owned(),
         started,
+        grpc_ports,
         is_dev: runtime.dev_mode,
         acls: runtime.acl.enabled,
         down_policy: runtime.acl.down_policy.clone(),
@@ -415,18 +415,26 @@ pub fn api(runtime: &Runtime, node_id: &str, started: SystemTime) -> api::Settin
 
 /// How this agent identifies itself to HTTPS clients; `None` without a certificate.
 pub fn https(runtime: &Runtime) -> Option<tls::server::Settings> {
-    let https = &runtime.tls.https;
-    let (cert_file, key_file) = https.identity.clone()?;
+    listener_tls(&runtime.tls.https, vec![b"h2".to_vec(), b"http/1.1".to_vec()])
+}
+
+/// TLS on `ports.grpc_tls`; `None` without a certificate.
+pub fn grpc_tls(runtime: &Runtime) -> Option<tls::server::Settings> {
+    listener_tls(&runtime.tls.grpc, vec![b"h2".to_vec()])
+}
+
+fn listener_tls(section: &Tls, alpn: Vec<Vec<u8>>) -> Option<tls::server::Settings> {
+    let (cert_file, key_file) = section.identity.clone()?;
     Some(tls::server::Settings {
         cert_file,
         key_file,
-        ca_file: https.ca_file.clone(),
-        ca_path: https.ca_path.clone(),
-        verify_incoming: https.verify_incoming,
-        is_tls13_only: is_tls13_only(https),
-        cipher_suites: https.cipher_suites.clone(),
-        ecdh_curves: https.ecdh_curves.clone(),
-        alpn: vec![b"h2".to_vec(), b"http/1.1".to_vec()],
+        ca_file: section.ca_file.clone(),
+        ca_path: section.ca_path.clone(),
+        verify_incoming: section.verify_incoming,
+        is_tls13_only: is_tls13_only(section),
+        cipher_suites: section.cipher_suites.clone(),
+        ecdh_curves: section.ecdh_curves.clone(),
+        alpn,
     })
 }
 

@@ -1,10 +1,13 @@
 //! gRPC over HTTP/2 on a stream of bytes: a server for calls with one request message and any number of answers, and a
-//! client for calls with one answer.
+//! client for calls with one answer. [`server`] serves calls that stream in both directions.
 //!
 //! Always true: the size of a request is limited before it is read; the next answer is produced only when the last one
 //! was taken, so a slow client costs the memory of one message; when the connection ends, or [`serve`] is dropped, all
 //! its calls end.
 //! Not here: what messages mean; compression, which no client of ours needs.
+
+mod requests;
+pub mod server;
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -15,6 +18,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::stream::{self, Stream};
+use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::{Body, Frame, Incoming};
@@ -22,30 +26,43 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio_util::sync::CancellationToken;
 
+pub use self::requests::Requests;
 use crate::rpc::BoxedStream;
 
 /// The longest message that a call may bring.
 const REQUEST_MAX: usize = 4 << 20;
 /// Before each message: whether it is compressed, and its length.
 const PREFIX: usize = 5;
-/// A silent connection is sent a ping this often.
-const KEEP_ALIVE: Duration = Duration::from_secs(30);
-/// How long the other side has to answer a ping.
-const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How a server detects clients that are gone.
+#[derive(Clone, Copy, Debug)]
+pub struct KeepAlive {
+    /// A silent connection is sent a ping this often.
+    pub interval: Duration,
+    /// How long the client has to answer a ping.
+    pub timeout: Duration,
+}
+
+impl KeepAlive {
+    pub const DEFAULT: KeepAlive = KeepAlive { interval: Duration::from_secs(30), timeout: Duration::from_secs(10) };
+}
 
 /// How a call ended, in gRPC's numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Code {
     Unknown = 2,
     InvalidArgument = 3,
-    /// The client has to start the call again.
+    DeadlineExceeded = 4,
+    PermissionDenied = 7,
     ResourceExhausted = 8,
+    /// The client has to start the call again.
     Aborted = 10,
     /// There is no such method.
     Unimplemented = 12,
     Internal = 13,
     /// Another server may be able to answer.
     Unavailable = 14,
+    Unauthenticated = 16,
 }
 
 /// A call that failed.
@@ -118,16 +135,35 @@ pub fn unknown(path: &str, services: &[&str]) -> Status {
 
 /// Answers the calls of one connection until it ends; `calls_max` of them at a time.
 pub async fn serve(stream: BoxedStream, service: Arc<dyn Service>, calls_max: usize) -> Result<(), String> {
+    serve_calls(stream, calls_max, KeepAlive::DEFAULT, move |head, body| {
+        let service = Arc::clone(&service);
+        Box::pin(async move {
+            match read(body).await {
+                Ok(message) => service.call(head.uri.path(), &head.headers, message).await,
+                Err(status) => Err(status).into(),
+            }
+        })
+    })
+    .await
+}
+
+async fn serve_calls(
+    stream: BoxedStream,
+    calls_max: usize,
+    keep_alive: KeepAlive,
+    call: impl Fn(Parts, Incoming) -> Replying,
+) -> Result<(), String> {
     let running = CancellationToken::new();
     let _end = running.clone().drop_guard();
-    let answer = service_fn(move |request| {
-        let service = Arc::clone(&service);
-        async move { Ok::<_, Infallible>(answer(request, &*service).await) }
+    let answer = service_fn(move |request: Request<Incoming>| {
+        let (head, body) = request.into_parts();
+        let replying = call(head, body);
+        async move { Ok::<_, Infallible>(response(replying.await)) }
     });
     let mut http = hyper::server::conn::http2::Builder::new(Spawned(running));
     http.timer(TokioTimer::new())
-        .keep_alive_interval(KEEP_ALIVE)
-        .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
+        .keep_alive_interval(keep_alive.interval)
+        .keep_alive_timeout(keep_alive.timeout)
         .max_concurrent_streams(u32::try_from(calls_max).unwrap_or(u32::MAX));
     http.serve_connection(TokioIo::new(stream), answer).await.map_err(|error| error.to_string())
 }
@@ -147,12 +183,7 @@ where
     }
 }
 
-async fn answer(request: Request<Incoming>, service: &dyn Service) -> Response<Answer> {
-    let (head, body) = request.into_parts();
-    let reply = match read(body).await {
-        Ok(message) => service.call(head.uri.path(), &head.headers, message).await,
-        Err(status) => Err(status).into(),
-    };
+fn response(reply: Reply) -> Response<Answer> {
     let mut response = Response::new(Answer { messages: reply.messages, over: false });
     *response.headers_mut() = reply.metadata;
     response.headers_mut().insert(http::header::CONTENT_TYPE, GRPC);

@@ -8,11 +8,12 @@
 
 use std::io;
 use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
+use std::path::Path;
 use std::time::Duration;
 
 use nix::sys::resource::{Resource, getrlimit};
 use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, UnixListener};
 
 /// The kernel's queue of connections that are not accepted yet.
 const BACKLOG: i32 = 1024;
@@ -29,6 +30,14 @@ pub fn tcp(address: SocketAddr, keep_alive: Duration) -> io::Result<TcpListener>
     })?;
     socket.listen(BACKLOG)?;
     TcpListener::from_std(socket.into())
+}
+
+/// Listens on a Unix socket, and replaces one that a crash left behind.
+pub fn unix(path: &Path) -> io::Result<UnixListener> {
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => UnixListener::bind(path),
+    }
 }
 
 /// Binds a UDP socket, which does not block. `prepare` sets its options before it is bound.

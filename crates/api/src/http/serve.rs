@@ -103,11 +103,7 @@ impl Listener {
 
     /// Binds a Unix socket, and replaces one that a crash left behind. [`SocketOwner::own`] changes its owner.
     pub fn unix(path: &Path) -> io::Result<Self> {
-        match std::fs::remove_file(path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-        Ok(Listener::Unix(UnixListener::bind(path)?))
+        Ok(Listener::Unix(net::listen::unix(path)?))
     }
 
     /// The TCP address that was bound.

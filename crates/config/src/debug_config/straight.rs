@@ -112,6 +112,7 @@ const STRAIGHT: &[(&str, &str, Form)] = &[
     ("Experiments", "experiments", Texts),
     ("GRPCKeepaliveInterval", "performance.grpc_keepalive_interval", Duration),
     ("GRPCKeepaliveTimeout", "performance.grpc_keepalive_timeout", Duration),
+    ("GRPCMaxConnsPerClient", "limits.grpc_max_conns_per_client", Integer),
     ("GossipLANGossipInterval", "gossip_lan.gossip_interval", Duration),
     ("GossipLANGossipNodes", "gossip_lan.gossip_nodes", Integer),
     ("GossipLANProbeInterval", "gossip_lan.probe_interval", Duration),

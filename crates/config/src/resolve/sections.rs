@@ -282,7 +282,11 @@ impl Reader<'_> {
     }
 
     pub(super) fn limits(&mut self) -> Limits {
+        let mut keepalive = |path| self.faults.duration_of_at_least(path, self.merged.text(path), KEEPALIVE_MIN);
         Limits {
+            grpc_keepalive_interval: keepalive("performance.grpc_keepalive_interval"),
+            grpc_keepalive_timeout: keepalive("performance.grpc_keepalive_timeout"),
+            grpc_max_conns_per_client: self.integer("limits.grpc_max_conns_per_client"),
             http_max_conns_per_client: self.integer("limits.http_max_conns_per_client"),
             rpc_handshake_timeout: self.duration("limits.rpc_handshake_timeout"),
             https_handshake_timeout: self.duration("limits.https_handshake_timeout"),
@@ -417,9 +421,6 @@ impl Reader<'_> {
             "raft_logstore.verification.interval",
         ] {
             self.duration(path);
-        }
-        for path in ["performance.grpc_keepalive_interval", "performance.grpc_keepalive_timeout"] {
-            self.faults.duration_of_at_least(path, self.merged.text(path), KEEPALIVE_MIN);
         }
         let mode = self.text("limits.request_limits.mode");
         if !matches!(mode.as_str(), "" | "disabled" | "permissive" | "enforcing") {

@@ -184,6 +184,7 @@ pub(super) static HTTP_CONFIG: Schema = Schema {
 
 pub(super) static LIMITS: Schema = Schema {
     keys: &[
+        integer("grpc_max_conns_per_client"),
         integer("http_max_conns_per_client"),
         integer("http_max_request_body_size"),
         text("https_handshake_timeout"),

@@ -24,7 +24,6 @@ fn only_what_is_missed_is_worth_a_warning() {
     for (text, key) in [
         ("disable_remote_exec = false", "disable_remote_exec"),
         ("connect { enabled = true }", "connect"),
-        ("ports { grpc = 8502 }", "ports.grpc"),
         ("raft_logstore { verification { enabled = true } }", "raft_logstore.verification.enabled"),
     ] {
         let warning = format!("config key {key:?} is not supported yet and has no effect");

@@ -11,7 +11,7 @@ use rcgen::{CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose, IsCa, K
 use crate::harness::Home;
 
 /// Creates an authority, and certificates for a server and a client.
-fn certify(home: &Home) {
+pub(crate) fn certify(home: &Home) {
     let key = || KeyPair::generate().expect("there is randomness");
     let mut params = CertificateParams::new(Vec::new()).expect("no names are fine");
     params.is_ca = IsCa::Ca(rcgen::BasicConstraints::Unconstrained);

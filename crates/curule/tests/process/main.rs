@@ -27,6 +27,7 @@ mod files;
 mod format_1;
 mod full_disk;
 mod garbage;
+mod grpc_ports;
 mod harness;
 mod headers;
 mod https;

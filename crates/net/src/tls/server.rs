@@ -64,10 +64,9 @@ pub struct Acceptor {
 }
 
 impl Acceptor {
-    /// Reads the files again for future connections.
-    pub fn reload(&self, settings: &Settings) -> Result<(), SettingsError> {
-        self.config.store(Arc::new(settings.read()?));
-        Ok(())
+    /// Uses the certificate and the settings of `other` for future connections.
+    pub fn follow(&self, other: &Acceptor) {
+        self.config.store(other.config.load_full());
     }
 
     /// Shakes hands over a fresh connection.

@@ -1,0 +1,115 @@
+//! Opens `ports.grpc` and `ports.grpc_tls`.
+//!
+//! Always true: a port that may have been meant for TLS never serves plain text; a default port that is in use does not
+//! stop the agent, so that several agents can share a machine without naming gRPC ports.
+
+use std::io;
+use std::sync::Arc;
+
+use api::GrpcPorts;
+use config::runtime::{Listen, Runtime};
+use net::grpc::KeepAlive;
+use net::grpc::server::{Methods, Server, Socket};
+use net::tls::server::Acceptor;
+use tokio::task::JoinSet;
+
+use crate::listeners::{cannot_listen, own_socket};
+
+/// The default of `ports.grpc` with `-dev`.
+const DEV_PORT: u16 = 8502;
+
+/// The open gRPC sockets. Dropping this closes them and their connections.
+pub struct Grpc {
+    /// The ports that are open.
+    pub ports: GrpcPorts,
+    server: Arc<Server>,
+    serving: JoinSet<()>,
+}
+
+/// The ports that this configuration serves.
+pub fn ports(runtime: &Runtime) -> GrpcPorts {
+    let has_certificate = runtime.tls.grpc.identity.is_some();
+    // Before Consul 1.14, a certificate turned TLS on for `ports.grpc`.
+    let may_mean_tls = has_certificate && !names_tls_port(runtime);
+    GrpcPorts {
+        plaintext: runtime.ports.grpc.filter(|_| !may_mean_tls),
+        tls: runtime.ports.grpc_tls.filter(|_| has_certificate),
+    }
+}
+
+fn names_tls_port(runtime: &Runtime) -> bool {
+    runtime.merged.has("ports.grpc_tls")
+}
+
+impl Grpc {
+    pub fn open(runtime: &Runtime, tls: Option<&Acceptor>, methods: Methods) -> Result<Self, String> {
+        let limits = &runtime.limits;
+        let keep_alive = KeepAlive {
+            interval: limits.grpc_keepalive_interval.to_std(),
+            timeout: limits.grpc_keepalive_timeout.to_std(),
+        };
+        let ports = ports(runtime);
+        warn_of_unserved(runtime, ports);
+        let mut grpc = Grpc { ports, server: Server::new(methods, keep_alive), serving: JoinSet::new() };
+        grpc.reload(runtime);
+        if let Some(port) = ports.plaintext {
+            let is_default = runtime.dev_mode && port == DEV_PORT;
+            let sockets = bind(runtime, &runtime.addresses.grpc, is_default)?;
+            grpc.ports.plaintext = grpc.serve(sockets, None).then_some(port);
+        }
+        if let (Some(port), Some(tls)) = (ports.tls, tls) {
+            let sockets = bind(runtime, &runtime.addresses.grpc_tls, !names_tls_port(runtime))?;
+            grpc.ports.tls = grpc.serve(sockets, Some(tls)).then_some(port);
+        }
+        Ok(grpc)
+    }
+
+    /// Returns whether there is a socket to serve.
+    fn serve(&mut self, sockets: Vec<Socket>, tls: Option<&Acceptor>) -> bool {
+        let is_open = !sockets.is_empty();
+        for socket in sockets {
+            self.serving.spawn(Arc::clone(&self.server).serve(socket, tls.cloned()));
+        }
+        is_open
+    }
+
+    /// Applies the settings that a reload may change.
+    pub fn reload(&self, runtime: &Runtime) {
+        self.server.limit_clients(usize::try_from(runtime.limits.grpc_max_conns_per_client).unwrap_or(0));
+    }
+}
+
+fn warn_of_unserved(runtime: &Runtime, served: GrpcPorts) {
+    if served.plaintext != runtime.ports.grpc {
+        tracing::warn!(
+            target: "agent",
+            "ports.grpc is off: it does not support TLS, but a certificate is configured for gRPC. \
+             Set ports.grpc_tls, to -1 if you want plain text only"
+        );
+    }
+    if served.tls != runtime.ports.grpc_tls && names_tls_port(runtime) {
+        tracing::warn!(target: "agent", "ports.grpc_tls is set but no certificate is configured; gRPC over TLS is off");
+    }
+}
+
+/// Binds all addresses of a port, or none if it is a default port that is in use.
+fn bind(runtime: &Runtime, addresses: &[Listen], is_default: bool) -> Result<Vec<Socket>, String> {
+    let mut sockets = Vec::new();
+    for listen in addresses {
+        let bound = match listen {
+            Listen::Socket(address) => net::listen::tcp(*address, KeepAlive::DEFAULT.interval).map(Socket::Tcp),
+            Listen::Unix(path) => net::listen::unix(path).map(Socket::Unix),
+        };
+        match bound {
+            Ok(socket) => sockets.push(socket),
+            Err(error) if is_default && error.kind() == io::ErrorKind::AddrInUse => {
+                let error = cannot_listen("tcp", listen, &error);
+                tracing::warn!(target: "agent", error, "a default gRPC port is in use; running without it");
+                return Ok(Vec::new());
+            }
+            Err(error) => return Err(cannot_listen("tcp", listen, &error)),
+        }
+        own_socket(runtime, listen)?;
+    }
+    Ok(sockets)
+}

@@ -1,0 +1,129 @@
+//! Serves streaming calls on sockets that speak only gRPC.
+//!
+//! Always true: connections are limited in total and for each client address, and calls for each connection; a client
+//! that does not finish its handshakes in time is disconnected.
+
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use http::HeaderMap;
+use tokio::io::AsyncReadExt as _;
+use tokio::net::{TcpListener, UnixListener};
+use tokio::task::JoinSet;
+
+use super::{KeepAlive, Reply, Requests, serve_calls};
+use crate::connections::Connections;
+use crate::listen::share_of_open_files;
+use crate::rpc::BoxedStream;
+use crate::tls::server::Acceptor;
+
+/// The time for the TLS handshake and the HTTP/2 preface together.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(20);
+/// The length of the preface that starts an HTTP/2 connection.
+const PREFACE_BYTES: usize = 24;
+/// Concurrent calls on one connection. A proxy needs one.
+const CALLS_MAX: usize = 128;
+/// Connections may take this part of the files that the process may have open.
+const OPEN_FILES_DIVISOR: u64 = 8;
+/// The pause after `accept` has failed, usually for lack of file descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// Answers a call, given its path, its metadata and its messages.
+pub type Methods = Box<dyn Fn(&str, &HeaderMap, Requests) -> Reply + Send + Sync>;
+
+/// A listening socket.
+pub enum Socket {
+    Tcp(TcpListener),
+    Unix(UnixListener),
+}
+
+impl Socket {
+    async fn accept(&self) -> io::Result<(BoxedStream, Option<IpAddr>)> {
+        match self {
+            Socket::Tcp(listener) => {
+                let (stream, client) = listener.accept().await?;
+                Ok((Box::new(stream), Some(client.ip())))
+            }
+            Socket::Unix(listener) => Ok((Box::new(listener.accept().await?.0), None)),
+        }
+    }
+}
+
+/// The methods and limits that all sockets share.
+pub struct Server {
+    methods: Methods,
+    keep_alive: KeepAlive,
+    connections: Arc<Connections>,
+    per_client_max: AtomicUsize,
+}
+
+impl Server {
+    #[must_use]
+    pub fn new(methods: Methods, keep_alive: KeepAlive) -> Arc<Self> {
+        let connections = Connections::new(share_of_open_files(OPEN_FILES_DIVISOR));
+        Arc::new(Server { methods, keep_alive, connections, per_client_max: AtomicUsize::new(0) })
+    }
+
+    /// Limits the connections of each client address; zero is no limit. Open connections stay.
+    pub fn limit_clients(&self, connections_max: usize) {
+        self.per_client_max.store(connections_max, Ordering::Relaxed);
+    }
+
+    /// Serves a socket. Dropping the future closes it and all its connections.
+    pub async fn serve(self: Arc<Self>, socket: Socket, tls: Option<Acceptor>) {
+        let mut open = JoinSet::new();
+        let mut is_refusing = false;
+        loop {
+            let accepted = tokio::select! {
+                accepted = socket.accept() => accepted,
+                Some(_) = open.join_next() => continue,
+            };
+            let (stream, client) = match accepted {
+                Ok(accepted) => accepted,
+                Err(error) => {
+                    tracing::warn!(target: "agent.grpc", %error, "failed to accept a connection");
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    continue;
+                }
+            };
+            let admitted = self.connections.admit(client, self.per_client_max.load(Ordering::Relaxed));
+            let client = client.map(tracing::field::display);
+            // Only the first of a series of refusals is logged.
+            if let (Err(limit), false) = (&admitted, is_refusing) {
+                tracing::warn!(target: "agent.grpc", client, ?limit, "too many gRPC connections");
+            }
+            is_refusing = admitted.is_err();
+            let Ok(permit) = admitted else { continue };
+            let serving = Arc::clone(&self).serve_connection(stream, tls.clone());
+            open.spawn(async move {
+                if let Err(error) = serving.await {
+                    tracing::debug!(target: "agent.grpc", client, error, "connection failed");
+                }
+                drop(permit);
+            });
+        }
+    }
+
+    async fn serve_connection(self: Arc<Self>, stream: BoxedStream, tls: Option<Acceptor>) -> Result<(), String> {
+        let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake(stream, tls)).await;
+        let stream = stream.map_err(|_| "handshake timed out")?.map_err(|error| error.to_string())?;
+        serve_calls(stream, CALLS_MAX, self.keep_alive, move |head, body| {
+            Box::pin(std::future::ready((self.methods)(head.uri.path(), &head.headers, Requests::new(body))))
+        })
+        .await
+    }
+}
+
+/// Returns when the client has begun to speak HTTP/2. From then on, pings detect a silent client.
+async fn handshake(mut stream: BoxedStream, tls: Option<Acceptor>) -> io::Result<BoxedStream> {
+    if let Some(tls) = tls {
+        stream = Box::new(tls.accept(stream).await?);
+    }
+    let mut preface = [0; PREFACE_BYTES];
+    stream.read_exact(&mut preface).await?;
+    let (reader, writer) = tokio::io::split(stream);
+    Ok(Box::new(tokio::io::join(io::Cursor::new(preface).chain(reader), writer)))
+}
