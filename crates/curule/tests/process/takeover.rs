@@ -11,10 +11,15 @@ use crate::harness::{Home, files_in};
 /// and the service `web`; after it, the keys `after`, `caf\xe9` and `large` (in two entries), a session, the deletion of
 /// `before`, and a config entry of a kind that is not supported yet. The free room at the end of the segment was cut off.
 fn stopped_consul(home: &Home, format: &str) -> PathBuf {
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/process/takeover/stopped_consul.tar.gz");
+    unpack(home, "stopped_consul.tar.gz");
+    home.path().join(format)
+}
+
+/// Unpacks data directories that Consul has written.
+pub(crate) fn unpack(home: &Home, archive: &str) {
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/process/takeover").join(archive);
     let unpacked = Command::new("tar").arg("xzf").arg(archive).arg("-C").arg(home.path()).status();
     assert!(unpacked.expect("there is tar").success());
-    home.path().join(format)
 }
 
 fn curule(arguments: &[&Path]) -> (bool, String) {
