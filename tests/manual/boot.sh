@@ -12,6 +12,7 @@ WorkingDirectory=/root
 ExecStart=/bin/bash page.sh
 StandardOutput=append:/page.log
 EOF
+echo 'APT::Install-Recommends "false";' >root/etc/apt/apt.conf.d/offline
 cp page.sh root/root
 [ ! -d "$PACKAGES" ] || cp -r "$PACKAGES/." root/root
 # systemd-nspawn expects /run to be a tmpfs.
