@@ -21,6 +21,7 @@ use net::tls::rpc::{Outgoing, Policy};
 use server::rpc::{Datacenters, RpcClient};
 use state::Limits;
 use state::catalog::Locality;
+use state::intention::DefaultIntention;
 use wire::duration::GoDuration;
 
 use crate::{BUILD_DATE, COMPATIBLE_VERSION, files};
@@ -99,9 +100,22 @@ pub fn own_tokens(runtime: &Runtime) -> agent::OwnTokens {
 
 /// Compat: an unset `session_ttl_min` is shown as none and means the default.
 fn limits(runtime: &Runtime) -> Limits {
-    match runtime.session_ttl_min.nanos() {
-        0 => Limits::default(),
-        session_ttl_min_ns => Limits { session_ttl_min_ns },
+    let session_ttl_min_ns = match runtime.session_ttl_min.nanos() {
+        0 => Limits::default().session_ttl_min_ns,
+        configured => configured,
+    };
+    let mesh_enabled = runtime.connect.enabled;
+    Limits { session_ttl_min_ns, mesh_enabled, default_intention: default_intention(runtime) }
+}
+
+/// Without `default_intention_policy`, the default policy of ACLs applies. Without ACLs, connections are allowed.
+pub fn default_intention(runtime: &Runtime) -> DefaultIntention {
+    match runtime.merged.text("default_intention_policy").unwrap_or_default() {
+        "" => DefaultIntention {
+            allows: !runtime.acl.enabled || runtime.acl.default_policy == "allow",
+            is_explicit: false,
+        },
+        policy => DefaultIntention { allows: policy == "allow", is_explicit: true },
     }
 }
 
@@ -370,6 +384,7 @@ pub fn api(runtime: &Runtime, node_id: &str, started: SystemTime, grpc_ports: ap
         acls: runtime.acl.enabled,
         down_policy: runtime.acl.down_policy.clone(),
         default_policy: if runtime.acl.default_policy == "allow" { "allow" } else { "deny" },
+        default_intention: default_intention(runtime),
         key_list_policy: runtime.acl.enable_key_list_policy,
         kv_max_value_size: size(runtime.limits.kv_max_value_size),
         txn_max_req_len: size(runtime.limits.txn_max_req_len),

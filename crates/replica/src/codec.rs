@@ -80,6 +80,8 @@ pub fn encode(command: &Command) -> Result<Vec<u8>, Error> {
         Command::Txn(request) => log_entry::encode(MessageType::TXN, request),
         Command::Autopilot(request) => log_entry::encode(MessageType::AUTOPILOT, request),
         Command::ConfigEntry(request) => log_entry::encode(MessageType::CONFIG_ENTRY, request),
+        Command::Intention(request) => log_entry::encode(MessageType::INTENTION, request),
+        Command::ManualIps(request) => log_entry::encode(MessageType::UPDATE_VIRTUAL_IP, request),
         Command::Acl(command) => encode_acl(command),
         Command::Ca(CaCommand::Change(request)) => log_entry::encode(MessageType::CONNECT_CA, request),
         Command::Ca(CaCommand::Leaf(request)) => {
@@ -127,6 +129,8 @@ pub fn word(command: &Command) -> &'static str {
         Command::Txn(_) => "txn",
         Command::Autopilot(_) => "autopilot",
         Command::ConfigEntry(_) => "config_entry",
+        Command::Intention(_) => "intention",
+        Command::ManualIps(_) => "virtual_ip",
         Command::SystemMetadata(_) => "system_metadata",
         Command::Ca(CaCommand::Change(_)) => "ca",
         Command::Ca(CaCommand::Leaf(_)) => "ca.leaf",
@@ -153,6 +157,8 @@ pub fn decode(entry: &[u8]) -> Result<Option<Command>, Error> {
         MessageType::TXN => Command::Txn(msgpack::from_slice(body)?),
         MessageType::AUTOPILOT => Command::Autopilot(msgpack::from_slice(body)?),
         MessageType::CONFIG_ENTRY => Command::ConfigEntry(msgpack::from_slice(body)?),
+        MessageType::INTENTION => Command::Intention(msgpack::from_slice(body)?),
+        MessageType::UPDATE_VIRTUAL_IP => Command::ManualIps(msgpack::from_slice(body)?),
         MessageType::LEGACY_ACL => Command::Acl(AclCommand::Legacy(msgpack::from_slice(body)?)),
         MessageType::ACL_BOOTSTRAP => Command::Acl(AclCommand::Bootstrap(msgpack::from_slice(body)?)),
         MessageType::ACL_TOKEN_SET => Command::Acl(AclCommand::TokenSet(msgpack::from_slice(body)?)),
@@ -213,6 +219,9 @@ fn write_record(writer: &mut state_bin::Writer<&mut dyn Write>, record: Record) 
             let (op, datacenter) = (Op::default(), String::new());
             writer.write(MessageType::CONFIG_ENTRY, &ConfigEntryRequest { op, datacenter, entry })
         }
+        Record::LegacyIntention(intention) => writer.write(MessageType::INTENTION, &intention),
+        Record::VirtualIp(assignment) => writer.write(MessageType::SERVICE_VIRTUAL_IP, &assignment),
+        Record::FreeVirtualIp(free) => writer.write(MessageType::FREE_VIRTUAL_IP, &free),
         Record::AclToken(token) => writer.write(MessageType::ACL_TOKEN_SET, &token),
         Record::AclPolicy(policy) => writer.write(MessageType::ACL_POLICY_SET, &policy),
         Record::AclRole(role) => writer.write(MessageType::ACL_ROLE_SET, &role),
@@ -259,6 +268,9 @@ fn read_record(kind: MessageType, body: RawValue) -> Result<Record, Error> {
         MessageType::CONFIG_ENTRY if KINDS.contains(&&*Entry::kind_of_packed(&body)?) => {
             Record::ConfigEntry(value::<ConfigEntryRequest>(&body)?.entry)
         }
+        MessageType::INTENTION => Record::LegacyIntention(value(&body)?),
+        MessageType::SERVICE_VIRTUAL_IP => Record::VirtualIp(value(&body)?),
+        MessageType::FREE_VIRTUAL_IP => Record::FreeVirtualIp(value(&body)?),
         MessageType::ACL_TOKEN_SET => Record::AclToken(value(&body)?),
         MessageType::ACL_POLICY_SET => Record::AclPolicy(value(&body)?),
         MessageType::ACL_ROLE_SET => Record::AclRole(value(&body)?),

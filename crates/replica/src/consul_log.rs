@@ -183,6 +183,12 @@ impl Replay {
             *self.passed_over.entry(format!("ConfigEntry {kind}")).or_default() += 1;
             return Ok(());
         }
+        // Consul assigns virtual IPs once its leader has set this key.
+        if self.state.system_metadata("virtual-ips").is_some()
+            && let Some(command) = state::virtual_ip::enabling(&self.state)
+        {
+            self.state.apply(Index(index), command);
+        }
         match codec::decode(data) {
             Ok(Some(command)) => {
                 self.state.apply(Index(index), command);

@@ -27,7 +27,9 @@ fn kind(record: &Record) -> &'static str {
         Record::Tombstone(_) => "tombstone",
         Record::PreparedQuery(_) => "prepared query",
         Record::Autopilot(_) => "autopilot",
-        Record::ConfigEntry(_) => "config entry",
+        Record::ConfigEntry(_) | Record::LegacyIntention(_) => "config entry",
+        Record::VirtualIp(_) => "virtual IP",
+        Record::FreeVirtualIp(_) => "free virtual IP",
         Record::AclToken(_) => "token",
         Record::AclPolicy(_) => "policy",
         Record::AclRole(_) => "role",
@@ -44,7 +46,7 @@ fn kind(record: &Record) -> &'static str {
     }
 }
 
-const KINDS: usize = 21;
+const KINDS: usize = 23;
 
 fn decode<T: DeserializeOwned>(text: &str) -> T {
     json::from_slice(text.as_bytes(), Options::STRICT).unwrap()
@@ -83,6 +85,7 @@ fn full() -> State {
         ))),
         Command::Autopilot(decode(r#"{"Config": {"CleanupDeadServers": true}}"#)),
         Command::ConfigEntry(ConfigEntryRequest { op: Op::Upsert, datacenter: String::new(), entry }),
+        state::virtual_ip::enabling(&state).unwrap(),
         Command::SystemMetadata(SystemMetadataRequest::set("a", "b".to_owned())),
     ];
     for (at, command) in commands.into_iter().enumerate() {

@@ -6,8 +6,8 @@
 use ::acl::Authorizer;
 
 use crate::{
-    Error, Index, State, Topic, Touched, acl, autopilot, ca, catalog, config_entry, coordinate, kv, prepared_query,
-    session, system_metadata, tombstone, txn,
+    Error, Index, State, Topic, Touched, acl, autopilot, ca, catalog, config_entry, coordinate, intention, kv,
+    prepared_query, session, system_metadata, tombstone, txn, virtual_ip,
 };
 
 /// A change of state, ready to be replicated.
@@ -24,6 +24,8 @@ pub enum Command {
     Txn(txn::TxnRequest),
     Autopilot(autopilot::AutopilotSetConfigRequest),
     ConfigEntry(config_entry::ConfigEntryRequest),
+    Intention(intention::IntentionRequest),
+    ManualIps(virtual_ip::ManualIpsRequest),
     Acl(acl::AclCommand),
     Ca(ca::CaCommand),
     SystemMetadata(system_metadata::SystemMetadataRequest),
@@ -118,6 +120,8 @@ impl Command {
             Command::Autopilot(request) => request.authorize(state, may),
             Command::ConfigEntry(request) => request.authorize(state, may),
             Command::Ca(command) => command.authorize(may),
+            Command::Intention(request) => request.authorize(state, may),
+            Command::ManualIps(request) => request.authorize(may),
             Command::Acl(command) => command.authorize(may),
             Command::SystemMetadata(request) => request.authorize(may),
         }
@@ -137,8 +141,9 @@ impl Command {
             Command::Txn(request) => request.prepare(state),
             Command::Autopilot(request) => request.prepare(state),
             Command::ConfigEntry(request) => request.prepare(state),
+            Command::ManualIps(request) => request.prepare(),
             // Their endpoints need the time and new ids: see the functions beside the nouns.
-            Command::Acl(_) | Command::Ca(_) | Command::SystemMetadata(_) => Ok(()),
+            Command::Acl(_) | Command::Intention(_) | Command::Ca(_) | Command::SystemMetadata(_) => Ok(()),
         }
     }
 
@@ -167,6 +172,8 @@ pub(crate) fn dispatch(state: &mut State, apply: &mut Apply, command: Command) -
         Command::Autopilot(request) => autopilot::apply(state, apply, request),
         Command::ConfigEntry(request) => config_entry::apply(state, apply, request),
         Command::Ca(command) => ca::apply(state, apply, command),
+        Command::Intention(request) => intention::apply(state, apply, request),
+        Command::ManualIps(request) => virtual_ip::apply(state, apply, request),
         Command::Acl(command) => acl::apply(state, apply, command),
         Command::SystemMetadata(request) => system_metadata::apply(state, apply, request),
     }

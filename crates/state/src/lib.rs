@@ -21,14 +21,19 @@ pub mod catalog;
 mod command;
 pub mod config_entry;
 pub mod coordinate;
+pub mod discovery_chain;
 mod error;
 pub mod event;
 pub mod health;
 mod index;
+pub mod intention;
 pub mod kv;
 mod octets;
+pub mod peering;
 pub mod prepared_query;
 mod query;
+#[cfg(test)]
+mod scenario;
 pub mod session;
 pub mod snapshot;
 pub mod system_metadata;
@@ -36,6 +41,7 @@ pub mod tombstone;
 mod topic;
 pub mod txn;
 pub mod usage;
+pub mod virtual_ip;
 
 pub use command::{Applied, Apply, Command, Effect, Outcome};
 pub use error::Error;
@@ -64,6 +70,7 @@ pub struct State {
     pub(crate) acl: acl::Table,
     pub(crate) ca: std::sync::Arc<ca::Authority>,
     pub(crate) system_metadata: system_metadata::Table,
+    pub(crate) virtual_ip: virtual_ip::Table,
     /// Limits that `prepare` holds requests to.
     pub limits: Limits,
     /// Records of a restored archive whose concepts are not built yet, kept verbatim so that an archive
@@ -71,16 +78,23 @@ pub struct State {
     pub(crate) foreign: imbl::Vector<snapshot::Foreign>,
 }
 
-/// Configured limits that requests are held to before they are proposed. Not replicated.
+/// Settings of this server that validation and queries depend on. They are not replicated, so `apply` never reads them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     /// `session_ttl_min`, in nanoseconds.
     pub session_ttl_min_ns: i64,
+    /// `connect.enabled`.
+    pub mesh_enabled: bool,
+    pub default_intention: intention::DefaultIntention,
 }
 
 impl Default for Limits {
     fn default() -> Self {
-        Limits { session_ttl_min_ns: session::TTL_MIN_NS }
+        Limits {
+            session_ttl_min_ns: session::TTL_MIN_NS,
+            mesh_enabled: true,
+            default_intention: intention::DefaultIntention::ALLOW,
+        }
     }
 }
 
@@ -95,6 +109,15 @@ impl State {
     #[must_use]
     pub fn applied(&self) -> Index {
         self.applied
+    }
+
+    /// Fails if the service mesh is turned off on this server.
+    pub fn require_mesh(&self) -> Result<(), Error> {
+        if self.limits.mesh_enabled {
+            Ok(())
+        } else {
+            Err(Error::failed("Connect must be enabled in order to use this endpoint"))
+        }
     }
 
     /// Applies one committed command. `index` is its place in the log and must grow from call to call.

@@ -9,8 +9,8 @@
 use bytes::Bytes;
 
 use crate::{
-    Index, State, acl, autopilot, ca, catalog, config_entry, coordinate, kv, prepared_query, session, system_metadata,
-    tombstone,
+    Index, State, acl, autopilot, ca, catalog, config_entry, coordinate, intention, kv, prepared_query, session,
+    system_metadata, tombstone, virtual_ip,
 };
 
 /// One record of a snapshot.
@@ -48,6 +48,12 @@ pub enum Record {
     AclBindingRule(Box<acl::BindingRule>),
     /// Type 27.
     AclAuthMethod(Box<acl::AuthMethod>),
+    /// Type 12, from Consul 1.8 and older. It is restored as part of a config entry, and never written.
+    LegacyIntention(Box<intention::Intention>),
+    /// Type 32.
+    VirtualIp(virtual_ip::Assignment),
+    /// Type 33.
+    FreeVirtualIp(virtual_ip::FreeAddress),
     /// Type 31.
     SystemMetadata(system_metadata::Fact),
     /// A key whose last holder's session ended. Only our own snapshots have it.
@@ -97,7 +103,9 @@ impl State {
         let foreign = self.foreign.iter().cloned().map(Record::Foreign);
         let indexes = self.indexes.iter();
         let indexes = indexes.map(|(name, value)| Record::Index { name: name.to_owned(), value });
-        catalog
+        self.virtual_ip
+            .records()
+            .chain(catalog)
             .chain(coordinates)
             .chain(sessions)
             .chain(acl::records(self))
@@ -119,13 +127,14 @@ pub struct Restore {
     state: State,
     /// The archive's index, for objects that did not keep theirs.
     at: Index,
+    legacy_intentions: Vec<intention::Intention>,
 }
 
 impl Restore {
     /// Starts from nothing; `limits` are the configured ones, `at` is the archive's last index.
     #[must_use]
     pub fn new(limits: crate::Limits, at: Index) -> Self {
-        Restore { state: State { limits, ..State::default() }, at }
+        Restore { state: State { limits, ..State::default() }, at, legacy_intentions: Vec::new() }
     }
 
     /// Puts one record back.
@@ -152,6 +161,9 @@ impl Restore {
             Record::CaRoot(root) => ca::restore_root(state, *root),
             Record::CaProviderState(key) => ca::restore_key(state, *key),
             Record::CaConfig(config) => ca::restore_config(state, *config),
+            Record::LegacyIntention(intention) => self.legacy_intentions.push(*intention),
+            Record::VirtualIp(assignment) => state.virtual_ip.restore(assignment),
+            Record::FreeVirtualIp(free) => state.virtual_ip.restore_free(&free),
             Record::AclToken(token) => acl::restore_token(state, *token),
             Record::AclPolicy(policy) => acl::restore_policy(state, *policy),
             Record::AclRole(role) => acl::restore_role(state, *role),
@@ -168,6 +180,7 @@ impl Restore {
     /// The restored state.
     #[must_use]
     pub fn finish(mut self) -> State {
+        intention::restore_legacy(&mut self.state, self.legacy_intentions);
         self.state.applied = self.at;
         self.state
     }

@@ -9,7 +9,7 @@ use acl::{Authorizer, Need, Resource};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use crate::{Apply, Error, Index, Indexes, Outcome, State};
+use crate::{Apply, Error, Index, Indexes, Outcome, State, virtual_ip};
 
 /// A fact (`structs.SystemMetadataEntry`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,7 +77,11 @@ pub(crate) fn apply(state: &mut State, apply: &mut Apply, request: SystemMetadat
         UPSERT => {
             let create_index = existing.map_or(apply.index, |existing| existing.create_index);
             let fact = Fact { create_index, modify_index: apply.index, ..entry };
+            let starts_virtual_ips = fact.key == virtual_ip::ENABLED;
             state.system_metadata.facts.insert(fact.key.clone(), Arc::new(fact));
+            if starts_virtual_ips {
+                virtual_ip::assign_all(state, apply);
+            }
         }
         DELETE if existing.is_none() => return Outcome::Done,
         DELETE => drop(state.system_metadata.facts.remove(&entry.key)),

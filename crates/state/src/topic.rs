@@ -55,6 +55,10 @@ pub enum Topic {
     ConfigKind(&'static str),
     /// One config entry: its kind, and its lower-cased name.
     ConfigEntry(&'static str, Arc<str>),
+    /// The set of services with virtual IPs.
+    VirtualIps,
+    /// The virtual IPs of one service. Lower-cased name.
+    VirtualIp(Arc<str>),
     /// The autopilot configuration.
     Autopilot,
     /// The roots and the configuration of the certificate authority.

@@ -1,5 +1,5 @@
 //! Writes settings of the agent's configuration to the replicated state (`config_entries.bootstrap`, `autopilot`),
-//! unless they exist there already.
+//! unless they exist there already. It also starts the assignment of virtual IPs.
 
 use state::autopilot::AutopilotSetConfigRequest;
 use state::config_entry::{ConfigEntryRequest, Op};
@@ -24,7 +24,9 @@ pub(super) fn missing(look: &Look<'_>) -> Vec<(Command, String)> {
         let request = ConfigEntryRequest { op: Op::UpsertCas, datacenter: datacenter.clone(), entry: Box::new(entry) };
         (Command::ConfigEntry(request), what)
     });
-    autopilot.into_iter().chain(entries).collect()
+    let virtual_ips = state::virtual_ip::enabling(look.state).filter(|_| look.settings.node.is_some());
+    let virtual_ips = virtual_ips.map(|command| (command, "failed to enable virtual IPs".to_owned()));
+    autopilot.into_iter().chain(virtual_ips).chain(entries).collect()
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@
 mod auth_method;
 mod autopilot;
 mod bootstrap;
+mod intention;
 mod legacy;
 mod login;
 mod policy;
@@ -20,6 +21,7 @@ mod role;
 #[cfg(test)]
 mod tests;
 mod token;
+mod virtual_ip;
 
 use std::future::Future;
 use std::sync::Arc;

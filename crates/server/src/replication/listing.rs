@@ -7,7 +7,7 @@ use state::acl::replication::{BATCH, Object, Rows, Table};
 use state::acl::{
     AuthMethodList, AuthMethodRead, BindingRuleList, PolicyBatchRead, PolicyList, RoleList, TokenBatchRead, TokenList,
 };
-use state::config_entry::{ConfigEntryListAll, Entry, KINDS};
+use state::config_entry::{ConfigEntryListAll, KINDS};
 
 use super::Source;
 use crate::Error;
@@ -67,11 +67,8 @@ impl Source<'_> {
             Table::ConfigEntries => {
                 let kinds = KINDS.iter().map(|kind| (*kind).to_owned()).collect();
                 let found = self.read(&ConfigEntryListAll { kinds }, known).await?;
-                // In the form in which they are stored here.
-                let entries = found.answer.into_iter().map(|entry| Entry::clone(&entry).checked().map(Into::into));
-                let entries: Vec<_> = entries.collect::<Result<_, _>>()?;
-                let rows = Rows::of_config_entries(&entries);
-                Listed::whole(found.meta.index, rows, entries.into_iter().map(Object::ConfigEntry))
+                let rows = Rows::of_config_entries(&found.answer);
+                Listed::whole(found.meta.index, rows, found.answer.into_iter().map(Object::ConfigEntry))
             }
         })
     }

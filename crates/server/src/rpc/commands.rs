@@ -30,6 +30,8 @@ pub fn method(command: &Command) -> Option<&'static str> {
         Command::Tombstone(_)
         | Command::CoordinateBatchUpdate(_)
         | Command::Acl(_)
+        | Command::Intention(_)
+        | Command::ManualIps(_)
         | Command::Ca(_)
         | Command::SystemMetadata(_) => None,
     }
@@ -55,6 +57,8 @@ pub(crate) fn pack(command: &Command) -> Result<Vec<u8>, msgpack::Error> {
         Command::Tombstone(_)
         | Command::CoordinateBatchUpdate(_)
         | Command::Acl(_)
+        | Command::Intention(_)
+        | Command::ManualIps(_)
         | Command::Ca(_)
         | Command::SystemMetadata(_) => msgpack::to_vec(&Empty {}),
     }

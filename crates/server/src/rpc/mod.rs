@@ -14,6 +14,7 @@ mod datacenters;
 mod dispatch;
 mod envelope;
 mod grpc_methods;
+mod mesh;
 mod method;
 mod queries;
 mod state_methods;

@@ -43,7 +43,7 @@ fn parse(expression: &str, shape: &'static Shape) -> Result<Option<Filter>, Erro
     parsed.map(Some).map_err(|error| Error::failed(format!("Failed to create boolean expression evaluator: {error}")))
 }
 
-fn retain<T: Record>(rows: &mut Vec<T>, expression: &str, shape: &'static Shape) -> Result<(), Error> {
+pub(super) fn retain<T: Record>(rows: &mut Vec<T>, expression: &str, shape: &'static Shape) -> Result<(), Error> {
     if let Some(filter) = parse(expression, shape)? {
         rows.retain(|row| filter.matches(row));
     }
@@ -84,6 +84,8 @@ macro_rules! one_field {
         }
     };
 }
+
+pub(super) use one_field;
 
 one_field!(CatalogListNodes, "Nodes", |rows, text| retain_shared(rows, text, node_shape()), |nodes, to| nodes
     .iter_mut()

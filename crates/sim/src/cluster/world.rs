@@ -40,7 +40,11 @@ const QUIET: u64 = 10 * SECOND;
 const TTL_NS: u64 = 2 * SECOND;
 /// The number of keys used as locks.
 const LOCKS: u64 = 3;
-const LIMITS: Limits = Limits { session_ttl_min_ns: 1_000_000_000 };
+const LIMITS: Limits = Limits {
+    session_ttl_min_ns: 1_000_000_000,
+    mesh_enabled: true,
+    default_intention: state::intention::DefaultIntention::ALLOW,
+};
 
 /// A message of a server, and how many appends the server had made by then.
 struct Said {

@@ -44,15 +44,19 @@ const QUARTERS: [[usize; 4]; 8] = [
 
 /// Collects several texts to be hashed as one.
 #[derive(Debug, Default)]
-pub(super) struct Content(Vec<u8>);
+pub(crate) struct Content(Vec<u8>);
 
 impl Content {
-    pub(super) fn add(&mut self, text: &str) -> &mut Self {
+    pub(crate) fn add(&mut self, text: &str) -> &mut Self {
         self.0.extend_from_slice(text.as_bytes());
         self
     }
 
-    pub(super) fn hash(&self) -> Octets {
+    pub(crate) fn add_number(&mut self, number: i64) {
+        self.0.extend_from_slice(&number.to_le_bytes());
+    }
+
+    pub(crate) fn hash(&self) -> Octets {
         Octets(Bytes::copy_from_slice(&blake2b_256(&self.0)))
     }
 }

@@ -14,7 +14,7 @@ pub mod admit;
 mod auth_method;
 mod binding_rule;
 pub mod duty;
-mod hash;
+pub(crate) mod hash;
 mod identity;
 mod legacy;
 mod policy;

@@ -9,7 +9,7 @@ use super::index;
 use super::node::{Node, StringMap, fold};
 use super::service::{NodeService, Weights};
 use super::table::Instance;
-use crate::{Apply, Error, Index, State, Topic, coordinate, health, session};
+use crate::{Apply, Error, Index, State, Topic, coordinate, health, session, virtual_ip};
 
 /// The check that shows whether gossip sees a node alive.
 pub const SERF_HEALTH: &str = "serfHealth";
@@ -123,6 +123,7 @@ pub(crate) fn put_service(
     if !service.weights.as_ref().is_some_and(Weights::valid) {
         service.weights = Some(Weights::default());
     }
+    virtual_ip::tag(state, apply, &mut service);
     service.create_index = apply.index;
     if let Some(existing) = &existing {
         if existing.service.same_content(&service) {
@@ -139,6 +140,7 @@ pub(crate) fn put_service(
     let names = |instance: &Instance| (Arc::clone(&instance.name_key), instance.mesh_key.clone());
     if let Some(existing) = existing.filter(|existing| names(existing) != names(&instance)) {
         index::instance_left(state, apply, &existing);
+        virtual_ip::instance_left(state, apply, &existing);
     }
     index::raise_services(&mut state.indexes, apply.index);
     index::instance_changed(state, apply, &instance);
@@ -161,6 +163,7 @@ fn remove_instance(state: &mut State, apply: &mut Apply, instance: &Instance) {
     index::raise_services(&mut state.indexes, apply.index);
     node_services_changed(state, apply, &instance.node_key);
     index::instance_left(state, apply, instance);
+    virtual_ip::instance_left(state, apply, instance);
 }
 
 fn node_services_changed(state: &mut State, apply: &mut Apply, node: &Arc<str>) {

@@ -15,18 +15,18 @@ mod envoy;
 mod exported_services;
 mod file_system_certificate;
 mod filter;
-mod gateway;
+pub mod gateway;
 mod graph;
-mod jwt_provider;
-mod mesh;
-mod proxy_defaults;
+pub mod jwt_provider;
+pub mod mesh;
+pub mod proxy_defaults;
 mod query;
 mod sameness_group;
-mod service_defaults;
-mod service_intentions;
-mod service_resolver;
-mod service_router;
-mod service_splitter;
+pub mod service_defaults;
+pub mod service_intentions;
+pub mod service_resolver;
+pub mod service_router;
+pub mod service_splitter;
 mod wrapped;
 
 use std::collections::BTreeMap;
@@ -57,10 +57,11 @@ pub use self::service_resolver::ServiceResolver;
 pub use self::service_router::ServiceRouter;
 pub use self::service_splitter::ServiceSplitter;
 use crate::catalog::{Records, faults_text};
-use crate::{Apply, Error, Index, Indexes, Outcome, Seen, State, Topic};
+use crate::discovery_chain::{Entries as _, Watched};
+use crate::{Apply, Error, Index, Indexes, Outcome, Seen, State, Topic, virtual_ip};
 
 /// Index of all entries.
-const INDEX: &str = "config-entries";
+pub(crate) const INDEX: &str = "config-entries";
 /// Index of the services behind gateways.
 pub(crate) const GATEWAY_SERVICES: &str = "gateway-services";
 
@@ -151,8 +152,25 @@ impl Entry {
     /// The entry in the form that is stored, if it is valid by itself.
     pub fn checked(mut self) -> Result<Self, Error> {
         self.normalize()?;
+        self.validated()
+    }
+
+    pub(crate) fn validated(self) -> Result<Self, Error> {
         self.body.rules().validate(&self.meta).map_err(Error::failed)?;
         Ok(self)
+    }
+
+    pub(crate) fn hashed(self) -> Self {
+        Entry { hash: self.content_hash(), ..self }
+    }
+
+    /// The entry without the fields that servers fill in.
+    pub(crate) fn content(&self) -> Entry {
+        Entry { hash: 0, create_index: Index(0), modify_index: Index(0), ..self.clone() }
+    }
+
+    fn content_hash(&self) -> u64 {
+        fnv(&wire::msgpack::to_vec(&self.content()).unwrap_or_default())
     }
 
     #[must_use]
@@ -174,9 +192,7 @@ impl Entry {
 
     fn normalize(&mut self) -> Result<(), Error> {
         self.body.rules_mut().normalize().map_err(Error::failed)?;
-        self.hash = 0;
-        let bare = Entry { create_index: Index(0), modify_index: Index(0), ..self.clone() };
-        self.hash = fnv(&wire::msgpack::to_vec(&bare).unwrap_or_default());
+        self.hash = self.content_hash();
         Ok(())
     }
 
@@ -211,26 +227,27 @@ fn check_unused(unused: &[String]) -> Result<(), String> {
 }
 
 /// Joins several errors into one; `Ok` if there are none.
-fn several(faults: &[String]) -> Result<(), String> {
+pub(crate) fn several(faults: &[String]) -> Result<(), String> {
     if faults.is_empty() { Ok(()) } else { Err(faults_text(faults)) }
 }
 
 /// Whether this is a protocol with HTTP requests.
-fn is_http(protocol: &str) -> bool {
+#[must_use]
+pub fn is_http(protocol: &str) -> bool {
     matches!(protocol, "http" | "http2" | "grpc")
 }
 
 /// Whether a value is the default.
-fn unset<T: Default + PartialEq>(value: &T) -> bool {
+pub(crate) fn unset<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
 /// Bounds of [`Meta`].
 const META_MAX_PAIRS: usize = 64;
 const META_KEY_MAX_BYTES: usize = 128;
-const META_VALUE_MAX_BYTES: usize = 512;
+pub(crate) const META_VALUE_MAX_BYTES: usize = 512;
 
-fn meta_faults(meta: &Meta) -> Vec<String> {
+pub(crate) fn meta_faults(meta: &Meta) -> Vec<String> {
     let mut faults = Vec::new();
     let pairs = || meta.iter().flatten();
     if pairs().count() > META_MAX_PAIRS {
@@ -283,6 +300,10 @@ pub enum Op {
     Delete,
     #[serde(rename = "delete-cas")]
     DeleteCas,
+    /// An upsert of an entry that the primary datacenter has stored. It is not normalized again, which would drop the ids
+    /// of intentions. Clients cannot send it.
+    #[serde(rename = "upsert", skip_deserializing)]
+    Replicate,
 }
 
 impl Op {
@@ -328,7 +349,15 @@ impl Table {
 }
 
 impl ConfigEntryRequest {
+    #[must_use]
+    pub fn new(op: Op, entry: Entry) -> Self {
+        ConfigEntryRequest { op, datacenter: String::new(), entry: Box::new(entry) }
+    }
+
     pub(crate) fn prepare(&mut self, _state: &State) -> Result<(), Error> {
+        if self.op == Op::Replicate {
+            return Ok(());
+        }
         let cas = self.entry.modify_index;
         self.entry.normalize()?;
         self.entry.modify_index = cas;
@@ -364,6 +393,7 @@ pub(crate) fn apply(state: &mut State, apply: &mut Apply, request: ConfigEntryRe
     let existing = state.config_entry.by_key.get(&entry.key()).cloned();
     let decided = match op {
         Op::Upsert | Op::UpsertCas | Op::UpsertWithStatusCas => upsert(state, apply, op, existing.as_deref(), *entry),
+        Op::Replicate => upsert(state, apply, Op::Upsert, existing.as_deref(), *entry),
         Op::Delete | Op::DeleteCas => delete(state, apply, op, existing.as_deref(), &entry),
         Op::None => Err(Error::failed("invalid config entry operation type: ")),
     };
@@ -386,7 +416,9 @@ fn upsert(state: &mut State, apply: &mut Apply, op: Op, existing: Option<&Entry>
         return Err(Error::failed("failed inserting config entry: object missing primary index"));
     }
     touched(state, apply, &entry);
-    state.config_entry.by_key.insert(entry.key(), Arc::new(entry));
+    let entry = Arc::new(entry);
+    state.config_entry.by_key.insert(entry.key(), Arc::clone(&entry));
+    virtual_ip::entry_changed(state, apply, existing, Some(&entry));
     Ok(true)
 }
 
@@ -405,6 +437,7 @@ fn delete(
     Proposed::new(&state.config_entry, existing.key(), None).check(Some(existing)).map_err(Error::failed)?;
     touched(state, apply, existing);
     state.config_entry.by_key.remove(&existing.key());
+    virtual_ip::entry_changed(state, apply, Some(existing), None);
     Ok(true)
 }
 
@@ -431,9 +464,7 @@ pub(crate) fn destinations(state: &State, seen: &mut Seen) -> Vec<String> {
 
 /// The protocol of a service, from its own defaults or those of all proxies.
 pub(crate) fn protocol(state: &State, seen: &mut Seen, service: &str) -> String {
-    look_up(state, seen, "service-defaults", service);
-    look_up(state, seen, "proxy-defaults", proxy_defaults::GLOBAL);
-    Proposed::new(&state.config_entry, ("", String::new()), None).protocol(service)
+    Watched { state, seen }.protocol(service)
 }
 
 impl State {

@@ -20,7 +20,7 @@ pub struct ServiceIntentions {
     pub jwt: Option<JwtRequirement>,
 }
 
-/// `structs.SourceIntention`. The legacy fields come from archives: the old intention endpoints stored them.
+/// `structs.SourceIntention`. The legacy fields are set only through the API with IDs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Source {
@@ -134,12 +134,8 @@ impl Rules for ServiceIntentions {
     }
 
     fn normalize(&mut self) -> Result<(), String> {
-        let most = if self.name == "*" { 6 } else { 9 };
+        self.rank();
         for source in self.sources.iter_mut().flatten() {
-            if source.r#type.is_empty() {
-                source.r#type = "consul".into();
-            }
-            source.precedence = if source.name == "*" { most - 1 } else { most };
             source.legacy_id.clear();
             source.legacy_create_time = None;
             source.legacy_update_time = None;
@@ -147,9 +143,6 @@ impl Rules for ServiceIntentions {
             for method in http.flat_map(|http| &mut http.methods) {
                 *method = method.to_uppercase();
             }
-        }
-        if let Some(sources) = &mut self.sources {
-            sources.sort_by_key(|source| std::cmp::Reverse(source.precedence));
         }
         Ok(())
     }
@@ -182,6 +175,19 @@ impl Rules for ServiceIntentions {
 }
 
 impl ServiceIntentions {
+    /// Fills in the type and precedence of the sources, and sorts them by precedence.
+    pub(crate) fn rank(&mut self) {
+        let Some(sources) = &mut self.sources else { return };
+        let most = if self.name == "*" { 6 } else { 9 };
+        for source in sources.iter_mut() {
+            if source.r#type.is_empty() {
+                source.r#type = "consul".into();
+            }
+            source.precedence = if source.name == "*" { most - 1 } else { most };
+        }
+        sources.sort_by_key(|source| std::cmp::Reverse(source.precedence));
+    }
+
     /// Whether it has rules for requests, not only for connections.
     pub(super) fn has_permissions(&self) -> bool {
         self.sources.iter().flatten().any(|source| !source.permissions.is_empty())
@@ -222,7 +228,7 @@ impl Source {
         if self.description.len() > META_VALUE_MAX_BYTES {
             return Err(format!("{place}.Description exceeds maximum length {META_VALUE_MAX_BYTES}"));
         }
-        if !self.legacy_meta.is_empty() {
+        if self.legacy_id.is_empty() && !self.legacy_meta.is_empty() {
             return Err(format!("{place}.LegacyMeta must be omitted"));
         }
         if self.permissions.is_empty() && !is_action(&self.action) {

@@ -49,6 +49,11 @@ fn unscaled(scaled: i64) -> f32 {
     scaled as f32 / 100.0
 }
 
+/// A weight in steps of a hundredth.
+pub(crate) fn rounded(weight: f32) -> f32 {
+    unscaled(scaled(weight))
+}
+
 impl Rules for ServiceSplitter {
     fn name(&self) -> &str {
         &self.name
@@ -68,7 +73,7 @@ impl Rules for ServiceSplitter {
 
     fn normalize(&mut self) -> Result<(), String> {
         for split in self.splits.iter_mut().flatten() {
-            split.weight = unscaled(scaled(split.weight));
+            split.weight = rounded(split.weight);
         }
         Ok(())
     }

@@ -144,7 +144,7 @@ impl Table {
 }
 
 fn config_entry(op: Op, entry: Entry) -> Command {
-    Command::ConfigEntry(ConfigEntryRequest { op, datacenter: String::new(), entry: Box::new(entry) })
+    Command::ConfigEntry(ConfigEntryRequest::new(op, entry))
 }
 
 /// The row that would have this object refused: one whose name has gone over to it, or a token of the same accessor that was
@@ -217,6 +217,6 @@ fn writes(objects: impl IntoIterator<Item = Object>) -> Vec<Command> {
             TokenBatchSet { tokens, allow_missing_links: true, from_replication: true, ..TokenBatchSet::default() };
         commands.push(AclCommand::TokenSet(batch));
     }
-    let entries = entries.into_values().map(|entry| config_entry(Op::Upsert, Arc::unwrap_or_clone(entry)));
+    let entries = entries.into_values().map(|entry| config_entry(Op::Replicate, Arc::unwrap_or_clone(entry)));
     commands.into_iter().map(Command::Acl).chain(entries).collect()
 }

@@ -1,0 +1,26 @@
+//! Writes of single intentions.
+
+use std::sync::Arc;
+
+use acl::Authorizer;
+use state::Command;
+use state::intention::IntentionApply;
+
+use super::{Endpoint, fresh_id};
+use crate::{Error, Server, wall_clock};
+
+impl Endpoint for IntentionApply {
+    const METHOD: &'static str = "Intention.Apply";
+    /// The id of the intention, if it has one.
+    type Answer = String;
+
+    fn is_primary_s(&self, _server: &Server, _may: &dyn Authorizer) -> bool {
+        true
+    }
+
+    async fn run(self, server: &Server, may: &Arc<dyn Authorizer>) -> Result<String, Error> {
+        let (request, id) = self.admit(&server.state(), &**may, fresh_id(), wall_clock())?;
+        server.write(Command::Intention(request), &**may).await?;
+        Ok(id)
+    }
+}

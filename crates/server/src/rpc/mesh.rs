@@ -1,0 +1,74 @@
+//! The answers of queries about intentions, discovery chains and virtual IPs on the wire.
+
+use state::catalog::WanAddress;
+use state::discovery_chain::DiscoveryChainGet;
+use state::intention::{
+    Intention, IntentionCheck, IntentionDestinations, IntentionGet, IntentionList, IntentionMatch, IntentionUpstreams,
+    NOT_FOUND, intention_shape,
+};
+use state::peering::{ExportsByPeer, ImportedServices};
+use state::virtual_ip::VirtualIpGet;
+use state::{Error, Query};
+use wire::msgpack;
+
+use super::envelope::{Fields, RpcQuery};
+use super::queries::{one_field, retain};
+
+one_field!(DiscoveryChainGet, "Chain");
+one_field!(IntentionList, "Intentions", |rows, text| retain(rows, text, intention_shape()));
+one_field!(ImportedServices, "Services");
+one_field!(ExportsByPeer, "Services");
+one_field!(IntentionUpstreams, "Services");
+one_field!(IntentionDestinations, "Services");
+
+/// Compat: a service without intentions has nil, which agents show as `null`.
+impl RpcQuery for IntentionMatch {
+    fn pack(&self, answer: Self::Answer) -> Result<Fields, msgpack::Error> {
+        let lists = answer.iter().map(|list| Some(list).filter(|list| !list.is_empty()));
+        Fields::of("Matches", &lists.collect::<Vec<_>>())
+    }
+
+    fn unpack(&self, fields: &Fields) -> Result<Self::Answer, msgpack::Error> {
+        fields.get("Matches")
+    }
+}
+
+/// A list of one.
+impl RpcQuery for IntentionGet {
+    fn pack(&self, answer: Intention) -> Result<Fields, msgpack::Error> {
+        Fields::of("Intentions", &[answer][..])
+    }
+
+    fn unpack(&self, fields: &Fields) -> Result<Intention, msgpack::Error> {
+        fields.get::<Vec<Intention>>("Intentions")?.pop().ok_or_else(|| msgpack::Error::Message(NOT_FOUND.into()))
+    }
+}
+
+impl RpcQuery for IntentionCheck {
+    fn pack(&self, answer: Self::Answer) -> Result<Fields, msgpack::Error> {
+        Fields::all(&answer)
+    }
+
+    fn unpack(&self, fields: &Fields) -> Result<Self::Answer, msgpack::Error> {
+        fields.read()
+    }
+}
+
+/// A bare string without metadata; empty if there is no address.
+impl RpcQuery for VirtualIpGet {
+    fn pack(&self, answer: Self::Answer) -> Result<Fields, msgpack::Error> {
+        Fields::of("Address", &answer.map(|address| address.to_string()).unwrap_or_default())
+    }
+
+    fn unpack(&self, fields: &Fields) -> Result<Self::Answer, msgpack::Error> {
+        Ok(fields.get::<String>("Address")?.parse().ok())
+    }
+
+    fn seal(&self, fields: Fields) -> Result<Vec<u8>, msgpack::Error> {
+        msgpack::to_vec(&fields.get::<String>("Address")?)
+    }
+
+    fn open(&self, body: &[u8]) -> Result<Fields, msgpack::Error> {
+        Fields::of("Address", &msgpack::from_slice::<String>(body)?)
+    }
+}

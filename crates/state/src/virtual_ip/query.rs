@@ -1,0 +1,38 @@
+//! The lookup behind `<service>.virtual.consul`.
+
+use std::net::Ipv4Addr;
+
+use acl::{Authorizer, Need, Resource};
+use serde::{Deserialize, Serialize};
+
+use super::{Assignment, INDEX, look_up};
+use crate::{Error, Found, Query, Seen, State};
+
+/// The virtual IP of a service, if it has one.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct VirtualIpGet {
+    pub service_name: String,
+    pub peer_name: String,
+}
+
+impl Query for VirtualIpGet {
+    const METHOD: &'static str = "Catalog.VirtualIPForService";
+    type Answer = Option<Ipv4Addr>;
+
+    fn authorize(&self, state: &State, may: &dyn Authorizer) -> Result<(), Error> {
+        // Lookups ignore case, and rules do not.
+        let name =
+            look_up(state, &mut Seen::default(), &self.service_name).map_or(&*self.service_name, Assignment::name);
+        Ok(may.require(Need::read(Resource::Service(name)))?)
+    }
+
+    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+        let assignment = look_up(state, seen, &self.service_name).filter(|_| self.peer_name.is_empty());
+        Ok(Found::new(state.indexes.get(INDEX), assignment.map(Assignment::address)))
+    }
+
+    fn redact(&self, _answer: &mut Self::Answer, _may: &dyn Authorizer) -> bool {
+        false
+    }
+}
