@@ -14,6 +14,7 @@ use super::node::{Node, fold};
 use super::service::{CONNECT_PROXY, NodeService};
 use super::{SERF_HEALTH, effective_id};
 use crate::State;
+use crate::config_entry::code;
 use crate::health::{HealthCheck, NODE_MAINTENANCE, SERVICE_MAINTENANCE, effective_id as check_id};
 
 /// The id and name under which servers register themselves.
@@ -42,6 +43,11 @@ pub trait Records {
     fn other_spellings(&self, _service: &str) -> BTreeSet<String> {
         BTreeSet::new()
     }
+
+    /// Whether storing this service would bring new code into its proxy.
+    fn adds_code(&self, _node: &str, service: &NodeService) -> bool {
+        !code::in_proxy(&service.proxy).is_empty()
+    }
 }
 
 impl Records for State {
@@ -65,6 +71,10 @@ impl Records for State {
         let key = fold(service);
         let names = self.catalog.instances_of(&key).map(|instance| &instance.service.service);
         names.filter(|name| *name != service).cloned().collect()
+    }
+
+    fn adds_code(&self, node: &str, service: &NodeService) -> bool {
+        code::is_added_by(self, node, service)
     }
 }
 
@@ -105,6 +115,9 @@ impl Permit<'_> {
         self.join_service(&service.service, is_known)?;
         if service.kind == CONNECT_PROXY {
             self.join_service(&service.proxy.destination_service_name, is_known)?;
+        }
+        if !self.may.allows_everything() && self.records.adds_code(self.node, service) {
+            self.may.require(Need::write(Resource::Mesh))?;
         }
         self.replace_services(&replaced)?;
         if *fold(effective_id(service)) == *SERVERS { self.write_service(SERVERS) } else { Ok(()) }

@@ -41,6 +41,7 @@ pub use self::body::{Body, KINDS, unknown_kind};
 pub(crate) use self::central::merged;
 pub use self::central::{ConfigEntryResolveServiceConfig, ServiceConfig, UpstreamName, is_completed};
 pub use self::envoy::EnvoyExtension;
+pub(crate) use self::envoy::code;
 pub use self::exported_services::{ConfigEntryResolvedExports, Consumer, ExportedService, ExportedServices};
 pub use self::file_system_certificate::FileSystemCertificate;
 pub use self::filter::{Selectable, service_defaults_shape};

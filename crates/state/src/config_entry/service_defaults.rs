@@ -151,7 +151,8 @@ impl Rules for ServiceDefaults {
     }
 
     fn write_needs(&self) -> Vec<Need<'_>> {
-        vec![Need::write(Resource::Service(&self.name))]
+        let mesh = (!super::code::in_service_defaults(self).is_empty()).then_some(Resource::Mesh);
+        [Resource::Service(&self.name)].into_iter().chain(mesh).map(Need::write).collect()
     }
 
     fn normalize(&mut self) -> Result<(), String> {

@@ -1,10 +1,19 @@
 //! Extensions of Envoy that services and proxies may name.
 //!
-//! Only those whose arguments are known here are accepted; the others of the reference are named as not supported.
+//! The arguments of the built-in extensions are validated here. Not here: applying them to a proxy.
 
+mod callout;
+pub(crate) mod code;
+mod property_override;
+mod wasm;
+
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use self::callout::Callout;
+use self::property_override::PropertyOverride;
+use self::wasm::Wasm;
 use super::several;
 
 /// `structs.EnvoyExtension`.
@@ -18,14 +27,25 @@ pub struct EnvoyExtension {
     pub envoy_version: String,
 }
 
-/// Extensions of the reference that are not built.
-const UNSUPPORTED: &[&str] = &[
-    "builtin/ext-authz",
-    "builtin/otel-access-logging",
-    "builtin/property-override",
-    "builtin/proxy/validate",
-    "builtin/wasm",
-];
+/// The errors in the arguments of one extension. All are reported at once.
+#[derive(Default)]
+struct Faults(Vec<String>);
+
+impl Faults {
+    fn add(&mut self, fault: impl Into<String>) {
+        self.0.push(fault.into());
+    }
+
+    fn nest(&mut self, context: &str, inner: &Faults) {
+        self.0.extend(several(&inner.0).err().map(|faults| format!("{context}: {faults}")));
+    }
+
+    fn require_sidecar(&mut self, proxy_type: &str) {
+        if !matches!(proxy_type, "" | "connect-proxy") {
+            self.add(format!("unsupported ProxyType {}, only \"connect-proxy\" is supported", go::quote(proxy_type)));
+        }
+    }
+}
 
 /// The errors in these extensions.
 pub(super) fn extension_faults(extensions: &[EnvoyExtension]) -> Vec<String> {
@@ -34,9 +54,6 @@ pub(super) fn extension_faults(extensions: &[EnvoyExtension]) -> Vec<String> {
         let name = &extension.name;
         if name.is_empty() {
             return Some(format!("{place}: Name is required"));
-        }
-        if UNSUPPORTED.contains(&name.as_str()) {
-            return Some(format!("EnvoyExtensions[{at}]: {name} is not supported yet"));
         }
         for (field, constraint) in
             [("EnvoyVersion", &extension.envoy_version), ("ConsulVersion", &extension.consul_version)]
@@ -56,28 +73,39 @@ impl EnvoyExtension {
         found.and_then(|(_, value)| value.as_str()).unwrap_or_default()
     }
 
+    fn decoded<T: DeserializeOwned>(&self) -> Result<T, String> {
+        let decoded = wire::weak::decode(&Value::Object(self.arguments.clone().unwrap_or_default()));
+        decoded
+            .map(|(arguments, _other_keys)| arguments)
+            .map_err(|error| format!("error decoding extension arguments: {error}"))
+    }
+
     fn check(&self) -> Result<(), String> {
-        let mut faults = Vec::new();
+        let mut faults = Faults::default();
         match self.name.as_str() {
             "builtin/aws/lambda" => {
                 if self.argument("ARN").is_empty() {
-                    faults.push("ARN is required".into());
+                    faults.add("ARN is required");
                 }
             }
             "builtin/lua" => {
                 if self.argument("Script").is_empty() {
-                    faults.push("missing Script value".into());
+                    faults.add("missing Script value");
                 }
                 if !matches!(self.argument("ProxyType"), "" | "connect-proxy" | "api-gateway") {
-                    faults.push(format!("unexpected ProxyType {}", go::quote(self.argument("ProxyType"))));
+                    faults.add(format!("unexpected ProxyType {}", go::quote(self.argument("ProxyType"))));
                 }
                 if !matches!(self.argument("Listener"), "inbound" | "outbound") {
-                    faults.push(format!("unexpected Listener {}", go::quote(self.argument("Listener"))));
+                    faults.add(format!("unexpected Listener {}", go::quote(self.argument("Listener"))));
                 }
             }
+            "builtin/ext-authz" => self.decoded::<Callout>()?.check_authorization(&mut faults),
+            "builtin/otel-access-logging" => self.decoded::<Callout>()?.check_logging(&mut faults),
+            "builtin/property-override" => self.decoded::<PropertyOverride>()?.check(&mut faults),
+            "builtin/wasm" => self.decoded::<Wasm>()?.check(&mut faults),
             other => return Err(format!("name {} is not a built-in extension", go::quote(other))),
         }
-        several(&faults)
+        several(&faults.0)
     }
 }
 
