@@ -58,6 +58,12 @@ impl PrivateKey {
         &self.pem
     }
 
+    /// Whether the certificate is for this key.
+    #[must_use]
+    pub fn belongs_to(&self, certificate: &crate::Certificate) -> bool {
+        certificate.key == self.public
+    }
+
     pub(crate) fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
         self.pair.sign(message).map_err(|error| Error(format!("error generating certificate: {error}")))
     }

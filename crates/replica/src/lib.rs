@@ -527,6 +527,9 @@ impl Replica {
         if let Command::Tombstone(reap) = &command {
             self.tasks.tombstones_removed(reap.reap_index);
         }
+        if matches!(command, Command::ConfigEntry(_)) {
+            self.tasks.config_entries_changed(now);
+        }
         if matches!(command, Command::Acl(_)) {
             self.tasks.acls_changed(now);
         }

@@ -114,7 +114,7 @@ fn commands_read_files_as_they_were_saved() {
 fn what_is_not_built_is_not_called_invalid() {
     let home = Home::dev();
     let agent = home.start();
-    let gateway = json!({"Kind": "api-gateway", "Name": "edge"});
+    let gateway = json!({"Kind": "control-plane-request-limit", "Name": "edge"});
     let extension = json!({"Kind": "service-defaults", "Name": "shop", "Protocol": "http",
         "EnvoyExtensions": [{"Name": "builtin/ext-authz", "Arguments": {}}]});
     for entry in [gateway, extension] {

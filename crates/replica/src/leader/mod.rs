@@ -16,6 +16,7 @@
 //! Not here: how decisions are carried out ([`crate::Replica`]), and what gossip says (the agent tells it).
 
 mod acl;
+mod api_gateways;
 mod autopilot;
 mod catalog;
 mod config_entries;
@@ -50,6 +51,8 @@ const PAUSE_PER_MEMBER_NS: i64 = 20_000;
 const LOOK_NS: i64 = 1_000_000_000;
 /// The same while a server only has to catch up to get its vote.
 const IMPATIENT_LOOK_NS: i64 = 100_000_000;
+/// The status of API gateways is computed once for all config entries that are written within this time.
+const STATUS_DELAY_NS: i64 = 100_000_000;
 /// Steps that depend on each other and are taken without a pause.
 const STEPS_MAX: u32 = 64;
 /// A failed server keeps its vote for this long unless the configuration says otherwise.
@@ -120,12 +123,13 @@ pub(crate) struct Look<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Task {
     Acl,
+    ApiGateways,
     Catalog,
     ConfigEntries,
     RaftMembership,
 }
 
-const TASKS: [Task; 4] = [Task::Acl, Task::Catalog, Task::ConfigEntries, Task::RaftMembership];
+const TASKS: [Task; 5] = [Task::Acl, Task::ApiGateways, Task::Catalog, Task::ConfigEntries, Task::RaftMembership];
 
 /// Something that the leader is to do.
 #[derive(Debug)]
@@ -276,6 +280,10 @@ impl Tasks {
         self.look_soon(Task::Acl, now.after_ns(RETRY_NS));
     }
 
+    pub fn config_entries_changed(&mut self, now: Moment) {
+        self.look_soon(Task::ApiGateways, now.after_ns(STATUS_DELAY_NS));
+    }
+
     pub fn renew(&mut self, session: &Session, now: Moment) -> bool {
         self.sessions.renew(session, now)
     }
@@ -339,6 +347,7 @@ impl Tasks {
                 }
                 (written(step.into_iter().collect()), acl::pause_ns(look))
             }
+            Task::ApiGateways => (written(api_gateways::outdated(look)), i64::MAX),
             Task::Catalog => {
                 let about = |name| format!("failed to reconcile member {name}");
                 let commands = self.catalog.differences(look).into_iter();

@@ -4,18 +4,24 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use super::api_gateway::{ApiGateway, BoundApiGateway, HttpRoute, Status, TcpRoute};
 use super::{
-    ExportedServices, FileSystemCertificate, IngressGateway, JwtProvider, Mesh, ProxyDefaults, Rules, SamenessGroup,
-    ServiceDefaults, ServiceIntentions, ServiceResolver, ServiceRouter, ServiceSplitter, TerminatingGateway, Written,
+    ExportedServices, FileSystemCertificate, IngressGateway, InlineCertificate, JwtProvider, Mesh, ProxyDefaults,
+    Rules, SamenessGroup, ServiceDefaults, ServiceIntentions, ServiceResolver, ServiceRouter, ServiceSplitter,
+    TerminatingGateway, Written,
 };
 
 /// The content of an entry, by kind.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(untagged)]
 pub enum Body {
+    ApiGateway(ApiGateway),
+    BoundApiGateway(BoundApiGateway),
     ExportedServices(ExportedServices),
     FileSystemCertificate(FileSystemCertificate),
+    HttpRoute(HttpRoute),
     IngressGateway(IngressGateway),
+    InlineCertificate(InlineCertificate),
     JwtProvider(Box<JwtProvider>),
     Mesh(Mesh),
     ProxyDefaults(Box<ProxyDefaults>),
@@ -25,14 +31,19 @@ pub enum Body {
     ServiceResolver(ServiceResolver),
     ServiceRouter(ServiceRouter),
     ServiceSplitter(ServiceSplitter),
+    TcpRoute(TcpRoute),
     TerminatingGateway(TerminatingGateway),
 }
 
 /// The names of all supported kinds.
 pub const KINDS: &[&str] = &[
+    "api-gateway",
+    "bound-api-gateway",
     "exported-services",
     "file-system-certificate",
+    "http-route",
     "ingress-gateway",
+    "inline-certificate",
     "jwt-provider",
     "mesh",
     "proxy-defaults",
@@ -42,18 +53,12 @@ pub const KINDS: &[&str] = &[
     "service-resolver",
     "service-router",
     "service-splitter",
+    "tcp-route",
     "terminating-gateway",
 ];
 
 /// Kinds of the reference that are not built.
-const UNSUPPORTED_KINDS: &[&str] = &[
-    "api-gateway",
-    "bound-api-gateway",
-    "control-plane-request-limit",
-    "http-route",
-    "inline-certificate",
-    "tcp-route",
-];
+const UNSUPPORTED_KINDS: &[&str] = &["control-plane-request-limit"];
 
 /// The error for a kind that is not in [`KINDS`].
 #[must_use]
@@ -74,9 +79,13 @@ trait Source {
 impl Body {
     fn read<S: Source>(kind: &str, source: S) -> Result<Option<Body>, S::Error> {
         Ok(Some(match kind {
+            "api-gateway" => Body::ApiGateway(source.read()?),
+            "bound-api-gateway" => Body::BoundApiGateway(source.read()?),
             "exported-services" => Body::ExportedServices(source.read()?),
             "file-system-certificate" => Body::FileSystemCertificate(source.read()?),
+            "http-route" => Body::HttpRoute(source.read()?),
             "ingress-gateway" => Body::IngressGateway(source.read()?),
+            "inline-certificate" => Body::InlineCertificate(source.read()?),
             "jwt-provider" => Body::JwtProvider(source.read()?),
             "mesh" => Body::Mesh(source.read()?),
             "proxy-defaults" => Body::ProxyDefaults(source.read()?),
@@ -86,6 +95,7 @@ impl Body {
             "service-resolver" => Body::ServiceResolver(source.read()?),
             "service-router" => Body::ServiceRouter(source.read()?),
             "service-splitter" => Body::ServiceSplitter(source.read()?),
+            "tcp-route" => Body::TcpRoute(source.read()?),
             "terminating-gateway" => Body::TerminatingGateway(source.read()?),
             _ => return Ok(None),
         }))
@@ -95,9 +105,13 @@ impl Body {
     #[must_use]
     pub fn kind(&self) -> &'static str {
         match self {
+            Body::ApiGateway(_) => "api-gateway",
+            Body::BoundApiGateway(_) => "bound-api-gateway",
             Body::ExportedServices(_) => "exported-services",
             Body::FileSystemCertificate(_) => "file-system-certificate",
+            Body::HttpRoute(_) => "http-route",
             Body::IngressGateway(_) => "ingress-gateway",
+            Body::InlineCertificate(_) => "inline-certificate",
             Body::JwtProvider(_) => "jwt-provider",
             Body::Mesh(_) => "mesh",
             Body::ProxyDefaults(_) => "proxy-defaults",
@@ -107,15 +121,20 @@ impl Body {
             Body::ServiceResolver(_) => "service-resolver",
             Body::ServiceRouter(_) => "service-router",
             Body::ServiceSplitter(_) => "service-splitter",
+            Body::TcpRoute(_) => "tcp-route",
             Body::TerminatingGateway(_) => "terminating-gateway",
         }
     }
 
     pub(super) fn rules(&self) -> &dyn Rules {
         match self {
+            Body::ApiGateway(body) => body,
+            Body::BoundApiGateway(body) => body,
             Body::ExportedServices(body) => body,
             Body::FileSystemCertificate(body) => body,
+            Body::HttpRoute(body) => body,
             Body::IngressGateway(body) => body,
+            Body::InlineCertificate(body) => body,
             Body::JwtProvider(body) => &**body,
             Body::Mesh(body) => body,
             Body::ProxyDefaults(body) => &**body,
@@ -125,15 +144,20 @@ impl Body {
             Body::ServiceResolver(body) => body,
             Body::ServiceRouter(body) => body,
             Body::ServiceSplitter(body) => body,
+            Body::TcpRoute(body) => body,
             Body::TerminatingGateway(body) => body,
         }
     }
 
     pub(super) fn rules_mut(&mut self) -> &mut dyn Rules {
         match self {
+            Body::ApiGateway(body) => body,
+            Body::BoundApiGateway(body) => body,
             Body::ExportedServices(body) => body,
             Body::FileSystemCertificate(body) => body,
+            Body::HttpRoute(body) => body,
             Body::IngressGateway(body) => body,
+            Body::InlineCertificate(body) => body,
             Body::JwtProvider(body) => &mut **body,
             Body::Mesh(body) => body,
             Body::ProxyDefaults(body) => &mut **body,
@@ -143,7 +167,18 @@ impl Body {
             Body::ServiceResolver(body) => body,
             Body::ServiceRouter(body) => body,
             Body::ServiceSplitter(body) => body,
+            Body::TcpRoute(body) => body,
             Body::TerminatingGateway(body) => body,
+        }
+    }
+
+    /// The status, for the kinds that have one.
+    pub(super) fn status_mut(&mut self) -> Option<&mut Status> {
+        match self {
+            Body::ApiGateway(ApiGateway { status, .. })
+            | Body::HttpRoute(HttpRoute { status, .. })
+            | Body::TcpRoute(TcpRoute { status, .. }) => Some(status),
+            _ => None,
         }
     }
 

@@ -112,6 +112,10 @@ impl<'a> Proposed<'a> {
             ("exported-services" | "mesh", _) | ("service-intentions" | "ingress-gateway", None) => {
                 return Ok(());
             }
+            // Their status reports what does not fit.
+            ("api-gateway" | "bound-api-gateway" | "http-route" | "tcp-route" | "inline-certificate", _) => {
+                return Ok(());
+            }
             ("proxy-defaults", _) => {
                 for kind in ["service-router", "service-splitter", "service-resolver"] {
                     chains.extend(self.of_kind(kind).map(|body| body.rules().name()));

@@ -9,6 +9,7 @@
 //! Not here: the effects of entries. Each kind has its own file, with its type, permissions, normalization and
 //! validation.
 
+pub mod api_gateway;
 mod body;
 mod central;
 mod envoy;
@@ -17,6 +18,7 @@ mod file_system_certificate;
 mod filter;
 pub mod gateway;
 mod graph;
+mod inline_certificate;
 pub mod jwt_provider;
 pub mod mesh;
 pub mod proxy_defaults;
@@ -32,7 +34,7 @@ mod wrapped;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use acl::{Authorizer, Need, Resource};
+use acl::{Authorizer, Denied, Need, Resource};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -47,6 +49,7 @@ pub use self::file_system_certificate::FileSystemCertificate;
 pub use self::filter::{Selectable, service_defaults_shape};
 pub use self::gateway::{IngressGateway, LinkedService, Listener, TerminatingGateway};
 use self::graph::Proposed;
+pub use self::inline_certificate::InlineCertificate;
 pub use self::jwt_provider::JwtProvider;
 pub use self::mesh::Mesh;
 pub use self::proxy_defaults::ProxyDefaults;
@@ -167,7 +170,15 @@ impl Entry {
 
     /// The entry without the fields that servers fill in.
     pub(crate) fn content(&self) -> Entry {
-        Entry { hash: 0, create_index: Index(0), modify_index: Index(0), ..self.clone() }
+        Entry { hash: 0, create_index: Index(0), modify_index: Index(0), ..self.clone() }.with_status_of(None)
+    }
+
+    /// Replaces the status, which users cannot write.
+    fn with_status_of(mut self, other: Option<&Entry>) -> Entry {
+        if let Some(status) = self.body.status_mut() {
+            *status = other.and_then(|other| other.body.clone().status_mut().cloned()).unwrap_or_default();
+        }
+        self
     }
 
     fn content_hash(&self) -> u64 {
@@ -356,7 +367,8 @@ impl ConfigEntryRequest {
     }
 
     pub(crate) fn prepare(&mut self, _state: &State) -> Result<(), Error> {
-        if self.op == Op::Replicate {
+        // These two write an entry that was validated when a user wrote it.
+        if matches!(self.op, Op::Replicate | Op::UpsertWithStatusCas) {
             return Ok(());
         }
         let cas = self.entry.modify_index;
@@ -369,6 +381,9 @@ impl ConfigEntryRequest {
     }
 
     pub(crate) fn authorize(&self, state: &State, may: &dyn Authorizer) -> Result<(), Error> {
+        if self.entry.kind == api_gateway::BOUND {
+            return Err(Denied::quoted("Permission denied: only writeable by controller".into()).into());
+        }
         let (needs, own) = (self.entry.body.rules().write_needs(), self.entry.name());
         needs.iter().try_for_each(|need| may.require(*need))?;
         // Lookups ignore case, so permissions are also needed for other spellings of the name, of services and of a
@@ -402,6 +417,7 @@ pub(crate) fn apply(state: &mut State, apply: &mut Apply, request: ConfigEntryRe
 }
 
 fn upsert(state: &mut State, apply: &mut Apply, op: Op, existing: Option<&Entry>, entry: Entry) -> Result<bool, Error> {
+    let entry = if op == Op::UpsertWithStatusCas { entry } else { entry.with_status_of(existing) };
     // Compat: writing the same content succeeds, whatever index was expected.
     if existing.is_some_and(|existing| existing.says_what(&entry)) {
         return Ok(true);

@@ -102,12 +102,11 @@ impl Rows {
     /// Compat: what is exported to partners is said in the primary datacenter only.
     #[must_use]
     pub fn of_config_entries<'r>(entries: impl IntoIterator<Item = &'r Arc<Entry>>) -> Rows {
-        let entries = entries.into_iter().filter(|entry| entry.kind() != "exported-services");
+        let entries =
+            entries.into_iter().filter(|entry| !matches!(entry.kind(), "exported-services" | "bound-api-gateway"));
         Rows::of(entries, |entry| {
-            let mut bare = Entry::clone(entry);
-            (bare.hash, bare.create_index, bare.modify_index) = (0, Index(0), Index(0));
             let id = format!("{}/{}", entry.kind(), entry.name().to_lowercase());
-            (id.clone(), id, digest_of(&bare))
+            (id.clone(), id, digest_of(&entry.content()))
         })
     }
 
