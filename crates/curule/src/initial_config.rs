@@ -1,7 +1,9 @@
 //! What the leader's tasks need to know of the configuration: this server's node, the initial management token, and what the
-//! state begins with (`config_entries.bootstrap`, `autopilot`).
+//! state begins with (`config_entries.bootstrap`, `autopilot`, `feature_gates.bootstrap`).
 //!
 //! Always true: what is wrong with an entry is reported before the agent starts.
+
+use std::collections::BTreeMap;
 
 use config::runtime::Runtime;
 use serde_json::Value;
@@ -36,8 +38,21 @@ pub fn compile(runtime: &Runtime, node_id: &str) -> Result<Settings, String> {
         autopilot: Some(autopilot),
         // The primary datacenter's hold here too.
         config_entries: config_entries(runtime)?.into_iter().filter(|_| !settings::follows_primary(runtime)).collect(),
+        feature_gates: feature_gates(runtime)?,
         dead_server_patience_ns: written.dead_server_last_contact_threshold.0,
     })
+}
+
+/// The gates of `feature_gates.bootstrap`.
+pub fn feature_gates(runtime: &Runtime) -> Result<BTreeMap<String, bool>, String> {
+    const KEY: &str = "feature_gates.bootstrap";
+    let gates = runtime.merged.root.free(KEY).into_iter().map(|(name, value)| match value {
+        _ if !runtime.server => Err(format!("{KEY} requires server = true")),
+        _ if !state::feature_gate::is_known(&name) => Err(format!("{KEY} contains unknown feature {name:?}")),
+        Value::Bool(enabled) => Ok((name, enabled)),
+        other => Err(format!("{KEY}[{name:?}] must be true or false, not {other}")),
+    });
+    gates.collect()
 }
 
 /// The entries of `config_entries.bootstrap`.

@@ -15,8 +15,10 @@ use wire::msgpack::{self, RawValue};
 use wire::state_bin;
 
 /// The highest id that the reference is known to use.
-const LAST_KNOWN: u8 = 43;
-/// Our own record of a lock-delay; the reference knows none above 43.
+const LAST_KNOWN: u8 = 45;
+/// Feature gates, since Consul 2.1.
+const FEATURE_GATES: MessageType = MessageType::new(45).expect("the highest bit is not set");
+/// Our own record of a lock-delay.
 const LOCK_DELAY: MessageType = match MessageType::new(121) {
     Some(kind) => kind,
     None => panic!("the highest bit is not set"),
@@ -82,6 +84,7 @@ pub fn encode(command: &Command) -> Result<Vec<u8>, Error> {
         Command::ConfigEntry(request) => log_entry::encode(MessageType::CONFIG_ENTRY, request),
         Command::Intention(request) => log_entry::encode(MessageType::INTENTION, request),
         Command::ManualIps(request) => log_entry::encode(MessageType::UPDATE_VIRTUAL_IP, request),
+        Command::FeatureGate(update) => log_entry::encode(FEATURE_GATES, update).map(ignorable),
         Command::Acl(command) => encode_acl(command),
         Command::Ca(CaCommand::Change(request)) => log_entry::encode(MessageType::CONNECT_CA, request),
         Command::Ca(CaCommand::Leaf(request)) => {
@@ -132,6 +135,7 @@ pub fn word(command: &Command) -> &'static str {
         Command::Intention(_) => "intention",
         Command::ManualIps(_) => "virtual_ip",
         Command::SystemMetadata(_) => "system_metadata",
+        Command::FeatureGate(_) => "feature_gate",
         Command::Ca(CaCommand::Change(_)) => "ca",
         Command::Ca(CaCommand::Leaf(_)) => "ca.leaf",
         Command::Acl(AclCommand::Legacy(_)) => "acl",
@@ -174,6 +178,7 @@ pub fn decode(entry: &[u8]) -> Result<Option<Command>, Error> {
         MessageType::SYSTEM_METADATA => Command::SystemMetadata(msgpack::from_slice(body)?),
         MessageType::CONNECT_CA => Command::Ca(CaCommand::Change(msgpack::from_slice(body)?)),
         MessageType::CONNECT_CA_LEAF => Command::Ca(CaCommand::Leaf(msgpack::from_slice(body)?)),
+        FEATURE_GATES => Command::FeatureGate(msgpack::from_slice(body)?),
         _ if ignorable => return Ok(None),
         unknown => return Err(Error::UnknownKind(unknown.number())),
     };
@@ -231,6 +236,7 @@ fn write_record(writer: &mut state_bin::Writer<&mut dyn Write>, record: Record) 
         Record::CaRoot(root) => writer.write(MessageType::CONNECT_CA, &root),
         Record::CaProviderState(key) => writer.write(MessageType::CONNECT_CA_PROVIDER_STATE, &key),
         Record::CaConfig(config) => writer.write(MessageType::CONNECT_CA_CONFIG, &config),
+        Record::FeatureGates(table) => writer.write(FEATURE_GATES, &table),
         Record::LockDelay(delay) => writer.write(LOCK_DELAY, &delay),
         Record::Restored(index) => writer.write(RESTORED, &index),
         Record::Index { name, value } => writer.write(MessageType::INDEX, &IndexRow { key: name, value }),
@@ -280,6 +286,7 @@ fn read_record(kind: MessageType, body: RawValue) -> Result<Record, Error> {
         MessageType::CONNECT_CA => Record::CaRoot(value(&body)?),
         MessageType::CONNECT_CA_PROVIDER_STATE => Record::CaProviderState(value(&body)?),
         MessageType::CONNECT_CA_CONFIG => Record::CaConfig(value(&body)?),
+        FEATURE_GATES => Record::FeatureGates(value(&body)?),
         LOCK_DELAY => Record::LockDelay(value(&body)?),
         RESTORED => Record::Restored(value(&body)?),
         MessageType::INDEX => {

@@ -39,6 +39,7 @@ fn kind(record: &Record) -> &'static str {
         Record::CaRoot(_) => "CA root",
         Record::CaProviderState(_) => "CA key",
         Record::CaConfig(_) => "CA config",
+        Record::FeatureGates(_) => "feature gates",
         Record::LockDelay(_) => "lock-delay",
         Record::Restored(_) => "restored",
         Record::Index { .. } => "index",
@@ -46,7 +47,7 @@ fn kind(record: &Record) -> &'static str {
     }
 }
 
-const KINDS: usize = 23;
+const KINDS: usize = 24;
 
 fn decode<T: DeserializeOwned>(text: &str) -> T {
     json::from_slice(text.as_bytes(), Options::STRICT).unwrap()
@@ -87,6 +88,7 @@ fn full() -> State {
         Command::ConfigEntry(ConfigEntryRequest { op: Op::Upsert, datacenter: String::new(), entry }),
         state::virtual_ip::enabling(&state).unwrap(),
         Command::SystemMetadata(SystemMetadataRequest::set("a", "b".to_owned())),
+        Command::FeatureGate(decode(r#"{"Policy": {"Settings": {"consul-ai": {"Enabled": true}}}}"#)),
     ];
     for (at, command) in commands.into_iter().enumerate() {
         let outcome = state.apply(Index(1001 + at as u64), command).outcome;

@@ -6,8 +6,8 @@
 use ::acl::Authorizer;
 
 use crate::{
-    Error, Index, State, Topic, Touched, acl, autopilot, ca, catalog, config_entry, coordinate, intention, kv,
-    prepared_query, session, system_metadata, tombstone, txn, virtual_ip,
+    Error, Index, State, Topic, Touched, acl, autopilot, ca, catalog, config_entry, coordinate, feature_gate,
+    intention, kv, prepared_query, session, system_metadata, tombstone, txn, virtual_ip,
 };
 
 /// A change of state, ready to be replicated.
@@ -29,6 +29,7 @@ pub enum Command {
     Acl(acl::AclCommand),
     Ca(ca::CaCommand),
     SystemMetadata(system_metadata::SystemMetadataRequest),
+    FeatureGate(feature_gate::FeatureGateUpdate),
 }
 
 /// What a command came to. Each command documents which one it answers.
@@ -124,6 +125,7 @@ impl Command {
             Command::ManualIps(request) => request.authorize(may),
             Command::Acl(command) => command.authorize(may),
             Command::SystemMetadata(request) => request.authorize(may),
+            Command::FeatureGate(update) => update.authorize(may),
         }
     }
 
@@ -135,7 +137,7 @@ impl Command {
             Command::Deregister(request) => request.prepare(state),
             Command::Kvs(request) => request.prepare(state),
             Command::Session(request) => request.prepare(state),
-            Command::Tombstone(_) => Ok(()),
+            Command::Tombstone(_) | Command::FeatureGate(_) => Ok(()),
             Command::CoordinateBatchUpdate(batch) => coordinate::prepare(batch),
             Command::PreparedQuery(request) => request.prepare(state),
             Command::Txn(request) => request.prepare(state),
@@ -176,5 +178,6 @@ pub(crate) fn dispatch(state: &mut State, apply: &mut Apply, command: Command) -
         Command::ManualIps(request) => virtual_ip::apply(state, apply, request),
         Command::Acl(command) => acl::apply(state, apply, command),
         Command::SystemMetadata(request) => system_metadata::apply(state, apply, request),
+        Command::FeatureGate(update) => feature_gate::apply(state, apply, update),
     }
 }

@@ -24,6 +24,7 @@ pub mod coordinate;
 pub mod discovery_chain;
 mod error;
 pub mod event;
+pub mod feature_gate;
 pub mod health;
 mod index;
 pub mod intention;
@@ -70,6 +71,7 @@ pub struct State {
     pub(crate) acl: acl::Table,
     pub(crate) ca: std::sync::Arc<ca::Authority>,
     pub(crate) system_metadata: system_metadata::Table,
+    pub(crate) feature_gate: feature_gate::Table,
     pub(crate) virtual_ip: virtual_ip::Table,
     /// Limits that `prepare` holds requests to.
     pub limits: Limits,

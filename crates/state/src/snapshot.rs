@@ -9,8 +9,8 @@
 use bytes::Bytes;
 
 use crate::{
-    Index, State, acl, autopilot, ca, catalog, config_entry, coordinate, intention, kv, prepared_query, session,
-    system_metadata, tombstone, virtual_ip,
+    Index, State, acl, autopilot, ca, catalog, config_entry, coordinate, feature_gate, intention, kv, prepared_query,
+    session, system_metadata, tombstone, virtual_ip,
 };
 
 /// One record of a snapshot.
@@ -56,6 +56,8 @@ pub enum Record {
     FreeVirtualIp(virtual_ip::FreeAddress),
     /// Type 31.
     SystemMetadata(system_metadata::Fact),
+    /// Type 45.
+    FeatureGates(feature_gate::Table),
     /// A key whose last holder's session ended. Only our own snapshots have it.
     LockDelay(session::LockDelay),
     /// Where the state took the place of another one. Only our own snapshots have it.
@@ -116,6 +118,7 @@ impl State {
             .chain(self.ca.records())
             .chain(entries)
             .chain(facts)
+            .chain(self.feature_gate.record().map(Record::FeatureGates))
             .chain(foreign)
             .chain(indexes)
     }
@@ -170,6 +173,7 @@ impl Restore {
             Record::AclBindingRule(rule) => acl::restore_binding_rule(state, *rule),
             Record::AclAuthMethod(method) => acl::restore_auth_method(state, *method),
             Record::SystemMetadata(fact) => state.system_metadata.restore(fact, &mut state.indexes),
+            Record::FeatureGates(table) => state.feature_gate = table,
             Record::LockDelay(delay) => state.session.lock_delays.restore(delay),
             Record::Restored(index) => state.restored = index,
             Record::Index { name, value } => state.indexes.restore(&name, value),

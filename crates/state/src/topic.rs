@@ -61,6 +61,8 @@ pub enum Topic {
     VirtualIp(Arc<str>),
     /// The autopilot configuration.
     Autopilot,
+    /// The settings of feature gates.
+    FeatureGates,
     /// The roots and the configuration of the certificate authority.
     Ca,
     /// All ACL tokens.

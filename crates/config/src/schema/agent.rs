@@ -64,6 +64,7 @@ pub static AGENT: Schema = Schema {
         boolean("encrypt_verify_incoming"),
         boolean("encrypt_verify_outgoing"),
         texts("experiments"),
+        section("feature_gates", &FEATURE_GATES),
         text("federation_state_anti_entropy_sync_interval"),
         section("gossip_lan", &GOSSIP),
         section("gossip_wan", &GOSSIP),
@@ -188,3 +189,5 @@ pub static AGENT: Schema = Schema {
         whole("raft_boltdb", &RAFT_BOLTDB),
     ],
 };
+
+static FEATURE_GATES: Schema = Schema { keys: &[Key::of("bootstrap", Shape::Free)] };

@@ -20,6 +20,7 @@ mod api_gateways;
 mod autopilot;
 mod catalog;
 mod config_entries;
+mod feature_gates;
 mod lock_delay;
 mod member;
 mod raft_membership;
@@ -72,6 +73,8 @@ pub struct Settings {
     pub autopilot: Option<state::autopilot::Config>,
     /// Config entries that are created if they do not exist.
     pub config_entries: Vec<Entry>,
+    /// `feature_gates.bootstrap`
+    pub feature_gates: BTreeMap<String, bool>,
     /// How long a failed server keeps its vote without a replacement.
     pub dead_server_patience_ns: i64,
 }
@@ -85,6 +88,7 @@ impl Default for Settings {
             follows_primary: false,
             autopilot: None,
             config_entries: Vec::new(),
+            feature_gates: BTreeMap::new(),
             dead_server_patience_ns: DEAD_SERVER_PATIENCE_NS,
         }
     }
@@ -126,10 +130,12 @@ enum Task {
     ApiGateways,
     Catalog,
     ConfigEntries,
+    FeatureGates,
     RaftMembership,
 }
 
-const TASKS: [Task; 5] = [Task::Acl, Task::ApiGateways, Task::Catalog, Task::ConfigEntries, Task::RaftMembership];
+const TASKS: [Task; 6] =
+    [Task::Acl, Task::ApiGateways, Task::Catalog, Task::ConfigEntries, Task::FeatureGates, Task::RaftMembership];
 
 /// Something that the leader is to do.
 #[derive(Debug)]
@@ -354,6 +360,11 @@ impl Tasks {
                 (written(commands.map(|(command, name)| (command, about(name))).collect()), RECONCILE_NS)
             }
             Task::ConfigEntries => (written(config_entries::missing(look)), i64::MAX),
+            Task::FeatureGates => {
+                let (command, pause_ns) = feature_gates::bootstrap(look, notices);
+                let step = command.map(|command| (command, "failed to bootstrap feature gates".to_owned()));
+                (written(step.into_iter().collect()), pause_ns)
+            }
             Task::RaftMembership => {
                 if look.members.is_empty() {
                     // This server has not entered the pool yet.

@@ -11,6 +11,7 @@
 mod auth_method;
 mod autopilot;
 mod bootstrap;
+mod feature_gate;
 mod intention;
 mod legacy;
 mod login;
@@ -35,6 +36,7 @@ use state::{Command, State};
 pub use self::auth_method::{AuthMethodDelete, AuthMethodSet, BindingRuleDelete, BindingRuleSet};
 pub use self::autopilot::{AutopilotState, HealthReply, ServerHealth, State as ServersState};
 pub use self::bootstrap::BootstrapTokens;
+pub use self::feature_gate::{FeatureGateChange, FeatureGateSet};
 pub use self::legacy::LegacyApply;
 pub use self::login::{Login, LoginParams, Logout};
 pub use self::policy::{PolicyDelete, PolicySet};

@@ -33,7 +33,8 @@ pub fn method(command: &Command) -> Option<&'static str> {
         | Command::Intention(_)
         | Command::ManualIps(_)
         | Command::Ca(_)
-        | Command::SystemMetadata(_) => None,
+        | Command::SystemMetadata(_)
+        | Command::FeatureGate(_) => None,
     }
 }
 
@@ -60,7 +61,8 @@ pub(crate) fn pack(command: &Command) -> Result<Vec<u8>, msgpack::Error> {
         | Command::Intention(_)
         | Command::ManualIps(_)
         | Command::Ca(_)
-        | Command::SystemMetadata(_) => msgpack::to_vec(&Empty {}),
+        | Command::SystemMetadata(_)
+        | Command::FeatureGate(_) => msgpack::to_vec(&Empty {}),
     }
 }
 
