@@ -27,14 +27,17 @@ pub(crate) async fn run(agent: Agent) {
     }
     loop {
         versions.borrow_and_update();
-        let written: Vec<Arc<NodeService>> = agent.with_local(|local| {
+        let written: Vec<(Arc<NodeService>, String)> = agent.with_local(|local| {
             local
                 .services()
                 .filter(|local| is_completed(&local.written))
-                .map(|local| Arc::clone(&local.written))
+                .map(|local| (Arc::clone(&local.written), local.token.clone()))
                 .collect()
         });
-        let done = complete(&agent, &written).await;
+        let mut done = Ok(());
+        for (service, token) in &written {
+            done = done.and(complete(&agent, service, token).await);
+        }
         tokio::select! {
             changed = versions.changed() => if changed.is_err() { return },
             at = next_change(&agent, index), if !written.is_empty() && done.is_ok() => match at {
@@ -47,18 +50,18 @@ pub(crate) async fn run(agent: Agent) {
     }
 }
 
-/// Brings every proxy up to date.
-async fn complete(agent: &Agent, written: &[Arc<NodeService>]) -> Result<(), Error> {
-    let may = agent.acting()?;
+/// Brings one proxy up to date. If the agent's own token may not read the service, that of the registration is used.
+async fn complete(agent: &Agent, service: &Arc<NodeService>, token: &str) -> Result<(), Error> {
     let options = ReadOptions { mode: ReadMode::Stale, ..ReadOptions::default() };
-    for service in written {
-        let asked = ConfigEntryResolveServiceConfig::of(service);
-        let defaults = agent.cluster().read(&asked, &options, &may).await?.answer;
-        let mut proxy = service.proxy.clone();
-        defaults.complete(&mut proxy);
-        if agent.with_local(|local| local.complete_service(service, proxy)) {
-            agent.note_change();
-        }
+    let query = ConfigEntryResolveServiceConfig::of(service);
+    let defaults = match agent.cluster().read(&query, &options, &agent.acting()?).await {
+        Err(Error::Refused(_)) => agent.cluster().read(&query, &options, &agent.acting_with(token)?).await?,
+        found => found?,
+    };
+    let mut proxy = service.proxy.clone();
+    defaults.answer.complete(&mut proxy);
+    if agent.with_local(|local| local.complete_service(service, proxy)) {
+        agent.note_change();
     }
     Ok(())
 }
