@@ -15,6 +15,7 @@ mod cluster;
 mod coordinates;
 mod datacenters;
 mod events;
+mod exposed;
 mod following;
 pub mod host;
 pub mod local;
@@ -83,6 +84,8 @@ struct Shared {
     local: Mutex<Local>,
     /// The written form of each running check, and after how long its service goes.
     definitions: Mutex<BTreeMap<String, CheckType>>,
+    /// Locked before `definitions`, which is locked before `local`.
+    exposed: Mutex<exposed::ExposedChecks>,
     runners: Runners,
     persist: Persist,
     tokens: tokens::Tokens,
@@ -121,6 +124,7 @@ impl Agent {
             cluster,
             local: Mutex::default(),
             definitions: Mutex::default(),
+            exposed: Mutex::default(),
             runners,
             events: Events::default(),
             certificates: ca::Certificates::default(),
@@ -227,6 +231,7 @@ impl Agent {
 
     /// Call after any change of services or checks: alias checks look again at once, and the catalog follows.
     pub(crate) fn note_change(&self) {
+        self.expose_checks();
         self.shared.runners.changed.notify_waiters();
         self.wake_sync();
     }

@@ -193,8 +193,9 @@ impl Agent {
     }
 
     fn drop_check(&self, id: &str) {
-        self.shared.runners.stop(id);
+        // In this order, because exposing a check restarts it from its definition.
         self.shared.definitions.lock().remove(id);
+        self.shared.runners.stop(id);
         self.shared.persist.remove_check(id);
         self.with_local(|local| local.remove_check(id));
     }
@@ -257,7 +258,9 @@ impl Agent {
                 local.await_result(&id);
             }
         });
-        self.shared.definitions.lock().insert(id.clone(), check.clone());
+        // Held until the check runs, so that the runner matches the definition.
+        let mut definitions = self.shared.definitions.lock();
+        definitions.insert(id.clone(), check.clone());
         self.shared.runners.changed.notify_waiters();
         self.shared.runners.start(self, &id, &check).map_err(|error| {
             // The check does not run, so this is its only result.

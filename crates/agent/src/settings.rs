@@ -42,6 +42,8 @@ pub struct Settings {
     pub central_service_config: bool,
     /// Ports that sidecars get when they are given none (`ports.sidecar_min_port`, `ports.sidecar_max_port`).
     pub sidecar_ports: RangeInclusive<i64>,
+    /// The ports on which sidecars expose checks.
+    pub expose_ports: RangeInclusive<i64>,
 }
 
 impl Settings {

@@ -21,8 +21,6 @@ const NO_EFFECT: &[&str] = &[
     "experiments",
     "federation_state_anti_entropy_sync_interval",
     "peering",
-    "ports.expose_max_port",
-    "ports.expose_min_port",
     "ports.proxy_max_port",
     "ports.proxy_min_port",
     "primary_gateways",

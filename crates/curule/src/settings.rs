@@ -218,6 +218,7 @@ pub fn agent(runtime: &Runtime, node_id: &str) -> agent::Settings {
         enable_remote_script_checks: checks.enable_remote_scripts,
         disable_coordinates: runtime.disable_coordinates,
         central_service_config: runtime.merged.bool("enable_central_service_config").unwrap_or(true),
+        expose_ports: runtime.ports.expose_min..=runtime.ports.expose_max,
         sidecar_ports: runtime.ports.sidecar_min..=runtime.ports.sidecar_max,
     }
 }

@@ -18,7 +18,7 @@ pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 /// A health status is a few bytes; its frame adds five.
 const ANSWER_BYTES_MAX: usize = 4096;
 const FRAME_HEAD_BYTES: usize = 5;
-const PATH: &str = "/grpc.health.v1.Health/Check";
+pub(crate) const PATH: &str = "/grpc.health.v1.Health/Check";
 const SERVING: i32 = 1;
 
 #[derive(Clone, Debug)]
