@@ -22,6 +22,7 @@ const RELOADABLE: &[&str] = &[
     "domain",
     "enable_debug",
     "leave_on_terminate",
+    "limits.grpc_max_conns_per_client",
     "limits.http_max_conns_per_client",
     "limits.request_limits",
     "limits.rpc_client_timeout",

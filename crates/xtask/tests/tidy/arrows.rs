@@ -16,6 +16,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("state", &["go", "acl", "ca", "filter", "wire"]),
     ("gossip", &["wire"]),
     ("replica", &["acl", "state", "wire"]),
+    ("xds", &["go", "acl", "ca", "filter", "state", "wire"]),
     // Shell.
     ("disk", &["replica"]),
     ("net", &["go", "gossip", "wire"]),
@@ -24,13 +25,17 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("agent", &["go", "acl", "ca", "discover", "filter", "gossip", "net", "server", "state", "wire"]),
     // Face.
     ("ui", &[]),
-    ("api", &["go", "acl", "ca", "agent", "discover", "filter", "hcl", "net", "server", "state", "ui", "wire"]),
+    ("api", &["go", "acl", "ca", "agent", "discover", "filter", "hcl", "net", "server", "state", "ui", "wire", "xds"]),
     ("dns", &["acl", "agent", "net", "server", "state", "wire"]),
+    ("ads", &["acl", "agent", "net", "server", "state", "wire", "xds"]),
     // Assembly.
     ("config", &["go", "acl", "hcl", "wire"]),
     (
         "curule",
-        &["go", "acl", "ca", "agent", "api", "config", "discover", "dns", "gossip", "net", "server", "state", "wire"],
+        &[
+            "go", "acl", "ads", "ca", "agent", "api", "config", "discover", "dns", "gossip", "net", "server", "state",
+            "wire", "xds",
+        ],
     ),
 ];
 

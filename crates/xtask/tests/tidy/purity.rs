@@ -7,10 +7,10 @@ use std::fs;
 use crate::assert_tidy;
 use crate::tree::{Package, packages, sources_of};
 
-const PURE: [&str; 9] = ["acl", "ca", "filter", "go", "gossip", "hcl", "replica", "state", "wire"];
+const PURE: [&str; 10] = ["acl", "ca", "filter", "go", "gossip", "hcl", "replica", "state", "wire", "xds"];
 
 /// Libraries that compute and do nothing else.
-const LIBRARIES: [&str; 22] = [
+const LIBRARIES: [&str; 24] = [
     "aws-lc-rs",
     "base64",
     "bytes",
@@ -20,6 +20,8 @@ const LIBRARIES: [&str; 22] = [
     "imbl",
     "pem",
     "percent-encoding",
+    "prost",
+    "prost-reflect",
     "protobuf",
     "raft",
     // For the trait: the source of randomness is an argument.

@@ -1,0 +1,207 @@
+//! The stream of one proxy.
+//!
+//! Always true: the token is checked before anything is sent, and regularly while nothing is. When a stream ends, the
+//! proxy keeps the configuration that it has.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use acl::Secret;
+use bytes::Bytes;
+use net::grpc::{Code, Requests, Status};
+use prost::Message as _;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, MissedTickBehavior};
+use xds::Version;
+use xds::delta::{Fault, Rejection, Stream};
+use xds::message::{DeltaDiscoveryRequest, Node};
+use xds::plan::{Plan, Registration};
+
+use crate::watches::WatchSet;
+use crate::{Discovery, access};
+
+/// How often an idle stream checks its token and its deadlines.
+const TICK: Duration = Duration::from_secs(5);
+/// How long a stream waits for the first request, and for its proxy to be registered.
+const START_TIMEOUT: Duration = Duration::from_secs(15);
+/// The longest proxy ID. It is written to the log.
+const ID_BYTES_MAX: usize = 1024;
+
+type Responses = mpsc::Sender<Result<Bytes, Status>>;
+
+pub(crate) struct Session<'a> {
+    discovery: &'a Discovery,
+    proxy_id: String,
+    envoy_version: Option<Version>,
+    token: Secret,
+    /// With the token that the proxy was registered with.
+    registration: Option<(Registration, Secret)>,
+    watches: WatchSet,
+    /// `None` if it has to be computed again.
+    plan: Option<Plan>,
+    /// The warnings of the last plan. Each is logged once.
+    warnings: BTreeSet<String>,
+    stream: Stream,
+    opened: Instant,
+    has_started: bool,
+}
+
+impl<'a> Session<'a> {
+    pub async fn serve(
+        discovery: &'a Discovery,
+        token: Secret,
+        mut requests: Requests,
+        responses: &Responses,
+    ) -> Result<(), Status> {
+        let first = tokio::time::timeout(START_TIMEOUT, next_request(&mut requests)).await;
+        let first = first.map_err(|_| Status::new(Code::DeadlineExceeded, "the proxy has sent no request"))?;
+        let Some(mut first) = first? else { return Ok(()) };
+        let node = first.node.take().filter(|node| (1..=ID_BYTES_MAX).contains(&node.id.len()));
+        let node = node.ok_or_else(|| {
+            Status::new(Code::InvalidArgument, "the first request must have the proxy's ID in node.id")
+        })?;
+        let mut session = Session {
+            discovery,
+            proxy_id: node.id.clone(),
+            envoy_version: node.envoy_version(),
+            token,
+            registration: None,
+            watches: WatchSet::default(),
+            plan: None,
+            warnings: BTreeSet::new(),
+            stream: Stream::default(),
+            opened: Instant::now(),
+            has_started: false,
+        };
+        let ended = async {
+            session.admit(node).await?;
+            session.handle(first)?;
+            session.run(requests, responses).await
+        };
+        ended.await.inspect_err(|status| {
+            tracing::warn!(target: "agent.envoy", service_id = session.proxy_id, error = status.message, "closing xDS stream");
+        })
+    }
+
+    async fn admit(&self, node: Node) -> Result<(), Status> {
+        let agent = &self.discovery.agent;
+        access::authenticate(agent, &self.token).await?;
+        if node.node_name().is_some_and(|name| !name.eq_ignore_ascii_case(&agent.settings().node_name)) {
+            return Err(Status::new(
+                Code::Unimplemented,
+                "proxies that are registered on another node are not supported yet",
+            ));
+        }
+        self.envoy_version
+            .map_or(Ok(()), Version::check_not_too_old)
+            .map_err(|error| Status::new(Code::InvalidArgument, error))
+    }
+
+    async fn run(&mut self, mut requests: Requests, responses: &Responses) -> Result<(), Status> {
+        let mut local_changes = self.discovery.agent.versions();
+        local_changes.mark_changed();
+        let mut ticks = tokio::time::interval_at(self.opened + TICK, TICK);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                request = next_request(&mut requests) => match request? {
+                    Some(request) => self.handle(request)?,
+                    None => return Ok(()),
+                },
+                Ok(()) = local_changes.changed() => {
+                    let registration = self.look_up();
+                    if registration == self.registration {
+                        continue;
+                    }
+                    (self.registration, self.plan) = (registration, None);
+                }
+                () = self.watches.changed() => self.plan = None,
+                _ = ticks.tick() => {}
+            }
+            self.update_plan().await?;
+            self.send(responses)?;
+        }
+    }
+
+    fn look_up(&self) -> Option<(Registration, Secret)> {
+        let agent = &self.discovery.agent;
+        let (service, token) = agent.with_local(|local| {
+            local.service(&self.proxy_id).map(|own| (Arc::clone(&own.written), Secret::new(&own.token)))
+        })?;
+        let exposed_checks = agent.exposed_checks(&self.proxy_id);
+        Some((Registration { service, exposed_checks, envoy_version: self.envoy_version }, token))
+    }
+
+    fn handle(&mut self, request: DeltaDiscoveryRequest) -> Result<(), Status> {
+        if let Some(Rejection { kind, name, reason }) =
+            self.stream.handle(self.opened.elapsed(), request).map_err(status)?
+        {
+            tracing::error!(target: "agent.envoy", service_id = self.proxy_id, ?kind, name, reason, "Envoy rejected a resource");
+        }
+        Ok(())
+    }
+
+    /// Checks the token, and plans again if something has changed.
+    async fn update_plan(&mut self) -> Result<(), Status> {
+        let Discovery { agent, settings, watches } = self.discovery;
+        let Some((registration, registered)) = &self.registration else {
+            if !self.has_started && self.opened.elapsed() < START_TIMEOUT {
+                return Ok(());
+            }
+            return Err(Status::new(
+                Code::Unavailable,
+                format!("no proxy with the ID {:?} is registered with this agent", self.proxy_id),
+            ));
+        };
+        let token = access::authorize(agent, &self.token, registered, registration.identity()).await?;
+        registration.check_kind().map_err(|error| Status::new(Code::Unimplemented, error))?;
+        if token != self.watches.token {
+            (self.watches, self.plan) = (WatchSet::new(token), None);
+        }
+        if self.plan.is_none() {
+            let mut plan = Plan::new(settings, registration, &self.watches.readings());
+            self.watches.keep(watches, std::mem::take(&mut plan.inputs), plan.is_pending);
+            for warning in plan.warnings.difference(&self.warnings) {
+                tracing::warn!(target: "agent.envoy", service_id = self.proxy_id, "{warning}");
+            }
+            self.warnings = std::mem::take(&mut plan.warnings);
+            self.plan = Some(plan);
+        }
+        Ok(())
+    }
+
+    fn send(&mut self, responses: &Responses) -> Result<(), Status> {
+        let Some(Plan { resources: Some(resources), is_pending, .. }) = &self.plan else { return Ok(()) };
+        let now = self.opened.elapsed();
+        if !self.has_started {
+            // Envoy reports that it is ready after the first responses, so they should have all upstreams.
+            if *is_pending && now < TICK {
+                return Ok(());
+            }
+            self.has_started = true;
+            metrics::histogram!("consul.xds.server.streamStart").record(now.as_secs_f64() * 1000.0);
+        }
+        for response in self.stream.poll(now, resources).map_err(status)? {
+            if let Err(mpsc::error::TrySendError::Full(_)) = responses.try_send(Ok(response.encode_to_vec().into())) {
+                return Err(Status::new(Code::ResourceExhausted, "the proxy does not read its updates"));
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn next_request(requests: &mut Requests) -> Result<Option<DeltaDiscoveryRequest>, Status> {
+    let request = requests.next().await?.map(DeltaDiscoveryRequest::decode).transpose();
+    request.map_err(|error| Status::new(Code::InvalidArgument, error.to_string()))
+}
+
+fn status(fault: Fault) -> Status {
+    let code = match fault {
+        Fault::NoType => Code::InvalidArgument,
+        Fault::TooManyNames => Code::ResourceExhausted,
+        Fault::Unacknowledged(_) => Code::DeadlineExceeded,
+        Fault::Encoding { .. } => Code::Internal,
+    };
+    Status::new(code, fault.to_string())
+}

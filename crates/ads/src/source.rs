@@ -1,0 +1,225 @@
+//! Keeps one input current, with blocking queries where there are any.
+//!
+//! Always true: a value stays while the servers cannot be reached. Subscribers wake only if the value has changed.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use acl::{Authorizer, Secret};
+use agent::{Agent, Cluster, LeafRequest, Watched};
+use futures_util::future::BoxFuture;
+use server::rpc::RpcQuery;
+use server::{Error, ReadMode, ReadOptions};
+use state::Index;
+use state::catalog::{
+    CatalogGatewayServices, CatalogServiceList, CompoundName, DumpQuery, InternalServiceDump, MeshGateway, NodesQuery,
+    ServiceQuery,
+};
+use state::config_entry::{ConfigEntryGet, ConfigEntryResolveServiceConfig, UpstreamName};
+use state::discovery_chain::{DiscoveryChainGet, Overrides};
+use state::health::HealthServiceNodes;
+use state::intention::{IntentionMatch, IntentionUpstreams};
+use state::prepared_query::PreparedQueryExecute;
+use tokio::sync::watch;
+use wire::duration::GoDuration;
+use xds::input::{Content, Input, Reading};
+
+use crate::access::lacks_permission;
+
+/// How long a query blocks. This bounds how long a server that is cut off from its leader can hide a change.
+const WAIT: Duration = Duration::from_secs(60);
+/// Once there is a value, only a server that has heard from the leader within this time may replace it.
+const STALE_MAX: Duration = Duration::from_secs(10);
+/// The interval for inputs without blocking queries.
+const POLL: Duration = Duration::from_secs(5);
+/// The pause after a failure. It doubles up to `POLL`.
+const RETRY_MIN: Duration = Duration::from_millis(100);
+
+/// Runs until it is dropped.
+type Following<'a> = BoxFuture<'a, Infallible>;
+
+pub(crate) struct Source {
+    pub agent: Agent,
+    pub token: Secret,
+    pub input: Input,
+    pub reading: watch::Sender<Reading>,
+}
+
+impl Source {
+    pub fn follow(&self) -> Following<'_> {
+        let of = |service_name, connect| ServiceQuery { service_name, connect, ..ServiceQuery::default() };
+        match self.input.clone() {
+            Input::Roots => self.mirror(self.agent.watch_roots(), |roots| Content::Roots {
+                trust_domain: roots.trust_domain.clone(),
+                pem: roots.trust_bundle(),
+            }),
+            Input::Leaf { service, dns_names } => {
+                let leaf = self
+                    .agent
+                    .watch_leaf(LeafRequest { dns_names, ..LeafRequest::service(&service, self.token.clone()) });
+                self.mirror(leaf, |leaf| Content::Leaf {
+                    certificate: leaf.cert_pem.clone(),
+                    key: leaf.private_key_pem.clone(),
+                })
+            }
+            Input::Defaults { service, mode, gateway_mode, upstreams } => {
+                let named = |name| UpstreamName { service_name: CompoundName { name }, peer: String::new() };
+                let upstream_service_names = upstreams.into_iter().map(named).collect();
+                let mesh_gateway = MeshGateway { mode: gateway_mode };
+                let query =
+                    ConfigEntryResolveServiceConfig { name: service, mesh_gateway, mode, upstream_service_names };
+                self.block(query, |defaults| Content::Defaults(Box::new(defaults)))
+            }
+            Input::Entry { kind, name } => self.block(ConfigEntryGet { kind: kind.to_owned(), name }, Content::Entry),
+            Input::Intentions { service } => {
+                self.block(IntentionMatch::destination(&service), |lists| Content::Intentions(lists.concat()))
+            }
+            Input::AllowedUpstreams { service } => self
+                .block(IntentionUpstreams { service_name: service }, |services| {
+                    Content::Names(services.into_iter().map(|service| service.name).collect())
+                }),
+            Input::Chain { service, datacenter, protocol, gateway_mode, connect_timeout_ms } => {
+                let connect_timeout = GoDuration(connect_timeout_ms.saturating_mul(1_000_000));
+                let overrides =
+                    Overrides { mesh_gateway: MeshGateway { mode: gateway_mode }, protocol, connect_timeout };
+                self.block(DiscoveryChainGet::new(&service, &datacenter, overrides), |chain| {
+                    Content::Chain(Box::new(chain))
+                })
+            }
+            Input::MeshInstances { service, .. } => {
+                self.block(HealthServiceNodes(of(service, true)), Content::Instances)
+            }
+            Input::Instances { service } => self.block(HealthServiceNodes(of(service, false)), Content::Instances),
+            Input::MeshGateways { .. } => {
+                let query = DumpQuery {
+                    service_kind: "mesh-gateway".to_owned(),
+                    use_service_kind: true,
+                    nodes_only: true,
+                    ..DumpQuery::default()
+                };
+                self.block(InternalServiceDump(query), Content::Instances)
+            }
+            Input::GatewayServices { gateway } => {
+                self.block(CatalogGatewayServices(of(gateway, false)), Content::GatewayServices)
+            }
+            Input::Services => self
+                .block(CatalogServiceList(NodesQuery::default()), |names| Content::Names(names.into_iter().collect())),
+            Input::PreparedQuery { name, .. } => self.repeat(move |_| self.execute(name.clone())),
+            Input::Datacenters => self.repeat(|_| async {
+                let mut names = self.agent.datacenters().await?;
+                names.sort();
+                Ok((Content::Names(names), None))
+            }),
+        }
+    }
+
+    /// The cluster that has the input, and the authorizer to ask it with.
+    async fn cluster(&self) -> Result<(Cluster, Arc<dyn Authorizer>), Error> {
+        let cluster = self.agent.cluster();
+        cluster.learn(&self.token).await;
+        match &self.input {
+            Input::MeshInstances { datacenter, .. }
+            | Input::MeshGateways { datacenter }
+            | Input::PreparedQuery { datacenter, .. }
+                if *datacenter != self.agent.settings().datacenter =>
+            {
+                Ok(cluster.abroad(datacenter, &self.token))
+            }
+            _ => Ok((cluster.clone(), cluster.on_behalf_of(&self.token)?)),
+        }
+    }
+
+    fn block<Q: RpcQuery>(&self, query: Q, content: fn(Q::Answer) -> Content) -> Following<'_> {
+        self.repeat(move |index| {
+            let query = query.clone();
+            let mut options = ReadOptions::blocking(index, Some(WAIT), ReadMode::Stale, &mut rand::rng());
+            options.max_stale = (!index.is_zero()).then_some(STALE_MAX);
+            async move {
+                let (cluster, may) = self.cluster().await?;
+                let found = cluster.read(&query, &options, &may).await?;
+                Ok((content(found.answer), Some(found.meta.index.max(Index(1)))))
+            }
+        })
+    }
+
+    async fn execute(&self, name: String) -> Result<(Content, Option<Index>), Error> {
+        let mut query =
+            PreparedQueryExecute { query_id_or_name: name, connect: true, ..PreparedQueryExecute::default() };
+        query.agent.node.clone_from(&self.agent.settings().node_name);
+        query.agent.datacenter.clone_from(&self.agent.settings().datacenter);
+        let (cluster, may) = self.cluster().await?;
+        let mut rows = match cluster.execute(&query, &ReadOptions::default(), &may).await {
+            Err(Error::Refused(state::Error::NotFound(_))) => Vec::new(),
+            found => found?.answer.nodes,
+        };
+        // Results are shuffled.
+        rows.sort_by(|one, other| (&one.node.node, &one.service.id).cmp(&(&other.node.node, &other.service.id)));
+        Ok((Content::Instances(rows), None))
+    }
+
+    /// Calls `read` again and again, with the index that it returned last. Without an index, it is polled.
+    fn repeat<'a, F>(&'a self, read: impl Fn(Index) -> F + Send + 'a) -> Following<'a>
+    where
+        F: Future<Output = Result<(Content, Option<Index>), Error>> + Send,
+    {
+        Box::pin(async move {
+            let (mut index, mut retry) = (Index(0), RETRY_MIN);
+            loop {
+                match read(index).await {
+                    Ok((content, next)) => {
+                        self.publish(Reading::Known(Arc::new(content)));
+                        retry = RETRY_MIN;
+                        match next {
+                            Some(next) => index = next,
+                            None => tokio::time::sleep(POLL).await,
+                        }
+                    }
+                    Err(error) => {
+                        self.fail(&error, retry == RETRY_MIN);
+                        if lacks_permission(&error) {
+                            index = Index(0);
+                        }
+                        tokio::time::sleep(retry.mul_f64(rand::random_range(0.5..1.0))).await;
+                        retry = POLL.min(retry * 2);
+                    }
+                }
+            }
+        })
+    }
+
+    /// Follows a value that the agent keeps current.
+    fn mirror<T: Send + Sync + 'static>(&self, mut watched: Watched<T>, content: fn(&T) -> Content) -> Following<'_> {
+        Box::pin(async move {
+            watched.mark_changed();
+            let mut has_failed = false;
+            while watched.changed().await.is_ok() {
+                let Some(result) = watched.borrow_and_update().clone() else { continue };
+                match &result {
+                    Ok(value) => self.publish(Reading::Known(Arc::new(content(value)))),
+                    Err(error) => self.fail(error, !has_failed),
+                }
+                has_failed = result.is_err();
+            }
+            // The agent is stopping.
+            std::future::pending().await
+        })
+    }
+
+    /// Only the first of a series of failures is logged.
+    fn fail(&self, error: &Error, is_first: bool) {
+        if is_first {
+            tracing::warn!(target: "agent.envoy", input = ?self.input, %error, "failed to read data for a proxy");
+        }
+        let is_pending = *self.reading.borrow() == Reading::Pending;
+        if lacks_permission(error) {
+            self.publish(Reading::Denied);
+        } else if is_pending {
+            self.publish(Reading::Failed);
+        }
+    }
+
+    fn publish(&self, new: Reading) {
+        self.reading.send_if_modified(|reading| std::mem::replace(reading, new) != *reading);
+    }
+}

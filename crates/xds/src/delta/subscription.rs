@@ -1,0 +1,159 @@
+//! What a proxy wants and has of one kind of resources.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::Fault;
+use crate::Kind;
+use crate::resource::Resource;
+
+/// The total length of the names that a proxy may send for one kind: about ten thousand cluster names.
+const NAME_BYTES_MAX: usize = 1 << 20;
+/// Added for each name, so that many short names reach the limit too.
+const NAME_OVERHEAD: usize = 32;
+/// A rejected resource is offered again after this time. The cause may be temporary, such as a port in use.
+const RETRY: Duration = Duration::from_secs(10);
+const WILDCARD: &str = "*";
+
+type Wanted = BTreeMap<String, Resource>;
+
+/// What is known about the proxy's copy of a resource.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Held {
+    /// The proxy has this version, or it is on its way.
+    Version(u64),
+    /// The proxy may have any version.
+    Unknown,
+    /// It was in a rejected response with others. It is sent alone, to find out which one was the cause.
+    Suspect,
+    Rejected {
+        version: u64,
+        at: Duration,
+    },
+}
+
+/// The content of a response.
+pub(super) struct Update {
+    pub nonce: String,
+    pub changed: Vec<String>,
+    pub removed: Vec<String>,
+    sent: Duration,
+}
+
+pub(super) struct Subscription {
+    names: BTreeSet<String>,
+    held: BTreeMap<String, Held>,
+    unacknowledged: Option<Update>,
+    /// Envoy does not start before it has received the first list of clusters and of listeners, even an empty one.
+    awaits_list: bool,
+}
+
+impl Subscription {
+    /// Starts with the first request, which says what the proxy has from an earlier stream.
+    pub fn open(kind: Kind, mut names: Vec<String>, versions: BTreeMap<String, String>) -> Result<Self, Fault> {
+        check_size(names.iter())?;
+        check_size(versions.keys())?;
+        if names.is_empty() && kind.is_listed() {
+            names.push(WILDCARD.to_owned());
+        }
+        let held = versions.into_iter().map(|(name, version)| match u64::from_str_radix(&version, 16) {
+            // The earlier stream may have ended while a cluster was waiting for its endpoints.
+            Ok(version) if kind != Kind::Endpoints => (name, Held::Version(version)),
+            _ => (name, Held::Unknown),
+        });
+        let names = names.into_iter().collect();
+        Ok(Subscription { names, held: held.collect(), unacknowledged: None, awaits_list: kind.is_listed() })
+    }
+
+    pub fn change(&mut self, subscribe: Vec<String>, unsubscribe: &[String]) -> Result<(), Fault> {
+        for name in unsubscribe {
+            self.names.remove(name);
+            self.forget(name);
+        }
+        if subscribe.is_empty() {
+            return Ok(());
+        }
+        // A proxy that subscribes again may have dropped its copy.
+        subscribe.iter().for_each(|name| self.forget(name));
+        self.names.extend(subscribe);
+        check_size(self.names.iter())
+    }
+
+    /// Notes that the proxy does not have a resource.
+    pub fn forget(&mut self, name: &str) {
+        self.held.remove(name);
+    }
+
+    /// Takes the proxy's verdict on a response. Returns the resource that it has rejected, if that is certain.
+    pub fn acknowledge(&mut self, now: Duration, nonce: &str, is_accepted: bool) -> Option<String> {
+        let update = self.unacknowledged.take_if(|update| update.nonce == nonce)?;
+        // Removals alone are not repeated: the proxy would reject them forever.
+        if is_accepted || update.changed.is_empty() {
+            return None;
+        }
+        self.held.extend(update.removed.into_iter().map(|name| (name, Held::Unknown)));
+        if let [name] = &update.changed[..] {
+            let held = self.held.get_mut(name)?;
+            if let Held::Version(version) = *held {
+                *held = Held::Rejected { version, at: now };
+            }
+            return Some(name.clone());
+        }
+        self.held.extend(update.changed.into_iter().map(|name| (name, Held::Suspect)));
+        None
+    }
+
+    /// The next update, which counts as sent.
+    pub fn send(&mut self, now: Duration, number: u64, wanted: &Wanted, may_remove: bool) -> Option<&Update> {
+        let due = self.outdated(wanted).filter(|(name, resource)| self.is_due(now, name, resource));
+        let (suspects, mut changed): (Vec<String>, Vec<String>) = due
+            .map(|(name, _)| name.clone())
+            .partition(|name| matches!(self.held.get(name), Some(Held::Suspect | Held::Rejected { .. })));
+        if let Some(suspect) = suspects.into_iter().next() {
+            changed = vec![suspect];
+        }
+        let removed: Vec<String> = if may_remove { self.surplus(wanted).cloned().collect() } else { Vec::new() };
+        if !std::mem::take(&mut self.awaits_list) && changed.is_empty() && removed.is_empty() {
+            return None;
+        }
+        removed.iter().for_each(|name| self.forget(name));
+        self.held.extend(changed.iter().map(|name| (name.clone(), Held::Version(wanted[name].version))));
+        Some(self.unacknowledged.insert(Update { nonce: format!("{number:08x}"), changed, removed, sent: now }))
+    }
+
+    fn is_due(&self, now: Duration, name: &str, resource: &Resource) -> bool {
+        match self.held.get(name) {
+            None => true,
+            Some(Held::Rejected { version, at }) if *version == resource.version && now < *at + RETRY => false,
+            Some(_) => resource.after.iter().all(|first| self.held.contains_key(first)),
+        }
+    }
+
+    /// The resources that the proxy has subscribed to and does not have in their current version.
+    fn outdated<'a>(&'a self, wanted: &'a Wanted) -> impl Iterator<Item = (&'a String, &'a Resource)> {
+        let wants_all = self.names.contains(WILDCARD);
+        wanted.iter().filter(move |(name, resource)| {
+            let is_old = |held: &Held| !resource.is_placeholder && *held != Held::Version(resource.version);
+            (wants_all || self.names.contains(*name)) && self.held.get(*name).is_none_or(is_old)
+        })
+    }
+
+    /// The resources that the proxy has and should not have.
+    pub fn surplus<'a>(&'a self, wanted: &'a Wanted) -> impl Iterator<Item = &'a String> {
+        self.held.keys().filter(|name| !wanted.contains_key(*name))
+    }
+
+    /// Whether the proxy has acknowledged everything that it should have.
+    pub fn is_current(&self, wanted: &Wanted) -> bool {
+        !self.awaits_list && self.unacknowledged.is_none() && self.outdated(wanted).next().is_none()
+    }
+
+    pub fn unacknowledged_since(&self) -> Option<Duration> {
+        self.unacknowledged.as_ref().map(|update| update.sent)
+    }
+}
+
+fn check_size<'a>(names: impl Iterator<Item = &'a String>) -> Result<(), Fault> {
+    let bytes: usize = names.map(|name| name.len() + NAME_OVERHEAD).sum();
+    if bytes > NAME_BYTES_MAX { Err(Fault::TooManyNames) } else { Ok(()) }
+}

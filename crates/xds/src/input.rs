@@ -1,0 +1,99 @@
+//! The data of the cluster that a proxy's configuration depends on.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use acl::Secret;
+use state::catalog::{CheckServiceNode, GatewayService};
+use state::config_entry::{Entry, ServiceConfig};
+use state::discovery_chain::Chain;
+use state::intention::Intention;
+
+/// Names one thing that can be watched.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Input {
+    Roots,
+    Leaf {
+        service: String,
+        dns_names: Vec<String>,
+    },
+    /// The central defaults for a proxy with these settings.
+    Defaults {
+        service: String,
+        mode: String,
+        gateway_mode: String,
+        upstreams: Vec<String>,
+    },
+    Entry {
+        kind: &'static str,
+        name: String,
+    },
+    /// The intentions that match a destination, by precedence.
+    Intentions {
+        service: String,
+    },
+    /// The services that intentions let this one connect to.
+    AllowedUpstreams {
+        service: String,
+    },
+    /// A discovery chain, with the overrides of an upstream.
+    Chain {
+        service: String,
+        datacenter: String,
+        protocol: String,
+        gateway_mode: String,
+        connect_timeout_ms: i64,
+    },
+    /// The proxies, native instances and terminating gateways that accept mesh traffic for a service.
+    MeshInstances {
+        service: String,
+        datacenter: String,
+    },
+    /// The instances of a service itself, in this datacenter.
+    Instances {
+        service: String,
+    },
+    MeshGateways {
+        datacenter: String,
+    },
+    PreparedQuery {
+        name: String,
+        datacenter: String,
+    },
+    GatewayServices {
+        gateway: String,
+    },
+    /// The names of all services in this datacenter.
+    Services,
+    Datacenters,
+}
+
+/// The value of an input.
+#[derive(Debug, PartialEq)]
+pub enum Content {
+    Roots { trust_domain: String, pem: String },
+    Leaf { certificate: String, key: Secret },
+    Defaults(Box<ServiceConfig>),
+    Entry(Option<Arc<Entry>>),
+    Intentions(Vec<Intention>),
+    Chain(Box<Chain>),
+    Instances(Vec<CheckServiceNode>),
+    GatewayServices(Vec<GatewayService>),
+    Names(Vec<String>),
+}
+
+/// The state of a watched input.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub enum Reading {
+    /// The first attempt has not ended.
+    #[default]
+    Pending,
+    /// No attempt has succeeded so far.
+    Failed,
+    /// The proxy's token may not read it.
+    Denied,
+    Known(Arc<Content>),
+}
+
+/// The inputs that are watched for a proxy. One that is missing counts as pending.
+pub type Readings = BTreeMap<Input, Reading>;

@@ -1,0 +1,22 @@
+//! The configuration of Envoy proxies in the service mesh.
+//!
+//! [`plan`] computes the [`Resources`] of a proxy from its registration and from [`input`]s, and notes which inputs it
+//! has read. A [`delta::Stream`] decides which of them to send, and when. [`bootstrap`] writes the file that makes Envoy
+//! connect to an agent.
+//!
+//! Not here: reading the inputs, tokens, and gRPC (the `ads` crate).
+
+mod access_log;
+pub mod bootstrap;
+pub mod delta;
+mod envoy;
+pub mod input;
+pub mod message;
+pub mod plan;
+mod proto;
+mod rbac;
+mod resource;
+mod version;
+
+pub use crate::resource::{Kind, Resources};
+pub use crate::version::{ENVOY_RELEASES, Version};

@@ -1,0 +1,105 @@
+//! The messages of the incremental discovery protocol, with the fields that are used here.
+//!
+//! Names and numbers are those of `envoy/service/discovery/v3/discovery.proto` and `envoy/config/core/v3/base.proto`.
+
+use std::collections::BTreeMap;
+
+use prost::Message;
+pub use prost_reflect::prost_types::Any;
+use prost_reflect::prost_types::Struct;
+use prost_reflect::prost_types::value::Kind;
+
+use crate::Version;
+
+/// The gRPC service that proxies call.
+pub const SERVICE: &str = "envoy.service.discovery.v3.AggregatedDiscoveryService";
+/// The path of its incremental method.
+pub const DELTA_PATH: &str = "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources";
+
+/// Changes a subscription, or acknowledges a response.
+#[derive(Clone, PartialEq, Message)]
+pub struct DeltaDiscoveryRequest {
+    #[prost(message, optional, tag = "1")]
+    pub node: Option<Node>,
+    #[prost(string, tag = "2")]
+    pub type_url: String,
+    #[prost(string, repeated, tag = "3")]
+    pub resource_names_subscribe: Vec<String>,
+    #[prost(string, repeated, tag = "4")]
+    pub resource_names_unsubscribe: Vec<String>,
+    #[prost(btree_map = "string, string", tag = "5")]
+    pub initial_resource_versions: BTreeMap<String, String>,
+    #[prost(string, tag = "6")]
+    pub response_nonce: String,
+    /// Set if the proxy has rejected the response.
+    #[prost(message, optional, tag = "7")]
+    pub error_detail: Option<ErrorDetail>,
+}
+
+/// Identifies a proxy.
+#[derive(Clone, PartialEq, Message)]
+pub struct Node {
+    /// The ID under which the proxy is registered.
+    #[prost(string, tag = "1")]
+    pub id: String,
+    #[prost(message, optional, tag = "3")]
+    pub metadata: Option<Struct>,
+    #[prost(string, tag = "6")]
+    pub user_agent_name: String,
+    #[prost(message, optional, tag = "8")]
+    pub user_agent_build_version: Option<BuildVersion>,
+}
+
+impl Node {
+    /// The version, if the proxy is an Envoy that reports one.
+    #[must_use]
+    pub fn envoy_version(&self) -> Option<Version> {
+        self.user_agent_build_version.as_ref()?.version.filter(|_| self.user_agent_name == "envoy")
+    }
+
+    /// The node of the catalog that the proxy says it is registered on.
+    #[must_use]
+    pub fn node_name(&self) -> Option<&str> {
+        match &self.metadata.as_ref()?.fields.get("node_name")?.kind {
+            Some(Kind::StringValue(name)) if !name.is_empty() => Some(name),
+            _ => None,
+        }
+    }
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct BuildVersion {
+    #[prost(message, optional, tag = "1")]
+    pub version: Option<Version>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct ErrorDetail {
+    #[prost(string, tag = "2")]
+    pub message: String,
+}
+
+/// New, changed and removed resources of one type.
+#[derive(Clone, PartialEq, Message)]
+#[prost(skip_debug)]
+pub struct DeltaDiscoveryResponse {
+    #[prost(message, repeated, tag = "2")]
+    pub resources: Vec<VersionedResource>,
+    #[prost(string, tag = "4")]
+    pub type_url: String,
+    #[prost(string, tag = "5")]
+    pub nonce: String,
+    #[prost(string, repeated, tag = "6")]
+    pub removed_resources: Vec<String>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+#[prost(skip_debug)]
+pub struct VersionedResource {
+    #[prost(string, tag = "1")]
+    pub version: String,
+    #[prost(message, optional, tag = "2")]
+    pub resource: Option<Any>,
+    #[prost(string, tag = "3")]
+    pub name: String,
+}

@@ -1,0 +1,130 @@
+//! Ingress gateways accept traffic from outside the mesh, and send it to services under their own identity.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+use state::catalog::{GatewayService, Upstream};
+use state::config_entry::gateway::{GatewayTls, IngressService};
+use state::config_entry::mesh::DirectionalTls;
+use state::config_entry::service_defaults::{PassiveHealthCheck, UpstreamConfig, UpstreamLimits};
+use state::config_entry::{Body, IngressGateway, Listener};
+use state::discovery_chain::Chain;
+
+use crate::envoy::{if_set, server_tls, with};
+use crate::plan::listener::{OUTBOUND, filter_chain};
+use crate::plan::options::Protocol;
+use crate::plan::{Builder, route, tls};
+
+impl Builder<'_, '_> {
+    pub(super) fn add_ingress_gateway(&mut self) {
+        let name = self.registration.identity();
+        let (entry, linked) = (self.reader.entry("ingress-gateway", name), self.reader.gateway_services(name));
+        let (Some(Some(Body::IngressGateway(entry))), Some(linked)) = (entry, linked) else { return };
+        self.add_leaf(name, self.ingress_names(entry));
+        for listener in entry.listeners.iter().flatten() {
+            let mut of_services = listener.services.iter().flatten().filter_map(|service| service.tls.as_ref());
+            if tls_settings(entry, listener).any(|tls| tls.sds.is_some()) || of_services.any(|tls| tls.sds.is_some()) {
+                self.warn(format!("port {} stays closed: TLS.SDS is not supported yet", listener.port));
+            } else {
+                self.add_ingress_listener(entry, listener, linked);
+            }
+        }
+    }
+
+    /// The DNS names in the gateway's certificate.
+    fn ingress_names(&self, entry: &IngressGateway) -> Vec<String> {
+        let mut names = BTreeSet::new();
+        for listener in entry.listeners.iter().flatten().filter(|listener| tls_limits(entry, listener).is_some()) {
+            for domain in &self.settings.dns_domains {
+                names.extend([
+                    format!("*.ingress.{domain}"),
+                    format!("*.ingress.{}.{domain}", self.settings.datacenter),
+                ]);
+            }
+            let hosts = listener.services.iter().flatten().flat_map(|service| service.hosts.iter().flatten());
+            names.extend(hosts.filter_map(|host| host.split(':').next()).map(str::to_owned));
+        }
+        names.into_iter().collect()
+    }
+
+    fn add_ingress_listener(
+        &mut self,
+        entry: &IngressGateway,
+        listener: &Listener,
+        linked: &[GatewayService],
+    ) -> Option<()> {
+        let (misses, port, protocol) = (self.reader.misses, listener.port, Protocol::named(&listener.protocol));
+        let services = linked.iter().filter(|linked| linked.port == port).filter_map(|linked| {
+            let named = |name: &str| listener.services.iter().flatten().find(|service| service.name == name);
+            let service = named(&linked.service.name).or_else(|| named("*"))?;
+            let upstream = Upstream { destination_name: linked.service.name.clone(), ..Upstream::default() };
+            Some((service, self.add_chain(&upstream, &mut upstream_config(entry, service))?))
+        });
+        let services: Vec<_> = services.collect();
+        let (_, first) = services.first().filter(|_| self.reader.misses == misses)?;
+        let (name, filter) = if protocol.is_http() {
+            let hosts: Value =
+                services.iter().filter_map(|(service, chain)| virtual_host(service, chain, port)).collect();
+            let routes = with(json!({"name": port.to_string()}), "virtual_hosts", hosts);
+            (&listener.protocol, self.http_proxy(&format!("ingress_upstream_{port}"), protocol, routes, Vec::new()))
+        } else {
+            (&first.service_name, self.chain_filter(&first.service_name, first)?)
+        };
+        let mut chain = filter_chain(vec![filter]);
+        if let Some(limits) = tls_limits(entry, listener) {
+            let common =
+                with(tls::presenting(self.registration.identity(), Some(&limits)), "alpn_protocols", protocol.alpn());
+            chain["transport_socket"] = server_tls(json!({"common_tls_context": common}));
+        }
+        for (host, _) in self.bind_addresses().into_keys() {
+            self.add_listener(self.listener(name, host, port, OUTBOUND), vec![chain.clone()]);
+        }
+        Some(())
+    }
+}
+
+fn virtual_host(service: &IngressService, chain: &Chain, port: i64) -> Option<Value> {
+    let hosts = service.hosts.iter().flatten();
+    let with_port = hosts.clone().filter(|host| !host.contains(':')).map(|host| format!("{host}:{port}"));
+    let domains = if_set(hosts.cloned().chain(with_port).collect());
+    let domains = domains.unwrap_or_else(|| BTreeSet::from([format!("{}.ingress.*", chain.service_name)]));
+    let mut host = with(json!({"name": chain.service_name, "domains": domains}), "routes", route::routes(chain)?);
+    route::change_headers(&mut host, service.request_headers.as_ref(), service.response_headers.as_ref());
+    Some(host)
+}
+
+/// The TLS settings that apply to a listener, its own first.
+fn tls_settings<'e>(entry: &'e IngressGateway, listener: &'e Listener) -> impl Iterator<Item = &'e GatewayTls> {
+    listener.tls.iter().chain([&entry.tls])
+}
+
+/// `None` if the listener serves plain text.
+fn tls_limits(entry: &IngressGateway, listener: &Listener) -> Option<DirectionalTls> {
+    let settings = || tls_settings(entry, listener);
+    settings().any(|tls| tls.enabled).then(|| DirectionalTls {
+        tls_min_version: settings().find_map(|tls| if_set(tls.tls_min_version.clone())).unwrap_or_default(),
+        tls_max_version: settings().find_map(|tls| if_set(tls.tls_max_version.clone())).unwrap_or_default(),
+        cipher_suites: settings().find_map(|tls| if_set(tls.cipher_suites.clone())).unwrap_or_default(),
+    })
+}
+
+/// The limits of a service, completed with the gateway's defaults.
+fn upstream_config(entry: &IngressGateway, service: &IngressService) -> UpstreamConfig {
+    let defaults = entry.defaults.clone().unwrap_or_default();
+    let limit = |own: u32, default: u32| if_set(own).or(if_set(default)).map(i64::from);
+    let limits = UpstreamLimits {
+        max_connections: limit(service.max_connections, defaults.max_connections),
+        max_pending_requests: limit(service.max_pending_requests, defaults.max_pending_requests),
+        max_concurrent_requests: limit(service.max_concurrent_requests, defaults.max_concurrent_requests),
+    };
+    let own = service.passive_health_check.clone().unwrap_or_default();
+    let default = defaults.passive_health_check.unwrap_or_default();
+    let check = PassiveHealthCheck {
+        interval: if_set(own.interval).unwrap_or(default.interval),
+        max_failures: if_set(own.max_failures).unwrap_or(default.max_failures),
+        enforcing_consecutive_5xx: own.enforcing_consecutive_5xx.or(default.enforcing_consecutive_5xx),
+        max_ejection_percent: own.max_ejection_percent.or(default.max_ejection_percent),
+        base_ejection_time: own.base_ejection_time.or(default.base_ejection_time),
+    };
+    UpstreamConfig { limits: if_set(limits), passive_health_check: Some(check), ..UpstreamConfig::default() }
+}

@@ -1,0 +1,74 @@
+//! Terminating gateways accept mesh traffic for services outside the mesh, and enforce their intentions.
+
+use serde_json::{Value, json};
+use state::catalog::{GatewayService, Proxy};
+
+use super::{for_server_name, reading_server_names};
+use crate::envoy::{client_tls, if_set, with};
+use crate::input::Input;
+use crate::plan::Builder;
+use crate::plan::cluster::balance;
+use crate::plan::inbound::Destination;
+use crate::plan::listener::{INBOUND, filter_chain};
+use crate::plan::options::{self, Options, Protocol};
+use crate::plan::route::to_cluster;
+
+impl Builder<'_, '_> {
+    pub(super) fn add_terminating_gateway(&mut self) {
+        let Some(linked) = self.reader.gateway_services(self.registration.identity()) else { return };
+        let mut chains: Vec<Value> = linked.iter().filter_map(|linked| self.linked_chains(linked)).flatten().collect();
+        if self.reader.misses > 0 {
+            return;
+        }
+        // Closes all other connections, and lets a gateway without services pass its TCP check.
+        chains.push(filter_chain(Vec::new()));
+        for ((host, port), name) in self.bind_addresses() {
+            self.add_listener(reading_server_names(self.listener(name, host, port, INBOUND)), chains.clone());
+        }
+    }
+
+    /// Adds the clusters of a service and its subsets, and returns a filter chain for each.
+    fn linked_chains(&mut self, linked: &GatewayService) -> Option<Vec<Value>> {
+        let service = &linked.service.name;
+        if linked.service_kind == "destination" {
+            self.warn(format!("{service:?} is left out: Destination in service-defaults is not supported yet"));
+            return None;
+        }
+        let may_act = self.add_leaf(service, Vec::new());
+        let (instances, resolver) =
+            (self.reader.instances(Input::Instances { service: service.clone() }), self.resolver(service));
+        let mut defaults = Proxy::default();
+        self.reader.complete(service, &mut defaults)?;
+        let (instances, resolver) = instances.zip(resolver).filter(|_| may_act)?;
+        let protocol = Protocol::named(&options::decode::<Options>(defaults.config.as_ref(), self.warnings).protocol);
+        let extensions = &self.extensions_of(&defaults);
+        let stat_prefix = &format!("upstream.{service}.default.default.{}", self.settings.datacenter);
+        let mut chains = Vec::new();
+        for (name, subset) in self.server_names(service, &resolver) {
+            let mut cluster =
+                with(self.gateway_cluster(&name, protocol, &resolver), "transport_socket", origination(linked));
+            balance(&mut cluster, resolver.load_balancer.as_ref());
+            let endpoints = self.endpoints(instances, &subset);
+            self.add_remote_cluster(cluster, endpoints);
+            let action = to_cluster(&name, resolver.request_timeout, resolver.load_balancer.as_ref());
+            let action = with(action, "auto_host_rewrite", if_set(linked.auto_host_rewrite));
+            let destination = Destination { service, protocol, extensions, stat_prefix, route_name: &name, action };
+            chains.push(for_server_name(self.inbound_chain(destination)?, &name));
+        }
+        Some(chains)
+    }
+}
+
+/// TLS from the gateway to the service, if a CA file is configured.
+fn origination(linked: &GatewayService) -> Option<Value> {
+    let mut common = json!({"validation_context": {"trusted_ca": {"filename": if_set(linked.ca_file.as_str())?}}});
+    if !linked.sni.is_empty() {
+        let names = ["DNS", "IP_ADDRESS", "URI", "EMAIL"]
+            .map(|kind| json!({"san_type": kind, "matcher": {"exact": linked.sni}}));
+        common["validation_context"]["match_typed_subject_alt_names"] = json!(names);
+    }
+    if !linked.cert_file.is_empty() {
+        common["tls_certificates"] = json!([{"certificate_chain": {"filename": linked.cert_file}, "private_key": {"filename": linked.key_file}}]);
+    }
+    Some(client_tls(json!({"common_tls_context": common, "sni": linked.sni})))
+}

@@ -1,0 +1,185 @@
+//! Traffic from the mesh to a service: the public listener and the cluster of the local application.
+//!
+//! Always true: every filter chain requires a client certificate and enforces intentions, also in a listener that a user
+//! has written. For HTTP, the rules are part of the route, so a change applies to the next request on open connections.
+
+use serde_json::{Value, json};
+
+use super::Builder;
+use super::cluster::connect_timeout;
+use super::extension::Extensions;
+use super::listener::{
+    INBOUND, LOOPBACK, balanced, chains_of, filter_chain, http_proxy_of, insert_before_router, list,
+};
+use super::options::Protocol;
+use crate::envoy::{self, extension, if_set, milliseconds, routes_for_any_host, typed, with};
+use crate::input::{Content, Input};
+use crate::{Kind, rbac};
+
+const PUBLIC_LISTENER: &str = "public_listener";
+pub(super) const LOCAL_APP: &str = "local_app";
+
+/// A service that a filter chain accepts mesh traffic for.
+pub(super) struct Destination<'d> {
+    pub service: &'d str,
+    pub protocol: Protocol,
+    pub extensions: &'d Extensions,
+    pub stat_prefix: &'d str,
+    pub route_name: &'d str,
+    /// A route action. Only its cluster counts for TCP.
+    pub action: Value,
+}
+
+impl<'a> Builder<'a, '_> {
+    pub(super) fn add_inbound(&mut self) -> Option<()> {
+        let (options, mut extensions) = (self.options, self.extensions.clone());
+        let protocol = Protocol::named(&options.protocol);
+        self.add_local_app(protocol);
+        if let Some(text) = if_set(options.envoy_public_listener_json.as_str()) {
+            match self.parse_override("envoy_public_listener_json", Kind::Listener.message(), text) {
+                Some(listener) => return self.add_custom_listener(listener, protocol),
+                // The user's listener may have had filters that restrict access.
+                None => extensions.is_blocked = true,
+            }
+        }
+        let mut chain = self.inbound_chain(Destination {
+            service: self.registration.identity(),
+            protocol,
+            extensions: &extensions,
+            stat_prefix: PUBLIC_LISTENER,
+            route_name: PUBLIC_LISTENER,
+            action: json!({
+                "cluster": LOCAL_APP,
+                "timeout": options.local_request_timeout_ms.map(milliseconds),
+                "idle_timeout": options.local_idle_timeout_ms.map(milliseconds),
+            }),
+        })?;
+        if let Some(max) = if_set(options.max_inbound_connections) {
+            let limit = json!({"stat_prefix": "inbound_connection_limit", "max_connections": max});
+            let filters = list(&mut chain, "filters");
+            filters.insert(filters.len() - 1, extension("filters.network.connection_limit.v3.ConnectionLimit", limit));
+        }
+        let port = if_set(options.bind_port).unwrap_or(self.registration.service.port);
+        let listener = self.listener(PUBLIC_LISTENER, self.public_host(), port, INBOUND);
+        self.add_listener(balanced(listener, &options.balance_inbound_connections), vec![chain]);
+        Some(())
+    }
+
+    pub(super) fn public_host(&self) -> &'a str {
+        if_set(self.options.bind_address.as_str())
+            .or(if_set(self.registration.service.address.as_str()))
+            .unwrap_or("0.0.0.0")
+    }
+
+    /// `None` while the intentions are not known.
+    pub(super) fn inbound_chain(&mut self, destination: Destination<'_>) -> Option<Value> {
+        let Destination { service, protocol, extensions, stat_prefix, route_name, action } = destination;
+        let rules = if extensions.is_blocked { rbac::deny_all() } else { self.rules(service, protocol.is_http())? };
+        let filters = if protocol.is_http() {
+            let mut route = json!({"match": {"prefix": "/"}, "route": action});
+            route["typed_per_filter_config"]["envoy.filters.http.rbac"] =
+                typed("filters.http.rbac.v3.RBACPerRoute", json!({"rbac": {"rules": rules}}));
+            // The filter's own rules apply only to requests without a route.
+            let filters = [&[http_rbac(rbac::deny_all())], &extensions.inbound[..]].concat();
+            let mut proxy =
+                self.http_proxy(stat_prefix, protocol, routes_for_any_host(route_name, vec![route]), filters);
+            self.normalize_requests(&mut proxy["typed_config"]);
+            self.forward_identity(&mut proxy["typed_config"], protocol);
+            vec![proxy]
+        } else {
+            vec![network_rbac(rules), self.tcp_proxy(stat_prefix, action["cluster"].as_str()?)]
+        };
+        Some(with(filter_chain(filters), "transport_socket", self.inbound_tls(service, protocol)))
+    }
+
+    fn add_custom_listener(&mut self, mut listener: Value, protocol: Protocol) -> Option<()> {
+        let service = self.registration.identity();
+        for chain in chains_of(&mut listener) {
+            let http = http_proxy_of(chain).filter(|_| protocol.is_http());
+            let rules =
+                if self.extensions.is_blocked { rbac::deny_all() } else { self.rules(service, http.is_some())? };
+            if let Some(http) = http {
+                insert_before_router(http, &self.extensions.inbound);
+                list(http, "http_filters").insert(0, http_rbac(rules));
+                self.normalize_requests(http);
+            } else {
+                list(chain, "filters").insert(0, network_rbac(rules));
+            }
+            chain["transport_socket"] = self.inbound_tls(service, protocol);
+        }
+        self.resources.add(Kind::Listener, &listener);
+        Some(())
+    }
+
+    fn rules(&mut self, service: &str, is_http: bool) -> Option<Value> {
+        let input = Input::Intentions { service: service.to_owned() };
+        let is_denied = self.reader.is_denied(&input);
+        let Some(Content::Intentions(intentions)) = self.reader.get(input) else {
+            return is_denied.then(rbac::deny_all);
+        };
+        let (trust_domain, default_allows) = (self.trust_domain, self.settings.default_allows);
+        Some(rbac::Translation { trust_domain, default_allows, is_http, warnings: self.warnings }.rules(intentions))
+    }
+
+    /// Keeps paths such as `/public/../admin` from passing permissions. Fields that a user has set stay.
+    fn normalize_requests(&self, http: &mut Value) {
+        let wanted = self.mesh.http.as_ref().and_then(|http| http.incoming.as_ref()?.request_normalization.clone());
+        let wanted = wanted.unwrap_or_default();
+        let fill = |field: &mut Value, value: Value| {
+            if field.is_null() {
+                *field = value;
+            }
+        };
+        fill(&mut http["normalize_path"], (!wanted.insecure_disable_path_normalization).into());
+        fill(&mut http["merge_slashes"], wanted.merge_slashes.into());
+        fill(&mut http["path_with_escaped_slashes_action"], if_set(wanted.path_with_escaped_slashes_action).into());
+        if let Some(action) = if_set(wanted.headers_with_underscores_action) {
+            fill(&mut http["common_http_protocol_options"]["headers_with_underscores_action"], action.into());
+        }
+    }
+
+    /// Tells the application who the client is, in `x-forwarded-client-cert`.
+    fn forward_identity(&self, http: &mut Value, protocol: Protocol) {
+        let is_sanitized = self.mesh.http.as_ref().is_some_and(|http| http.sanitize_x_forwarded_client_cert);
+        if !is_sanitized && protocol != Protocol::Grpc {
+            http["forward_client_cert_details"] = "APPEND_FORWARD".into();
+            http["set_current_client_cert_details"] =
+                json!({"subject": true, "cert": true, "chain": true, "dns": true, "uri": true});
+        }
+    }
+
+    fn add_local_app(&mut self, protocol: Protocol) {
+        if let Some(text) = if_set(self.options.envoy_local_cluster_json.as_str()) {
+            // The user's cluster may have used TLS, so a cluster without endpoints replaces an invalid one.
+            let custom = self.parse_override("envoy_local_cluster_json", Kind::Cluster.message(), text);
+            self.resources.add(Kind::Cluster, &custom.unwrap_or_else(|| json!({"name": LOCAL_APP})));
+            return;
+        }
+        let mut cluster = self.local_cluster(LOCAL_APP, self.proxy.local_service_port);
+        if protocol.is_http2() {
+            let both = json!({"http_protocol_options": {}, "http2_protocol_options": {}});
+            envoy::set_http_options(&mut cluster, json!({"use_downstream_protocol_config": both}));
+        }
+        self.resources.add(Kind::Cluster, &cluster);
+    }
+
+    /// A cluster for a port of the local application.
+    pub(super) fn local_cluster(&self, name: &str, port: i64) -> Value {
+        let address = match self.proxy.local_service_socket_path.as_str() {
+            "" => envoy::socket_address(if_set(self.proxy.local_service_address.as_str()).unwrap_or(LOOPBACK), port),
+            path => json!({"pipe": {"path": path}}),
+        };
+        let cluster = envoy::static_cluster(name, &connect_timeout(self.options.local_connect_timeout_ms), &address);
+        let limit =
+            if_set(self.options.max_inbound_connections).map(|max| json!({"thresholds": [{"max_connections": max}]}));
+        with(cluster, "circuit_breakers", limit)
+    }
+}
+
+fn http_rbac(rules: Value) -> Value {
+    extension("filters.http.rbac.v3.RBAC", with(json!({}), "rules", rules))
+}
+
+fn network_rbac(rules: Value) -> Value {
+    extension("filters.network.rbac.v3.RBAC", with(json!({"stat_prefix": "connect_authz"}), "rules", rules))
+}

@@ -1,0 +1,108 @@
+//! Mutual TLS between proxies.
+//!
+//! Always true: listeners and clusters refer to certificates by name. A renewal changes only a secret, so Envoy closes
+//! no connection. A client accepts only the identity of the service that it meant to reach.
+
+use std::collections::BTreeSet;
+
+use ca::SpiffeId;
+use serde_json::{Value, json};
+use state::config_entry::mesh::DirectionalTls;
+
+use super::Builder;
+use super::options::Protocol;
+use crate::Kind;
+use crate::envoy::{client_tls, if_set, server_tls};
+use crate::input::{Content, Input};
+
+const ROOTS: &str = "roots";
+
+impl Builder<'_, '_> {
+    pub(super) fn add_roots(&mut self, pem: &str) {
+        let secret = json!({"name": ROOTS, "validation_context": {"trusted_ca": {"inline_string": pem}}});
+        self.resources.add(Kind::Secret, &secret);
+    }
+
+    /// Returns whether the proxy may have the certificate.
+    pub(super) fn add_leaf(&mut self, service: &str, dns_names: Vec<String>) -> bool {
+        let input = Input::Leaf { service: service.to_owned(), dns_names };
+        let is_denied = self.reader.is_denied(&input);
+        let Some(Content::Leaf { certificate, key }) = self.reader.get(input) else { return !is_denied };
+        let secret = json!({"name": leaf_name(service), "tls_certificate": {
+            "certificate_chain": {"inline_string": certificate}, "private_key": {"inline_string": key.expose()},
+        }});
+        self.resources.add(Kind::Secret, &secret);
+        true
+    }
+
+    /// Accepts connections for a service from clients with a certificate of the mesh.
+    pub(super) fn inbound_tls(&self, service: &str, protocol: Protocol) -> Value {
+        let mut common = presenting(service, self.mesh.tls.as_ref().and_then(|tls| tls.incoming.as_ref()));
+        common["validation_context_sds_secret_config"] = secret(ROOTS);
+        common["alpn_protocols"] = protocol.alpn().into();
+        server_tls(json!({"common_tls_context": common, "require_client_certificate": true}))
+    }
+
+    /// Connects to one of these services, each given as datacenter and name. There must be at least one.
+    pub(super) fn outbound_tls(&self, sni: &str, services: &BTreeSet<(&str, &str)>) -> Value {
+        assert!(!services.is_empty(), "without a matcher, Envoy accepts every identity");
+        let uris = services.iter().map(|(datacenter, name)| SpiffeId::service(self.trust_domain, datacenter, name));
+        let names: Vec<Value> =
+            uris.map(|uri| json!({"san_type": "URI", "matcher": {"exact": uri.to_string()}})).collect();
+        let limits = self.mesh.tls.as_ref().and_then(|tls| tls.outgoing.as_ref());
+        let mut common = presenting(self.registration.identity(), limits);
+        common["combined_validation_context"] = json!({
+            "default_validation_context": {"match_typed_subject_alt_names": names},
+            "validation_context_sds_secret_config": secret(ROOTS),
+        });
+        client_tls(json!({"common_tls_context": common, "sni": sni}))
+    }
+}
+
+/// A TLS context with the leaf certificate of a service.
+pub(super) fn presenting(service: &str, limits: Option<&DirectionalTls>) -> Value {
+    json!({"tls_certificate_sds_secret_configs": [secret(&leaf_name(service))], "tls_params": limits.map(parameters)})
+}
+
+fn parameters(limits: &DirectionalTls) -> Value {
+    let (min, max) = (limits.tls_min_version.as_str(), limits.tls_max_version.as_str());
+    // As a client, Envoy stops at TLS 1.2 by default.
+    let max = if min == "TLSv1_3" && matches!(max, "" | "TLS_AUTO") { min } else { max };
+    let suites: Vec<String> = limits.cipher_suites.iter().map(|suite| openssl_name(suite)).collect();
+    json!({"tls_minimum_protocol_version": if_set(min), "tls_maximum_protocol_version": if_set(max), "cipher_suites": suites})
+}
+
+/// The name that Envoy has for one of IANA's cipher suites.
+fn openssl_name(suite: &str) -> String {
+    let changes = [
+        ("TLS_RSA_", ""),
+        ("TLS_", ""),
+        ("WITH_", ""),
+        ("AES_", "AES"),
+        ("_CBC", ""),
+        ("1305_SHA256", "1305"),
+        ("_", "-"),
+    ];
+    changes.iter().fold(suite.to_owned(), |name, (from, to)| name.replace(from, to))
+}
+
+fn leaf_name(service: &str) -> String {
+    format!("leaf:{service}")
+}
+
+/// Without a timeout, because a listener without its certificate would pass TCP checks and serve nothing.
+fn secret(name: &str) -> Value {
+    json!({"name": name, "sds_config": {"ads": {}, "resource_api_version": "V3", "initial_fetch_timeout": "0s"}})
+}
+
+#[cfg(test)]
+mod tests {
+    use super::openssl_name;
+
+    #[test]
+    fn names_of_cipher_suites() {
+        assert_eq!(openssl_name("TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"), "ECDHE-ECDSA-AES128-GCM-SHA256");
+        assert_eq!(openssl_name("TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256"), "ECDHE-RSA-CHACHA20-POLY1305");
+        assert_eq!(openssl_name("TLS_RSA_WITH_AES_256_CBC_SHA"), "AES256-SHA");
+    }
+}

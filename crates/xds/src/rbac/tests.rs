@@ -1,0 +1,111 @@
+//! Evaluates the generated rules as Envoy does, and compares the result with "the first match decides".
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proptest::collection::vec;
+use proptest::prelude::{Strategy, any};
+use proptest::proptest;
+use proptest::sample::select;
+use regex::Regex;
+use serde_json::{Value, json};
+use state::intention::Intention;
+
+use super::Translation;
+
+const PATHS: &[&str] = &["/", "/a", "/a/b", "/c"];
+
+struct Filter {
+    rules: Value,
+    patterns: BTreeMap<String, Regex>,
+    warnings: BTreeSet<String>,
+}
+
+impl Filter {
+    fn new(intentions: &[Intention], default_allows: bool, is_http: bool) -> Self {
+        let mut warnings = BTreeSet::new();
+        let rules = Translation { trust_domain: "x.consul", default_allows, is_http, warnings: &mut warnings }
+            .rules(intentions);
+        crate::proto::encode("envoy.config.rbac.v3.RBAC", &rules.to_string()).unwrap();
+        Filter { rules, patterns: BTreeMap::new(), warnings }
+    }
+
+    fn allows(&mut self, source: &str, path: &str) -> bool {
+        let uri = format!("spiffe://x.consul/ns/default/dc/dc2/svc/{source}");
+        self.rules["policies"]
+            .clone()
+            .as_object()
+            .unwrap()
+            .values()
+            .any(|policy| self.count(&policy["principals"], &uri) > 0 && self.count(&policy["permissions"], path) > 0)
+    }
+
+    fn count(&mut self, rules: &Value, subject: &str) -> usize {
+        rules.as_array().unwrap().iter().filter(|rule| self.matches(rule, subject)).count()
+    }
+
+    fn matches(&mut self, rule: &Value, subject: &str) -> bool {
+        let (operator, operand) = rule.as_object().unwrap().iter().next().unwrap();
+        let text = operand.as_str().unwrap_or_default();
+        match operator.as_str() {
+            "any" => true,
+            "not_id" | "not_rule" => !self.matches(operand, subject),
+            "or_rules" => self.count(&operand["rules"], subject) > 0,
+            "ids" | "rules" => self.count(operand, subject) == operand.as_array().unwrap().len(),
+            "prefix" => subject.starts_with(text),
+            "regex" => self.patterns.entry(text.into()).or_insert_with(|| Regex::new(text).unwrap()).is_match(subject),
+            _ => self.matches(operand, subject),
+        }
+    }
+}
+
+fn action(allows: bool) -> &'static str {
+    if allows { "allow" } else { "deny" }
+}
+
+fn intention() -> impl Strategy<Value = Intention> {
+    let permission = (any::<bool>(), select(PATHS))
+        .prop_map(|(allows, path)| json!({"Action": action(allows), "HTTP": {"PathPrefix": path}}));
+    (select(&["web", "w.b", "*"]), any::<bool>(), vec(permission, 0..6)).prop_map(|(source, allows, permissions)| {
+        let action = if permissions.is_empty() { action(allows) } else { "" };
+        serde_json::from_value(json!({"SourceName": source, "Action": action, "Permissions": permissions})).unwrap()
+    })
+}
+
+proptest! {
+    #[test]
+    fn the_first_match_decides(intentions in vec(intention(), 0..4), default: bool, is_http: bool) {
+        let mut filter = Filter::new(&intentions, default, is_http);
+        for (source, path) in ["web", "w.b", "web2"].iter().flat_map(|source| PATHS.iter().map(move |path| (source, path))) {
+            let expected = match intentions.iter().find(|intention| intention.matches_source(source)) {
+                None => default,
+                Some(first) if first.permissions.is_empty() || !is_http => first.action == "allow",
+                Some(first) => {
+                    let found = first.permissions.iter().find(|own| path.starts_with(&own.http.as_ref().unwrap().path_prefix));
+                    found.map_or(default, |permission| permission.action == "allow")
+                }
+            };
+            assert_eq!(filter.allows(source, path), expected, "{source} {path}");
+        }
+    }
+}
+
+#[test]
+fn a_condition_that_cannot_be_enforced_denies() {
+    let jwt = json!({"Providers": [{"Name": "okta"}]});
+    for mut intention in [
+        json!({"Action": "allow", "JWT": jwt}),
+        json!({"Permissions": [{"Action": "allow", "HTTP": {"PathPrefix": "/a"}, "JWT": jwt}]}),
+        json!({"Permissions": [{"Action": "deny", "HTTP": {"PathRegex": "("}}]}),
+    ] {
+        intention["SourceName"] = json!("web");
+        let mut filter = Filter::new(&[serde_json::from_value(intention).unwrap()], true, true);
+        assert!(!filter.allows("web", "/a") && filter.allows("other", "/a"));
+        assert_eq!(filter.warnings.len(), 1);
+    }
+}
+
+#[test]
+fn a_service_of_a_peer_is_not_the_local_one() {
+    let intention = json!({"SourceName": "web", "SourcePeer": "east", "Action": "allow"});
+    assert!(!Filter::new(&[serde_json::from_value(intention).unwrap()], false, false).allows("web", "/"));
+}
