@@ -12,6 +12,7 @@ mod dns;
 mod figures;
 mod fleet;
 mod load;
+mod mesh;
 mod pool;
 mod recovery;
 mod subject;
@@ -25,6 +26,7 @@ fn main() -> Result<()> {
         // The limits run in processes of their own, as the subject does.
         Some("bare-http") => runtime.block_on(bare::http(arguments.get(1).map_or("", String::as_str))),
         Some("bare-udp") => bare::udp(),
+        Some("mesh") => runtime.block_on(mesh::run(&arguments[1..])),
         Some(name) if name.starts_with('-') => bail!("figures are chosen by name, there are no flags: {name}"),
         _ => runtime.block_on(figures::run(&arguments)),
     }

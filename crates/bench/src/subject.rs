@@ -51,7 +51,7 @@ pub fn binary() -> Result<PathBuf> {
     Ok(path)
 }
 
-fn free_port() -> Result<u16> {
+pub fn free_port() -> Result<u16> {
     Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
 }
 
@@ -62,10 +62,16 @@ impl Subject {
     }
 
     /// The same with more configuration.
-    pub async fn start_with(data_dir: Option<&Path>, mut settings: serde_json::Value) -> Result<Self> {
+    pub async fn start_with(data_dir: Option<&Path>, settings: serde_json::Value) -> Result<Self> {
+        Subject::start_binary(&binary()?, data_dir, settings).await
+    }
+
+    /// The same with another binary, which may be Consul.
+    pub async fn start_binary(binary: &Path, data_dir: Option<&Path>, mut settings: serde_json::Value) -> Result<Self> {
+        let grpc = settings["ports"]["grpc"].as_i64().unwrap_or(-1);
         settings["limits"] = serde_json::json!({"http_max_conns_per_client": 8000});
         let (http, dns) = (free_port()?, free_port()?);
-        let mut command = Command::new(binary()?);
+        let mut command = Command::new(binary);
         command.arg("agent");
         match data_dir {
             None => command.arg("-dev"),
@@ -80,7 +86,7 @@ impl Subject {
             .args([format!("-http-port={http}"), format!("-dns-port={dns}")])
             .args([format!("-server-port={}", free_port()?), format!("-serf-lan-port={}", free_port()?)])
             .args([format!("-serf-wan-port={}", free_port()?), "-log-level=error".to_owned()])
-            .args(["-grpc-port=-1", "-grpc-tls-port=-1"])
+            .args([&format!("-grpc-port={grpc}"), "-grpc-tls-port=-1"])
             .stdout(Stdio::null());
         let started = Instant::now();
         let child = command.spawn()?;
