@@ -4,6 +4,7 @@
 
 pub mod acl;
 pub mod agent;
+pub mod ca;
 pub mod catalog;
 pub mod cli;
 pub mod config_entry;
@@ -70,6 +71,7 @@ pub fn routes() -> Vec<Route> {
     let routes = [
         acl::http::routes(),
         agent::http::routes(),
+        ca::http::routes(),
         catalog::http::routes(),
         config_entry::http::routes(),
         coordinate::http::routes(),

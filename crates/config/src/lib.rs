@@ -11,6 +11,7 @@
 //! file.
 
 mod address_template;
+mod connect;
 pub mod debug_config;
 mod decode;
 mod defaults;

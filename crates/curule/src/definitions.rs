@@ -66,6 +66,7 @@ pub fn checked(mut loaded: Loaded) -> Result<Loaded, String> {
             discover::check(text).map_err(|error| format!("{key}: {error}"))?;
         }
     }
+    crate::authority::initial(runtime)?;
     let Definitions { services, checks } = Definitions::of(runtime)?;
     let mut warnings = Vec::new();
     for (mut definition, written) in services.into_iter().zip(&runtime.service_definitions) {

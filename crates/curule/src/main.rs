@@ -2,6 +2,7 @@
 //! it behaves the same.
 
 mod agent_command;
+mod authority;
 mod auto_reload;
 mod banner;
 mod completion;

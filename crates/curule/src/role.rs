@@ -55,6 +55,7 @@ impl Role {
         let cluster = Cluster::local(server.clone(), settings::coordinates(runtime), far.clone());
         rate_limits::apply(runtime, &cluster);
         let agent = Agent::start(settings::agent(runtime, node_id), cluster);
+        crate::authority::start(runtime, &agent, &server, far.clone())?;
         let stop = CancellationToken::new();
         let dispatcher = Dispatcher {
             server: server.clone(),

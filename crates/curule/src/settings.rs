@@ -104,7 +104,7 @@ fn limits(runtime: &Runtime) -> Limits {
         0 => Limits::default().session_ttl_min_ns,
         configured => configured,
     };
-    let mesh_enabled = runtime.connect.enabled;
+    let mesh_enabled = runtime.connect_enabled();
     Limits { session_ttl_min_ns, mesh_enabled, default_intention: default_intention(runtime) }
 }
 

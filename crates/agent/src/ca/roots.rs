@@ -16,6 +16,8 @@ use crate::{Agent, Cluster};
 
 /// A server that answers blocking queries at once must not make this agent spin.
 const UNCHANGED_PAUSE: Duration = Duration::from_millis(100);
+/// Keeps retries frequent: a restarted server refuses enrolled agents until it has the roots.
+const FAILURES_MAX: u32 = 3;
 
 impl Agent {
     /// The roots of this datacenter.
@@ -70,7 +72,7 @@ async fn follow(cluster: &Cluster, sender: &watch::Sender<Latest<Roots>>) {
                 if !matches!(*sender.borrow(), Some(Ok(_))) {
                     publish(sender, Err(error));
                 }
-                (known, failures) = (Index(0), failures + 1);
+                (known, failures) = (Index(0), FAILURES_MAX.min(failures + 1));
                 tokio::time::sleep(schedule::retry(failures, rand::random())).await;
                 cluster.any_server().await;
             }

@@ -12,6 +12,7 @@ const TABLE: &[&[Command]] = &[
     keygen::COMMANDS,
     tls::COMMANDS,
     crate::agent::cli::COMMANDS,
+    crate::ca::cli::COMMANDS,
     crate::catalog::cli::COMMANDS,
     crate::config_entry::cli::COMMANDS,
     crate::coordinate::cli::COMMANDS,
@@ -25,7 +26,7 @@ const TABLE: &[&[Command]] = &[
 ];
 
 /// Commands of the reference that are not supported yet.
-const UNSUPPORTED: &[&str] = &["connect", "debug", "exec", "intention", "peering", "resource", "troubleshoot"];
+const UNSUPPORTED: &[&str] = &["debug", "exec", "intention", "peering", "resource", "troubleshoot"];
 
 /// Whether this is an unsupported command of the reference, rather than a typing mistake.
 pub fn is_unsupported(path: &str) -> bool {

@@ -174,6 +174,7 @@ pub fn failed(req: &Request, failure: Failure) -> Failure {
 
 /// Routes that the agent's cache stands before; elsewhere `?cached` says nothing.
 const CACHED: &[&str] = &[
+    "/v1/agent/connect/ca/roots",
     "/v1/catalog/connect/",
     "/v1/catalog/service/",
     "/v1/catalog/services",

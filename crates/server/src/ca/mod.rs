@@ -15,6 +15,7 @@ mod provider;
 mod upkeep;
 mod vault;
 
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -41,6 +42,8 @@ pub struct CaSettings {
     pub initial: Config,
     /// The DNS domain, which is part of the name in servers' certificates.
     pub domain: String,
+    /// The directories from which credentials for Vault may be read (`token_dirs`). Empty for the default ones.
+    pub token_dirs: Vec<PathBuf>,
     /// The current token for requests to the primary datacenter.
     pub replication_token: Box<dyn Fn() -> Secret + Send + Sync>,
     /// Calls the other servers of this datacenter.

@@ -41,7 +41,7 @@ impl Provider {
                 let vault = match session {
                     Some(vault) => vault,
                     None => {
-                        let connected = Vault::connect(*own, common.clone(), &server.ca_settings()?.initial).await;
+                        let connected = Vault::connect(*own, common.clone(), server.ca_settings()?).await;
                         Arc::new(connected.map_err(|error| error.context(context))?)
                     }
                 };

@@ -1,15 +1,16 @@
 //! The login request for each of Vault's auth methods.
 //!
-//! Always true: credentials are read only from the directories for mounted secrets, and from files that this server's
-//! own configuration names. Otherwise `operator:write` would be enough to send any file of a server to any address.
+//! Always true: credentials are read only from `token_dirs`, and from files that this server's own configuration
+//! names. Otherwise `operator:write` would be enough to send any file of a server to any address.
 
-use std::path::{Component, Path};
+use std::path::{Path, PathBuf};
 
 use ca::Error;
 use ca::settings::{Provider, Settings, VaultAuthMethod, Written};
 use serde_json::Value;
-use state::ca::Config;
 use tokio::io::AsyncReadExt as _;
+
+use crate::ca::CaSettings;
 
 const SECRET_DIRECTORIES: [&str; 2] = ["/var/run/secrets", "/run/secrets"];
 const KUBERNETES_TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
@@ -21,10 +22,12 @@ pub(super) struct Login {
     params: Written,
     /// Fields of the request with the files that contain their values. They are read at each login.
     files: Vec<(&'static str, String)>,
+    /// The files and directories that may be read.
+    readable: Vec<PathBuf>,
 }
 
 impl Login {
-    pub fn new(method: &VaultAuthMethod, local: &Config) -> Result<Self, Error> {
+    pub fn new(method: &VaultAuthMethod, local: &CaSettings) -> Result<Self, Error> {
         let VaultAuthMethod { kind, mount_path, params } = method;
         let param = |name: &str| params.0.get(name).and_then(Value::as_str).filter(|text| !text.trim().is_empty());
         let required = |name: &str| param(name).ok_or_else(|| Error::new(format!("missing '{name}' value")));
@@ -47,37 +50,46 @@ impl Login {
             }
             _ => return Err(Error::new(format!("auth method {} is not supported", go::quote(kind)))),
         }
-        if let Some((_, file)) = files.iter().find(|(_, file)| !may_read(file, local)) {
-            return Err(Error::new(format!(
-                "the credential file {file:?} must be below {}, or be named in connect.ca_config of the servers",
-                SECRET_DIRECTORIES.join(" or ")
-            )));
-        }
         let files = files.into_iter().map(|(field, file)| (field, file.to_owned())).collect();
-        Ok(Login { path, params: params.clone(), files })
+        Ok(Login { path, params: params.clone(), files, readable: readable(local) })
     }
 
     pub async fn body(&self) -> Result<Value, Error> {
         let mut body = self.params.0.clone();
         body.retain(|_, value| !self.files.iter().any(|(_, file)| value == file));
         for (field, file) in &self.files {
-            let mut text = String::new();
-            let read =
-                async { tokio::fs::File::open(file).await?.take(CREDENTIAL_BYTES_MAX).read_to_string(&mut text).await };
-            read.await.map_err(|error| Error::new(format!("read {file}: {}", go::reason(&error))))?;
-            body.insert((*field).to_owned(), text.trim().into());
+            body.insert((*field).to_owned(), self.read(Path::new(file)).await?.trim().into());
         }
         Ok(Value::Object(body))
     }
+
+    async fn read(&self, file: &Path) -> Result<String, Error> {
+        let real = tokio::fs::canonicalize(file).await.unwrap_or_default();
+        for allowed in &self.readable {
+            if tokio::fs::canonicalize(allowed).await.is_ok_and(|allowed| real.starts_with(allowed)) {
+                let (opened, mut text) = (tokio::fs::File::open(&real).await, String::new());
+                let read = async { opened?.take(CREDENTIAL_BYTES_MAX).read_to_string(&mut text).await }.await;
+                return read
+                    .map(|_| text)
+                    .map_err(|error| Error::new(format!("read {file:?}: {}", go::reason(&error))));
+            }
+        }
+        // One error for both, so that it does not reveal which files exist.
+        Err(Error::new(format!("the credential file {file:?} does not exist, or is outside of token_dirs")))
+    }
 }
 
-fn may_read(file: &str, local: &Config) -> bool {
-    let path = Path::new(file);
-    let is_mounted = SECRET_DIRECTORIES.iter().any(|directory| path.starts_with(directory))
-        && path.components().all(|part| part != Component::ParentDir);
-    let local_method = match Settings::parse(&local.provider, &local.config, false) {
-        Ok(Settings { provider: Provider::Vault(vault), .. }) => vault.auth_method,
-        _ => None,
-    };
-    is_mounted || local_method.is_some_and(|method| method.params.0.values().any(|value| value == file))
+fn readable(local: &CaSettings) -> Vec<PathBuf> {
+    let mut paths = local.token_dirs.clone();
+    if paths.is_empty() {
+        paths.extend(SECRET_DIRECTORIES.map(PathBuf::from));
+    }
+    let settings = Settings::parse(&local.initial.provider, &local.initial.config, false);
+    if let Ok(Settings { provider: Provider::Vault(vault), .. }) = settings
+        && let Some(method) = vault.auth_method
+    {
+        let files = method.params.0.iter().filter(|(name, _)| name.ends_with("path"));
+        paths.extend(files.filter_map(|(_, file)| file.as_str().map(PathBuf::from)));
+    }
+    paths
 }

@@ -10,11 +10,11 @@ use std::sync::Arc;
 use ca::settings::{self, Common, VAULT};
 use ca::{Certificate, Csr, Error, SpiffeId, authority_name};
 use serde_json::{Value, json};
-use state::ca::Config;
 use tokio_util::task::AbortOnDropHandle;
 use wire::duration::GoDuration;
 
 use self::session::{Mount, Session};
+use super::CaSettings;
 
 /// The role that signs leaves.
 const ROLE: &str = "leaf-cert";
@@ -30,7 +30,7 @@ pub(super) struct Vault {
 
 impl Vault {
     /// Logs in. `local` is the CA configuration in this server's own files.
-    pub async fn connect(settings: settings::Vault, common: Common, local: &Config) -> Result<Self, Error> {
+    pub async fn connect(settings: settings::Vault, common: Common, local: &CaSettings) -> Result<Self, Error> {
         let session = Arc::new(Session::new(&settings, local)?);
         let lease = session.authenticate().await?;
         Ok(Vault {

@@ -13,9 +13,9 @@ use http::StatusCode;
 use net::http_client::{Client, HttpError, Proxies, Redirects, Request};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use state::ca::Config;
 
 use super::login::Login;
+use crate::ca::CaSettings;
 
 /// Vault may have to generate an RSA key.
 const RESPONSE_WAIT: Duration = Duration::from_secs(20);
@@ -60,7 +60,7 @@ struct Response {
 }
 
 impl Session {
-    pub fn new(settings: &settings::Vault, local: &Config) -> Result<Self, Error> {
+    pub fn new(settings: &settings::Vault, local: &CaSettings) -> Result<Self, Error> {
         if !["http://", "https://"].iter().any(|scheme| settings.address.starts_with(scheme)) {
             return Err(Error::new("the Address of Vault must begin with http:// or https://"));
         }

@@ -1,0 +1,57 @@
+//! Starts the certificate authority of a server from the `connect` block.
+
+use agent::Agent;
+use ca::settings::{AWS, BUILT_IN, Settings, Written};
+use config::Runtime;
+use serde_json::Value;
+use server::Server;
+use server::ca::CaSettings;
+use server::rpc::RpcClient;
+use state::ca::Config;
+
+use crate::settings::follows_primary;
+
+/// Compat: the first configuration spells out these defaults.
+const LIFETIMES: [(&str, &str); 3] =
+    [("LeafCertTTL", "72h"), ("IntermediateCertTTL", "8760h"), ("RootCertTTL", "87600h")];
+
+/// The configuration that a new cluster begins with.
+pub fn initial(runtime: &Runtime) -> Result<Config, String> {
+    let provider = runtime.merged.text("connect.ca_provider").filter(|name| !name.is_empty());
+    let mut config = Written(runtime.ca_config());
+    for (key, value) in LIFETIMES {
+        config.0.entry(key).or_insert(value.into());
+    }
+    // Compat: only the settings of a provider that is named stop the agent. Otherwise the leader logs the error.
+    if let Some(provider) = provider.filter(|provider| *provider != AWS) {
+        Settings::parse(provider, &config, !follows_primary(runtime)).map_err(|error| error.to_string())?;
+    }
+    let cluster_id = match config.0.get("cluster_id").filter(|_| runtime.connect_enabled()) {
+        None => String::new(),
+        Some(Value::String(id)) if id.parse::<uuid::fmt::Hyphenated>().is_ok() => id.clone(),
+        Some(Value::String(_)) => return Err("cluster_id was supplied but was not a valid UUID".to_owned()),
+        Some(_) => return Err("cluster_id was supplied but was not a string".to_owned()),
+    };
+    Ok(Config { cluster_id, provider: provider.unwrap_or(BUILT_IN).to_owned(), config, ..Config::default() })
+}
+
+/// Maintains the authority until the agent stops.
+pub fn start(runtime: &Runtime, agent: &Agent, server: &Server, peers: RpcClient) -> Result<(), String> {
+    let (agent, tokens, server) = (agent.clone(), agent.clone(), server.clone());
+    let token_dirs = runtime.merged.texts("token_dirs").iter().flat_map(|list| list.split_terminator(','));
+    server.configure_ca(CaSettings {
+        enabled: runtime.connect_enabled(),
+        initial: initial(runtime)?,
+        domain: runtime.dns.domain.clone(),
+        token_dirs: token_dirs.map(|directory| directory.trim().into()).collect(),
+        replication_token: Box::new(move || tokens.with_own_tokens(|own| own.replication.clone())),
+        peers,
+    });
+    tokio::spawn(async move {
+        tokio::select! {
+            () = server.maintain_ca() => {}
+            () = agent.stopped() => {}
+        }
+    });
+    Ok(())
+}
