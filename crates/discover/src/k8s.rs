@@ -1,14 +1,13 @@
-//! Kubernetes: pods with a label, asked from inside of the cluster.
+//! Kubernetes: pods with a label.
 
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
 use crate::arguments::Arguments;
+use crate::kubeconfig::{self, Access};
 use crate::request::{Caller, PAGES_MAX, encoded};
 
-/// Kubernetes puts the API token and the CA certificate into this directory of every pod.
-const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// A pod may say with this annotation which port to join, by name or number.
 const PORT: &str = "consul.hashicorp.com/auto-join-port";
 
@@ -84,20 +83,13 @@ pub async fn addresses(arguments: &Arguments, caller: &Caller<'_>) -> Result<Vec
         "" => false,
         written => written.parse().map_err(|_| format!("host_network is {written:?}, it must be true or false"))?,
     };
-    let inside = || {
-        let (host, port) = (caller.variable("KUBERNETES_SERVICE_HOST")?, caller.variable("KUBERNETES_SERVICE_PORT")?);
-        Some(if host.contains(':') { format!("https://[{host}]:{port}") } else { format!("https://{host}:{port}") })
-    };
-    let api = Some(arguments.get("endpoint").to_owned()).filter(|api| !api.is_empty()).or_else(inside);
-    let api = api.ok_or("this agent does not run in a Kubernetes cluster: KUBERNETES_SERVICE_HOST is not set")?;
-    let account = |file: &str| std::fs::read_to_string(format!("{ACCOUNT}/{file}"));
-    let trusting = account("ca.crt").map(|authority| caller.trusting(authority)).ok();
-    let caller = trusting.as_ref().unwrap_or(caller);
-    let token = account("token").map(|token| format!("Bearer {}", token.trim())).ok();
+    let Access { server, tls, token } = kubeconfig::access(arguments, caller).await?;
+    let caller = caller.with_tls(tls);
+    let token = token.map(|token| format!("Bearer {}", token.trim()));
     let headers = token.as_deref().map(|token| ("Authorization", token));
     let list = format!(
         "{}/api/v1/namespaces/{}/pods?limit=500&labelSelector={}&fieldSelector={}",
-        api.trim_end_matches('/'),
+        server.trim_end_matches('/'),
         encoded(arguments.get_or("namespace", "default")),
         encoded(arguments.get("label_selector")),
         encoded(arguments.get("field_selector"))

@@ -12,6 +12,7 @@ mod azure;
 mod digitalocean;
 mod gce;
 mod k8s;
+mod kubeconfig;
 mod request;
 mod srv;
 
@@ -38,12 +39,6 @@ pub fn check(text: &str) -> Result<Arguments, String> {
     if !PROVIDERS.contains(&provider) {
         let known = PROVIDERS.join(", ");
         return Err(format!("cloud auto-join with provider={provider} is not supported yet; these are: {known}"));
-    }
-    if provider == "k8s" && !arguments.get("kubeconfig").is_empty() {
-        return Err(
-            "cloud auto-join with provider=k8s works inside of the cluster only; kubeconfig is not supported yet"
-                .to_owned(),
-        );
     }
     if provider == "gce" {
         gce::zone_pattern(&arguments)?;

@@ -40,10 +40,9 @@ impl<'a> Caller<'a> {
         Caller { api, metadata: Client::plain(Some(METADATA_WAIT)), variables }
     }
 
-    /// The same for an API whose certificate is signed by this authority.
-    pub fn trusting(&self, ca_pem: String) -> Self {
-        let api = client(Settings { ca_pem: Some(ca_pem), ..Settings::default() });
-        Caller { api, metadata: self.metadata.clone(), variables: self.variables }
+    /// The same with other TLS settings for the API.
+    pub fn with_tls(&self, settings: Settings) -> Self {
+        Caller { api: client(settings), metadata: self.metadata.clone(), variables: self.variables }
     }
 
     /// A variable of the environment that is set and not empty.

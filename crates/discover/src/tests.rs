@@ -252,7 +252,6 @@ async fn an_overloaded_api_is_asked_again_and_a_refusal_is_told() {
 fn what_is_not_supported_is_named() {
     for (text, part) in [
         ("provider=vsphere x=s3cret", "provider=vsphere is not supported yet; these are: aws, azure"),
-        ("provider=k8s kubeconfig=/root/.kube/config", "kubeconfig is not supported yet"),
         ("provider=gce zone_pattern=\"(\"", "zone_pattern: "),
         ("provider=aws tag_key", "tag_key: missing '='"),
     ] {
@@ -286,5 +285,35 @@ async fn aws_lists_ecs_tasks_with_a_tag_in_all_clusters() {
         ["/eu-west-1/ecs/aws4_request", r#""nextToken":"more""#, r#""family":"consul""#, r#""cluster":"b""#, "TAGS"];
     for (request, part) in api.requests().iter().zip(parts) {
         assert!(request.contains(part), "{part} is missing in {request}");
+    }
+}
+
+#[tokio::test]
+async fn k8s_uses_the_current_context_of_a_kubeconfig() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("token"), "s3cret\n").unwrap();
+    let plugin =
+        r#"exec: { command: printenv, args: [A], env: [{ name: A, value: '{"status": {"token": "s3cret"}}' }] }"#;
+    for (user, error) in [
+        ("token: s3cret", None),
+        ("tokenFile: token", None),
+        (plugin, None),
+        ("exec: { command: 'false' }", Some("false: exit status: 1")),
+        ("auth-provider: { name: oidc }", Some("not supported yet")),
+        ("token: 's3cret", Some("invalid YAML in line 8")),
+    ] {
+        let pods = r#"{"items": [{"status": {"phase": "Running", "podIP": "10.0.0.1"}}]}"#;
+        let api = StandIn::start(vec![("Bearer s3cret\r\n", ok(&[pods]))]).await;
+        let config = format!(
+            "current-context: b\ncontexts:\n- name: a\n- {{ name: b, context: {{ cluster: c, user: u }} }}\n\
+             clusters: [{{ name: c, cluster: {{ server: 'http://{}' }} }}]\nusers:\n- name: u\n  user: {{ {user} }}",
+            api.address
+        );
+        std::fs::write(dir.path().join("config"), config).unwrap();
+        match (api.find(&format!("provider=k8s kubeconfig={}/config", dir.path().display()), &[]).await, error) {
+            (Ok(found), None) => assert_eq!(found, ["10.0.0.1"]),
+            (Err(said), Some(part)) => assert!(said.contains(part) && !said.contains("s3cret"), "{said}"),
+            other => panic!("{user}: {other:?}"),
+        }
     }
 }

@@ -30,8 +30,8 @@ use rustls::{RootCertStore, SupportedProtocolVersion};
 use tokio_rustls::TlsConnector;
 use verifier::GoVerifier;
 
-pub use self::identity::check_authorities;
 use self::identity::read_identity;
+pub use self::identity::{PemIdentity, check_authorities};
 use crate::dial::{Socket, Stream};
 
 pub use error::{TlsError, io_error_text};
@@ -50,6 +50,9 @@ pub struct Settings {
     pub ca_pem: Option<String>,
     pub cert_file: Option<PathBuf>,
     pub key_file: Option<PathBuf>,
+    /// Used if there are no files with a certificate and key.
+    pub identity_pem: Option<PemIdentity>,
+    pub is_tls13_only: bool,
     /// Expected instead of the dialled host.
     pub server_name: Option<String>,
     pub skip_verify: bool,
@@ -127,8 +130,9 @@ impl Settings {
             provider.cipher_suites.extend(cbc::suites());
         }
         let provider = Arc::new(provider);
+        let versions: &[_] = if self.is_tls13_only { &[&rustls::version::TLS13] } else { rustls::DEFAULT_VERSIONS };
         let builder =
-            rustls::ClientConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions()?;
+            rustls::ClientConfig::builder_with_provider(Arc::clone(&provider)).with_protocol_versions(versions)?;
         let verifier: Arc<dyn ServerCertVerifier> = if self.skip_verify {
             Arc::new(AnyCertificate)
         } else {
@@ -136,7 +140,10 @@ impl Settings {
         };
         let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
         let config = match (&self.cert_file, &self.key_file) {
-            (None, None) => builder.with_no_client_auth(),
+            (None, None) => match &self.identity_pem {
+                Some(identity) => builder.with_client_cert_resolver(identity.parse()?),
+                None => builder.with_no_client_auth(),
+            },
             (Some(cert), Some(key)) => builder.with_client_cert_resolver(read_identity(cert, key)?),
             _ => return Err(SettingsError::HalfIdentity),
         };

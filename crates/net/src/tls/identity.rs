@@ -26,6 +26,27 @@ pub fn check_authorities(ca_file: Option<&Path>, ca_path: Option<&Path>) -> Resu
     Ok(())
 }
 
+/// A certificate with its chain, and its key, as PEM text.
+#[derive(Clone, PartialEq, Eq)]
+pub struct PemIdentity {
+    pub certificate: String,
+    pub key: String,
+}
+
+impl std::fmt::Debug for PemIdentity {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("PemIdentity").finish_non_exhaustive()
+    }
+}
+
+impl PemIdentity {
+    pub(super) fn parse(&self) -> Result<Arc<SingleCertAndKey>, SettingsError> {
+        let key = private_key(self.key.as_bytes()).map_err(|reason| SettingsError::Identity(reason.to_owned()))?;
+        let chain = certificates(self.certificate.as_bytes());
+        Ok(Arc::new(CertifiedKey::from_der(chain, key, &aws_lc_rs::default_provider())?.into()))
+    }
+}
+
 /// Reads a certificate with its chain, and its key.
 pub(super) fn read_identity(cert: &Path, key: &Path) -> Result<Arc<SingleCertAndKey>, SettingsError> {
     let open = |path: &Path| read_bounded(path).map_err(|error| SettingsError::Identity(open_error(path, &error)));
