@@ -15,7 +15,7 @@ use wire::rpc::Empty;
 
 use crate::cluster::{elsewhere, was_not_heard};
 use crate::rpc_methods::EventFire;
-use crate::{Agent, Cluster};
+use crate::{Agent, Cluster, exec};
 
 /// The version of the payload that is written.
 const PAYLOAD_VERSION: u64 = 1;
@@ -24,6 +24,7 @@ const PAYLOAD_VERSION: u64 = 1;
 pub(crate) struct Events {
     ring: Mutex<Ring>,
     fired: Arc<Notify>,
+    jobs: exec::Jobs,
 }
 
 /// Refuses what no event can be.
@@ -101,14 +102,20 @@ impl Agent {
         }
     }
 
-    /// Keeps an event if it concerns this node.
+    /// Keeps an event, or starts its remote execution job, if it concerns this node.
     fn remember(&self, event: UserEvent) {
         let concerns = self.with_local(|local| {
-            let services = local.services().map(|local| (local.service.service.as_str(), &local.service.tags[..]));
+            // Compat: Consul documents the service filter for names, but applies it to IDs. Both match here.
+            let services = local.services().map(|local| &local.service);
+            let services = services
+                .flat_map(|service| [&service.service, &service.id].map(|name| (name.as_str(), &service.tags[..])));
             event.concerns(&self.settings().node_name, services)
         });
         if !concerns {
             return;
+        }
+        if event.name == exec::EVENT {
+            return self.shared.events.jobs.start(self, event);
         }
         self.shared.events.ring.lock().push(event);
         self.shared.events.fired.notify_waiters();

@@ -15,6 +15,7 @@ mod cluster;
 mod coordinates;
 mod datacenters;
 mod events;
+pub mod exec;
 mod exposed;
 mod following;
 pub mod host;
@@ -25,6 +26,7 @@ mod operator;
 mod permits;
 pub mod persist;
 mod pool;
+pub mod profile;
 pub mod program;
 mod registration;
 mod retry;
@@ -42,6 +44,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
@@ -56,7 +59,7 @@ pub use crate::datacenters::DatacenterMap;
 pub use crate::following::FollowSettings;
 pub use crate::pool::{GossipSettings, JoinSettings, KeyringOperation, KeyringResponse, Member, PoolSettings};
 pub use crate::registration::Health;
-pub use crate::settings::Settings;
+pub use crate::settings::{Reloadable, Settings};
 pub use crate::tokens::{OwnToken, OwnTokens};
 pub use server::lookup::{DownPolicy, LookupSettings, TokenCache};
 
@@ -79,6 +82,7 @@ pub struct Agent {
 
 struct Shared {
     settings: Settings,
+    reloadable: ArcSwap<Reloadable>,
     cluster: Cluster,
     /// A mutex, since registrations and check results are short changes of a few maps.
     local: Mutex<Local>,
@@ -115,10 +119,11 @@ struct Shared {
 impl Agent {
     /// Makes the agent and starts its tasks, except [`Agent::start_sync`]. Persisted registrations are loaded.
     #[must_use]
-    pub fn start(settings: Settings, cluster: Cluster) -> Self {
+    pub fn start(settings: Settings, reloadable: Reloadable, cluster: Cluster) -> Self {
         let persist = Persist::new(settings.data_dir.clone());
         let (runners, reports) = Runners::new(&settings);
         let shared = Shared {
+            reloadable: ArcSwap::from_pointee(reloadable),
             persist,
             tokens: tokens::Tokens::new(settings.tokens.clone(), settings.tokens_file.clone()),
             cluster,
@@ -190,6 +195,20 @@ impl Agent {
         &self.shared.cluster
     }
 
+    /// The current values of the settings that a reload can change.
+    #[must_use]
+    pub fn reloadable(&self) -> Arc<Reloadable> {
+        self.shared.reloadable.load_full()
+    }
+
+    /// Applies reloaded settings. New node metadata is written to the catalog at once.
+    pub fn reconfigure(&self, reloadable: Reloadable) {
+        let previous = self.shared.reloadable.swap(Arc::new(reloadable));
+        if previous.node_meta != self.reloadable().node_meta {
+            self.compare_soon();
+        }
+    }
+
     /// Looks at or changes what is registered.
     pub fn with_local<T>(&self, look: impl FnOnce(&mut Local) -> T) -> T {
         look(&mut self.shared.local.lock())
@@ -198,13 +217,13 @@ impl Agent {
     /// Metadata of this node.
     #[must_use]
     pub fn node_meta(&self) -> BTreeMap<String, String> {
-        self.shared.settings.node_meta.clone()
+        self.reloadable().node_meta.clone()
     }
 
     /// This node as it is registered.
     #[must_use]
     pub fn identity(&self) -> Identity {
-        Identity { node: self.shared.settings.node() }
+        Identity { node: self.shared.settings.node(self.node_meta()) }
     }
 
     /// Returns once the services and checks of the configuration are registered. The catalog has them from an earlier
@@ -277,7 +296,7 @@ impl Agent {
     /// Takes the result of a check.
     pub fn report(&self, report: Report) {
         let settings = &self.shared.settings;
-        let output = if settings.discard_check_output { String::new() } else { report.output };
+        let output = if self.reloadable().discard_check_output { String::new() } else { report.output };
         let defer = settings.check_update_interval;
         let defer = defer / 2 + defer.mul_f64(rand::random::<f64>());
         let status = report.status.as_str();

@@ -1,4 +1,4 @@
-//! Programs that the agent starts: script checks, watch handlers, `systemctl`.
+//! Programs that the agent starts: script checks, watch handlers, remote execution jobs, `systemctl`.
 //!
 //! The agent raises its limit of open files and turns huge pages off. Programs would inherit both, and some cannot cope:
 //! `select` knows 1024 files, others close every file up to the limit. So a program is started through this binary again
@@ -13,12 +13,14 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
+use std::process::Stdio;
 use std::sync::OnceLock;
 
 use nix::sys::prctl::{get_thp_disable, set_thp_disable};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::unistd::{AccessFlags, access};
-use tokio::process::Command;
+use tokio::net::unix::pipe;
+use tokio::process::{Child, Command};
 
 /// Where systemd listens for the agent's messages.
 pub const NOTIFY_SOCKET: &str = "NOTIFY_SOCKET";
@@ -74,6 +76,16 @@ pub fn command(program: impl AsRef<OsStr>) -> Command {
     };
     command.env_remove(NOTIFY_SOCKET);
     command
+}
+
+/// Starts a program without input, in a process group of its own. Its stdout and stderr go to the returned pipe.
+///
+/// The command is consumed because it holds the write ends of the pipe: until it is dropped, the output never ends.
+pub(crate) fn spawn_with_output(mut command: Command) -> std::io::Result<(Child, pipe::Receiver)> {
+    let (reader, writer) = std::io::pipe()?;
+    let output = pipe::Receiver::from_owned_fd(reader.into())?;
+    let child = command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer).process_group(0).spawn()?;
+    Ok((child, output))
 }
 
 fn is_startable(program: &OsStr) -> bool {

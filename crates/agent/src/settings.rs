@@ -17,7 +17,6 @@ pub struct Settings {
     pub node_id: String,
     pub advertise_address: String,
     pub tagged_addresses: BTreeMap<String, String>,
-    pub node_meta: BTreeMap<String, String>,
     pub locality: Option<Locality>,
     /// The tokens of the configuration.
     pub tokens: OwnTokens,
@@ -28,7 +27,6 @@ pub struct Settings {
     pub sync_interval: Duration,
     pub check_update_interval: Duration,
     pub check_output_max: usize,
-    pub discard_check_output: bool,
     /// Redirects are not followed, whatever a check's definition says.
     pub disable_check_redirects: bool,
     /// The authorities that checks trust, and their client certificate (`enable_agent_tls_for_checks`).
@@ -37,6 +35,7 @@ pub struct Settings {
     pub check_reap_interval: Duration,
     pub enable_local_script_checks: bool,
     pub enable_remote_script_checks: bool,
+    pub enable_remote_exec: bool,
     pub disable_coordinates: bool,
     /// Whether central defaults complete the proxies of this agent (`enable_central_service_config`).
     pub central_service_config: bool,
@@ -46,17 +45,25 @@ pub struct Settings {
     pub expose_ports: RangeInclusive<i64>,
 }
 
+/// The settings that a reload can change.
+#[derive(Debug, Clone)]
+pub struct Reloadable {
+    pub node_meta: BTreeMap<String, String>,
+    pub discard_check_output: bool,
+    pub enable_debug: bool,
+}
+
 impl Settings {
     /// This node as it is registered.
     #[must_use]
-    pub fn node(&self) -> Node {
+    pub fn node(&self, meta: BTreeMap<String, String>) -> Node {
         Node {
             id: self.node_id.clone(),
             node: self.node_name.clone(),
             address: self.advertise_address.clone(),
             datacenter: self.datacenter.clone(),
             tagged_addresses: Some(self.tagged_addresses.clone()),
-            meta: Some(self.node_meta.clone()),
+            meta: Some(meta),
             locality: self.locality.clone(),
             ..Node::default()
         }

@@ -9,7 +9,9 @@ pub mod catalog;
 pub mod cli;
 pub mod config_entry;
 pub mod coordinate;
+pub mod debug;
 pub mod event;
+pub mod exec;
 pub mod health;
 pub mod http;
 pub mod kv;
@@ -75,6 +77,7 @@ pub fn routes() -> Vec<Route> {
         catalog::http::routes(),
         config_entry::http::routes(),
         coordinate::http::routes(),
+        debug::http::routes(),
         event::http::routes(),
         health::http::routes(),
         kv::http::routes(),

@@ -17,7 +17,6 @@ const NO_EFFECT: &[&str] = &[
     "cloud",
     "connect",
     "default_intention_policy",
-    "disable_remote_exec",
     "experiments",
     "federation_state_anti_entropy_sync_interval",
     "peering",

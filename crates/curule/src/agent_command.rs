@@ -315,6 +315,7 @@ impl Running {
         let agent = self.role.agent();
         agent.reconfigure_own_tokens(settings::own_tokens(&runtime));
         register_configured(agent, &runtime)?;
+        agent.reconfigure(settings::reloadable(&runtime));
         self.api.settings.max_conns_per_client.store(settings::max_conns(&runtime), Ordering::Relaxed);
         self.grpc.reload(&runtime);
         self.listeners.dns_settings.store(Arc::new(dns));

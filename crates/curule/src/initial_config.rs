@@ -25,7 +25,7 @@ pub fn compile(runtime: &Runtime, node_id: &str) -> Result<Settings, String> {
         ..autopilot::Config::default()
     };
     let node = OwnNode {
-        node: settings::agent(runtime, node_id).node(),
+        node: settings::agent(runtime, node_id).node(settings::reloadable(runtime).node_meta),
         port: runtime.ports.server,
         version: COMPATIBLE_VERSION.to_owned(),
         has_coordinate: !runtime.disable_coordinates,

@@ -54,7 +54,7 @@ impl Role {
         server.federate(settings::federation(runtime, far.clone())?);
         let cluster = Cluster::local(server.clone(), settings::coordinates(runtime), far.clone());
         rate_limits::apply(runtime, &cluster);
-        let agent = Agent::start(settings::agent(runtime, node_id), cluster);
+        let agent = Agent::start(settings::agent(runtime, node_id), settings::reloadable(runtime), cluster);
         crate::authority::start(runtime, &agent, &server, far.clone())?;
         let stop = CancellationToken::new();
         let dispatcher = Dispatcher {
@@ -77,7 +77,7 @@ impl Role {
         let servers = Servers::default();
         let cluster = Cluster::remote(settings::far(runtime, tls), servers.clone(), settings::lookups(runtime)?);
         rate_limits::apply(runtime, &cluster);
-        let agent = Agent::start(settings::agent(runtime, node_id), cluster);
+        let agent = Agent::start(settings::agent(runtime, node_id), settings::reloadable(runtime), cluster);
         agent.enter_pools(settings::gossip(runtime, node_id)).await?;
         tokio::spawn(agent.clone().keep_servers_known(servers));
         Ok(Role::Client { agent })

@@ -191,6 +191,14 @@ fn node_meta(runtime: &Runtime) -> BTreeMap<String, String> {
     meta
 }
 
+pub fn reloadable(runtime: &Runtime) -> agent::Reloadable {
+    agent::Reloadable {
+        node_meta: node_meta(runtime),
+        discard_check_output: runtime.agent_checks.discard_output,
+        enable_debug: runtime.enable_debug,
+    }
+}
+
 pub fn agent(runtime: &Runtime, node_id: &str) -> agent::Settings {
     let checks = &runtime.agent_checks;
     agent::Settings {
@@ -199,7 +207,6 @@ pub fn agent(runtime: &Runtime, node_id: &str) -> agent::Settings {
         node_id: node_id.to_owned(),
         advertise_address: runtime.addresses.advertise_lan.to_string(),
         tagged_addresses: runtime.addresses.tagged.clone(),
-        node_meta: node_meta(runtime),
         locality: locality(runtime),
         tokens: own_tokens(runtime),
         tokens_file: data_dir(runtime)
@@ -209,13 +216,13 @@ pub fn agent(runtime: &Runtime, node_id: &str) -> agent::Settings {
         sync_interval: runtime.sync.ae_interval.to_std(),
         check_update_interval: checks.update_interval.to_std(),
         check_output_max: usize::try_from(checks.output_max_size).unwrap_or(4096),
-        discard_check_output: checks.discard_output,
         disable_check_redirects: runtime.merged.bool("disable_check_redirects").unwrap_or(false),
         check_tls: check_tls(runtime),
         check_deregister_interval_min: checks.deregister_interval_min.to_std(),
         check_reap_interval: checks.reap_interval.to_std(),
         enable_local_script_checks: checks.enable_local_scripts,
         enable_remote_script_checks: checks.enable_remote_scripts,
+        enable_remote_exec: !runtime.disable_remote_exec,
         disable_coordinates: runtime.disable_coordinates,
         central_service_config: runtime.merged.bool("enable_central_service_config").unwrap_or(true),
         expose_ports: runtime.ports.expose_min..=runtime.ports.expose_max,
@@ -486,6 +493,7 @@ fn check_tls(runtime: &Runtime) -> tls::Settings {
         ca_path: rpc.ca_path.clone(),
         cert_file,
         key_file,
+        is_tls13_only: is_tls13_only(rpc),
         ..tls::Settings::default()
     }
 }

@@ -4,8 +4,6 @@
 //! the check is stopped; standard input is empty; the environment and directory are the agent's.
 //! Not here: shells (users name one in `Args` if they want it).
 
-use std::os::fd::OwnedFd;
-use std::process::Stdio;
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, killpg};
@@ -106,21 +104,9 @@ impl Script {
         if program.is_empty() {
             return Err("exec: no command".to_owned());
         }
-        let plumbing = |error: std::io::Error| go::reason(&error);
-        let (reader, writer) = std::io::pipe().map_err(plumbing)?;
         let mut command = program::command(program);
-        command
-            .args(&self.args[1..])
-            .stdin(Stdio::null())
-            .stdout(writer.try_clone().map_err(plumbing)?)
-            .stderr(writer)
-            .process_group(0)
-            .kill_on_drop(true);
-        let child = command.spawn().map_err(|error| spawn_error(program, &error))?;
-        // The command holds the write ends of the pipe: until it is dropped, the output never ends.
-        drop(command);
-        let output = pipe::Receiver::from_owned_fd(OwnedFd::from(reader)).map_err(plumbing)?;
-        Ok((child, output))
+        command.args(&self.args[1..]).kill_on_drop(true);
+        program::spawn_with_output(command).map_err(|error| spawn_error(program, &error))
     }
 }
 

@@ -16,7 +16,9 @@ const TABLE: &[&[Command]] = &[
     crate::catalog::cli::COMMANDS,
     crate::config_entry::cli::COMMANDS,
     crate::coordinate::cli::COMMANDS,
+    crate::debug::cli::COMMANDS,
     crate::event::cli::COMMANDS,
+    crate::exec::cli::COMMANDS,
     crate::health::cli::COMMANDS,
     crate::kv::cli::COMMANDS,
     crate::lock::cli::COMMANDS,
@@ -26,7 +28,7 @@ const TABLE: &[&[Command]] = &[
 ];
 
 /// Commands of the reference that are not supported yet.
-const UNSUPPORTED: &[&str] = &["debug", "exec", "intention", "peering", "resource", "troubleshoot"];
+const UNSUPPORTED: &[&str] = &["intention", "peering", "resource", "troubleshoot"];
 
 /// Whether this is an unsupported command of the reference, rather than a typing mistake.
 pub fn is_unsupported(path: &str) -> bool {

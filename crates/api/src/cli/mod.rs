@@ -28,6 +28,7 @@ use std::time::SystemTime;
 
 use ::agent::logbook::timestamp;
 use go::flags::{self, Flag, Parsed};
+use wire::duration::GoDuration;
 
 use self::client::{Answer, CLIENT, Client, Failure, Request, SERVER, Settings};
 
@@ -217,6 +218,11 @@ impl Invocation<'_> {
     /// As [`Invocation::argument`], byte for byte.
     pub fn octets(&self, number: usize) -> &[u8] {
         self.parsed.octets.get(number).map(Vec::as_slice).unwrap_or_default()
+    }
+
+    /// The value of a flag of the kind `Duration`.
+    pub fn duration(&self, flag: &str) -> GoDuration {
+        GoDuration::parse(self.parsed.text(flag)).unwrap_or_default()
     }
 
     /// Refuses more than `expected` arguments.

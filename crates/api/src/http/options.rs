@@ -39,6 +39,7 @@ pub fn elsewhere<'r>(api: &Api, req: &'r Request) -> Option<&'r str> {
 
 /// What these are about is this agent, or all datacenters. Compat: the datacenter is taken without looking at it.
 const OF_THIS_AGENT: &[&str] = &[
+    "/debug/pprof/",
     "/v1/acl/rules/translate",
     "/v1/acl/templated-policies",
     "/v1/acl/templated-policy/",

@@ -130,17 +130,17 @@ struct Created {
 impl Session {
     /// Creates a session. When it ends, its keys are deleted if `deletes` is set; otherwise they are released.
     pub async fn create(client: &Client, name: &str, deletes: bool) -> Result<Session, LockError> {
-        let mut body = serde_json::Map::new();
-        body.insert("Name".to_owned(), name.into());
-        body.insert("TTL".to_owned(), SESSION_TTL.into());
+        let mut body = serde_json::json!({ "Name": name });
         if deletes {
-            body.insert("Behavior".to_owned(), "delete".into());
+            body["Behavior"] = "delete".into();
         }
-        let create = async {
-            let request = Request::put("/v1/session/create").json(&body)?;
-            client.ask(request).await?.json::<Created>()
-        };
-        let id = create.await.map_err(doing("create session"))?.id;
+        Session::open(client, body).await.map_err(doing("create session"))
+    }
+
+    /// Creates a session with the fields of this JSON object, and a TTL.
+    pub(crate) async fn open(client: &Client, mut body: serde_json::Value) -> Result<Session, Failure> {
+        body["TTL"] = SESSION_TTL.into();
+        let Created { id } = client.ask(Request::put("/v1/session/create").json(&body)?).await?.json()?;
         let renewal = tokio::spawn(renew(client.clone(), id.clone()));
         Ok(Session { id, client: client.clone(), renewal })
     }

@@ -22,7 +22,6 @@ fn only_what_is_missed_is_worth_a_warning() {
         assert_eq!(accepted(text).warnings, Vec::<String>::new(), "{text}");
     }
     for (text, key) in [
-        ("disable_remote_exec = false", "disable_remote_exec"),
         ("connect { enabled = true }", "connect"),
         ("raft_logstore { verification { enabled = true } }", "raft_logstore.verification.enabled"),
     ] {

@@ -147,6 +147,7 @@ fn how(method: &str, pattern: &str, known: &Known) -> Ask {
             let body = r#"{"Node": "*", "Coord": {"Vec": [0,0,0,0,0,0,0,0], "Error": 1.5, "Height": 0.00001}}"#;
             ask(pattern, body, Refused)
         }
+        ("GET", "/debug/pprof/") => ask("/debug/pprof/heap", "", Hears),
         ("GET", "/v1/event/list") => ask(pattern, "", Sees),
         ("PUT", "/v1/event/fire/") => ask("/v1/event/fire/*", "x", Refused),
         ("GET", "/v1/exported-services") => ask(pattern, "", Hears),

@@ -9,9 +9,9 @@ use crate::tree::{root, sources};
 /// Folders of `api` that are not concepts: they process the requests and commands of all concepts.
 const PIPELINES: [&str; 2] = ["cli", "http"];
 /// Concepts without replicated state of their own: they are about the agent, the servers, or other concepts.
-const FACE_ONLY: [&str; 4] = ["agent", "operator", "status", "ui"];
+const FACE_ONLY: [&str; 5] = ["agent", "debug", "operator", "status", "ui"];
 /// Concepts with commands only, which send requests that belong to other concepts.
-const CLI_ONLY: [&str; 3] = ["connect", "lock", "watch"];
+const CLI_ONLY: [&str; 4] = ["exec", "connect", "lock", "watch"];
 
 fn folders(of: &str) -> Vec<String> {
     let entries = fs::read_dir(root().join(of)).expect("the crate is there");

@@ -1,0 +1,204 @@
+//! Runs remote execution jobs on this agent.
+//!
+//! A program is never killed. If the `exec` command is interrupted, the program runs to its end and its output is
+//! dropped: half an upgrade is worse than a whole one.
+
+use std::ffi::OsString;
+use std::fs::Permissions;
+use std::io::{self, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use server::{ReadMode, ReadOptions};
+use state::event::UserEvent;
+use state::kv::{Entry, KeyQuery, KvGet, KvsRequest, Octets, Op};
+use state::{Command, Outcome};
+use tempfile::TempPath;
+use tokio::io::AsyncReadExt as _;
+use tokio::net::unix::pipe;
+use tokio::process::Child;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout_at};
+use wire::duration::GoDuration;
+
+use super::{JOB_KEY, Job, Notice, Progress};
+use crate::{Agent, program};
+
+const JOBS_MAX: usize = 64;
+/// The largest piece of output. Each piece is one write to the KV store.
+const PIECE_BYTES: usize = 4096;
+/// Output is collected for at most this long before it is sent.
+const PIECE_WAIT: Duration = Duration::from_millis(500);
+/// A job cannot ask for more frequent heartbeats.
+const HEARTBEAT_MIN: Duration = Duration::from_millis(50);
+/// Compat: the exit codes of a program that could not be started, and of one that a signal ended.
+const NOT_STARTED: i32 = 255;
+const KILLED: i32 = -1;
+
+/// Limits the number of jobs that run at once.
+pub(crate) struct Jobs(Arc<Semaphore>);
+
+impl Default for Jobs {
+    fn default() -> Self {
+        Jobs(Arc::new(Semaphore::new(JOBS_MAX)))
+    }
+}
+
+impl Jobs {
+    /// Starts the job that an event announces, if the configuration allows it.
+    pub(crate) fn start(&self, agent: &Agent, event: UserEvent) {
+        let UserEvent { id: event_id, name: event_name, payload, .. } = event;
+        if !agent.settings().enable_remote_exec {
+            return tracing::info!(target: "agent", event_name, event_id, "ignoring remote exec event, disabled.");
+        }
+        let Ok(permit) = Arc::clone(&self.0).try_acquire_owned() else {
+            return tracing::warn!(target: "agent", event_id, "ignoring remote exec event: {JOBS_MAX} jobs are running");
+        };
+        let agent = agent.clone();
+        tokio::spawn(async move {
+            let run = async { Run { agent, notice: decode("event", &payload.0)? }.complete().await };
+            if let Err(error) = run.await {
+                tracing::error!(target: "agent", event_id, error, "remote exec failed");
+            }
+            drop(permit);
+        });
+    }
+}
+
+/// One job on this agent. Its keys are read and written with the agent's token.
+struct Run {
+    agent: Agent,
+    notice: Notice,
+}
+
+impl Run {
+    async fn complete(&self) -> Result<(), String> {
+        let stored = self.fetch().await.map_err(|error| format!("cannot read the job: {error}"))?;
+        // Gossip may deliver an event after its command has ended.
+        let Some(stored) = stored else { return Ok(()) };
+        let job: Job = decode("job", &stored.value.0)?;
+        self.report(Progress::Acknowledged, Bytes::new()).await?;
+        // The command line is not logged: it may contain secrets.
+        tracing::info!(target: "agent", session = self.notice.session, "running a remote exec job");
+        let code = match Program::start(&job) {
+            Ok(program) => self.follow(program, GoDuration(job.wait_ns).to_std().max(HEARTBEAT_MIN)).await?,
+            Err(error) => {
+                tracing::warn!(target: "agent", %error, "failed to start remote exec");
+                NOT_STARTED
+            }
+        };
+        self.report(Progress::Exited, code.to_string().into()).await
+    }
+
+    /// All agents read the job at the same moment, so the leader is asked only if a follower does not have it yet.
+    async fn fetch(&self) -> Result<Option<Arc<Entry>>, server::Error> {
+        let query = KvGet(KeyQuery { key: (self.notice.directory() + JOB_KEY).into() });
+        let may = self.agent.acting()?;
+        for mode in [ReadMode::Stale, ReadMode::Default] {
+            let options = ReadOptions { mode, ..ReadOptions::default() };
+            if let Some(entry) = self.agent.cluster().read(&query, &options, &may).await?.answer {
+                return Ok(Some(entry));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Sends the program's output until it ends. Returns its exit code.
+    async fn follow(&self, mut program: Program, heartbeat: Duration) -> Result<i32, String> {
+        let mut number = 0;
+        loop {
+            let (piece, code) = program.next_piece(heartbeat).await;
+            if (code.is_none() || !piece.is_empty())
+                && let Err(error) = self.report(Progress::Output(number), piece).await
+            {
+                program.finish_unobserved().await;
+                return Err(error);
+            }
+            if let Some(code) = code {
+                return Ok(code);
+            }
+            number += 1;
+        }
+    }
+
+    async fn report(&self, progress: Progress, value: Bytes) -> Result<(), String> {
+        let settings = self.agent.settings();
+        let key = self.notice.directory() + &progress.key(&settings.node_name);
+        let session = self.notice.session.as_str().into();
+        let dir_ent = Entry { key: key.as_str().into(), value: Octets(value), session, ..Entry::default() };
+        let command = Command::Kvs(KvsRequest { datacenter: settings.datacenter.clone(), op: Op::Lock, dir_ent });
+        let written = async { self.agent.cluster().write(command, &*self.agent.acting()?).await };
+        let reason = match written.await {
+            Ok(Outcome::Decided(true)) => return Ok(()),
+            Ok(Outcome::Failed(error)) => error.to_string(),
+            Ok(_) => "the key cannot be locked".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        Err(format!("cannot write {key}: {reason}"))
+    }
+}
+
+fn decode<T: DeserializeOwned>(what: &str, json: &[u8]) -> Result<T, String> {
+    wire::json::from_slice(json, wire::json::Options::LENIENT).map_err(|error| format!("invalid {what}: {error}"))
+}
+
+/// The running program of a job.
+struct Program {
+    child: Child,
+    output: pipe::Receiver,
+    /// The file is deleted when this is dropped.
+    _script: Option<TempPath>,
+}
+
+impl Program {
+    fn start(job: &Job) -> io::Result<Program> {
+        let script = (!job.script.0.is_empty()).then(|| write_script(&job.script.0)).transpose()?;
+        let shell = std::env::var_os("SHELL").filter(|shell| !shell.is_empty()).unwrap_or_else(|| "/bin/sh".into());
+        let mut command = program::command(job.args.first().map_or(shell, OsString::from));
+        match (job.args.split_first(), &script) {
+            (Some((_, arguments)), _) => command.args(arguments),
+            (None, Some(path)) => command.arg("-c").arg(format!("'{}'", path.to_string_lossy().replace('\'', r"'\''"))),
+            (None, None) => command.arg("-c").arg(&job.command),
+        };
+        let (child, output) = program::spawn_with_output(command)?;
+        Ok(Program { child, output, _script: script })
+    }
+
+    /// The next piece of output, and the exit code if it is the last. Returns after `heartbeat` at the latest.
+    async fn next_piece(&mut self, heartbeat: Duration) -> (Bytes, Option<i32>) {
+        let (mut piece, mut filled) = (vec![0; PIECE_BYTES], 0);
+        let mut deadline = Instant::now() + heartbeat;
+        let mut code = None;
+        while filled < PIECE_BYTES {
+            match timeout_at(deadline, self.output.read(&mut piece[filled..])).await {
+                Err(_) => break,
+                Ok(Ok(0) | Err(_)) => {
+                    let ended = timeout_at(deadline, self.child.wait()).await.ok();
+                    code = ended.map(|status| status.ok().and_then(|status| status.code()).unwrap_or(KILLED));
+                    break;
+                }
+                Ok(Ok(count)) => {
+                    filled += count;
+                    deadline = deadline.min(Instant::now() + PIECE_WAIT);
+                }
+            }
+        }
+        (Bytes::copy_from_slice(&piece[..filled]), code)
+    }
+
+    /// Waits for the end. The pipe stays open, since writing to a closed one would kill the program or its children.
+    async fn finish_unobserved(mut self) {
+        let mut output = self.output;
+        tokio::spawn(async move { tokio::io::copy(&mut output, &mut tokio::io::sink()).await });
+        let _ = self.child.wait().await;
+    }
+}
+
+fn write_script(content: &[u8]) -> io::Result<TempPath> {
+    let mut file = tempfile::Builder::new().prefix("rexec").permissions(Permissions::from_mode(0o700)).tempfile()?;
+    file.write_all(content)?;
+    Ok(file.into_temp_path())
+}
