@@ -12,6 +12,7 @@ pub mod coordinate;
 pub mod debug;
 pub mod event;
 pub mod exec;
+pub mod feature_gate;
 pub mod health;
 pub mod http;
 pub mod kv;
@@ -79,6 +80,7 @@ pub fn routes() -> Vec<Route> {
         coordinate::http::routes(),
         debug::http::routes(),
         event::http::routes(),
+        feature_gate::http::routes(),
         health::http::routes(),
         kv::http::routes(),
         operator::http::routes(),

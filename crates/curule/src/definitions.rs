@@ -101,6 +101,9 @@ pub fn checked(mut loaded: Loaded) -> Result<Loaded, String> {
         warnings.extend(status_fault(written.text("Status")).map(|fault| format!("check {:?}: {fault}", check.name)));
     }
     initial_config::config_entries(runtime)?;
+    for (name, _) in initial_config::feature_gates(runtime)?.iter().filter(|(_, enabled)| **enabled) {
+        warnings.push(format!("feature {name:?} is not supported yet; only Consul agents act on its gate"));
+    }
     loaded.warnings.extend(warnings);
     Ok(loaded)
 }

@@ -19,6 +19,7 @@ const TABLE: &[&[Command]] = &[
     crate::debug::cli::COMMANDS,
     crate::event::cli::COMMANDS,
     crate::exec::cli::COMMANDS,
+    crate::feature_gate::cli::COMMANDS,
     crate::health::cli::COMMANDS,
     crate::kv::cli::COMMANDS,
     crate::lock::cli::COMMANDS,

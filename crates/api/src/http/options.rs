@@ -50,6 +50,7 @@ const OF_THIS_AGENT: &[&str] = &[
     "/v1/connect/ca/",
     "/v1/coordinate/datacenters",
     "/v1/event/list",
+    "/v1/internal/rpc/methods",
     "/v1/operator/keyring",
     "/v1/operator/usage",
 ];

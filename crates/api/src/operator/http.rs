@@ -4,11 +4,12 @@ mod keyring;
 
 use std::collections::BTreeMap;
 
-use acl::{Need, Resource};
+use acl::{Access, Need, Resource};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use server::endpoint::{RaftConfiguration, Transferred};
 use server::leader::ServerReport;
+use server::rpc::Methods;
 use server::{MirrorList, ReadMode};
 use state::autopilot::{AutopilotGet, AutopilotSetConfigRequest, Config};
 use state::catalog::NodesQuery;
@@ -73,7 +74,27 @@ pub fn routes() -> Vec<Route> {
             guard: Guard::Executed,
             handler: |api, req, asker| Box::pin(usage(api, req, asker)),
         },
+        Route {
+            pattern: "/v1/operator/utilization",
+            methods: &["GET"],
+            guard: Guard::Open("it only says that the report needs Consul Enterprise"),
+            handler: |_api, _req, _asker| Box::pin(async { Err(Failure::not_found(NO_UTILIZATION)) }),
+        },
+        Route {
+            pattern: "/v1/internal/rpc/methods",
+            methods: &["GET"],
+            guard: Guard::Operator(Access::Read),
+            handler: |api, _req, _asker| Box::pin(rpc_methods(api)),
+        },
     ]
+}
+
+/// Compat: Consul CE has the route and the command for license reports, and both fail with this text.
+pub(super) const NO_UTILIZATION: &str = "operator utilization requires Consul Enterprise";
+
+/// The RPC methods that servers of this version answer.
+async fn rpc_methods(api: &Api) -> Result<Reply, Failure> {
+    Ok(Reply::json(&Methods::new(api.agent.rpc_methods()).names()))
 }
 
 async fn raft_configuration(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {

@@ -159,6 +159,9 @@ fn how(method: &str, pattern: &str, known: &Known) -> Ask {
         ("GET", "/v1/health/state/") => ask("/v1/health/state/any", "", Sees),
         ("GET", "/v1/kv/") => ask("/v1/kv/?recurse", "", Sees),
         ("PUT" | "DELETE", "/v1/kv/") => ask("/v1/kv/*/new", "x", Refused),
+        ("GET", "/v1/internal/rpc/methods") => ask("/v1/internal/rpc/methods?dc=other", "", Hears),
+        ("GET", "/v1/operator/feature/") => ask("/v1/operator/feature/consul-ai", "", Hears),
+        ("PUT", "/v1/operator/feature/") => ask("/v1/operator/feature/consul-ai", r#"{"Enabled": true}"#, Refused),
         ("GET", "/v1/operator/keyring") => ask(pattern, "", Hears),
         ("POST" | "PUT" | "DELETE", "/v1/operator/keyring") => {
             refused_only(pattern, r#"{"Key": "MTIzNDU2Nzg5MDEyMzQ1Ng=="}"#)

@@ -108,6 +108,12 @@ impl Methods {
         Methods(Arc::new(by_name))
     }
 
+    /// The names of all methods, sorted.
+    #[must_use]
+    pub fn names(&self) -> Vec<&'static str> {
+        self.0.keys().copied().collect()
+    }
+
     pub(super) fn find(&self, name: &str) -> Result<&Method, String> {
         self.0.get(name).ok_or_else(|| self.unknown(name))
     }

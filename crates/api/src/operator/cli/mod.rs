@@ -4,6 +4,7 @@ mod autopilot;
 mod keyring;
 mod raft;
 mod usage;
+mod utilization;
 
 use crate::cli::Command;
 
@@ -32,6 +33,7 @@ pub const COMMANDS: &[Command] = &[
     raft::TRANSFER_LEADER,
     Command::group("operator usage", "Provides cluster-level usage information", "Counts what is registered."),
     usage::INSTANCES,
+    utilization::UTILIZATION,
 ];
 
 #[cfg(test)]

@@ -1,0 +1,93 @@
+//! `/v1/operator/features` and `/v1/operator/feature/<name>`.
+
+use http::{HeaderName, Method, StatusCode};
+use serde::Deserialize;
+use server::endpoint::FeatureGateSet;
+use state::Index;
+use state::feature_gate::{FeatureGateGet, UNINITIALIZED};
+
+use crate::Api;
+use crate::http::{Answered, Asker, Failure, Guard, Reply, Request, Route, decode, read_options, serve_query};
+
+pub(super) const ALL: &str = "/v1/operator/features";
+pub(super) const ONE: &str = "/v1/operator/feature/";
+pub(super) const UNINITIALIZED_HEADER: HeaderName = HeaderName::from_static("x-consul-feature-gates-uninitialized");
+
+/// The routes of this concept.
+#[must_use]
+pub fn routes() -> Vec<Route> {
+    vec![
+        Route {
+            pattern: ALL,
+            methods: &["GET"],
+            guard: Guard::Executed,
+            handler: |api, req, asker| Box::pin(list(api, req, asker)),
+        },
+        Route {
+            pattern: ONE,
+            methods: &["GET", "PUT"],
+            guard: Guard::Executed,
+            handler: |api, req, asker| match req.method {
+                Method::PUT => Box::pin(set(api, req, asker)),
+                _ => Box::pin(get(api, req, asker)),
+            },
+        },
+    ]
+}
+
+async fn list(api: &Api, req: &Request, asker: &Asker) -> Result<Reply, Failure> {
+    read(api, req, asker, FeatureGateGet::default()).await
+}
+
+async fn get(api: &Api, req: &Request, asker: &Asker) -> Result<Reply, Failure> {
+    read(api, req, asker, FeatureGateGet { name: name(req)?, ..FeatureGateGet::default() }).await
+}
+
+async fn read(api: &Api, req: &Request, asker: &Asker, query: FeatureGateGet) -> Result<Reply, Failure> {
+    let options = read_options(api, req)?;
+    serve_query(api, req, asker, &options, &query, None, |gates| {
+        if !query.name.is_empty() {
+            return gates.features.first().map(Answered::json).ok_or_else(uninitialized);
+        }
+        let reply = Reply::json(&gates.features);
+        Ok(Answered::Reply(Box::new(if gates.uninitialized {
+            reply.with_header(UNINITIALIZED_HEADER, "true")
+        } else {
+            reply
+        })))
+    })
+    .await
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct FeatureGateSetRequest {
+    enabled: Option<bool>,
+}
+
+async fn set(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+    let name = name(req)?;
+    let cas = go::parse_decimal(req.filled("cas").unwrap_or("0"))
+        .map_err(|error| Failure::bad_request(format!("error parsing cas value: {error}")))?;
+    let body: FeatureGateSetRequest = decode::strict(&decode::whole(req).await?)
+        .map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))?;
+    let enabled = body.enabled.ok_or_else(|| Failure::bad_request("Missing field Enabled"))?;
+    let request = FeatureGateSet { name, enabled, expected_policy_index: Index(cas) };
+    match asker.cluster(api).run(&request, &asker.may).await {
+        Ok(change) => Ok(Reply::json(&change)),
+        // RPC carries errors as text.
+        Err(error) if error.to_string().ends_with(UNINITIALIZED) => Err(uninitialized()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn name(req: &Request) -> Result<String, Failure> {
+    match req.rest(ONE) {
+        "" => Err(Failure::bad_request("Missing feature gate name")),
+        name => Ok(name.to_owned()),
+    }
+}
+
+fn uninitialized() -> Failure {
+    Failure::new(StatusCode::SERVICE_UNAVAILABLE, UNINITIALIZED)
+}

@@ -1,0 +1,3 @@
+//! Feature gates.
+pub mod cli;
+pub mod http;
