@@ -31,7 +31,7 @@ use api::cli::{Io, Program, Version};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The release of the reference that this is compatible with. Clients and scripts compare it.
-pub const COMPATIBLE_VERSION: &str = "1.22.0";
+pub const COMPATIBLE_VERSION: &str = "2.1.0";
 /// The range of supported agent protocols.
 pub const PROTOCOL_MIN: u32 = 2;
 pub const PROTOCOL_MAX: u32 = 3;
