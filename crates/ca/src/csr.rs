@@ -34,7 +34,8 @@ impl Names {
         let is_printable = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
         match *name {
             GeneralName::URI(uri) if is_printable(uri) => self.uris.push(uri.to_owned()),
-            GeneralName::DNSName(name) if is_printable(name) => self.dns.push(name.to_owned()),
+            // Envoy would match a DNS name that looks like a SPIFFE ID against intentions.
+            GeneralName::DNSName(name) if is_printable(name) && !name.contains('/') => self.dns.push(name.to_owned()),
             GeneralName::IPAddress(bytes) => {
                 let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
                 let address = v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from));
@@ -42,9 +43,7 @@ impl Names {
             }
             GeneralName::RFC822Name(_) => return Err(Error::new("CSR SAN does not allow specifying email addresses")),
             _ => {
-                return Err(Error::new(
-                    "CSR SAN may contain only IP addresses, and URIs and DNS names in printable ASCII",
-                ));
+                return Err(Error::new("CSR SAN may contain only IP addresses, valid URIs and valid DNS names"));
             }
         }
         Ok(())

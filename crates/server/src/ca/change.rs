@@ -49,7 +49,7 @@ impl Server {
         let (root_id, is_new) = (root.id.clone(), stored.active_root().is_none_or(|active| active.id != root.id));
         // Compat: a rotation ignores the index that the operator has sent.
         if !is_new && !config.modify_index.is_zero() && config.modify_index != current.modify_index {
-            return Err(refused("raft apply failed: ModifyIndex did not match existing"));
+            return Err(refused("ModifyIndex did not match existing"));
         }
 
         let next = successor(&stored, config, root, &provider)?;

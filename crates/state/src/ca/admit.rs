@@ -32,6 +32,9 @@ pub fn leaf(csr: &Csr, scope: Scope<'_>, may: &dyn Authorizer) -> Result<SpiffeI
         Subject::Service { partition, namespace, .. } if partition != "default" || namespace != "default" => {
             return Err(Error::failed("SPIFFE ID in CSR must be in the default partition and namespace"));
         }
+        Subject::Service { name, .. } if name.contains('/') => {
+            return Err(Error::failed(format!("SPIFFE ID is not in the expected format: {id}")));
+        }
         Subject::Service { datacenter, name, .. } => (Resource::Service(name), datacenter),
         Subject::Agent { datacenter, node } => (Resource::Node(node), datacenter),
         Subject::MeshGateway { datacenter } => (Resource::Mesh, datacenter),
@@ -45,8 +48,12 @@ pub fn leaf(csr: &Csr, scope: Scope<'_>, may: &dyn Authorizer) -> Result<SpiffeI
         return Err(foreign("datacenter", datacenter, scope.datacenter));
     }
     // An agent asks for its first certificate before it can know the trust domain.
-    if !matches!(id.subject, Subject::Agent { .. }) && !id.trust_domain.eq_ignore_ascii_case(scope.trust_domain) {
+    if !matches!(id.subject, Subject::Agent { .. }) && id.trust_domain != scope.trust_domain {
         return Err(foreign("trust domain", &id.trust_domain, scope.trust_domain));
+    }
+    // Proxies compare IDs as text, so another spelling would escape an intention that denies.
+    if csr.names.uris != [id.to_string()] {
+        return Err(Error::failed(format!("SPIFFE ID in CSR must be written as {id}")));
     }
     if let Some(name) = csr.names.dns.iter().chain(&csr.common_names).find(|name| names_servers(name, scope)) {
         return Err(Error::failed(format!("the name {} in the CSR is reserved for servers", go::quote(name))));

@@ -31,7 +31,7 @@ const KEYS_INDEX: &str = "connect-ca-builtin";
 
 /// The provider and its settings (`structs.CAConfiguration`).
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename = "CAConfiguration", rename_all = "PascalCase")]
+#[serde(default, rename = "CAConfiguration|Alias", rename_all = "PascalCase")]
 pub struct Config {
     /// The first label of the trust domain. The HTTP API leaves it out.
     #[serde(rename = "ClusterID", skip_serializing_if = "String::is_empty")]
