@@ -6,6 +6,7 @@
 
 mod any_certificate;
 mod cbc;
+pub mod enrolled;
 mod error;
 mod identity;
 mod p521;

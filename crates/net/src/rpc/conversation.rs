@@ -29,6 +29,8 @@ pub(super) struct Common {
     pub(super) limits: Limits,
     pub(super) budget: Budget,
     pub(super) tls: Policy,
+    /// The caller has shown no certificate, and may only ask for one.
+    pub(super) is_enrollment: bool,
 }
 
 /// Why a conversation ended early.
@@ -68,7 +70,11 @@ async fn answer_all<S: AsyncRead + AsyncWrite + Unpin>(
         let Message { header, body } = next.map_err(Broken::NoMessage)?;
         let RequestHeader { service_method, seq } = msgpack::from_slice(&header).map_err(Broken::Header)?;
         let answer = {
-            let call = common.handler.call(&service_method, body, peer);
+            let call = if common.is_enrollment {
+                common.handler.enroll(&service_method, body)
+            } else {
+                common.handler.call(&service_method, body, peer)
+            };
             tokio::select! {
                 biased;
                 answer = call => answer,

@@ -7,6 +7,7 @@
 //! Not here: what methods and bodies mean, who may call them, the content of raft and snapshot streams.
 
 mod conversation;
+mod enrollment;
 mod first_byte;
 mod inbox;
 mod pool;
@@ -15,6 +16,7 @@ mod serve;
 mod session;
 mod stream;
 
+pub use enrollment::enroll;
 pub use first_byte::{FirstByte, begin};
 pub use pool::{CallError, Pool, PoolLimits};
 pub use serve::{Handler, Limits, TCP_KEEP_ALIVE, serve, serve_stream};

@@ -2,8 +2,8 @@
 //!
 //! Always true: a connection sends its first byte within the handshake time or is closed; the number of connections is
 //! limited, for each address and in total; a connection that fails, panics or stalls does not affect others; when
-//! cancelled, no task of the port is left running; where certificates are required, nothing is answered without one,
-//! and raft is spoken with servers only.
+//! cancelled, no task of the port is left running; where certificates are required, only enrollment works without
+//! one, and raft is spoken with servers only.
 //! Not here: other protocols. A connection that begins with another byte than TLS or one of [`FirstByte`] is closed.
 
 use std::io;
@@ -22,6 +22,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 
 use super::conversation::{Common, converse};
+use super::enrollment::{self, ENROLLMENT};
 use super::first_byte::{FirstByte, TLS};
 use super::inbox::Budget;
 use super::session;
@@ -42,6 +43,11 @@ const OPEN_FILES_DIVISOR: u64 = 4;
 pub trait Handler: Send + Sync {
     /// Answers a call with the body of the answer, or with the text of an error. Dropped when the caller is gone.
     fn call(&self, method: &str, args: Bytes, peer: SocketAddr) -> BoxFuture<'static, Result<Vec<u8>, String>>;
+
+    /// Answers a call of an agent that has no certificate yet.
+    fn enroll(&self, method: &str, _args: Bytes) -> BoxFuture<'static, Result<Vec<u8>, String>> {
+        Box::pin(std::future::ready(Err(format!("rpc: can't find service {method}"))))
+    }
 
     /// Exchanges raft messages on a connection until it is done with it.
     fn raft(&self, stream: BoxedStream, peer: SocketAddr) -> BoxFuture<'static, ()>;
@@ -106,7 +112,7 @@ pub async fn serve(
     tls: Policy,
     cancel: CancellationToken,
 ) {
-    let common = Common { handler, limits, budget: Budget::new(limits.buffered_max), tls };
+    let common = Common { handler, limits, budget: Budget::new(limits.buffered_max), tls, is_enrollment: false };
     let connections = Connections::new(limits.connections);
     let running = TaskTracker::new();
     loop {
@@ -151,7 +157,13 @@ pub async fn serve(
 
 /// Serves one connection that came by another way than a listener.
 pub async fn serve_stream(stream: BoxedStream, peer: SocketAddr, handler: Arc<dyn Handler>, limits: Limits) {
-    let common = Common { handler, limits, budget: Budget::new(limits.buffered_max), tls: Policy::default() };
+    let common = Common {
+        handler,
+        limits,
+        budget: Budget::new(limits.buffered_max),
+        tls: Policy::default(),
+        is_enrollment: false,
+    };
     connection(stream, peer, &common).await;
 }
 
@@ -169,6 +181,9 @@ async fn connection(mut stream: BoxedStream, peer: SocketAddr, common: &Common) 
         Some(Err(_)) => return,
         None => return debug!(%peer, "RPC conn said nothing"),
     };
+    if first == ENROLLMENT {
+        return Box::pin(enrollment::serve(stream, peer, common)).await;
+    }
     if first != TLS {
         if common.tls.verifies_incoming() {
             return warn!(%peer, "Non-TLS connection attempted with VerifyIncoming set");

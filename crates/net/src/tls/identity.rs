@@ -67,7 +67,7 @@ pub(super) fn read_identity(cert: &Path, key: &Path) -> Result<Arc<SingleCertAnd
     Ok(Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, signing))))
 }
 
-fn private_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, &'static str> {
+pub(super) fn private_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, &'static str> {
     // Either the kind of the block says so, or a line within it.
     if pem.windows(b"ENCRYPTED".len()).any(|window| window == b"ENCRYPTED") {
         return Err("tls: the private key is encrypted, and nobody can type its passphrase here; store it without one");

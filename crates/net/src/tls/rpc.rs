@@ -21,9 +21,11 @@ use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
+use super::any_certificate::AnyCertificate;
+use super::enrolled::{Part, is_client_agent};
 use super::error::x509_text;
 use super::verifier::{GoVerifier, is_root, may_be_root};
-use super::{SettingsError, TlsError, authorities, provider, read_identity, server, versions};
+use super::{SettingsError, TlsError, authorities, certificates, provider, read_identity, server, versions};
 
 /// What is asked of connections.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -59,10 +61,15 @@ pub enum Outgoing {
 impl Settings {
     /// Reads the files named and checks that they belong together.
     pub fn load(&self) -> Result<Policy, SettingsError> {
-        Ok(Policy { rules: Arc::new(ArcSwap::from_pointee(self.read()?)), datacenter: None })
+        self.load_as(&Part::None)
     }
 
-    fn read(&self) -> Result<Rules, SettingsError> {
+    /// The same for an agent that takes part in enrollment.
+    pub fn load_as(&self, part: &Part) -> Result<Policy, SettingsError> {
+        Ok(Policy { rules: Arc::new(ArcSwap::from_pointee(self.read(part)?)), datacenter: None })
+    }
+
+    fn read(&self, part: &Part) -> Result<Rules, SettingsError> {
         let name = match &self.outgoing {
             Outgoing::Named(name) => {
                 let unfit = |_| SettingsError::Identity(TlsError::Name(name.clone()).to_string());
@@ -70,21 +77,35 @@ impl Settings {
             }
             Outgoing::Plain | Outgoing::Verified => None,
         };
-        let connector = match self.outgoing {
-            Outgoing::Plain => None,
-            Outgoing::Verified | Outgoing::Named(_) => Some(self.connector(name.is_some())?),
-        };
-        Ok(Rules { verify_incoming: self.verify_incoming, acceptor: self.acceptor()?, connector, name })
+        let is_plain = self.outgoing == Outgoing::Plain && !matches!(part, Part::Client { .. });
+        let enrolls = matches!(part, Part::Server(_));
+        Ok(Rules {
+            verify_incoming: self.verify_incoming,
+            connector: if is_plain { None } else { Some(self.connector(name.is_some(), part)?) },
+            acceptor: self.acceptor(self.verify_incoming, part)?,
+            enrollment: if enrolls { self.acceptor(false, part)? } else { None },
+            authorities: if enrolls && self.has_authorities() { self.authorities()? } else { Vec::new() },
+            part: part.clone(),
+            name,
+        })
     }
 
-    fn acceptor(&self) -> Result<Option<TlsAcceptor>, SettingsError> {
+    fn has_authorities(&self) -> bool {
+        self.ca_file.is_some() || self.ca_path.is_some()
+    }
+
+    fn authorities(&self) -> Result<Vec<CertificateDer<'static>>, SettingsError> {
+        authorities(self.ca_file.as_deref(), self.ca_path.as_deref())
+    }
+
+    fn acceptor(&self, verify_incoming: bool, part: &Part) -> Result<Option<TlsAcceptor>, SettingsError> {
         let Some((cert_file, key_file)) = self.identity.clone() else { return Ok(None) };
         let settings = server::Settings {
             cert_file,
             key_file,
             ca_file: self.ca_file.clone(),
             ca_path: self.ca_path.clone(),
-            verify_incoming: self.verify_incoming,
+            verify_incoming,
             is_tls13_only: self.is_tls13_only,
             cipher_suites: self.cipher_suites.clone(),
             ecdh_curves: self.ecdh_curves.clone(),
@@ -92,24 +113,34 @@ impl Settings {
         };
         // Sessions are few and last, so none is resumed. A ticket that nobody reads would lie in the way of those who only
         // write, as raft does: a connection that is closed over it is reset.
-        let mut config = settings.read()?;
+        let mut config = settings.read(part)?;
         config.send_tls13_tickets = 0;
         Ok(Some(TlsAcceptor::from(Arc::new(config))))
     }
 
-    fn connector(&self, checks_name: bool) -> Result<TlsConnector, SettingsError> {
+    fn connector(&self, checks_name: bool, part: &Part) -> Result<TlsConnector, SettingsError> {
         let provider = provider(&self.cipher_suites, &self.ecdh_curves);
-        let authorities = authorities(self.ca_file.as_deref(), self.ca_path.as_deref())?;
-        let by_name = GoVerifier::new(authorities, Arc::clone(&provider))?;
-        let verifier: Arc<dyn ServerCertVerifier> =
-            if checks_name { Arc::new(by_name) } else { Arc::new(AnyName::new(by_name)) };
+        let trusted = match part {
+            Part::Client { authorities, .. } if !self.has_authorities() => {
+                Some(certificates(authorities.as_bytes())).filter(|sent| checks_name || !sent.is_empty())
+            }
+            _ => Some(self.authorities()?),
+        };
+        let by_name = trusted.map(|trusted| GoVerifier::new(trusted, Arc::clone(&provider))).transpose()?;
+        let verifier: Arc<dyn ServerCertVerifier> = match by_name {
+            Some(by_name) if checks_name => Arc::new(by_name),
+            Some(by_name) => Arc::new(AnyName::new(by_name)),
+            // Compat: `auto_encrypt` works without a CA file. The configuration warns about this.
+            None => Arc::new(AnyCertificate),
+        };
         let builder = rustls::ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(versions(self.is_tls13_only))?
             .dangerous()
             .with_custom_certificate_verifier(verifier);
-        let config = match &self.identity {
-            None => builder.with_no_client_auth(),
-            Some((cert, key)) => builder.with_client_cert_resolver(read_identity(cert, key)?),
+        let config = match (part, &self.identity) {
+            (Part::Client { identity, .. }, _) => builder.with_client_cert_resolver(Arc::new(identity.clone())),
+            (_, None) => builder.with_no_client_auth(),
+            (_, Some((cert, key))) => builder.with_client_cert_resolver(read_identity(cert, key)?),
         };
         Ok(TlsConnector::from(Arc::new(config)))
     }
@@ -127,6 +158,10 @@ pub struct Policy {
 struct Rules {
     verify_incoming: bool,
     acceptor: Option<TlsAcceptor>,
+    /// Asks for no client certificate.
+    enrollment: Option<TlsAcceptor>,
+    authorities: Vec<CertificateDer<'static>>,
+    part: Part,
     connector: Option<TlsConnector>,
     name: Option<ServerName<'static>>,
 }
@@ -138,6 +173,22 @@ impl fmt::Debug for Policy {
 }
 
 impl Policy {
+    /// This agent's part in enrollment.
+    #[must_use]
+    pub fn part(&self) -> Part {
+        self.rules.load().part.clone()
+    }
+
+    /// The configured authorities of a server that enrolls agents, as DER.
+    #[must_use]
+    pub fn authorities(&self) -> Vec<Vec<u8>> {
+        self.rules.load().authorities.iter().map(|der| der.to_vec()).collect()
+    }
+
+    pub(crate) fn enrollment_acceptor(&self) -> Option<TlsAcceptor> {
+        self.rules.load().enrollment.clone()
+    }
+
     /// Holds from now on what another policy says.
     pub fn follow(&self, newer: &Policy) {
         self.rules.store(newer.rules.load_full());
@@ -212,9 +263,12 @@ impl Caller {
 impl Rules {
     /// The handshake has verified the chain; what remains is the name, which tells a server from a client.
     fn passes_for_server(&self, connection: &ServerConnection) -> Result<(), String> {
+        let shown = connection.peer_certificates().and_then(<[_]>::first);
+        if shown.is_some_and(is_client_agent) {
+            return Err("the certificate is that of a client agent".to_owned());
+        }
         let Some(name) = self.name.as_ref().filter(|_| self.verify_incoming) else { return Ok(()) };
         let name_text = name.to_str();
-        let shown = connection.peer_certificates().and_then(<[_]>::first);
         let verdict = match shown.map(ParsedCertificate::try_from) {
             Some(Ok(certificate)) => verify_server_name(&certificate, name),
             Some(Err(error)) => Err(error),

@@ -13,6 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
+use super::enrolled::{AgentVerifier, IssuedIdentity, Part};
 use super::verifier::GoClientVerifier;
 use super::{SettingsError, authorities, provider, read_identity, versions};
 
@@ -38,20 +39,33 @@ pub struct Settings {
 impl Settings {
     /// Reads the files named and checks that they belong together.
     pub fn load(&self) -> Result<Acceptor, SettingsError> {
-        Ok(Acceptor { config: Arc::new(ArcSwap::from_pointee(self.read()?)) })
+        Ok(Acceptor { config: Arc::new(ArcSwap::from_pointee(self.read(&Part::None)?)) })
     }
 
-    pub(super) fn read(&self) -> Result<rustls::ServerConfig, SettingsError> {
+    /// The same with the certificate of an enrolled agent instead of `cert_file` and `key_file`.
+    pub fn load_issued(&self, identity: IssuedIdentity) -> Result<Acceptor, SettingsError> {
+        let config = self.read(&Part::Client { identity, authorities: String::new() })?;
+        Ok(Acceptor { config: Arc::new(ArcSwap::from_pointee(config)) })
+    }
+
+    pub(super) fn read(&self, part: &Part) -> Result<rustls::ServerConfig, SettingsError> {
         let provider = provider(&self.cipher_suites, &self.ecdh_curves);
         let builder = rustls::ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(versions(self.is_tls13_only))?;
         let builder = if self.verify_incoming {
             let roots = authorities(self.ca_file.as_deref(), self.ca_path.as_deref())?;
-            builder.with_client_cert_verifier(Arc::new(GoClientVerifier::new(roots, provider)?))
+            let configured = GoClientVerifier::new(roots, provider)?;
+            builder.with_client_cert_verifier(match part {
+                Part::Server(mesh) => Arc::new(AgentVerifier { configured, mesh: mesh.clone() }),
+                _ => Arc::new(configured),
+            })
         } else {
             builder.with_no_client_auth()
         };
-        let mut config = builder.with_cert_resolver(read_identity(&self.cert_file, &self.key_file)?);
+        let mut config = builder.with_cert_resolver(match part {
+            Part::Client { identity, .. } => Arc::new(identity.clone()),
+            _ => read_identity(&self.cert_file, &self.key_file)?,
+        });
         config.alpn_protocols.clone_from(&self.alpn);
         Ok(config)
     }

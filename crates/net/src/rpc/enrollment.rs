@@ -1,0 +1,65 @@
+//! Connections of client agents that have no certificate yet: TLS without a client certificate, for asking for one.
+//!
+//! Always true: such a connection reaches only [`super::Handler::enroll`], and is limited in time and in bytes.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tracing::warn;
+use wire::msgpack;
+use wire::rpc::{RequestHeader, ResponseHeader};
+
+use super::conversation::{Common, converse};
+use super::inbox::{Budget, Inbox};
+use super::stream::BoxedStream;
+use crate::tls::io_error_text;
+use crate::tls::rpc::Policy;
+
+/// The first byte of such a connection. TLS follows, and in it calls, without another first byte.
+pub(super) const ENROLLMENT: u8 = 7;
+/// Enough for a signing request and a JWT.
+const REQUEST_BYTES_MAX: u64 = 128 << 10;
+const HANDSHAKE_WAIT: Duration = Duration::from_secs(5);
+/// The server may have to wait for a leader, and the leader for Vault.
+const CALL_WAIT: Duration = Duration::from_secs(30);
+
+pub(super) async fn serve(stream: BoxedStream, peer: SocketAddr, common: &Common) {
+    let Some(acceptor) = common.tls.enrollment_acceptor() else {
+        return warn!(%peer, "refusing a request for a certificate: auto_encrypt.allow_tls or the server's certificate is not set");
+    };
+    let (reader, writer) = match timeout(HANDSHAKE_WAIT, acceptor.accept(stream)).await {
+        Ok(Ok(stream)) => tokio::io::split(stream),
+        Ok(Err(error)) => return warn!(%peer, error = io_error_text(&error), "TLS handshake failed"),
+        Err(_) => return,
+    };
+    let mut stream = tokio::io::join(reader.take(REQUEST_BYTES_MAX), writer);
+    // A budget of its own, so that anonymous callers cannot use up that of the agents.
+    let common = Common { is_enrollment: true, budget: Budget::new(common.limits.buffered_max), ..common.clone() };
+    let _ = timeout(CALL_WAIT, converse(&mut stream, peer, &common)).await;
+}
+
+/// Makes one call on such a connection.
+pub async fn enroll(server: SocketAddr, tls: &Policy, method: &str, args: &[u8]) -> Result<Bytes, String> {
+    let caller = tls.caller().ok_or("TLS is not configured")?;
+    let header = RequestHeader { service_method: method.to_owned(), seq: 1 };
+    let header = msgpack::to_vec(&header).map_err(|error| error.to_string())?;
+    let send = async {
+        let mut socket = TcpStream::connect(server).await?;
+        socket.write_all(&[ENROLLMENT]).await?;
+        let mut stream = caller.connect(socket).await?;
+        stream.write_all(&[&header, args].concat()).await?;
+        stream.flush().await.map(|()| stream)
+    };
+    let sent = timeout(HANDSHAKE_WAIT, send).await.unwrap_or_else(|late| Err(late.into()));
+    let mut stream = sent.map_err(|error| format!("error establishing connection: {error}"))?;
+
+    let mut inbox = Inbox::new(Budget::new(wire::rpc::MAX_MESSAGE));
+    let answer = timeout(CALL_WAIT, inbox.next(&mut stream, None)).await.map_err(|_| "the server did not answer")?;
+    let answer = answer.map_err(|error| error.to_string())?;
+    let header: ResponseHeader = msgpack::from_slice(&answer.header).map_err(|error| error.to_string())?;
+    if header.error.is_empty() { Ok(answer.body) } else { Err(header.error) }
+}
