@@ -14,6 +14,7 @@ mod client;
 mod cluster;
 mod coordinates;
 mod datacenters;
+pub mod enrollment;
 mod events;
 pub mod exec;
 mod exposed;

@@ -5,7 +5,7 @@
 mod leaves;
 mod renewal;
 mod roots;
-mod schedule;
+pub(crate) mod schedule;
 
 use std::sync::{Arc, OnceLock};
 
@@ -14,6 +14,7 @@ use state::ca::Roots;
 use tokio::sync::watch;
 
 pub use self::leaves::{LeafRequest, LeafSubject};
+pub(crate) use self::renewal::new_request;
 
 /// A value that is kept up to date while a receiver exists. It is `None` until the first attempt has ended, and an
 /// error only while there is no usable value.
@@ -27,7 +28,7 @@ pub(crate) struct Certificates {
 }
 
 /// The current value, if there is a usable one.
-fn current<T>(watched: &mut Watched<T>) -> Option<Arc<T>> {
+pub(crate) fn current<T>(watched: &mut Watched<T>) -> Option<Arc<T>> {
     watched.borrow_and_update().clone()?.ok()
 }
 

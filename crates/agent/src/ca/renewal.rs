@@ -57,13 +57,13 @@ impl Renewal {
             failures = if issued.is_ok() { 0 } else { failures + 1 };
             self.report(issued.as_ref().err(), failures);
             match issued {
-                Ok((leaf, basis)) => {
+                Ok((leaf, certificate, basis)) => {
                     let renew_now = self.slot.renew_now.notified();
                     publish(&self.slot.latest, Ok(Arc::clone(&leaf)));
                     self.report_expiry(&leaf);
                     let mark = || self.slot.is_outdated.store(true, Ordering::Relaxed);
                     tokio::select! {
-                        () = self.agent.renewal_due(&leaf, &basis, &mut roots, mark) => {}
+                        () = self.agent.renewal_due(&certificate, &basis, &mut roots, mark) => {}
                         () = renew_now => {}
                     }
                 }
@@ -92,7 +92,7 @@ impl Renewal {
     }
 
     /// Returns a new certificate, and the roots from before it was requested.
-    async fn issue(&self) -> Result<(Arc<IssuedCert>, Roots), Error> {
+    async fn issue(&self) -> Result<(Arc<IssuedCert>, Certificate, Roots), Error> {
         let Key { datacenter, subject, dns_names, .. } = &self.key;
         let own = self.agent.cluster();
         own.learn(&self.token).await;
@@ -109,7 +109,8 @@ impl Renewal {
         if leaf.valid_before <= wall_clock() {
             return Err(state::Error::failed("the new certificate has already expired; check the clocks").into());
         }
-        Ok((Arc::new(leaf), roots))
+        let certificate = Certificate::from_pem(&leaf.cert_pem)?;
+        Ok((Arc::new(leaf), certificate, roots))
     }
 
     fn leaf(&self) -> Option<Arc<IssuedCert>> {
@@ -166,9 +167,9 @@ impl Renewal {
 impl Agent {
     /// Returns when a certificate should be renewed. `basis` has the roots from before it was requested. `outdated` is
     /// called if the signing key changes.
-    pub(super) async fn renewal_due(
+    pub(crate) async fn renewal_due(
         &self,
-        leaf: &IssuedCert,
+        leaf: &Certificate,
         basis: &Roots,
         roots: &mut Watched<Roots>,
         outdated: impl FnOnce(),
@@ -185,15 +186,16 @@ impl Agent {
             let certificates = agents * (self.shared.certificates.leaves.len() + 1);
             tokio::time::sleep(schedule::after_rotation(certificates, rand::random())).await;
         };
+        let expiry = GoTime::from_unix(leaf.not_after, 0);
         tokio::select! {
-            () = sleep_until(schedule::renewal(wall_clock(), leaf.valid_before, rand::random())) => {}
+            () = sleep_until(schedule::renewal(wall_clock(), expiry, rand::random())) => {}
             () = rotated => {}
         }
     }
 }
 
 /// A signing request for a new key, and that key.
-pub(super) async fn new_request(names: &Names) -> Result<(Sign, Secret), Error> {
+pub(crate) async fn new_request(names: &Names) -> Result<(Sign, Secret), Error> {
     let key = generate_key(KeyKind::Ec(256)).await?;
     Ok((Sign { csr: Csr::for_leaf(&key, names)? }, key.pem().clone()))
 }
@@ -202,9 +204,9 @@ pub(super) fn expired() -> Error {
     state::Error::failed("the certificate has expired, and no server has renewed it").into()
 }
 
-fn is_signed_by(leaf: &IssuedCert, roots: &Roots) -> bool {
+fn is_signed_by(leaf: &Certificate, roots: &Roots) -> bool {
     let signer = roots.active().and_then(|root| root.signer().ok());
-    signer.zip(Certificate::from_pem(&leaf.cert_pem).ok()).is_some_and(|(signer, leaf)| leaf.is_issued_by(&signer))
+    signer.is_some_and(|signer| leaf.is_issued_by(&signer))
 }
 
 async fn sleep_until(time: GoTime) {

@@ -49,7 +49,7 @@ impl Cluster {
     }
 
     /// The roots of any server, once their index is above `known`.
-    pub(super) async fn roots(&self, known: Index) -> Result<Answer<Roots>, Error> {
+    pub(crate) async fn roots(&self, known: Index) -> Result<Answer<Roots>, Error> {
         self.await_ca().await?;
         let options = ReadOptions::blocking(known, None, ReadMode::Stale, &mut rand::rng());
         self.read(&CaRoots {}, &options, &(Arc::new(AllowAll) as Arc<dyn Authorizer>)).await

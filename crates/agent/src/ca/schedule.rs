@@ -24,7 +24,7 @@ pub(super) fn after_rotation(certificates: usize, dice: f64) -> Duration {
 }
 
 /// The pause after this many failures in a row.
-pub(super) fn retry(failures: u32, dice: f64) -> Duration {
+pub(crate) fn retry(failures: u32, dice: f64) -> Duration {
     RETRY_MIN.saturating_mul(1 << failures.min(16)).min(RETRY_MAX).mul_f64(0.25 + 0.75 * dice)
 }
 

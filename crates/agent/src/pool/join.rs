@@ -37,7 +37,7 @@ impl Pool {
     async fn join_any(&self, addresses: &[String], mut errors: Vec<String>) -> Result<usize, String> {
         let mut peers = Vec::new();
         for written in addresses {
-            match self.resolve(written).await {
+            match resolve(written, self.port()).await {
                 Ok(found) => peers.extend(found),
                 Err(error) => errors.push(format!("Failed to resolve {written}: {error}")),
             }
@@ -54,17 +54,6 @@ impl Pool {
         let (count, word) = (errors.len(), if errors.len() == 1 { "error" } else { "errors" });
         let lines: String = errors.iter().map(|error| format!("\t* {error}\n")).collect();
         Err(format!("{count} {word} occurred:\n{lines}\n"))
-    }
-
-    async fn resolve(&self, written: &str) -> Result<Vec<Peer>, String> {
-        // Compat: the port that is meant without one is the agent's own, whatever the other's may be.
-        let (name, address) = parts(written, self.port())?;
-        let (host, port) = net::dial::split_host_port(&address).map_err(|error| error.to_string())?;
-        let port = port_number(port)?;
-        let found =
-            net::dial::lookup(host, Some(Instant::now() + LOOKUP_MAX)).await.map_err(|error| error.to_string())?;
-        let peer = |ip| Peer { name: name.to_owned(), address: SocketAddr::new(ip, port) };
-        Ok(found.into_iter().map(peer).collect())
     }
 
     /// Tries until somebody was reached, or as often as is allowed.
@@ -138,6 +127,28 @@ async fn discovered(addresses: &[String], errors: &mut Vec<String>) -> Vec<Strin
         }
     }
     found
+}
+
+async fn resolve(written: &str, own_port: u16) -> Result<Vec<Peer>, String> {
+    // Compat: the port that is meant without one is the agent's own, whatever the other's may be.
+    let (name, address) = parts(written, own_port)?;
+    let (host, port) = net::dial::split_host_port(&address).map_err(|error| error.to_string())?;
+    let port = port_number(port)?;
+    let found = net::dial::lookup(host, Some(Instant::now() + LOOKUP_MAX)).await.map_err(|error| error.to_string())?;
+    let peer = |ip| Peer { name: name.to_owned(), address: SocketAddr::new(ip, port) };
+    Ok(found.into_iter().map(peer).collect())
+}
+
+/// The addresses of servers that the configuration names, in the forms of `retry_join`.
+pub(crate) async fn resolve_servers(addresses: &[String], port: u16, errors: &mut Vec<String>) -> Vec<SocketAddr> {
+    let mut servers = Vec::new();
+    for written in discovered(addresses, errors).await {
+        match resolve(&written, port).await {
+            Ok(found) => servers.extend(found.iter().map(|peer| peer.address)),
+            Err(error) => errors.push(format!("Failed to resolve {written}: {error}")),
+        }
+    }
+    servers
 }
 
 /// The member's name, if it is given as `name/address`, and the address with a port.

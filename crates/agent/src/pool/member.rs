@@ -35,6 +35,7 @@ pub(super) struct Pool {
 }
 
 struct Shared {
+    envelope: Arc<ArcSwap<Envelope>>,
     kind: PoolKind,
     handle: Handle<Serf>,
     view: ArcSwap<Vec<Member>>,
@@ -53,6 +54,10 @@ struct Waiting {
 }
 
 impl Pool {
+    pub(super) fn primary_key(&self) -> Option<acl::Secret> {
+        Some(acl::Secret::new(self.shared.envelope.load().keyring.as_ref()?.primary().to_base64()))
+    }
+
     pub(super) async fn enter(
         all: &GossipSettings,
         settings: &PoolSettings,
@@ -149,14 +154,22 @@ impl Pool {
             machine,
             outputs,
             clock,
-            envelope: shown_envelope,
+            envelope: Arc::clone(&shown_envelope),
             above,
             stream_timeout: STREAM_TIMEOUT,
             network: if settings.kind == PoolKind::Lan { "lan" } else { "wan" },
             stop: stop.clone(),
         };
         let (handle, _task) = drive(sockets, member);
-        let shared = Shared { kind: settings.kind, handle, view: ArcSwap::from_pointee(view), changed, waiting, stop };
+        let shared = Shared {
+            envelope: shown_envelope,
+            kind: settings.kind,
+            handle,
+            view: ArcSwap::from_pointee(view),
+            changed,
+            waiting,
+            stop,
+        };
         let pool = Pool { shared: Arc::new(shared) };
         let keeper = pool.clone();
         tokio::spawn(async move {

@@ -24,6 +24,7 @@ use gossip::serf::member::MemberStatus;
 use state::coordinate::Coord;
 use tokio::sync::{Notify, mpsc};
 
+pub(crate) use self::join::resolve_servers;
 pub use self::keys::{KeyringOperation, KeyringResponse};
 use self::member::Pool;
 use crate::Agent;
@@ -132,6 +133,11 @@ pub(crate) enum PoolEvent {
 }
 
 impl Agent {
+    /// The key that encrypts LAN gossip now, as base64.
+    pub(crate) fn gossip_key(&self) -> Option<acl::Secret> {
+        self.pool(false)?.primary_key()
+    }
+
     /// Enters the pools. Returns once their sockets are open; joining goes on behind.
     pub async fn enter_pools(&self, settings: GossipSettings) -> Result<(), String> {
         let (told, events) = mpsc::channel(EVENTS_MAX);

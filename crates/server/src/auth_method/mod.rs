@@ -14,6 +14,7 @@
 mod aws_iam;
 mod claims;
 mod identity;
+mod introduction;
 mod issuer;
 mod jwt;
 mod key;
@@ -34,6 +35,7 @@ use state::acl::{AuthMethod, BindingRule, admit};
 use state::{Error, State};
 
 pub use self::identity::Identity;
+pub use self::introduction::Introductions;
 use self::issuer::Issuers;
 use self::outside::OutboundRequests;
 

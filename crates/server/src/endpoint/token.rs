@@ -95,6 +95,16 @@ impl Endpoint for TokenDelete {
     }
 }
 
+impl Server {
+    /// Creates the token of an enrolled agent. Unlike in a request, its node name may contain capitals and dots.
+    pub async fn create_agent_token(&self, token: Token) -> Result<Token, Error> {
+        let Fresh { accessor_id, secret_id } = fresh();
+        let mut token = Token { accessor_id, secret_id, create_time: wall_clock(), ..token };
+        token.set_hash();
+        store(self, token, Origin::Request).await
+    }
+}
+
 pub(super) fn fresh() -> Fresh {
     Fresh { accessor_id: fresh_id(), secret_id: Secret::new(fresh_id()) }
 }

@@ -32,8 +32,7 @@ pub struct Dispatcher {
 impl Dispatcher {
     /// Answers one call.
     pub async fn answer(&self, name: &str, args: Bytes) -> Answered {
-        let options = msgpack::from_slice(&args).or_else(|_| fields_of(&args)?.read());
-        let options: Options = options.unwrap_or_default();
+        let options = options_of(&args);
         let method = self.methods.find(name)?;
         self.server.admit_request(method.name).map_err(|error| error.to_string())?;
         let datacenter = self.datacenter_of(method, &options);
@@ -132,10 +131,19 @@ fn may_be_asked_again(error: &Error) -> bool {
     was_not_heard(error) || matches!(error, Error::Interrupted(_))
 }
 
+/// The datacenter, the token and the read options of a call.
+pub(super) fn options_of(args: &Bytes) -> Options {
+    msgpack::from_slice(args).or_else(|_| fields_of(args)?.read()).unwrap_or_default()
+}
+
 impl Handler for Dispatcher {
     fn call(&self, method: &str, args: Bytes, _peer: SocketAddr) -> futures_util::future::BoxFuture<'static, Answered> {
         let (dispatcher, method) = (self.clone(), method.to_owned());
         Box::pin(async move { dispatcher.answer(&method, args).await })
+    }
+
+    fn enroll(&self, method: &str, args: Bytes) -> futures_util::future::BoxFuture<'static, Answered> {
+        Box::pin(self.clone().answer_enrollment(method.to_owned(), args))
     }
 
     fn raft(&self, stream: BoxedStream, peer: SocketAddr) -> futures_util::future::BoxFuture<'static, ()> {

@@ -1,0 +1,249 @@
+//! The client agent's side of enrollment: it gets the first certificate, and renews it.
+//!
+//! Always true: an agent whose certificate has expired enrolls again, without a restart.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use acl::Secret;
+use bytes::Bytes;
+use ca::{Certificate, Names, SpiffeId, Subject};
+use net::tls::enrolled::IssuedIdentity;
+use net::tls::rpc::Policy;
+use parking_lot::Mutex;
+use prost::Message as _;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use server::ca::Sign;
+use server::rpc::{AUTO_CONFIG, AUTO_ENCRYPT};
+use server::wall_clock;
+use state::ca::Roots;
+use wire::msgpack;
+
+use super::message::{Config, Grant, Request, Signed};
+use crate::ca::{current, new_request, schedule};
+use crate::pool::resolve_servers;
+use crate::tokens::Tokens;
+use crate::{Agent, Cluster, Settings};
+
+/// In the data directory. It lets an agent restart after its intro token has expired.
+const FILE: &str = "auto-config.json";
+/// The servers replace it with the real one.
+const UNKNOWN_TRUST_DOMAIN: &str = "unknown";
+/// The shortest time between two renewals.
+const RENEWAL_PAUSE: Duration = Duration::from_secs(1);
+
+/// What an agent shows to the servers.
+pub enum Credential {
+    /// `auto_encrypt`
+    AgentToken,
+    /// `auto_config`
+    IntroToken(Secret),
+    /// `auto_config`. The file is read for each attempt.
+    IntroTokenFile(PathBuf),
+}
+
+pub struct EnrollmentSettings {
+    pub agent: Settings,
+    pub credential: Credential,
+    /// Written like `retry_join`. With `auto_encrypt` their ports are those of gossip, and are ignored.
+    pub servers: Vec<String>,
+    /// The RPC port of servers that are given without one.
+    pub server_port: u16,
+    /// The DNS names and IP addresses for the certificate.
+    pub names: Names,
+    pub tls: Policy,
+    /// Receives each new certificate.
+    pub identity: IssuedIdentity,
+}
+
+/// An enrolled agent.
+pub struct Enrollment {
+    settings: EnrollmentSettings,
+    /// Replaced by each renewal.
+    grant: Mutex<Grant>,
+}
+
+impl Enrollment {
+    /// Reads the stored enrollment, or else asks the servers until one agrees.
+    pub async fn obtain(settings: EnrollmentSettings) -> Result<Self, String> {
+        let enrollment = Enrollment { settings, grant: Mutex::default() };
+        if let Some(path) = enrollment.file().filter(|path| path.exists()) {
+            let loaded = read(&path).and_then(|grant| enrollment.adopt(grant));
+            return loaded.map(|()| enrollment).map_err(|error| format!("failed to load {}: {error}", path.display()));
+        }
+        let own = &enrollment.settings.agent;
+        let token = Tokens::new(own.tokens.clone(), own.tokens_file.clone()).for_agent();
+        retry(|| enrollment.enroll(&token, None)).await;
+        Ok(enrollment)
+    }
+
+    /// The settings from the servers. With `auto_encrypt` they say only how servers are verified.
+    #[must_use]
+    pub fn config(&self) -> Config {
+        self.grant.lock().config.clone().unwrap_or_default()
+    }
+
+    /// The authorities of the servers' certificates, as PEM.
+    #[must_use]
+    pub fn authorities(&self) -> String {
+        self.grant.lock().extra_ca_certificates.join("\n")
+    }
+
+    fn certificate(&self) -> Option<Certificate> {
+        Certificate::from_pem(&self.grant.lock().certificate.as_ref()?.cert_pem).ok()
+    }
+
+    /// Renews the certificate for as long as this runs. `reload` is called if the servers have sent other settings.
+    pub async fn keep_renewed<F: Future>(&self, agent: &Agent, reload: impl Fn() -> F) {
+        let (mut roots, mut basis) = (agent.watch_roots(), Arc::<Roots>::default());
+        while let Some(leaf) = self.certificate() {
+            agent.renewal_due(&leaf, &basis, &mut roots, || ()).await;
+            basis = current(&mut roots).unwrap_or_default();
+            let before = (self.config(), self.authorities());
+            retry(|| self.renew(agent, leaf.not_after, &basis)).await;
+            if before != (self.config(), self.authorities()) {
+                reload().await;
+            }
+            tokio::time::sleep(RENEWAL_PAUSE).await;
+        }
+    }
+
+    async fn renew(&self, agent: &Agent, expiry: i64, roots: &Roots) -> Result<(), String> {
+        let (cluster, token) = (agent.cluster(), agent.with_own_tokens(|own| own.for_agent().clone()));
+        let known = if let Cluster::Remote { servers, .. } = cluster { servers.pick() } else { None };
+        if self.is_auto_encrypt() {
+            return self.enroll(&token, known).await;
+        }
+        let (request, key) = self.new_request().await?;
+        let signed = async { cluster.run(&request, &cluster.on_behalf_of(&token)?).await };
+        match signed.await {
+            Ok(leaf) => {
+                let mut grant = Grant { certificate: Some(leaf.into()), ..self.grant.lock().clone() };
+                if !roots.roots.is_empty() {
+                    grant.ca_roots = Some(roots.clone().into());
+                }
+                self.accept(grant, &key)
+            }
+            // The intro token may have expired long ago, so it is the last resort.
+            Err(error) if matches!(error, server::Error::Refused(_)) || expiry <= wall_clock().unix_seconds() => {
+                self.enroll(&token, known).await.map_err(|second| format!("{error}; {second}"))
+            }
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    /// Asks each server once, beginning with `known`.
+    async fn enroll(&self, token: &Secret, known: Option<SocketAddr>) -> Result<(), String> {
+        let (request, key) = self.new_request().await?;
+        let (port, mut errors) = (self.settings.server_port, Vec::new());
+        let mut servers = resolve_servers(&self.settings.servers, port, &mut errors).await;
+        if self.is_auto_encrypt() {
+            servers.iter_mut().for_each(|server| server.set_port(port));
+        }
+        for server in known.into_iter().chain(servers) {
+            match self.ask(server, token, &request.csr).await {
+                Ok(grant) => return self.accept(grant, &key),
+                Err(error) => errors.push(format!("{server}: {error}")),
+            }
+        }
+        Err(if errors.is_empty() {
+            "no server addresses are configured; set retry_join".to_owned()
+        } else {
+            errors.join("; ")
+        })
+    }
+
+    async fn ask(&self, server: SocketAddr, token: &Secret, csr: &str) -> Result<Grant, String> {
+        let Settings { datacenter, node_name, .. } = &self.settings.agent;
+        let jwt = match &self.settings.credential {
+            Credential::AgentToken => {
+                let args = serde_json::json!({"Datacenter": datacenter, "Token": token.expose(), "CSR": csr});
+                return self.call::<Signed>(server, AUTO_ENCRYPT, args).await.map(Grant::from);
+            }
+            Credential::IntroToken(token) => token.expose().to_owned(),
+            Credential::IntroTokenFile(path) => tokio::fs::read_to_string(path).await.map_err(|error| {
+                format!("Failed to read intro token from {}: {}", path.display(), go::reason(&error))
+            })?,
+        };
+        let request = Request {
+            datacenter: datacenter.clone(),
+            node: node_name.clone(),
+            jwt: jwt.trim().to_owned(),
+            csr: csr.to_owned(),
+            ..Request::default()
+        };
+        let answer: Bytes = self.call(server, AUTO_CONFIG, Bytes::from(request.encode_to_vec())).await?;
+        Grant::decode(answer).map_err(|error| error.to_string())
+    }
+
+    async fn call<A: DeserializeOwned>(
+        &self,
+        server: SocketAddr,
+        method: &str,
+        args: impl Serialize,
+    ) -> Result<A, String> {
+        let args = msgpack::to_vec(&args).map_err(|error| error.to_string())?;
+        let answer = net::rpc::enroll(server, &self.settings.tls, method, &args).await;
+        msgpack::from_slice(&answer.map_err(|error| format!("{method} RPC failed: {error}"))?)
+            .map_err(|error| error.to_string())
+    }
+
+    async fn new_request(&self) -> Result<(Sign, Secret), String> {
+        let own = &self.settings.agent;
+        let known = self.grant.lock().ca_roots.as_ref().map(|roots| roots.trust_domain.clone());
+        let subject = Subject::Agent { datacenter: own.datacenter.clone(), node: own.node_name.clone() };
+        let id = SpiffeId::new(known.as_deref().unwrap_or(UNKNOWN_TRUST_DOMAIN), subject);
+        let names = Names { uris: vec![id.to_string()], ..self.settings.names.clone() };
+        new_request(&names).await.map_err(|error| error.to_string())
+    }
+
+    /// Uses and stores a new certificate.
+    fn accept(&self, mut grant: Grant, key: &Secret) -> Result<(), String> {
+        if let Some(leaf) = &mut grant.certificate {
+            key.expose().clone_into(&mut leaf.private_key_pem);
+        }
+        let json = serde_json::to_vec_pretty(&grant).map_err(|error| error.to_string())?;
+        self.adopt(grant)?;
+        tracing::info!(target: "agent.auto_config", "received a TLS certificate from the servers");
+        // A full disk must not keep the agent from using the certificate.
+        if let Some(Err(error)) = self.file().map(|path| crate::persist::write_private(&path, &json)) {
+            tracing::error!(target: "agent.auto_config", %error, "failed to write {FILE}");
+        }
+        Ok(())
+    }
+
+    fn adopt(&self, grant: Grant) -> Result<(), String> {
+        let leaf = grant.certificate.as_ref().ok_or("there is no certificate; the servers need connect.enabled")?;
+        Certificate::from_pem(&leaf.cert_pem).map_err(|error| error.to_string())?;
+        self.settings.identity.set(&leaf.cert_pem, &leaf.private_key_pem).map_err(|error| error.to_string())?;
+        *self.grant.lock() = grant;
+        Ok(())
+    }
+
+    fn is_auto_encrypt(&self) -> bool {
+        matches!(self.settings.credential, Credential::AgentToken)
+    }
+
+    fn file(&self) -> Option<PathBuf> {
+        self.settings.agent.data_dir.as_ref().filter(|_| !self.is_auto_encrypt()).map(|dir| dir.join(FILE))
+    }
+}
+
+fn read(path: &Path) -> Result<Grant, String> {
+    let json = std::fs::read(path).map_err(|error| go::reason(&error).to_string())?;
+    // The parser's message could quote a secret.
+    serde_json::from_slice(&json).map_err(|error| format!("invalid contents in line {}", error.line()))
+}
+
+/// Repeats an attempt until it succeeds. The agent cannot work without a certificate, so this never gives up.
+async fn retry<F: Future<Output = Result<(), String>>>(attempt: impl Fn() -> F) {
+    let mut failures = 0;
+    while let Err(error) = Box::pin(attempt()).await {
+        tracing::error!(target: "agent.auto_config", error, "failed to get a TLS certificate, will retry");
+        failures += 1;
+        tokio::time::sleep(schedule::retry(failures, rand::random())).await;
+    }
+}
