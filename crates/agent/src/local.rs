@@ -508,9 +508,14 @@ fn same_service(local: &mut LocalService, theirs: &NodeService) -> bool {
         .filter(|(name, _)| name.starts_with("consul-"))
         .map(|(name, address)| (name.clone(), address.clone()))
         .collect();
-    if !reserved.is_empty() {
+    let is_gateway = theirs.kind == "terminating-gateway";
+    if is_gateway || !reserved.is_empty() {
         let ours = Arc::make_mut(&mut local.service);
-        ours.tagged_addresses.get_or_insert_with(BTreeMap::new).extend(reserved);
+        let mut addresses = ours.tagged_addresses.take().unwrap_or_default();
+        // They also remove the address of a service that is no longer linked to a gateway.
+        addresses.retain(|name, _| !(is_gateway && name.starts_with(state::virtual_ip::GATEWAY_TAG_PREFIX)));
+        addresses.extend(reserved);
+        ours.tagged_addresses = Some(addresses).filter(|addresses| !addresses.is_empty());
     }
     let ours = &local.service;
     ours.same_content(theirs)

@@ -10,11 +10,13 @@ pub mod cli;
 pub mod config_entry;
 pub mod coordinate;
 pub mod debug;
+pub mod discovery_chain;
 pub mod event;
 pub mod exec;
 pub mod feature_gate;
 pub mod health;
 pub mod http;
+pub mod intention;
 pub mod kv;
 pub mod lock;
 pub mod operator;
@@ -25,6 +27,7 @@ pub mod snapshot;
 pub mod status;
 pub mod txn;
 pub mod ui;
+pub mod virtual_ip;
 pub mod watch;
 
 use std::pin::Pin;
@@ -79,9 +82,11 @@ pub fn routes() -> Vec<Route> {
         config_entry::http::routes(),
         coordinate::http::routes(),
         debug::http::routes(),
+        discovery_chain::http::routes(),
         event::http::routes(),
         feature_gate::http::routes(),
         health::http::routes(),
+        intention::http::routes(),
         kv::http::routes(),
         operator::http::routes(),
         prepared_query::http::routes(),
@@ -89,6 +94,7 @@ pub fn routes() -> Vec<Route> {
         snapshot::http::routes(),
         status::http::routes(),
         txn::http::routes(),
+        virtual_ip::http::routes(),
     ];
     routes.into_iter().flatten().collect()
 }

@@ -16,7 +16,6 @@ const NO_EFFECT: &[&str] = &[
     "auto_encrypt",
     "cloud",
     "connect",
-    "default_intention_policy",
     "experiments",
     "federation_state_anti_entropy_sync_interval",
     "peering",

@@ -103,6 +103,8 @@ pub(crate) enum Lookup<'a> {
     },
     Virtual {
         service: &'a str,
+        /// Empty for this cluster.
+        peer: &'a str,
     },
     Node {
         node: &'a str,
@@ -134,7 +136,12 @@ pub(crate) fn parse(labels: &Labels, srv: bool) -> Option<Lookup<'_>> {
         }
         "connect" => Some(Lookup::Connect { service: labels.at(last), place: place(labels, suffix)? }),
         "ingress" => Some(Lookup::Ingress { service: labels.at(last), place: place(labels, suffix)? }),
-        "virtual" => place(labels, suffix).map(|_| Lookup::Virtual { service: labels.at(last) }),
+        "virtual" => {
+            // Each datacenter has its own addresses, so a single label after `virtual` names a peer.
+            let Place { datacenter, peer, .. } = place(labels, suffix)?;
+            let peer = peer.or(datacenter.filter(|_| labels.len() - suffix == 1));
+            Some(Lookup::Virtual { service: labels.at(last), peer: peer.unwrap_or_default() })
+        }
         "node" => Some(Lookup::Node { node: labels.joined(0..parts), place: place(labels, suffix)? }),
         "query" => {
             let datacenter = match labels.len() - suffix {
@@ -275,7 +282,7 @@ mod tests {
         check("web.connect", false, Some(Lookup::Connect { service: "web", place: HERE }));
         check("x.web.connect.dc1", false, Some(Lookup::Connect { service: "web", place: DC }));
         check("web.ingress", false, Some(Lookup::Ingress { service: "web", place: HERE }));
-        check("web.virtual.any", false, Some(Lookup::Virtual { service: "web" }));
+        check("web.virtual.any", false, Some(Lookup::Virtual { service: "web", peer: "any" }));
         check("n.node", false, node("n", HERE));
         check("a.b.node.dc1", false, node("a.b", DC));
         check("q.query", false, query("q", None));

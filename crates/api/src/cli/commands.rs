@@ -21,6 +21,8 @@ const TABLE: &[&[Command]] = &[
     crate::exec::cli::COMMANDS,
     crate::feature_gate::cli::COMMANDS,
     crate::health::cli::COMMANDS,
+    crate::intention::cli::COMMANDS,
+    crate::intention::expose::COMMANDS,
     crate::kv::cli::COMMANDS,
     crate::lock::cli::COMMANDS,
     crate::operator::cli::COMMANDS,
@@ -29,7 +31,7 @@ const TABLE: &[&[Command]] = &[
 ];
 
 /// Commands of the reference that are not supported yet.
-const UNSUPPORTED: &[&str] = &["intention", "peering", "resource", "troubleshoot"];
+const UNSUPPORTED: &[&str] = &["peering", "resource", "troubleshoot"];
 
 /// Whether this is an unsupported command of the reference, rather than a typing mistake.
 pub fn is_unsupported(path: &str) -> bool {
@@ -57,4 +59,9 @@ pub fn flag_error_echo(path: &str, error: &str) -> Option<String> {
         }
         _ => None,
     }
+}
+
+/// The exit code after a flag error. For `intention check`, 1 would mean that the connection is denied.
+pub fn flag_error_code(path: &str) -> i32 {
+    if matches!(path, "intention check" | "intention match") { 2 } else { 1 }
 }

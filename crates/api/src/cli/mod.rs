@@ -446,7 +446,7 @@ fn run_command(
             if let Some(echo) = commands::flag_error_echo(command.path, &error) {
                 io.complain(echo);
             }
-            return 1;
+            return commands::flag_error_code(command.path);
         }
     };
     let octets = given[given.len() - parsed.arguments.len()..].iter();

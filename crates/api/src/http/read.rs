@@ -136,7 +136,15 @@ pub fn set_meta(headers: &mut HeaderMap, meta: &QueryMeta, effective: bool) {
 
 /// Routes whose answers say in which mode they were read.
 fn shows_mode(path: &str) -> bool {
-    ["/v1/catalog/", "/v1/health/", "/v1/query", "/v1/operator/usage"].iter().any(|prefix| path.starts_with(prefix))
+    let prefixes = [
+        "/v1/catalog/",
+        "/v1/connect/intentions/match",
+        "/v1/discovery-chain/",
+        "/v1/health/",
+        "/v1/query",
+        "/v1/operator/usage",
+    ];
+    prefixes.iter().any(|prefix| path.starts_with(prefix))
 }
 
 /// Routes that tell of the leader even when the read failed.
@@ -151,6 +159,8 @@ const TELLING: &[&str] = &[
     "/v1/acl/token",
     "/v1/catalog/",
     "/v1/coordinate/node",
+    "/v1/connect/intentions/match",
+    "/v1/discovery-chain/",
     "/v1/health/checks/",
     "/v1/health/node/",
     "/v1/health/state/",
@@ -178,6 +188,8 @@ const CACHED: &[&str] = &[
     "/v1/catalog/connect/",
     "/v1/catalog/service/",
     "/v1/catalog/services",
+    "/v1/connect/intentions/match",
+    "/v1/discovery-chain/",
     "/v1/health/connect/",
     "/v1/health/ingress/",
     "/v1/health/service/",

@@ -121,8 +121,8 @@ fn what_is_not_built_is_not_called_invalid() {
         let text = agent.put_json("/v1/config", &entry).send().text();
         assert!(text.contains("not supported yet") && !text.contains("nvalid"), "{text}");
     }
-    let intention = run(&["intention", "list"]);
-    assert!(!intention.status.success() && said(&intention).contains("not supported yet"), "{intention:?}");
+    let peering = run(&["peering", "list"]);
+    assert!(!peering.status.success() && said(&peering).contains("not supported yet"), "{peering:?}");
 }
 
 #[test]

@@ -8,6 +8,7 @@ use domain::base::iana::Rtype;
 use rand::Rng;
 use state::Error;
 use state::catalog::{CatalogNodeServices, Node, NodeQuery};
+use state::virtual_ip::VirtualIpGet;
 
 use super::address::{self, ip};
 use super::service::{by_tag, ingress, mesh};
@@ -29,8 +30,7 @@ impl<R: Rng> Answerer<'_, R> {
             Lookup::Service { service, tag, place } => self.service(asked, place, by_tag(service, tag, place), found),
             Lookup::Connect { service, place } => self.service(asked, place, mesh(service), found),
             Lookup::Ingress { service, place } => self.service(asked, place, ingress(service), found),
-            // Nothing has a virtual address here. Compat: no error, and no SOA record either.
-            Lookup::Virtual { .. } => Ok(()),
+            Lookup::Virtual { service, peer } => self.virtual_ip(asked, service, peer, found),
             Lookup::Node { node, place } => self.node(asked, node, place, found),
             Lookup::Address(ip) => {
                 self.encoded_address(asked, &labels, ip, found);
@@ -95,6 +95,15 @@ impl<R: Rng> Answerer<'_, R> {
         let mut records = vec![Record { owner: owner.clone(), ttl_s, content: Content::Cname(target.clone()) }];
         records.append(&mut self.follow(&target, depth));
         records
+    }
+
+    /// Compat: a service without a virtual IP gets an empty answer, without an error or an SOA record.
+    fn virtual_ip(&self, asked: Asked<'_>, service: &str, peer: &str, found: &mut Found) -> Result<(), Miss> {
+        let query = VirtualIpGet { service_name: service.into(), peer_name: peer.into() };
+        let Question { name, rtype, .. } = asked.question;
+        let address = self.context.ask(&query).map_err(miss)?.answer.map(IpAddr::V4).filter(|ip| wants(*rtype, *ip));
+        found.answer.extend(address.map(|ip| Record::address(name.clone(), self.settings().node_ttl_s, ip)));
+        Ok(())
     }
 
     /// An address that the name itself spells out.

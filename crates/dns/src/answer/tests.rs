@@ -304,7 +304,6 @@ fn what_is_not_there_has_no_name() {
     ask.check("foo.ALT.test A", &[NOTHING, ALT_SOA]);
     // The reference gives the SOA record of its main domain here, which is not about the name.
     ask.check("alt.test A", &[NOTHING, ALT_SOA]);
-    // Virtual addresses are not given out; this is what the reference says of services that have none.
     ask.check("nope.virtual.consul A", &[FOUND]);
     ask.check("_._tcp.service.consul SRV", &["SERVFAIL aa rd"]);
 }

@@ -1,6 +1,6 @@
 //! The methods that the reference's client agents call over gRPC on the RPC port: the server's side and the client's.
 //!
-//! Not here: peering, whose methods are not built.
+//! Not here: managing peers, which is not supported.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -12,20 +12,22 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use net::grpc::{Code, Messages, Reply, Replying, Service, Status, call, serve, unknown};
 use net::rpc::BoxedStream;
 use prost::Message;
-use state::Query as _;
 use state::config_entry::ConfigEntryResolvedExports;
+use state::peering::TrustBundles;
+use state::{Query as _, Seen};
 use wire::duration::GoDuration;
 use wire::msgpack;
 
 use super::commands::{refusal, with_token};
 use super::envelope::{Meta, Options};
 use super::{Dispatcher, Fields, RpcClient};
-use crate::Error;
 use crate::endpoint::{Endpoint, TransferLeader};
 use crate::streaming::{self, SUBSCRIBE};
+use crate::{Error, ReadMode, ReadOptions};
 
 const TRANSFER_LEADER: &str = "/hashicorp.consul.internal.operator.OperatorService/TransferLeader";
 const EXPORTED_SERVICES: &str = "/hashicorp.consul.internal.configentry.ConfigEntryService/GetResolvedExportedServices";
+const TRUST_BUNDLES: &str = "/hashicorp.consul.internal.peering.PeeringService/TrustBundleListByService";
 /// The gRPC services on this port, to tell an unknown method from an unknown service.
 const SERVICES: &[&str] =
     &["hashicorp.consul.internal.configentry.ConfigEntryService", "hashicorp.consul.internal.operator.OperatorService"];
@@ -64,6 +66,12 @@ struct ExportedService {
 struct Consumers {
     #[prost(string, repeated, tag = "1")]
     peers: Vec<String>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct TrustBundlesRequest {
+    #[prost(string, tag = "1")]
+    service_name: String,
 }
 
 fn internal(error: impl ToString) -> Status {
@@ -108,6 +116,17 @@ impl Dispatcher {
         Ok(TransferLeaderResponse { success: true }.encode_to_vec().into())
     }
 
+    /// Any server answers, because the list is the same on all of them: empty.
+    async fn trust_bundles(self, options: Options, message: Bytes) -> Result<Reply, Status> {
+        let TrustBundlesRequest { service_name } = TrustBundlesRequest::decode(message).map_err(internal)?;
+        let failed = |error: Error| Status::new(Code::Unknown, error.to_string());
+        self.server.learn(&options.token).await;
+        let may = self.server.authorizer(options.token.expose()).map_err(failed)?;
+        let options = ReadOptions { mode: ReadMode::Stale, ..options.read_options() };
+        let read = self.server.read(&TrustBundles { service_name }, &options, &may, &mut Seen::default()).await;
+        Ok(Reply { metadata: facts(&read.map_err(failed)?.0.meta.into()), ..Reply::from(Ok(Bytes::new())) })
+    }
+
     async fn exported_services(self, options: Options) -> Result<Reply, Status> {
         let args = msgpack::to_vec(&options).map_err(internal)?;
         let body = self.answer(ConfigEntryResolvedExports::METHOD, args.into()).await;
@@ -136,6 +155,9 @@ impl Service for Dispatcher {
                 Box::pin(async { messages.into() })
             }
             TRANSFER_LEADER => Box::pin(async { dispatcher.transfer_leader(options.token, message).await.into() }),
+            TRUST_BUNDLES => Box::pin(async {
+                dispatcher.trust_bundles(options, message).await.unwrap_or_else(|status| Err(status).into())
+            }),
             EXPORTED_SERVICES => Box::pin(async {
                 dispatcher.exported_services(options).await.unwrap_or_else(|status| Err(status).into())
             }),

@@ -1,0 +1,57 @@
+//! `/v1/discovery-chain`.
+
+use http::Method;
+use serde::Serialize;
+use state::discovery_chain::{Chain, DiscoveryChainGet, Overrides};
+use wire::json::{Mode, Value};
+
+use crate::Api;
+use crate::http::{
+    Answered, Asker, Failure, Guard, Reply, Request, Route, decode, elsewhere, read_options, serve_query,
+};
+
+const PATH: &str = "/v1/discovery-chain/";
+
+/// The routes of this concept.
+#[must_use]
+pub fn routes() -> Vec<Route> {
+    vec![Route {
+        pattern: PATH,
+        methods: &["GET", "POST"],
+        guard: Guard::Executed,
+        handler: |api, req, asker| Box::pin(read(api, req, asker)),
+    }]
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Response {
+    chain: Chain,
+}
+
+/// A POST is a read, too. Its body has the overrides.
+async fn read(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+    let options = read_options(api, req)?;
+    if req.rest(PATH).is_empty() {
+        return Err(Failure::bad_request("Missing chain name"));
+    }
+    let overrides =
+        if req.method == Method::POST { overrides(&decode::whole(req).await?)? } else { Overrides::default() };
+    // The server names in a chain contain the trust domain, which comes from the CA.
+    if let Some(server) = asker.cluster(api).server() {
+        server.await_ca().await?;
+    }
+    let datacenter = req.filled("compile-dc").or_else(|| elsewhere(api, req)).unwrap_or(&api.settings.datacenter);
+    let query = DiscoveryChainGet::new(req.rest(PATH), datacenter, overrides);
+    serve_query(api, req, asker, &options, &query, None, |chain| Ok(Answered::json(&Response { chain }))).await
+}
+
+fn overrides(body: &[u8]) -> Result<Overrides, Failure> {
+    let refused = |reason: String| Failure::bad_request(format!("Request decoding failed: {reason}"));
+    let document = Value::parse(body, Mode::Decoder).map_err(|error| refused(error.to_string()))?;
+    let (overrides, _unknown_keys) = wire::weak::decode::<Overrides>(&wire::weak::tree(&document)).map_err(refused)?;
+    if !matches!(&*overrides.mesh_gateway.mode, "" | "none" | "local" | "remote") {
+        return Err(Failure::bad_request("Invalid OverrideMeshGateway.Mode parameter"));
+    }
+    Ok(overrides)
+}

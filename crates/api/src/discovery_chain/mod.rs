@@ -1,0 +1,2 @@
+//! Discovery chains.
+pub mod http;

@@ -1,0 +1,175 @@
+//! `/v1/connect/intentions`.
+//!
+//! Compat: errors in parameters have status 500.
+
+use std::collections::BTreeMap;
+
+use http::{Method, StatusCode};
+use state::intention::{
+    Connection, Decision, Intention, IntentionApply, IntentionCheck, IntentionGet, IntentionList, IntentionMatch,
+    MatchEntry, MatchSide, NOT_FOUND, Op, intention_shape, is_default_tenant,
+};
+
+use super::authorize::authorize;
+use super::name::{ServiceName, intention_for};
+use crate::Api;
+use crate::http::{
+    Answered, Asker, Failure, Filtering, Guard, Handler, Reply, Request, Route, answer_key, decode, read_options,
+    serve_query,
+};
+
+pub(super) const ALL: &str = "/v1/connect/intentions";
+pub(super) const BY_ID: &str = "/v1/connect/intentions/";
+pub(super) const EXACT: &str = "/v1/connect/intentions/exact";
+pub(super) const MATCH: &str = "/v1/connect/intentions/match";
+pub(super) const CHECK: &str = "/v1/connect/intentions/check";
+
+/// The routes of this concept.
+#[must_use]
+pub fn routes() -> Vec<Route> {
+    let route = |pattern, methods: &'static [&str], handler: Handler| Route {
+        pattern,
+        methods,
+        guard: Guard::Executed,
+        handler,
+    };
+    vec![
+        route(ALL, &["GET", "POST"], |api, req, asker| match req.method {
+            Method::POST => Box::pin(create(api, req, asker)),
+            _ => Box::pin(list(api, req, asker)),
+        }),
+        route(BY_ID, &["GET", "PUT", "DELETE"], |api, req, asker| Box::pin(by_id(api, req, asker))),
+        route(EXACT, &["GET", "PUT", "DELETE"], |api, req, asker| Box::pin(by_names(api, req, asker))),
+        route(MATCH, &["GET"], |api, req, asker| Box::pin(matches(api, req, asker))),
+        route(CHECK, &["GET"], |api, req, asker| Box::pin(check(api, req, asker))),
+        Route {
+            pattern: "/v1/agent/connect/authorize",
+            methods: &["POST"],
+            guard: Guard::Handler("service:write on the target"),
+            handler: |api, req, asker| Box::pin(authorize(api, req, asker)),
+        },
+    ]
+}
+
+async fn list(api: &Api, req: &Request, asker: &Asker) -> Result<Reply, Failure> {
+    let (options, filtering) = (read_options(api, req)?, Filtering::of(req, intention_shape())?);
+    serve_query(api, req, asker, &options, &IntentionList {}, answer_key(req, ALL).as_deref(), |mut intentions| {
+        filtering.retain(&mut intentions);
+        Ok(Answered::json(&intentions))
+    })
+    .await
+}
+
+async fn create(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+    let intention: Intention = decode::strict(&decode::whole(req).await?)
+        .map_err(|error| Failure::internal(format!("Failed to decode request body: {error}")))?;
+    for (field, namespace) in [("SourceNS", &intention.source_ns), ("DestinationNS", &intention.destination_ns)] {
+        if !is_default_tenant(namespace) {
+            let text = format!("Invalid {field}({namespace}): Namespaces is a Consul Enterprise feature");
+            return Err(Failure::bad_request(text));
+        }
+    }
+    write(api, asker, Op::Create, intention).await
+}
+
+async fn by_id(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+    let id = req.rest(BY_ID).to_owned();
+    match req.method {
+        Method::PUT => write(api, asker, Op::Update, Intention { id, ..body(req).await? }).await,
+        Method::DELETE => write(api, asker, Op::Delete, Intention { id, ..Intention::default() }).await,
+        _ => get(api, req, asker, IntentionGet { id, exact: None }).await,
+    }
+}
+
+async fn by_names(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+    let names = connection(req, req.method == Method::GET)?;
+    match req.method {
+        Method::PUT => write(api, asker, Op::Upsert, intention_for(names, body(req).await?)).await,
+        Method::DELETE => write(api, asker, Op::Delete, intention_for(names, Intention::default())).await,
+        _ => get(api, req, asker, IntentionGet { id: String::new(), exact: Some(names) }).await,
+    }
+}
+
+async fn body(req: &mut Request) -> Result<Intention, Failure> {
+    decode::strict(&decode::whole(req).await?)
+        .map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))
+}
+
+async fn write(api: &Api, asker: &Asker, op: Op, intention: Intention) -> Result<Reply, Failure> {
+    let returns_id = matches!(op, Op::Create | Op::Update);
+    for (side, partition) in
+        [("destination", &intention.destination_partition), ("source", &intention.source_partition)]
+    {
+        if returns_id && !is_default_tenant(partition) {
+            return Err(Failure::bad_request(format!("Cannot specify a {side} partition with this endpoint")));
+        }
+    }
+    let id = asker.cluster(api).run(&IntentionApply { op, intention }, &asker.may).await?;
+    Ok(if returns_id { Reply::json(&BTreeMap::from([("ID", id)])) } else { Reply::json(&true) })
+}
+
+async fn get(api: &Api, req: &Request, asker: &Asker, query: IntentionGet) -> Result<Reply, Failure> {
+    let options = read_options(api, req)?;
+    let reply = serve_query(api, req, asker, &options, &query, None, |intention| Ok(Answered::json(&intention))).await;
+    // RPC carries only the text of an error.
+    reply.map_err(|failure| match &failure.text {
+        text if text.ends_with(NOT_FOUND) => Failure { status: StatusCode::NOT_FOUND, ..failure },
+        text if text.contains("index error") => Failure { status: StatusCode::BAD_REQUEST, ..failure },
+        _ => failure,
+    })
+}
+
+async fn matches(api: &Api, req: &Request, asker: &Asker) -> Result<Reply, Failure> {
+    let options = read_options(api, req)?;
+    let side = match required(req, "by")? {
+        "source" => MatchSide::Source,
+        "destination" => MatchSide::Destination,
+        _ => return Err(Failure::internal("'by' parameter must be one of 'source' or 'destination'")),
+    };
+    let mut entries = Vec::new();
+    for text in req.params("name") {
+        let ServiceName { partition, namespace, name, .. } = parsed("name", text, false)?;
+        entries.push(MatchEntry { partition: partition.into(), namespace: namespace.into(), name: name.into() });
+    }
+    if entries.is_empty() {
+        return Err(not_set("name"));
+    }
+    serve_query(api, req, asker, &options, &IntentionMatch::new(side, entries), None, |lists| {
+        // Compat: `null` for a name without intentions.
+        let lists = lists.iter().map(|list| Some(list).filter(|list| !list.is_empty()));
+        Ok(Answered::json(&req.params("name").zip(lists).collect::<BTreeMap<_, _>>()))
+    })
+    .await
+}
+
+/// With `?explain`, the response also names the intention that decided.
+async fn check(api: &Api, req: &Request, asker: &Asker) -> Result<Reply, Failure> {
+    let options = server::ReadOptions { min_index: state::Index(0), ..read_options(api, req)?.read };
+    let mut check = connection(req, false)?;
+    if let Some(source_type) = req.param("source-type") {
+        check.source_type = source_type.into();
+    }
+    let decision = asker.cluster(api).read(&IntentionCheck { check }, &options, &asker.may).await?.answer;
+    let plain = Decision { allowed: decision.allowed, ..Decision::default() };
+    Ok(Reply::json(if req.has("explain") { &decision } else { &plain }))
+}
+
+/// `?source` and `?destination`.
+fn connection(req: &Request, allows_peer: bool) -> Result<Connection, Failure> {
+    let (source, destination) = (required(req, "source")?, required(req, "destination")?);
+    Ok(parsed("source", source, allows_peer)?.connection_to(parsed("destination", destination, false)?))
+}
+
+fn parsed<'a>(parameter: &str, text: &'a str, allows_peer: bool) -> Result<ServiceName<'a>, Failure> {
+    let name = if allows_peer { ServiceName::any(text) } else { ServiceName::local(text) };
+    name.map_err(|error| Failure::internal(format!("{parameter} {} is invalid: {error}", go::quote(text))))
+}
+
+/// A parameter that must be given exactly once.
+fn required<'a>(req: &'a Request, name: &'a str) -> Result<&'a str, Failure> {
+    req.filled(name).filter(|_| req.params(name).count() == 1).ok_or_else(|| not_set(name))
+}
+
+fn not_set(name: &str) -> Failure {
+    Failure::internal(format!("required query parameter '{name}' not set"))
+}

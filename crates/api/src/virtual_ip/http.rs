@@ -1,0 +1,23 @@
+//! `/v1/internal/service-virtual-ip`.
+
+use state::virtual_ip::AssignManualIps;
+
+use crate::Api;
+use crate::http::{Asker, Failure, Guard, Reply, Request, Route, decode};
+
+/// The routes of this concept.
+#[must_use]
+pub fn routes() -> Vec<Route> {
+    vec![Route {
+        pattern: "/v1/internal/service-virtual-ip",
+        methods: &["PUT"],
+        guard: Guard::Executed,
+        handler: |api, req, asker| Box::pin(assign(api, req, asker)),
+    }]
+}
+
+async fn assign(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+    let request: AssignManualIps = decode::strict(&decode::whole(req).await?)
+        .map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))?;
+    Ok(Reply::json(&asker.cluster(api).run(&request, &asker.may).await?))
+}

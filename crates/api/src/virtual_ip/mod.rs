@@ -1,0 +1,2 @@
+//! Virtual IPs.
+pub mod http;
