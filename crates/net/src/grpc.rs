@@ -24,9 +24,11 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::{Body, Frame, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use metrics::{counter, gauge};
 use tokio_util::sync::CancellationToken;
 
 pub use self::requests::Requests;
+use crate::meter::Active;
 use crate::rpc::BoxedStream;
 
 /// The longest message that a call may bring.
@@ -135,7 +137,7 @@ pub fn unknown(path: &str, services: &[&str]) -> Status {
 
 /// Answers the calls of one connection until it ends; `calls_max` of them at a time.
 pub async fn serve(stream: BoxedStream, service: Arc<dyn Service>, calls_max: usize) -> Result<(), String> {
-    serve_calls(stream, calls_max, KeepAlive::DEFAULT, move |head, body| {
+    serve_calls(stream, "internal", calls_max, KeepAlive::DEFAULT, move |head, body| {
         let service = Arc::clone(&service);
         Box::pin(async move {
             match read(body).await {
@@ -149,16 +151,23 @@ pub async fn serve(stream: BoxedStream, service: Arc<dyn Service>, calls_max: us
 
 async fn serve_calls(
     stream: BoxedStream,
+    server_type: &'static str,
     calls_max: usize,
     keep_alive: KeepAlive,
     call: impl Fn(Parts, Incoming) -> Replying,
 ) -> Result<(), String> {
     let running = CancellationToken::new();
     let _end = running.clone().drop_guard();
+    let labels = [("server_type", server_type)];
+    counter!("consul.grpc.server.connection.count", &labels).increment(1);
+    let _open = Active::new(gauge!("consul.grpc.server.connections", &labels));
     let answer = service_fn(move |request: Request<Incoming>| {
         let (head, body) = request.into_parts();
+        counter!("consul.grpc.server.request.count", &labels).increment(1);
+        counter!("consul.grpc.server.stream.count", &labels).increment(1);
+        let open = Active::new(gauge!("consul.grpc.server.streams", &labels));
         let replying = call(head, body);
-        async move { Ok::<_, Infallible>(response(replying.await)) }
+        async move { Ok::<_, Infallible>(response(replying.await, open)) }
     });
     let mut http = hyper::server::conn::http2::Builder::new(Spawned(running));
     http.timer(TokioTimer::new())
@@ -183,8 +192,8 @@ where
     }
 }
 
-fn response(reply: Reply) -> Response<Answer> {
-    let mut response = Response::new(Answer { messages: reply.messages, over: false });
+fn response(reply: Reply, open: Active) -> Response<Answer> {
+    let mut response = Response::new(Answer { messages: reply.messages, over: false, _open: open });
     *response.headers_mut() = reply.metadata;
     response.headers_mut().insert(http::header::CONTENT_TYPE, GRPC);
     response
@@ -245,6 +254,7 @@ fn unframed(body: Bytes) -> Result<Bytes, Status> {
 struct Answer {
     messages: Messages,
     over: bool,
+    _open: Active,
 }
 
 impl Body for Answer {

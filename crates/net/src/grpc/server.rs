@@ -110,7 +110,7 @@ impl Server {
     async fn serve_connection(self: Arc<Self>, stream: BoxedStream, tls: Option<Acceptor>) -> Result<(), String> {
         let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake(stream, tls)).await;
         let stream = stream.map_err(|_| "handshake timed out")?.map_err(|error| error.to_string())?;
-        serve_calls(stream, CALLS_MAX, self.keep_alive, move |head, body| {
+        serve_calls(stream, "external", CALLS_MAX, self.keep_alive, move |head, body| {
             Box::pin(std::future::ready((self.methods)(head.uri.path(), &head.headers, Requests::new(body))))
         })
         .await
