@@ -4,6 +4,7 @@
 //! show as `hidden`. Settings that Curule does not have are absent, or have the reference's default.
 
 mod definitions;
+mod sections;
 mod straight;
 
 use std::net::SocketAddr;
@@ -16,13 +17,13 @@ use crate::runtime::{Listen, RecursorStrategy, Runtime};
 /// What Go's `rate.Inf` looks like in JSON.
 const NO_LIMIT: f64 = f64::MAX;
 
-/// The whole map, except version, node ID and build date, which the caller adds.
+/// The whole map, except version, node ID, build date and bootstrap config entries, which the caller adds.
 pub fn debug_config(runtime: &Runtime) -> Map<String, Value> {
     let mut map = Map::new();
     for (name, value) in straight::shown(runtime) {
         put(&mut map, name, value);
     }
-    for (name, value) in resolved(runtime) {
+    for (name, value) in resolved(runtime).into_iter().chain(sections::shown(runtime)) {
         put(&mut map, name, value);
     }
     for section in ["GRPC", "HTTPS", "InternalRPC"] {
@@ -34,16 +35,21 @@ pub fn debug_config(runtime: &Runtime) -> Map<String, Value> {
 /// A value is hidden if its name contains one of these.
 const SECRET_NAMES: &[&str] = &["key", "token", "secret", "passw", "credential", "authorization", "cookie"];
 
+fn is_secret_name(name: &str) -> bool {
+    let name = name.to_lowercase();
+    SECRET_NAMES.iter().any(|part| name.contains(part))
+}
+
 /// Hides secrets in free-form maps: all texts whose names suggest one.
-fn without_secrets(value: Value) -> Value {
+#[must_use]
+pub fn without_secrets(value: Value) -> Value {
     fn hide(is_secret: bool, value: &mut Value) {
         match value {
             Value::String(text) if is_secret && !text.is_empty() => "hidden".clone_into(text),
             Value::Array(values) => values.iter_mut().for_each(|value| hide(is_secret, value)),
             Value::Object(members) => {
                 for (name, value) in members {
-                    let name = name.to_lowercase();
-                    hide(is_secret || SECRET_NAMES.iter().any(|part| name.contains(part)), value);
+                    hide(is_secret || is_secret_name(name), value);
                 }
             }
             _ => {}
@@ -99,8 +105,8 @@ fn resolved(runtime: &Runtime) -> Vec<(&'static str, Value)> {
         RecursorStrategy::Sequential => "sequential",
         RecursorStrategy::Random => "random",
     };
+    let is_on = |path| runtime.merged.bool(path) == Some(true);
     let soa = &runtime.dns.soa;
-    let locality = runtime.locality.as_ref();
     let segment_mb = runtime.merged.integer("raft_logstore.wal.segment_size_mb").unwrap_or(0);
     vec![
         ("ACLResolverSettings.Datacenter", json!(runtime.datacenter)),
@@ -122,9 +128,7 @@ fn resolved(runtime: &Runtime) -> Vec<(&'static str, Value)> {
         ("Cache.Logger", Value::Null),
         ("Checks", runtime.check_definitions.iter().map(definitions::check).collect()),
         ("ClientAddrs", json!(addresses.client)),
-        ("ConfigEntryBootstrap", without_secrets(json!(runtime.merged.root.frees("config_entries.bootstrap")))),
-        // Not shown, since it can hold keys.
-        ("ConnectCAConfig", json!({})),
+        ("ConnectEnabled", json!(runtime.connect_enabled())),
         ("ConnectSidecarMaxPort", json!(ports.sidecar_max)),
         ("ConnectSidecarMinPort", json!(ports.sidecar_min)),
         ("ConsulRaftElectionTimeout", duration(runtime.raft.election_timeout)),
@@ -154,10 +158,6 @@ fn resolved(runtime: &Runtime) -> Vec<(&'static str, Value)> {
         ("HTTPUseCache", json!(runtime.http.use_cache)),
         ("LeaveOnTerm", json!(runtime.leave_on_terminate)),
         ("LocalProxyConfigResyncInterval", json!("30s")),
-        (
-            "Locality",
-            locality.map_or(Value::Null, |locality| json!({"Region": locality.region, "Zone": locality.zone})),
-        ),
         ("Logging.Name", json!("")),
         ("NodeID", json!(runtime.node_id)),
         ("NodeName", json!(runtime.node_name)),
@@ -169,11 +169,11 @@ fn resolved(runtime: &Runtime) -> Vec<(&'static str, Value)> {
         ("RaftLogStoreConfig.WAL.SegmentSize", json!(segment_mb.saturating_mul(1024 * 1024))),
         ("Reporting.License.Enabled", json!(false)),
         ("RequestLimitsMode", json!(mode)),
-        ("RetryJoinLAN", json!(runtime.joining.lan.addresses)),
-        ("RetryJoinWAN", json!(runtime.joining.wan.addresses)),
         ("Segments", json!([])),
         ("SerfAdvertiseAddrLAN", tcp(addresses.serf_lan_advertise)),
         ("SerfAdvertiseAddrWAN", maybe_tcp(addresses.serf_wan_advertise)),
+        ("SerfAllowedCIDRsLAN", runtime.serf_lan_allowed_cidrs.iter().flatten().map(ToString::to_string).collect()),
+        ("SerfAllowedCIDRsWAN", runtime.serf_wan_allowed_cidrs.iter().flatten().map(ToString::to_string).collect()),
         ("SerfBindAddrLAN", tcp(addresses.serf_lan_bind)),
         ("SerfBindAddrWAN", maybe_tcp(addresses.serf_wan_bind)),
         ("SerfPortLAN", json!(ports.serf_lan)),
@@ -181,9 +181,9 @@ fn resolved(runtime: &Runtime) -> Vec<(&'static str, Value)> {
         ("ServerPort", json!(ports.server)),
         ("Services", runtime.service_definitions.iter().map(definitions::service).collect()),
         ("SkipLeaveOnInt", json!(runtime.skip_leave_on_interrupt)),
-        ("TLS.AutoTLS", json!(false)),
+        ("TLS.AutoTLS", json!(is_on("auto_encrypt.tls") || is_on("auto_config.enabled"))),
         ("TLS.Domain", json!(runtime.dns.domain)),
-        ("TLS.EnableAgentTLSForChecks", json!(false)),
+        ("TLS.EnableAgentTLSForChecks", json!(is_on("enable_agent_tls_for_checks"))),
         ("TLS.NodeName", json!(runtime.node_name)),
         ("TLS.ServerMode", json!(runtime.server)),
         ("TLS.ServerName", json!(runtime.merged.text("server_name").unwrap_or_default())),
@@ -199,7 +199,6 @@ fn resolved(runtime: &Runtime) -> Vec<(&'static str, Value)> {
         ("UIConfig.Dir", json!(runtime.ui.dir)),
         ("UIConfig.Enabled", json!(runtime.ui.enabled)),
         ("UIConfig.HCPEnabled", json!(false)),
-        ("UIConfig.MetricsProxy.AddHeaders", json!([])),
         ("UseStreamingBackend", json!(runtime.merged.bool("use_streaming_backend").unwrap_or(true))),
         // Compat: the reference shows an empty object for each watch.
         ("Watches", runtime.watches.iter().map(|_| json!({})).collect()),
@@ -230,10 +229,10 @@ fn tls(runtime: &Runtime, section: &str) -> Value {
         "CAFile": text("ca_file"),
         "CAPath": text("ca_path"),
         "CertFile": text("cert_file"),
-        "CipherSuites": [],
+        "CipherSuites": if meant.min_version == "TLSv1_3" { &[] } else { meant.cipher_suites.as_slice() },
         "KeyFile": "hidden",
         "TLSMinVersion": text("tls_min_version"),
-        "UseAutoCert": false,
+        "UseAutoCert": section == "GRPC" && merged.bool("tls.grpc.use_auto_cert") == Some(true),
         "VerifyIncoming": meant.verify_incoming,
         "VerifyOutgoing": meant.verify_outgoing,
         "VerifyServerHostname": meant.verify_server_hostname,

@@ -34,6 +34,8 @@ const RELOADABLE: &[&str] = &[
     "recursors",
     "services",
     "skip_leave_on_interrupt",
+    "telemetry.certificate",
+    "telemetry.enable_host_metrics",
     "telemetry.filter_default",
     "telemetry.prefix_filter",
     "tls",

@@ -38,7 +38,6 @@ const NO_EFFECT: &[&str] = &[
     "telemetry.circonus_check_tags",
     "telemetry.circonus_submission_interval",
     "telemetry.circonus_submission_url",
-    "telemetry.enable_host_metrics",
     "ui_config.metrics_provider",
     "ui_config.metrics_provider_files",
     "ui_config.metrics_provider_options_json",

@@ -20,6 +20,7 @@ use crate::definitions::Definitions;
 use crate::grpc::Grpc;
 use crate::identities::Identities;
 use crate::listeners::Listeners;
+use crate::monitoring::Monitoring;
 use crate::orders::{self, Order, Signal, order};
 use crate::pid_file::PidFile;
 use crate::role::Role;
@@ -85,6 +86,7 @@ impl Prepared {
         let node_id = node_id::determine(&runtime.node_id, settings::data_dir(&runtime).as_deref(), fresh_id)
             .map_err(|error| format!("failed to setup node ID: {error}"))?;
         let telemetry = Telemetry::install(settings::telemetry(&runtime));
+        telemetry.declare(runtime.server);
         Ok(Prepared { arguments, runtime, warnings, node_id, identities, started, logbook, telemetry })
     }
 }
@@ -141,6 +143,7 @@ struct Running {
     api: Arc<Api>,
     listeners: Listeners,
     watches: watches::Running,
+    monitoring: Monitoring,
     file_watcher: Option<AbortOnDropHandle<()>>,
     orders: mpsc::Sender<Order>,
     /// The configuration in use.
@@ -176,7 +179,7 @@ impl Running {
         let listeners = Listeners::open(&runtime.lock(), &api, identities.https.as_ref(), &role)?;
         let watches = watches.start();
         tracing::info!(target: "agent", "Consul agent running!");
-        role.report(runtime.lock().datacenter.clone());
+        let monitoring = Monitoring::start(role.agent(), &runtime.lock(), &telemetry);
         let mut systemd = Systemd::of_environment();
         // Compat: an agent that has others to join is ready after it has joined.
         if runtime.lock().joining.lan.addresses.is_empty() {
@@ -189,6 +192,7 @@ impl Running {
             api,
             listeners,
             watches,
+            monitoring,
             file_watcher,
             orders: orders.clone(),
             runtime,
@@ -260,6 +264,7 @@ impl Running {
         self.systemd.stopping();
         let agent = self.role.agent().clone();
         drop(self.file_watcher);
+        drop(self.monitoring);
         drop(self.watches);
         if graceful {
             agent.leave().await;
@@ -321,6 +326,7 @@ impl Running {
         self.listeners.dns_settings.store(Arc::new(dns));
         self.logbook.set_level(settings::logbook(&runtime)?.level);
         self.telemetry.set_filter(settings::telemetry(&runtime).filter);
+        self.monitoring = Monitoring::start(self.role.agent(), &runtime, &self.telemetry);
         rate_limits::apply(&runtime, agent.cluster());
         self.file_watcher = auto_reload::watch(&self.arguments, &runtime, read_at, &self.orders);
         for key in config::reload::keys_that_need_a_restart(&self.runtime.lock(), &runtime) {
@@ -344,7 +350,9 @@ fn hooks(runtime: &Arc<Mutex<Runtime>>, node_id: &str, orders: &mpsc::Sender<Ord
             shown.insert("VersionPrerelease".to_owned(), "".into());
             shown.insert("VersionMetadata".to_owned(), "".into());
             shown.insert("Revision".to_owned(), "".into());
-            shown.insert("BuildDate".to_owned(), crate::BUILD_DATE.into());
+            shown.insert("BuildDate".to_owned(), banner::build_date().into());
+            let entries = initial_config::config_entries(&runtime.lock()).unwrap_or_default();
+            shown.insert("ConfigEntryBootstrap".to_owned(), debug_config::without_secrets(serde_json::json!(entries)));
             serde_json::Value::Object(shown)
         }),
         reload: Box::new(move || order(&reloads, Order::Reload)),

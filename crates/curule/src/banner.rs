@@ -23,7 +23,7 @@ fn text(runtime: &Runtime, node_id: &str) -> String {
     let policy = &runtime.acl.default_policy;
     let rows = [
         ("Version", format!("'{COMPATIBLE_VERSION}'")),
-        ("Build Date", format!("'{}'", BUILD_DATE.replace('T', " ").replace('Z', " +0000 UTC"))),
+        ("Build Date", format!("'{}'", build_date())),
         ("Node ID", format!("'{node_id}'")),
         ("Node name", format!("'{}'", runtime.node_name)),
         ("Datacenter", format!("'{}' (Segment: '{segment}')", runtime.datacenter)),
@@ -56,4 +56,9 @@ fn text(runtime: &Runtime, node_id: &str) -> String {
     }
     text.push_str("\n==> Log data will now stream in as it occurs:\n\n");
     text
+}
+
+/// The build date as Go prints a time.
+pub fn build_date() -> String {
+    BUILD_DATE.replace('T', " ").replace('Z', " +0000 UTC")
 }

@@ -13,6 +13,7 @@ mod identities;
 mod initial_config;
 mod last_seen;
 mod listeners;
+mod monitoring;
 mod node_id;
 mod orders;
 mod pid_file;

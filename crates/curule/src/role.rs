@@ -1,9 +1,7 @@
 //! What an agent is in its datacenter: a server, with a state of its own, or a client that asks servers.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use agent::telemetry::record_version;
 use agent::{Agent, Cluster, Servers};
 use config::runtime::{Listen, Runtime};
 use net::tls::rpc::Policy;
@@ -17,13 +15,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::listeners::cannot_listen;
 use crate::{last_seen, rate_limits, settings};
-
-/// How often the state is counted for the metrics, as in the reference.
-const REPORT_INTERVAL: Duration = Duration::from_secs(10);
-/// The first time after a start, which leaves more behind than an hour of rest.
-const SETTLED_AFTER: Duration = Duration::from_secs(2);
-/// Large for the allocator; never touched.
-const LARGE: usize = 4 << 20;
 
 /// A running agent with what its role needs.
 pub enum Role {
@@ -103,11 +94,6 @@ impl Role {
         }
     }
 
-    /// Keeps the gauges of the server and of its state set.
-    pub fn report(&self, _datacenter: String) {
-        tokio::spawn(report(self.agent().clone()));
-    }
-
     /// Ends what the role has begun; the agent is stopped by then.
     pub async fn end(self) {
         if let Role::Server { server, listening, stop, .. } = self {
@@ -131,17 +117,4 @@ fn listen(
         .map_err(|error| format!("Failed to start Consul server: Failed to start RPC layer: {error}"))?;
     let limits = settings::rpc_limits(runtime);
     Ok(tokio::spawn(net::rpc::serve(listener, Arc::new(dispatcher), limits, tls, stop)))
-}
-
-/// Sets the gauges of the server and of what the state holds, once in each interval of the metrics.
-async fn report(agent: Agent) {
-    let mut pause = SETTLED_AFTER;
-    loop {
-        record_version(crate::COMPATIBLE_VERSION);
-        agent.report_health().await;
-        agent.report_usage().await;
-        // The allocator gives freed pages back when large ones come and go; an agent at rest has none that do.
-        drop(std::hint::black_box(Vec::<u8>::with_capacity(LARGE)));
-        tokio::time::sleep(std::mem::replace(&mut pause, REPORT_INTERVAL)).await;
-    }
 }

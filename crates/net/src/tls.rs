@@ -261,6 +261,12 @@ fn certificates(pem: &[u8]) -> Vec<CertificateDer<'static>> {
     rustls_pemfile::certs(&mut &*pem).filter_map(Result::ok).collect()
 }
 
+/// The first certificate of a PEM file, in DER.
+#[must_use]
+pub fn first_certificate(path: &Path) -> Option<Vec<u8>> {
+    certificates(&read_bounded(path).ok()?).first().map(|der| der.to_vec())
+}
+
 /// Refuses what holds no certificate of an authority, or one that is damaged.
 pub fn check_certificates(pem: &str) -> Result<(), &'static str> {
     let found = certificates(pem.as_bytes());

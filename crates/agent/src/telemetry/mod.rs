@@ -11,7 +11,9 @@
 //! Not here: HTTP (`api`).
 
 mod aggregate;
+mod certificates;
 mod declared;
+mod expiry;
 mod gauges;
 mod name;
 mod prometheus;
@@ -20,6 +22,8 @@ mod report;
 mod series;
 mod summary;
 
+pub use certificates::CertificateMeter;
+pub use expiry::ExpiryThresholds;
 pub use gauges::record_runtime;
 pub use name::Filter;
 pub use push::Receivers;

@@ -256,6 +256,7 @@ pub(super) static RPC: Schema = Schema { keys: &[boolean("enable_streaming")] };
 
 pub(super) static TELEMETRY: Schema = Schema {
     keys: &[
+        section("certificate", &TELEMETRY_CERTIFICATE),
         text("circonus_api_app"),
         text("circonus_api_token"),
         text("circonus_api_url"),
@@ -281,6 +282,17 @@ pub(super) static TELEMETRY: Schema = Schema {
         text("prometheus_retention_time"),
         text("statsd_address"),
         text("statsite_address"),
+    ],
+};
+
+static TELEMETRY_CERTIFICATE: Schema = Schema {
+    keys: &[
+        boolean("enabled"),
+        text("cache_duration"),
+        integer("critical_threshold_days"),
+        integer("warning_threshold_days"),
+        integer("info_threshold_days"),
+        boolean("exclude_auto_renewable"),
     ],
 };
 

@@ -8,6 +8,10 @@ use super::accepted;
 fn values_are_hidden_by_what_they_are_called() {
     let loaded = accepted(
         r#"
+        retry_join = ["provider=aws secret_access_key=visible-10 region=r", "keys.example"]
+        retry_join_wan = ["provider=digitalocean api_token = visible-11", "provider=aws secret_access_key='a visible'"]
+        server = true
+        connect { ca_config { token = "visible-12" leaf_cert_ttl = "48h" auth_method { params { jwt = "visible" } } } }
         node_meta { api_token = "visible-1" rack = "r1" }
         http_config { response_headers { X-Key = "visible-2" X-Frame-Options = "DENY" } }
         service {
@@ -28,6 +32,9 @@ fn values_are_hidden_by_what_they_are_called() {
     assert!(!text.contains("visible"), "{text}");
     for (pointer, expected) in [
         ("/NodeMeta/api_token", "hidden"),
+        ("/RetryJoinLAN/0", "provider=aws secret_access_key=hidden region=r"),
+        ("/RetryJoinLAN/1", "keys.example"),
+        ("/ConnectCAConfig/LeafCertTTL", "48h"),
         ("/NodeMeta/rack", "r1"),
         ("/HTTPResponseHeaders/X-Frame-Options", "DENY"),
         ("/Services/0/Meta/version", "7"),

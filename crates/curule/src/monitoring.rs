@@ -1,0 +1,92 @@
+//! The tasks that set the gauges of a running agent.
+
+use std::time::Duration;
+
+use agent::Agent;
+use agent::host::HostMeter;
+use agent::telemetry::{CertificateMeter, ExpiryThresholds, Telemetry, record_version};
+use config::runtime::Runtime;
+use tokio::task::JoinSet;
+
+use crate::COMPATIBLE_VERSION;
+
+/// Half an interval of the metrics, so that every interval and every window of quantiles has a value.
+const GAUGE_INTERVAL: Duration = Duration::from_secs(5);
+/// For the gauges that take more work. Just below an interval of the metrics, so that none is missed.
+const USAGE_INTERVAL: Duration = Duration::from_secs(9);
+/// The first pause. By then a new agent has usually joined its cluster and freed the memory of its start.
+const SETTLED_AFTER: Duration = Duration::from_secs(2);
+/// Large for the allocator; never touched.
+const LARGE: usize = 4 << 20;
+
+/// The tasks for one configuration; a reload replaces them. They end when this is dropped.
+pub struct Monitoring {
+    _tasks: JoinSet<()>,
+}
+
+impl Monitoring {
+    pub fn start(agent: &Agent, runtime: &Runtime, telemetry: &Telemetry) -> Self {
+        let mut tasks = JoinSet::new();
+        tasks.spawn(report_health(agent.clone()));
+        if let Some(server) = agent.cluster().server() {
+            server.time_all_calls(telemetry.allows(server::RPC_CALL_METRIC));
+            tasks.spawn(report_usage(agent.clone()));
+        }
+        if runtime.merged.bool("telemetry.enable_host_metrics") == Some(true) {
+            let data_dir = crate::settings::data_dir(runtime).unwrap_or_default();
+            tasks.spawn(report_host(HostMeter::new(data_dir.display().to_string())));
+        }
+        if runtime.merged.bool("telemetry.certificate.enabled") == Some(true) {
+            // Read only now: a file that is replaced later is not in use until the next reload.
+            let identity = runtime.tls.internal_rpc.identity.as_ref().or(runtime.tls.https.identity.as_ref());
+            let configured = identity.and_then(|(file, _)| net::tls::first_certificate(file));
+            tasks.spawn(report_certificates(agent.clone(), certificate_meter(runtime), configured));
+        }
+        Monitoring { _tasks: tasks }
+    }
+}
+
+fn certificate_meter(runtime: &Runtime) -> CertificateMeter {
+    let days = |level| runtime.merged.integer(&format!("telemetry.certificate.{level}_threshold_days")).unwrap_or(0);
+    let thresholds =
+        ExpiryThresholds { info_days: days("info"), warning_days: days("warning"), critical_days: days("critical") };
+    CertificateMeter::new(thresholds, runtime.merged.bool("telemetry.certificate.exclude_auto_renewable") == Some(true))
+}
+
+fn pauses(interval: Duration) -> impl Iterator<Item = Duration> {
+    std::iter::once(SETTLED_AFTER).chain(std::iter::repeat(interval))
+}
+
+async fn report_health(agent: Agent) {
+    for pause in pauses(GAUGE_INTERVAL) {
+        record_version(COMPATIBLE_VERSION);
+        agent.report_health().await;
+        tokio::time::sleep(pause).await;
+    }
+}
+
+async fn report_usage(agent: Agent) {
+    for pause in pauses(USAGE_INTERVAL) {
+        agent.report_usage().await;
+        // The allocator returns freed pages when large blocks come and go, which never happens in an idle agent.
+        drop(std::hint::black_box(Vec::<u8>::with_capacity(LARGE)));
+        tokio::time::sleep(pause).await;
+    }
+}
+
+async fn report_host(mut meter: HostMeter) {
+    for pause in pauses(USAGE_INTERVAL) {
+        tokio::task::block_in_place(|| meter.report());
+        tokio::time::sleep(pause).await;
+    }
+}
+
+async fn report_certificates(agent: Agent, mut meter: CertificateMeter, configured: Option<Vec<u8>>) {
+    for pause in pauses(GAUGE_INTERVAL) {
+        if let Some(certificate) = &configured {
+            meter.report_agent(&agent, certificate, false);
+        }
+        meter.report_mesh(&agent);
+        tokio::time::sleep(pause).await;
+    }
+}
