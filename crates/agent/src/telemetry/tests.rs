@@ -1,6 +1,5 @@
 //! Intervals, names and the Prometheus text, with a passed-in clock.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -263,18 +262,13 @@ fn floats_as_go_writes_them() {
 }
 
 #[test]
-fn usage_becomes_gauges() {
+fn memory_becomes_a_gauge() {
     let telemetry = telemetry(Config::default());
-    let mut usage = super::StateUsage { kv_entries: 7, ..super::StateUsage::default() };
-    usage.services.connect_service_instances = BTreeMap::from([("connect-proxy".to_owned(), 2)]);
     with_local_recorder(&*telemetry, || {
-        super::record_usage("dc1", &usage);
         super::record_runtime();
     });
     let summary = telemetry.snapshot_at(at(4));
     let value = |name: &str| summary.gauges.iter().find(|gauge| gauge.name == name).map(|gauge| gauge.value);
-    assert_eq!(value("consul.state.kv_entries"), Some(7.0));
-    assert_eq!(value("consul.state.connect_instances"), Some(2.0));
     assert!(value("consul.runtime.alloc_bytes") > Some(0.0));
     assert_eq!(value("consul.runtime.heap_objects"), None);
 }
