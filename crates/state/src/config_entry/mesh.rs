@@ -37,7 +37,7 @@ pub struct MeshTls {
     pub outgoing: Option<DirectionalTls>,
 }
 
-/// TLS versions and cipher suites; gateways have the same settings.
+/// TLS versions, cipher suites and key exchange groups.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DirectionalTls {
@@ -47,6 +47,8 @@ pub struct DirectionalTls {
     pub tls_max_version: String,
     #[serde(skip_serializing_if = "unset")]
     pub cipher_suites: Vec<String>,
+    #[serde(rename = "ECDHCurves", skip_serializing_if = "unset")]
+    pub ecdh_curves: Vec<String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,6 +100,7 @@ const CIPHER_SUITES: [&str; 14] = [
     "TLS_RSA_WITH_AES_256_GCM_SHA384",
     "TLS_RSA_WITH_AES_256_CBC_SHA",
 ];
+const CURVES: [&str; 5] = ["X25519MLKEM768", "X25519", "P-256", "P-384", "P-521"];
 const SLASH_ACTIONS: [&str; 5] = [
     "IMPLEMENTATION_SPECIFIC_DEFAULT",
     "KEEP_UNCHANGED",
@@ -146,6 +149,12 @@ impl Rules for Mesh {
 
 impl DirectionalTls {
     pub(super) fn validate(&self) -> Result<(), String> {
+        if let Some(curve) = self.ecdh_curves.iter().find(|curve| !CURVES.contains(&curve.as_str())) {
+            return Err(format!(
+                "no matching ECDH curve found for {curve}, please specify one of [{}]",
+                CURVES.join(", ")
+            ));
+        }
         check_tls(&self.tls_min_version, &self.tls_max_version, &self.cipher_suites)
     }
 }

@@ -11,11 +11,13 @@ use state::config_entry::mesh::DirectionalTls;
 
 use super::Builder;
 use super::options::Protocol;
-use crate::Kind;
 use crate::envoy::{client_tls, if_set, server_tls};
 use crate::input::{Content, Input};
+use crate::{Kind, Version};
 
 const ROOTS: &str = "roots";
+/// Older versions of Envoy may reject the name of the hybrid group.
+const POST_QUANTUM_SINCE: Version = Version::new(1, 36, 0);
 
 impl Builder<'_, '_> {
     pub(super) fn add_roots(&mut self, pem: &str) {
@@ -35,9 +37,19 @@ impl Builder<'_, '_> {
         true
     }
 
+    /// Between proxies, a minimum of TLS 1.3 turns post-quantum key exchange on.
+    fn mesh_context(&self, service: &str, limits: Option<&DirectionalTls>) -> Value {
+        let mut common = presenting(service, limits);
+        let is_default = limits.is_some_and(|own| own.tls_min_version == "TLSv1_3" && own.ecdh_curves.is_empty());
+        if is_default && self.registration.envoy_version >= Some(POST_QUANTUM_SINCE) {
+            common["tls_params"]["ecdh_curves"] = json!(["X25519MLKEM768", "X25519"]);
+        }
+        common
+    }
+
     /// Accepts connections for a service from clients with a certificate of the mesh.
     pub(super) fn inbound_tls(&self, service: &str, protocol: Protocol) -> Value {
-        let mut common = presenting(service, self.mesh.tls.as_ref().and_then(|tls| tls.incoming.as_ref()));
+        let mut common = self.mesh_context(service, self.mesh.tls.as_ref().and_then(|tls| tls.incoming.as_ref()));
         common["validation_context_sds_secret_config"] = secret(ROOTS);
         common["alpn_protocols"] = protocol.alpn().into();
         server_tls(json!({"common_tls_context": common, "require_client_certificate": true}))
@@ -50,7 +62,7 @@ impl Builder<'_, '_> {
         let names: Vec<Value> =
             uris.map(|uri| json!({"san_type": "URI", "matcher": {"exact": uri.to_string()}})).collect();
         let limits = self.mesh.tls.as_ref().and_then(|tls| tls.outgoing.as_ref());
-        let mut common = presenting(self.registration.identity(), limits);
+        let mut common = self.mesh_context(self.registration.identity(), limits);
         common["combined_validation_context"] = json!({
             "default_validation_context": {"match_typed_subject_alt_names": names},
             "validation_context_sds_secret_config": secret(ROOTS),
@@ -69,7 +81,12 @@ fn parameters(limits: &DirectionalTls) -> Value {
     // As a client, Envoy stops at TLS 1.2 by default.
     let max = if min == "TLSv1_3" && matches!(max, "" | "TLS_AUTO") { min } else { max };
     let suites: Vec<String> = limits.cipher_suites.iter().map(|suite| openssl_name(suite)).collect();
-    json!({"tls_minimum_protocol_version": if_set(min), "tls_maximum_protocol_version": if_set(max), "cipher_suites": suites})
+    json!({
+        "tls_minimum_protocol_version": if_set(min),
+        "tls_maximum_protocol_version": if_set(max),
+        "cipher_suites": suites,
+        "ecdh_curves": limits.ecdh_curves,
+    })
 }
 
 /// The name that Envoy has for one of IANA's cipher suites.

@@ -105,6 +105,7 @@ fn tls_limits(entry: &IngressGateway, listener: &Listener) -> Option<Directional
         tls_min_version: settings().find_map(|tls| if_set(tls.tls_min_version.clone())).unwrap_or_default(),
         tls_max_version: settings().find_map(|tls| if_set(tls.tls_max_version.clone())).unwrap_or_default(),
         cipher_suites: settings().find_map(|tls| if_set(tls.cipher_suites.clone())).unwrap_or_default(),
+        ecdh_curves: Vec::new(),
     })
 }
 
