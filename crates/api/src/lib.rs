@@ -8,6 +8,7 @@ pub mod ca;
 pub mod catalog;
 pub mod cli;
 pub mod config_entry;
+pub mod connect;
 pub mod coordinate;
 pub mod debug;
 pub mod discovery_chain;

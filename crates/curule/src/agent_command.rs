@@ -168,8 +168,7 @@ impl Running {
         role.agent().start_sync();
 
         let file_watcher = auto_reload::watch(&arguments, &runtime, started, orders);
-        let methods: net::grpc::server::Methods = Box::new(|path, _, _| Err(net::grpc::unknown(path, &[])).into());
-        let grpc = Grpc::open(&runtime, identities.grpc.as_ref(), methods)?;
+        let grpc = Grpc::open(&runtime, identities.grpc.as_ref(), role.agent())?;
         let api_settings = settings::api(&runtime, &node_id, started, grpc.ports);
         let runtime = Arc::new(Mutex::new(runtime));
         let agent = role.agent().clone();

@@ -6,10 +6,11 @@
 use std::io;
 use std::sync::Arc;
 
+use agent::Agent;
 use api::GrpcPorts;
 use config::runtime::{Listen, Runtime};
 use net::grpc::KeepAlive;
-use net::grpc::server::{Methods, Server, Socket};
+use net::grpc::server::{Server, Socket};
 use net::tls::server::Acceptor;
 use tokio::task::JoinSet;
 
@@ -42,7 +43,7 @@ fn names_tls_port(runtime: &Runtime) -> bool {
 }
 
 impl Grpc {
-    pub fn open(runtime: &Runtime, tls: Option<&Acceptor>, methods: Methods) -> Result<Self, String> {
+    pub fn open(runtime: &Runtime, tls: Option<&Acceptor>, agent: &Agent) -> Result<Self, String> {
         let limits = &runtime.limits;
         let keep_alive = KeepAlive {
             interval: limits.grpc_keepalive_interval.to_std(),
@@ -50,6 +51,7 @@ impl Grpc {
         };
         let ports = ports(runtime);
         warn_of_unserved(runtime, ports);
+        let methods = ads::methods(agent.clone(), proxy_settings(runtime, agent));
         let mut grpc = Grpc { ports, server: Server::new(methods, keep_alive), serving: JoinSet::new() };
         grpc.reload(runtime);
         if let Some(port) = ports.plaintext {
@@ -76,6 +78,18 @@ impl Grpc {
     /// Applies the settings that a reload may change.
     pub fn reload(&self, runtime: &Runtime) {
         self.server.limit_clients(usize::try_from(runtime.limits.grpc_max_conns_per_client).unwrap_or(0));
+    }
+}
+
+fn proxy_settings(runtime: &Runtime, agent: &Agent) -> xds::plan::Settings {
+    let domains = [&runtime.dns.domain, &runtime.dns.alt_domain].map(|domain| domain.trim_matches('.').to_owned());
+    xds::plan::Settings {
+        datacenter: runtime.datacenter.clone(),
+        agent_address: runtime.addresses.advertise_lan,
+        agent_version: xds::Version::parse(crate::COMPATIBLE_VERSION).expect("the constant is a version"),
+        dns_domains: domains.into_iter().filter(|domain| !domain.is_empty()).collect(),
+        default_allows: crate::settings::default_intention(runtime).allows,
+        uses_central_defaults: agent.settings().central_service_config,
     }
 }
 

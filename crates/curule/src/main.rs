@@ -73,6 +73,7 @@ fn main() -> ExitCode {
         },
         validate: Box::new(definitions::validate),
         read_services: Box::new(definitions::read_services),
+        expand_address: |text| config::host::Host::of_this_process().expand(text),
         itself: Some("/proc/self/exe"),
         elsewhere: vec![("agent", "Runs a Consul agent")],
     };

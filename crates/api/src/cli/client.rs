@@ -496,6 +496,11 @@ impl Client {
         Ok(Client { tls, proxy, settings: Arc::new(settings), idle: Arc::default() })
     }
 
+    /// The token that requests are sent with; empty if there is none.
+    pub(crate) fn token(&self) -> acl::Secret {
+        self.settings.token.as_ref().map(|token| acl::Secret::new(&token.0)).unwrap_or_default()
+    }
+
     /// Sends a request and reads the whole response.
     pub async fn ask(&self, request: Request) -> Result<Answer, Failure> {
         let (response, sender, subject) = self.send(request).await?;

@@ -15,6 +15,7 @@ const TABLE: &[&[Command]] = &[
     crate::ca::cli::COMMANDS,
     crate::catalog::cli::COMMANDS,
     crate::config_entry::cli::COMMANDS,
+    crate::connect::cli::COMMANDS,
     crate::coordinate::cli::COMMANDS,
     crate::debug::cli::COMMANDS,
     crate::event::cli::COMMANDS,

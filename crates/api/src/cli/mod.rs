@@ -130,6 +130,8 @@ pub struct Program {
     pub version: Version,
     pub validate: Validate,
     pub read_services: ReadServices,
+    /// Replaces the address templates in a text.
+    pub expand_address: fn(&str) -> Result<String, String>,
     /// The path of this binary, for child processes that must start in it; `None` starts them directly.
     pub itself: Option<&'static str>,
     /// Name and synopsis of commands that are implemented elsewhere (`agent`), for the usage text.

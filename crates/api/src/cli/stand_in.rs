@@ -210,6 +210,7 @@ pub fn program() -> Program {
             "good" => Ok(vec!["take care".to_owned()]),
             other => Err(format!("{other} is bad")),
         }),
+        expand_address: |text| Ok(text.to_owned()),
         read_services: Box::new(|paths| {
             let bodies = paths.iter().map(|path| serde_json::json!({ "Name": path, "Port": 80 })).collect();
             Ok(ServiceDefinitions { warnings: vec!["take care".to_owned()], bodies })

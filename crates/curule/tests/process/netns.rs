@@ -221,7 +221,7 @@ impl Node {
     }
 
     /// The command that runs another in here; it becomes that other, so it is also whom a signal reaches.
-    fn entrance(&self) -> [String; 3] {
+    pub(crate) fn entrance(&self) -> [String; 3] {
         ["nsenter".into(), format!("--target={}", self.holder.id()), "--net".into()]
     }
 

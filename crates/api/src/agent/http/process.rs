@@ -70,6 +70,8 @@ struct About<'a> {
     member: Option<members::Member>,
     stats: BTreeMap<&'static str, BTreeMap<String, String>>,
     meta: BTreeMap<String, String>,
+    #[serde(rename = "xDS", skip_serializing_if = "Option::is_none")]
+    xds: Option<serde_json::Value>,
 }
 
 async fn about(api: &Api, _req: &mut Request, _asker: &Asker) -> Result<Reply, Failure> {
@@ -91,6 +93,17 @@ async fn about(api: &Api, _req: &mut Request, _asker: &Asker) -> Result<Reply, F
         member: members::own(api),
         stats: stats(api).await,
         meta: api.agent.node_meta(),
+        xds: xds_support(settings.grpc_ports),
+    }))
+}
+
+/// Where proxies connect, and which ones are supported; `None` without a gRPC port.
+fn xds_support(ports: crate::GrpcPorts) -> Option<serde_json::Value> {
+    let shown = |port: Option<u16>| port.map_or(-1, i32::from);
+    Some(serde_json::json!({
+        "SupportedProxies": {"envoy": xds::ENVOY_RELEASES.map(|release| release.to_string())},
+        "Port": ports.tls.or(ports.plaintext)?,
+        "Ports": {"Plaintext": shown(ports.plaintext), "TLS": shown(ports.tls)},
     }))
 }
 

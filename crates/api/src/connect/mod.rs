@@ -1,0 +1,3 @@
+//! Commands that run the proxies of the service mesh.
+
+pub mod cli;
