@@ -8,7 +8,7 @@ use conformance::free_port;
 use nix::sys::signal::Signal;
 use rcgen::{CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose, IsCa, KeyPair};
 
-use crate::harness::Home;
+use crate::harness::{Home, wait_until};
 
 /// Creates an authority, and certificates for a server and a client.
 pub(crate) fn certify(home: &Home) {
@@ -104,4 +104,20 @@ fn clients_may_have_to_show_a_certificate() {
 fn files_that_cannot_be_read_stop_the_start() {
     let said = Home::dev().flag("-https-port=1").config("cert_file = \"/nowhere\" key_file = \"/nowhere\"").refused();
     assert!(said.contains("Failed to load cert/key pair: open /nowhere: no such file or directory"), "{said}");
+}
+
+#[test]
+fn an_automatic_reload_takes_new_certificates_but_keeps_verifying() {
+    let (home, address) = home("verify_incoming = true");
+    let home = home.flag("-auto-reload-config");
+    let agent = home.start();
+    let is_served = |with_certificate| ask(&home, address, &["members"], with_certificate).status.success();
+    certify(&home);
+    wait_until("the new certificate is used", || is_served(true));
+    let config = std::fs::read_to_string(home.path().join("config1.hcl")).expect("it was written");
+    home.write("config1.hcl", &(config.replace("verify_incoming = true", "") + r#" service { name = "web" }"#));
+    wait_until("the file is reloaded", || agent.get("/v1/agent/service/web").send().code == 200);
+    assert!(!is_served(false));
+    agent.put("/v1/agent/reload", "").status(200);
+    assert!(is_served(false));
 }
