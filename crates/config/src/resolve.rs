@@ -93,6 +93,7 @@ impl Reader<'_> {
     fn joining(&mut self) -> Joining {
         let (lan, wan) = (self.duration("retry_interval"), self.duration("retry_interval_wan"));
         Joining {
+            auto_config_servers: self.address_texts("auto_config.server_addresses"),
             lan: Join {
                 addresses: self.address_texts("retry_join"),
                 interval: lan,

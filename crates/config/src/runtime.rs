@@ -298,6 +298,8 @@ pub struct Tls {
 
 #[derive(Debug, Clone)]
 pub struct Joining {
+    /// `auto_config.server_addresses`
+    pub auto_config_servers: Vec<String>,
     pub lan: Join,
     pub wan: Join,
 }

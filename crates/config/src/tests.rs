@@ -412,19 +412,6 @@ fn keys_without_effect_are_told() {
 }
 
 #[test]
-fn protection_that_is_not_built_is_refused() {
-    for (text, setting) in [
-        ("auto_encrypt { tls = true }", "auto_encrypt.tls = true"),
-        ("tls { grpc { use_auto_cert = true } }", "tls.grpc.use_auto_cert = true"),
-    ] {
-        let fault =
-            format!("{setting} is not supported yet; refusing to start rather than run without this protection");
-        faults(text, &[&fault]);
-    }
-    runtime("acl { enabled = false } tls { grpc { verify_incoming = false } }");
-}
-
-#[test]
 fn ports_take_what_they_leave_out_from_the_defaults() {
     let text = r#"tls {
         defaults { cert_file = "c" key_file = "k" ca_file = "a" verify_incoming = true tls_min_version = "TLSv1_3" }

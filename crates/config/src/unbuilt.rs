@@ -2,8 +2,7 @@
 //! acts on.
 //!
 //! Always true: the user is warned about a key in [`NO_EFFECT`] if a source turns something on with it, but not if it
-//! turns something off; a setting that asks for security that is not built stops the start ([`refusals`]). When a
-//! feature is built, its lines are removed here.
+//! turns something off. When a feature is built, its lines are removed here.
 
 use crate::written::{Setting, Written};
 
@@ -12,10 +11,8 @@ use crate::written::{Setting, Written};
 /// Not here: keys that make no difference, because the behaviour is the same either way, such as `disable_update_check`
 /// (nothing is ever checked) or `use_streaming_backend` (reads wake at once in any case).
 const NO_EFFECT: &[&str] = &[
-    "auto_config",
-    "auto_encrypt",
     "cloud",
-    "connect",
+    "connect.enable_mesh_gateway_wan_federation",
     "experiments",
     "federation_state_anti_entropy_sync_interval",
     "peering",
@@ -110,18 +107,6 @@ pub(crate) fn enterprise(written: &mut Written) -> Vec<String> {
         keys.push("service.proxy.upstreams.destination_port");
     }
     keys.iter().map(|key| format!("{key:?} is a Consul Enterprise configuration and will have no effect")).collect()
-}
-
-/// Settings that ask for protection which is not built: running without it would be silently less secure.
-pub(crate) fn refusals(merged: &Written) -> Vec<String> {
-    const SWITCHES: &[&str] =
-        &["auto_config.enabled", "auto_encrypt.allow_tls", "auto_encrypt.tls", "tls.grpc.use_auto_cert"];
-    let refused = SWITCHES.iter().filter(|path| merged.bool(path) == Some(true));
-    refused
-        .map(|path| {
-            format!("{path} = true is not supported yet; refusing to start rather than run without this protection")
-        })
-        .collect()
 }
 
 /// Whether a setting turns on something that is not built.

@@ -12,7 +12,6 @@ use crate::error::{Error, several};
 use crate::host::Host;
 use crate::resolve::addresses::is_any;
 use crate::runtime::{KvMirror, Listen, Runtime};
-use crate::unbuilt;
 
 /// Longest DNS label.
 const MAX_LABEL_BYTES: usize = 63;
@@ -65,9 +64,8 @@ pub(crate) fn validate(
                 .to_owned(),
         );
     }
-    let refusals = unbuilt::refusals(&runtime.merged);
-    refuse_if(!refusals.is_empty(), several(&refusals))?;
-    Ok(())
+    crate::connect::warn(runtime, warnings);
+    crate::connect::validate(runtime)
 }
 
 /// Looks at the data directory. Apart, because it asks the disk.
@@ -362,7 +360,7 @@ fn kv_mirrors(runtime: &Runtime) -> Result<(), Error> {
     refuse_if(!runtime.server && !mirrors.is_empty(), "kv_mirrors can only be used on a server")
 }
 
-/// Rules between settings of which nothing is built yet.
+/// Rules between the settings of the service mesh.
 fn mesh(runtime: &Runtime) -> Result<(), Error> {
     let merged = &runtime.merged;
     let on = |path: &str| merged.bool(path) == Some(true);

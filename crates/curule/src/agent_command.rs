@@ -158,14 +158,23 @@ struct Running {
 
 impl Running {
     async fn start(prepared: Prepared, orders: &mpsc::Sender<Order>) -> Result<Self, String> {
-        let Prepared { arguments, runtime, node_id, identities, started, logbook, telemetry, .. } = prepared;
+        let Prepared { arguments, mut runtime, node_id, mut identities, started, logbook, telemetry, .. } = prepared;
         let pid_file = PidFile::create(&runtime.pid_file)?;
+        if runtime.is_enrolled() {
+            identities.enroll(&runtime, &node_id).await?;
+            runtime = load_again(&arguments, &identities)?.runtime;
+            identities.reload(&runtime)?;
+        }
         let watches = watches::compile(&runtime)?;
         let tasks = initial_config::compile(&runtime, &node_id)?;
         protocol_is_spoken(runtime.merged.integer("protocol"))?;
         let role = Role::start(&runtime, &node_id, tasks, identities.internal_rpc.clone()).await?;
         register_configured(role.agent(), &runtime)?;
         role.agent().start_sync();
+        if let Some(enrollment) = identities.enrollment.clone() {
+            let (agent, orders) = (role.agent().clone(), orders.clone());
+            tokio::spawn(async move { enrollment.keep_renewed(&agent, || order(&orders, Order::Reload)).await });
+        }
 
         let file_watcher = auto_reload::watch(&arguments, &runtime, started, orders);
         let grpc = Grpc::open(&runtime, identities.grpc.as_ref(), role.agent())?;
@@ -178,7 +187,7 @@ impl Running {
         let listeners = Listeners::open(&runtime.lock(), &api, identities.https.as_ref(), &role)?;
         let watches = watches.start();
         tracing::info!(target: "agent", "Consul agent running!");
-        let monitoring = Monitoring::start(role.agent(), &runtime.lock(), &telemetry);
+        let monitoring = Monitoring::start(role.agent(), &runtime.lock(), &telemetry, identities.internal_rpc.part());
         let mut systemd = Systemd::of_environment();
         // Compat: an agent that has others to join is ready after it has joined.
         if runtime.lock().joining.lan.addresses.is_empty() {
@@ -303,8 +312,7 @@ impl Running {
     /// Reads the configuration again and applies what may change while running.
     fn apply_configuration(&mut self, trigger: Trigger) -> Result<(), String> {
         let read_at = SystemTime::now();
-        let flags = Flags::parse(&self.arguments).map_err(|error| error.to_string())?;
-        let loaded = config::load_here(flags).map_err(|error| error.to_string()).and_then(definitions::checked)?;
+        let loaded = load_again(&self.arguments, &self.identities)?;
         let mut runtime = loaded.runtime;
         if trigger == Trigger::FileChange && config::reload::keep_tls_policy(&self.runtime.lock(), &mut runtime) {
             tracing::warn!(target: "agent", "auto_reload_config does not apply changed TLS settings; run `reload` for that");
@@ -325,7 +333,8 @@ impl Running {
         self.listeners.dns_settings.store(Arc::new(dns));
         self.logbook.set_level(settings::logbook(&runtime)?.level);
         self.telemetry.set_filter(settings::telemetry(&runtime).filter);
-        self.monitoring = Monitoring::start(self.role.agent(), &runtime, &self.telemetry);
+        self.monitoring =
+            Monitoring::start(self.role.agent(), &runtime, &self.telemetry, self.identities.internal_rpc.part());
         rate_limits::apply(&runtime, agent.cluster());
         self.file_watcher = auto_reload::watch(&self.arguments, &runtime, read_at, &self.orders);
         for key in config::reload::keys_that_need_a_restart(&self.runtime.lock(), &runtime) {
@@ -336,6 +345,18 @@ impl Running {
         self.watches = watches.start();
         Ok(())
     }
+}
+
+/// Reads the configuration again, on top of the settings that an enrolled agent has from the servers.
+fn load_again(arguments: &[String], identities: &Identities) -> Result<Loaded, String> {
+    let flags = Flags::parse(arguments).map_err(|error| error.to_string())?;
+    let granted = identities.enrollment.as_ref().map(|enrollment| enrollment.config());
+    let checks_name = granted.iter().flat_map(|config| &config.tls).any(|tls| tls.verify_server_hostname);
+    let loaded = config::load_here_over(granted.map(crate::enrollment::source), flags);
+    let mut loaded = definitions::checked(loaded.map_err(|error| error.to_string())?)?;
+    // The agent's own files cannot turn this off.
+    loaded.runtime.tls.internal_rpc.verify_server_hostname |= checks_name;
+    Ok(loaded)
 }
 
 fn hooks(runtime: &Arc<Mutex<Runtime>>, node_id: &str, orders: &mpsc::Sender<Order>) -> Hooks {

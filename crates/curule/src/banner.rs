@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use config::runtime::Runtime;
 
-use crate::{BUILD_DATE, COMPATIBLE_VERSION, settings};
+use crate::{BUILD_DATE, COMPATIBLE_VERSION};
 
 /// Prints it to the standard output.
 pub fn print(runtime: &Runtime, node_id: &str) {
@@ -35,7 +35,7 @@ fn text(runtime: &Runtime, node_id: &str) -> String {
                 client.join(" "),
                 port(ports.http),
                 // Without a certificate nothing listens there.
-                port(ports.https.filter(|_| settings::https(runtime).is_some())),
+                port(ports.https.filter(|_| runtime.tls.https.identity.is_some() || runtime.is_enrolled())),
                 port(grpc.plaintext),
                 port(grpc.tls),
                 port(ports.dns)

@@ -67,6 +67,7 @@ pub fn checked(mut loaded: Loaded) -> Result<Loaded, String> {
         }
     }
     crate::authority::initial(runtime)?;
+    crate::enrollment::check(runtime)?;
     let Definitions { services, checks } = Definitions::of(runtime)?;
     let mut warnings = Vec::new();
     for (mut definition, written) in services.into_iter().zip(&runtime.service_definitions) {

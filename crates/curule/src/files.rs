@@ -7,6 +7,7 @@ use std::path::Path;
 
 use config::runtime::{Runtime, Tls};
 use go::reason;
+use net::tls::enrolled::Part;
 use net::tls::rpc::Policy;
 use net::tls::server::{Acceptor, Settings};
 use net::tls::{SettingsError, check_authorities};
@@ -14,27 +15,33 @@ use net::tls::{SettingsError, check_authorities};
 use crate::settings;
 
 /// The certificates for HTTPS, if there are any.
-pub fn https(runtime: &Runtime) -> Result<Option<Acceptor>, String> {
-    acceptor("https", &runtime.tls.https, settings::https(runtime))
+pub fn https(runtime: &Runtime, part: &Part) -> Result<Option<Acceptor>, String> {
+    acceptor("https", &runtime.tls.https, settings::https(runtime), part)
 }
 
 /// The certificates for gRPC, if there are any and `ports.grpc_tls` is on.
-pub fn grpc(runtime: &Runtime) -> Result<Option<Acceptor>, String> {
+pub fn grpc(runtime: &Runtime, part: &Part) -> Result<Option<Acceptor>, String> {
     if runtime.ports.grpc_tls.is_none() {
         return Ok(None);
     }
-    acceptor("grpc", &runtime.tls.grpc, settings::grpc_tls(runtime))
+    let part = if runtime.merged.bool("tls.grpc.use_auto_cert") == Some(true) { part } else { &Part::None };
+    acceptor("grpc", &runtime.tls.grpc, settings::grpc_tls(runtime), part)
 }
 
-fn acceptor(section: &str, tls: &Tls, settings: Option<Settings>) -> Result<Option<Acceptor>, String> {
-    let acceptor = settings.map(|settings| settings.load()).transpose().map_err(|error| tls_fault(section, error))?;
+fn acceptor(section: &str, tls: &Tls, settings: Settings, part: &Part) -> Result<Option<Acceptor>, String> {
+    let acceptor = match (&tls.identity, part) {
+        (Some(_), _) => Some(settings.load()),
+        (None, Part::Client { identity, .. }) => Some(settings.load_issued(identity.clone())),
+        (None, _) => None,
+    };
+    let acceptor = acceptor.transpose().map_err(|error| tls_fault(section, error))?;
     authorities(section, tls)?;
     Ok(acceptor)
 }
 
 /// The TLS policy for the RPC port.
-pub fn internal_rpc(runtime: &Runtime) -> Result<Policy, String> {
-    let policy = settings::internal_rpc(runtime).load().map_err(|error| tls_fault("internal_rpc", error))?;
+pub fn internal_rpc(runtime: &Runtime, part: &Part) -> Result<Policy, String> {
+    let policy = settings::internal_rpc(runtime).load_as(part).map_err(|error| tls_fault("internal_rpc", error))?;
     authorities("internal_rpc", &runtime.tls.internal_rpc)?;
     Ok(policy)
 }
@@ -56,7 +63,12 @@ fn tls_fault(section: &str, error: SettingsError) -> String {
 /// another one.
 pub fn faults(runtime: &Runtime) -> Vec<String> {
     let log = log_file(&runtime.logging.file);
-    let faults = [https(runtime).map(drop), internal_rpc(runtime).map(drop), grpc(runtime).map(drop), log];
+    let faults = [
+        https(runtime, &Part::None).map(drop),
+        internal_rpc(runtime, &Part::None).map(drop),
+        grpc(runtime, &Part::None).map(drop),
+        log,
+    ];
     let faults = faults.into_iter().filter_map(Result::err);
     faults.map(|fault| format!("an agent would not start on this machine: {fault}")).collect()
 }

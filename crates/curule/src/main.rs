@@ -7,6 +7,7 @@ mod auto_reload;
 mod banner;
 mod completion;
 mod definitions;
+mod enrollment;
 mod files;
 mod grpc;
 mod identities;

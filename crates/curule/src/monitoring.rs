@@ -6,6 +6,7 @@ use agent::Agent;
 use agent::host::HostMeter;
 use agent::telemetry::{CertificateMeter, ExpiryThresholds, Telemetry, record_version};
 use config::runtime::Runtime;
+use net::tls::enrolled::Part;
 use tokio::task::JoinSet;
 
 use crate::COMPATIBLE_VERSION;
@@ -25,7 +26,7 @@ pub struct Monitoring {
 }
 
 impl Monitoring {
-    pub fn start(agent: &Agent, runtime: &Runtime, telemetry: &Telemetry) -> Self {
+    pub fn start(agent: &Agent, runtime: &Runtime, telemetry: &Telemetry, enrollment: Part) -> Self {
         let mut tasks = JoinSet::new();
         tasks.spawn(report_health(agent.clone()));
         if let Some(server) = agent.cluster().server() {
@@ -40,7 +41,7 @@ impl Monitoring {
             // Read only now: a file that is replaced later is not in use until the next reload.
             let identity = runtime.tls.internal_rpc.identity.as_ref().or(runtime.tls.https.identity.as_ref());
             let configured = identity.and_then(|(file, _)| net::tls::first_certificate(file));
-            tasks.spawn(report_certificates(agent.clone(), certificate_meter(runtime), configured));
+            tasks.spawn(report_certificates(agent.clone(), certificate_meter(runtime), configured, enrollment));
         }
         Monitoring { _tasks: tasks }
     }
@@ -81,9 +82,13 @@ async fn report_host(mut meter: HostMeter) {
     }
 }
 
-async fn report_certificates(agent: Agent, mut meter: CertificateMeter, configured: Option<Vec<u8>>) {
+async fn report_certificates(agent: Agent, mut meter: CertificateMeter, configured: Option<Vec<u8>>, enrollment: Part) {
     for pause in pauses(GAUGE_INTERVAL) {
-        if let Some(certificate) = &configured {
+        if let Part::Client { identity, .. } = &enrollment
+            && let Some(certificate) = identity.certificate()
+        {
+            meter.report_agent(&agent, &certificate, true);
+        } else if let Some(certificate) = &configured {
             meter.report_agent(&agent, certificate, false);
         }
         meter.report_mesh(&agent);

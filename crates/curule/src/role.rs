@@ -47,11 +47,12 @@ impl Role {
         rate_limits::apply(runtime, &cluster);
         let agent = Agent::start(settings::agent(runtime, node_id), settings::reloadable(runtime), cluster);
         crate::authority::start(runtime, &agent, &server, far.clone())?;
+        let enrollment = crate::enrollment::registrar(runtime, agent.clone(), tls.clone())?.start();
         let stop = CancellationToken::new();
         let dispatcher = Dispatcher {
             server: server.clone(),
             far,
-            methods: Methods::new(agent.rpc_methods()),
+            methods: Methods::new(agent.rpc_methods().into_iter().chain(enrollment).collect()),
             streaming: runtime.merged.bool("rpc.enable_streaming").unwrap_or(true),
         };
         let listening = listen(dispatcher, runtime, tls, stop.clone())?;

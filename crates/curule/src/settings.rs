@@ -436,19 +436,19 @@ pub fn api(runtime: &Runtime, node_id: &str, started: SystemTime, grpc_ports: ap
     }
 }
 
-/// How this agent identifies itself to HTTPS clients; `None` without a certificate.
-pub fn https(runtime: &Runtime) -> Option<tls::server::Settings> {
+/// How this agent identifies itself to HTTPS clients.
+pub fn https(runtime: &Runtime) -> tls::server::Settings {
     listener_tls(&runtime.tls.https, vec![b"h2".to_vec(), b"http/1.1".to_vec()])
 }
 
-/// TLS on `ports.grpc_tls`; `None` without a certificate.
-pub fn grpc_tls(runtime: &Runtime) -> Option<tls::server::Settings> {
+/// TLS on `ports.grpc_tls`.
+pub fn grpc_tls(runtime: &Runtime) -> tls::server::Settings {
     listener_tls(&runtime.tls.grpc, vec![b"h2".to_vec()])
 }
 
-fn listener_tls(section: &Tls, alpn: Vec<Vec<u8>>) -> Option<tls::server::Settings> {
-    let (cert_file, key_file) = section.identity.clone()?;
-    Some(tls::server::Settings {
+fn listener_tls(section: &Tls, alpn: Vec<Vec<u8>>) -> tls::server::Settings {
+    let (cert_file, key_file) = section.identity.clone().unwrap_or_default();
+    tls::server::Settings {
         cert_file,
         key_file,
         ca_file: section.ca_file.clone(),
@@ -458,7 +458,7 @@ fn listener_tls(section: &Tls, alpn: Vec<Vec<u8>>) -> Option<tls::server::Settin
         cipher_suites: section.cipher_suites.clone(),
         ecdh_curves: section.ecdh_curves.clone(),
         alpn,
-    })
+    }
 }
 
 /// How servers and clients know each other on the RPC port.

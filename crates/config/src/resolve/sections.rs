@@ -245,7 +245,6 @@ impl Reader<'_> {
             self.warn_of_half_identity(section, cert_file.is_some());
         }
         let identity = cert_file.zip(key_file);
-        // These hand out certificates. That they are not supported yet is told at the end.
         let gets_certificate = self.bool("auto_encrypt.tls") || self.bool("auto_config.enabled");
         if verify_incoming && identity.is_none() && !gets_certificate {
             return Err(Error::new(
@@ -427,7 +426,6 @@ impl Reader<'_> {
             self.faults.push(format!("limits.request_limits.mode: invalid mode: {mode:?}"));
         }
         self.address_texts("primary_gateways");
-        self.address_texts("auto_config.server_addresses");
         if self.bool("connect.enable_mesh_gateway_wan_federation") && !self.bool("connect.enabled") {
             return Err(Error::new(
                 "'connect.enable_mesh_gateway_wan_federation=true' requires 'connect.enabled=true'",

@@ -3,10 +3,10 @@
 use super::{accepted, load_file, refused};
 
 #[test]
-fn certificates_that_would_be_handed_out() {
+fn an_enrolled_agent_needs_no_certificate_file() {
     let tls = "tls { internal_rpc { ca_file = \"ca.pem\" verify_incoming = true verify_outgoing = true } }";
-    let said = refused(&format!("{tls} auto_encrypt {{ tls = true }}"), &["auto_encrypt.tls", "not supported yet"]);
-    assert!(!said.contains("VerifyIncoming"), "{said}");
+    accepted(&format!("{tls} auto_encrypt {{ tls = true }}"));
+    refused("auto_config { enabled = true }", &["without configuring TLS"]);
     refused(tls, &["VerifyIncoming requires"]);
 }
 
@@ -21,10 +21,7 @@ fn only_what_is_missed_is_worth_a_warning() {
     ] {
         assert_eq!(accepted(text).warnings, Vec::<String>::new(), "{text}");
     }
-    for (text, key) in [
-        ("connect { enabled = true }", "connect"),
-        ("raft_logstore { verification { enabled = true } }", "raft_logstore.verification.enabled"),
-    ] {
+    for (text, key) in [("raft_logstore { verification { enabled = true } }", "raft_logstore.verification.enabled")] {
         let warning = format!("config key {key:?} is not supported yet and has no effect");
         assert_eq!(accepted(text).warnings, [warning], "{text}");
     }

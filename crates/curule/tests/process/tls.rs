@@ -15,13 +15,13 @@ autopilot { server_stabilization_time = "1s" }
 "#;
 
 /// Everything that can be asked of a peer.
-const STRICT: &str = "verify_incoming = true verify_outgoing = true verify_server_hostname = true";
+pub(crate) const STRICT: &str = "verify_incoming = true verify_outgoing = true verify_server_hostname = true";
 
 /// A directory with an authority, and a certificate of each kind. Made again, they are of another authority.
-struct Authority(tempfile::TempDir);
+pub(crate) struct Authority(tempfile::TempDir);
 
 impl Authority {
-    fn new() -> Authority {
+    pub(crate) fn new() -> Authority {
         let authority = Authority(tempfile::tempdir().expect("there is room for a directory"));
         authority.renew();
         authority
@@ -43,12 +43,12 @@ impl Authority {
         }
     }
 
-    fn authority(&self) -> PathBuf {
+    pub(crate) fn authority(&self) -> PathBuf {
         self.0.path().join("consul-agent-ca.pem")
     }
 
     /// The configuration of an agent with a certificate of this kind.
-    fn config(&self, kind: &str, settings: &str) -> String {
+    pub(crate) fn config(&self, kind: &str, settings: &str) -> String {
         self.config_with(&format!("dc1-{kind}"), settings)
     }
 
@@ -63,7 +63,7 @@ impl Authority {
     }
 }
 
-fn agent(node: &str, flags: &[&str], tls: &str, other: Option<&Process>) -> (Home, Process) {
+pub(crate) fn agent(node: &str, flags: &[&str], tls: &str, other: Option<&Process>) -> (Home, Process) {
     let mut home = Home::bare().config(QUICK).config(tls).flag(format!("-node={node}"));
     let data = home.data_dir();
     home = home.flag(format!("-data-dir={}", data.display()));
