@@ -17,6 +17,9 @@ const PROGRAMS: [(&[&str], &str); 4] = [
 /// Installs the missing programs that tests can do without. What can't be installed is reported here, and the tests
 /// that need it are listed as skipped.
 pub fn programs_for_tests() {
+    if let Err(error) = prometheus() {
+        eprintln!("==> {error:#}");
+    }
     for (probe, package) in PROGRAMS {
         if succeeds(Command::new(probe[0]).args(&probe[1..])) {
             continue;
@@ -25,6 +28,22 @@ pub fn programs_for_tests() {
             eprintln!("==> {error:#}");
         }
     }
+}
+
+/// Unpacks Debian's Prometheus below `target`. Installing the package would start it as a service.
+fn prometheus() -> Result<()> {
+    const DIR: &str = "target/prometheus";
+    if ["prometheus", &format!("{DIR}/usr/bin/prometheus")]
+        .iter()
+        .any(|path| succeeds(Command::new(path).arg("--version")))
+    {
+        return Ok(());
+    }
+    eprintln!("==> prometheus is missing; unpacking it into {DIR}");
+    std::fs::create_dir_all(DIR)?;
+    let _ = run(Command::new("apt-get").args(["update", "-qq"]));
+    let unpack = "apt-get download -qq prometheus && dpkg-deb --extract prometheus_*.deb . && rm prometheus_*.deb";
+    run(Command::new("sh").args(["-c", unpack]).current_dir(DIR))
 }
 
 /// Installs those of these Debian packages that are missing. In `program:package`, the program may also come from

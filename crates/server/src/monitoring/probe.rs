@@ -9,15 +9,16 @@ use metrics::{Gauge, Histogram, counter, gauge, histogram};
 use net::meter::{millis, record_ms};
 use raft::eraftpb::{Message, MessageType};
 use replica::{Peer, Probe, ProposalId, Role, codec};
-use state::Command;
 use state::acl::AclCommand;
+use state::ca::CaCommand;
 use state::kv::Op;
+use state::{Command, intention};
 
 use super::Saturation;
 use super::messages::Messages;
 
 /// The operations that commands name in free text. Other texts get no label.
-const OPERATIONS: &[&str] = &["delete", "create", "update", "upsert", "destroy", "reap"];
+const OPERATIONS: &[&str] = &["delete", "create", "update", "upsert", "destroy", "reap", "replace"];
 
 pub(crate) struct ReplicaMeter {
     role: Role,
@@ -211,6 +212,15 @@ fn operation(command: &Command) -> Option<&'static str> {
         Command::PreparedQuery(request) => known(&request.op),
         Command::SystemMetadata(request) => known(&request.op),
         Command::ConfigEntry(request) if request.op.deletes() => Some("delete"),
+        Command::Ca(CaCommand::Change(request)) => known(&request.op),
+        Command::Ca(CaCommand::Leaf(_)) => Some("increment-index"),
+        Command::Intention(request) => Some(match request.op {
+            intention::Op::Create => "create",
+            intention::Op::Update => "update",
+            intention::Op::Upsert => "upsert",
+            intention::Op::Delete => "delete",
+            intention::Op::DeleteAll => "delete-all",
+        }),
         Command::Acl(AclCommand::Legacy(_)) => None,
         Command::Acl(AclCommand::Bootstrap(_)) => Some("bootstrap"),
         Command::Acl(

@@ -16,7 +16,7 @@ use crate::{Apply, Error, Outcome, Seen, State};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct IntentionRequest {
-    pub(super) op: Op,
+    pub op: Op,
     /// Missing in the entries that concern the separate table of Consul 1.8 and older.
     pub(super) mutation: Option<Box<Mutation>>,
 }

@@ -1,0 +1,28 @@
+groups:
+  - name: curule
+    rules:
+      - alert: ClusterUnhealthy
+        expr: min by (job) (consul_autopilot_healthy) == 0
+        for: 1m
+        annotations:
+          summary: A server has failed or lags behind.
+      - alert: NoLeader
+        expr: sum by (job) (consul_server_isLeader) == 0
+        for: 1m
+        annotations:
+          summary: The servers have no leader, so writes fail.
+      - alert: FrequentElections
+        expr: sum by (job) (increase(consul_raft_state_leader[15m])) > 3
+        for: 1m
+        annotations:
+          summary: Check the disks of the servers and the network between them.
+      - alert: CertificateExpires
+        expr: consul_agent_tls_cert_expiry < 6 * 3600
+        for: 1m
+        annotations:
+          summary: The certificate of {{ $labels.node }} expires within six hours.
+      - alert: FewFileDescriptors
+        expr: process_open_fds / process_max_fds > 0.8 and on (job, instance) consul_version
+        for: 5m
+        annotations:
+          summary: Raise the limit of open files on {{ $labels.instance }}.
