@@ -22,6 +22,7 @@ pub mod kv;
 pub mod lock;
 pub mod operator;
 pub mod prepared_query;
+mod proxy;
 pub mod session;
 mod settings;
 pub mod snapshot;

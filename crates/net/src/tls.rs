@@ -9,6 +9,7 @@ mod cbc;
 pub mod enrolled;
 mod error;
 mod identity;
+pub mod mesh;
 mod p521;
 pub mod rpc;
 pub mod server;

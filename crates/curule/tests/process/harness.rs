@@ -168,14 +168,24 @@ impl Home {
         let ports: Vec<String> = names.iter().zip(given).map(|(name, port)| format!("{name}={port}")).collect();
         let client = |port: u16| SocketAddr::from((self.client, port));
         let agent = Agent::at(client(given[0]), Some(client(given[1])));
+        self.spawn(
+            agent,
+            Command::new(env!("CARGO_BIN_EXE_curule"))
+                .args(["agent", "-bind=127.0.0.1", "-node=n1"])
+                .args(["-grpc-port=-1", "-grpc-tls-port=-1"])
+                .args(ports)
+                .args(&self.flags),
+        )
+    }
+
+    /// Runs the program and the arguments of a command on a leash. It writes to the log of this home.
+    pub(crate) fn spawn(&self, agent: Agent, command: &Command) -> Process {
         let mut leash = Command::new("sh")
             .args(["-c", LEASH, "leash"])
             .arg(self.log_path())
             .args(&self.prefix)
-            .args([env!("CARGO_BIN_EXE_curule"), "agent", "-bind=127.0.0.1", "-node=n1"])
-            .args(["-grpc-port=-1", "-grpc-tls-port=-1"])
-            .args(ports)
-            .args(&self.flags)
+            .arg(command.get_program())
+            .args(command.get_args())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             // The shell reports every killed process.

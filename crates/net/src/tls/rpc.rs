@@ -289,13 +289,13 @@ impl Rules {
 
 /// Takes every certificate of the authorities, whatever its name.
 #[derive(Debug)]
-struct AnyName {
+pub(super) struct AnyName {
     by_name: GoVerifier,
     authorities: RootCertStore,
 }
 
 impl AnyName {
-    fn new(by_name: GoVerifier) -> AnyName {
+    pub(super) fn new(by_name: GoVerifier) -> AnyName {
         let mut authorities = RootCertStore::empty();
         authorities.add_parsable_certificates(by_name.roots.iter().cloned());
         AnyName { by_name, authorities }
