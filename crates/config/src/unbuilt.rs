@@ -16,6 +16,7 @@ const NO_EFFECT: &[&str] = &[
     "experiments",
     "federation_state_anti_entropy_sync_interval",
     "peering",
+    "performance.enable_xds_load_balancing",
     "ports.proxy_max_port",
     "ports.proxy_min_port",
     "primary_gateways",
@@ -35,6 +36,7 @@ const NO_EFFECT: &[&str] = &[
     "telemetry.circonus_check_tags",
     "telemetry.circonus_submission_interval",
     "telemetry.circonus_submission_url",
+    "telemetry.retry_failed_connection",
     "ui_config.metrics_provider",
     "ui_config.metrics_provider_files",
     "ui_config.metrics_provider_options_json",
@@ -112,6 +114,8 @@ pub(crate) fn enterprise(written: &mut Written) -> Vec<String> {
 /// Whether a setting turns on something that is not built.
 fn asks_for_something(path: &str, setting: &Setting) -> bool {
     match setting {
+        // Failed connections are always retried.
+        Setting::Bool(value) if path == "telemetry.retry_failed_connection" => !*value,
         Setting::Bool(value) => *value != path.starts_with("disable_"),
         // Ports and rates below one mean off.
         Setting::Integer(value) => *value > 0,
