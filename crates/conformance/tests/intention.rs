@@ -35,6 +35,7 @@ fn an_intention_with_an_id_is_created_updated_and_deleted() {
     let mut stored = agent().get(&path).json();
     assert_eq!((&stored["Precedence"], &stored["Meta"]["by"]), (&json!(9), &json!("me")));
     stored["Action"] = json!("allow");
+    stored["UpdatedAt"] = json!("");
     assert_eq!(agent().put_json(&path, &stored).json(), created);
     let updated = agent().get(&path).json();
     assert_eq!((&updated["Action"], &updated["CreatedAt"]), (&json!("allow"), &stored["CreatedAt"]));

@@ -6,8 +6,8 @@
 //! - Registering what is already there moves no index and wakes nobody.
 //! - A write touches the services whose answers show it and no others.
 //!
-//! Not here: virtual addresses, gateways, imported services and everything else of the mesh beyond carrying
-//! its fields; lists of datacenters; the `consul` service, which the leader registers like any other.
+//! Not here: virtual IPs (`virtual_ip`); services of peers; lists of datacenters; the `consul` service, which the
+//! leader registers like any other.
 
 use std::sync::Arc;
 

@@ -306,12 +306,17 @@ pub enum Op {
     Upsert,
     #[serde(rename = "upsert-cas")]
     UpsertCas,
+    /// How Consul's leader writes a status.
     #[serde(rename = "upsert-with-status-cas")]
     UpsertWithStatusCas,
     #[serde(rename = "delete")]
     Delete,
     #[serde(rename = "delete-cas")]
     DeleteCas,
+    /// How our leader writes a status. The entry keeps its `ModifyIndex`, so that a user's check-and-set does not fail
+    /// because of it. Clients cannot send it.
+    #[serde(rename = "status-cas")]
+    StatusCas,
     /// An upsert of an entry that the primary datacenter has stored. It is not normalized again, which would drop the ids
     /// of intentions. Clients cannot send it.
     #[serde(rename = "upsert", skip_deserializing)]
@@ -368,7 +373,7 @@ impl ConfigEntryRequest {
 
     pub(crate) fn prepare(&mut self, _state: &State) -> Result<(), Error> {
         // These two write an entry that was validated when a user wrote it.
-        if matches!(self.op, Op::Replicate | Op::UpsertWithStatusCas) {
+        if matches!(self.op, Op::Replicate | Op::StatusCas) {
             return Ok(());
         }
         let cas = self.entry.modify_index;
@@ -408,7 +413,9 @@ pub(crate) fn apply(state: &mut State, apply: &mut Apply, request: ConfigEntryRe
     let ConfigEntryRequest { op, entry, .. } = request;
     let existing = state.config_entry.by_key.get(&entry.key()).cloned();
     let decided = match op {
-        Op::Upsert | Op::UpsertCas | Op::UpsertWithStatusCas => upsert(state, apply, op, existing.as_deref(), *entry),
+        Op::Upsert | Op::UpsertCas | Op::UpsertWithStatusCas | Op::StatusCas => {
+            upsert(state, apply, op, existing.as_deref(), *entry)
+        }
         Op::Replicate => upsert(state, apply, Op::Upsert, existing.as_deref(), *entry),
         Op::Delete | Op::DeleteCas => delete(state, apply, op, existing.as_deref(), &entry),
         Op::None => Err(Error::failed("invalid config entry operation type: ")),
@@ -417,7 +424,8 @@ pub(crate) fn apply(state: &mut State, apply: &mut Apply, request: ConfigEntryRe
 }
 
 fn upsert(state: &mut State, apply: &mut Apply, op: Op, existing: Option<&Entry>, entry: Entry) -> Result<bool, Error> {
-    let entry = if op == Op::UpsertWithStatusCas { entry } else { entry.with_status_of(existing) };
+    let entry =
+        if matches!(op, Op::UpsertWithStatusCas | Op::StatusCas) { entry } else { entry.with_status_of(existing) };
     // Compat: writing the same content succeeds, whatever index was expected.
     if existing.is_some_and(|existing| existing.says_what(&entry)) {
         return Ok(true);
@@ -427,7 +435,8 @@ fn upsert(state: &mut State, apply: &mut Apply, op: Op, existing: Option<&Entry>
         return Ok(false);
     }
     let create_index = existing.map_or(apply.index, |existing| existing.create_index);
-    let entry = Entry { create_index, modify_index: apply.index, ..entry };
+    let modify_index = if op == Op::StatusCas { found } else { apply.index };
+    let entry = Entry { create_index, modify_index, ..entry };
     Proposed::new(&state.config_entry, entry.key(), Some(&entry)).check(existing).map_err(Error::failed)?;
     if entry.name().is_empty() {
         return Err(Error::failed("failed inserting config entry: object missing primary index"));

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use acl::{Authorizer, Need, Resource};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use wire::time::GoTime;
 
 pub use self::filter::intention_shape;
@@ -45,9 +45,9 @@ const DEFAULT: &str = "default";
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Intention {
-    #[serde(skip_serializing_if = "GoTime::is_zero")]
+    #[serde(skip_serializing_if = "GoTime::is_zero", deserialize_with = "time_or_zero")]
     pub created_at: GoTime,
-    #[serde(skip_serializing_if = "GoTime::is_zero")]
+    #[serde(skip_serializing_if = "GoTime::is_zero", deserialize_with = "time_or_zero")]
     pub updated_at: GoTime,
     #[serde(rename = "ID", skip_serializing_if = "unset")]
     pub id: String,
@@ -88,6 +88,14 @@ pub struct Intention {
     pub hash: Octets,
     pub create_index: Index,
     pub modify_index: Index,
+}
+
+/// Compat: servers set the times themselves, so a request may have any text in these fields.
+fn time_or_zero<'de, D: Deserializer<'de>>(deserializer: D) -> Result<GoTime, D::Error> {
+    if !deserializer.is_human_readable() {
+        return GoTime::deserialize(deserializer);
+    }
+    Ok(Option::<String>::deserialize(deserializer)?.and_then(|text| GoTime::parse(&text).ok()).unwrap_or_default())
 }
 
 impl Intention {

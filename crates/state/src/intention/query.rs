@@ -78,7 +78,11 @@ impl IntentionGet {
 }
 
 pub(super) fn check_id(id: &str) -> Result<(), String> {
-    crate::prepared_query::check_uuid(id).map_err(|error| format!("failed config entry lookup: index error: {error}"))
+    // Consul's agents answer 400 only if the text contains "UUID".
+    crate::prepared_query::check_uuid(id).map_err(|error| {
+        let prefix = if error.contains("UUID") { "" } else { "Invalid UUID: " };
+        format!("failed config entry lookup: index error: {prefix}{error}")
+    })
 }
 
 fn with_names<'a>(state: &'a State, seen: &mut Seen, exact: &Connection) -> Result<Option<Stored<'a>>, Error> {

@@ -80,7 +80,7 @@ fn with_status(stored: &Entry, conditions: Vec<Condition>, now: GoTime) -> Optio
     let mut entry = stored.clone();
     let status = entry.body.status_mut()?;
     *status = status.updated(conditions, now);
-    (entry != *stored).then(|| ConfigEntryRequest::new(Op::UpsertWithStatusCas, entry))
+    (entry != *stored).then(|| ConfigEntryRequest::new(Op::StatusCas, entry))
 }
 
 struct Route<'a> {
@@ -256,6 +256,7 @@ mod tests {
             |name| json!({"Kind": "tcp-route", "Name": name, "Parents": [{"Name": "g"}], "Services": [{"Name": "db"}]});
         state.put_entry(&route("r")).unwrap();
         assert_eq!(reasons(state, "tcp-route", "r"), "Accepted GatewayNotFound");
+        assert_eq!(state.config_entry.get("tcp-route", "r").unwrap().modify_index.0, 1, "a status keeps the index");
         assert!(state.put_entry(&route("r")).unwrap().is_empty(), "a user's write keeps the status");
 
         let certificate = json!({"Kind": "file-system-certificate", "Name": "c"});
