@@ -8,8 +8,8 @@ use crate::cluster::{RECOVERY, client, leading, three_with};
 use crate::harness::{Home, Process, wait_until};
 
 /// The initial management token.
-const ROOT: &str = "11111111-2222-3333-4444-555555555555";
-const ACL: &str = r#"
+pub(crate) const ROOT: &str = "11111111-2222-3333-4444-555555555555";
+pub(crate) const ACL: &str = r#"
     acl {
         enabled = true
         default_policy = "deny"
@@ -27,7 +27,7 @@ fn made(agent: &Agent, path: &str, body: &Value) -> Value {
 }
 
 /// Creates a token with these rules.
-fn token(agent: &Agent, name: &str, rules: &str) -> String {
+pub(crate) fn token(agent: &Agent, name: &str, rules: &str) -> String {
     made(agent, "/v1/acl/policy", &json!({"Name": name, "Rules": rules}));
     let token = made(agent, "/v1/acl/token", &json!({"Policies": [{"Name": name}]}));
     token["SecretID"].as_str().expect("a token has a secret").to_owned()

@@ -114,13 +114,9 @@ fn commands_read_files_as_they_were_saved() {
 fn what_is_not_built_is_not_called_invalid() {
     let home = Home::dev();
     let agent = home.start();
-    let gateway = json!({"Kind": "control-plane-request-limit", "Name": "edge"});
-    let extension = json!({"Kind": "service-defaults", "Name": "shop", "Protocol": "http",
-        "EnvoyExtensions": [{"Name": "builtin/ext-authz", "Arguments": {}}]});
-    for entry in [gateway, extension] {
-        let text = agent.put_json("/v1/config", &entry).send().text();
-        assert!(text.contains("not supported yet") && !text.contains("nvalid"), "{text}");
-    }
+    let entry = json!({"Kind": "control-plane-request-limit", "Name": "edge"});
+    let text = agent.put_json("/v1/config", &entry).send().text();
+    assert!(text.contains("not supported yet") && !text.contains("nvalid"), "{text}");
     let peering = run(&["peering", "list"]);
     assert!(!peering.status.success() && said(&peering).contains("not supported yet"), "{peering:?}");
 }

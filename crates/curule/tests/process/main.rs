@@ -33,6 +33,7 @@ mod grpc_ports;
 mod harness;
 mod headers;
 mod https;
+mod intentions;
 mod key_bytes;
 mod kill;
 mod kv_pages;
