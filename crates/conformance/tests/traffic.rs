@@ -64,8 +64,8 @@ fn only_overrides_with_an_effect_change_the_hash() {
 fn catalog_chain_and_dns_show_the_same_virtual_ip() {
     let name = unique("native");
     let _undo = cleanup(|| drop(agent().put_json("/v1/catalog/deregister", &json!({"Node": name})).send()));
-    let instance =
-        json!({"Node": name, "Address": "127.0.0.1", "Service": {"Service": name, "Connect": {"Native": true}}});
+    let instance = json!({"Node": name, "Address": "127.0.0.1",
+        "Service": {"Service": name, "Port": 80, "Connect": {"Native": true}}});
     let address = eventually("a virtual IP", || {
         agent().put_json("/v1/catalog/register", &instance).status(200);
         let rows = agent().get(format!("/v1/catalog/service/{name}")).json();
