@@ -25,6 +25,8 @@ use crate::{Discovery, access};
 const TICK: Duration = Duration::from_secs(5);
 /// How long a stream waits for the first request, and for its proxy to be registered.
 const START_TIMEOUT: Duration = Duration::from_secs(15);
+/// Changes within this time after a plan go into one next plan, so that a busy upstream cannot occupy the agent.
+const PLAN_PAUSE: Duration = Duration::from_millis(10);
 /// The longest proxy ID. It is written to the log.
 const ID_BYTES_MAX: usize = 1024;
 
@@ -44,6 +46,7 @@ pub(crate) struct Session<'a> {
     warnings: BTreeSet<String>,
     stream: Stream,
     opened: Instant,
+    paused_until: Instant,
     has_started: bool,
 }
 
@@ -72,6 +75,7 @@ impl<'a> Session<'a> {
             warnings: BTreeSet::new(),
             stream: Stream::default(),
             opened: Instant::now(),
+            paused_until: Instant::now(),
             has_started: false,
         };
         let ended = async {
@@ -104,6 +108,7 @@ impl<'a> Session<'a> {
         let mut ticks = tokio::time::interval_at(self.opened + TICK, TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
+            let is_paused = Instant::now() < self.paused_until;
             tokio::select! {
                 request = next_request(&mut requests) => match request? {
                     Some(request) => self.handle(request)?,
@@ -116,7 +121,8 @@ impl<'a> Session<'a> {
                     }
                     (self.registration, self.plan) = (registration, None);
                 }
-                () = self.watches.changed() => self.plan = None,
+                () = self.watches.changed(), if !is_paused => self.plan = None,
+                () = tokio::time::sleep_until(self.paused_until), if is_paused => continue,
                 _ = ticks.tick() => {}
             }
             self.update_plan().await?;
@@ -166,6 +172,9 @@ impl<'a> Session<'a> {
                 tracing::warn!(target: "agent.envoy", service_id = self.proxy_id, "{warning}");
             }
             self.warnings = std::mem::take(&mut plan.warnings);
+            if !plan.is_pending {
+                self.paused_until = Instant::now() + PLAN_PAUSE;
+            }
             self.plan = Some(plan);
         }
         Ok(())
