@@ -42,6 +42,7 @@ mod leaving;
 mod lifecycle;
 mod limits;
 mod lock_signals;
+mod mesh;
 mod mirrors;
 mod names;
 mod netns;

@@ -1,0 +1,130 @@
+//! The applications on both ends of the mesh: an HTTP server, a client, and steady load.
+
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::mpsc::{Receiver, channel};
+use std::thread;
+use std::time::Duration;
+
+use crate::harness::{PATIENCE, wait_until};
+
+/// The pause between the requests of a load, which leaves the processor to other tests.
+const PACE: Duration = Duration::from_millis(5);
+
+/// A server in the test's own namespace. It answers with its name, and repeats the head of the request.
+pub struct App {
+    pub address: SocketAddr,
+}
+
+impl App {
+    pub fn start(name: &str) -> App {
+        let listener = TcpListener::bind("10.8.0.254:0").expect("the test has this address");
+        let (address, name) = (listener.local_addr().expect("it is bound"), name.to_owned());
+        thread::spawn(move || {
+            for stream in listener.incoming().flatten() {
+                let name = name.clone();
+                thread::spawn(move || serve(BufReader::new(stream), &name));
+            }
+        });
+        App { address }
+    }
+}
+
+fn serve(mut stream: BufReader<TcpStream>, name: &str) -> io::Result<()> {
+    loop {
+        let body = format!("{name} {}", read_head(&mut stream)?);
+        stream
+            .get_mut()
+            .write_all(format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len()).as_bytes())?;
+    }
+}
+
+fn read_head(stream: &mut BufReader<TcpStream>) -> io::Result<String> {
+    let mut head = String::new();
+    while !head.ends_with("\r\n\r\n") {
+        if stream.read_line(&mut head)? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+    Ok(head)
+}
+
+/// One connection. It is never opened again.
+pub struct Client(Option<BufReader<TcpStream>>);
+
+impl Client {
+    pub fn connect(address: SocketAddr) -> Client {
+        let stream = TcpStream::connect(address).ok().filter(|stream| stream.set_read_timeout(Some(PATIENCE)).is_ok());
+        Client(stream.map(BufReader::new))
+    }
+
+    /// Sends a method and a path, and headers on further lines. Returns the status and the body, or `closed`.
+    pub fn ask(&mut self, request: &str) -> String {
+        self.exchange(request).unwrap_or_else(|| "closed".to_owned())
+    }
+
+    fn exchange(&mut self, request: &str) -> Option<String> {
+        let (stream, mut lines) = (self.0.as_mut()?, request.lines());
+        let first = format!("{} HTTP/1.1\r\nhost: api.ingress.consul\r\n", lines.next()?);
+        stream.get_mut().write_all((lines.fold(first, |head, line| head + line + "\r\n") + "\r\n").as_bytes()).ok()?;
+        let head = read_head(stream).ok()?;
+        let mut body = vec![0; head.lines().find_map(|line| line.strip_prefix("content-length: "))?.parse().ok()?];
+        stream.read_exact(&mut body).ok()?;
+        Some(format!("{} {}", head.split(' ').nth(1)?, String::from_utf8_lossy(&body)))
+    }
+}
+
+/// Asserts how the answer on a new connection starts, and returns it.
+#[track_caller]
+pub fn expect(address: SocketAddr, request: &str, start: &str) -> String {
+    let answer = Client::connect(address).ask(request);
+    assert!(answer.starts_with(start), "{request}: expected {start:?}, got {answer:?}");
+    answer
+}
+
+/// Waits for an answer that starts like this.
+#[track_caller]
+pub fn wait_for(address: SocketAddr, request: &str, start: &str) {
+    wait_until(&format!("{address} answers {request:?} with {start:?}"), || {
+        Client::connect(address).ask(request).starts_with(start)
+    });
+}
+
+/// Requests in a loop, on one lasting connection and on new ones in turn, until this is dropped.
+pub struct Load(Receiver<String>);
+
+impl Load {
+    /// Starts when the address answers.
+    #[track_caller]
+    pub fn start(address: SocketAddr) -> Load {
+        wait_for(address, "GET /", "200");
+        let (answers, received) = channel();
+        let mut lasting = Client::connect(address);
+        thread::spawn(move || {
+            while answers.send(lasting.ask("GET /")).and(answers.send(Client::connect(address).ask("GET /"))).is_ok() {
+                thread::sleep(PACE);
+            }
+        });
+        Load(received)
+    }
+
+    /// Waits for a series of new answers that start with `to`. All answers since the last call must start with that or `from`.
+    #[track_caller]
+    pub fn changes(&self, from: &str, to: &str) {
+        let check = |answer: String| {
+            assert!(answer.starts_with(from) || answer.starts_with(to), "between {from:?} and {to:?}: {answer:?}");
+            answer.starts_with(to)
+        };
+        self.0.try_iter().for_each(|answer| _ = check(answer));
+        let mut series = 0;
+        wait_until(&format!("all answers start with {to:?}"), || {
+            series = self.0.try_iter().fold(series, |series, answer| if check(answer) { series + 1 } else { 0 });
+            series >= 20
+        });
+    }
+
+    #[track_caller]
+    pub fn lost_nothing(&self) {
+        self.changes("200", "200");
+    }
+}

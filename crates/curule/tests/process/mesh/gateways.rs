@@ -1,0 +1,78 @@
+//! Traffic into the mesh, out of it, and between datacenters.
+
+use serde_json::json;
+
+use super::app::{App, expect, wait_for};
+use super::{Host, ROOT, put, with_envoy};
+use crate::harness::{Home, wait_until};
+
+#[test]
+fn from_an_ingress_gateway_to_a_terminating_gateway() {
+    with_envoy("gateways::from_an_ingress_gateway_to_a_terminating_gateway", |net| {
+        let host = Host::server(net);
+        // Both run before they have services.
+        let _ingress =
+            host.envoy(&["-gateway=ingress", "-register", "-service=in", "-address=10.8.0.1:8888", "-token", ROOT]);
+        conformance::Agent::at(host.at(8888), None).get("/ready").expect(200, "LIVE\n");
+        let address = r#"-address={{ GetInterfaceIP "lan" }}:8443"#;
+        let _terminating = host.envoy(&["-gateway=terminating", "-register", "-service=out", address, "-token", ROOT]);
+        for name in ["api", "db"] {
+            let app = App::start(name).address;
+            let service = json!({"Service": name, "Port": app.port()});
+            put(
+                &host.agent,
+                "/v1/catalog/register",
+                &json!({"Node": "outside", "Address": app.ip(), "Service": service}),
+            );
+        }
+        host.write(json!({"Kind": "service-defaults", "Name": "api", "Protocol": "http"}));
+        host.write(
+            json!({"Kind": "terminating-gateway", "Name": "out", "Services": [{"Name": "api"}, {"Name": "db"}]}),
+        );
+        host.write(json!({"Kind": "ingress-gateway", "Name": "in", "Listeners": [
+            {"Port": 9000, "Protocol": "http", "Services": [{"Name": "api", "RequestHeaders": {"Add": {"x-via": "in"}}}]},
+            {"Port": 9001, "Protocol": "tcp", "Services": [{"Name": "db"}]},
+            {"Port": 9002, "Protocol": "http", "TLS": {"Enabled": true}, "Services": [{"Name": "api", "Hosts": ["api.example"]}]},
+        ]}));
+        wait_for(host.at(9000), "GET /", "403");
+        expect(host.at(9001), "GET /", "closed");
+        host.intend("in", "*", "allow");
+        wait_for(host.at(9001), "GET /", "200 db");
+        wait_for(host.at(9000), "GET /", "200 api");
+        assert!(expect(host.at(9000), "GET /", "200").contains("x-via: in"));
+        let check = json!({"Name": "tls", "HTTP": format!("https://{}/", host.at(9002)), "TLSSkipVerify": true,
+            "Header": {"Host": ["api.example:9002"]}, "Interval": "1s", "Status": "warning"});
+        put(&host.agent, "/v1/agent/check/register", &check);
+        wait_until("a client gets through with TLS", || {
+            host.agent.get("/v1/agent/checks").header("X-Consul-Token", ROOT).json()["tls"]["Status"] == "passing"
+        });
+    });
+}
+
+#[test]
+fn between_datacenters() {
+    with_envoy("gateways::between_datacenters", |net| {
+        let near = Host::server(net);
+        let config = format!(
+            r#"datacenter = "dc2" primary_datacenter = "dc1" retry_join_wan = ["10.7.0.1"]
+            acl {{ enable_token_replication = true tokens {{ replication = "{ROOT}" }} }}"#
+        );
+        near.intend("web", "api", "allow");
+        let far = Host::start(net.node(2), Home::durable().config(&config));
+        let gateways = [&near, &far].map(|host| host.envoy(&["-gateway=mesh", "-register", "-token", ROOT]));
+        let _api = far.service("api", json!({}));
+        let mut upstream = near.upstream("api", 9000);
+        upstream["Datacenter"] = json!("dc2");
+        let _web = near.service("web", json!({"Upstreams": [upstream]}));
+        wait_for(near.at(9000), "GET /", "200 api");
+        let forwarded = || gateways.each_ref().map(|gateway| gateway.stat("consul.upstream_cx_total") > 0);
+        assert_eq!(forwarded(), [false, false]);
+        for (mode, expected) in [("remote", [false, true]), ("local", [true, true])] {
+            near.write(json!({"Kind": "proxy-defaults", "Name": "global", "MeshGateway": {"Mode": mode}}));
+            wait_until("traffic passes the gateways", || {
+                wait_for(near.at(9000), "GET /", "200 api");
+                forwarded() == expected
+            });
+        }
+    });
+}
