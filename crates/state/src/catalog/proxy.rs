@@ -1,6 +1,6 @@
 //! The mesh part of a service instance, and its validation as in the reference.
 //!
-//! Nothing here has an effect yet: it is validated, stored and shown as in the reference. JSON input may use snake case
+//! It is stored and shown as in the reference, and applied by the `xds` crate. JSON input may use snake case
 //! for field names, as everywhere in Consul's service definitions.
 
 use std::collections::BTreeSet;
