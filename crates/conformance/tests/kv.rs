@@ -232,7 +232,6 @@ fn odd_keys_survive() {
         ("per%25cent", "per%cent"),
         ("sla%2Fsh", "sla/sh"),
         ("two%2F%2Fslashes", "two//slashes"),
-        ("%2e%2e/up", "../up"),
         ("%2Flead", "/lead"),
         ("qu%3Fery", "qu?ery"),
         ("ha%23sh", "ha#sh"),
@@ -305,4 +304,21 @@ fn refusals() {
     agent().delete("/v1/kv/").expect(400, "Missing key name");
     assert_eq!(agent().call("POST", "/v1/kv/x").send().header("Allow"), "OPTIONS,GET,PUT,DELETE");
     agent().head("/v1/kv/x").status(405);
+}
+
+#[test]
+fn names_with_parent_segments_or_outer_spaces_are_refused() {
+    let (prefix, _undo) = prefix();
+    for key in [format!("%20{prefix}a"), format!("{prefix}a%20")] {
+        agent()
+            .put(format!("/v1/kv/{key}"), "v")
+            .expect(500, "invalid key name, leading/trailing spaces are not allowed");
+    }
+    for key in [format!("..%2F{prefix}a"), format!("{prefix}%252e%252e%252fa")] {
+        agent().put(format!("/v1/kv/{key}"), "v").expect(500, "invalid key name, path traversal is not allowed");
+    }
+    agent().get(format!("/v1/kv/{prefix}?keys")).status(404);
+    for name in ["a%20b", "a..b", "a%252Fb", "100%25", "folder/"] {
+        put(&format!("{prefix}{name}"), "v");
+    }
 }

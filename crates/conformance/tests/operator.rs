@@ -157,3 +157,41 @@ fn refusals() {
         agent().call(method, &path).expect(status, &text);
     }
 }
+
+#[test]
+fn feature_gates_are_set_with_check_and_set() {
+    const GATE: &str = "/v1/operator/feature/localized-dns";
+    let set = |query: &str, enabled: bool| agent().put_json(format!("{GATE}?{query}"), &json!({"Enabled": enabled}));
+    let before = agent().get(GATE).status(200);
+    let gate = before.json();
+    assert_eq!((&gate["EffectiveEnabled"], &gate["Eligible"]), (&json!(false), &json!(true)));
+    assert_eq!(agent().get("/v1/operator/features").json()[2]["Name"], gate["Name"]);
+    let blocked = std::thread::spawn(move || agent().get(format!("{GATE}?index={}", before.index())).json());
+
+    let cas = format!("cas={}", gate["PolicyIndex"]);
+    let change = set(&cas, true).json();
+    assert_eq!((&change["Applied"], &change["Feature"]["Reason"]), (&json!(true), &json!("operator-enabled")));
+    assert_eq!(blocked.join().expect("the query is answered"), change["Feature"]);
+    assert_eq!(set("", true).json(), change, "the same setting moves no index");
+    assert_eq!(set(&cas, false).json(), json!({"Applied": false, "Feature": change["Feature"]}));
+    assert_eq!(set("cas=0", false).json()["Feature"]["Reason"], "operator-disabled");
+
+    set("cas=abc", true).expect(400, "error parsing cas value: strconv.ParseUint: parsing \"abc\": invalid syntax");
+    agent().put(GATE, "enabled").status(400);
+    for call in [agent().get("/v1/operator/feature/x"), agent().put("/v1/operator/feature/x", r#"{"Enabled": true}"#)] {
+        call.expect(500, "unknown feature gate \"x\"");
+    }
+}
+
+#[test]
+fn rpc_methods_are_listed() {
+    let methods = agent().get("/v1/internal/rpc/methods").json();
+    for name in ["KVS.Apply", "Internal.EventFire", "Operator.FeatureGateSet"] {
+        assert!(methods.as_array().is_some_and(|methods| methods.contains(&json!(name))), "{name}");
+    }
+}
+
+#[test]
+fn utilization_reports_need_enterprise() {
+    agent().get("/v1/operator/utilization").expect(404, "operator utilization requires Consul Enterprise");
+}

@@ -15,6 +15,8 @@ pub(crate) fn certify(home: &Home) {
     let key = || KeyPair::generate().expect("there is randomness");
     let mut params = CertificateParams::new(Vec::new()).expect("no names are fine");
     params.is_ca = IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    // OpenSSL takes a certificate for self-signed if its issuer has the same name.
+    params.distinguished_name.push(rcgen::DnType::CommonName, "authority");
     let authority = CertifiedIssuer::self_signed(params, key()).expect("the authority is sound");
     home.write("ca.pem", &authority.pem());
     for (name, usage) in
@@ -30,7 +32,7 @@ pub(crate) fn certify(home: &Home) {
 }
 
 /// A home whose agents serve HTTPS, and the address where they do.
-fn home(settings: &str) -> (Home, SocketAddr) {
+pub(crate) fn home(settings: &str) -> (Home, SocketAddr) {
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
     let home = Home::dev().flag(format!("-https-port={}", address.port()));
     certify(&home);

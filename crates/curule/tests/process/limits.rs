@@ -160,6 +160,9 @@ fn who_sends_slowly_is_dropped_and_who_waits_is_not() {
         let deaf = scope.spawn(move || {
             let mut stream = connect(to);
             stream.write_all(b"GET /v1/kv/large?recurse HTTP/1.1\r\nHost: a\r\n\r\n").expect("the agent takes it");
+            // The agent starts to wait only when it has encoded the response, which takes long on a busy machine.
+            stream.set_read_timeout(Some(TOO_LONG)).expect("the socket takes a timeout");
+            stream.peek(&mut [0]).expect("the response begins");
             std::thread::sleep(LONG + Duration::from_secs(2));
             let mut taken = Vec::new();
             // The connection may end in any way, but it ends before the response does.
