@@ -13,6 +13,8 @@ use crate::written::{Setting, Written};
 const NO_EFFECT: &[&str] = &[
     "cloud",
     "connect.enable_mesh_gateway_wan_federation",
+    "connect.virtual_ip_cidr_v4",
+    "connect.virtual_ip_cidr_v6",
     "experiments",
     "federation_state_anti_entropy_sync_interval",
     "peering",

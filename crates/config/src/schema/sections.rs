@@ -113,6 +113,8 @@ pub(super) static CONNECT: Schema = Schema {
         text("ca_provider"),
         Key::of("ca_config", Shape::Free),
         boolean("enable_mesh_gateway_wan_federation"),
+        text("virtual_ip_cidr_v4"),
+        text("virtual_ip_cidr_v6"),
         text("test_ca_leaf_root_change_spread"),
     ],
 };

@@ -49,7 +49,11 @@ const LOGOUT: Command = Command {
     shape: "[options]",
     about: "Destroys the token that comes with the request, if a login made it.\n\n    $ {name} logout -token-file \
             consul.token",
-    flags: &[CLIENT, SERVER],
+    flags: &[
+        &[Flag::new("open-browser", Kind::Bool, "No effect: it is for OIDC logins, which need Consul Enterprise.")],
+        CLIENT,
+        SERVER,
+    ],
     run: Some(logout),
 };
 
