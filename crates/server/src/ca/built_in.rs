@@ -67,11 +67,8 @@ impl BuiltIn {
         self.issuer()?.sign_leaf(csr, terms(self.common.leaf_ttl.to_std()))
     }
 
-    pub fn sign_intermediate(&self, csr: &Csr, id: &SpiffeId) -> Result<Certificate, Error> {
-        // Consul's requests have no subject, but RFC 5280 requires one of an authority.
-        let name = csr.common_names.first().cloned();
-        let name = name.unwrap_or_else(|| authority_name(BUILT_IN, false, rand::random(), &id.trust_domain));
-        self.issuer()?.sign_intermediate(csr, &name, terms(self.common.intermediate_ttl.to_std()))
+    pub fn sign_intermediate(&self, csr: &Csr, name: &str) -> Result<Certificate, Error> {
+        self.issuer()?.sign_intermediate(csr, name, terms(self.common.intermediate_ttl.to_std()))
     }
 
     pub fn cross_sign(&self, root: &Certificate) -> Result<Certificate, Error> {

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use acl::{AllowAll, Authorizer, ForwardedToken, Secret};
-use ca::Certificate;
 use ca::settings::Common;
+use ca::{Certificate, Csr};
 use state::ca::{Authority, CaCommand, CaRoots, Config, Root, Roots};
 use state::{Command, Index};
 
@@ -95,7 +95,10 @@ impl Server {
         };
         if let Keys::Vault(vault) = &provider.keys {
             let vault = Arc::clone(vault);
-            let sign = |csr: String| async move { Ok(vault.sign_intermediate(&csr).await?) };
+            let sign = |csr: String| async move {
+                let csr = Csr::from_pem(&csr)?;
+                Ok(vault.sign_intermediate(&csr, &csr.common_names.concat()).await?)
+            };
             root.set_signer(&provider.intermediate(&certificate, sign).await?);
         } else {
             root.signing_key_id = certificate.key_id();

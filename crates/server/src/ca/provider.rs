@@ -127,9 +127,12 @@ impl Provider {
     }
 
     pub async fn sign_intermediate(&self, csr: &Csr) -> Result<Certificate, ca::Error> {
+        // Consul's requests have no subject, but OpenSSL cannot build a chain through an authority without one.
+        let generated = || ca::authority_name(settings::BUILT_IN, false, rand::random(), &self.id.trust_domain);
+        let name = csr.common_names.first().cloned().unwrap_or_else(generated);
         match &self.keys {
-            Keys::BuiltIn(own) => own.sign_intermediate(csr, &self.id),
-            Keys::Vault(vault) => vault.sign_intermediate(&csr.pem()).await,
+            Keys::BuiltIn(own) => own.sign_intermediate(csr, &name),
+            Keys::Vault(vault) => vault.sign_intermediate(csr, &name).await,
         }
     }
 

@@ -108,9 +108,16 @@ impl Vault {
         self.issue(&self.intermediate, &format!("sign/{ROLE}"), request).await
     }
 
-    pub async fn sign_intermediate(&self, csr: &str) -> Result<Certificate, Error> {
+    pub async fn sign_intermediate(&self, csr: &Csr, name: &str) -> Result<Certificate, Error> {
         let ttl = self.common.intermediate_ttl.to_string();
-        let request = json!({"csr": csr, "use_csr_values": true, "max_path_length": 0, "ttl": ttl});
+        let request = json!({
+            "csr": csr.pem(),
+            "common_name": name,
+            "exclude_cn_from_sans": true,
+            "uri_sans": csr.names.uris.join(","),
+            "max_path_length": 0,
+            "ttl": ttl,
+        });
         self.issue(&self.root, "root/sign-intermediate", request).await
     }
 

@@ -108,9 +108,15 @@ impl Session {
         while lease.is_renewable && !first.ttl.is_zero() {
             tokio::time::sleep(pause).await;
             let renewed = self.request("PUT", &self.mount("", "auth"), "token/renew-self", Some(&json!({}))).await;
-            match renewed.and_then(Response::json) {
-                Ok(response) => {
-                    lease = Lease::new(&response["auth"], "lease_duration");
+            let renewed = match renewed.and_then(Response::json) {
+                Ok(response) => Ok(Lease::new(&response["auth"], "lease_duration")),
+                // The token has probably reached its maximum lifetime.
+                Err(_) if self.login.is_some() => self.authenticate().await,
+                Err(error) => Err(error),
+            };
+            match renewed {
+                Ok(renewed) => {
+                    lease = renewed;
                     pause = lease.ttl.max(Duration::from_secs(1)) / 2;
                 }
                 Err(error) => {
