@@ -38,7 +38,7 @@ pub fn initial(runtime: &Runtime) -> Result<Config, String> {
 /// Maintains the authority until the agent stops.
 pub fn start(runtime: &Runtime, agent: &Agent, server: &Server, peers: RpcClient) -> Result<(), String> {
     let (agent, tokens, server) = (agent.clone(), agent.clone(), server.clone());
-    let token_dirs = runtime.merged.texts("token_dirs").iter().flat_map(|list| list.split_terminator(','));
+    let token_dirs = runtime.merged.text("token_dirs").unwrap_or_default().split_terminator(',');
     server.configure_ca(CaSettings {
         enabled: runtime.connect_enabled(),
         initial: initial(runtime)?,

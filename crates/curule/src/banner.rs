@@ -27,7 +27,7 @@ fn text(runtime: &Runtime, node_id: &str) -> String {
         ("Node ID", format!("'{node_id}'")),
         ("Node name", format!("'{}'", runtime.node_name)),
         ("Datacenter", format!("'{}' (Segment: '{segment}')", runtime.datacenter)),
-        ("Servers", format!("{} (Bootstrap: {})", runtime.server, runtime.bootstrap)),
+        ("Server", format!("{} (Bootstrap: {})", runtime.server, runtime.bootstrap)),
         (
             "Client Addr",
             format!(
@@ -46,7 +46,13 @@ fn text(runtime: &Runtime, node_id: &str) -> String {
             format!("{} (LAN: {}, WAN: {})", addresses.advertise_lan, ports.serf_lan, port(ports.serf_wan)),
         ),
         ("Gossip Encryption", (!runtime.encrypt.key.is_empty()).to_string()),
-        ("Auto-Encrypt-TLS", "false".to_owned()),
+        (
+            "Auto-Encrypt-TLS",
+            ["auto_encrypt.tls", "auto_encrypt.allow_tls"]
+                .iter()
+                .any(|key| runtime.merged.bool(key) == Some(true))
+                .to_string(),
+        ),
         ("ACL Enabled", runtime.acl.enabled.to_string()),
         ("ACL Default Policy", if policy.is_empty() { "allow".to_owned() } else { policy.clone() }),
     ];

@@ -29,7 +29,8 @@ pub struct Grpc {
 
 /// The ports that this configuration serves.
 pub fn ports(runtime: &Runtime) -> GrpcPorts {
-    let has_certificate = runtime.tls.grpc.identity.is_some();
+    let is_issued = runtime.is_enrolled() && runtime.merged.bool("tls.grpc.use_auto_cert") == Some(true);
+    let has_certificate = is_issued || runtime.tls.grpc.identity.is_some();
     // Before Consul 1.14, a certificate turned TLS on for `ports.grpc`.
     let may_mean_tls = has_certificate && !names_tls_port(runtime);
     GrpcPorts {

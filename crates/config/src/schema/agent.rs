@@ -34,7 +34,7 @@ pub static AGENT: Schema = Schema {
         section("config_entries", &CONFIG_ENTRIES),
         section("auto_encrypt", &AUTO_ENCRYPT),
         section("connect", &CONNECT),
-        texts("token_dirs"),
+        text("token_dirs"),
         section("dns_config", &DNS_CONFIG),
         text("domain"),
         text("alt_domain"),
