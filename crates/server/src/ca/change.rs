@@ -58,7 +58,7 @@ impl Server {
             self.write(Command::Ca(CaCommand::replace(index, next)), &AllowAll).await?;
             provider.keep_session(self);
             let event = if is_new { "CA has a new active root" } else { "CA updated" };
-            tracing::info!(target: "connect.ca", root = root_id, "{event}");
+            tracing::info!(target: "agent.connect.ca", root = root_id, "{event}");
         }
         Ok(provider.common)
     }

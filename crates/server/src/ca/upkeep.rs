@@ -37,7 +37,7 @@ impl Server {
                 }
                 Err(error) => {
                     if logged.as_ref() != Some(&error) {
-                        tracing::warn!(target: "connect.ca", %error, "failed to initialize or update the CA, will retry");
+                        tracing::warn!(target: "agent.connect.ca", %error, "failed to initialize or update the CA, will retry");
                     }
                     (retry, logged) = ((retry * 2).min(RETRY_MAX), Some(error));
                     (retry, None)

@@ -1,6 +1,6 @@
 //! The Vault provider. One PKI mount has the root, another the intermediate that signs leaves. No key leaves Vault.
 //!
-//! Always true: mounts and issuers are created if they are missing, and never removed. Consul's Vault policies suffice.
+//! Always true: mounts and issuers are created if they are missing, and never removed.
 
 mod login;
 mod session;
@@ -99,7 +99,7 @@ impl Vault {
         if !key_id.is_empty()
             && let Err(error) = self.session.delete(&self.intermediate, &format!("key/{key_id}")).await
         {
-            tracing::warn!(target: "connect.ca.vault", %error, "failed to delete an unused key");
+            tracing::warn!(target: "agent.connect.ca.vault", %error, "failed to delete an unused key");
         }
     }
 

@@ -120,7 +120,7 @@ impl Session {
                     pause = lease.ttl.max(Duration::from_secs(1)) / 2;
                 }
                 Err(error) => {
-                    tracing::error!(target: "connect.ca.vault", %error, "failed to renew the Vault token");
+                    tracing::error!(target: "agent.connect.ca.vault", %error, "failed to renew the Vault token");
                     pause = RENEWAL_RETRY;
                 }
             }
