@@ -8,6 +8,7 @@ mod addresses;
 mod anti_entropy;
 mod auto_join;
 mod aws_login;
+mod ca;
 mod catching_up;
 mod checks;
 mod cluster;

@@ -1,0 +1,72 @@
+//! The Vault provider.
+
+use conformance::json;
+
+use super::{ROOTS, WEB, active_root, configure, get, next_leaf, trusts, vault_stand_in};
+use crate::harness::{Home, wait_until};
+
+#[test]
+fn the_root_rotates_to_vault_within_it_and_back() {
+    let (home, (address, vault)) = (Home::dev(), vault_stand_in::start("s.right"));
+    let agent = home.start();
+    let config =
+        |token, root| json!({"Address": address, "Token": token, "RootPKIPath": root, "IntermediatePKIPath": "dc1/"});
+    let refused = configure(&agent, "vault", config("s.wrong", "one")).status(500).contains("permission denied");
+    assert!(!refused.text().contains("s.wrong"));
+    for (provider, config) in
+        [("vault", config("s.right", "one")), ("vault", config("s.right", "two")), ("consul", json!({}))]
+    {
+        let (old_root, old_leaf) = (active_root(&agent), get(&agent, WEB));
+        configure(&agent, provider, config).status(200);
+        let leaf = next_leaf(&agent, &old_leaf).json();
+        assert!(trusts(&old_root, &leaf) && trusts(&active_root(&agent), &leaf) && leaf != old_leaf);
+        wait_until("the token is renewed", || vault.lock().renewals > 0);
+    }
+    assert!(!home.log().contains("s.right"));
+}
+
+#[test]
+fn a_server_waits_for_vault_and_logs_in_again() {
+    let (home, (address, vault)) = (Home::durable(), vault_stand_in::start("first"));
+    let role = home.write("role", "mesh\n");
+    let home = home.config(&format!(
+        r#"connect {{ ca_provider = "vault" ca_config {{
+            address = {address:?} root_pki_path = "root" intermediate_pki_path = "dc1"
+            auth_method {{ type = "approle" params {{ role_id_file_path = {role:?} }} }}
+        }} }}"#
+    ));
+    vault.lock().is_sealed = true;
+    let agent = home.start();
+    wait_until("the cause is logged", || home.log().contains("Vault is sealed"));
+    vault.lock().is_sealed = false;
+    let (roots, root) = (get(&agent, ROOTS), active_root(&agent));
+    vault.lock().token = "second".to_owned();
+    assert!(trusts(&root, &agent.get(WEB).json()));
+
+    agent.crash();
+    let agent = home.start();
+    assert!(trusts(&root, &get(&agent, WEB)));
+    assert_eq!(get(&agent, ROOTS), roots, "a new leader keeps the intermediate");
+}
+
+#[test]
+fn the_api_can_name_credential_files_only_in_token_dirs() {
+    let (home, (address, _vault)) = (Home::dev(), vault_stand_in::start("token"));
+    let (inside, outside) = (home.write("tokens/role", "mesh"), home.write("tokens-other/role", "mesh"));
+    let directory = home.path().join("tokens");
+    std::os::unix::fs::symlink(&outside, directory.join("link")).unwrap();
+    let home = home.config(&format!("token_dirs = {directory:?}"));
+    let agent = home.start();
+    let login = |file| {
+        let method = json!({"Type": "approle", "Params": {"role_id_file_path": file}});
+        configure(
+            &agent,
+            "vault",
+            json!({"Address": address, "AuthMethod": method, "RootPKIPath": "a", "IntermediatePKIPath": "b"}),
+        )
+    };
+    for file in [outside, directory.join("../tokens-other/role"), directory.join("link")] {
+        login(file).status(500).contains("token_dirs");
+    }
+    login(inside).status(200);
+}
