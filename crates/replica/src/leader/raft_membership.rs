@@ -20,6 +20,8 @@ use crate::{Change, Configuration, Moment, Peer};
 
 /// A server that has not answered for this long does not run.
 const SILENT_NS: i64 = 1_000_000_000;
+/// A running server that was removed is added again only after this, so that the operator sees the removal.
+const READMIT_NS: i64 = 3_000_000_000;
 
 /// What to do next.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,6 +42,8 @@ struct Memory {
     is_forced_out: bool,
     /// Since when gossip says that it has left.
     left_since: Option<Moment>,
+    /// When it was last seen in raft's configuration, if it has been alive ever since.
+    configured_at: Option<Moment>,
 }
 
 #[derive(Debug, Default)]
@@ -121,6 +125,9 @@ impl RaftMembership {
             memory.is_trusted |= !server.votes() && self.voted.contains(&server.id);
             let left_since = memory.left_since.unwrap_or(now);
             memory.left_since = (server.status == Some(Status::Left)).then_some(left_since);
+            let configured_at = if server.peer.is_some() { Some(now) } else { memory.configured_at };
+            memory.configured_at =
+                configured_at.filter(|at| server.status == Some(Status::Alive) && now.since_ns(*at) < READMIT_NS);
             if is_running(server) {
                 (memory.gone_since, memory.is_forced_out) = (None, false);
             } else {
@@ -159,6 +166,7 @@ impl RaftMembership {
             let is_returning = match (&server.peer, &server.admission) {
                 (Some(known), _) if known.address == server.address => continue,
                 (None, Admission::Unknown | Admission::Refused(_)) => continue,
+                (None, _) if self.servers.get(&server.id).is_some_and(|own| own.configured_at.is_some()) => continue,
                 (Some(_), _) => false,
                 (None, admission) => *admission == Admission::Returning,
             };

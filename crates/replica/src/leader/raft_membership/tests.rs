@@ -317,3 +317,12 @@ fn the_leader_notes_its_own_new_address() {
     assert_eq!(watch.scene.servers.peer(&id("a")).unwrap().address, "10.9.9.9:8300");
     assert_eq!(watch.look(1), None);
 }
+
+#[test]
+fn a_running_server_that_was_removed_returns_after_a_pause() {
+    let mut watch = Watch::over(&["a", "b"]);
+    assert_eq!(watch.look(0), None);
+    watch.scene.servers.apply(1, &Change::Remove(id("b")));
+    assert_eq!(watch.look(1), None);
+    assert_eq!(watch.look(3), said("b learns"));
+}
