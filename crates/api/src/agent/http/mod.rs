@@ -1,6 +1,7 @@
 //! `/v1/agent`: the state of this agent, and operations on it.
 
 mod check;
+mod content_hash;
 mod health;
 mod members;
 mod observe;

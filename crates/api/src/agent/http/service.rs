@@ -1,7 +1,6 @@
 //! Services of this agent: list, show, register, deregister, maintenance.
 
 use std::collections::BTreeMap;
-use std::hash::{Hash, Hasher};
 
 use ::agent::local::Source;
 use ::agent::service::ServiceDefinition;
@@ -98,10 +97,7 @@ async fn show(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Fail
 
 /// Opaque to clients: equal content gives an equal hash.
 fn content_hash(shown: &AgentService<'_>) -> String {
-    let json = wire::json::to_vec(shown).expect("what we answer can be encoded");
-    let mut hasher = std::hash::DefaultHasher::new();
-    json.hash(&mut hasher);
-    format!("{:x}", hasher.finish())
+    super::content_hash::of_service(&serde_json::json!(shown))
 }
 
 async fn register(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
