@@ -58,7 +58,7 @@ pub(super) fn floor(target: &str) -> Level {
 }
 
 fn is_named_by_call_site(target: &str) -> bool {
-    target == "agent" || target.starts_with("agent.")
+    matches!(target, "agent" | "proxy") || target.starts_with("agent.")
 }
 
 fn ours(target: &str) -> Option<&'static str> {
