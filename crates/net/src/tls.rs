@@ -31,6 +31,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{RootCertStore, SupportedProtocolVersion};
 use tokio_rustls::TlsConnector;
 use verifier::GoVerifier;
+use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo};
 
 use self::identity::read_identity;
 pub use self::identity::{PemIdentity, check_authorities};
@@ -288,6 +289,10 @@ pub fn check_certificates(pem: &str) -> Result<(), &'static str> {
 pub fn public_key(pem: &str) -> Option<Vec<u8>> {
     match rustls_pemfile::read_one(&mut pem.as_bytes()).ok()?? {
         rustls_pemfile::Item::SubjectPublicKeyInfo(key) => Some(key.as_ref().to_vec()),
+        // Compat: Go ignores the label, and HashiCorp's auto_config tutorial labels a bare key as a certificate.
+        rustls_pemfile::Item::X509Certificate(der) if SubjectPublicKeyInfo::from_der(&der).is_ok() => {
+            Some(der.to_vec())
+        }
         rustls_pemfile::Item::X509Certificate(der) => {
             let certificate = rustls::server::ParsedCertificate::try_from(&der).ok()?;
             Some(certificate.subject_public_key_info().as_ref().to_vec())
