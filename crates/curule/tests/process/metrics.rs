@@ -1,0 +1,192 @@
+//! Metrics have Consul's names and labels, and the shipped dashboard and alerts work with a real Prometheus.
+
+use std::fs;
+use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+use conformance::{Agent, Value, free_port, json, skipped};
+
+use crate::cluster::{leading, three_with};
+use crate::harness::{Home, LEASH, wait_until};
+
+const TELEMETRY: &str = r#"telemetry { prometheus_retention_time = "5m" disable_hostname = true }"#;
+const DAY: f64 = 86_400.0;
+
+/// The value of the first series whose line starts with this.
+fn value(agent: &Agent, series: &str) -> Option<f64> {
+    let text = agent.get("/v1/agent/metrics?format=prometheus").status(200).text();
+    text.lines().find(|line| line.starts_with(series))?.rsplit(' ').next()?.parse().ok()
+}
+
+#[track_caller]
+fn becomes_positive(agent: &Agent, series: &[&str]) {
+    for series in series {
+        wait_until(series, || value(agent, series).is_some_and(|value| value > 0.0));
+    }
+}
+
+/// Writes a certificate that expires at the start of this year, and returns the configuration that uses it.
+fn certificate(home: &Home, year: i32) -> String {
+    let key = rcgen::KeyPair::generate().unwrap();
+    let mut params = rcgen::CertificateParams::default();
+    params.not_after = rcgen::date_time_ymd(year, 1, 1);
+    let cert = home.write("agent.pem", &params.self_signed(&key).unwrap().pem());
+    let key = home.write("agent.key", &key.serialize_pem());
+    format!("tls {{ internal_rpc {{ cert_file = {cert:?} key_file = {key:?} }} }}")
+}
+
+#[test]
+fn requests_are_counted_exactly() {
+    let home = Home::durable()
+        .config(TELEMETRY)
+        .config(r#"telemetry { enable_host_metrics = true prefix_filter = ["+consul.rpc.server.call"] }"#)
+        .config(r#"acl { enabled = true } config_entries { bootstrap = [{ kind = "mesh" }] }"#);
+    let agent = home.start();
+    assert_eq!(value(&agent, "consul_kvs_apply_count"), Some(0.0));
+    for _ in 0..3 {
+        agent.put("/v1/kv/a", "1").status(200);
+        agent.get("/v1/catalog/service/web?tag=blue").status(200);
+        agent.get("/v1/health/service/consul?consistent").status(200);
+    }
+    agent.delete("/v1/kv/a").status(200);
+    agent.put_json("/v1/catalog/register", &json!({"Node": "no-address"})).send();
+    for (series, expected) in [
+        ("consul_kvs_apply_count", 4.0),
+        (r#"consul_fsm_kvs_count{op="set"}"#, 3.0),
+        (r#"consul_fsm_kvs_count{op="delete"}"#, 1.0),
+        (r#"consul_catalog_service_query{service="web"}"#, 3.0),
+        (r#"consul_catalog_service_query_tags{service="web",tag="blue"}"#, 3.0),
+        (r#"consul_catalog_service_not_found{service="web"}"#, 3.0),
+        (r#"consul_health_service_query{service="consul"}"#, 3.0),
+        (r#"consul_client_api_success_catalog_service_nodes{node="n1"}"#, 3.0),
+        (r#"consul_client_rpc_error_catalog_register{node="n1"}"#, 1.0),
+        (r#"consul_rpc_server_call_count{errored="false",leader="true",locality="local",method="KVS.Apply""#, 4.0),
+        ("consul_raft_state_leader", 1.0),
+    ] {
+        assert_eq!(value(&agent, series), Some(expected), "{series}");
+    }
+    assert_eq!(value(&agent, "consul_health_service_not_found"), None);
+    assert_eq!(value(&agent, "consul_agent_tls_cert_expiry"), None, "zero would be a false alarm");
+    becomes_positive(
+        &agent,
+        &[
+            "consul_acl_ResolveToken_count",
+            "consul_acl_token_cache_hit",
+            "consul_rpc_consistentRead_count",
+            "consul_leader_barrier_count",
+            "consul_leader_reconcile_count",
+            "consul_leader_reconcileMember_count",
+            "consul_host_memory_total",
+            "consul_host_disk_size{path=",
+            "consul_version{",
+            "go_goroutines",
+            r#"consul_state_config_entries{datacenter="dc1",kind="mesh"}"#,
+        ],
+    );
+}
+
+#[test]
+fn an_expired_certificate_is_reported_until_it_is_replaced() {
+    let files = Home::bare();
+    let home = Home::dev().config(TELEMETRY).config(&certificate(&files, 2020));
+    let agent = home.start();
+    let left = || value(&agent, r#"consul_agent_tls_cert_expiry{datacenter="dc1",node="n1",partition="default"}"#);
+    wait_until("the gauge is negative", || left().is_some_and(|left| left < -365.0 * DAY));
+    wait_until("the log has the error", || home.log().contains("certificate has expired"));
+    certificate(&files, 2200);
+    agent.put("/v1/agent/reload", "").status(200);
+    wait_until("the gauge shows the new certificate", || left().is_some_and(|left| left > 365.0 * DAY));
+}
+
+fn example(name: &str) -> String {
+    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples/monitoring").join(name)).unwrap()
+}
+
+/// A Prometheus with the shipped configuration. It ends when this is dropped.
+struct Prometheus {
+    api: Agent,
+    leash: Child,
+}
+
+impl Prometheus {
+    fn start(program: &Path, home: &Home, targets: &[String]) -> Self {
+        let config = example("prometheus.yml").replace(r#"["127.0.0.1:8500"]"#, &format!("{targets:?}"));
+        let config = config.replace("10s", "1s") + "global: { evaluation_interval: 1s }\n";
+        home.write("prometheus.yml", &config);
+        home.write("alerts.yml", &example("alerts.yml"));
+        let address = SocketAddr::from(([127, 0, 0, 1], free_port()));
+        let leash = Command::new("sh")
+            .args(["-c", LEASH, "leash", "log"])
+            .arg(program)
+            .args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"])
+            .arg(format!("--web.listen-address={address}"))
+            .current_dir(home.path())
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()
+            .unwrap();
+        let prometheus = Prometheus { api: Agent::at(address, None), leash };
+        wait_until("Prometheus is ready", || {
+            TcpStream::connect(address).is_ok() && prometheus.api.get("/-/ready").send().code == 200
+        });
+        prometheus
+    }
+
+    /// Whether the expression yields a number.
+    fn has_data(&self, expression: &str) -> bool {
+        let query: String = expression.bytes().map(|byte| format!("%{byte:02x}")).collect();
+        let answer = self.api.get(format!("/api/v1/query?query={query}")).json();
+        answer["data"]["result"].as_array().unwrap().iter().any(|series| series["value"][1] != "NaN")
+    }
+}
+
+impl Drop for Prometheus {
+    fn drop(&mut self) {
+        // Waiting closes the leash's input first, which ends Prometheus.
+        let _ = self.leash.wait();
+    }
+}
+
+#[test]
+fn every_panel_has_data_and_failures_raise_alerts() {
+    // `cargo xtask test` unpacks it here if it is not installed.
+    let unpacked = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/prometheus/usr/bin/prometheus");
+    let runs = |program: &&Path| Command::new(program).arg("--version").output().is_ok();
+    let Some(program) = [&unpacked, Path::new("prometheus")].into_iter().find(runs) else {
+        return skipped("there is no `prometheus` program");
+    };
+    let home = Home::bare();
+    let mut servers = three_with(&format!("{TELEMETRY}\n{}", certificate(&home, 2200)));
+    let targets: Vec<String> = servers.iter().map(|(_, server)| server.http.to_string()).collect();
+    let prometheus = Prometheus::start(program, &home, &targets);
+    let dashboard: Value = serde_json::from_str(&example("dashboard.json")).unwrap();
+    for target in dashboard["panels"].as_array().unwrap().iter().flat_map(|panel| panel["targets"].as_array().unwrap())
+    {
+        let expression = target["expr"].as_str().unwrap().replace("$__rate_interval", "1m");
+        let expression = expression.replace("$job", "dc1").replace("$instance", ".*");
+        wait_until(&expression, || {
+            let server = &servers[0].1;
+            server.put("/v1/kv/a", "1").send();
+            server.get("/v1/health/service/consul").send();
+            server.dig("consul.service.consul", "A").ask();
+            prometheus.has_data(&expression)
+        });
+    }
+    wait_until("all servers report a healthy cluster", || {
+        prometheus.has_data("sum(consul_autopilot_healthy) == 3 and sum(consul_autopilot_failure_tolerance) == 3")
+            && !prometheus.has_data("ALERTS")
+    });
+
+    // Only a follower is left, and it must raise the alarm.
+    servers.remove(leading(&servers));
+    servers.pop();
+    for alert in ["ClusterUnhealthy", "NoLeader"] {
+        wait_until(alert, || prometheus.has_data(&format!("ALERTS{{alertname={alert:?}}}")));
+    }
+    becomes_positive(
+        &servers[0].1,
+        &["consul_raft_transition_heartbeat_timeout", "consul_raft_rpc_appendEntries_count"],
+    );
+}

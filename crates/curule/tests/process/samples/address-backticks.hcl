@@ -1,0 +1,2 @@
+data_dir  = "/nowhere"
+bind_addr = "{{ GetInterfaceIP `eth0` }}"

@@ -1,0 +1,2 @@
+data_dir  = "/nowhere"
+bind_addr = "{{ GetPrivateInterfaces | include \"network\" \"10.0.0.0/16\" | attr \"address\" }}"

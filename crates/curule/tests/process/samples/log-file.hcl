@@ -1,0 +1,1 @@
+log_file = "/no-such-folder/agent.log"
