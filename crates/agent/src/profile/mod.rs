@@ -3,6 +3,7 @@
 //! Always true: nothing is measured until a profile is requested.
 //! Not here: call stacks of allocations and of waiting tasks. Recording them would slow down every request.
 
+mod cpu;
 mod memory;
 mod protobuf;
 mod threads;
@@ -10,6 +11,7 @@ mod threads;
 use std::fmt::Write as _;
 use std::time::Duration;
 
+pub use self::cpu::cpu;
 pub use self::memory::memory;
 pub use self::threads::{tasks, threads, timeline};
 

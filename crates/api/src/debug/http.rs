@@ -56,7 +56,7 @@ async fn serve(api: &Api, req: &mut Request) -> Result<Reply, Failure> {
             let timeline = profile::timeline(span(req, 1)?).await.map_err(failed("enable tracing"))?;
             return Ok(download(name, timeline.into()));
         }
-        "profile" => return Err(Failure::not_found("CPU profiles are not supported yet\n")),
+        "profile" => profile::cpu(span(req, 30)?).await.map_err(failed("enable CPU profiling"))?,
         "heap" => snapshot(profile::memory).await?,
         "goroutine" => snapshot(profile::tasks).await?,
         "threadcreate" => snapshot(profile::threads).await?,

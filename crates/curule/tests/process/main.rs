@@ -20,6 +20,7 @@ mod configuration;
 mod damage;
 mod datacenters;
 mod datacenters_net;
+mod debug;
 mod descriptors;
 mod early_answers;
 mod encodings;
