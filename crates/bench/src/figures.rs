@@ -249,6 +249,7 @@ async fn watchers() -> Result<Vec<Row>> {
     let still = tasks.iter().filter(|task| !task.is_finished()).count();
     let written = Instant::now();
     writer.ask(&request("PUT", "/v1/kv/watched", b"2")).await?;
+    let acknowledged = written.elapsed();
     let mut delays = Vec::new();
     for task in tasks {
         delays.push(task.await??.duration_since(written));
@@ -262,6 +263,13 @@ async fn watchers() -> Result<Vec<Row>> {
             limit: String::new(),
             ratio: String::new(),
             goal: "< 10 KiB",
+        },
+        Row {
+            name: "a write to the key that they watch",
+            ours: format!("{:.1} ms", acknowledged.as_secs_f64() * 1000.0),
+            limit: String::new(),
+            ratio: String::new(),
+            goal: "≤ 10 ms",
         },
         Row {
             name: "5,000 parked queries answered after the write, p99",

@@ -240,8 +240,8 @@ impl ReplicaLoop {
         }
     }
 
-    /// Publishes the results of a turn: first the state, then watchers are woken, then writers and readers are
-    /// answered.
+    /// Publishes the results of a turn: the state, then cache invalidations, then responses to writers. Watchers wake
+    /// last, because the runtime runs tasks in order and a writer must not queue behind thousands of them.
     fn publish(&mut self, turn: Turn) {
         let Some(replica) = &self.replica else { return };
         let index = replica.state().applied();
@@ -264,11 +264,7 @@ impl ReplicaLoop {
             self.tell_position();
         }
         let is_full = replica.refuses_writes();
-        let woken = self.shared.registry.wake(turn.touched, index);
-        self.shared.answers.touched(woken.answers);
-        if woken.watchers > 0 {
-            metrics::counter!("curule.watch.woken").increment(woken.watchers as u64);
-        }
+        let marked = self.shared.registry.mark(turn.touched, index);
         if !turn.answers.is_empty() {
             metrics::counter!("consul.raft.apply").increment(turn.answers.len() as u64);
             metrics::gauge!("consul.raft.commitNumLogs").set(turn.answers.len() as f64);
@@ -285,6 +281,11 @@ impl ReplicaLoop {
             if let Some(answer) = self.confirming.remove(&id) {
                 let _ = answer.send(Ok(()));
             }
+        }
+        let woken = marked.wake();
+        self.shared.answers.touched(woken.answers);
+        if woken.watchers > 0 {
+            metrics::counter!("curule.watch.woken").increment(woken.watchers as u64);
         }
         leadership::log(&turn.notices);
         if !turn.force_leave.is_empty() {

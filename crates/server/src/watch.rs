@@ -60,8 +60,6 @@ impl Signal {
 
     fn touch(&self, how: u8) {
         self.touched.fetch_max(how, Ordering::AcqRel);
-        // There is one waiter per signal. If it does not wait yet, `Notify` keeps the permit.
-        self.wake.notify_one();
     }
 }
 
@@ -124,6 +122,22 @@ pub struct Woken {
     pub answers: usize,
 }
 
+/// The watchers that a change concerns, before they are woken.
+#[derive(Debug, Default)]
+#[must_use = "the watchers sleep until `wake` is called"]
+pub(crate) struct Marked {
+    watchers: Vec<Arc<Signal>>,
+    answers: usize,
+}
+
+impl Marked {
+    pub(crate) fn wake(self) -> Woken {
+        // There is one waiter per signal. If it does not wait yet, `Notify` keeps the permit.
+        self.watchers.iter().for_each(|signal| signal.wake.notify_one());
+        Woken { watchers: self.watchers.len(), answers: self.answers }
+    }
+}
+
 /// A registered watcher. Dropping it removes the registration.
 #[derive(Debug)]
 pub struct Registration {
@@ -168,23 +182,32 @@ impl Registry {
     /// Wakes all watchers of the touched topics. `index` is that of the state with the change, which must be published
     /// already.
     pub fn wake(&self, touched: Touched, index: Index) -> Woken {
-        let mut woken = Woken::default();
+        self.mark(touched, index).wake()
+    }
+
+    /// The first half of [`Registry::wake`]. Afterwards no outdated response is served from the cache, so writers may
+    /// be acknowledged, but no watcher has been scheduled yet.
+    pub(crate) fn mark(&self, touched: Touched, index: Index) -> Marked {
+        let mut marked = Marked::default();
         if touched.is_empty() {
-            return woken;
+            return marked;
         }
         let mut table = self.table.lock();
         let signals = table.concerned(&touched);
         table.remember(touched, index);
         drop(table);
-        // The table is unlocked while watchers are woken.
         for (signal, how) in signals {
             if signal.evaluated >= index || signal.is_touched() {
                 continue;
             }
             signal.touch(how);
-            *(if signal.is_answer { &mut woken.answers } else { &mut woken.watchers }) += 1;
+            if signal.is_answer {
+                marked.answers += 1;
+            } else {
+                marked.watchers.push(signal);
+            }
         }
-        woken
+        marked
     }
 
     /// How many watchers are registered.
@@ -350,6 +373,20 @@ mod tests {
         assert_eq!(registry.wake(touched(Topic::Everything), Index(3)).watchers, 1);
         assert!(other.signal().is_replaced());
         assert!(!key.signal().is_replaced(), "woken before");
+    }
+
+    #[test]
+    fn cached_responses_are_invalid_before_watchers_wake() {
+        let registry = Arc::new(Registry::default());
+        let watcher = registry.register(&seen(&[Topic::Nodes]), Index(1));
+        let cached = registry.register_answer(&seen(&[Topic::Nodes]), Index(1));
+        let mut waiting = std::pin::pin!(watcher.touched());
+        let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+        assert!(waiting.as_mut().poll(&mut context).is_pending());
+        let marked = registry.mark(touched(Topic::Nodes), Index(2));
+        assert!(is_touched(&cached) && waiting.as_mut().poll(&mut context).is_pending());
+        marked.wake();
+        assert!(waiting.poll(&mut context).is_ready());
     }
 
     #[test]
