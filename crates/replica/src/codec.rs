@@ -397,13 +397,13 @@ mod tests {
 
     #[test]
     fn records_of_what_is_not_built_yet_survive() {
-        // {"LastIndex": 7}, then a config entry of a kind without rules, a CA root, and a type that nobody knows.
-        let mut bytes = b"\x81\xa9LastIndex\x07\x16\xa3\xa1x\x80\x0d\x81\xa2ID\xa1x".to_vec();
+        // {"LastIndex": 7}, then a config entry of a kind without rules, a federation state, and an unknown type.
+        let mut bytes = b"\x81\xa9LastIndex\x07\x16\xa3\xa1x\x80\x1e\x81\xa2ID\xa1x".to_vec();
         let state = read_state(&bytes[..], Limits::default()).unwrap();
         let mut again = Vec::new();
         write_state(&state, &mut again).unwrap();
         assert_eq!(again, bytes);
-        bytes.extend_from_slice(&[44, 0xc0]);
+        bytes.extend_from_slice(&[super::LAST_KNOWN + 1, 0xc0]);
         assert!(read_state(&bytes[..], Limits::default()).is_err());
     }
 

@@ -18,6 +18,7 @@ const MARK: &str = "zqx";
 const ROOT: &str = "11111111-2222-3333-4444-555555555555";
 /// Nothing was written for so long: nothing waits to be.
 const REST: Duration = Duration::from_millis(700);
+const INTENTION: &str = r#"{"SourceName": "*", "DestinationName": "*", "Action": "deny"}"#;
 const CONFIG: &str = r#"
     acl { enabled = true default_policy = "deny" tokens { initial_management = "11111111-2222-3333-4444-555555555555" } }
 "#;
@@ -55,6 +56,7 @@ fn refused_only(path: &str, body: &str) -> Ask {
 /// How a route is asked; `*` is [`MARK`].
 fn how(method: &str, pattern: &str, known: &Known) -> Ask {
     let id = "/v1/acl/token/99999999-0000-0000-0000-000000000000";
+    let read_only = if method == "GET" { Sees } else { Refused };
     match (method, pattern) {
         ("GET", "/v1/acl/auth-method/") => ask("/v1/acl/auth-method/*", "", Hears),
         ("GET", "/v1/acl/auth-methods" | "/v1/acl/binding-rules" | "/v1/acl/replication") => ask(pattern, "", Hears),
@@ -141,6 +143,24 @@ fn how(method: &str, pattern: &str, known: &Known) -> Ask {
         ("GET", "/v1/config/") => ask("/v1/config/service-defaults", "", Sees),
         ("PUT", "/v1/config") => ask(pattern, r#"{"Kind": "service-defaults", "Name": "*-new"}"#, Refused),
         ("DELETE", "/v1/config/") => ask("/v1/config/service-defaults/*-new", "", Refused),
+        ("GET", "/v1/connect/ca/roots" | "/v1/agent/connect/ca/roots") => ask(pattern, "", Hears),
+        ("GET" | "PUT", "/v1/connect/ca/configuration") => ask(pattern, r#"{"Provider": "consul"}"#, Refused),
+        ("GET", "/v1/agent/connect/ca/leaf/") => ask("/v1/agent/connect/ca/leaf/*", "", Refused),
+        ("POST", "/v1/agent/connect/authorize") => {
+            ask(pattern, r#"{"Target": "*", "ClientCertURI": "spiffe://a.consul/ns/default/dc/dc1/svc/a"}"#, Refused)
+        }
+        ("GET", "/v1/connect/intentions") => ask(pattern, "", Sees),
+        ("POST", "/v1/connect/intentions") => ask(pattern, INTENTION, Refused),
+        (_, "/v1/connect/intentions/") => ask(&format!("{pattern}{}", known.intention), INTENTION, read_only),
+        (_, "/v1/connect/intentions/exact") => {
+            ask(&format!("{pattern}?source=*&destination=*"), r#"{"Action": "deny"}"#, read_only)
+        }
+        ("GET", "/v1/connect/intentions/match") => ask(&format!("{pattern}?by=destination&name=*"), "", Sees),
+        ("GET", "/v1/connect/intentions/check") => ask(&format!("{pattern}?source=*&destination=*"), "", Hears),
+        ("GET" | "POST", "/v1/discovery-chain/") => ask("/v1/discovery-chain/*", "{}", Sees),
+        ("PUT", "/v1/internal/service-virtual-ip") => {
+            ask(pattern, r#"{"ServiceName": "*", "ManualVIPs": ["192.0.2.1"]}"#, Refused)
+        }
         ("GET", "/v1/coordinate/datacenters" | "/v1/coordinate/nodes") => ask(pattern, "", Hears),
         ("GET", "/v1/coordinate/node/") => ask("/v1/coordinate/node/*", "", Hears),
         ("PUT", "/v1/coordinate/update") => {
@@ -194,6 +214,7 @@ fn how(method: &str, pattern: &str, known: &Known) -> Ask {
 /// Ids of what was made.
 struct Known {
     accessor: String,
+    intention: String,
     policy: String,
     query: String,
     session: String,
@@ -223,7 +244,9 @@ fn fill(agent: &Process) -> Known {
     put(&format!("/v1/event/fire/{MARK}"), json!(MARK));
     let policy = put("/v1/acl/policy", json!({"Name": MARK}));
     put("/v1/acl/role", json!({"Name": MARK, "Policies": [{"Name": MARK}]}));
+    let intention = json!({"SourceName": MARK, "DestinationName": MARK, "Action": "allow"});
     Known {
+        intention: text(&made(agent, "POST", "/v1/connect/intentions", &intention), "ID"),
         accessor: text(&put("/v1/acl/token", json!({"Description": MARK})), "AccessorID"),
         policy: text(&policy, "ID"),
         query: text(&made(agent, "POST", "/v1/query", &json!({"Name": MARK, "Service": {"Service": MARK}})), "ID"),

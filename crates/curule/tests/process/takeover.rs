@@ -9,7 +9,7 @@ use crate::harness::{Home, files_in};
 
 /// What a Consul 1.22 server left on its disk, with its log in both formats (`wal`, `boltdb`): a snapshot with the key `before`
 /// and the service `web`; after it, the keys `after`, `caf\xe9` and `large` (in two entries), a session, the deletion of
-/// `before`, and a config entry of a kind that is not supported yet. The free room at the end of the segment was cut off.
+/// `before`, and an `http-route` entry. The free space at the end of the segment was cut off.
 fn stopped_consul(home: &Home, format: &str) -> PathBuf {
     unpack(home, "stopped_consul.tar.gz");
     home.path().join(format)
@@ -36,7 +36,7 @@ fn the_state_of_a_stopped_consul_server_is_moved() {
         let before = files_in(&from.join("raft"));
         let (is_done, said) = curule(&[&from, &to]);
         assert!(is_done, "{said}");
-        for part in ["9 later log entries", "not supported yet: ConfigEntry http-route", "snapshot to index 32"] {
+        for part in ["9 later log entries", "snapshot to index 32"] {
             assert!(said.contains(part), "{part:?} is missing in:\n{said}");
         }
         assert_eq!(files_in(&from.join("raft")), before, "the directory is only read");
@@ -44,6 +44,7 @@ fn the_state_of_a_stopped_consul_server_is_moved() {
         let agent = home.start();
         let (code, said) = commands::run(&agent, "", &["snapshot", "restore", to.to_str().expect("it is text")]);
         assert_eq!(code, 0, "{said}");
+        assert_eq!(agent.get("/v1/config/http-route").json()[0]["Kind"], "http-route");
         agent.get("/v1/kv/before").status(404);
         agent.get("/v1/kv/after?raw").expect(200, "it");
         agent.get("/v1/kv/caf%E9?raw").expect(200, "latin");

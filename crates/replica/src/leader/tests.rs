@@ -153,6 +153,7 @@ fn what_was_proposed_is_not_proposed_again_before_it_was_answered() {
 #[test]
 fn what_was_refused_is_told_and_rests() {
     let mut scene = Scene::with_node("a");
+    scene.state.apply(Index(1), state::virtual_ip::enabling(&scene.state).unwrap());
     let mut tasks = Tasks::new(&scene.state, scene.now);
     let (actions, _) = tasks.due(&scene.look());
     for (number, action) in actions.into_iter().enumerate() {

@@ -107,7 +107,10 @@ fn a_token_is_printed_for_people_and_for_programs() {
     );
     assert_eq!(run(&agent, &format!("{read} -format=x")).err, "Unknown format: x\n");
     let list = run(&agent, "acl token list").out;
-    assert!(list.contains("+0000 UTC\n\nAccessorID:       abc2\n"), "one is apart from the next: {list}");
+    assert!(
+        list.contains("+0000 UTC\n\nName:             two\nAccessorID:       abc2\n"),
+        "no blank line between tokens: {list}"
+    );
 }
 
 #[test]
