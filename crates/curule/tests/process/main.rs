@@ -40,6 +40,7 @@ mod headers;
 mod http2;
 mod http_timeouts;
 mod https;
+mod import;
 mod intentions;
 mod key_bytes;
 mod key_names;
