@@ -40,7 +40,6 @@ pub fn start(runtime: &Runtime, agent: &Agent, server: &Server, peers: RpcClient
     let (agent, tokens, server) = (agent.clone(), agent.clone(), server.clone());
     let token_dirs = runtime.merged.text("token_dirs").unwrap_or_default().split_terminator(',');
     server.configure_ca(CaSettings {
-        enabled: runtime.connect_enabled(),
         initial: initial(runtime)?,
         domain: runtime.dns.domain.clone(),
         token_dirs: token_dirs.map(|directory| directory.trim().into()).collect(),

@@ -36,8 +36,6 @@ const FIRST_ROOT_WAIT: Duration = Duration::from_secs(3);
 
 /// The authority's part of a server's configuration.
 pub struct CaSettings {
-    /// `connect.enabled`
-    pub enabled: bool,
     /// Used only while the state has no configuration.
     pub initial: Config,
     /// The DNS domain, which is part of the name in servers' certificates.
@@ -72,16 +70,12 @@ impl Server {
     /// Whether the service mesh is on, which is the default.
     #[must_use]
     pub fn connect_enabled(&self) -> bool {
-        self.shared.ca.settings.get().is_none_or(|settings| settings.enabled)
+        self.require_connect().is_ok()
     }
 
     /// Fails if the service mesh is off.
     pub fn require_connect(&self) -> Result<(), Error> {
-        if self.connect_enabled() {
-            Ok(())
-        } else {
-            Err(refused("Connect must be enabled in order to use this endpoint"))
-        }
+        Ok(self.state().require_mesh()?)
     }
 
     /// Fails if the service mesh is off. In a new cluster, waits briefly for the first root.
