@@ -19,12 +19,12 @@ pub use need::{Access, Denied, Need, Resource};
 pub use rules::Rules;
 pub use secret::Secret;
 
-/// Decides needs for one token.
+/// Makes authorization decisions for one token.
 pub trait Authorizer: Send + Sync {
     /// Whether the token grants `need`.
     fn allows(&self, need: Need<'_>) -> bool;
 
-    /// The accessor id that refusals name, or `None` for the anonymous token.
+    /// The accessor id to show in permission errors, or `None` for the anonymous token.
     fn accessor(&self) -> Option<&str>;
 
     /// Whether every need is granted, so that rows need not be filtered one by one.
@@ -88,7 +88,7 @@ impl ForwardedToken {
         ForwardedToken { secret, allows: false, is_undecided: false }
     }
 
-    /// The same for a token that a server does not know yet: see [`Authorizer::is_undecided`].
+    /// Like `refusing`, for a token that this server does not know yet: see [`Authorizer::is_undecided`].
     #[must_use]
     pub fn undecided(secret: Secret) -> Self {
         ForwardedToken { is_undecided: true, ..ForwardedToken::refusing(secret) }

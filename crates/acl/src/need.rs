@@ -7,7 +7,7 @@ use std::fmt;
 
 use go::quote;
 
-/// What a rule of the policy language can be about (ACL rules reference, "Rule specification").
+/// A resource that ACL rules can apply to (ACL rules reference, "Rule specification").
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Resource<'a> {
     Acl,
@@ -30,7 +30,7 @@ pub enum Resource<'a> {
     Service(&'a str),
     /// Every service, present and future.
     EveryService,
-    /// At least one service, whichever.
+    /// At least one service, no matter which.
     AnyService,
     /// The sessions of one node.
     Session(&'a str),
@@ -150,7 +150,7 @@ impl<'a> Need<'a> {
     }
 }
 
-/// A refused need, worded like Consul's (HTTP 403).
+/// A permission error, worded like Consul's (HTTP 403).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Denied {
     text: String,

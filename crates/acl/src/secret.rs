@@ -8,7 +8,7 @@ use std::fmt;
 
 /// Shown in responses instead of a secret that the requester may not see.
 pub const HIDDEN: &str = "<hidden>";
-/// The same where the agent shows its configuration.
+/// The placeholder for secrets in the agent's reported configuration.
 const HIDDEN_SETTING: &str = "hidden";
 
 /// A token's secret, a key, a password.
@@ -34,7 +34,7 @@ impl Secret {
         self.0.is_empty()
     }
 
-    /// Whether this is a text that is shown instead of secrets. These texts are public, so no token may have one as its
+    /// Whether this is a placeholder for hidden secrets. Placeholders are public, so no token may use one as its
     /// secret.
     #[must_use]
     pub fn is_placeholder(&self) -> bool {

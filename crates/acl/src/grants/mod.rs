@@ -285,7 +285,7 @@ impl Table {
                 while let Some(at) = within.filter(|&at| !name.starts_with(&slots[at].name)) {
                     within = slots[at].within.map(|at| at as usize);
                 }
-                let within = within.map(|at| u32::try_from(at).expect("a text of rules is bounded far below"));
+                let within = within.map(|at| u32::try_from(at).expect("the number of rules fits in 32 bits"));
                 slots.push(Slot { name: name.into(), exact: None, prefix: None, within });
             }
             if let Some(slot) = slots.last_mut() {
@@ -405,7 +405,7 @@ impl fmt::Display for Because {
     }
 }
 
-/// The least rule that grants `need`.
+/// The narrowest rule that grants `need`.
 fn needed(need: Need<'_>) -> String {
     let level = need.access.word();
     let rule = |word: &str, name: &[u8]| format!("{word} {} {{ policy = \"{level}\" }}", quote_bytes(name));

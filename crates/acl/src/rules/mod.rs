@@ -25,7 +25,7 @@ pub enum Level {
 }
 
 impl Level {
-    /// The word of the policy language.
+    /// The level's keyword in the policy language.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -37,7 +37,7 @@ impl Level {
     }
 }
 
-/// A level as a policy wrote it.
+/// A level as written in a policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Written {
     pub level: Level,
@@ -50,7 +50,7 @@ impl Written {
         Written { level, plain: true }
     }
 
-    /// The level of this word, whatever its case.
+    /// Parses a level, ignoring case.
     fn parse(word: &str) -> Option<Written> {
         let level = match word.to_lowercase().as_str() {
             "deny" => Level::Deny,
@@ -99,11 +99,11 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// All of them, in the order in which the reference checks them.
+    /// All variants, in the order in which Consul checks them.
     pub(crate) const ALL: [Kind; 7] =
         [Kind::Agent, Kind::Key, Kind::Node, Kind::Service, Kind::Session, Kind::Event, Kind::PreparedQuery];
 
-    /// The word of an exact rule.
+    /// The keyword of an exact rule.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -117,7 +117,7 @@ impl Kind {
         }
     }
 
-    /// The word of a prefix rule.
+    /// The keyword of a prefix rule.
     #[must_use]
     pub const fn prefix_word(self) -> &'static str {
         match self {
@@ -131,8 +131,8 @@ impl Kind {
         }
     }
 
-    /// How Consul's error texts print the rule: its Go type, the name of its first field, and whether it ends with an
-    /// empty `EnterpriseRule`.
+    /// How Consul's error messages print the rule: its Go type, the name of its first field, and whether it ends with
+    /// an empty `EnterpriseRule`.
     const fn go_names(self) -> (&'static str, &'static str, bool) {
         match self {
             Kind::Agent => ("AgentRule", "Node", false),
@@ -157,10 +157,10 @@ pub enum Single {
 }
 
 impl Single {
-    /// All of them, in the order in which the reference checks them.
+    /// All variants, in the order in which Consul checks them.
     pub(crate) const ALL: [Single; 5] = [Single::Acl, Single::Keyring, Single::Operator, Single::Mesh, Single::Peering];
 
-    /// The word of its rule.
+    /// The keyword of its rule.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -211,8 +211,7 @@ impl Rules {
         decode::rules(text, Syntax::Current, &hcl::parse_unique(text).map_err(unreadable)?)
     }
 
-    /// Reads rules that are stored already. Older versions accepted repeated arguments, so these are no error here: the
-    /// last one counts.
+    /// Parses stored rules. Older versions accepted repeated arguments, so they are allowed here and the last one wins.
     pub fn parse_stored(text: &str, syntax: Syntax) -> Result<Rules, BadRules> {
         if text.is_empty() {
             return Ok(Rules::default());
@@ -252,7 +251,7 @@ fn unreadable(error: hcl::Error) -> BadRules {
     BadRules(format!("Failed to parse ACL rules: {error}"))
 }
 
-/// Why rules were refused, in Consul's words.
+/// Why rules were refused, in Consul's wording.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BadRules(pub(crate) String);
 

@@ -1,4 +1,4 @@
-//! Texts that are refused, in the words of the reference (asked of a running 1.22), and what odd ones mean.
+//! Invalid rules with the errors recorded from Consul 1.22, and the meaning of unusual rules.
 
 use super::{Level, Rules, Syntax};
 
