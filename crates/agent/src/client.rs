@@ -1,4 +1,4 @@
-//! The servers that a client agent knows from gossip, and the order in which it asks them.
+//! The servers that a client agent knows from gossip, and the order in which it tries them.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -12,12 +12,12 @@ use tokio::time::Instant;
 use crate::Agent;
 use crate::routing::{RemoteServer, Routing, servers_among};
 
-/// The time limit of the ping that a server must answer before it becomes the first to be asked.
+/// Timeout for the ping that a server must answer before it becomes the preferred server.
 const PING_WAIT: Duration = Duration::from_secs(5);
 /// The member list is read this often, even without a change notification.
 const LOOK: Duration = Duration::from_secs(30);
 
-/// The servers of this datacenter. Clones are the same list.
+/// The servers of this datacenter. Clones share the same list.
 #[derive(Debug, Clone)]
 pub struct Servers(Arc<Known>);
 
@@ -37,7 +37,7 @@ impl Default for Servers {
 }
 
 impl Servers {
-    /// The one to ask.
+    /// The server for the next request.
     #[must_use]
     pub fn pick(&self) -> Option<SocketAddr> {
         self.0.routing.lock().first().map(|server| server.address)
@@ -53,7 +53,7 @@ impl Servers {
         self.len() == 0
     }
 
-    /// Reports a failed server, so that the next one is asked.
+    /// Reports a failed server, so that the next one is used.
     pub fn failed(&self, server: SocketAddr) {
         let mut routing = self.0.routing.lock();
         let name = routing.servers().iter().find(|known| known.address == server).map(|known| known.name.clone());
@@ -104,7 +104,7 @@ impl Agent {
         }
     }
 
-    /// Shuffles the servers. The first one in the new order that answers a ping is asked from then on.
+    /// Shuffles the servers. The first one in the new order that answers a ping is used from then on.
     async fn rebalance(&self, servers: &Servers, members: usize) {
         let order = servers.0.routing.lock().propose(Instant::now(), members, &mut rand::rng());
         for (at, server) in order.iter().enumerate() {

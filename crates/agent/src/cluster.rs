@@ -1,10 +1,11 @@
-//! The cluster as an agent sees it: one place to write to and to read from, wherever that is done.
+//! The agent's interface for reading from and writing to the cluster.
 //!
-//! A server answers what it may and hands the rest on to the leader; a client agent asks one of the servers it knows. For
-//! another datacenter there is a value of its own ([`Cluster::of_datacenter`]), so that nothing else has to tell them apart.
+//! A server handles requests locally if it can and forwards the rest to the leader. A client agent sends them to a
+//! known server. [`Cluster::of_datacenter`] returns a handle for another datacenter, so callers treat all datacenters
+//! alike.
 //!
-//! Always true: a call waits for a leader for at most `rpc_hold_timeout`; on a client agent that reaches no server it
-//! fails at once. A write is repeated only if no server can have seen it.
+//! Always true: a call waits at most `rpc_hold_timeout` for a leader; on a client agent that cannot reach any server it
+//! fails immediately. A write is retried only if no server can have received it.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -42,9 +43,9 @@ static REQUESTS: LazyLock<metrics::Counter> = LazyLock::new(|| metrics::counter!
 pub enum Cluster {
     /// This agent is a server.
     Local { server: Server, coordinates: Coordinates, far: RpcClient },
-    /// This agent asks servers. Without a cache if it asks for another datacenter.
+    /// This agent is a client. There is no cache for requests to another datacenter.
     Remote { far: RpcClient, servers: Servers, lookups: TokenCache, cache: Option<ReadCache> },
-    /// This agent is a server and asks those of another datacenter.
+    /// This agent is a server and forwards requests to another datacenter.
     Abroad { far: RpcClient, datacenters: Datacenters },
 }
 
@@ -60,14 +61,14 @@ impl Cluster {
         Cluster::Remote { far, servers, lookups, cache: Some(ReadCache::default()) }
     }
 
-    /// The cluster of a datacenter. Whether there is such a datacenter shows when it is asked.
+    /// A handle for the given datacenter. An unknown datacenter is only detected when a request is made.
     #[must_use]
     pub fn of_datacenter(&self, datacenter: &str) -> Self {
         if *self.far().datacenter == *datacenter {
             return self.clone();
         }
         match self {
-            // Servers hand on what is not for their datacenter.
+            // Servers forward requests for other datacenters.
             Cluster::Remote { far, servers, lookups, .. } => {
                 let far = RpcClient { datacenter: datacenter.into(), ..far.clone() };
                 Cluster::Remote { far, servers: servers.clone(), lookups: lookups.clone(), cache: None }
@@ -99,8 +100,8 @@ impl Cluster {
         }
     }
 
-    /// Whoever has this token, for asking the cluster. A server knows what the token may do; a client agent hands it on,
-    /// and so does a server that does not lead with a token that it has not heard of yet.
+    /// The authorizer for cluster requests with this token. A server resolves the token. A client agent forwards it,
+    /// and so does a follower that does not know the token yet.
     pub fn on_behalf_of(&self, token: &Secret) -> Result<Arc<dyn Authorizer>, Error> {
         match self {
             Cluster::Local { server, .. } => match server.authorizer(token.expose()) {
@@ -112,7 +113,7 @@ impl Cluster {
         }
     }
 
-    /// What this token may do, found out if need be: for what this agent decides itself.
+    /// Resolves a token, fetching it if necessary. Used for permission checks that this agent makes itself.
     pub async fn authorizer(&self, token: &Secret) -> Result<Arc<dyn Authorizer>, Error> {
         match self {
             Cluster::Local { server, .. } => server.authorizer(token.expose()),
@@ -121,8 +122,8 @@ impl Cluster {
         }
     }
 
-    /// Has a server find out about a token that only the primary datacenter knows. Call it before anything that the token
-    /// is to permit.
+    /// On a server, fetches a token that only the primary datacenter knows. Call this before authorizing with the
+    /// token.
     pub async fn learn(&self, token: &Secret) {
         if let Cluster::Local { server, .. } = self {
             server.learn(token).await;
@@ -173,7 +174,7 @@ impl Cluster {
         }
     }
 
-    /// Repeats a request until a server answers or the time is up. `again` says which errors allow another attempt.
+    /// Retries a request until a server answers or the time is up. `again` says which errors allow another attempt.
     pub(crate) async fn ask<T, F>(
         &self,
         needs_leader: bool,
@@ -186,7 +187,7 @@ impl Cluster {
         self.ask_blocking(needs_leader, Duration::ZERO, again, attempt).await
     }
 
-    /// The same for a query that blocks for up to `wait`: an election during that time must not end it.
+    /// Like `ask`, for a query that blocks for up to `wait`. An election during that time must not fail the query.
     async fn ask_blocking<T, F>(
         &self,
         needs_leader: bool,
@@ -226,7 +227,7 @@ impl Cluster {
             let next = match self {
                 Cluster::Remote { .. } if is_overloaded => Next::Pause,
                 _ if !again(&failed) => Next::GiveUp,
-                // A server waits for a leader, however it misses one.
+                // A server always waits for a leader, whatever the error.
                 Cluster::Local { .. } | Cluster::Abroad { .. } => Next::Pause,
                 Cluster::Remote { servers, .. } => attempts.failed(&failed, servers.len(), limit, Instant::now()),
             };
@@ -248,7 +249,7 @@ impl Cluster {
         }
     }
 
-    /// Returns once gossip takes a server for failed that a client agent has asked.
+    /// On a client agent, returns when gossip marks the given server as failed.
     async fn lost(&self, server: Option<SocketAddr>) -> Error {
         match (self, server) {
             (Cluster::Remote { servers, .. }, Some(server)) => {
@@ -259,14 +260,14 @@ impl Cluster {
         }
     }
 
-    /// The last failure of a call, in the reference's words.
+    /// Converts the last failure of a call to the error that Consul returns.
     fn unanswered(&self, failed: Error) -> Error {
         match (failed, self) {
             (Error::Unreachable(_), Cluster::Local { .. }) => Error::NoLeader,
             (Error::NoLeader, Cluster::Remote { servers, .. }) if servers.is_empty() => {
                 Error::Unreachable("No known Consul servers".to_owned())
             }
-            // Compat: a client agent has this from a server, and says so.
+            // Compat: a client agent reports this as an error from a server.
             (Error::NoLeader, Cluster::Remote { .. }) => Error::Remote(Error::NoLeader.to_string()),
             (failed, _) => failed,
         }
@@ -279,7 +280,7 @@ impl Cluster {
         }
     }
 
-    /// Replicates a command; returns what it came to.
+    /// Replicates a command and returns its outcome.
     pub async fn write(&self, command: Command, may: &dyn Authorizer) -> Result<Outcome, Error> {
         if let Some((owner, may)) = self.owner(method_of(&command), may) {
             return Box::pin(owner.write(command, &*may)).await;
@@ -289,8 +290,8 @@ impl Cluster {
         }
         if let Some(server) = self.server() {
             if !server.is_leader() {
-                // What makes no sense anywhere is refused here, in the same way as where it would be done. What the token
-                // may do is for the leader to say: it may have been permitted a moment ago.
+                // Reject invalid commands here, with the error that the leader would return. Leave authorization to the
+                // leader: the permission may have been granted a moment ago.
                 if let Err(error @ state::Error::Invalid(_)) = command.clone().prepare(&server.state()) {
                     return Err(Error::Refused(error));
                 }
@@ -329,11 +330,11 @@ impl Cluster {
     ) -> Result<Answer<Q::Answer>, Error> {
         match self.read_shared(query, options, may, None).await? {
             SharedAnswer::Fresh { answer, .. } | SharedAnswer::Remote(answer) => Ok(answer),
-            SharedAnswer::Kept(_) => unreachable!("a kept answer is given for a key only"),
+            SharedAnswer::Kept(_) => unreachable!("a cached response requires a cache key"),
         }
     }
 
-    /// Evaluates a query, or takes the kept answer to the question `key`. What is too stale is asked of the leader.
+    /// Evaluates a query or returns the response cached under `key`. Retries on the leader if the result is too stale.
     pub async fn read_shared<Q: RpcQuery>(
         &self,
         query: &Q,
@@ -409,7 +410,7 @@ impl Cluster {
         }
     }
 
-    /// Executes a prepared query, and looks elsewhere if the query says so and nothing is healthy here.
+    /// Executes a prepared query, with failover if it is configured and no local instance is healthy.
     pub async fn execute(
         &self,
         query: &PreparedQueryExecute,
@@ -423,7 +424,7 @@ impl Cluster {
         }
     }
 
-    /// Has a server evaluate a query, and leaves the answer encoded.
+    /// Sends a query to a server and returns the response without decoding it.
     pub(crate) async fn read_packed<Q: RpcQuery>(
         &self,
         query: &Q,
@@ -439,7 +440,7 @@ impl Cluster {
         .await
     }
 
-    /// Evaluates a query at a server, each of which is tried once: who can do without an answer does not wait for one.
+    /// Sends a query, trying each server once without waiting. For callers that can continue without a result.
     pub(crate) async fn read_promptly<Q: RpcQuery>(
         &self,
         query: &Q,
@@ -462,7 +463,7 @@ impl Cluster {
         Err(failed)
     }
 
-    /// Does what has an endpoint of its own, here or where it can be done.
+    /// Runs an endpoint locally or forwards it to a server that can handle it.
     pub async fn run<E: Endpoint>(&self, request: &E, may: &Arc<dyn Authorizer>) -> Result<E::Answer, Error> {
         self.admit(E::METHOD)?;
         let far = self.far();
@@ -478,20 +479,19 @@ impl Cluster {
         .await
     }
 
-    /// Kept answers, where there are any.
+    /// The server's response cache, if this agent has one.
     #[must_use]
     pub fn answers(&self) -> Option<&AnswerCache> {
         self.server().map(Server::answers)
     }
 
-    /// Whether a kept answer may be given in this mode.
+    /// Whether a cached response may be served in this mode.
     #[must_use]
     pub fn may_answer_from_memory(&self, mode: ReadMode) -> bool {
         self.server().is_some_and(|server| server.may_answer_from_memory(mode))
     }
 
-    /// [`Registration::touched`] returns once another state was put in the place of the present one; `None` where no
-    /// state is.
+    /// [`Registration::touched`] returns when a restore replaces the state. `None` if there is no local state.
     #[must_use]
     pub fn watch_restore(&self) -> Option<Registration> {
         let mut seen = Seen::default();
@@ -499,7 +499,7 @@ impl Cluster {
         self.server().map(|server| server.watch(&seen, &server.state()))
     }
 
-    /// The facts of an answer at an index.
+    /// The query metadata for a response at `index`.
     #[must_use]
     pub fn meta(&self, index: Index, mode: ReadMode) -> QueryMeta {
         match self.server() {
@@ -526,7 +526,7 @@ impl Cluster {
         }
     }
 
-    /// Calls a method that any server answers, and that changes nothing, of a client agent.
+    /// Calls a read-only method on any server. For client agents.
     pub(crate) async fn call_any<R: DeserializeOwned>(&self, method: &str) -> Result<R, Error> {
         self.far().limiter.admit()?;
         let far = self.far();
@@ -536,7 +536,7 @@ impl Cluster {
         .await
     }
 
-    /// Refuses what a token may not do, if this is a server; who asks another one leaves that to it.
+    /// Checks a permission on the local server. Forwarded requests are checked by the server that receives them.
     pub(crate) fn permit(&self, need: Need<'_>, may: &dyn Authorizer) -> Result<(), Error> {
         let Some(server) = self.server() else { return Ok(()) };
         let known = looked_up(server, may)?;
@@ -559,7 +559,7 @@ impl Cluster {
         .await
     }
 
-    /// Takes a coordinate in; the leader writes it with others shortly.
+    /// Queues a coordinate for the leader's next batch.
     pub async fn update_coordinate(&self, coordinate: Coordinate, may: &dyn Authorizer) -> Result<(), Error> {
         let coordinate = &coordinate;
         self.ask(true, was_not_heard, |target| async move {
@@ -594,7 +594,7 @@ impl Cluster {
         .await
     }
 
-    /// Puts an archive's state in the place of the present one.
+    /// Replaces the current state with the contents of a snapshot archive.
     pub async fn restore_snapshot(&self, archive: Bytes, may: &dyn Authorizer) -> Result<(), Error> {
         self.far().limiter.admit()?;
         let (far, archive) = (self.far(), &archive);
@@ -625,13 +625,13 @@ impl Source for Cluster {
     }
 }
 
-/// What a token may do that this server had not heard of when it was asked; `None` when that was known.
+/// Resolves the token again if it was unknown when the request arrived; `None` if it was already resolved.
 fn looked_up(server: &Server, may: &dyn Authorizer) -> Result<Option<Arc<dyn Authorizer>>, Error> {
     let secret = may.secret().filter(|_| may.is_undecided());
     secret.map(|secret| server.authorizer(secret.expose())).transpose()
 }
 
-/// For what only another agent can answer. This one may have become the one to answer since it was asked.
+/// The address of a remote target. Fails if this server has become the target since the request arrived.
 pub(crate) fn elsewhere(target: Target) -> Result<SocketAddr, Error> {
     match target {
         Target::There(address) => Ok(address),
@@ -643,12 +643,12 @@ fn is_unreachable(error: &Error) -> bool {
     matches!(error, Error::Unreachable(_) | Error::Interrupted(_) | Error::TimedOut)
 }
 
-/// Nothing came of it, so that it may be asked again whatever it does.
+/// Whether the request had no effect, so that even a write can be retried.
 pub(crate) fn was_not_heard(error: &Error) -> bool {
     matches!(error, Error::NoLeader | Error::Unreachable(_))
 }
 
-/// For what changes nothing.
+/// Whether a read-only request can be retried after this error.
 fn may_be_asked_again(error: &Error) -> bool {
     was_not_heard(error) || matches!(error, Error::Interrupted(_))
 }

@@ -1,6 +1,7 @@
-//! Coordinates on their way to the catalog: collected, and written in batches.
+//! Collects coordinate updates and writes them to the catalog in batches.
 //!
-//! Always true: only the newest coordinate of a node and segment waits, and no more wait than one period can write.
+//! Always true: only the newest coordinate per node and segment is queued, and the queue holds no more than can be
+//! written in one period.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,14 +18,14 @@ use crate::Agent;
 /// How often this node's coordinate is sent.
 const INTERVAL: Duration = Duration::from_secs(15);
 
-/// How waiting coordinates are written (`coordinate.update_period` and its like).
+/// Batching settings (`coordinate.update_period` and related keys).
 #[derive(Debug, Clone, Copy)]
 pub struct CoordinateBatches {
-    /// How often.
+    /// The interval between writes.
     pub period: Duration,
-    /// Coordinates of one log entry at most.
+    /// Maximum number of coordinates per log entry.
     pub size: usize,
-    /// Log entries of one period at most. Coordinates beyond that are dropped until their node reports again.
+    /// Maximum number of log entries per period. Coordinates beyond that are dropped until their node reports again.
     pub count: usize,
 }
 
@@ -43,7 +44,7 @@ pub struct Coordinates {
 }
 
 impl Coordinates {
-    /// Starts the task that writes; it ends with the last handle.
+    /// Starts the writer task, which ends when the last handle is dropped.
     #[must_use]
     pub fn new(server: Server, batches: CoordinateBatches) -> Self {
         let waiting: Arc<Mutex<BTreeMap<(String, String), Coordinate>>> = Arc::default();

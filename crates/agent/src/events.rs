@@ -1,4 +1,4 @@
-//! User events on this agent: fired here, and remembered when they concern this node.
+//! Fires user events, and stores received events that apply to this node.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ pub(crate) struct Events {
     jobs: exec::Jobs,
 }
 
-/// Refuses what no event can be.
+/// Rejects an event that exceeds the size limit.
 fn fits(event: &UserEvent) -> Result<(), String> {
     validate(event)?;
     let size = event.name.len() + event.payload.0.len();
@@ -53,7 +53,7 @@ fn encoded(event: &UserEvent) -> bytes::Bytes {
 }
 
 impl Cluster {
-    /// Has a server of another datacenter fire an event there.
+    /// Fires an event in another datacenter through one of its servers.
     pub async fn fire_event(&self, event: &UserEvent, may: &dyn Authorizer) -> Result<(), Error> {
         fits(event).map_err(|error| Error::Refused(state::Error::failed(error)))?;
         let asked = &EventFire { name: event.name.clone(), payload: Octets(encoded(event)) };
@@ -66,7 +66,7 @@ impl Cluster {
 }
 
 impl Agent {
-    /// Fires an event: it goes to all members of the LAN pool, this one among them.
+    /// Broadcasts an event to all members of the LAN pool, including this one.
     pub async fn fire_event(&self, mut event: UserEvent) -> Result<(), String> {
         fits(&event)?;
         if self.shared.pools.get().is_some() {
@@ -77,7 +77,7 @@ impl Agent {
         Ok(())
     }
 
-    /// An event of the pool has come, be it our own.
+    /// Handles an event received through gossip, including events that this agent fired.
     pub(crate) fn take_user_event(&self, told: &gossip::serf::UserEvent) {
         match consul::classify_event(&told.name) {
             ConsulEvent::User(_) => {}
@@ -121,12 +121,12 @@ impl Agent {
         self.shared.events.fired.notify_waiters();
     }
 
-    /// Resolves at the next event. Take it before looking at the list, so that none is missed.
+    /// Resolves at the next event. Call this before reading the list, so that none is missed.
     pub fn event_fired(&self) -> OwnedNotified {
         Arc::clone(&self.shared.events.fired).notified_owned()
     }
 
-    /// The remembered events of a name (`""`: all) that the token may see, and their index.
+    /// The stored events with this name (`""`: all) that the token may see, and their index.
     #[must_use]
     pub fn events(&self, name: &str, may: &dyn Authorizer) -> Found<Vec<UserEvent>> {
         self.shared.events.ring.lock().list(name, may)

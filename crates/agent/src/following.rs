@@ -1,5 +1,5 @@
-//! A server whose datacenter follows a primary one: it copies from there with this agent's replication token, and finds out
-//! what the agent's own tokens may do where those are not copied.
+//! Tasks of a server in a secondary datacenter. It replicates from the primary datacenter with the replication token,
+//! and resolves the agent's own tokens there if tokens are not replicated.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::Agent;
 /// How often this agent looks up the permissions of its own tokens. Answers are cached for `acl.token_ttl`.
 const LEARN: Duration = Duration::from_secs(10);
 
-/// What is copied from the primary datacenter.
+/// Settings for replication from the primary datacenter.
 #[derive(Debug, Clone, Copy)]
 pub struct FollowSettings {
     /// Whether ACLs are on.
@@ -23,7 +23,7 @@ pub struct FollowSettings {
 }
 
 impl Agent {
-    /// Copies from the primary datacenter whenever this server leads, until the agent stops.
+    /// Replicates from the primary datacenter whenever this server is the leader, until the agent stops.
     pub async fn keep_following(self, settings: FollowSettings) {
         let Some(server) = self.cluster().server().filter(|server| server.primary_elsewhere().is_some()) else {
             return;
@@ -41,7 +41,7 @@ impl Agent {
         }
     }
 
-    /// Copies keys from other datacenters whenever this server leads, until the agent stops.
+    /// Replicates keys from other datacenters whenever this server is the leader, until the agent stops.
     pub async fn keep_mirroring(self) {
         let Some(server) = self.cluster().server().cloned() else { return };
         tokio::select! {
@@ -60,7 +60,7 @@ impl Agent {
                 let services = local.services().map(|local| local.token.clone());
                 services.chain(local.checks().map(|local| local.token.clone())).collect()
             });
-            // The anonymous token is among them, as the empty one.
+            // The empty string is the anonymous token.
             for token in registered.into_iter().chain(own).chain([String::new()]).collect::<BTreeSet<_>>() {
                 self.cluster().learn(&Secret::new(token)).await;
             }

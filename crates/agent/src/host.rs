@@ -26,7 +26,7 @@ use serde::Serialize;
 /// The path whose file system is described.
 const DISK_PATH: &str = "/";
 
-/// Everything that is answered. Reads a dozen small files: call it where blocking is allowed.
+/// The response body. Collecting it reads a dozen small files, so do that where blocking is allowed.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Host {
@@ -37,7 +37,7 @@ pub struct Host {
     pub disk: Option<Disk>,
     /// Nanoseconds since the epoch.
     pub collection_time: i64,
-    /// Null when all went well.
+    /// Null if there were no errors.
     pub errors: Option<Vec<Unprinted>>,
 }
 
@@ -55,7 +55,7 @@ impl Host {
     fn collect_from(root: &Root, now: SystemTime) -> Host {
         let mut errors = Vec::new();
         let mut note = |part: &str, error: io::Error| {
-            tracing::debug!(part, %error, "a part of the host could not be read");
+            tracing::debug!(part, %error, "failed to read host information");
             errors.push(Unprinted {});
         };
         // Errors are listed in the reference's order, so the parts are read in that order.

@@ -1,10 +1,10 @@
-//! The agent: what runs on every node. It keeps the services and checks that were registered with it, runs the
-//! checks, and keeps the catalog true.
+//! The agent, which runs on every node. It stores the services and checks registered with it, runs the checks, and
+//! keeps the catalog in sync.
 //!
 //! Always true:
-//! - What was registered over the API is on the disk before the answer, and there again after a restart.
-//! - The catalog follows: at once by notice, and by comparison if a notice was lost.
-//! - A check that is gone runs no more.
+//! - An API registration is on disk before the response is sent, and is restored after a restart.
+//! - Changes are synced to the catalog immediately; a periodic comparison catches any that were missed.
+//! - A deregistered check no longer runs.
 
 mod ca;
 mod cache;
@@ -72,7 +72,7 @@ use crate::local::{Identity, Local};
 use crate::persist::Persist;
 use crate::pool::Pools;
 
-/// How often services are looked over that have been critical for too long.
+/// How often to look for services that have been critical for too long.
 const REAP_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A running agent. Clones are handles to the same one.
@@ -87,7 +87,7 @@ struct Shared {
     cluster: Cluster,
     /// A mutex, since registrations and check results are short changes of a few maps.
     local: Mutex<Local>,
-    /// The written form of each running check, and after how long its service goes.
+    /// The definition of each running check, including the timeout for deregistering its service.
     definitions: Mutex<BTreeMap<String, CheckType>>,
     /// Locked before `definitions`, which is locked before `local`.
     exposed: Mutex<exposed::ExposedChecks>,
@@ -96,29 +96,29 @@ struct Shared {
     tokens: tokens::Tokens,
     events: Events,
     certificates: ca::Certificates,
-    /// Set once the pools are entered.
+    /// Set once gossip has started.
     pools: OnceLock<Arc<Pools>>,
-    /// A member came, went or changed.
+    /// Notified when a member joins, leaves or changes.
     servers_changed: Notify,
-    /// A server is there that was not.
+    /// Notified when a server comes up.
     server_up: Notify,
-    /// The LAN pool was joined through an address that was given for it.
+    /// Notified when this agent joins the LAN pool through an explicit address.
     joined: Notify,
-    /// Nobody could be joined, and trying is over.
+    /// Notified when all retry-join attempts have failed.
     exhausted: Notify,
     /// Whether the services and checks of the configuration are registered.
     is_configured: watch::Sender<bool>,
-    /// Something waits to be written to the catalog.
+    /// Notified when there are changes to write to the catalog.
     dirty: Notify,
-    /// The catalog is to be compared at once.
+    /// Requests an immediate comparison with the catalog.
     compare: Notify,
-    /// Local state changed in any way: for those who wait by hash.
+    /// Incremented on every change of local state, for hash-based blocking queries.
     version: watch::Sender<u64>,
     stop: watch::Sender<bool>,
 }
 
 impl Agent {
-    /// Makes the agent and starts its tasks, except [`Agent::start_sync`]. Persisted registrations are loaded.
+    /// Creates the agent and starts its tasks, except [`Agent::start_sync`]. Persisted registrations are loaded.
     #[must_use]
     pub fn start(settings: Settings, reloadable: Reloadable, cluster: Cluster) -> Self {
         let persist = Persist::new(settings.data_dir.clone());
@@ -163,7 +163,7 @@ impl Agent {
         tokio::spawn(sync::run(self.clone()));
     }
 
-    /// Stops every task. What is registered stays in the catalog.
+    /// Stops all tasks. Registrations stay in the catalog.
     pub fn stop(&self) {
         self.shared.stop.send_replace(true);
         self.shared.runners.stop_all();
@@ -174,7 +174,7 @@ impl Agent {
         self.shared.joined.notified().await;
     }
 
-    /// Returns when nobody could be joined and trying is over: the agent is to end.
+    /// Returns when all retry-join attempts have failed. The agent should then exit.
     pub async fn join_exhausted(&self) {
         self.shared.exhausted.notified().await;
     }
@@ -210,7 +210,7 @@ impl Agent {
         }
     }
 
-    /// Looks at or changes what is registered.
+    /// Runs a closure with the local state locked.
     pub fn with_local<T>(&self, look: impl FnOnce(&mut Local) -> T) -> T {
         look(&mut self.shared.local.lock())
     }
@@ -227,29 +227,29 @@ impl Agent {
         Identity { node: self.shared.settings.node(self.node_meta()) }
     }
 
-    /// Returns once the services and checks of the configuration are registered. The catalog has them from an earlier
-    /// life of this agent, and must not lose them in between.
+    /// Returns once the services and checks of the configuration are registered. The catalog still has them from the
+    /// previous run, and must not lose them during startup.
     pub(crate) async fn configured(&self) {
         // The sender lives as long as this handle.
         let _ = self.shared.is_configured.subscribe().wait_for(|is_configured| *is_configured).await;
     }
 
-    /// Returns at the next notice that something waits to be written.
+    /// Returns when there are changes to write to the catalog.
     pub(crate) async fn changed(&self) {
         self.shared.dirty.notified().await;
     }
 
-    /// Has the catalog compared at once: what was refused may be permitted by now.
+    /// Requests an immediate comparison with the catalog, since writes that were denied may now be allowed.
     pub fn compare_soon(&self) {
         self.shared.compare.notify_one();
     }
 
-    /// Returns when the catalog is to be compared at once.
+    /// Returns when an immediate comparison is requested.
     pub(crate) async fn comparison_wanted(&self) {
         self.shared.compare.notified().await;
     }
 
-    /// Call after any change of services or checks: alias checks look again at once, and the catalog follows.
+    /// Call after any change of services or checks. Re-evaluates alias checks and triggers a sync.
     pub(crate) fn note_change(&self) {
         self.expose_checks();
         self.shared.runners.changed.notify_waiters();
@@ -261,13 +261,13 @@ impl Agent {
         self.shared.version.send_modify(|version| *version = version.wrapping_add(1));
     }
 
-    /// A write to the catalog is done, or rests.
+    /// Marks a catalog write as done, or as skipped until the next comparison.
     pub(crate) fn settle(&self, step: &local::Step) {
         self.with_local(|local| local.settle(step));
         self.shared.version.send_modify(|version| *version = version.wrapping_add(1));
     }
 
-    /// Follows every change of what is registered.
+    /// Subscribes to changes of the local state.
     #[must_use]
     pub fn versions(&self) -> watch::Receiver<u64> {
         self.shared.version.subscribe()
@@ -294,7 +294,7 @@ impl Agent {
         }
     }
 
-    /// Takes the result of a check.
+    /// Records the result of a check.
     pub fn report(&self, report: Report) {
         let settings = &self.shared.settings;
         let output = if self.reloadable().discard_check_output { String::new() } else { report.output };
@@ -320,7 +320,7 @@ impl Agent {
             for service_id in self.overdue(Instant::now()) {
                 tracing::info!(service = %service_id, "deregistering a service that was critical for too long");
                 if let Err(error) = self.deregister_service(&service_id) {
-                    tracing::error!(service = %service_id, %error, "could not be deregistered");
+                    tracing::error!(service = %service_id, %error, "failed to deregister service");
                 }
             }
         }

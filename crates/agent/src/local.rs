@@ -1,4 +1,4 @@
-//! The services and checks that this agent registered, and which of them the catalog has yet to learn.
+//! The services and checks that this agent registered, and which of them still need to be synced to the catalog.
 //!
 //! A plain value without I/O. [`Local::compare`] marks differences from the catalog, [`Local::steps`] lists the writes
 //! that remove them, [`Local::settle`] marks a write as done. Anti-entropy (Consul documentation, "Anti-Entropy") calls
@@ -68,7 +68,7 @@ pub struct LocalCheck {
     in_sync: bool,
     /// When a deferred output change is to be written.
     deferred_until: Option<Instant>,
-    /// The catalog decides about the tags of its service.
+    /// The catalog controls the tags of the check's service.
     has_overridden_tags: bool,
 }
 
@@ -90,7 +90,7 @@ impl LocalCheck {
 pub struct Local {
     services: BTreeMap<String, LocalService>,
     checks: BTreeMap<String, LocalCheck>,
-    /// Ids that the catalog still has and must lose.
+    /// Ids that still have to be removed from the catalog.
     gone_services: BTreeMap<String, ()>,
     gone_checks: BTreeMap<String, ()>,
     node_in_sync: bool,
@@ -107,7 +107,7 @@ pub struct Identity {
 #[derive(Debug, Clone, PartialEq)]
 pub enum Step {
     Node(Box<RegisterRequest>),
-    /// A service, with those of its checks that go with the same token.
+    /// A service, with those of its checks that use the same token.
     Service {
         id: String,
         token: String,
@@ -153,7 +153,7 @@ impl Step {
 }
 
 impl Local {
-    /// The service of this id.
+    /// The service with this id.
     #[must_use]
     pub fn service(&self, id: &str) -> Option<&LocalService> {
         self.services.get(id)
@@ -164,7 +164,7 @@ impl Local {
         self.services.values()
     }
 
-    /// The check of this id.
+    /// The check with this id.
     #[must_use]
     pub fn check(&self, id: &str) -> Option<&LocalCheck> {
         self.checks.get(id)
@@ -228,7 +228,7 @@ impl Local {
         }
     }
 
-    /// Forgets a service; its checks stay until removed. Says whether it was there.
+    /// Removes a service; its checks stay until removed. Returns whether it existed.
     pub fn remove_service(&mut self, id: &str) -> bool {
         let known = self.services.remove(id).is_some();
         if known {
@@ -237,7 +237,7 @@ impl Local {
         known
     }
 
-    /// Adds or replaces a check. An equal one keeps the status that it has.
+    /// Adds or replaces a check. An unchanged check keeps its status.
     pub fn put_check(&mut self, check: HealthCheck, token: String, source: Source, now: Instant) {
         let id = check.check_id.clone();
         if self.checks.get(&id).is_some_and(|existing| existing.check.service_id != check.service_id) {
@@ -270,7 +270,7 @@ impl Local {
         }
     }
 
-    /// Forgets a check. Says whether it was there.
+    /// Removes a check. Returns whether it existed.
     pub fn remove_check(&mut self, id: &str) -> bool {
         let known = self.checks.remove(id).is_some();
         if known {
@@ -279,7 +279,7 @@ impl Local {
         known
     }
 
-    /// Notes the result of a check. Says whether the catalog and alias checks should hear of it at once.
+    /// Records the result of a check. Returns whether the catalog and alias checks should be updated immediately.
     ///
     /// `defer` is `check_update_interval` with its stagger; zero writes output changes at once.
     pub fn update_check(&mut self, id: &str, status: &str, output: &str, defer: Duration, now: Instant) -> bool {
@@ -494,7 +494,7 @@ impl Local {
     }
 }
 
-/// Compares a service with the catalog's, taking over what the catalog decides (overridden tags).
+/// Compares a service with the catalog's, adopting the fields that the catalog controls (overridden tags).
 fn same_service(local: &mut LocalService, theirs: &NodeService) -> bool {
     local.catalog_index = Some(theirs.modify_index);
     if local.is_overridden() && local.service.tags != theirs.tags {

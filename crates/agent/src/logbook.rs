@@ -33,9 +33,9 @@ use line::Line;
 pub use line::timestamp;
 use syslog::Syslog;
 
-/// Lines that wait for one watcher, as in the reference.
+/// Maximum number of lines queued per watcher, as in Consul.
 pub const WAITING_LINES: usize = 512;
-/// Lines that wait until [`Logbook::release`]; a start-up writes a few dozen.
+/// Maximum number of lines buffered until [`Logbook::release`]. Startup writes a few dozen.
 const HELD_LINES: usize = 4096;
 
 /// The level of a line, or the lowest level that a destination wants.
@@ -59,7 +59,7 @@ const LEVEL_NAMES: [(&str, Level); 6] = [
     ("ERROR", Level::Error),
 ];
 
-/// The level of that name in any case; `None` when there is none.
+/// Parses a level name, ignoring case; `None` if it is unknown.
 #[must_use]
 pub fn level_of(name: &str) -> Option<Level> {
     LEVEL_NAMES.into_iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, level)| level)
@@ -102,7 +102,7 @@ impl Level {
 pub struct FileConfig {
     /// A file, or a directory ending in a slash, in which the file is `consul.log`. The directory must exist.
     pub path: PathBuf,
-    /// Zero for a day.
+    /// Zero means one day.
     pub rotate_after: Duration,
     /// Zero for no limit.
     pub rotate_bytes: u64,
@@ -228,7 +228,7 @@ impl Logbook {
         }
     }
 
-    /// The lines from now on, for a watcher with its own level and form.
+    /// Subscribes to future lines with the given level and format.
     #[must_use]
     pub fn subscribe(self: &Arc<Self>, level: Level, json: bool) -> Subscription {
         let (sender, lines) = mpsc::channel(WAITING_LINES);
@@ -297,7 +297,7 @@ impl Subscription {
         self.lines.recv().await
     }
 
-    /// The next line if one waits.
+    /// The next line, if one is queued.
     pub fn try_next(&mut self) -> Option<Bytes> {
         self.lines.try_recv().ok()
     }

@@ -15,7 +15,7 @@ use server::leader::{self, Admission, ServerMember, Status};
 use server::{Position, Server};
 use tokio::task::JoinSet;
 
-/// A server that may not join yet is asked again after this.
+/// Retry interval for a server that is not yet allowed to join.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
 /// Reports members to the leader's tasks. The leader also asks new servers whether they may join.

@@ -1,6 +1,7 @@
-//! Requests of operators: raft's configuration, transfers of leadership, the servers' health, gossip keys.
+//! Operator requests: raft configuration, leadership transfer, server health and gossip keys.
 //!
-//! Not here: the answers (`server::endpoint`), but for that about keys: pools are the agent's.
+//! Not here: the server-side handlers (`server::endpoint`). The keyring handler is here because the agent owns the
+//! gossip pools.
 
 use std::sync::Arc;
 
@@ -27,13 +28,13 @@ impl Cluster {
         self.run(&RaftRemove { id, address: String::new() }, may).await.map(drop)
     }
 
-    /// How the servers are, as the leader sees it.
+    /// The health of the servers, as the leader sees it.
     pub async fn servers_report(&self, may: &Arc<dyn Authorizer>) -> Result<Report, Error> {
         self.permit(Need::read(Resource::Operator), &**may)?;
         Ok(self.run(&AutopilotState {}, may).await?.into())
     }
 
-    /// Hands leadership to another server, to the most advanced one without `id`.
+    /// Transfers leadership to the server `id`, or by default to the most up-to-date server.
     pub async fn transfer_leadership(&self, id: Option<&str>, may: &Arc<dyn Authorizer>) -> Result<(), Error> {
         self.permit(Need::write(Resource::Operator), &**may)?;
         self.ask(true, was_not_heard, |target| async move {
@@ -42,7 +43,7 @@ impl Cluster {
                     let asked = TransferLeader { id: id.unwrap_or_default().to_owned() };
                     asked.run(&server, may).await.map(drop)
                 }
-                // Compat: the reference's servers take this by gRPC only.
+                // Compat: the reference's servers accept this only over gRPC.
                 Target::There(address) => self.far().transfer_leadership(address, id, &**may).await,
             }
         })
@@ -50,7 +51,7 @@ impl Cluster {
     }
 }
 
-/// Asks a server to do something to the keys of all pools (`structs.KeyringRequest`).
+/// Requests a keyring operation on all pools (`structs.KeyringRequest`).
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct KeyringRequest {
@@ -58,7 +59,7 @@ struct KeyringRequest {
     key: String,
     relay_factor: u8,
     local_only: bool,
-    /// Another datacenter asks, so that this is about the LAN pool only.
+    /// Forwarded from another datacenter, so it applies only to the LAN pool.
     forwarded: bool,
 }
 
@@ -70,8 +71,8 @@ pub(crate) struct KeyringResponses {
 }
 
 impl Agent {
-    /// Does something to the keys of all pools: the WAN pool and the LAN pools of all datacenters. A client agent, which is
-    /// in one of them only, has a server do it.
+    /// Runs a keyring operation on the WAN pool and on the LAN pools of all datacenters. A client agent is only in one
+    /// pool, so it forwards the request to a server.
     pub async fn keyring_everywhere(
         &self,
         operation: KeyringOperation,
@@ -104,8 +105,8 @@ impl Agent {
         Ok(answered.responses)
     }
 
-    /// Has every other datacenter do the same in its LAN pool, and adds what came of it. One that cannot be reached is an
-    /// error in the list, so that it is not taken for done.
+    /// Runs the operation on the LAN pool of every other datacenter and appends the results. An unreachable datacenter
+    /// is listed with an error, so that it is not mistaken for a success.
     async fn keyring_abroad(
         &self,
         mut responses: Vec<KeyringResponse>,
@@ -129,7 +130,7 @@ impl Agent {
     }
 }
 
-/// The answer to [`Agent::keyring_everywhere`] of a client agent.
+/// Handles the RPC that [`Agent::keyring_everywhere`] sends from a client agent.
 pub(crate) async fn answer_keyring(agent: Agent, call: Call) -> Result<KeyringResponses, Error> {
     let KeyringRequest { operation, key, relay_factor, local_only, forwarded } = call.read()?;
     let access = if operation == "list" { Access::Read } else { Access::Write };

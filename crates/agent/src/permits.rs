@@ -18,7 +18,7 @@ use crate::registration::with_ids;
 use crate::service::ServiceDefinition;
 use crate::sidecar::default_checks;
 
-/// The catalog finds ids in any case, so that two of this agent's records can be one record there.
+/// Catalog ids are case-insensitive, so two local records can map to one catalog record.
 fn is_same(one: &str, other: &str) -> bool {
     one == other || one.to_lowercase() == other.to_lowercase()
 }

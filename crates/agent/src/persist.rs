@@ -1,5 +1,5 @@
-//! Registrations in the data directory, in the reference's own layout, so that an agent's directory can be
-//! taken over in both directions:
+//! Registrations in the data directory, in the reference's own layout, so that Consul and Curule can use each other's
+//! directories:
 //!
 //! ```text
 //! services/<sha256 of service id>       {"Token","Service","Source"}
@@ -111,7 +111,7 @@ impl Persist {
         self.load("checks")
     }
 
-    /// The kept state of a TTL check, unless it is out of date at `now` (seconds since 1970).
+    /// The stored state of a TTL check, unless it is out of date at `now` (seconds since 1970).
     #[must_use]
     pub fn state(&self, check_id: &str, now: i64) -> Option<PersistedState> {
         let path = self.path("checks/state", check_id)?;
@@ -144,11 +144,11 @@ fn read<T: DeserializeOwned>(path: &Path) -> Option<T> {
             return None;
         }
     };
-    // Other versions may have written more than we know.
+    // Other versions may have written fields that we do not know.
     match wire::json::from_slice(&bytes, wire::json::Options::LENIENT) {
         Ok(kept) => Some(kept),
         Err(error) => {
-            tracing::error!(path = %path.display(), %error, "a persisted registration is damaged; left alone");
+            tracing::error!(path = %path.display(), %error, "skipping a corrupt persisted registration");
             None
         }
     }

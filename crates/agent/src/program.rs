@@ -1,9 +1,9 @@
 //! Programs that the agent starts: script checks, watch handlers, remote execution jobs, `systemctl`.
 //!
-//! The agent raises its limit of open files and turns huge pages off. Programs would inherit both, and some cannot cope:
-//! `select` knows 1024 files, others close every file up to the limit. So a program is started through this binary again
-//! ([`launch`]), which restores what the agent was started with and then becomes the program. Doing that between `fork` and
-//! `exec` would need unsafe code, and a fork, which is slow for a server with a large state.
+//! The agent raises its limit of open files and turns huge pages off. Programs would inherit both, and some cannot
+//! cope: `select` supports only 1024 descriptors, others close every file up to the limit. So a program is started
+//! through this binary again ([`launch`]), which restores the original settings and then executes the program. Doing
+//! that between `fork` and `exec` would need unsafe code, and a fork, which is slow for a server with a large state.
 //!
 //! Always true: `NOTIFY_SOCKET` is removed from a program's environment, or it could send messages to systemd in the
 //! agent's name; starting a program that does not exist fails with the system's own error.
@@ -46,7 +46,7 @@ static INHERITED: OnceLock<Inherited> = OnceLock::new();
 pub fn raise_open_files() -> u64 {
     let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return 0 };
     if soft < hard {
-        // The agent runs with fewer, too.
+        // The agent also works with the lower limit.
         let _ = setrlimit(Resource::RLIMIT_NOFILE, hard, hard);
     }
     soft
@@ -55,8 +55,8 @@ pub fn raise_open_files() -> u64 {
 /// Changes the settings of this process to what an agent needs. Programs are started with the original ones.
 pub fn prepare_process() {
     let are_huge_pages_off = get_thp_disable().unwrap_or(false);
-    // Huge pages would make each of the allocator's arenas resident whole: 40 MiB for an idle agent that uses 5. A kernel
-    // that cannot do this costs memory and nothing else.
+    // Huge pages would make each of the allocator's arenas fully resident: 40 MiB for an idle agent that uses 5. If the
+    // kernel does not support this, the only cost is memory.
     let _ = set_thp_disable(true);
     let _ = INHERITED.set(Inherited { open_files: raise_open_files(), are_huge_pages_off });
 }
@@ -97,8 +97,8 @@ fn is_startable(program: &OsStr) -> bool {
     std::env::split_paths(&path).any(|directory| is_executable(&directory.join(program)))
 }
 
-/// Becomes the program that [`command`] was given. `arguments` are those of this process. Returns an exit code if the
-/// program cannot be started.
+/// Replaces this process with the program that [`command`] was given. `arguments` are those of this process. Returns an
+/// exit code if the program cannot be started.
 pub fn launch(mut arguments: impl Iterator<Item = OsString>) -> u8 {
     let mut setting = || arguments.next()?.into_string().ok();
     let (open_files, are_huge_pages_off) = (setting(), setting());

@@ -152,7 +152,7 @@ impl Agent {
         Ok(())
     }
 
-    /// Registers a check on its own.
+    /// Registers a standalone check.
     pub fn register_check(&self, definition: &CheckDefinition, token: &str, source: Source) -> Result<(), Error> {
         let mut check = definition.check.clone();
         if check.name.is_empty() {
@@ -174,7 +174,7 @@ impl Agent {
             }
         };
         let mut shown = self.shown_check(&check, service.as_deref());
-        // Compat: a check that is registered on its own shows these even when it has none.
+        // Compat: a standalone check shows these fields even if they are not set.
         shown.interval = check.interval.to_string();
         shown.timeout = check.timeout.to_string();
         self.add_check(check, shown, token, source)?;
@@ -305,14 +305,14 @@ impl Agent {
         Ok(())
     }
 
-    /// Takes the node into maintenance: a critical check of its own.
+    /// Enables node maintenance mode by adding a critical check.
     pub fn enter_node_maintenance(&self, reason: &str, token: &str) {
         let reason = if reason.is_empty() { NODE_REASON } else { reason };
         let check = self.maintenance_check(NODE_MAINTENANCE, "Node Maintenance Mode", reason, None);
         self.put_maintenance(check, token);
     }
 
-    /// Takes the node out of maintenance.
+    /// Disables node maintenance mode.
     pub fn leave_node_maintenance(&self) {
         if self.with_local(|local| local.check(NODE_MAINTENANCE).is_some()) {
             self.drop_check(NODE_MAINTENANCE);
@@ -320,7 +320,7 @@ impl Agent {
         }
     }
 
-    /// Takes a service into maintenance.
+    /// Enables maintenance mode for a service.
     pub fn enter_service_maintenance(&self, id: &str, reason: &str, token: &str) -> Result<(), Error> {
         let service = self.with_local(|local| local.service(id).map(|local| Arc::clone(&local.service)));
         let service = service.ok_or_else(|| unknown_service(id))?;
@@ -331,7 +331,7 @@ impl Agent {
         Ok(())
     }
 
-    /// Takes a service out of maintenance.
+    /// Disables maintenance mode for a service.
     pub fn leave_service_maintenance(&self, id: &str) -> Result<(), Error> {
         if !self.with_local(|local| local.service(id).is_some()) {
             return Err(unknown_service(id));
@@ -360,7 +360,7 @@ impl Agent {
             source: String::new(),
         };
         if let Err(error) = self.shared.persist.save_check(&persisted) {
-            tracing::error!(%error, "maintenance will not outlast a restart");
+            tracing::error!(%error, "failed to persist maintenance mode; a restart will disable it");
         }
         self.with_local(|local| local.put_check(check, token.to_owned(), Source::Api, Instant::now()));
         self.note_change();
@@ -380,7 +380,7 @@ impl Agent {
         let _ = tokio::time::timeout(SYNC_WAIT, settled).await;
     }
 
-    /// How many checks run of which sort.
+    /// The number of running checks by kind.
     #[must_use]
     pub fn check_counts(&self) -> Counts {
         let scripts = self.shared.definitions.lock().values().filter(|check| check.is_script()).count();
@@ -433,7 +433,7 @@ impl Agent {
             self.drop_check(&id);
         }
         for id in old_services {
-            // A sidecar is gone with its service.
+            // A sidecar was already removed with its service.
             if self.with_local(|local| local.service(&id).is_some()) {
                 self.deregister_service(&id)?;
             }
@@ -456,7 +456,7 @@ impl Agent {
             let is_orphan =
                 !shown.service_id.is_empty() && self.with_local(|local| local.service(&shown.service_id).is_none());
             if is_orphan {
-                tracing::warn!(check = %shown.check_id, "a persisted check has lost its service; removed");
+                tracing::warn!(check = %shown.check_id, "removing a persisted check of an unknown service");
                 self.shared.persist.remove_check(&shown.check_id);
                 continue;
             }
@@ -466,7 +466,7 @@ impl Agent {
                 continue;
             };
             if let Err(error) = self.permit_script(&check, Source::Api) {
-                tracing::error!(check = %shown.check_id, %error, "a persisted check is not run");
+                tracing::error!(check = %shown.check_id, %error, "failed to start a persisted check");
                 continue;
             }
             // Compat: after a restart a check is critical, unless its TTL has not expired yet. Checks that run at
@@ -475,7 +475,7 @@ impl Agent {
             shown.output.clear();
             let id = shown.check_id.clone();
             if let Err(error) = self.start_check(check, shown, &kept.token, Source::Api) {
-                tracing::error!(check = %id, %error, "a persisted check is not run");
+                tracing::error!(check = %id, %error, "failed to start a persisted check");
             }
         }
         self.check_bare_sidecars();
@@ -493,7 +493,7 @@ impl Agent {
             let (token, source) = (token.as_str(), Source::Api);
             let added = self.add_service(Addition { service, checks, token, source, replace: false, is_sidecar: true });
             if let Err(error) = added {
-                tracing::error!(service = %id, %error, "a persisted sidecar is not checked");
+                tracing::error!(service = %id, %error, "failed to start checks of a persisted sidecar");
             }
         }
     }

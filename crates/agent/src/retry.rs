@@ -2,23 +2,23 @@
 //!
 //! Always true: while no server can be reached, a call tries each of them once and fails without waiting. It waits only
 //! for an election, or for a server that has just closed its connection and is probably restarting.
-//! Not here: the time limit for all attempts (`rpc_hold_timeout`), and which failures may be repeated at all.
+//! Not here: the time limit for all attempts (`rpc_hold_timeout`), and which failures may be retried at all.
 
 use std::time::Duration;
 
 use server::Error;
 use tokio::time::Instant;
 
-/// A server that closed its connection may need this part of `rpc_hold_timeout` to restart. Compat: the longest first
-/// pause of the reference.
+/// A server that closed its connection may need this fraction of `rpc_hold_timeout` to restart. Compat: the longest
+/// first pause of the reference.
 const RESTART_PART: u32 = 16;
 
 /// What to do after a failed attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Next {
-    /// Ask the next server at once.
+    /// Try the next server immediately.
     OtherServer,
-    /// Ask again after a pause.
+    /// Retry after a pause.
     Pause,
     GiveUp,
 }

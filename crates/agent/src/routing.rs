@@ -1,11 +1,11 @@
-//! Chooses the server that a client agent asks. Each agent has its own random order.
+//! Chooses the server that a client agent sends requests to. Each agent has its own random order.
 //!
-//! The first server of the list is asked until it fails or the list is shuffled. So connections are reused, while the
+//! The first server of the list is used until it fails or the list is shuffled. So connections are reused, while the
 //! agents of a cluster are still spread over its servers.
 //!
 //! Always true: the list has exactly the servers that [`Routing::follow`] was given last, each once; time and
 //! randomness are arguments.
-//! Not here: asking the servers. The caller reports the result.
+//! Not here: sending requests. The caller reports the result.
 
 use std::collections::HashSet;
 use std::net::SocketAddr;
@@ -25,12 +25,12 @@ const REBALANCE_JITTER: Duration = Duration::from_secs(60);
 /// 64 new connections a second, however many agents there are.
 const REBALANCE_PER_NODE: Duration = Duration::from_micros(15_625);
 
-/// A server that can be asked.
+/// A server that accepts RPCs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemoteServer {
     /// Its name in the pool.
     pub name: String,
-    /// Where it takes RPCs.
+    /// Its RPC address.
     pub address: SocketAddr,
 }
 
@@ -46,7 +46,7 @@ pub fn servers_among<'m>(members: impl IntoIterator<Item = &'m Member>, datacent
         .collect()
 }
 
-/// The servers in the order in which they are asked.
+/// The servers in the order in which they are tried.
 #[derive(Clone, Debug)]
 pub struct Routing {
     servers: Vec<RemoteServer>,
@@ -59,13 +59,13 @@ impl Routing {
         Routing { servers: Vec::new(), rebalance_at: now + REBALANCE_MIN }
     }
 
-    /// The one to ask.
+    /// The server for the next request.
     #[must_use]
     pub fn first(&self) -> Option<&RemoteServer> {
         self.servers.first()
     }
 
-    /// All of them, in the order in which they are asked.
+    /// All servers, in the order in which they are tried.
     #[must_use]
     pub fn servers(&self) -> &[RemoteServer] {
         &self.servers
@@ -88,7 +88,7 @@ impl Routing {
 
     /// Reports a failed server. If it is the first of the list, it moves to the end.
     pub fn failed(&mut self, name: &str) {
-        // Many calls fail with one server: only the first of them may move the list.
+        // Many calls may fail on the same server; only the first failure rotates the list.
         if self.first().is_some_and(|first| first.name == name) {
             self.servers.rotate_left(1);
         }
@@ -252,7 +252,7 @@ mod tests {
         check("", 10, 120, 180);
         check("abc", 10, 120, 180);
         check("abcde", 10_000, 120, 180);
-        // The figures of the reference: about five minutes, about twenty-six.
+        // Consul's values: about 5 minutes and about 26 minutes.
         check("abcde", 100_000, 312, 313);
         check("a", 99_995, 1562, 1563);
         check("a", usize::MAX, 1 << 20, u64::MAX / 2);

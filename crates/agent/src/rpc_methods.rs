@@ -1,6 +1,6 @@
-//! The RPC methods that are about this agent and its pools: events, keys, coordinates.
+//! RPC methods for this agent and its pools: events, keys and coordinates.
 //!
-//! Not here: methods about the state, which `server::rpc` has.
+//! Not here: methods that access the state (`server::rpc`).
 
 use acl::{Need, Resource};
 use gossip::serf::consul;
@@ -15,7 +15,7 @@ use crate::datacenters::DatacenterMap;
 use crate::operator::answer_keyring;
 
 impl Agent {
-    /// The methods that this agent answers beside those about the state.
+    /// The methods that this agent serves in addition to those in `server::rpc`.
     #[must_use]
     pub fn rpc_methods(&self) -> Vec<Method> {
         vec![

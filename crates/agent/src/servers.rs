@@ -1,7 +1,6 @@
-//! The servers of this datacenter as a cluster: it is founded, its leader's tasks hear what gossip says, and a server that
-//! leaves hands leadership over.
+//! Bootstraps the cluster, reports gossip members to the leader's tasks, and transfers leadership when a server leaves.
 //!
-//! Always true: a server that belongs to a cluster founds none.
+//! Always true: a server that already belongs to a cluster never bootstraps a new one.
 //!
 //! Not here: which servers join and vote (`server::leader`).
 
@@ -17,16 +16,16 @@ use wire::duration::GoDuration;
 use crate::Agent;
 use crate::membership::Reporter;
 
-/// How often the members are looked at, whatever has changed.
+/// How often the member list is checked, even without a change.
 const LOOK: Duration = Duration::from_secs(1);
-/// Compat: a server that leaves waits for so long until it is taken out of raft's configuration.
+/// Compat: how long a leaving server waits to be removed from the raft configuration.
 const REMOVAL_MAX: Duration = Duration::from_secs(5);
-/// While there is no cluster yet, it is looked for this often, give or take a half.
+/// The interval between bootstrap attempts, with 50% jitter.
 const FOUNDING: Duration = Duration::from_millis(500);
 
 impl Agent {
-    /// Founds the cluster, or waits to be taken in; tells the leader's tasks of the members. Runs until the agent stops.
-    /// `expect` is the number of servers that found the cluster; zero for a server that waits to be taken in.
+    /// Bootstraps the cluster or waits to be added, and reports members to the leader's tasks. Runs until the agent
+    /// stops. `expect` is the number of servers needed to bootstrap; zero means wait to be added.
     pub async fn keep_servers_together(self, server: Server, expect: usize) {
         let (mut position, mut force_leaves) = (server.position(), server.force_leaves());
         let (mut reporter, mut told, mut up, mut led) = (Reporter::default(), String::new(), BTreeSet::new(), false);
@@ -69,24 +68,24 @@ impl Agent {
         }
     }
 
-    /// Has gossip treat failed servers as ones that left, as the leader has decided.
+    /// Force-leaves the failed servers that the leader has decided to remove.
     async fn force_out(self, names: Vec<String>) {
         for name in names {
             if let Err(error) = self.force_leave(&name, false, false).await {
-                tracing::warn!(target: "agent.server.autopilot", name, %error, "a failed server could not be made to leave");
+                tracing::warn!(target: "agent.server.autopilot", name, %error, "cannot force-leave a failed server");
             }
         }
     }
 
-    /// Tells the pool of the new leader (protocols.md B2). A hint: whoever does not hear it finds out by asking.
+    /// Announces the new leader with a user event. This is only a hint: agents that miss it learn the leader by RPC.
     async fn announce_leadership(&self) {
         let name = self.settings().node_name.clone().into_bytes();
         if let Err(error) = self.gossip_event(consul::NEW_LEADER.to_owned(), name.into()).await {
-            tracing::debug!(target: "agent.server", %error, "nobody was told of the new leader");
+            tracing::debug!(target: "agent.server", %error, "failed to announce the new leader");
         }
     }
 
-    /// Looks whether all servers that are to found the cluster are there, and does it or leaves it to another one.
+    /// Once all expected servers are present, bootstraps the cluster or leaves that to another server.
     async fn found(&self, server: &Server, expect: usize, told: &mut String) {
         let mut tell = |text: String| {
             if *told != text {
@@ -114,22 +113,22 @@ impl Agent {
             .map(|server| (server.id.clone(), server.address.to_string()))
             .collect();
         if founders.len() < expect {
-            tell(format!("waiting for servers to found the cluster: {} of {expect} are there", founders.len()));
+            tell(format!("waiting for servers to bootstrap the cluster: found {} of {expect}", founders.len()));
             return;
         }
         match server.try_to_found(founders).await {
-            Ok(Founding::Done) => tell("the cluster is founded".to_owned()),
-            Ok(Founding::LeftTo(id)) => tell(format!("the cluster is founded by server {id}")),
+            Ok(Founding::Done) => tell("bootstrapped the cluster".to_owned()),
+            Ok(Founding::LeftTo(id)) => tell(format!("server {id} will bootstrap the cluster")),
             Ok(Founding::Exists(id)) => {
-                tell(format!("server {id} belongs to a cluster already; waiting to be taken in"));
+                tell(format!("server {id} already belongs to a cluster; waiting to be added"));
             }
-            Ok(Founding::NotYet(reason)) => tell(format!("the cluster cannot be founded yet: {reason}")),
-            Err(error) => tell(format!("the cluster cannot be founded: {error}")),
+            Ok(Founding::NotYet(reason)) => tell(format!("cannot bootstrap the cluster yet: {reason}")),
+            Err(error) => tell(format!("failed to bootstrap the cluster: {error}")),
         }
     }
 
-    /// A server that leaves hands leadership over first, so that the others go on without an election. The new leader
-    /// takes it out of the configuration when gossip says that it has left.
+    /// Transfers leadership before leaving, so that the others continue without an election. The new leader removes
+    /// this server from the configuration when gossip reports that it has left.
     pub(crate) async fn leave_servers(&self) {
         let Some(server) = self.cluster().server() else { return };
         let is_one_of_several = server.is_leader() && server.position().borrow().configuration.voters() > 1;
@@ -138,8 +137,8 @@ impl Agent {
         }
     }
 
-    /// A server that has left the pool runs on until it is out of raft's configuration: its vote may be needed for that, or for
-    /// the removal of another one that leaves at the same time.
+    /// After leaving the pool, waits until this server is removed from the raft configuration. Its vote may be needed
+    /// for that, or to remove another server that is leaving at the same time.
     pub(crate) async fn await_removal(&self) {
         let Some(server) = self.cluster().server() else { return };
         let mut position = server.position();
@@ -151,7 +150,7 @@ impl Agent {
                     return;
                 }
                 if current.leads {
-                    // It may have got the leadership from another server that leaves. If nobody takes it, there is a next time.
+                    // Another leaving server may have transferred leadership to this one. A failed transfer is retried.
                     let _ = server.transfer_leadership(None).await;
                 }
                 let _ = tokio::time::timeout(LOOK, position.changed()).await;
@@ -160,7 +159,7 @@ impl Agent {
         if tokio::time::timeout(REMOVAL_MAX, is_out).await.is_err() {
             tracing::warn!(
                 target: "agent.server",
-                "this server leaves, but is still in raft's configuration: the others need its vote"
+                "leaving while still in the raft configuration: the others need its vote"
             );
         }
     }

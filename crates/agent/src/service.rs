@@ -48,7 +48,7 @@ pub struct ServiceDefinition {
 #[serde(default, rename = "ServiceConnect|Alias", rename_all = "PascalCase")]
 pub struct Connect {
     pub native: bool,
-    /// A service that is registered beside this one: its proxy.
+    /// The sidecar proxy to register with this service.
     #[serde(alias = "sidecar_service")]
     pub sidecar_service: Option<Box<ServiceDefinition>>,
 }
@@ -61,7 +61,7 @@ fn check_types<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Vec<
     CheckTypes::deserialize(deserializer).map(|list| list.0)
 }
 
-/// Metadata keys with this prefix are the agent's own.
+/// Metadata keys with this prefix are reserved for the agent.
 const RESERVED_META: &str = "consul-";
 /// The longest DNS label.
 const LABEL_BYTES_MAX: usize = 63;

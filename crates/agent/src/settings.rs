@@ -20,7 +20,7 @@ pub struct Settings {
     pub locality: Option<Locality>,
     /// The tokens of the configuration.
     pub tokens: OwnTokens,
-    /// Where tokens are kept that are set over the API (`acl.enable_token_persistence`).
+    /// The file that stores tokens set through the API (`acl.enable_token_persistence`).
     pub tokens_file: Option<PathBuf>,
     /// The directory for registrations; `None` stores nothing (`-dev`).
     pub data_dir: Option<PathBuf>,
@@ -29,7 +29,7 @@ pub struct Settings {
     pub check_output_max: usize,
     /// Redirects are not followed, whatever a check's definition says.
     pub disable_check_redirects: bool,
-    /// The authorities that checks trust, and their client certificate (`enable_agent_tls_for_checks`).
+    /// The CAs that checks trust, and their client certificate (`enable_agent_tls_for_checks`).
     pub check_tls: net::tls::Settings,
     pub check_deregister_interval_min: Duration,
     pub check_reap_interval: Duration,
@@ -37,7 +37,7 @@ pub struct Settings {
     pub enable_remote_script_checks: bool,
     pub enable_remote_exec: bool,
     pub disable_coordinates: bool,
-    /// Whether central defaults complete the proxies of this agent (`enable_central_service_config`).
+    /// Whether central defaults are merged into the proxies of this agent (`enable_central_service_config`).
     pub central_service_config: bool,
     /// Ports that sidecars get when they are given none (`ports.sidecar_min_port`, `ports.sidecar_max_port`).
     pub sidecar_ports: RangeInclusive<i64>,

@@ -18,16 +18,16 @@ use crate::service::{ServiceDefinition, check_meta};
 const SUFFIX: &str = "-sidecar-proxy";
 /// The default address at which a proxy reaches its service.
 const LOCAL_ADDRESS: &str = "127.0.0.1";
-/// How often the check runs that connects to the proxy.
+/// The interval of the check that connects to the proxy.
 const LISTENING_INTERVAL: GoDuration = GoDuration(10 * 1_000_000_000);
 
 /// A sidecar that is to be registered.
 #[derive(Debug, Clone)]
 pub struct Sidecar {
-    /// Port zero: one is to be chosen.
+    /// If the port is zero, one is assigned.
     pub service: NodeService,
     pub checks: Vec<CheckType>,
-    /// Empty: that of the service.
+    /// If empty, the service's token is used.
     pub token: String,
 }
 
@@ -89,7 +89,7 @@ fn fill(field: &mut String, default: &str) {
 }
 
 impl Sidecar {
-    /// Chooses a port if none was given, and the checks if none were.
+    /// Fills in the default port and checks where none were given.
     pub(crate) fn settle(&mut self, local: &Local, ports: &RangeInclusive<i64>) -> Result<(), Error> {
         if self.service.port < 1 {
             self.service.port = free_port(local, &self.service.id, ports)?;
@@ -102,7 +102,7 @@ impl Sidecar {
     }
 }
 
-/// The port that a sidecar has already, or the lowest that no service of this agent has.
+/// The sidecar's existing port, or the lowest one that no local service uses.
 fn free_port(local: &Local, id: &str, ports: &RangeInclusive<i64>) -> Result<i64, Error> {
     let in_range = |port: &i64| *port > 0 && ports.contains(port);
     if let Some(own) = local.service(id).map(|local| local.service.port).filter(in_range) {

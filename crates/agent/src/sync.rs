@@ -100,8 +100,8 @@ fn stagger(span: Duration) -> Duration {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Compared {
     Done,
-    /// The agent's token may not read the catalog. What has a token of its own is written all the same; the rest would
-    /// be denied, marked as settled and skipped next time.
+    /// The agent's token may not read the catalog. Entries with their own token are still written; the rest would be
+    /// denied, marked as settled and skipped next time.
     Denied,
     /// No server answered. Nothing is written, since the catalog may have newer tags.
     Failed,
@@ -110,7 +110,7 @@ enum Compared {
 /// Marks what differs from the catalog.
 async fn compare(agent: &Agent) -> Compared {
     let Err(error) = find_differences(agent).await else { return Compared::Done };
-    tracing::warn!(%error, "the catalog could not be compared");
+    tracing::warn!(%error, "failed to compare local state with the catalog");
     if matches!(error, Error::Refused(_)) { Compared::Denied } else { Compared::Failed }
 }
 
@@ -132,7 +132,7 @@ async fn find_differences(agent: &Agent) -> Result<(), Error> {
             checks.iter().map(|check| &**check),
         );
     });
-    // Alias checks look again, since checks may have adopted their last status from the catalog.
+    // Re-evaluate alias checks, since checks may have adopted their last status from the catalog.
     agent.shared.runners.changed.notify_waiters();
     Ok(())
 }
@@ -181,12 +181,12 @@ async fn write_steps(agent: &Agent, compared: Compared, is_last: bool) -> Pushed
             }
             Ok(false) if !is_last => pushed = pushed.max(Pushed::Conflict),
             Ok(false) => {
-                // Rests until the next comparison, too.
+                // Also skipped until the next comparison.
                 tracing::warn!(step = %step.name(), "refused by the catalog");
                 agent.settle(&step);
             }
             Err(Error::Refused(state::Error::Denied(denied))) => {
-                // Rests until the next comparison; the others go on.
+                // Skip this step until the next comparison and continue with the others.
                 tracing::warn!(step = %step.name(), %denied, "blocked by ACLs");
                 metrics::counter!(blocked_metric(&step)).increment(1);
                 agent.settle(&step);
@@ -271,7 +271,7 @@ mod tests {
 
     #[test]
     fn large_clusters_compare_more_rarely() {
-        // The figures of the reference.
+        // Consul's values.
         for (members, expected) in [(0, 1), (1, 1), (128, 1), (129, 2), (256, 2), (512, 3), (1024, 4), (8192, 7)] {
             assert_eq!(scale_of(members), expected, "{members}");
         }

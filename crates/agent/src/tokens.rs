@@ -25,14 +25,14 @@ pub enum OwnToken {
     /// Lets an operator use this agent while no server can be reached.
     AgentRecovery,
     Replication,
-    /// Services and checks of configuration files that name none.
+    /// For services and checks in configuration files that have no token.
     ConfigFileRegistration,
     /// For DNS queries; falls back to the default token.
     Dns,
 }
 
 impl OwnToken {
-    /// By its name in the API, today's or an older one.
+    /// Parses a current or legacy API name.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         Some(match name {
@@ -81,7 +81,7 @@ impl OwnTokens {
         }
     }
 
-    /// Each with its name in the configuration.
+    /// The tokens with their configuration keys.
     fn by_name(&self) -> [(&'static str, &Secret); 6] {
         [
             ("default", &self.default),
@@ -220,7 +220,7 @@ impl Agent {
     /// Sets one of the agent's own tokens, and stores it if configured.
     pub fn set_own_token(&self, which: OwnToken, token: Secret) -> Result<(), String> {
         if token.is_placeholder() {
-            return Err("Invalid token: it is what is shown instead of a secret".to_owned());
+            return Err("Invalid token: this is the placeholder for a redacted secret".to_owned());
         }
         self.shared.tokens.set(which, token)?;
         self.introduce_recovery();

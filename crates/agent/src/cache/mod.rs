@@ -1,11 +1,12 @@
-//! Answers of servers that a client agent keeps: for `?cached`, and for DNS with `dns_config.use_cache`.
+//! A client agent's cache of server responses: for `?cached`, and for DNS with `dns_config.use_cache`.
 //!
-//! There are two ways, as in the reference (Consul documentation, "Agent Caching"). Most answers are refreshed in the
-//! background by a blocking query, so that they are up to date while a server can be reached. Executed prepared queries
-//! are fetched only on request, and `Cache-Control` says how old they may be.
+//! There are two modes, as in the reference (Consul documentation, "Agent Caching"). Most responses are refreshed in
+//! the background by a blocking query, so that they are up to date while a server can be reached. Executed prepared
+//! queries are fetched only on request, and `Cache-Control` says how old they may be.
 //!
-//! Always true: an answer is given only to the token that it was fetched with, and only while that token has the same
-//! rights (this agent learns of changes within `acl.token_ttl`); a query that the servers refuse is forgotten at once.
+//! Always true: a response is served only to the token that it was fetched with, and only while that token has the same
+//! permissions (this agent learns of changes within `acl.token_ttl`); a query that the servers reject is evicted
+//! immediately.
 //! Not here: servers. They answer from their own state, which is never older than this cache.
 
 mod shelf;
@@ -41,14 +42,14 @@ const SWEEP: Duration = Duration::from_secs(600);
 /// If a blocking query returns unchanged data sooner than this, the next one waits as after a failure.
 const TOO_SOON: Duration = Duration::from_secs(1);
 
-/// How a request wants cached answers (`Cache-Control`). Answers that are refreshed in the background ignore it.
+/// The `Cache-Control` directives of a request. They do not apply to entries that are refreshed in the background.
 #[derive(Debug, Clone, Default)]
 pub struct CacheControl {
     /// Ask the servers if the answer is older.
     pub max_age: Option<Duration>,
     /// Always ask the servers.
     pub must_revalidate: bool,
-    /// If the servers cannot be asked, take an answer that is not older than this.
+    /// If the servers are unreachable, accept a cached response up to this age.
     pub stale_if_error: Option<Duration>,
 }
 
@@ -81,13 +82,13 @@ impl Drop for Attached {
 enum News {
     #[default]
     Stored,
-    /// The entry is gone: its answer is too large, or others needed the room.
+    /// The entry was evicted: its response is too large, or the cache was full.
     Dropped,
     /// There is no answer, and the entry is gone.
     Failed(Error),
 }
 
-/// The kept answers. Clones are the same cache.
+/// The response cache. Clones share the same entries.
 #[derive(Debug, Clone)]
 pub struct ReadCache {
     /// A mutex, since each access is a look-up or a short change.
@@ -112,7 +113,7 @@ pub(crate) struct Question<'a, Q> {
     pub may: &'a Arc<dyn Authorizer>,
     /// Identifies the token's permissions: the number changes when they change.
     pub rights: Option<u64>,
-    /// The `?filter=` expression: filtered answers are kept apart.
+    /// The `?filter=` expression: each filter has its own entry.
     pub filter: &'a str,
     pub control: &'a CacheControl,
 }

@@ -1,9 +1,8 @@
-//! The entries of the cache: which answers are kept, for how long, and how much memory they use.
+//! The entries of the cache: which responses are cached, for how long, and how much memory they use.
 //!
 //! Always true, after every call: there are at most `entries_max` entries and `bytes_max` bytes; an entry that was not
-//! read for [`TTL`] is gone after the next [`BoundedEntries::expire`]. When space runs out, the least recently read entries are
-//! dropped.
-//! Time is an argument. Not here: asking servers, and waiting for them.
+//! read for [`TTL`] is gone after the next [`BoundedEntries::expire`]. When space runs out, the least recently read
+//! entries are dropped. Time is an argument. Not here: querying servers, and waiting for them.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -13,12 +12,12 @@ use sha2::{Digest, Sha256};
 use state::Index;
 use tokio::time::Instant;
 
-/// An answer is kept for this long after it was last asked for (Consul documentation, "Agent Caching").
+/// An entry expires this long after it was last read (Consul documentation, "Agent Caching").
 pub(super) const TTL: Duration = Duration::from_secs(3 * 24 * 60 * 60);
 /// Overhead of an entry besides its answer: map, key, and the task that refreshes it.
 const ENTRY_BYTES: usize = 4096;
 
-/// Names an answer. Answers for different tokens, datacenters or filters have different keys.
+/// A cache key. Responses for different tokens, datacenters or filters have different keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Key {
     question: [u8; 32],
@@ -39,14 +38,14 @@ impl Key {
     }
 }
 
-/// A kept answer.
+/// A cached response.
 #[derive(Debug, Clone)]
 pub(super) struct Kept {
     /// As the server sent it.
     pub body: Bytes,
     pub index: Index,
     pub fetched_at: Instant,
-    /// Since when refreshing has failed.
+    /// When refreshing started to fail.
     pub lost_at: Option<Instant>,
     /// Counts how often the index went back: the servers were restored or replaced, and older indexes mean nothing now.
     pub restores: u64,
@@ -103,7 +102,7 @@ impl<T> BoundedEntries<T> {
         Some((entry.kept.clone(), &entry.attached))
     }
 
-    /// Adds an entry that has no answer yet, in place of an older one.
+    /// Adds an entry without a response, replacing any existing entry.
     pub fn begin(&mut self, key: &Key, attached: T, now: Instant) -> &T {
         self.drop_entry(&key.question);
         self.make_room(1, ENTRY_BYTES);

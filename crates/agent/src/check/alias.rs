@@ -10,7 +10,7 @@ use tokio::sync::{Notify, mpsc};
 
 use super::{Report, Status, Verdict};
 
-/// A local target is looked at again after this, even without a change notification.
+/// A local target is rechecked at this interval, even without a change notification.
 pub const REFRESH: Duration = Duration::from_secs(60);
 /// Failures in a row before waiting between attempts.
 const ATTEMPTS_WITHOUT_WAIT: u32 = 3;
@@ -24,7 +24,7 @@ pub struct Alias {
     pub service_id: String,
 }
 
-/// A check of the target's node, as far as an alias cares.
+/// The fields of a check on the target's node that an alias needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seen {
     pub node: String,
@@ -95,7 +95,7 @@ pub async fn follow_local(
     reports: mpsc::Sender<Report>,
 ) {
     loop {
-        // Registered before looking, so that no change falls between.
+        // Subscribe before reading, so that no change is missed.
         let announced = changed.notified();
         if let Some((checks, service_exists)) = look() {
             let verdict = alias.judge(&checks, service_exists);

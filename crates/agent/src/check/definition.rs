@@ -10,8 +10,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize, Serializer};
 use wire::duration::GoDuration;
 
-/// What to check and how often. It decodes from JSON as the reference reads it: `Args` and `ScriptArgs` are one, and a
-/// check over `H2PING` encrypts unless told otherwise.
+/// What to check and how often. It decodes from JSON as the reference reads it: `Args` and `ScriptArgs` are synonyms,
+/// and a check over `H2PING` uses TLS by default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", from = "Written")]
 pub struct CheckType {
@@ -61,17 +61,17 @@ pub struct CheckType {
     pub success_before_passing: i64,
     pub failures_before_warning: i64,
     pub failures_before_critical: i64,
-    /// Asked instead of `http` when checks are exposed through a proxy.
+    /// Used instead of `http` when checks are exposed through a proxy.
     #[serde(rename = "ProxyHTTP")]
     pub proxy_http: String,
-    /// Asked instead of `grpc` when checks are exposed through a proxy.
+    /// Used instead of `grpc` when checks are exposed through a proxy.
     #[serde(rename = "ProxyGRPC")]
     pub proxy_grpc: String,
     pub deregister_critical_service_after: GoDuration,
     pub output_max_size: i64,
 }
 
-/// A check on its own, as `/v1/agent/check/register` takes it.
+/// A standalone check: the request body of `/v1/agent/check/register`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(from = "WrittenDefinition")]
 pub struct CheckDefinition {
@@ -100,7 +100,7 @@ pub enum Kind {
 }
 
 impl CheckType {
-    /// Refuses what cannot be run. The API puts `Invalid check: ` before the text.
+    /// Rejects a definition that cannot be run. The API prefixes the error with `Invalid check: `.
     pub fn validate(&self) -> Result<(), &'static str> {
         let has_interval_kind = !self.script_args.is_empty()
             || [&self.http, &self.tcp, &self.udp, &self.grpc, &self.h2ping, &self.os_service]
@@ -164,9 +164,9 @@ impl CheckType {
         candidates.into_iter().find_map(|(applies, kind)| applies.then_some(kind))
     }
 
-    /// The word in `HealthCheck.Type`.
+    /// The value of `HealthCheck.Type`.
     ///
-    /// Compat: with several targets in one definition the reference names another kind than it runs.
+    /// Compat: with several targets in one definition the reference may report one kind and run another.
     pub fn type_name(&self) -> &'static str {
         let interval = self.interval > GoDuration::ZERO;
         let named = |target: &String| interval && !target.is_empty();
@@ -190,7 +190,7 @@ impl CheckType {
         self.interval.to_std().max(super::INTERVAL_MIN)
     }
 
-    /// The check's own timeout, or the kind's.
+    /// The check's timeout, or `default` if it has none.
     pub fn timeout_or(&self, default: Duration) -> Duration {
         if self.timeout > GoDuration::ZERO { self.timeout.to_std() } else { default }
     }
@@ -271,7 +271,7 @@ struct Written {
     #[serde(alias = "deregister_critical_service_after")]
     deregister_critical_service_after: GoDuration,
     output_max_size: i64,
-    /// Compat: accepted and without effect; the service around the check decides.
+    /// Compat: accepted but ignored; the enclosing service determines the value.
     #[serde(rename = "ServiceID")]
     #[allow(dead_code, reason = "known to the decoder only")]
     #[serde(alias = "service_id")]
@@ -323,7 +323,7 @@ fn either(first: Vec<String>, second: Vec<String>) -> Vec<String> {
     if first.is_empty() { second } else { first }
 }
 
-/// The keys of a check on its own. The keys of [`Written`] are repeated because `#[serde(flatten)]` does not work with
+/// The keys of a standalone check. The keys of [`Written`] are repeated because `#[serde(flatten)]` does not work with
 /// the decoder for Go's rules.
 #[derive(Deserialize, Default)]
 #[serde(default, rename = "CheckDefinition|Alias", rename_all = "PascalCase")]
@@ -445,7 +445,7 @@ mod tests {
         json::from_slice(body.as_bytes(), Options::STRICT_ALIASES).unwrap()
     }
 
-    /// What the reference answered to these bodies.
+    /// The expected errors are Consul's responses to the same bodies.
     #[test]
     fn what_cannot_run_is_refused() {
         fn check(body: &str, expect: &str) {

@@ -1,7 +1,7 @@
 //! Docker checks: a program run inside a container through the engine's exec API; its exit code is the status.
 //!
-//! Always true: three requests (create, start, inspect), each on a connection of its own and all within one timeout;
-//! of every answer only the tail is kept.
+//! Always true: three requests (create, start, inspect), each on its own connection and all within one timeout; only
+//! the tail of each response is kept.
 //!
 //! Compat: the reference has no timeout here and would wait for a hung engine forever.
 
@@ -90,7 +90,7 @@ struct Inspected {
     exit_code: Option<i64>,
 }
 
-/// One answer of the engine.
+/// A response from the engine.
 struct Answer {
     code: u16,
     body: Tail,
@@ -236,7 +236,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::{TcpListener, UnixListener};
 
-    /// What the stand-in engine answers to create, start and inspect.
+    /// The fake engine's responses to create, start and inspect.
     type Script = [&'static str; 3];
     const CREATED: &str = "201 Created|{\"Id\":\"e1\"}";
 
@@ -269,7 +269,7 @@ mod tests {
         }
     }
 
-    /// Runs against an engine on a Unix socket; the verdict, and what the engine was asked.
+    /// Runs against an engine on a Unix socket. Returns the result and the requests that the engine received.
     async fn run(script: Script) -> (String, String) {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("docker.sock");
@@ -350,7 +350,7 @@ mod tests {
         .await;
     }
 
-    /// The expectation was read off the reference on a machine without an engine.
+    /// The expected output was recorded from the reference on a machine without an engine.
     #[tokio::test]
     async fn a_missing_engine_is_named() {
         let engine = Engine::Unix("/no/docker.sock".to_owned());

@@ -1,7 +1,6 @@
 //! gRPC checks: the standard health service, `grpc.health.v1.Health/Check`.
 //!
-//! Always true: one run is one call on a connection of its own, bounded by its timeout; an answer larger than a
-//! status is refused.
+//! Always true: one run is one call on a new connection, bounded by its timeout; oversized responses are rejected.
 
 use std::time::Duration;
 
@@ -23,12 +22,12 @@ const SERVING: i32 = 1;
 
 #[derive(Clone, Debug)]
 pub struct Grpc {
-    /// `host:port` or `host:port/service`; what the call asks for.
+    /// `host:port` or `host:port/service` to check.
     pub target: String,
     /// Dialled instead, and shown, when checks are exposed through a proxy.
     pub proxy_target: Option<String>,
     pub tls: Option<net::tls::ClientConfig>,
-    /// The name in `tls`, if it expects one; it is the call's authority too.
+    /// The server name in `tls`, if set. Also used as the request's `:authority`.
     pub authority: Option<String>,
     pub timeout: Duration,
 }
@@ -273,7 +272,7 @@ mod tests {
         check(silent, "", false, "critical|rpc error: code = DeadlineExceeded desc = context deadline exceeded").await;
     }
 
-    /// The expectations were read off the reference's checks of such servers.
+    /// The expected outputs were recorded from Consul checking equivalent servers.
     #[tokio::test]
     async fn connections_fail_in_grpcs_words() {
         check(

@@ -1,4 +1,4 @@
-//! One HTTP/2 connection of a check: drives it, and words its errors as Go does.
+//! Drives the HTTP/2 connection of a check and formats its errors as Go does.
 //!
 //! Always true: the connection lives as long as the work done on it and no longer.
 
@@ -64,7 +64,7 @@ impl Driver {
 pub(super) struct Seen(Arc<Mutex<Vec<u8>>>);
 
 impl Seen {
-    /// Whether the peer said anything at all.
+    /// Whether the peer sent any data.
     pub(super) fn anything(&self) -> bool {
         !self.0.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
     }
@@ -75,7 +75,7 @@ impl Seen {
         seen.extend_from_slice(&bytes[..bytes.len().min(room)]);
     }
 
-    /// The error in Go's words.
+    /// Formats the error as Go does.
     pub(super) fn explain(&self, error: h2::Error) -> String {
         if self.0.lock().unwrap_or_else(PoisonError::into_inner).starts_with(b"HTTP/1.") {
             return HTTP1_TEXT.to_owned();

@@ -62,7 +62,7 @@ mod tests {
         assert_eq!(got.replace(&format!(":{port}"), ":PORT"), expect);
     }
 
-    /// The expectations were read off the reference's checks of such servers.
+    /// The expected outputs were recorded from Consul checking equivalent servers.
     #[tokio::test]
     async fn an_answered_ping_passes() {
         let http2 = stand_in::http2(stand_in::Health::Silent).await;

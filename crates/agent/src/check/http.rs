@@ -120,7 +120,7 @@ mod tests {
         assert_eq!(outcome(&http(port), port).await, expect, "answering {answer:?}");
     }
 
-    /// The expectations were read off the reference, asked to check servers with these answers.
+    /// The expected outputs were recorded from Consul checking servers with the same responses.
     #[tokio::test]
     async fn the_status_decides_and_the_output_tells() {
         check(

@@ -34,7 +34,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// Checks that run more often would busy the machine: shorter intervals are raised to this.
+/// Shorter intervals are raised to this, to limit the load on the machine.
 pub const INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 /// The result of a check, as it is stored.

@@ -75,7 +75,7 @@ mod tests {
     use super::OsService;
     use std::time::Duration;
 
-    /// Asks a stand-in for `systemctl` that runs `body`.
+    /// Runs the check against a fake `systemctl` that executes `body`.
     async fn check(body: &str, expect: &str) {
         let directory = tempfile::tempdir().unwrap();
         let program = directory.path().join("systemctl");

@@ -42,12 +42,12 @@ impl Tail {
         self.written
     }
 
-    /// What was kept.
+    /// The captured bytes.
     pub fn bytes(&self) -> Vec<u8> {
         self.kept.iter().copied().collect()
     }
 
-    /// What was kept, as text.
+    /// The captured bytes as text.
     pub fn text(&self) -> String {
         as_text(&self.bytes())
     }

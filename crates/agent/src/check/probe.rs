@@ -53,7 +53,7 @@ impl ProbeContext {
     }
 }
 
-/// TLS of checks: the agent's own when `enable_agent_tls_for_checks` is set, else the system's.
+/// TLS settings for checks: the agent's if `enable_agent_tls_for_checks` is set, otherwise the system's.
 #[derive(Debug)]
 pub struct Trust {
     verifying: net::tls::ClientConfig,
@@ -68,7 +68,7 @@ impl Trust {
         Trust { verifying: settings.when_needed(), skipping: skipping.when_needed() }
     }
 
-    /// Has certificates read again, for the runs to come.
+    /// Reloads the certificates for future runs.
     pub fn reload(&self) {
         self.verifying.reload();
         self.skipping.reload();

@@ -52,7 +52,7 @@ impl Schedule {
     }
 }
 
-/// A random part of the interval.
+/// A random fraction of the interval.
 fn share(interval: Duration, random: u64) -> Duration {
     let nanos = u64::try_from(interval.as_nanos()).unwrap_or(u64::MAX);
     Duration::from_nanos(random % nanos)
@@ -122,7 +122,7 @@ impl Runner {
         Runner { task }
     }
 
-    /// Runs `work`, an alias check's following, until dropped.
+    /// Runs `work`, the watch loop of an alias check, until dropped.
     pub fn follow(work: impl Future<Output = ()> + Send + 'static) -> Runner {
         Runner { task: tokio::spawn(work) }
     }

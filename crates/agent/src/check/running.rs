@@ -30,20 +30,20 @@ const REPORTS_MAX: usize = 256;
 /// The task of a check; dropping it stops the check.
 enum Running {
     Ttl(TtlRunner),
-    /// Held for its drop.
+    /// Held only so that dropping it stops the check.
     Probe {
         _runner: Runner,
     },
 }
 
-/// Everything that runs.
+/// All running checks.
 pub(crate) struct Runners {
     running: Mutex<HashMap<String, Running>>,
     reports: mpsc::Sender<Report>,
     turns: Arc<Semaphore>,
     starts: StartQueue,
     surroundings: ProbeContext,
-    /// A check of this agent changed: alias checks look again.
+    /// Notified when a local check changes, so that alias checks are re-evaluated.
     pub changed: Arc<Notify>,
 }
 
@@ -55,7 +55,7 @@ pub struct Counts {
 }
 
 impl Runners {
-    /// The runners, and the reports that they will make.
+    /// Returns the runners and the receiver for their reports.
     pub fn new(settings: &Settings) -> (Self, mpsc::Receiver<Report>) {
         let (reports, inbox) = mpsc::channel(REPORTS_MAX);
         let runners = Runners {
@@ -171,7 +171,7 @@ impl Runners {
         }
     }
 
-    /// How many TTLs there are.
+    /// The number of TTL checks.
     pub fn ttls(&self) -> usize {
         self.running.lock().values().filter(|running| matches!(running, Running::Ttl(_))).count()
     }
@@ -198,7 +198,7 @@ impl Agent {
     fn seen_locally(&self, service_id: &str) -> Option<(Vec<Seen>, bool)> {
         self.with_local(|local| {
             let concerns = |check: &HealthCheck| check.service_id.is_empty() || check.service_id == service_id;
-            // Aliases are not waited for: two may look at each other.
+            // Do not wait for aliases: two may refer to each other.
             let awaits_result = |local: &LocalCheck| local.awaits_result && local.check.r#type != ALIAS;
             if local.checks().any(|local| awaits_result(local) && concerns(&local.check)) {
                 return None;

@@ -1,7 +1,7 @@
 //! Script checks: a program's exit code is the status, what it prints is the output.
 //!
-//! Always true: a program runs in a process group of its own, and the whole group is killed when the time is over or
-//! the check is stopped; standard input is empty; the environment and directory are the agent's.
+//! Always true: a program runs in its own process group, and the whole group is killed on timeout or when the check is
+//! stopped; standard input is empty; the environment and directory are the agent's.
 //! Not here: shells (users name one in `Args` if they want it).
 
 use std::time::Duration;
@@ -36,7 +36,7 @@ pub struct Allowed {
     pub remote: bool,
 }
 
-/// Whether a script may be registered; the refusal is the API's text, with status 500.
+/// Checks that a script may be registered. The API returns the error text with status 500.
 pub fn permission(origin: Origin, allowed: Allowed) -> Result<(), &'static str> {
     match origin {
         Origin::Local if !allowed.local => Err(
@@ -115,7 +115,7 @@ fn at_once(text: String) -> Verdict {
     Verdict { is_final: true, ..Verdict::critical(text) }
 }
 
-/// Why a program did not start, as Go words it.
+/// Formats a failure to start a program as Go does.
 pub(super) fn spawn_error(program: &str, error: &std::io::Error) -> String {
     if !program.contains('/') && error.kind() == std::io::ErrorKind::NotFound {
         let program = go::quote(program);
@@ -184,7 +184,7 @@ mod tests {
         assert_eq!(outcome(&script(&["/bin/sh", "-c", line])).await, expect, "running {line:?}");
     }
 
-    /// The expectations were read off the reference, running the same programs.
+    /// The expected outputs were recorded from Consul running the same programs.
     #[tokio::test]
     async fn the_exit_code_decides() {
         check("echo hi; echo err >&2", "passing|hi\nerr\n").await;

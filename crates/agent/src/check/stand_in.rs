@@ -1,4 +1,4 @@
-//! Servers that tests check: each listens on a port of its own until the test's runtime ends.
+//! Fake servers for testing checks. Each listens on its own port until the test's runtime shuts down.
 
 use std::sync::Arc;
 

@@ -80,7 +80,7 @@ mod tests {
         assert_eq!(got.replace(&format!(":{port}"), ":PORT"), expect);
     }
 
-    /// The expectations were read off the reference's checks of such servers.
+    /// The expected outputs were recorded from Consul checking equivalent servers.
     #[tokio::test]
     async fn connecting_is_enough() {
         let open = stand_in::answering("x").await;

@@ -40,7 +40,7 @@ impl Ttl {
         self.last_output.clone()
     }
 
-    /// The verdict on a missed deadline, once.
+    /// Returns a critical result once per missed deadline.
     pub fn expire(&mut self, now: Instant) -> Option<Verdict> {
         self.deadline.filter(|deadline| *deadline <= now)?;
         self.deadline = None;
@@ -78,7 +78,7 @@ impl PersistedState {
     }
 }
 
-/// The answer to an update of a check that has no TTL.
+/// The error for updating a check that has no TTL.
 pub fn no_ttl_text(check_id: &str) -> String {
     format!("CheckID {} does not have associated TTL", go::quote(check_id))
 }

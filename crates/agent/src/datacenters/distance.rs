@@ -1,11 +1,11 @@
-//! Datacenters by their distance: the median of the round trips from this server to theirs.
+//! Sorts datacenters by the median round-trip time from this server to their servers.
 
 use std::collections::BTreeMap;
 
 use state::coordinate::Coord;
 
-/// The datacenters of these servers, the nearest first. The own one is always there and nearest; of equally near ones, and
-/// of those whose distance is not known, the first by name comes first.
+/// The datacenters of these servers, nearest first. The local datacenter is always included and comes first.
+/// Datacenters with equal or unknown distances are sorted by name.
 pub(super) fn nearest_first<'c>(
     own: &str,
     from: Option<&Coord>,

@@ -49,7 +49,7 @@ impl Agent {
         }
     }
 
-    /// The same as this server's WAN pool has them.
+    /// The datacenters in this server's WAN pool, nearest first.
     pub(crate) async fn own_datacenters(&self) -> Vec<String> {
         let (own, places) = self.wan_coordinates().await.unwrap_or_default();
         let members = self.wan_view().unwrap_or_default();
@@ -67,7 +67,7 @@ impl Agent {
         }
     }
 
-    /// The same as this server's WAN pool has them.
+    /// The datacenters in this server's WAN pool, with their servers' coordinates.
     pub(crate) async fn own_datacenter_maps(&self) -> Vec<DatacenterMap> {
         let (_, mut places) = self.wan_coordinates().await.unwrap_or_default();
         let mut datacenters: BTreeMap<String, Vec<Coordinate>> = BTreeMap::new();
@@ -75,7 +75,7 @@ impl Agent {
         let servers = members.iter().filter(|member| member.status != MemberStatus::Left).filter_map(consul::server);
         for server in servers {
             if let Some(coord) = places.remove(&server.name) {
-                // Members of the WAN pool are called after their datacenter too.
+                // Member names in the WAN pool have a datacenter suffix; omit it.
                 let coordinate = Coordinate { node: server.short_name, coord: Some(coord), ..Coordinate::default() };
                 datacenters.entry(server.datacenter).or_default().push(coordinate);
             }

@@ -50,7 +50,7 @@ const IMPLEMENTERS: [(&str, &str); 15] = [
     ("0xc0", "Ampere"),
 ];
 
-/// `None` when no processor is listed, which the reference answers as null.
+/// `None` when no processor is listed, which the reference reports as null.
 pub(super) fn read(root: &Root) -> io::Result<Option<Vec<Cpu>>> {
     let mut cpus: Vec<Cpu> = Vec::new();
     // Old ARM kernels name the processor once, before the first entry.

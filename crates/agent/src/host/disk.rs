@@ -12,7 +12,7 @@ use serde::Serialize;
 #[serde(rename_all = "camelCase")]
 pub struct Disk {
     pub path: String,
-    /// Empty when the type is none of the known ones.
+    /// Empty if the type is unknown.
     pub fstype: String,
     pub total: u64,
     pub free: u64,
@@ -24,7 +24,7 @@ pub struct Disk {
     pub inodes_used_percent: f64,
 }
 
-/// Numbers of file systems that a machine is likely to run from (`statfs(2)`), and the reference's words for them.
+/// Magic numbers of common root file systems (`statfs(2)`) and Consul's names for them.
 const TYPES: [(i64, &str); 16] = [
     (0xEF53, "ext2/ext3"),
     (0x5846_5342, "xfs"),

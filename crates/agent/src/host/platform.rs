@@ -187,7 +187,7 @@ fn family(platform: &str) -> &str {
     }
 }
 
-/// Words in a file that tell of a virtual machine or container. Later findings replace earlier ones.
+/// File contents that indicate a virtual machine or container. Later matches override earlier ones.
 const SIGNS: [(&str, &[&str], &str, &str); 10] = [
     ("proc/modules", &["kvm"], "kvm", "host"),
     ("proc/modules", &["hv_util"], "hyperv", "guest"),

@@ -1,11 +1,11 @@
-//! Made-up machines, and this one.
+//! Tests against fake machines and the real one.
 
 use std::fs;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::{Host, Root};
 
-/// A machine made of files.
+/// Creates a fake root directory with these files.
 fn machine(files: &[(&str, &str)]) -> (tempfile::TempDir, Root) {
     let directory = tempfile::tempdir().unwrap();
     for (path, text) in files {

@@ -2,7 +2,7 @@
 //!
 //! Operators search logs by these names. A call site may also name its module itself with `target: "agent.leader"`.
 //!
-//! Always true: the first row that fits decides, so longer paths stand before their parents.
+//! Always true: the first matching row wins, so longer paths come before their parents.
 //! Not here: levels that an operator chooses.
 
 use std::borrow::Cow;

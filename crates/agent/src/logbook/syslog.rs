@@ -1,8 +1,8 @@
-//! Lines for the log daemon of this machine (RFC 3164).
+//! Sends log lines to the local syslog daemon (RFC 3164).
 //!
 //! Always true: if the daemon is slow or gone, lines are lost, but the agent is not delayed. The daemon adds the time,
 //! in its own zone.
-//! Not here: daemons of other machines.
+//! Not here: remote daemons.
 
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::net::{UnixDatagram, UnixStream};
@@ -16,10 +16,10 @@ use super::line::Line;
 /// Where daemons listen.
 const SOCKETS: [&str; 3] = ["/dev/log", "/var/run/syslog", "/var/run/log"];
 
-/// The name under which lines are found.
+/// The syslog tag.
 const TAG: &str = "consul";
 
-/// By number.
+/// Facility names, indexed by facility code.
 const FACILITIES: [&str; 24] = [
     "KERN", "USER", "MAIL", "DAEMON", "AUTH", "SYSLOG", "LPR", "NEWS", "UUCP", "CRON", "AUTHPRIV", "FTP", "", "", "",
     "", "LOCAL0", "LOCAL1", "LOCAL2", "LOCAL3", "LOCAL4", "LOCAL5", "LOCAL6", "LOCAL7",
@@ -79,7 +79,7 @@ impl Daemon {
         sockets.iter().find_map(datagrams).or_else(|| sockets.iter().find_map(stream))
     }
 
-    /// Sends a line, or loses it if the daemon is not ready.
+    /// Sends a line, or drops it if the daemon is not ready.
     fn send(&mut self, line: &[u8]) -> io::Result<()> {
         match self {
             Daemon::Datagrams(socket) => socket.send(line).map(drop),

@@ -38,7 +38,7 @@ fn waiting(subscription: &mut Subscription) -> Vec<String> {
     std::iter::from_fn(|| subscription.try_next()).map(|line| String::from_utf8(line.to_vec()).unwrap()).collect()
 }
 
-/// Runs with a log of its own.
+/// Runs a test with its own log.
 fn with(config: Config, run: impl FnOnce(&Arc<Logbook>, &Terminal)) {
     let terminal = Terminal::default();
     let logbook = Logbook::new(config, Box::new(terminal.clone())).unwrap();

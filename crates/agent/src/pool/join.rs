@@ -1,4 +1,4 @@
-//! Joining: names become addresses, and whoever is named at start is tried until somebody answers.
+//! Joins a pool: resolves addresses, and retries the configured ones until a member responds.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,17 +11,17 @@ use super::JoinSettings;
 use super::member::{Pool, name_of};
 use crate::Agent;
 
-/// A name that is not found so soon is not found.
+/// Timeout for resolving a host name.
 const LOOKUP_MAX: Duration = Duration::from_secs(10);
 
-/// Between two looks for others in the LAN pool.
+/// How often to check for other members in the LAN pool.
 const NEIGHBOURS_LOOK: Duration = Duration::from_millis(500);
 
-/// Pauses between attempts to join differ from the configured one by up to this part of it.
+/// The retry interval varies randomly by up to this fraction.
 const JITTER: f64 = 0.2;
 
 impl Pool {
-    /// Says how many were reached; fails if none was.
+    /// Returns the number of members reached; fails if none was reached.
     pub(super) async fn join(&self, addresses: &[String]) -> Result<usize, String> {
         self.join_any(addresses, Vec::new()).await
     }
@@ -56,7 +56,7 @@ impl Pool {
         Err(format!("{count} {word} occurred:\n{lines}\n"))
     }
 
-    /// Tries until somebody was reached, or as often as is allowed.
+    /// Retries until a member is reached or the attempts are exhausted.
     pub(super) async fn keep_joining(self, settings: JoinSettings, agent: Agent) {
         let cluster = name_of(self.kind());
         tracing::info!(target: "agent", cluster, "Joining cluster...");
@@ -82,13 +82,13 @@ impl Pool {
                 agent.shared.exhausted.notify_one();
                 return;
             }
-            // The same reason is told once; a new one, or none any more, is news.
+            // Log an error only if it differs from the previous one.
             if told.as_ref() != Some(&error) {
                 let retry = wire::duration::GoDuration::from(settings.interval);
                 tracing::warn!(target: "agent", cluster, retry_interval = %retry, error, "Join cluster failed, will retry");
                 told = Some(error);
             }
-            // Agents that were started together do not come back together.
+            // Add jitter, so that agents started together do not retry together.
             let pause = settings.interval.mul_f64(rand::random_range(1.0 - JITTER..1.0 + JITTER));
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
@@ -100,8 +100,8 @@ impl Pool {
 }
 
 impl Agent {
-    /// Returns when others have come into the LAN pool: a server that knows nobody of its datacenter may not be let into
-    /// the WAN pool.
+    /// Returns when the LAN pool has other members. The WAN pool may reject a server that knows no other member of its
+    /// datacenter.
     async fn finds_neighbours(&self) {
         let count = || self.pool(false).map_or(0, |lan| lan.view().len());
         let before = count();
@@ -111,7 +111,7 @@ impl Agent {
     }
 }
 
-/// The addresses as they are, and what clouds answer in the place of those that ask them.
+/// Expands cloud auto-join entries to addresses. Plain addresses are returned unchanged.
 async fn discovered(addresses: &[String], errors: &mut Vec<String>) -> Vec<String> {
     let mut found = Vec::new();
     for written in addresses {
@@ -130,7 +130,7 @@ async fn discovered(addresses: &[String], errors: &mut Vec<String>) -> Vec<Strin
 }
 
 async fn resolve(written: &str, own_port: u16) -> Result<Vec<Peer>, String> {
-    // Compat: the port that is meant without one is the agent's own, whatever the other's may be.
+    // Compat: the default port is this agent's own gossip port.
     let (name, address) = parts(written, own_port)?;
     let (host, port) = net::dial::split_host_port(&address).map_err(|error| error.to_string())?;
     let port = port_number(port)?;

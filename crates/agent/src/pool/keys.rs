@@ -25,7 +25,7 @@ pub enum KeyringOperation {
 }
 
 impl fmt::Debug for KeyringOperation {
-    /// Keys are secrets: they cannot be printed.
+    /// Keys are secret, so they are omitted.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             KeyringOperation::List => "List",
@@ -36,7 +36,7 @@ impl fmt::Debug for KeyringOperation {
     }
 }
 
-/// The answers of one pool's members (`structs.KeyringResponse`).
+/// The responses from one pool's members (`structs.KeyringResponse`).
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct KeyringResponse {
@@ -50,7 +50,7 @@ pub struct KeyringResponse {
     pub keys: BTreeMap<String, usize>,
     pub primary_keys: BTreeMap<String, usize>,
     pub num_nodes: usize,
-    /// Empty when all went well.
+    /// Empty on success.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub error: String,
 }

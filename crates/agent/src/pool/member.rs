@@ -1,4 +1,4 @@
-//! One pool: the machine behind its handle, who waits for what it was asked, and the view of its members.
+//! One gossip pool: the handle to its state machine, pending requests, and the member list.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,9 +23,9 @@ use super::keys::Keyrings;
 use super::record::Record;
 use super::{GossipSettings, PoolEvent, PoolSettings};
 
-/// A leave that takes longer is over all the same.
+/// Timeout for leaving the pool.
 const LEAVE_MAX: Duration = Duration::from_secs(10);
-/// The view is looked over this often, should an event have been lost.
+/// The member list is refreshed this often, in case an event was lost.
 const REFRESH: Duration = Duration::from_secs(10);
 
 /// A handle to a pool that this agent is in.
@@ -44,7 +44,7 @@ struct Shared {
     stop: CancellationToken,
 }
 
-/// Whom to tell what came of it.
+/// Response channels of pending requests.
 #[derive(Default)]
 struct Waiting {
     joins: BTreeMap<JoinId, oneshot::Sender<Joined>>,
@@ -114,13 +114,13 @@ impl Pool {
             let (changed, waiting, sealing) = (Arc::clone(&changed), Arc::clone(&waiting), Arc::clone(&shown_envelope));
             let (verify_incoming, verify_outgoing) = (all.verify_incoming, all.verify_outgoing);
             move |output: Output| match output {
-                // The machine has said so in the log.
+                // The state machine has already logged the event.
                 Output::Event(Event::Members(_)) => changed.notify_one(),
-                // Nobody fires events in the WAN pool.
+                // User events are only used in the LAN pool.
                 Output::Event(Event::User(event)) if is_lan => {
                     metrics::counter!(format!("consul.serf.events.{}", event.name), "network" => "lan").increment(1);
                     if told.try_send(PoolEvent::User(event)).is_err() {
-                        tracing::warn!("a user event was lost: too many wait");
+                        tracing::warn!("dropping a user event: the queue is full");
                     }
                 }
                 Output::Snapshot(write) => record.take(write),
@@ -129,7 +129,7 @@ impl Pool {
                     let envelope =
                         Envelope { keyring: keyring_now, verify_incoming, verify_outgoing, ..Envelope::default() };
                     sealing.store(Arc::new(envelope));
-                    // If too many wait, whoever asked hears nothing and asks again.
+                    // If the queue is full, the requester gets no response and retries.
                     let _ = kept.try_send((change, keyring));
                 }
                 Output::Joined { join, joined } => answer(waiting.lock().joins.remove(&join), joined),
@@ -142,7 +142,7 @@ impl Pool {
                         let _ = left.send(());
                     }
                 }
-                Output::NameLost => tracing::error!("another member has this one's name"),
+                Output::NameLost => tracing::error!("another member is using this node's name"),
                 Output::Event(Event::Query(_) | Event::User(_))
                 | Output::Acked { .. }
                 | Output::Responded { .. }
@@ -214,7 +214,7 @@ impl Pool {
         self.shared.kind
     }
 
-    /// Where it listens.
+    /// The port that this pool listens on.
     pub(super) fn port(&self) -> u16 {
         self.shared.handle.address().port()
     }
@@ -227,12 +227,12 @@ impl Pool {
         self.shared.stop.cancel();
     }
 
-    /// Joins the pools of these; the answer comes once each was tried.
+    /// Joins through these peers. Returns once all of them have been tried.
     pub(super) async fn join_peers(&self, peers: Vec<gossip::io::Peer>) -> Result<Joined, String> {
         let (sender, joined) = oneshot::channel();
         let waiting = Arc::clone(&self.shared.waiting);
         let join = move |serf: &mut Serf, now, out: &mut Vec<Output>| {
-            // Events of before this life are old news.
+            // Ignore events from before the join.
             let join = serf.join(now, peers, true, out)?;
             waiting.lock().joins.insert(join, sender);
             Ok::<_, String>(())
@@ -248,7 +248,7 @@ impl Pool {
             Some(broadcast) => {
                 waiting.lock().broadcasts.insert(broadcast, sender);
             }
-            // Nobody is there to be told.
+            // There are no other members to notify.
             None => answer(Some(sender), true),
         };
         self.shared.handle.run(leave).await.map_err(|stopped| stopped.to_string())?;
@@ -268,7 +268,7 @@ impl Pool {
         };
         let is_alone = self.view().iter().filter(|member| member.status == MemberStatus::Alive).count() < 2;
         let leaving = self.shared.handle.run(leave).await;
-        // Nobody need hear of it if nobody is there.
+        // Wait for the broadcast only if there are other members.
         if matches!(leaving, Ok(Ok(()))) && !is_alone {
             let _ = tokio::time::timeout(LEAVE_MAX, left).await;
         }
@@ -310,7 +310,7 @@ impl Pool {
         self.shared.handle.run(own).await.ok()?
     }
 
-    /// Where this member is, and every other of which it is known, by name.
+    /// This member's coordinate, and the known coordinates of other members by name.
     pub(super) async fn coordinates(&self) -> Option<(Option<Coord>, BTreeMap<String, Coord>)> {
         let all = |serf: &mut Serf, _, _: &mut Vec<Output>| {
             let names = serf.members().map(|member| member.name.clone());
@@ -320,7 +320,7 @@ impl Pool {
         self.shared.handle.run(all).await.ok()
     }
 
-    /// Asks every member to do something with a key.
+    /// Sends a keyring operation to every member.
     pub(super) async fn change_keys(
         &self,
         operation: gossip::serf::KeyOperation,
@@ -341,7 +341,7 @@ impl Pool {
 
 fn answer<T>(waiting: Option<oneshot::Sender<T>>, value: T) {
     if let Some(waiting) = waiting {
-        // Whoever asked may have gone meanwhile.
+        // The requester may have stopped waiting.
         let _ = waiting.send(value);
     }
 }

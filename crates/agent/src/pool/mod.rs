@@ -1,10 +1,10 @@
-//! The gossip pools of this agent: the LAN pool of its datacenter, and for servers the WAN pool of all of them.
+//! This agent's gossip pools: the LAN pool of its datacenter and, on servers, the WAN pool.
 //!
-//! The machines are `gossip`'s, their sockets `net`'s. Here is what a pool means to an agent: joining at start and
-//! later, leaving, keys, and the view of the members that everybody else reads.
+//! The state machines are in `gossip` and the sockets in `net`. This module handles joining, leaving, keyrings, and the
+//! member list that the rest of the agent reads.
 //!
-//! Always true: the view is a value that readers take without waiting; it follows every member event. A change of keys
-//! is in its file before anybody is told that it is done.
+//! Always true: reading the member list never blocks, and every member event updates it. A keyring change is written to
+//! its file before it is acknowledged.
 
 mod join;
 mod keys;
@@ -29,13 +29,13 @@ pub use self::keys::{KeyringOperation, KeyringResponse};
 use self::member::Pool;
 use crate::Agent;
 
-/// Events of members and users that wait for the agent.
+/// Maximum number of queued member and user events.
 const EVENTS_MAX: usize = 4096;
 
-const NO_POOL: &str = "this agent is in no pool";
-/// How often servers of the LAN pool are looked for in the WAN pool, besides at every change.
+const NO_POOL: &str = "this agent is not in a gossip pool";
+/// How often to check that the LAN pool's servers are in the WAN pool. This is also checked on every change.
 const FLOOD_INTERVAL: Duration = Duration::from_secs(30);
-/// The same while one is missing there: its first join may have failed.
+/// The interval while a server is missing from the WAN pool, since its first join may have failed.
 const FLOOD_RETRY: Duration = Duration::from_secs(5);
 
 /// A member of a pool, as the API shows it.
@@ -74,14 +74,14 @@ impl Member {
     }
 }
 
-/// How to take part in one pool.
+/// Settings for one pool.
 #[derive(Debug, Clone)]
 pub struct PoolSettings {
     pub kind: PoolKind,
     /// Unique in the pool.
     pub name: String,
     pub bind: SocketAddr,
-    /// How long failed members are remembered; `None` is for three days.
+    /// How long failed members are remembered; `None` means three days.
     pub reconnect_timeout: Option<Duration>,
     pub rejoin_after_leave: bool,
     pub coordinates: bool,
@@ -89,7 +89,7 @@ pub struct PoolSettings {
     pub join: JoinSettings,
 }
 
-/// Whom to join at start (`retry_join` and its kin).
+/// Settings for joining at startup (`retry_join` and related keys).
 #[derive(Debug, Clone, Default)]
 pub struct JoinSettings {
     pub addresses: Vec<String>,
@@ -98,7 +98,7 @@ pub struct JoinSettings {
     pub max_attempts: u64,
 }
 
-/// How to take part in gossip.
+/// Gossip settings.
 #[derive(Clone)]
 pub struct GossipSettings {
     pub lan: PoolSettings,
@@ -109,7 +109,7 @@ pub struct GossipSettings {
     pub advertise_reconnect_timeout: Option<Duration>,
     /// Absent for client agents.
     pub server: Option<ServerTags>,
-    /// Base64 of the key of a new keyring.
+    /// The base64-encoded key for a new keyring.
     pub encrypt: Option<String>,
     pub verify_incoming: bool,
     pub verify_outgoing: bool,
@@ -125,9 +125,9 @@ pub(crate) struct Pools {
     wan: Option<Pool>,
 }
 
-/// What the pools tell the agent.
+/// Events that the pools send to the agent.
 pub(crate) enum PoolEvent {
-    /// Somebody came, went or changed in this pool.
+    /// A member of this pool joined, left or changed.
     Members(PoolKind),
     User(gossip::serf::UserEvent),
 }
@@ -138,7 +138,7 @@ impl Agent {
         self.pool(false)?.primary_key()
     }
 
-    /// Enters the pools. Returns once their sockets are open; joining goes on behind.
+    /// Starts gossip. Returns once the sockets are open; joining continues in the background.
     pub async fn enter_pools(&self, settings: GossipSettings) -> Result<(), String> {
         let (told, events) = mpsc::channel(EVENTS_MAX);
         let lan = Pool::enter(&settings, &settings.lan, told.clone(), None).await?;
@@ -148,7 +148,7 @@ impl Agent {
         };
         let pools = Arc::new(Pools { lan, wan });
         if self.shared.pools.set(Arc::clone(&pools)).is_err() {
-            return Err("the pools were entered before".to_owned());
+            return Err("gossip has already been started".to_owned());
         }
         let flood = Arc::new(Notify::new());
         tokio::spawn(self.clone().hear(events, Arc::clone(&flood)));
@@ -185,7 +185,7 @@ impl Agent {
         Some(self.pool(true)?.view())
     }
 
-    /// Joins through these addresses (`host` or `host:port`); says how many were reached.
+    /// Joins through these addresses (`host` or `host:port`); returns how many were reached.
     pub async fn join(&self, addresses: &[String], wan: bool) -> Result<usize, String> {
         let pool = self.pool(wan).ok_or(if wan { "WAN Federation is disabled" } else { NO_POOL })?;
         let reached = pool.join(addresses).await?;
@@ -195,7 +195,7 @@ impl Agent {
         Ok(reached)
     }
 
-    /// Takes a failed member for one that left; with `wan` only in that pool, else in both.
+    /// Marks a failed member as left: in the WAN pool if `wan` is set, otherwise in both pools.
     pub async fn force_leave(&self, node: &str, prune: bool, wan: bool) -> Result<(), String> {
         let datacenter = &self.settings().datacenter;
         let is_full = wan || node.ends_with(&format!(".{datacenter}"));
@@ -204,7 +204,7 @@ impl Agent {
         let mut found = false;
         let mut faults = String::new();
         for (pool, name, kind) in here.into_iter().chain(self.pool(true).map(|pool| (pool, there, "WAN"))) {
-            // Compat: case makes no difference for who is known, but does for who is removed.
+            // Compat: the lookup ignores case, but the removal is case-sensitive.
             if pool.view().iter().any(|member| member.name.to_lowercase() == name.to_lowercase()) {
                 found = true;
                 if let Err(error) = pool.force_leave(&name, prune).await {
@@ -213,7 +213,7 @@ impl Agent {
             }
         }
         match (found, faults.matches('\n').count()) {
-            // Compat: of the WAN pool the name is not said.
+            // Compat: for the WAN pool, the error omits the name.
             (false, _) => Err(format!("agent: No node found with name '{}'", if wan { "" } else { node })),
             (true, 0) => Ok(()),
             (true, 1) => Err(format!("1 error occurred:\n{faults}\n")),
@@ -234,7 +234,7 @@ impl Agent {
         self.await_removal().await;
     }
 
-    /// Ends gossip without a word.
+    /// Stops gossip without notifying the other members.
     pub fn abandon_pools(&self) {
         let Some(pools) = self.shared.pools.get() else { return };
         for pool in pools.wan.iter().chain([&pools.lan]) {
@@ -242,7 +242,7 @@ impl Agent {
         }
     }
 
-    /// Serf's own figures.
+    /// Serf statistics.
     pub async fn pool_stats(&self, wan: bool) -> Option<BTreeMap<String, String>> {
         self.pool(wan)?.stats().await
     }
@@ -256,17 +256,17 @@ impl Agent {
         }
     }
 
-    /// Where this agent is in the pool's network coordinates.
+    /// This agent's network coordinate in the pool.
     pub async fn own_coordinate(&self, wan: bool) -> Option<Coord> {
         self.pool(wan)?.own_coordinate().await
     }
 
-    /// Where this agent and the other members of the WAN pool are, by name, as far as it has heard.
+    /// This agent's WAN coordinate, and the known coordinates of other WAN members by name.
     pub(crate) async fn wan_coordinates(&self) -> Option<(Option<Coord>, BTreeMap<String, Coord>)> {
         self.pool(true)?.coordinates().await
     }
 
-    /// Does something to the keys of every member of every pool, or with `local_only` of the LAN pool.
+    /// Runs a keyring operation on all of this agent's pools, or only on the LAN pool if `local_only` is set.
     pub async fn keyring(
         &self,
         operation: KeyringOperation,
@@ -305,7 +305,7 @@ impl Agent {
         }
     }
 
-    /// A task of its own, since a server that does not answer holds it up.
+    /// Runs as a separate task, since an unresponsive server blocks it.
     async fn keep_flooding(self, flood: Arc<Notify>) {
         let mut pause = FLOOD_INTERVAL;
         loop {
@@ -314,14 +314,14 @@ impl Agent {
                 () = tokio::time::sleep(pause) => {}
                 () = self.stopped() => return,
             }
-            // Distances change without any member that does.
+            // Distances can change without a member event.
             self.follow_datacenters().await;
             pause = if self.flood().await { FLOOD_INTERVAL } else { FLOOD_RETRY };
         }
     }
 
-    /// Brings the servers of the LAN pool into the WAN pool: one join of either pool is enough.
-    /// `true` if they were all there already.
+    /// Joins the servers of the LAN pool to the WAN pool, so that operators only need to join one pool. Returns `true`
+    /// if they were all members already.
     async fn flood(&self) -> bool {
         let (Some(lan), Some(wan)) = (self.pool(false), self.pool(true)) else { return true };
         let there = wan.view();
@@ -343,10 +343,10 @@ impl Agent {
         match wan.join_peers(peers).await {
             Ok(joined) => {
                 for (_, error) in joined.errors {
-                    tracing::debug!(error, "a server of the LAN pool is not reached in the WAN pool");
+                    tracing::debug!(error, "failed to reach a local server in the WAN pool");
                 }
             }
-            Err(error) => tracing::debug!(error, "servers of the LAN pool cannot be brought into the WAN pool"),
+            Err(error) => tracing::debug!(error, "failed to join local servers to the WAN pool"),
         }
         false
     }

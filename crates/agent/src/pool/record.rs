@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 
 const LAN_FILE: &str = "serf/local.snapshot";
 const WAN_FILE: &str = "serf/remote.snapshot";
-/// Lines that wait to be written; beyond this they are lost until the file is compacted.
+/// Maximum number of queued lines. Further lines are dropped until the file is compacted.
 const WAITING_MAX: usize = 4096;
 const MODE: u32 = 0o600;
 
@@ -38,7 +38,7 @@ impl Record {
             Err(error) => return Err(fail(&error)),
         };
         if replayed.unread > 0 {
-            tracing::warn!(path = %path.display(), lines = replayed.unread, "a gossip snapshot has lines that cannot be read");
+            tracing::warn!(path = %path.display(), lines = replayed.unread, "invalid lines in gossip snapshot");
         }
         Ok(Record { path: Some(path), replayed: Some(replayed) })
     }
@@ -54,10 +54,10 @@ impl Record {
             tokio::spawn(async move {
                 while let Some(write) = waiting.recv().await {
                     let place = path.clone();
-                    // Lines are rare: a thread for each costs less than one that waits.
+                    // Writes are rare, so a blocking task per write is cheaper than a dedicated thread.
                     let written = tokio::task::spawn_blocking(move || put(&place, &write)).await;
                     if let Ok(Err(error)) = written {
-                        tracing::error!(path = %path.display(), %error, "a gossip snapshot cannot be written");
+                        tracing::error!(path = %path.display(), %error, "failed to write gossip snapshot");
                     }
                 }
             });
@@ -99,7 +99,7 @@ pub(super) struct Keeper {
 impl Keeper {
     pub(super) fn take(&self, write: SnapshotWrite) {
         if self.lines.try_send(write).is_err() && !self.lines.is_closed() {
-            tracing::warn!("a line of a gossip snapshot was lost: too many wait");
+            tracing::warn!("dropping a gossip snapshot line: the queue is full");
         }
     }
 }

@@ -1,13 +1,13 @@
 //! Records the agent's metrics in intervals, as the reference does, and returns them as a summary or as Prometheus
 //! text.
 //!
-//! [`Telemetry`] is a recorder for the `metrics` crate. Call sites say `counter!("consul.raft.apply")`,
+//! [`Telemetry`] is a recorder for the `metrics` crate. Call sites use `counter!("consul.raft.apply")`,
 //! `histogram!("consul.api.http", "method" => ..)` in milliseconds, `gauge!("consul.server.isLeader")`; the summary of
-//! the last complete interval of ten seconds is what `/v1/agent/metrics` answers, and the same series are written as
+//! the last complete interval of ten seconds is what `/v1/agent/metrics` returns, and the same series are written as
 //! Prometheus text.
 //!
-//! Always true: recording asks no clock and takes no lock that is held longer than a few additions; intervals start
-//! at multiples of ten seconds; the number of series, intervals and waiting stream items is bounded.
+//! Always true: recording reads no clock and takes no lock that is held longer than a few additions; intervals start at
+//! multiples of ten seconds; the number of series, intervals and waiting stream items is bounded.
 //! Not here: HTTP (`api`).
 
 mod aggregate;
@@ -49,7 +49,7 @@ use series::{Series, Table};
 const INTERVAL: u64 = 10;
 /// How many intervals are kept, the running one included: one minute.
 const INTERVALS_KEPT: usize = 6;
-/// Half of the ten seconds that the quantiles of the Prometheus text look back.
+/// Half of the ten-second window for Prometheus quantiles.
 const HALF_WINDOW: u64 = 5;
 /// How often the runtime gauges are set and intervals are checked for their end: at every whole second.
 const TICK: Duration = Duration::from_secs(1);
@@ -61,10 +61,10 @@ const ABANDONED_AFTER: u64 = 120;
 pub struct Config {
     /// The first part of all names.
     pub metrics_prefix: String,
-    /// Goes into the names of gauges; empty when the operator disabled it or the host has no name.
+    /// Included in gauge names; empty when the operator disabled it or the host has no name.
     pub hostname: String,
     pub filter: Filter,
-    /// How long the Prometheus text shows what is not updated; zero turns the text off.
+    /// How long the Prometheus output keeps a series that is not updated; zero disables the output.
     pub prometheus_retention: Duration,
     pub receivers: Receivers,
 }
@@ -151,10 +151,10 @@ impl Telemetry {
             tokio::spawn(pusher.run());
         }
         loop {
-            // Before the gauges, so that what is set after the boundary belongs to the interval that began there.
+            // Advance first, so that gauges set after a boundary belong to the new interval.
             self.advance(SystemTime::now());
             metrics::with_local_recorder(&*self, record_runtime);
-            // At whole seconds, so that an interval ends where it says it does.
+            // Wake on whole seconds, so that intervals end on time.
             let into_second = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.subsec_nanos());
             tokio::time::sleep(TICK.saturating_sub(Duration::from_nanos(u64::from(into_second)))).await;
         }
@@ -188,7 +188,7 @@ impl Telemetry {
         }
     }
 
-    /// Ends the running interval if its time is over.
+    /// Ends the current interval if it has elapsed.
     pub fn advance(&self, now: SystemTime) {
         let now = unix_seconds(now);
         let mut intervals = self.intervals.lock();
@@ -289,7 +289,7 @@ impl Telemetry {
         Some(text.finish())
     }
 
-    /// The intervals as they end, from now on.
+    /// Subscribes to completed intervals.
     #[must_use]
     pub fn interval_stream(&self) -> IntervalStream {
         IntervalStream { receiver: self.finished.subscribe() }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use metrics::Key;
 
-/// What call sites begin their names with.
+/// The prefix of metric names at call sites.
 const CALL_SITE_PREFIX: &str = "consul.";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,12 +20,12 @@ pub(super) enum Kind {
     Sample,
 }
 
-/// Which names metrics get.
+/// The rules for naming metrics.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Naming {
     /// Empty for none.
     pub(super) prefix: String,
-    /// Goes into the names of gauges; empty for none.
+    /// Included in gauge names; empty for none.
     pub(super) host: String,
 }
 
@@ -33,7 +33,7 @@ pub(super) struct Naming {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Name {
     pub(super) text: String,
-    /// What lists are sorted by: the name and the labels in the order of the call site.
+    /// The sort key: the name and the labels in the order of the call site.
     pub(super) sort_key: String,
     pub(super) labels: BTreeMap<String, String>,
     /// The series stays in the Prometheus text when it is not updated.
@@ -68,7 +68,7 @@ fn spaceless(text: &str) -> String {
 pub struct Filter {
     pub allowed_prefixes: Vec<String>,
     pub blocked_prefixes: Vec<String>,
-    /// What happens to a metric that no prefix matches.
+    /// Whether to keep a metric that matches no prefix.
     pub default: bool,
 }
 

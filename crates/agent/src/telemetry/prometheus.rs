@@ -1,6 +1,6 @@
 //! The Prometheus text format, as the reference's sink writes it.
 //!
-//! Always true: families are sorted by name and have one kind each; within a family every set of labels stands once.
+//! Always true: families are sorted by name and have one kind each; within a family every set of labels appears once.
 //! Not here: which series are recent enough to be shown.
 
 use std::collections::BTreeMap;
@@ -33,7 +33,7 @@ enum Value {
 }
 
 impl Text {
-    /// A described metric is there from the start, at zero and without labels.
+    /// A described metric is exported from the start, at zero and without labels.
     pub(super) fn describe(&mut self, kind: Kind, name: &str, help: &str) {
         let value = match kind {
             Kind::Gauge | Kind::Counter => Value::Single(0.0),

@@ -112,7 +112,7 @@ impl Receivers {
 }
 
 impl Queues {
-    /// The outlets of one metric, one for each receiver. `hostless` is its name without the host.
+    /// The sinks of one metric, one for each receiver. `hostless` is its name without the host.
     pub(super) fn outlets(&self, kind: Kind, name: &str, hostless: &str, key: &Key) -> Box<[MetricSink]> {
         let unit = match kind {
             Kind::Gauge => "g",
@@ -175,11 +175,11 @@ pub(super) struct Pusher {
     address: String,
     transport: Transport,
     lines: mpsc::Receiver<String>,
-    /// What did not fit into the last packet.
+    /// The line that did not fit into the last packet.
     left: Option<String>,
 }
 
-/// A way to a receiver.
+/// A connection to a receiver.
 enum SinkTransport {
     Udp(UdpSocket),
     Unix(UnixDatagram),

@@ -25,7 +25,7 @@ use super::push::MetricSink;
 pub const MAX_SERIES: usize = 8192;
 /// Threads record into different stripes, so that a hot timer is no point of contention. Power of two.
 const STRIPES: usize = 4;
-/// Parts of the table with a lock each. Power of two.
+/// The number of separately locked table shards. Power of two.
 const SHARDS: usize = 16;
 
 /// What one stripe of a counter or timer collected.
@@ -67,7 +67,7 @@ pub(super) struct Sampled {
     outlets: Box<[MetricSink]>,
 }
 
-/// What the Prometheus text needs of a counter or timer.
+/// The values of a counter or timer for the Prometheus output.
 #[derive(Debug)]
 pub(super) struct Totals {
     pub(super) count: u64,
@@ -92,7 +92,7 @@ impl Sampled {
         }
     }
 
-    /// The values since the last drain, which stay where they are.
+    /// Returns the values since the last drain without removing them.
     pub(super) fn peek(&self) -> Aggregate {
         let mut all = Aggregate::default();
         for stripe in &self.stripes {
@@ -218,7 +218,7 @@ impl Gauge {
             return;
         }
         let step = |bits| Some(next(f64::from_bits(bits)).to_bits());
-        // Always succeeds: the closure never declines.
+        // Always succeeds: the closure never returns `None`.
         let before = self.value.fetch_update(Ordering::Relaxed, Ordering::Relaxed, step);
         if let (Ok(before), false) = (before, self.outlets.is_empty()) {
             let value = f64::from(next(f64::from_bits(before)) as f32);
@@ -356,7 +356,7 @@ pub(super) struct Table {
 }
 
 impl Table {
-    /// The series of the key, made when there is none. `None` when the table is full.
+    /// Returns the series for the key, creating it if needed. `None` when the table is full.
     #[allow(clippy::mutable_key_type)] // The hash of a key is computed once and does not change.
     pub(super) fn get_or_insert(&self, key: &Key, make: impl FnOnce(&Key) -> Series) -> Option<Series> {
         // The low bits choose the bucket inside the shard, so the shard is chosen by others.

@@ -1,4 +1,4 @@
-//! What `/v1/agent/metrics` answers about one interval: plain values with Go's field names.
+//! The `/v1/agent/metrics` response for one interval: plain values with Go's field names.
 //!
 //! Always true: the lists are sorted by name and labels, and are never null, nor are the labels.
 //! Not here: how values are collected (`series`), how they become text (the caller encodes with `wire::json`).

@@ -41,7 +41,7 @@ fn an_interval_is_answered_when_it_is_complete() {
         r#""Gauges":[{"Name":"consul.vm.server.isLeader","Value":1,"Labels":{}}],"Points":[],"#,
         r#""Counters":[{"Name":"consul.raft.apply","Count":2,"Rate":0.5,"Sum":5,"Min":2,"Max":3,"Mean":2.5,"#,
         r#""Stddev":0.7071067811865476,"Labels":{}}],"#,
-        // A sample of 0.1 is carried in single precision, which shows.
+        // A sample of 0.1 is carried in single precision, hence the rounding error.
         r#""Samples":[{"Name":"consul.api.http","Count":1,"Rate":0.010000000149011612,"Sum":0.10000000149011612,"#,
         r#""Min":0.10000000149011612,"Max":0.10000000149011612,"Mean":0.10000000149011612,"Stddev":0,"#,
         r#""Labels":{"method":"GET","path":"v1_kv_"}}]}"#,
@@ -174,7 +174,7 @@ async fn the_stream_tells_each_interval_once() {
     assert!(stream.next().await.is_none());
 }
 
-/// The text without what is about the process.
+/// The Prometheus text without process metrics.
 fn text(telemetry: &Telemetry, seconds: u64) -> String {
     let all = telemetry.prometheus_at(at(seconds)).unwrap();
     assert!(all.contains("\n# TYPE process_cpu_seconds_total counter\nprocess_cpu_seconds_total "));
@@ -275,7 +275,7 @@ fn memory_becomes_a_gauge() {
 
 #[tokio::test]
 async fn the_task_ends_intervals_and_sets_gauges() {
-    // An interval of long ago, so that the first look ends it.
+    // The interval started long ago, so the first tick ends it.
     let telemetry = telemetry(Config::default());
     telemetry.advance(UNIX_EPOCH);
     let mut stream = telemetry.interval_stream();
