@@ -1,6 +1,7 @@
-//! How one speaks to Curule: the HTTP API and the command line, one folder per concept.
+//! Curule's HTTP API and command line, with one folder per feature.
 //!
-//! A face: it parses, asks, formats. Meaning lives in `state`, waiting in `server` and `agent`.
+//! This crate only parses requests, passes them on and formats responses. The semantics are in `state`; blocking is in
+//! `server` and `agent`.
 
 pub mod acl;
 pub mod agent;
@@ -53,24 +54,24 @@ pub struct Api {
     pub logbook: Arc<Logbook>,
     pub hooks: Hooks,
     pub routes: Routes,
-    /// Those of all listeners.
+    /// The open connections of all listeners.
     pub connections: Arc<Connections>,
 }
 
-/// Connections of HTTP clients may take this part of the files that the process may have open.
+/// HTTP connections are limited to the process's open file limit divided by this.
 const OPEN_FILES_DIVISOR: u64 = 2;
 
-/// What only the process as a whole can do.
+/// Callbacks for process-wide operations.
 pub struct Hooks {
-    /// The configuration as it is meant, secrets hidden.
+    /// The effective configuration, with secrets redacted.
     pub debug_config: Box<dyn Fn() -> serde_json::Value + Send + Sync>,
-    /// Reads the configuration again and applies what may change; returns once it is applied.
+    /// Reloads the configuration; returns once the reloadable settings are applied.
     pub reload: Box<dyn Fn() -> Ordered + Send + Sync>,
-    /// Leaves the pools, then stops; returns once the others know.
+    /// Leaves the pools, then stops; returns once the other members have been notified.
     pub leave: Box<dyn Fn() -> Ordered + Send + Sync>,
 }
 
-/// An order under way.
+/// The future that a hook returns.
 pub type Ordered = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
 
 /// Every route.
@@ -102,7 +103,7 @@ pub fn routes() -> Vec<Route> {
 }
 
 impl Api {
-    /// Puts the table of routes together.
+    /// Creates the API and builds its route table.
     #[must_use]
     pub fn new(
         settings: Settings,
@@ -116,7 +117,7 @@ impl Api {
         Api { settings, cluster, agent, telemetry, logbook, hooks, routes, connections }
     }
 
-    /// On whose behalf a request runs.
+    /// Resolves the caller of a request from its token.
     pub async fn resolve(&self, token: &str, decides: Decides) -> Result<Asker, Failure> {
         let secret = self.secret(token);
         self.cluster.learn(&secret).await;
@@ -135,7 +136,7 @@ impl Api {
         Asker { token: token.to_owned(), may, elsewhere: Some(Box::new(cluster)) }
     }
 
-    /// Compat: a request without a token has the agent's, where there is one.
+    /// Compat: a request without a token uses the agent's default token, if it has one.
     fn secret(&self, token: &str) -> Secret {
         if token.is_empty() { self.agent.with_own_tokens(|own| own.default.clone()) } else { Secret::new(token) }
     }

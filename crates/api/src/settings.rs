@@ -1,4 +1,4 @@
-//! What of the configuration concerns the API.
+//! The API's part of the configuration.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use ::http::header::{HeaderName, HeaderValue};
 
 use crate::http::Network;
 
-/// Settings of the HTTP face. Names follow the configuration keys.
+/// Settings of the HTTP API. Names follow the configuration keys.
 #[derive(Debug, Clone)]
 pub struct Settings {
     pub datacenter: String,
@@ -46,14 +46,14 @@ pub struct Settings {
     pub discovery_max_stale: Duration,
     /// How long blocking queries wait.
     pub patience: server::Patience,
-    /// Where the web page lives, when it is enabled.
+    /// The URL path of the web UI, if it is enabled.
     pub ui_path: Option<String>,
-    /// `ui_config.dir`: the page comes from there.
+    /// `ui_config.dir`: the directory to serve the UI from.
     pub ui_dir: Option<PathBuf>,
     pub disable_coordinates: bool,
     /// `limits.http_max_conns_per_client`; changes with a reload. Zero is no limit.
     pub max_conns_per_client: Arc<AtomicUsize>,
-    /// A client has to be done with its side of TLS within this time.
+    /// Timeout for the TLS handshake.
     pub https_handshake_timeout: Duration,
     /// How long a request body may take to arrive. `Duration::MAX` for no limit.
     pub read_timeout: Duration,
@@ -64,7 +64,7 @@ pub struct Settings {
     pub write_timeout: Duration,
     /// How long a connection is kept between requests.
     pub idle_timeout: Duration,
-    /// A request head may take this many bytes.
+    /// Maximum size of a request head.
     pub max_header_bytes: usize,
     pub grpc_ports: GrpcPorts,
 }

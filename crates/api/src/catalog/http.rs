@@ -13,7 +13,7 @@ use crate::http::{
     serve_query, source,
 };
 
-/// The routes of this concept.
+/// The routes of this module.
 #[must_use]
 pub fn routes() -> Vec<Route> {
     let guard = Guard::Executed;
@@ -33,7 +33,7 @@ pub fn routes() -> Vec<Route> {
         Route {
             pattern: "/v1/catalog/datacenters",
             methods: &["GET"],
-            guard: Guard::Open("the reference names its datacenters to everybody"),
+            guard: Guard::Open("the list of datacenters is public in Consul"),
             handler: |api, req, asker| Box::pin(datacenters(api, req, asker)),
         },
         Route {
@@ -99,14 +99,14 @@ async fn deregister(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply
     Ok(Reply::encoded(Bytes::from_static(b"true")))
 }
 
-/// Compat: of the fields that only the Enterprise edition has, these routes know the namespace by name.
+/// Compat: an unknown namespace field adds a hint about Consul Enterprise; other Enterprise fields do not.
 fn undecoded(error: &str) -> Failure {
     let is_namespace = error == "json: unknown field \"Namespace\"";
     let hint = if is_namespace { " - Namespaces are a Consul Enterprise feature" } else { "" };
     Failure::bad_request(format!("Request decode failed: {error}{hint}"))
 }
 
-/// Compat: these two take the datacenter from the body. For another one there is another who asks.
+/// Compat: register and deregister take the datacenter from the body. Returns a new caller if it is another datacenter.
 fn of_body(api: &Api, asker: &Asker, datacenter: &mut String) -> Option<Asker> {
     if datacenter.is_empty() {
         datacenter.clone_from(&api.settings.datacenter);
@@ -115,7 +115,7 @@ fn of_body(api: &Api, asker: &Asker, datacenter: &mut String) -> Option<Asker> {
 }
 
 async fn datacenters(api: &Api, req: &mut Request, _asker: &Asker) -> Result<Reply, Failure> {
-    // Compat: of the read options only these are looked at.
+    // Compat: all other read options are ignored.
     if req.has("consistent") && (req.has("stale") || req.has("cached") && api.settings.use_cache) {
         read_options(api, req)?;
     }

@@ -33,11 +33,11 @@ pub fn command(words: &[String], shell: bool, environment: &Environment) -> Resu
     Ok(command)
 }
 
-/// The arguments with which this binary becomes another program: see [`become_bound`].
+/// The arguments that make this binary execute another program: see [`become_bound`].
 pub const BOUND: [&str; 2] = ["lock", "-bound-to"];
 
 /// Wraps a command so that its process gets SIGTERM when this one ends, even by `kill -9` or for lack of memory. Only
-/// the new process itself can ask the kernel for that signal. So it starts as this binary (`itself`) and then becomes
+/// the new process itself can ask the kernel for that signal. So it starts as this binary (`itself`) and then executes
 /// the program. `None` if the program does not exist: starting it directly gives the right error.
 pub fn bound(command: &Command, itself: &str) -> Option<Command> {
     let command = command.as_std();

@@ -73,13 +73,13 @@ pub const NAMESPACE: &[Flag] =
 pub const PARTITION: &[Flag] =
     &[Flag::new("partition", Kind::MaybeText, "Admin partition to ask (an Enterprise feature; `default` otherwise).")];
 
-/// The longest answer that is taken into memory; snapshots and logs are streamed instead.
+/// The largest response that is buffered in memory; snapshots and logs are streamed instead.
 const ANSWER_BYTES_MAX: usize = 1 << 30;
 
 /// The longest error text that is shown.
 const ERROR_BYTES_MAX: usize = 1 << 20;
 
-/// How many redirections Go's client follows.
+/// How many redirects Go's client follows.
 const REDIRECTS_MAX: u32 = 10;
 
 /// A token, or a user and password: sent, never shown.
@@ -432,7 +432,7 @@ pub fn index(headers: &HeaderMap) -> u64 {
     headers.get("x-consul-index").and_then(|value| value.to_str().ok()).and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
-/// Why a request failed, worded as by Go's client.
+/// Why a request failed, with the same text as in Go's client.
 #[derive(Clone, Debug)]
 pub enum Failure {
     /// There was no response.
@@ -518,7 +518,7 @@ impl Client {
         Ok((head.headers, body))
     }
 
-    /// Sends a request and follows redirections. A status that the request does not accept is an error.
+    /// Sends a request and follows redirects. A status that the request does not accept is an error.
     async fn send(&self, request: Request) -> Result<(http::Response<Incoming>, Sender, String), Failure> {
         let mut path = self.path_and_query(&request);
         let (missing_is_fine, unwell_is_fine) = (request.missing_is_fine, request.unwell_is_fine);
@@ -561,7 +561,7 @@ impl Client {
         }
     }
 
-    /// The path that a redirection leads to; `None` if it leads to another host, which would get our token.
+    /// The path that a redirect leads to; `None` if it leads to another host, which would get our token.
     fn elsewhere(&self, response: &http::Response<Incoming>) -> Option<String> {
         if !matches!(response.status().as_u16(), 301 | 302 | 303 | 307 | 308) {
             return None;

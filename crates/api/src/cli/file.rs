@@ -1,4 +1,4 @@
-//! Writing the files that a command makes.
+//! Writes the output files of commands.
 
 use std::fs;
 use std::io::{self, Write as _};

@@ -1,7 +1,7 @@
 //! The command line: from arguments to an exit code, for every command but `agent`.
 //!
-//! Always true: what a command says goes to `Io::out`, complaints to `Io::err`; unknown commands print the usage and
-//! exit 127, a group without a subcommand prints its help and exits 1, `-h` prints help and exits 0.
+//! Always true: output goes to `Io::out`, errors to `Io::err`; unknown commands print the usage and exit 127, a group
+//! without a subcommand prints its help and exits 1, `-h` prints help and exits 0.
 //! Not here: the commands themselves (each concept's `cli.rs`), reading configuration (injected through [`Program`]).
 
 pub mod child;
@@ -35,7 +35,7 @@ use self::client::{Answer, CLIENT, Client, Failure, Request, SERVER, Settings};
 /// The fractional digits of a second in log lines.
 const MILLISECONDS: usize = 3;
 
-/// The environment variables a command may look at.
+/// The environment variables a command may read.
 pub type Environment = BTreeMap<String, String>;
 
 /// Where a command reads and writes.
@@ -110,7 +110,7 @@ pub struct ToValidate {
     pub format: String,
 }
 
-/// Reads a whole configuration; gives warnings, or the reason why it is invalid.
+/// Loads a complete configuration. Returns warnings, or an error if it is invalid.
 pub type Validate = Box<dyn Fn(&ToValidate) -> Result<Vec<String>, String>>;
 
 /// Services defined in files, each as the body of a registration (`Name`, `ID`, `Check` …).
@@ -177,7 +177,7 @@ pub struct Complaint {
     pub help: Help,
 }
 
-/// Whether the command's help follows a complaint.
+/// Whether the command's help follows an error message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Help {
     No,
@@ -351,7 +351,7 @@ const DATA_BYTES_MAX: u64 = 1 << 30;
 struct Asked {
     help: bool,
     version: bool,
-    /// A flag stands before the subcommand.
+    /// A flag comes before the subcommand.
     stray_flag: bool,
     subcommand: String,
     rest: Vec<String>,
@@ -377,7 +377,7 @@ impl Asked {
                     });
                     let words: Vec<&str> = words.collect();
                     if words.is_empty() {
-                        // Compat: `"kv get"` as one argument is no command.
+                        // Compat: `"kv get"` as one argument is not a command.
                         return asked;
                     }
                     let known = |length: &usize| commands::find(&words[..*length].join(" ")).is_some();
@@ -392,7 +392,7 @@ impl Asked {
     }
 }
 
-/// Runs a command line (without the program's name) and gives the exit code.
+/// Runs a command line (without the program's name) and returns the exit code.
 pub fn run(program: &Program, given: &[OsString], io: &mut Io) -> i32 {
     let arguments: Vec<String> = given.iter().map(|argument| argument.to_string_lossy().into_owned()).collect();
     let asked = Asked::read(&arguments);

@@ -1,4 +1,4 @@
-//! An agent's stand-in for tests: a small HTTP server with scripted answers, and a way to run a command line against it.
+//! A fake agent for tests: a small HTTP server with scripted responses, and helpers to run commands against it.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{BufRead, BufReader, Read, Write};

@@ -140,7 +140,7 @@ pub fn indented(compact: &str, indent: &str) -> String {
     out
 }
 
-/// Why a regular expression was refused, in Go's words as far as the causes correspond.
+/// Formats a regular expression error as Go does, where Go has an equivalent error.
 pub fn regex_refusal(error: &regex::Error, expression: &str) -> String {
     let text = error.to_string();
     let cause = text.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned();

@@ -1,4 +1,4 @@
-//! `version`: what this is and which protocol it speaks.
+//! `version`: prints the version and the supported protocol versions.
 
 use go::flags::{Flag, Kind};
 use serde::Serialize;

@@ -145,7 +145,7 @@ fn parse(text: &str) -> Result<Loaded, String> {
     // Compat: the reference repeats this prefix.
     let object = hcl::parse(text).map_err(|error| format!("Failed to decode config entry input: {error}"))?;
     let mut tree = tree(&object);
-    // Compat: `Entry` does not have these fields, but the agent gets them and decides about them.
+    // Compat: `Entry` does not have these fields, but the agent receives and validates them.
     let mut tenancy = serde_json::Map::new();
     if let Value::Object(members) = &mut tree {
         for field in ["Namespace", "Partition"] {

@@ -1,4 +1,4 @@
-//! `/v1/config`, and `/v1/exported-services`, which spells one entry out.
+//! `/v1/config`, and `/v1/exported-services`, which expands the `exported-services` entry.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use crate::http::{
     Answered, Asker, Failure, Filtering, Guard, Reply, Request, Route, decode, read_options, serve_query,
 };
 
-/// The routes of this concept.
+/// The routes of this module.
 #[must_use]
 pub fn routes() -> Vec<Route> {
     vec![
@@ -131,11 +131,11 @@ async fn delete(api: &Api, req: &Request, asker: &Asker) -> Result<Reply, Failur
     };
     let entry = Entry::named(&kind, &name).map_err(|error| Failure::bad_request(error.to_string()))?;
     let reply = write(api, req, asker, (Op::Delete, Op::DeleteCas), entry).await?;
-    // Compat: only a check-and-set tells what became of it.
+    // Compat: only a check-and-set delete returns its result.
     Ok(if req.filled("cas").is_some() { reply } else { Reply::json(&serde_json::Map::new()) })
 }
 
-/// Writes with the first of `ops`, with the second if an index is to be checked.
+/// Writes an entry with the first of `ops`, or with the second for check-and-set.
 async fn write(api: &Api, req: &Request, asker: &Asker, ops: (Op, Op), mut entry: Entry) -> Result<Reply, Failure> {
     let op = match req.filled("cas") {
         None => ops.0,

@@ -8,14 +8,14 @@ use state::coordinate::{Coord, Coordinate, CoordinateListNodes, CoordinateNode};
 use crate::Api;
 use crate::http::{Answered, Asker, Failure, Guard, Reply, Request, Route, decode, read_options, serve_query};
 
-/// The routes of this concept.
+/// The routes of this module.
 #[must_use]
 pub fn routes() -> Vec<Route> {
     vec![
         Route {
             pattern: "/v1/coordinate/datacenters",
             methods: &["GET"],
-            guard: Guard::Open("the reference shows server coordinates to everybody"),
+            guard: Guard::Open("server coordinates are public in Consul"),
             handler: |api, req, asker| Box::pin(datacenters(api, req, asker)),
         },
         Route {
@@ -84,7 +84,7 @@ async fn node(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Fail
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename = "CoordinateUpdateRequest", rename_all = "PascalCase")]
-#[allow(dead_code, reason = "known to the decoder, decided by the query parameters")]
+#[allow(dead_code, reason = "accepted in the body, but the query parameters are used instead")]
 struct Update {
     datacenter: String,
     node: String,

@@ -13,13 +13,13 @@ use wire::duration::GoDuration;
 use crate::Api;
 use crate::http::{Asker, Failure, Guard, Reply, Request, Route};
 
-/// A payload over this is refused before it is read; the event's own limit is far lower.
+/// Larger payloads are rejected without being read; the event's own limit is far lower.
 const BODY_MAX: usize = 32 * 1024;
-/// How long a listing waits at most, and unless told otherwise.
+/// The default and maximum wait time of a blocking list request.
 const WAIT_MAX: Duration = Duration::from_secs(600);
 const INDEX: HeaderName = HeaderName::from_static("x-consul-index");
 
-/// The routes of this concept.
+/// The routes of this module.
 #[must_use]
 pub fn routes() -> Vec<Route> {
     vec![
@@ -43,7 +43,7 @@ async fn fire(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Fail
     if name.is_empty() {
         return Err(Failure::bad_request("Missing name"));
     }
-    // Compat: refused without a word on what is missing.
+    // Compat: the error does not name the missing permission.
     if !asker.may.allows(Need::write(Resource::Event(&name))) {
         return Err(Denied::because("").into());
     }
@@ -67,7 +67,8 @@ async fn fire(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Fail
     Ok(Reply::json(&event))
 }
 
-/// Compat: blocks while the index equals the given one, since it does not grow; no jitter, no leader headers.
+/// Compat: blocks while the index equals the given one, since event indexes are not monotonic; no jitter, no leader
+/// headers.
 async fn list(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
     let wait = match req.filled("wait") {
         None => WAIT_MAX,
@@ -87,7 +88,7 @@ async fn list(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Fail
             return Ok(Reply::json(&events).with_header(INDEX, &current.to_string()).filtered(filtered, &*may));
         }
         is_over = tokio::time::timeout_at(deadline, changed).await.is_err();
-        // What the token may see may have changed meanwhile.
+        // The token's permissions may have changed while blocking.
         if let Some(secret) = asker.may.secret() {
             may = api.agent.authorizer(secret).await?;
         }

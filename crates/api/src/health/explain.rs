@@ -1,5 +1,5 @@
-//! `/v1/health/explain/<service>`: every instance, with the reasons why a query returns it or leaves it out. Beyond the
-//! reference. It takes the parameters of `/v1/health/service/<service>`.
+//! `/v1/health/explain/<service>`: every instance, with the reasons why a query returns it or leaves it out. A Curule
+//! extension. It takes the parameters of `/v1/health/service/<service>`.
 
 use serde::Serialize;
 use state::catalog::{CheckServiceNode, ServiceQuery};

@@ -12,7 +12,7 @@ use crate::http::{
     serve_query, source,
 };
 
-/// The routes of this concept.
+/// The routes of this module.
 #[must_use]
 pub fn routes() -> Vec<Route> {
     let guard = Guard::Executed;

@@ -1,6 +1,6 @@
-//! `/v1/health/summary/services` and `/nodes`: the health of everything in numbers. Beyond the reference.
+//! `/v1/health/summary/services` and `/nodes`: health counts per service and node. A Curule extension.
 //!
-//! Made for lists of thousands of services, such as the web UI's: one answer instead of one for each service.
+//! Meant for lists of thousands of services, such as the web UI's: one request instead of one per service.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -37,7 +37,8 @@ struct ServiceSummary {
     instances: usize,
     #[serde(flatten)]
     health: Counts,
-    /// Instances that are in maintenance mode, by themselves or with their node. They count nowhere else.
+    /// Instances that are in maintenance mode, by themselves or with their node. They are excluded from the other
+    /// counts.
     maintenance: usize,
 }
 

@@ -16,7 +16,7 @@ use hyper::body::{Frame, SizeHint};
 use super::{Body, Failure, JSON, PLAIN, Reply};
 use crate::Api;
 
-/// An answer as hyper sends it.
+/// A response as hyper sends it.
 pub type Wire = Response<Contents>;
 
 /// The body of a response. Complete bodies are not boxed.
@@ -60,7 +60,7 @@ pub fn finish(api: &Api, reply: Reply, pretty: bool, is_gzip: bool) -> Wire {
     let Reply { status, mut headers, body, is_json } = reply;
     let body = match body {
         Body::Empty => {
-            // Compat: the reference names a type for answers without a body too.
+            // Compat: Consul sets a content type even on empty responses.
             if status == StatusCode::OK {
                 headers.entry(header::CONTENT_TYPE).or_insert(JSON);
             }
@@ -86,7 +86,7 @@ pub fn finish(api: &Api, reply: Reply, pretty: bool, is_gzip: bool) -> Wire {
     build(status, headers, body)
 }
 
-/// A refusal: bare text, no newline.
+/// An error response: plain text without a trailing newline.
 pub(super) fn failure(failure: Failure) -> Wire {
     let mut headers = HeaderMap::new();
     headers.insert(header::CONTENT_TYPE, PLAIN);
@@ -156,7 +156,7 @@ pub(super) fn unrouted(api: &Api, method: &Method, path: &str) -> Wire {
     build(StatusCode::NOT_FOUND, headers, full(Bytes::from_static(text.as_bytes())))
 }
 
-/// Whether the client takes gzip.
+/// Whether the client accepts gzip.
 pub(super) fn accepts_gzip(headers: &HeaderMap) -> bool {
     headers.get_all(header::ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok()).any(|value| {
         value.split(',').any(|coding| {

@@ -28,7 +28,7 @@ use crate::Api;
 /// The first bytes of plain HTTP requests, as many as in the header of a TLS record.
 const PLAIN_STARTS: [&[u8; 5]; 7] = [b"GET /", b"HEAD ", b"POST ", b"PUT /", b"OPTIO", b"DELET", b"PATCH"];
 
-/// The response to a client that speaks plain HTTP here, in the words of Go's server.
+/// The response to a client that speaks plain HTTP here, as sent by Go's server.
 const NOT_ENCRYPTED: &[u8] = b"HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\n\
     X-Content-Type-Options: nosniff\r\nConnection: close\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
 

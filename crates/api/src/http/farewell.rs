@@ -1,4 +1,4 @@
-//! A last message to a client that is not served.
+//! Sends an error response to a rejected client and closes the connection.
 //!
 //! Closing a connection with unread data resets it, and the client may lose the message. So what the client sends is read
 //! and discarded for a moment first.

@@ -21,7 +21,7 @@ const SECRET_BYTES_MIN: usize = 8;
 /// Decoded paths are escaped again, including `%`.
 const PATH: &AsciiSet = &encode::PATH.add(b'%');
 
-/// A request as its lines show it.
+/// The request fields that appear in log lines.
 #[derive(Clone, Copy)]
 pub(super) struct Logged<'a> {
     pub(super) method: &'a Method,

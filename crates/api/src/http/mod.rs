@@ -1,4 +1,4 @@
-//! From a request on the wire to an answer on the wire.
+//! The HTTP request pipeline.
 //!
 //! One pipeline for every route, in the reference's order: printable path, canonical path, route, blocked
 //! prefixes, OPTIONS, method, write access, tenancy, body limit, token, guard, handler, encoding. What a handler returns
@@ -47,12 +47,12 @@ pub use self::row_params::{Filtering, answer_key, node_meta, source};
 pub use self::serve::{Listener, SocketOwner, serve};
 use crate::Api;
 
-/// Says why a request was answered as it was.
+/// The header that explains a response.
 pub const REASON: HeaderName = HeaderName::from_static("x-consul-reason");
 const ACL_POLICY: HeaderName = HeaderName::from_static("x-consul-default-acl-policy");
 const TRANSLATED: HeaderName = HeaderName::from_static("x-consul-translate-addresses");
 
-/// Answers one request. Never fails: whatever goes wrong is an answer too.
+/// Handles one request. Never fails: errors become error responses.
 pub async fn answer(
     api: &Api,
     head: http::request::Parts,
@@ -60,7 +60,7 @@ pub async fn answer(
     remote: Option<std::net::SocketAddr>,
 ) -> Wire {
     let mut wire = answer_any(api, head, body, remote).await;
-    // Browsers must not take for a page what somebody has stored.
+    // Prevent browsers from interpreting user data as HTML.
     wire.headers_mut().entry(header::X_CONTENT_TYPE_OPTIONS).or_insert(HeaderValue::from_static("nosniff"));
     wire
 }
@@ -167,7 +167,7 @@ async fn page(api: &Api, method: &Method, path: &str, is_gzip: bool) -> Option<W
     for (name, value) in &api.settings.response_headers {
         reply.headers.insert(name.clone(), value.clone());
     }
-    // What is built in is compressed already.
+    // The built-in files are already compressed.
     Some(finish(api, reply, false, is_gzip && api.settings.ui_dir.is_some()))
 }
 
@@ -204,12 +204,12 @@ async fn dispatch(api: &Api, route: &Route, req: &mut Request) -> Result<Reply, 
         Box::pin(body_limit::enforce(req)).await?;
     }
     if let Some(datacenter) = elsewhere(api, req) {
-        // What the token may do is decided there.
+        // The other datacenter authorizes the token.
         let asker = api.resolve_for(datacenter, token(req));
         return (route.handler)(api, req, &asker).await;
     }
     let asker = api.resolve(token(req), route.guard.decides()).await;
-    // Compat: a read that fails for its token fails like any other.
+    // Compat: a token error on a read gets the same headers as any other failed read.
     let asker = asker.map_err(|failure| if req.method == Method::GET { failed(req, failure) } else { failure })?;
     route.guard.check(&*asker.may, &api.settings.node_name)?;
     (route.handler)(api, req, &asker).await
@@ -226,20 +226,20 @@ pub fn method_not_allowed(method: &Method, allowed: &[&str], options: bool) -> F
         .with_header(header::ALLOW, &list)
 }
 
-/// The answer to OPTIONS.
+/// The response to OPTIONS.
 #[must_use]
 pub fn allow(allowed: &[&str], reply: Reply) -> Reply {
     reply.with_header(header::ALLOW, &format!("OPTIONS,{}", allowed.join(",")))
 }
 
-/// `allow_write_http_from`: everything but reads is refused from elsewhere.
+/// Enforces `allow_write_http_from`: other addresses may only read.
 fn write_access(api: &Api, req: &Request) -> Result<(), Failure> {
     let networks = &api.settings.allow_write_http_from;
     if networks.is_empty() || matches!(req.method, Method::GET | Method::HEAD | Method::OPTIONS) {
         return Ok(());
     }
     let allowed = match req.remote {
-        // A unix socket has no address; the reference lets it in.
+        // A unix socket has no address; the reference allows it.
         None => true,
         Some(remote) => networks.iter().any(|network| network.contains(remote.ip())),
     };

@@ -15,11 +15,12 @@ use crate::Api;
 #[derive(Debug, Clone)]
 pub struct Options {
     pub read: ReadOptions,
-    /// `?cached`, with what `Cache-Control` says about it.
+    /// `?cached`, with the `Cache-Control` directives.
     pub cached: Option<CacheControl>,
 }
 
-/// Parses what is common to reads, in the reference's order of refusals. The datacenter is for the read itself to refuse.
+/// Parses the common read options, reporting errors in the same order as Consul. The read itself validates the
+/// datacenter.
 pub fn read_options(api: &Api, req: &Request) -> Result<Options, Failure> {
     let cache_control = cache_control(req)?;
     let (mode, cached, max_stale) = consistency(api, req)?;
@@ -28,7 +29,7 @@ pub fn read_options(api: &Api, req: &Request) -> Result<Options, Failure> {
     Ok(Options { read: ReadOptions { max_stale, ..read }, cached: cached.then_some(cache_control) })
 }
 
-/// The datacenter that a request is for, if it is another one.
+/// The request's target datacenter, unless it is the local one.
 #[must_use]
 pub fn elsewhere<'r>(api: &Api, req: &'r Request) -> Option<&'r str> {
     let asked = req.filled("datacenter").or_else(|| req.filled("dc"))?;
@@ -37,7 +38,7 @@ pub fn elsewhere<'r>(api: &Api, req: &'r Request) -> Option<&'r str> {
     (asked != api.settings.datacenter && !is_here).then_some(asked)
 }
 
-/// What these are about is this agent, or all datacenters. Compat: the datacenter is taken without looking at it.
+/// Routes about this agent or about all datacenters. Compat: they ignore the datacenter parameter.
 const OF_THIS_AGENT: &[&str] = &[
     "/debug/pprof/",
     "/v1/acl/rules/translate",
@@ -54,7 +55,7 @@ const OF_THIS_AGENT: &[&str] = &[
     "/v1/operator/keyring",
     "/v1/operator/usage",
 ];
-/// Compat: these are changed in the primary datacenter, whatever is asked. Servers see to that.
+/// Compat: servers always forward writes on these routes to the primary datacenter.
 const OF_PRIMARY_DATACENTER: &[&str] = &["/v1/acl/policy", "/v1/acl/policy/", "/v1/acl/role", "/v1/acl/role/"];
 
 /// `?wait` and `?index`.
@@ -73,7 +74,7 @@ fn wait(req: &Request) -> Result<(Index, Option<Duration>), Failure> {
     Ok((Index(index), wait))
 }
 
-/// The mode, whether `?cached`, and `?max_stale` or `discovery_max_stale`.
+/// Returns the read mode, whether `?cached` is set, and `?max_stale` or `discovery_max_stale`.
 fn consistency(api: &Api, req: &Request) -> Result<(ReadMode, bool, Option<Duration>), Failure> {
     let (mut stale, consistent) = (req.has("stale"), req.has("consistent"));
     let cached = req.has("cached") && api.settings.use_cache;
@@ -144,7 +145,7 @@ pub fn token(req: &Request) -> &str {
     }
 }
 
-/// Compat: these take a namespace or a partition without looking at it. A path that ends in `/` is a prefix.
+/// Compat: these routes ignore namespaces and partitions. A path that ends in `/` is a prefix.
 const TENANCY_IGNORED: &[&str] = &[
     "/v1/acl/bootstrap",
     "/v1/acl/clone/",
@@ -184,7 +185,7 @@ const TENANCY_IGNORED: &[&str] = &[
     "/v1/status/",
     "/v1/txn",
 ];
-/// Compat: these are about nodes, which have partitions only; a namespace is not looked at.
+/// Compat: nodes have partitions but no namespaces, so these routes ignore the namespace.
 const NAMESPACE_IGNORED: &[&str] = &[
     "/v1/agent/force-leave/",
     "/v1/agent/join/",
@@ -199,10 +200,10 @@ fn is_among(path: &str, patterns: &[&str]) -> bool {
     patterns.iter().any(|pattern| if pattern.ends_with('/') { path.starts_with(pattern) } else { path == *pattern })
 }
 
-/// Refuses what only the Enterprise edition has: namespaces and partitions.
+/// Rejects namespaces and partitions, which are Enterprise features.
 pub fn tenancy(req: &Request) -> Result<(), Failure> {
     let names = ["x-consul-namespace", "x-consul-partition"];
-    // Nearly nobody asks for any, which is seen faster than what the path takes.
+    // Fast path: most requests have neither parameters nor tenancy headers.
     if !req.has_params() && names.into_iter().all(|name| req.header(name).is_none()) {
         return Ok(());
     }

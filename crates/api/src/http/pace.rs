@@ -1,4 +1,4 @@
-//! How long a client may keep us waiting: for the rest of a request's body, or until it takes more of an answer.
+//! Timeouts for clients that send a request body or read a response too slowly.
 //!
 //! Always true: a client that transfers nothing is dropped after [`PATIENCE`]. One that is slower than
 //! [`BYTES_PER_SECOND`] uses up that time bit by bit, so that no client can hold a connection forever by sending a byte
@@ -25,7 +25,7 @@ pub(super) struct Pace {
     timeout: Duration,
     /// When the current transfer first waited for the client.
     since: Option<Instant>,
-    /// `None` while nothing was used.
+    /// `None` until some of the time is used.
     used: Option<Box<Used>>,
 }
 
@@ -55,7 +55,7 @@ impl Pace {
         self.since = None;
     }
 
-    /// The client has moved this many bytes.
+    /// Records that the client transferred this many bytes.
     pub(super) fn moved(&mut self, bytes: usize) {
         let Some(used) = &mut self.used else { return };
         if let Some((began, _)) = used.wait.take() {
@@ -145,7 +145,7 @@ mod tests {
 
     const PATIENCE: Duration = Duration::from_millis(500);
 
-    /// Writes an answer of this many bytes to a client that takes a part after each pause.
+    /// Writes a response of this size to a client that reads one chunk after each pause.
     async fn write(bytes: usize, part: usize, pause: Duration) -> io::Result<()> {
         let (mut client, server) = tokio::io::duplex(part);
         let reading = tokio::spawn(async move {
@@ -168,13 +168,13 @@ mod tests {
         // Nothing at all.
         assert_eq!(write(100, 10, PATIENCE * 1000).await.unwrap_err().kind(), io::ErrorKind::TimedOut);
         assert!(start.elapsed() >= PATIENCE);
-        // A little, again and again: it would take the whole answer after a long time.
+        // The client reads small chunks and would need a long time for the whole response.
         assert_eq!(write(1_000_000, 10, PATIENCE / 10).await.unwrap_err().kind(), io::ErrorKind::TimedOut);
     }
 
     #[tokio::test]
     async fn a_slow_client_that_goes_on_is_served() {
-        // Each part earns more time than the client takes for it, and all together take longer than patience.
+        // Each chunk earns more time than it takes to read, and the total exceeds the stall timeout.
         let part = usize::try_from(BYTES_PER_SECOND).unwrap() * 100;
         let start = Instant::now();
         write(part * 20, part, PATIENCE / 10).await.unwrap();

@@ -61,7 +61,7 @@ pub(super) fn is_removal(path: &str) -> bool {
     ["/v1/agent/service/deregister/", "/v1/agent/check/deregister/"].iter().any(|prefix| path.starts_with(prefix))
 }
 
-/// Whether every character may stand in a path (`disable_http_unprintable_char_filter` is off).
+/// Whether every character is allowed in a path (`disable_http_unprintable_char_filter` is off).
 #[must_use]
 pub fn is_printable(path: &str) -> bool {
     // Fast path for nearly all requests. Without an early exit, this checks many bytes at a time.

@@ -1,4 +1,4 @@
-//! The one way in which a route answers a query: options, blocking, headers, encode once.
+//! The shared read path of all query routes: options, blocking, headers and the response cache.
 
 use std::time::Duration;
 
@@ -14,27 +14,27 @@ use state::catalog::WanAddress;
 use super::{Asker, Failure, Options, Reply, Request};
 use crate::Api;
 
-/// An answer as it is rendered: JSON bytes, or no such object.
+/// A rendered query result.
 pub enum Answered {
     Json(Bytes),
     /// 404 without a body, with the index headers.
     Missing,
     /// 404 without a body, and without the index headers.
     Unknown,
-    /// A reply of its own; the index headers are added.
+    /// A custom reply; the index headers are added.
     Reply(Box<Reply>),
 }
 
 impl Answered {
     /// A value as Go would encode it.
     pub fn json<T: Serialize + ?Sized>(value: &T) -> Self {
-        Answered::Json(wire::json::to_vec(value).expect("what we answer can be encoded").into())
+        Answered::Json(wire::json::to_vec(value).expect("responses are serializable").into())
     }
 }
 
-/// Reads and renders. `key` names the answer for the encode-once cache: it must tell apart everything that
-/// `render` depends on besides the query itself; `None` when the answer is not the same for all who ask
-/// (shuffled, sorted by who asks).
+/// Runs a query and renders the result. `key` identifies the response in the encode-once cache and must include
+/// everything that `render` depends on besides the query. Pass `None` if the response differs between callers
+/// (shuffled, or sorted by distance).
 pub async fn serve_query<Q: RpcQuery>(
     api: &Api,
     req: &Request,
@@ -45,7 +45,7 @@ pub async fn serve_query<Q: RpcQuery>(
     render: impl Fn(Q::Answer) -> Result<Answered, Failure>,
 ) -> Result<Reply, Failure> {
     let control = options.cached.as_ref().filter(|_| is_cached(&req.path));
-    // Shared with those who may see the same.
+    // Cached responses are shared between tokens with the same permissions.
     let own;
     let key = match (key, asker.may.number()) {
         (Some(key), _) if asker.may.allows_everything() => Some(key),
@@ -88,7 +88,7 @@ pub async fn serve_query<Q: RpcQuery>(
     }
     let mut reply = match render(answer)? {
         Answered::Json(body) => {
-            // What was left out is told with the answer, and not kept with it.
+            // Do not cache responses that ACLs filtered: the cache does not store the header that reports this.
             if let (Some(key), Some((seen, state)), Some(answers)) = (key, &seen_in, asker.cluster(api).answers())
                 && !meta.filtered
             {
@@ -115,10 +115,10 @@ const CONSISTENCY: HeaderName = HeaderName::from_static("x-consul-effective-cons
 const BACKEND: HeaderName = HeaderName::from_static("x-consul-query-backend");
 /// Whether a cached read was answered from memory.
 pub const X_CACHE: HeaderName = HeaderName::from_static("x-cache");
-/// Something was left out that the token may not see.
+/// Set if ACLs removed rows from the response.
 pub const FILTERED: HeaderName = HeaderName::from_static("x-consul-results-filtered-by-acls");
 
-/// The index headers of a read. `effective`: this route also says in which mode it was answered.
+/// Sets the index headers of a read. With `effective`, also sets the effective consistency mode.
 pub fn set_meta(headers: &mut HeaderMap, meta: &QueryMeta, effective: bool) {
     // Index zero would make a client spin: it is never sent.
     headers.insert(INDEX, HeaderValue::from(meta.index.0.max(1)));
@@ -134,7 +134,7 @@ pub fn set_meta(headers: &mut HeaderMap, meta: &QueryMeta, effective: bool) {
     }
 }
 
-/// Routes whose answers say in which mode they were read.
+/// Whether the route reports its effective consistency mode.
 fn shows_mode(path: &str) -> bool {
     let prefixes = [
         "/v1/catalog/",
@@ -147,7 +147,7 @@ fn shows_mode(path: &str) -> bool {
     prefixes.iter().any(|prefix| path.starts_with(prefix))
 }
 
-/// Routes that tell of the leader even when the read failed.
+/// Routes that set the leader headers even if the read failed.
 const TELLING: &[&str] = &[
     "/v1/acl/auth-method",
     "/v1/acl/binding-rule",
@@ -169,10 +169,10 @@ const TELLING: &[&str] = &[
     "/v1/session/",
 ];
 
-/// A read that was understood, and failed.
+/// Builds the error response for a valid read that failed.
 ///
-/// Compat: most routes set the index headers all the same, to what an empty answer says. Clients read them without
-/// looking whether they are there.
+/// Compat: most routes still set the index headers, with the values of an empty response. Clients parse them without
+/// checking that they are present.
 #[must_use]
 pub fn failed(req: &Request, failure: Failure) -> Failure {
     if !TELLING.iter().any(|prefix| req.path.starts_with(prefix)) {
@@ -182,7 +182,7 @@ pub fn failed(req: &Request, failure: Failure) -> Failure {
     headers.into_iter().fold(failure, |failure, (name, value)| failure.with_header(name, value))
 }
 
-/// Routes that the agent's cache stands before; elsewhere `?cached` says nothing.
+/// Routes that support the agent cache; others ignore `?cached`.
 const CACHED: &[&str] = &[
     "/v1/agent/connect/ca/roots",
     "/v1/catalog/connect/",
@@ -199,7 +199,7 @@ fn is_cached(path: &str) -> bool {
     CACHED.iter().any(|prefix| path.starts_with(prefix))
 }
 
-/// `X-Cache` and `Age` of a cached read. `age` is `None` if the answer did not come from a cache.
+/// `X-Cache` and `Age` of a cached read. `age` is `None` if the response did not come from a cache.
 pub fn set_cache(headers: &mut HeaderMap, age: Option<Duration>) {
     headers.insert(X_CACHE, HeaderValue::from_static(if age.is_some() { "HIT" } else { "MISS" }));
     if let Some(age) = age {
@@ -207,7 +207,7 @@ pub fn set_cache(headers: &mut HeaderMap, age: Option<Duration>) {
     }
 }
 
-/// The facts of a read as some answers carry them inside (`structs.QueryMeta`).
+/// Query metadata that some responses include in their body (`structs.QueryMeta`).
 #[derive(Debug, Clone, Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct BodyMeta {
@@ -236,7 +236,7 @@ impl BodyMeta {
     }
 }
 
-/// The headers of a transaction of reads: neither index nor backend, nor that something was left out.
+/// Sets the headers of a read-only transaction, which omit the index, backend and ACL filter headers.
 pub fn set_txn_meta(headers: &mut HeaderMap, meta: &QueryMeta) {
     set_meta(headers, meta, false);
     headers.remove(INDEX);

@@ -1,4 +1,4 @@
-//! An answer on its way out: status, headers, body.
+//! An HTTP response: status, headers and body.
 
 use acl::Authorizer;
 use bytes::Bytes;
@@ -8,17 +8,17 @@ use serde::Serialize;
 
 use super::FILTERED;
 
-/// What a body is made of.
+/// A response body.
 pub enum Body {
-    /// Nothing; the reference names a content type all the same.
+    /// No body. Consul still sets a content type.
     Empty,
-    /// Known bytes, perhaps shared with other answers.
+    /// A complete body, possibly shared with other responses.
     Full(Bytes),
-    /// Bytes as they come (log and metric streams, archives).
+    /// A streamed body (log and metric streams, archives).
     Stream(tokio::sync::mpsc::Receiver<Result<Bytes, std::io::Error>>),
 }
 
-/// An answer of a handler.
+/// A handler's response.
 pub struct Reply {
     pub status: StatusCode,
     pub headers: HeaderMap,
@@ -49,7 +49,7 @@ impl Reply {
 
     /// 200 with `value` as Go would encode it.
     pub fn json<T: Serialize + ?Sized>(value: &T) -> Self {
-        Reply::encoded(wire::json::to_vec(value).expect("what we answer can be encoded").into())
+        Reply::encoded(wire::json::to_vec(value).expect("responses are serializable").into())
     }
 
     /// 200 with JSON that is encoded already.

@@ -15,7 +15,7 @@ use percent_encoding::percent_decode_str;
 
 use super::Failure;
 
-/// The request headers that mean something to a route.
+/// The request headers that routes use.
 const LOOKED_AT: &[&str] = &[
     "accept",
     "authorization",
@@ -42,11 +42,11 @@ pub struct Request {
     query: Vec<(String, String)>,
     headers: Vec<(&'static str, Box<str>)>,
     pub remote: Option<SocketAddr>,
-    /// In a mutex only because a body can be sent but not shared between threads; nobody contends for it.
+    /// In a mutex only because a body can be sent but not shared between threads; it is never contended.
     body: Mutex<Option<Incoming>>,
 }
 
-/// The query text cannot be decoded (a stray `%`): answered before anything else looks at it.
+/// The query string cannot be decoded (a stray `%`). The request is rejected before a handler sees it.
 #[derive(Debug)]
 pub struct BadQuery;
 
@@ -94,7 +94,7 @@ impl Request {
         !self.query.is_empty()
     }
 
-    /// Whether the parameter is there at all, whatever its value.
+    /// Whether the parameter is present, whatever its value.
     #[must_use]
     pub fn has(&self, name: &str) -> bool {
         self.param(name).is_some()
@@ -110,7 +110,7 @@ impl Request {
         self.query.iter().map(|(key, value)| (key.as_str(), value.as_str()))
     }
 
-    /// One of the headers that routes look at, in lower case; `None` when absent or not ASCII.
+    /// The value of a header in `LOOKED_AT`, by its lowercase name; `None` if it is absent or not ASCII.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
         debug_assert!(LOOKED_AT.contains(&name), "{name} is not copied from the head");

@@ -1,4 +1,4 @@
-//! The table of routes. A route cannot be written down without saying who may use it.
+//! The route table. Every route must declare how it is authorized.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -15,13 +15,13 @@ use super::{Failure, Reply, Request};
 use crate::Api;
 use crate::catalog::meter::RouteMeter;
 
-/// Who may use a route.
+/// How a route is authorized.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Guard {
-    /// The query or command behind it authorizes itself where it is executed.
+    /// The server that executes the query or command authorizes it.
     Executed,
-    /// Rows or names that are known only to the handler: it asks `req`'s authorizer itself, and the
-    /// permissions are those named here for documentation and for the authorization test.
+    /// The handler checks permissions itself, because they depend on rows or names that only it knows. The text
+    /// describes them for documentation and for the authorization test.
     Handler(&'static str),
     /// This agent: `agent:<access>` on its own node name.
     Agent(Access),
@@ -29,31 +29,31 @@ pub enum Guard {
     Node(Access),
     /// `operator:<access>`.
     Operator(Access),
-    /// The token is looked up where it is used, if at all, for the reason given.
+    /// The token is not resolved in advance, for the given reason.
     Bearer(&'static str),
-    /// Nothing is asked, for the reason given.
+    /// No permission is required, for the given reason.
     Open(&'static str),
 }
 
-/// Who decides what a token may do.
+/// Where a request is authorized.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Decides {
-    /// This agent, wherever the state is.
+    /// On this agent.
     Here,
-    /// Whoever has the state.
+    /// On the server that executes it.
     There,
     Nobody,
 }
 
-/// What a handler gives back.
+/// The future that a handler returns.
 pub type Answer<'a> = Pin<Box<dyn Future<Output = Result<Reply, Failure>> + Send + 'a>>;
 
 /// A handler: borrows the API and the request for as long as it runs.
 pub type Handler = for<'a> fn(&'a Api, &'a mut Request, &'a Asker) -> Answer<'a>;
 
-/// On whose behalf a request runs.
+/// The caller's token, permissions and target datacenter.
 pub struct Asker {
-    /// The token as sent, for what is registered with it.
+    /// The token as sent; stored with registrations.
     pub token: String,
     pub may: std::sync::Arc<dyn Authorizer>,
     /// The cluster of the datacenter that the request is for, if it is not the agent's own.
@@ -61,7 +61,7 @@ pub struct Asker {
 }
 
 impl Asker {
-    /// The cluster that is asked.
+    /// The cluster that handles the request.
     #[must_use]
     pub fn cluster<'a>(&'a self, api: &'a Api) -> &'a Cluster {
         self.elsewhere.as_deref().unwrap_or(&api.cluster)
@@ -72,14 +72,14 @@ impl Asker {
 pub struct Route {
     /// A path, or a prefix when it ends in `/`.
     pub pattern: &'static str,
-    /// In the order of the `Allow` header. Empty: the handler answers for methods itself.
+    /// In the order of the `Allow` header. If empty, the handler checks the method itself.
     pub methods: &'static [&'static str],
     pub guard: Guard,
     pub handler: Handler,
 }
 
 impl Guard {
-    /// Whether the token has to be looked up before anything else is done, and by whom.
+    /// Where the token is resolved, if at all.
     #[must_use]
     pub fn decides(self) -> Decides {
         match self {
@@ -89,7 +89,7 @@ impl Guard {
         }
     }
 
-    /// Refuses, or lets the handler run.
+    /// Checks the permission that the route requires.
     pub fn check(self, may: &dyn Authorizer, node: &str) -> Result<(), Failure> {
         let (resource, access) = match self {
             Guard::Executed | Guard::Handler(_) | Guard::Bearer(_) | Guard::Open(_) => return Ok(()),
@@ -101,14 +101,14 @@ impl Guard {
     }
 }
 
-/// How long the answers of a route took, by method.
+/// A route's latency histograms, by method.
 #[derive(Default)]
 struct Timings([OnceLock<Histogram>; METHODS.len()]);
 
-/// The methods whose measures are kept at hand; finding them by name costs more than taking them.
+/// The methods whose histograms are cached. Looking one up by name costs more than recording a value.
 const METHODS: [Method; 4] = [Method::GET, Method::PUT, Method::DELETE, Method::POST];
 
-/// A route with its measures.
+/// A route with its latency histograms.
 pub struct Measured {
     pub route: Route,
     timings: Timings,
@@ -123,7 +123,7 @@ impl Measured {
         }
     }
 
-    /// Takes note of an answer.
+    /// Records the latency of a request.
     pub fn took(&self, method: &Method, span: Duration) {
         let named =
             || histogram!("consul.api.http", "method" => method.to_string(), "path" => label(self.route.pattern));
@@ -143,9 +143,9 @@ fn label(pattern: &str) -> String {
 /// All routes, found by path: an exact pattern wins, else the longest prefix.
 pub struct Routes {
     exact: HashMap<&'static str, Measured>,
-    /// By pattern less the slash at its end.
+    /// Keyed by pattern without the trailing slash.
     prefixes: HashMap<&'static str, Measured>,
-    /// Of the longest of them.
+    /// The length of the longest prefix.
     prefix_bytes_max: usize,
 }
 
@@ -177,7 +177,7 @@ impl Routes {
         })
     }
 
-    /// Whether `path` is a route only with a slash behind it (answered with a redirect).
+    /// Whether `path` only matches a route with a trailing slash added. Such requests are redirected.
     #[must_use]
     pub fn lacks_slash(&self, path: &str) -> bool {
         self.prefixes.contains_key(path) && !self.exact.contains_key(path)

@@ -20,7 +20,7 @@ impl Filtering {
     }
 
     /// Like [`Filtering::of`], where the reference checks selectors only when it evaluates a row. Without rows, unknown
-    /// selectors are no error; with rows, the error lacks its usual prefix.
+    /// selectors are not an error; with rows, the error lacks its usual prefix.
     pub fn of_rows(req: &Request, shape: &'static Shape, any_rows: bool) -> Result<Self, Failure> {
         let Some(text) = req.filled("filter") else { return Ok(Filtering(None)) };
         filter::check_syntax(text)
@@ -32,7 +32,7 @@ impl Filtering {
         Ok(Filtering(Some(filter)))
     }
 
-    /// Parses the expression, or refuses it in the reference's words.
+    /// Parses the expression. Error texts match Consul's.
     pub fn of(req: &Request, shape: &'static Shape) -> Result<Self, Failure> {
         let Some(text) = req.filled("filter") else { return Ok(Filtering(None)) };
         Filter::parse(text, shape).map(|filter| Filtering(Some(filter))).map_err(|error| {
@@ -40,7 +40,7 @@ impl Filtering {
         })
     }
 
-    /// Whether a row stays.
+    /// Whether a row matches.
     pub fn keeps(&self, row: &dyn Record) -> bool {
         self.0.as_ref().is_none_or(|filter| filter.matches(row))
     }
@@ -83,7 +83,7 @@ pub fn source(api: &Api, req: &Request) -> Source {
 }
 
 /// The key of a response in the encode-once cache: the query, with every parameter that changes the response. `None` if
-/// coordinates decide about the order, because they change without a new index.
+/// coordinates determine the order, because they change without a new index.
 #[must_use]
 pub fn answer_key(req: &Request, what: &str) -> Option<String> {
     if req.has("near") {

@@ -39,7 +39,7 @@ use crate::Api;
 /// The interval of TCP keep-alive probes, as in the reference. Firewalls and load balancers forget connections that are
 /// silent for some minutes, and a blocking query may wait longer.
 const TCP_KEEP_ALIVE: Duration = Duration::from_secs(30);
-/// A refused accept (no file descriptors left) is tried again after this.
+/// The pause after a failed accept (no file descriptors left).
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// How long responses in progress may take at shutdown.
 const DRAIN: Duration = Duration::from_secs(5);

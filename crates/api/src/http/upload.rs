@@ -1,8 +1,8 @@
-//! The body of a request on its way in.
+//! An incoming request body.
 //!
-//! Always true: a body that arrives too slowly fails. If the answer is ready before the body was read, the rest is read and
-//! discarded, within limits, while the answer is sent. Closing a connection with unread data resets it, and a client that
-//! is still sending would see a broken pipe instead of the answer.
+//! Always true: a body that arrives too slowly fails. If the response is ready before the body was read, the rest is
+//! read and discarded, within limits, while the response is sent. Closing a connection with unread data resets it, and
+//! a client that is still sending would see a broken pipe instead of the response.
 
 use std::io;
 use std::pin::Pin;
@@ -90,7 +90,8 @@ impl<B: RequestBody> Drop for Upload<B> {
     }
 }
 
-/// Discards the rest of a body. The HTTP library sends the answer meanwhile, because it reads and writes at the same time.
+/// Discards the rest of a body. The HTTP library sends the response meanwhile, because it reads and writes at the same
+/// time.
 async fn drain(mut body: impl RequestBody) {
     let mut drained = 0;
     let reading = async {

@@ -1,7 +1,7 @@
 //! `kv`: reading, writing and moving entries of the key-value store.
 //!
-//! Always true: names and values are octets, sent and printed as they are; a leading slash is dropped where the reference
-//! drops it. JSON cannot hold such a name: what is listed or exported shows U+FFFD for what is not UTF-8.
+//! Always true: names and values are raw bytes, sent and printed as they are; a leading slash is dropped where
+//! the reference drops it. JSON cannot hold such a name: lists and exports replace invalid UTF-8 with U+FFFD.
 //! Not here: what the operations mean (`state::kv`).
 
 use bytes::Bytes;

@@ -14,11 +14,11 @@ use crate::http::{Answer, Answered, Asker, Body, Failure, Guard, Reply, Request,
 
 const LIMIT_PAGE: &str = "https://developer.hashicorp.com/docs/agent/config/config-files#kv_max_value_size";
 
-/// Comes with a list that `limit` has cut: what `after` has to be for the rest. Beyond the reference. It is the escaped name
-/// of a key, whose bytes JSON can't always show.
+/// A Curule extension: if `limit` truncated the list, the `after` value for the next page. The key is escaped, because
+/// it may not be valid UTF-8.
 const NEXT: HeaderName = HeaderName::from_static("x-curule-next");
 
-/// The routes of this concept.
+/// The routes of this module.
 #[must_use]
 pub fn routes() -> Vec<Route> {
     vec![Route { pattern: "/v1/kv/", methods: &["GET", "PUT", "DELETE"], guard: Guard::Executed, handler: serve }]
@@ -33,7 +33,7 @@ fn serve<'a>(api: &'a Api, req: &'a mut Request, asker: &'a Asker) -> Answer<'a>
     }
 }
 
-/// Each branch is boxed by itself, so that a parked read is not as large as the largest of them.
+/// Each branch is boxed separately, so that a parked read is not as large as the largest of them.
 fn serve_key<'a>(api: &'a Api, req: &'a mut Request, asker: &'a Asker, key: Key) -> Answer<'a> {
     match req.method {
         Method::PUT => Box::pin(put(api, req, asker, key)),
@@ -51,8 +51,7 @@ async fn get(api: &Api, req: &Request, asker: &Asker, key: Key) -> Result<Reply,
         return Err(Failure::bad_request("Missing key name"));
     }
     let raw = req.has("raw");
-    // A crowd that waits for one key is told the same, and so are those who ask again and again; a single read is not
-    // worth keeping.
+    // Cache the response for clients that block on or poll the same key. A one-off read is not worth caching.
     let question = match std::str::from_utf8(&key) {
         Ok(text) => ["kv get ", text].concat(),
         Err(_) => format!("kv get-octets {key:?}"),
@@ -70,7 +69,7 @@ async fn get(api: &Api, req: &Request, asker: &Asker, key: Key) -> Result<Reply,
     .await
 }
 
-/// The bare value. Never sniffed, never run: a value is not a page (CVE-2020-25864).
+/// The raw value, with headers that stop browsers from sniffing or executing it (CVE-2020-25864).
 fn raw_value(entry: &Entry) -> Reply {
     let mut reply = Reply { body: Body::Full(entry.value.0.clone()), ..Reply::empty() };
     let header = http::HeaderValue::from_static;
@@ -80,7 +79,7 @@ fn raw_value(entry: &Entry) -> Reply {
     reply
 }
 
-/// With `?locked`, which is beyond the reference, only keys that a session locks.
+/// Lists entries. With `?locked` (a Curule extension), lists only keys that are locked by a session.
 async fn list(api: &Api, req: &Request, asker: &Asker, key: Key) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
     let locked = req.has("locked");
@@ -98,7 +97,7 @@ async fn keys(api: &Api, req: &Request, asker: &Asker, prefix: Key) -> Result<Re
     // Compat: the first releases misspelt the parameter and clients still do.
     let separator = req.param_octets("separator").or_else(|| req.param_octets("seperator")).unwrap_or_default().into();
     let is_root = prefix.is_empty();
-    // Beyond the reference: a folder may hold more names than anybody reads at once.
+    // A Curule extension: pagination for folders with many keys.
     let limit = limit(req)?;
     let after = req.param_octets("after").map(Key::from);
     let query = KeyList { prefix, separator, list_policy: api.settings.key_list_policy };
@@ -119,7 +118,8 @@ async fn keys(api: &Api, req: &Request, asker: &Asker, prefix: Key) -> Result<Re
     .await
 }
 
-/// `?search=<text>&limit=<n>&after=<key>`: keys below the prefix whose name or value contains the text. Beyond the reference.
+/// `?search=<text>&limit=<n>&after=<key>`: keys below the prefix whose name or value contains the text. A Curule
+/// extension.
 async fn search(api: &Api, req: &Request, asker: &Asker, prefix: Key) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
     let after = req.param_octets("after").map(Key::from);

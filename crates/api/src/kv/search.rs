@@ -1,4 +1,4 @@
-//! Finds a text in the names and values of keys, in any case of its letters.
+//! Case-insensitive text search in keys and values.
 //!
 //! Always true: a search reads and returns a bounded amount, and says when there is more.
 
@@ -12,11 +12,11 @@ use crate::http::Failure;
 
 const MATCHES_DEFAULT: usize = 100;
 const MATCHES_MAX: usize = 1000;
-/// So many bytes are searched in one request. Reading more would keep other requests waiting.
+/// Maximum number of bytes searched per request. Reading more would keep other requests waiting.
 const BYTES_MAX: usize = 32 << 20;
-/// What a key costs besides its bytes.
+/// The fixed cost per key, in addition to its bytes.
 const KEY_COST: usize = 64;
-/// What is shown around a match.
+/// Maximum length of the excerpt around a match.
 const LINE_MAX: usize = 120;
 
 /// Where the text was found.
@@ -35,7 +35,7 @@ struct Match<'a> {
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Found<'a> {
     matches: Vec<Match<'a>>,
-    /// Whether the rest of the keys has not been searched.
+    /// Whether some keys have not been searched yet.
     more: bool,
 }
 
@@ -53,7 +53,7 @@ impl Search {
         })
     }
 
-    /// Searches the names below `prefix`, and the values. If it ends early, the last key that it has looked at comes too.
+    /// Searches the key names after `prefix`, and the values. If it stops early, it also returns the last key searched.
     pub(super) fn run<'a>(&self, prefix: &[u8], entries: &'a [Arc<Entry>]) -> (Found<'a>, Option<&'a Key>) {
         let mut matches = Vec::new();
         let mut searched = 0;

@@ -9,7 +9,7 @@ use super::{LockWaits, Terms, milliseconds, mutex, semaphore};
 use crate::cli::stand_in::{Asked, Outcome, Reply, StandIn};
 use crate::kv::cli::Entry;
 
-/// As much of a key-value store with sessions as locks need.
+/// A minimal key-value store with sessions.
 #[derive(Default)]
 struct Store {
     index: u64,
@@ -17,7 +17,7 @@ struct Store {
     sessions: BTreeMap<String, bool>,
     /// How many of the next reads fail.
     failing: u32,
-    /// How often a held lock was looked at.
+    /// How often a held lock was read.
     looks: u32,
 }
 

@@ -1,4 +1,4 @@
-//! `/v1/operator`: raft configuration, autopilot, usage; the keys of gossip below.
+//! `/v1/operator`: raft configuration, autopilot, usage and the gossip keyring.
 
 mod keyring;
 
@@ -21,7 +21,7 @@ use wire::time::GoTime;
 use crate::Api;
 use crate::http::{Asker, BodyMeta, Failure, Guard, Reply, Request, Route, decode, failed, read_options, set_meta};
 
-/// The routes of this concept.
+/// The routes of this module.
 #[must_use]
 pub fn routes() -> Vec<Route> {
     vec![
@@ -35,7 +35,7 @@ pub fn routes() -> Vec<Route> {
         Route {
             pattern: "/v1/operator/raft/peer",
             methods: &["DELETE"],
-            guard: Guard::Handler("operator:write, once it is known what is asked"),
+            guard: Guard::Handler("operator:write, checked after parsing"),
             handler: |api, req, asker| Box::pin(remove_peer(api, req, asker)),
         },
         Route {
@@ -109,7 +109,7 @@ async fn raft_configuration(api: &Api, req: &mut Request, asker: &Asker) -> Resu
     };
     if asker.elsewhere.is_none() {
         let names = api.agent.server_names();
-        // Compat: the reference's word for one that gossip does not know.
+        // Compat: Consul's placeholder name for a server that is not in the gossip pool.
         for server in &mut servers {
             server.node = names.get(&server.id).cloned().unwrap_or_else(|| "(unknown)".to_owned());
         }
@@ -159,7 +159,7 @@ async fn autopilot_configuration(api: &Api, req: &mut Request, asker: &Asker) ->
     Ok(Reply::json(&found.answer.unwrap_or_default()))
 }
 
-/// `api.AutopilotConfiguration` as a client sends it: what is left out takes its default.
+/// `api.AutopilotConfiguration` as a client sends it: omitted fields get their defaults.
 #[derive(Debug, Deserialize)]
 #[serde(default, rename = "api.AutopilotConfiguration", rename_all = "PascalCase")]
 struct SentConfig {
@@ -177,7 +177,7 @@ struct SentConfig {
     modify_index: u64,
 }
 
-/// `api.ReadableDuration`: a text or a number, where durations elsewhere take anything else for nothing.
+/// `api.ReadableDuration`: must be a string or a number. Other duration fields treat other types as zero.
 fn readable<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<GoDuration, D::Error> {
     let value = serde_json::Value::deserialize(deserializer)?;
     if !value.is_string() && !value.is_number() {
@@ -260,7 +260,7 @@ struct OperatorHealth {
     servers: Vec<ServerHealth>,
 }
 
-/// How long ago a server was heard of: `""` when it never was.
+/// The time since the last contact with a server; `""` if there was none.
 fn last_contact(server: &ServerReport) -> String {
     server.last_contact.map(|ago| GoDuration(ago).to_string()).unwrap_or_default()
 }
@@ -284,7 +284,7 @@ async fn autopilot_health(api: &Api, req: &mut Request, asker: &Asker) -> Result
         last_index: server.last_index,
         healthy: server.healthy,
         voter: server.voter,
-        // Compat: whole seconds here, all of them in the state.
+        // Compat: truncated to seconds here; the autopilot state has full precision.
         stable_since: GoTime::from_unix(since_epoch(server.stable_since).unix_seconds(), 0).to_string(),
     });
     let (healthy, failure_tolerance) = (report.healthy, report.failure_tolerance);
@@ -358,7 +358,7 @@ async fn autopilot_state(api: &Api, req: &mut Request, asker: &Asker) -> Result<
     }))
 }
 
-/// Which keys are copied from other datacenters, and how far that is. Beyond the reference.
+/// The status of key replication from other datacenters. A Curule extension.
 async fn kv_mirrors(api: &Api, asker: &Asker) -> Result<Reply, Failure> {
     Ok(Reply::json(&asker.cluster(api).run(&MirrorList {}, &asker.may).await?))
 }
@@ -373,7 +373,7 @@ struct Usage {
 }
 
 async fn usage(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
-    // Compat: the datacenter is not looked at.
+    // Compat: the datacenter is ignored.
     let options = read_options(api, req)?;
     let found = asker.cluster(api).read(&OperatorUsage(NodesQuery::default()), &options.read, &asker.may).await;
     let found = found.map_err(|error| failed(req, error.into()))?;

@@ -24,7 +24,7 @@ use crate::http::{
 const SPECIFIC: &[&str] = &["GET", "PUT", "DELETE"];
 const READ: &[&str] = &["GET"];
 
-/// The routes of this concept.
+/// The routes of this module.
 #[must_use]
 pub fn routes() -> Vec<Route> {
     vec![
@@ -36,7 +36,7 @@ pub fn routes() -> Vec<Route> {
         },
         Route {
             pattern: "/v1/query/",
-            // Which methods there are depends on what follows.
+            // The allowed methods depend on the rest of the path.
             methods: &[],
             guard: Guard::Executed,
             handler: |api, req, asker| Box::pin(specific(api, req, asker)),
@@ -65,14 +65,14 @@ async fn create(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Fa
     }
     query.id = uuid::Uuid::new_v4().to_string();
     let id = query.id.clone();
-    // Another server names it otherwise.
+    // If the request was forwarded, the other server assigns its own id.
     let id = if let Outcome::Created(id) = write(api, asker, CREATE, query).await? { id } else { id };
     Ok(Reply::json(&Created { id }))
 }
 
 async fn body(req: &mut Request) -> Result<PreparedQuery, Failure> {
     let body = decode::whole(req).await?;
-    // Compat: only a new query has to say something.
+    // Compat: the body may be empty, except when creating a query.
     if body.is_empty() && req.method == Method::PUT {
         return Ok(PreparedQuery::default());
     }
@@ -86,12 +86,12 @@ async fn write(api: &Api, asker: &Asker, op: &str, query: PreparedQuery) -> Resu
 
 async fn specific(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
     let path = req.rest("/v1/query/").to_owned();
-    // Compat: the slash may be that of the route.
+    // Compat: the slash before the suffix may be the last character of the route prefix.
     let execute = req.path.ends_with("/execute").then(|| path.strip_suffix("/execute").unwrap_or(&path));
     let explain = req.path.ends_with("/explain").then(|| path.strip_suffix("/explain").unwrap_or(&path));
     let methods = if execute.is_some() || explain.is_some() { READ } else { SPECIFIC };
     if req.method == Method::OPTIONS {
-        // Compat: here the answer has a body.
+        // Compat: this OPTIONS response has a body.
         return Ok(allow(methods, Reply::encoded(Bytes::from_static(b"{}"))));
     }
     if !methods.contains(&req.method.as_str()) {
@@ -176,7 +176,7 @@ async fn execute(api: &Api, req: &Request, asker: &Asker, name: &str) -> Result<
     };
     let Cached { answer: mut found, age } = found.map_err(|error| {
         let failure = failed(req, error.into());
-        // Compat: a query that the agent's cache did not find is a failure of the cache.
+        // Compat: with `?cached`, a missing query is reported as a cache error.
         if options.cached.is_some() {
             Failure { status: StatusCode::INTERNAL_SERVER_ERROR, ..failure }
         } else {
@@ -214,7 +214,7 @@ async fn execute(api: &Api, req: &Request, asker: &Asker, name: &str) -> Result<
     Ok(reply)
 }
 
-/// Whom `near=_ip` means: the first address of `X-Forwarded-For`, else the sender's.
+/// The address for `near=_ip`: the first address of `X-Forwarded-For`, else the sender's.
 fn source_ip(req: &Request) -> Option<std::net::IpAddr> {
     let forwarded = req.header("x-forwarded-for").and_then(|list| list.split(',').next());
     match forwarded.map(str::trim).filter(|first| !first.is_empty()) {

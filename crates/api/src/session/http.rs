@@ -12,10 +12,10 @@ use crate::http::{Answered, Asker, Failure, Guard, Reply, Request, Route, read_o
 
 /// Bodies of session requests are small.
 const BODY_MAX: usize = 64 * 1024;
-/// A lock-delay given as a number below this is meant in seconds.
+/// A lock-delay given as a number below this is interpreted as seconds.
 const SECONDS_BELOW: i64 = 1000;
 
-/// The routes of this concept.
+/// The routes of this module.
 #[must_use]
 pub fn routes() -> Vec<Route> {
     let guard = Guard::Executed;
@@ -59,7 +59,7 @@ pub fn routes() -> Vec<Route> {
     ]
 }
 
-/// The body of a create request. What is not given is the agent's default.
+/// The body of a create request. Omitted fields get the agent's defaults.
 #[derive(Debug, Deserialize)]
 #[serde(default, rename = "Session|Alias|struct { LockDelay interface {}; *structs.Alias }", rename_all = "PascalCase")]
 struct Create {
@@ -69,14 +69,14 @@ struct Create {
     behavior: Option<String>,
     #[serde(rename = "TTL")]
     ttl: String,
-    /// Absent is the default, `[]` and `null` are none.
+    /// If absent, the default applies; `[]` and `null` mean no checks.
     node_checks: Vec<String>,
     service_checks: Option<Vec<ServiceCheck>>,
-    /// What clients of 1.6 and before say for `node_checks`.
+    /// The name of `node_checks` in clients up to 1.6.
     checks: Vec<String>,
 }
 
-/// A session ends with its node unless it says otherwise.
+/// By default, a session is invalidated when its node fails.
 fn node_alive() -> Vec<String> {
     vec!["serfHealth".to_owned()]
 }
@@ -108,8 +108,8 @@ impl Create {
     /// The checks under their old and their new name, as they are stored.
     fn bound(&mut self) -> (Vec<String>, Vec<String>) {
         let (old, new) = (std::mem::take(&mut self.checks), std::mem::take(&mut self.node_checks));
-        // Compat: none under the old name is none at all; others stand beside the default, unless the new name asks
-        // for none.
+        // Compat: an empty `Checks` means no checks at all. Otherwise its checks are added to the default, unless
+        // `NodeChecks` is explicitly empty.
         if old.is_empty() {
             (Vec::new(), Vec::new())
         } else if old == node_alive() || new.is_empty() {

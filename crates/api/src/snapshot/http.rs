@@ -1,4 +1,4 @@
-//! `/v1/snapshot`: the whole state as an archive, and back.
+//! `/v1/snapshot`: saves and restores the whole state as an archive.
 
 use acl::{Access, Need, Resource};
 use bytes::Bytes;
@@ -7,10 +7,10 @@ use server::ReadMode;
 use crate::Api;
 use crate::http::{Asker, Body, Failure, Guard, Reply, Request, Route, set_meta};
 
-/// An archive over this is refused: the state it holds would not fit a server's memory either.
+/// Larger archives are rejected: their state would not fit in a server's memory.
 const ARCHIVE_MAX: usize = 4 << 30;
 
-/// The routes of this concept.
+/// The routes of this module.
 #[must_use]
 pub fn routes() -> Vec<Route> {
     vec![Route {
@@ -27,7 +27,7 @@ async fn serve(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Fai
 }
 
 async fn save(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
-    // Compat: of the read options only this one is looked at.
+    // Compat: all other read options are ignored.
     let mode = if req.has("stale") { ReadMode::Stale } else { ReadMode::Default };
     let (archive, meta) = asker.cluster(api).save_snapshot(mode, &*asker.may).await?;
     let mut reply = Reply { body: Body::Full(archive), ..Reply::empty() };

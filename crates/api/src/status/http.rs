@@ -8,13 +8,13 @@ use wire::time::GoTime;
 use crate::Api;
 use crate::http::{Asker, Failure, Guard, Reply, Request, Route, read_options};
 
-/// Indexes in one request at most.
+/// Maximum number of indexes per request.
 const CHANGES_MAX: usize = 256;
 
-/// The routes of this concept.
+/// The routes of this module.
 #[must_use]
 pub fn routes() -> Vec<Route> {
-    let guard = Guard::Open("the reference tells everybody who leads");
+    let guard = Guard::Open("the leader is public in Consul");
     vec![
         Route {
             pattern: "/v1/status/leader",
@@ -42,7 +42,7 @@ async fn leader(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Fa
     Ok(Reply::json(&asker.cluster(api).leader_address().await?))
 }
 
-/// `?of=<index>`, repeatable: when the change with this index was made, where that is known. Beyond the reference.
+/// `?of=<index>`, repeatable: the time of the change at each index, if known. A Curule extension.
 async fn changes(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
     let texts: Vec<&str> = req.params("of").take(CHANGES_MAX).collect();
     let indexes = texts.iter().map(|text| go::parse_decimal(text)).collect::<Result<Vec<u64>, _>>();

@@ -19,7 +19,7 @@ use crate::http::{Asker, Failure, Guard, Reply, Request, Route, decode, read_opt
 const OPS_MAX: usize = 128;
 const LIMIT_PAGE: &str = "https://developer.hashicorp.com/docs/agent/config/config-files#txn_max_req_len";
 
-/// The routes of this concept.
+/// The routes of this module.
 #[must_use]
 pub fn routes() -> Vec<Route> {
     vec![Route {
@@ -44,9 +44,9 @@ async fn serve(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Fai
     let mut ops = Vec::with_capacity(sent.len());
     let mut refusals = Vec::new();
     let mut is_write = false;
-    // An operation without content is passed over.
+    // Skip empty operations.
     for sent in sent.into_iter().filter(Sent::is_filled) {
-        // Compat: a KV verb that nobody knows does not count as a write, another one does.
+        // Compat: an unknown KV verb does not count as a write; other unknown verbs do.
         let is_kv = sent.kv.is_some();
         match operation(api, sent)? {
             Ok(op) => ops.push(op),
@@ -59,7 +59,7 @@ async fn serve(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Fai
     }
     let request = TxnRequest { datacenter: api.settings.datacenter.clone(), ops };
     let unknown: Vec<usize> = refusals.iter().map(|refusal| refusal.op_index).collect();
-    // Who does not lead leaves it to others to say what the token may do.
+    // Only the leader checks permissions here; other agents forward the request.
     let leader = asker.cluster(api).server().filter(|server| server.is_leader() && !asker.may.is_undecided());
     let (state, may): (_, &dyn Authorizer) = match leader {
         Some(server) => (server.state(), &*asker.may),
@@ -76,7 +76,7 @@ async fn serve(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Fai
     Ok(Reply::json(&Shown::new(&response)).with_status(status))
 }
 
-/// The operation that was sent, or why it is none.
+/// Converts an operation from the request, or returns why it is invalid.
 fn operation(api: &Api, sent: Sent) -> Result<Result<Op, String>, Failure> {
     let mut op = Op::default();
     if let Some(kv) = sent.kv {
@@ -131,7 +131,7 @@ async fn write(api: &Api, asker: &Asker, request: TxnRequest) -> Result<TxnRespo
     let delayed = lock_refusals(&request);
     match asker.cluster(api).write(Command::Txn(request), &*asker.may).await? {
         Outcome::Txn(response) => Ok(response),
-        // A lock-delay still runs: nothing was proposed.
+        // A lock-delay is still active, so nothing was proposed.
         _ => Ok(TxnResponse::failed(delayed)),
     }
 }
@@ -145,7 +145,7 @@ fn lock_refusals(request: &TxnRequest) -> Vec<TxnError> {
     .collect()
 }
 
-/// The answer of a transaction of reads carries the read's facts inside (`structs.TxnReadResponse`).
+/// The response to a read-only transaction, which includes query metadata (`structs.TxnReadResponse`).
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct ReadResponse<'a> {
@@ -165,7 +165,7 @@ async fn read(
     let mut options = read_options(api, req)?;
     options.read.min_index = Index(0);
     if !refusals.is_empty() {
-        // Compat: a refused read says nothing of the leader, inside and outside.
+        // Compat: a failed read has no leader information in its body or headers.
         let meta = crate::http::BodyMeta::default();
         let refused = TxnResponse::failed(refusals);
         let mut reply =
@@ -175,7 +175,7 @@ async fn read(
     }
     let answer = asker.cluster(api).read(&TxnRead { ops: request.ops }, &options.read, &asker.may).await?;
     let status = status(&answer.answer);
-    // Compat: the index is not filled in, and so shown as the least that there is.
+    // Compat: Consul does not set the index here, so it has the minimum value of 1.
     let meta = crate::http::BodyMeta { index: 1, consistency_level: "", ..crate::http::BodyMeta::new(&answer.meta) };
     let mut reply = Reply::json(&ReadResponse { shown: Shown::new(&answer.answer), meta }).with_status(status);
     set_txn_meta(&mut reply.headers, &answer.meta);

@@ -44,9 +44,9 @@ pub(super) struct SentKv {
     pub flags: u64,
     pub index: u64,
     pub session: String,
-    #[allow(dead_code, reason = "taken and not looked at")]
+    #[allow(dead_code, reason = "accepted but ignored")]
     namespace: String,
-    #[allow(dead_code, reason = "taken and not looked at")]
+    #[allow(dead_code, reason = "accepted but ignored")]
     partition: String,
 }
 
@@ -105,10 +105,10 @@ pub(super) struct SentNode {
     meta: Option<BTreeMap<String, String>>,
     create_index: Index,
     modify_index: Index,
-    #[allow(dead_code, reason = "taken and not looked at")]
+    #[allow(dead_code, reason = "accepted but ignored")]
     partition: String,
     peer_name: String,
-    #[allow(dead_code, reason = "Compat: taken and dropped")]
+    #[allow(dead_code, reason = "Compat: accepted but discarded")]
     locality: Option<Locality>,
 }
 
@@ -148,18 +148,18 @@ pub(super) struct SentService {
     enable_tag_override: bool,
     create_index: Index,
     modify_index: Index,
-    #[allow(dead_code, reason = "taken and not looked at")]
+    #[allow(dead_code, reason = "accepted but ignored")]
     content_hash: String,
     proxy: Option<Proxy>,
     connect: Option<ServiceConnect>,
     peer_name: String,
-    #[allow(dead_code, reason = "taken and not looked at")]
+    #[allow(dead_code, reason = "accepted but ignored")]
     namespace: String,
-    #[allow(dead_code, reason = "taken and not looked at")]
+    #[allow(dead_code, reason = "accepted but ignored")]
     partition: String,
-    #[allow(dead_code, reason = "taken and not looked at")]
+    #[allow(dead_code, reason = "accepted but ignored")]
     datacenter: String,
-    #[allow(dead_code, reason = "Compat: taken and dropped")]
+    #[allow(dead_code, reason = "Compat: accepted but discarded")]
     locality: Option<Locality>,
 }
 
@@ -215,9 +215,9 @@ pub(super) struct SentCheck {
     service_name: String,
     service_tags: Vec<String>,
     r#type: String,
-    #[allow(dead_code, reason = "taken and not looked at")]
+    #[allow(dead_code, reason = "accepted but ignored")]
     namespace: String,
-    #[allow(dead_code, reason = "taken and not looked at")]
+    #[allow(dead_code, reason = "accepted but ignored")]
     partition: String,
     exposed_port: i64,
     peer_name: String,

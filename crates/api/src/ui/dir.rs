@@ -11,7 +11,7 @@ use ui::Place;
 
 use crate::http::Reply;
 
-/// Larger files are no part of a page, and would fill the memory.
+/// Larger files are not served, to limit memory use.
 const FILE_MAX: u64 = 64 << 20;
 const PAGE: &str = "index.html";
 const HTML: &str = "text/html; charset=utf-8";
@@ -35,8 +35,7 @@ const TYPES: [(&str, &str); 17] = [
     ("woff2", "font/woff2"),
 ];
 
-/// The file at `path` below the UI's address. What isn't there is answered with the directory's `index.html`, whose
-/// script shows the view.
+/// Serves the file at `path` below the UI's URL. Unknown paths get `index.html`, for client-side routing.
 pub async fn serve(dir: &Path, place: Place<'_>, path: &str) -> Reply {
     let file = match inside(dir, path) {
         Some(file) if !path.is_empty() && path != PAGE => {
@@ -60,7 +59,7 @@ pub async fn serve(dir: &Path, place: Place<'_>, path: &str) -> Reply {
     reply
 }
 
-/// The place of a file, if its path does not leave the directory.
+/// The file's location, unless `path` escapes the directory.
 fn inside(dir: &Path, path: &str) -> Option<PathBuf> {
     let path = Path::new(path);
     path.components().all(|part| matches!(part, Component::Normal(_))).then(|| dir.join(path))

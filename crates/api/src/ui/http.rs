@@ -13,11 +13,11 @@ use ui::Place;
 
 use crate::http::Reply;
 
-/// Only the UI's own files run, and they speak to this agent only.
+/// The content security policy: only the UI's own scripts run, and they may connect only to this agent.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       base-uri 'self'; form-action 'none'; frame-ancestors 'none'";
 
-/// Answers for `path`, which lies below the UI's address. Paths of views get the page: its script shows the view.
+/// Serves `path` below the UI's URL. Paths of views get the index page, for client-side routing.
 #[must_use]
 pub fn serve(place: Place<'_>, path: &str, is_gzip: bool) -> Reply {
     let header = HeaderValue::from_static;
@@ -44,7 +44,7 @@ pub fn serve(place: Place<'_>, path: &str, is_gzip: bool) -> Reply {
     reply
 }
 
-/// The file as the client takes it.
+/// The file's content, decompressed if the client does not accept gzip.
 fn content(gzip: &'static [u8], is_gzip: bool) -> Bytes {
     if is_gzip {
         return Bytes::from_static(gzip);

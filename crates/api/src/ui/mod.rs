@@ -1,4 +1,4 @@
-//! Serves the web UI: the built-in one, or that of a directory.
+//! Serves the web UI: the built-in one, or one from a directory.
 
 pub mod dir;
 pub mod http;

@@ -1,4 +1,4 @@
-//! A watch from a configuration: a plan, and the handler for its news.
+//! A watch from a configuration: a plan, and the handler for its updates.
 //!
 //! Always true: there is exactly one handler; errors have the texts and the order of the reference; the token is
 //! removed from the parameters before an error shows them.
@@ -14,10 +14,10 @@ use wire::duration::GoDuration;
 use super::Plan;
 use super::parameters::{Common, Invalid, Parameters, Rest};
 
-/// How long a handler's HTTP server may take unless configured.
+/// The default timeout for an HTTP handler.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Handles news.
+/// Handles updates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Handler {
     /// A line for a shell.
@@ -27,7 +27,7 @@ pub(super) enum Handler {
     Http(HttpHandler),
 }
 
-/// An HTTP endpoint that is called with news.
+/// An HTTP endpoint that is called with each update.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct HttpHandler {
     pub(super) path: String,

@@ -1,10 +1,10 @@
-//! Watches: what to watch, which requests to send, and which responses are news.
+//! Watches: what to watch, which requests to send, and which responses count as updates.
 //!
 //! A [`Plan`] sends no requests itself. Its caller sends [`Plan::question`], passes the result to [`Plan::answered`] or
-//! [`Plan::failed`], and runs a handler if there is news. The callers are the `watch` command and the agent, for the
+//! [`Plan::failed`], and runs a handler for each update. The callers are the `watch` command and the agent, for the
 //! `watches` of its configuration ([`Configured`]).
 //!
-//! Always true: the first response is news; after that, only one whose index and content have both changed.
+//! Always true: the first response is an update; after that, only one whose index and content have both changed.
 //! Not here: handlers, sockets, clocks.
 
 pub mod cli;
@@ -66,7 +66,7 @@ enum Subject {
     },
 }
 
-/// The point up to which a subject's history was seen.
+/// The index or hash of the last response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Cursor {
     Index(u64),
@@ -74,7 +74,7 @@ pub enum Cursor {
     Hash(String),
 }
 
-/// One watch, and how far it has come.
+/// A watch and its current position.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// The type as written, for messages.
@@ -90,7 +90,7 @@ pub struct Plan {
     failures: u32,
 }
 
-/// What to ask: a path and its query.
+/// A request: a path and its query parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Question {
     pub path: Path,
@@ -122,7 +122,7 @@ impl Plan {
         parameters::compile(parameters)
     }
 
-    /// The token to ask with, empty for none.
+    /// The token for requests, empty for none.
     pub fn token(&self) -> &str {
         self.token.reveal()
     }
@@ -181,7 +181,7 @@ impl Plan {
         Question { path, parameters }
     }
 
-    /// Whether 404 is an answer and not a failure.
+    /// Whether 404 is a valid response rather than a failure.
     pub fn may_be_missing(&self) -> bool {
         matches!(self.subject, Subject::Key { .. } | Subject::KeyPrefix { .. })
     }
@@ -213,7 +213,7 @@ impl Plan {
         Ok(Some(News { cursor: here, json: result.json }))
     }
 
-    /// Takes note of a failure and says how long to wait before asking again, without an index.
+    /// Records a failure and returns the retry delay. The next request has no index.
     pub fn failed(&mut self) -> Duration {
         self.failures = self.failures.saturating_add(1);
         self.cursor = None;

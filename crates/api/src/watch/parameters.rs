@@ -1,4 +1,4 @@
-//! The parameters of a watch, and their errors in the reference's words.
+//! Parses the parameters of a watch. Error texts match Consul's.
 
 use std::collections::BTreeMap;
 use std::fmt;

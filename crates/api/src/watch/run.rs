@@ -1,8 +1,8 @@
-//! Runs a watch from a configuration: queries the agent and passes news to the handler, until it is stopped.
+//! Runs a watch from a configuration: queries the agent and passes updates to the handler, until it is stopped.
 //!
 //! Always true: one request or one handler runs at a time; the last few KiB of a handler's output are kept; the watch
 //! goes on if a handler or a request fails. Stopping cancels a request at once, and lets a running handler finish.
-//! Not here: what counts as news (the plan).
+//! Not here: what counts as an update (the plan).
 
 use std::future::Future;
 use std::process::Stdio;
@@ -152,7 +152,7 @@ impl HttpHandler {
         }
     }
 
-    /// The status line, whether it means success, and the end of the answer.
+    /// The status line, whether it means success, and the tail of the response body.
     async fn exchange(&self, news: &News) -> Result<(String, bool, String), String> {
         let told = |error: http_client::HttpError| error.to_string();
         let mut request = http_client::Request::parse(&self.method, &self.path).map_err(told)?;

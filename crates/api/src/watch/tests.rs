@@ -1,4 +1,4 @@
-//! What each type of watch asks, what counts as news, what is printed and run.
+//! Tests for each watch type's requests, change detection, output and handlers.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -18,7 +18,7 @@ fn plan(parameters: Value) -> Plan {
     compiled(parameters).unwrap()
 }
 
-/// The question as a path with its query.
+/// The request as a path with its query.
 fn asked(plan: &Plan) -> String {
     let question = plan.question();
     let query: Vec<String> = question.parameters.iter().map(|(name, value)| format!("{name}={value}")).collect();
@@ -142,7 +142,7 @@ fn what_belongs_to_the_agent_is_followed_by_its_hash() {
     assert_eq!(plan.answered(&reply).unwrap(), None);
 }
 
-/// The reference's own answer, and what its `watch` prints of it.
+/// A response from Consul, and the output of `consul watch` for it.
 #[test]
 fn instances_are_shown_as_gos_client_shows_them() {
     let body = r#"[{"Node":{"ID":"i","Node":"vm","Address":"127.0.0.1","Datacenter":"dc1","TaggedAddresses":{"lan":"127.0.0.1"},

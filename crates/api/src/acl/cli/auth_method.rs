@@ -106,7 +106,7 @@ const LIST: Command = Command {
     run: Some(list),
 };
 
-/// An auth method as the API's users see it.
+/// An auth method in the API's JSON form.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct AuthMethod {

@@ -104,7 +104,7 @@ const LIST: Command = Command {
     run: Some(list),
 };
 
-/// A binding rule as the API's users see it.
+/// A binding rule in the API's JSON form.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct BindingRule {

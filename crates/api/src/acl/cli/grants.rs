@@ -48,7 +48,7 @@ pub const TEMPLATED_CHANGES: &[Flag] = &[
     ),
 ];
 
-/// A templated policy as the API's users see it.
+/// A templated policy in the API's JSON form.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TemplatedPolicy {

@@ -72,7 +72,7 @@ impl Format {
 
 /// Objects that commands print.
 trait Shown: Serialize {
-    /// The text for people; `meta` adds hashes and indexes.
+    /// Human-readable output; `meta` adds hashes and indexes.
     fn pretty(&self, meta: bool) -> String;
 }
 

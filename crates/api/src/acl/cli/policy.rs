@@ -88,7 +88,7 @@ const LIST: Command = Command {
     run: Some(list),
 };
 
-/// A policy as the API's users see it.
+/// A policy in the API's JSON form.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Policy {
@@ -236,7 +236,7 @@ fn update(invocation: &mut Invocation<'_>) -> Exit {
 
 fn delete(invocation: &mut Invocation<'_>) -> Exit {
     let id = id(invocation)?;
-    // The reference leaves out the reason of the failure.
+    // The reference leaves out the reason for the failure.
     invocation.ask(Request::delete(place(&id)), &format!("Error deleting policy {}", quote(&id)))?;
     invocation.io.say(format_args!("Policy {} deleted successfully", quote(&id)));
     Ok(0)

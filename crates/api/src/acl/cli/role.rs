@@ -89,7 +89,7 @@ const LIST: Command = Command {
     run: Some(list),
 };
 
-/// A role as the API's users see it.
+/// A role in the API's JSON form.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Role {

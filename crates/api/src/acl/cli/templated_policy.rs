@@ -73,7 +73,7 @@ const PREVIEW: Command = Command {
     run: Some(preview),
 };
 
-/// A template as the API's users see it.
+/// A template in the API's JSON form.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct Template {

@@ -1,4 +1,4 @@
-//! `acl token`: making, reading and changing tokens.
+//! `acl token`: creates, reads, updates and deletes tokens.
 
 use ::acl::Secret;
 use go::flags::{Flag, Kind};
@@ -156,7 +156,7 @@ const LIST: Command = Command {
     run: Some(list),
 };
 
-/// A token as the API's users see it.
+/// A token in the API's JSON form.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Token {

@@ -1,4 +1,4 @@
-//! The API of Consul 1.1, which knows tokens by their secrets, and the translation of its rules.
+//! The legacy ACL API of Consul 1.1, which identifies tokens by their secrets, and translation of legacy rules.
 
 use acl::{Denied, Need, Resource, Secret};
 use http::StatusCode;
@@ -18,7 +18,7 @@ struct Created {
     id: String,
 }
 
-/// `structs.ACL` as it is sent: the type may be left out.
+/// `structs.ACL` as a request body: the type is optional.
 #[derive(Deserialize)]
 #[serde(default, rename = "ACL", rename_all = "PascalCase")]
 struct Sent {
@@ -77,7 +77,7 @@ fn as_legacy(answer: &TokenAnswer) -> Option<LegacyToken> {
     answer.token.as_ref().filter(|token| !token.is_expired(wall_clock()))?.as_legacy()
 }
 
-/// Who knows the secret may see what it stands for.
+/// Knowing a token's secret is enough to read the token.
 pub(super) async fn info(api: &Api, req: &Request, asker: &Asker) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
     let query = by_secret(secret_of(req, "/v1/acl/info/")?);
@@ -92,7 +92,7 @@ pub(super) async fn clone(api: &Api, req: &Request, asker: &Asker) -> Result<Rep
     let options = ReadOptions { mode: ReadMode::Default, ..ReadOptions::default() };
     let found = asker.cluster(api).read(&query, &options, &asker.may).await?;
     let index = found.meta.index.0.to_string();
-    // Compat: not said whether it is missing or another's.
+    // Compat: the error does not reveal whether the token exists.
     let Some(token) = as_legacy(&found.answer) else {
         return Err(Failure::from(Denied::because("")).with_header(INDEX, &index));
     };
@@ -105,7 +105,7 @@ const INDEX: HeaderName = HeaderName::from_static("x-consul-index");
 pub(super) async fn list(api: &Api, req: &Request, asker: &Asker) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
     let query = TokenList { include_global: true, ..TokenList::default() };
-    // Secrets are ids here: who may not write may not see them. On a client agent the server has hidden them by now.
+    // Legacy ids are secrets, so listing needs `acl:write`. On a client agent, the server has already redacted them.
     if asker.cluster(api).server().is_some() {
         asker.may.require(Need::write(Resource::Acl)).map_err(|denied| failed(req, denied.into()))?;
     }

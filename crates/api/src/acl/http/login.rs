@@ -1,4 +1,4 @@
-//! The first token, and those of logins.
+//! ACL bootstrap, login and logout.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use state::acl::Token;
 use crate::Api;
 use crate::http::{Asker, Failure, Reply, Request, decode};
 
-/// A token whose secret stands in `ID` too, as in the days of legacy tokens.
+/// The bootstrap token, with its secret repeated in `ID` for legacy clients.
 #[derive(Serialize)]
 struct Bootstrapped {
     #[serde(rename = "ID", with = "acl::secret::exposed")]
@@ -37,7 +37,7 @@ pub(super) async fn bootstrap(api: &Api, req: &mut Request, asker: &Asker) -> Re
     let request = BootstrapTokens { bootstrap_secret: asked.bootstrap_secret };
     let token = asker.cluster(api).run(&request, &asker.may).await.map_err(|error| {
         let text = error.to_string();
-        // Compat: done once, it is a matter of permission.
+        // Compat: a second bootstrap is reported as a permission error.
         if text.contains("ACL bootstrap no longer allowed") {
             return Failure::new(StatusCode::FORBIDDEN, format!("Permission denied: {text}"));
         }
@@ -50,7 +50,7 @@ pub(super) async fn login(api: &Api, req: &mut Request, asker: &Asker) -> Result
     let body = decode::whole(req).await?;
     let params: LoginParams = decode::strict(&body)
         .map_err(|error| Failure::bad_request(format!("Failed to decode request body: {error}")))?;
-    // Compat: a token that came along is not looked at.
+    // Compat: a token in the request is ignored.
     let nobody: Arc<dyn Authorizer> = Arc::new(ForwardedToken::refusing(Secret::default()));
     Ok(Reply::json(&asker.cluster(api).run(&Login { auth: Some(params) }, &nobody).await?))
 }

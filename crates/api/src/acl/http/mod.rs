@@ -1,7 +1,7 @@
-//! `/v1/acl` and what else is about access control only.
+//! `/v1/acl` and the other access control routes.
 //!
-//! Always true: with access control off every route answers 401 before it looks at anything but the method, as the
-//! reference does. Both generations of the API are here: that of 1.22, and that of 1.1 which 1.22 dropped (`legacy`).
+//! Always true: with ACLs disabled, every route returns 401 after checking only the method, as in Consul. Both the 1.22
+//! API and the 1.1 API that Consul has since removed (`legacy`) are supported.
 
 mod auth_method;
 mod legacy;
@@ -27,16 +27,16 @@ const PUT: &[&str] = &["PUT"];
 const POST: &[&str] = &["POST"];
 const CRUD: &[&str] = &["GET", "PUT", "DELETE"];
 
-/// What is done is authorized where it is done.
+/// The server that executes the request authorizes it.
 const EXECUTED: Guard = Guard::Executed;
-/// The token says who asks, whatever it may do.
-const BEARER: Guard = Guard::Bearer("the token itself is what is asked about");
+/// The token only identifies the caller; it needs no permissions.
+const BEARER: Guard = Guard::Bearer("the request is about the token itself");
 const READER: Guard = Guard::Handler("acl:read");
 
-/// The routes of this concept.
+/// The routes of this module.
 #[must_use]
 pub fn routes() -> Vec<Route> {
-    // Each with its methods, its guard, and what is behind it.
+    // Pattern, methods, guard and handler.
     let routes: [(&'static str, &'static [&'static str], Guard, Handler); 36] = [
         ("/v1/acl/bootstrap", PUT, BEARER, |api, req, asker| Box::pin(login::bootstrap(api, req, asker))),
         ("/v1/acl/login", POST, BEARER, |api, req, asker| Box::pin(login::login(api, req, asker))),
@@ -73,7 +73,7 @@ pub fn routes() -> Vec<Route> {
         ("/v1/agent/token/", PUT, Guard::Agent(acl::Access::Write), |api, req, asker| {
             Box::pin(token::set_agents(api, req, asker))
         }),
-        ("/v1/internal/acl/authorize", POST, Guard::Handler("whatever is asked about"), |api, req, asker| {
+        ("/v1/internal/acl/authorize", POST, Guard::Handler("depends on the request"), |api, req, asker| {
             Box::pin(question::authorize(api, req, asker))
         }),
         ("/v1/acl/create", PUT, EXECUTED, |api, req, asker| Box::pin(legacy::set(api, req, asker, false))),
@@ -91,19 +91,19 @@ pub fn routes() -> Vec<Route> {
     routes.into_iter().map(route).collect()
 }
 
-/// Whether a route is one of access control, which says nothing but that while ACLs are off.
+/// Whether this is an ACL route, which always fails while ACLs are disabled.
 #[must_use]
 pub fn is_about_acls(pattern: &str) -> bool {
     pattern.starts_with("/v1/acl/") || matches!(pattern, "/v1/agent/token/" | "/v1/internal/acl/authorize")
 }
 
-/// What such a route says while ACLs are off.
+/// The error for ACL routes while ACLs are disabled.
 #[must_use]
 pub fn disabled() -> Failure {
     Failure::new(StatusCode::UNAUTHORIZED, "ACL support disabled")
 }
 
-/// Reads one object or refuses in the reference's words. `what` is its name there.
+/// Reads one object, or returns Consul's not-found error. `what` names the object in that error.
 async fn one<Q: RpcQuery<Answer = Option<T>>, T: serde::Serialize>(
     api: &Api,
     req: &Request,
@@ -119,7 +119,7 @@ async fn one<Q: RpcQuery<Answer = Option<T>>, T: serde::Serialize>(
     reply.await
 }
 
-/// Decodes a body whose noun is `what`.
+/// Decodes a request body. `what` names the object in errors.
 async fn decoded<T: DeserializeOwned>(req: &mut Request, what: &str) -> Result<T, Failure> {
     let body = decode::whole(req).await?;
     decode::strict(&body).map_err(|mut error: String| {
@@ -130,9 +130,9 @@ async fn decoded<T: DeserializeOwned>(req: &mut Request, what: &str) -> Result<T
     })
 }
 
-/// Runs an endpoint that changes something.
+/// Runs a write endpoint.
 async fn run<E: Endpoint>(api: &Api, asker: &Asker, request: &E) -> Result<E::Answer, Failure> {
-    // Compat: what is missing where something is to be changed is refused, not missing.
+    // Compat: on writes, a missing object is a 403, not a 404.
     let refused = |error| match error {
         server::Error::Refused(state::Error::NotFound(text)) => Failure::new(StatusCode::FORBIDDEN, text),
         error => error.into(),
@@ -140,7 +140,7 @@ async fn run<E: Endpoint>(api: &Api, asker: &Asker, request: &E) -> Result<E::An
     asker.cluster(api).run(request, &asker.may).await.map_err(refused)
 }
 
-/// Deletes something; says so in the reference's words when it is not there.
+/// Deletes an object, or returns Consul's error if it does not exist.
 async fn delete<E: Endpoint>(api: &Api, asker: &Asker, request: &E, what: &str) -> Result<Reply, Failure> {
     match asker.cluster(api).run(request, &asker.may).await {
         Ok(_) => Ok(Reply::json(&true)),
@@ -151,7 +151,7 @@ async fn delete<E: Endpoint>(api: &Api, asker: &Asker, request: &E, what: &str) 
     }
 }
 
-/// The id in the path of a route that reads, writes and deletes; only who writes may leave it out.
+/// The id in the path of a CRUD route. It may be omitted only for writes.
 fn id_below(req: &Request, prefix: &str, missing: &'static str) -> Result<String, Failure> {
     match req.rest(prefix) {
         "" if req.method != Method::PUT => Err(Failure::bad_request(missing)),

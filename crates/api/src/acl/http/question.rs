@@ -1,4 +1,4 @@
-//! What a token may do, and why.
+//! Routes that check and explain a token's permissions.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use server::endpoint::{Authorize, Explain, Explained, ReplicationStatus, Wanted}
 use crate::Api;
 use crate::http::{Asker, Failure, Reply, Request, decode, read_options};
 
-/// Questions in one request at most.
+/// Maximum number of authorization checks per request.
 const REQUESTS_MAX: usize = 64;
 
 pub(super) async fn authorize(_api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
@@ -29,8 +29,9 @@ pub(super) async fn authorize(_api: &Api, req: &mut Request, asker: &Asker) -> R
     Ok(Reply::json(&answers))
 }
 
-/// `GET /v1/acl/explain?resource=&segment=&access=&accessor=`: beyond the reference. With `PUT`, the body holds the rules
-/// of a policy, and the answer is about a token that has only this policy. So rules can be tried before they are saved.
+/// `GET /v1/acl/explain?resource=&segment=&access=&accessor=`: a Curule extension. With `PUT`, the body holds the rules
+/// of a policy, and the response is for a token that has only this policy. This allows testing rules before they are
+/// saved.
 pub(super) async fn explain(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
     let param = |name: &str| req.param(name).unwrap_or("").to_owned();
     let wanted = Wanted { resource: param("resource"), segment: param("segment"), access: param("access") };

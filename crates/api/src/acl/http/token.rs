@@ -54,7 +54,7 @@ pub(super) fn serve<'a>(api: &'a Api, req: &'a mut Request, asker: &'a Asker) ->
 struct Expanded<'a> {
     #[serde(flatten)]
     token: &'a Token,
-    /// Compat: none are `null`.
+    /// Compat: an empty list is encoded as `null`.
     expanded_policies: Option<&'a [Arc<Policy>]>,
     expanded_roles: Option<&'a [Arc<Role>]>,
     #[serde(rename = "NamespaceDefaultPolicyIDs")]
@@ -81,7 +81,7 @@ pub(super) async fn own(api: &Api, req: &Request, asker: &Asker) -> Result<Reply
 
 async fn show(api: &Api, req: &Request, asker: &Asker, query: TokenRead) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
-    // Compat: what does not exist is refused.
+    // Compat: a missing token is a 403.
     let refuse = |text: &'static str| Err(failed(req, Failure::new(StatusCode::FORBIDDEN, text)));
     serve_query(api, req, asker, &options, &query, None, |TokenAnswer { token, expanded }| {
         let Some(token) = token else { return refuse("token does not exist: ACL not found") };
@@ -101,14 +101,14 @@ async fn show(api: &Api, req: &Request, asker: &Asker, query: TokenRead) -> Resu
         }))
     })
     .await
-    // The reference's servers say it themselves.
+    // Consul's servers report a missing token as an error; map that to 403 too.
     .map_err(|failure| match failure.status {
         StatusCode::NOT_FOUND => Failure { status: StatusCode::FORBIDDEN, ..failure },
         _ => failure,
     })
 }
 
-/// A token as it is sent. What only legacy tokens have is not taken here.
+/// Decodes a token from the request body. Fields of legacy tokens are rejected.
 async fn sent(req: &mut Request) -> Result<Token, Failure> {
     let token: Token = decoded(req, "Token").await?;
     let legacy = [("Rules", &token.rules), ("Type", &token.r#type)].into_iter().find(|(_, value)| !value.is_empty());
@@ -145,7 +145,7 @@ struct AgentToken {
     token: Secret,
 }
 
-/// `/v1/agent/token/<name>`: what this agent does its own things with.
+/// `/v1/agent/token/<name>`: sets a token that this agent uses for its own requests.
 pub(super) async fn set_agents(api: &Api, req: &mut Request, _asker: &Asker) -> Result<Reply, Failure> {
     let body = decode::whole(req).await?;
     let given: AgentToken =

@@ -89,7 +89,7 @@ async fn register(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, 
     let definition: CheckDefinition =
         decode::strict(&body).map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))?;
     api.agent.may_register_check(&definition, &*asker.may)?;
-    // Compat: a token in the definition counts in configuration files only.
+    // Compat: a token in the definition is only used in configuration files.
     api.agent.register_check(&definition, &asker.token, Source::Api)?;
     api.agent.synced().await;
     Ok(Reply::empty())

@@ -1,4 +1,4 @@
-//! The health of this agent's own services, for load balancers beside it.
+//! The health of this agent's own services, for local load balancers.
 
 use ::agent::Health;
 use acl::{Need, Resource};
@@ -65,7 +65,7 @@ fn answer(req: &Request, code: StatusCode, reason: &str, text: &str, json: &impl
 async fn by_id(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
     let id = req.rest("/v1/agent/health/service/id/").to_owned();
     if id.is_empty() {
-        // Compat: a slip of the reference makes this a 500.
+        // Compat: a bug in the reference makes this a 500.
         return Err(Failure::internal("Missing serviceID"));
     }
     let Some(health) = api.agent.health(&id) else {

@@ -11,7 +11,7 @@ mod shown;
 
 use crate::http::Route;
 
-/// The routes of this concept.
+/// The routes of this module.
 #[must_use]
 pub fn routes() -> Vec<Route> {
     let parts =

@@ -11,9 +11,9 @@ use tokio::sync::mpsc;
 use crate::Api;
 use crate::http::{Asker, Body, Failure, Guard, REASON, Reply, Request, Route, indented};
 
-/// How many pieces of a stream are buffered for its client.
+/// How many chunks of a stream are buffered for its client.
 const STREAM_PIECES: usize = 16;
-/// Log lines are joined into pieces of up to this many bytes.
+/// Log lines are joined into chunks of up to this many bytes.
 const PIECE_BYTES: usize = 16 << 10;
 
 const PROMETHEUS_OFF: &str = "Prometheus is not enabled since its retention time is not positive";

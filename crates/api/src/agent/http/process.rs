@@ -1,4 +1,4 @@
-//! This agent as a process: what it is, how it is configured, reload, leave, maintenance.
+//! Routes for the agent process: version, configuration, reload, leave and maintenance.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route {
             pattern: "/v1/agent/version",
             methods: &["GET"],
-            guard: Guard::Open("the reference tells everybody its version"),
+            guard: Guard::Open("the version is public in Consul"),
             handler: |api, req, asker| Box::pin(version(api, req, asker)),
         },
         Route {

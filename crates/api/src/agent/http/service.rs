@@ -107,7 +107,7 @@ async fn register(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, 
         decode::strict(&body).map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))?;
     definition.validate()?;
     api.agent.may_register_service(&definition, &*asker.may)?;
-    // Compat: a token in the definition counts in configuration files only.
+    // Compat: a token in the definition is only used in configuration files.
     api.agent.register_service(&definition, &asker.token, Source::Api, replace)?;
     // One warning is enough: a single request must not fill the log.
     if let Some(warning) = definition.port_warnings().next() {

@@ -214,7 +214,7 @@ impl<'a> ShownUpstream<'a> {
     }
 }
 
-/// A check inside an answer of `/v1/agent/health` (`api.HealthCheck`).
+/// A check in a response from `/v1/agent/health` (`api.HealthCheck`).
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct AgentCheck<'a> {

@@ -19,15 +19,15 @@ pub(super) fn route() -> Route {
     Route {
         pattern: "/v1/operator/keyring",
         methods: &["GET", "POST", "PUT", "DELETE"],
-        guard: Guard::Handler("keyring:read to list, else keyring:write, once it is known what is asked"),
+        guard: Guard::Handler("keyring:read to list, else keyring:write, checked after parsing"),
         handler: |api, req, asker| Box::pin(keyring(api, req, asker)),
     }
 }
 
-/// The request body. Only the key is used; query parameters decide about the rest.
+/// The request body. Only the key is used; the rest comes from query parameters.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename = "agent.keyringArgs", rename_all = "PascalCase")]
-#[allow(dead_code, reason = "known to the decoder, decided by the query parameters")]
+#[allow(dead_code, reason = "accepted in the body, but the query parameters are used instead")]
 struct Sent {
     key: String,
     token: String,
@@ -119,7 +119,7 @@ mod tests {
         }
     }
 
-    /// The words are pinned by `operator.rs` and `pool.rs` of the conformance tests; segments exist only here.
+    /// The messages are pinned by `operator.rs` and `pool.rs` of the conformance tests; segments exist only here.
     #[test]
     fn every_pool_that_failed_is_told_with_its_members() {
         let well = response(true, "", "", &[("a", "only said")]);

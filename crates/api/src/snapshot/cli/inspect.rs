@@ -1,6 +1,6 @@
 //! `snapshot inspect`: what a snapshot file holds, by kind of record. Works without an agent.
 //!
-//! Always true: nothing is said about an archive that does not verify.
+//! Always true: no statistics are printed for an archive that fails verification.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -210,7 +210,7 @@ fn read(path: &str, detail: Option<&KeyDetail>) -> Result<(SnapshotMeta, Tally),
         let tally = tally(BufReader::new(file), detail).map_err(extracting)?;
         return Ok((meta, tally));
     }
-    // The state flows from the archive's reader to the counter; the counts stand only if the archive verifies.
+    // The state flows from the archive's reader to the counter; the counts are valid only if the archive verifies.
     let (state_out, mut state_in) =
         io::pipe().map_err(|error| format!("Error reading snapshot: {}", reason(&error)))?;
     std::thread::scope(|scope| {

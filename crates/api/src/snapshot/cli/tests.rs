@@ -1,4 +1,4 @@
-//! Archives are saved verified, restored whole, and inspected in the reference's words.
+//! Tests for saving, restoring and inspecting archives.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
@@ -13,7 +13,7 @@ use crate::cli::stand_in::{Outcome, Reply, StandIn, run_in};
 /// An archive that the reference wrote.
 const GOLDEN: &[u8] = include_bytes!("../../../../wire/src/archive/golden.snap");
 
-/// What the reference's own `snapshot inspect -kvdetails` says of it.
+/// The output of Consul's `snapshot inspect -kvdetails` for that archive.
 const INSPECTED: &str = " ID           2-13-1795410573410
  Size         5665
  Index        13
