@@ -1,6 +1,7 @@
-//! Three servers on one machine, beside three of `etcd` (Debian's `etcd-server`) on the same disks when it is installed.
+//! Benchmarks three servers on one machine. If `etcd` (Debian's `etcd-server`) is installed, three of its servers on
+//! the same disk are the baseline.
 //!
-//! `etcd` is asked through its HTTP gateway, as Curule is through its API; its own clients speak gRPC.
+//! Both are called over HTTP, `etcd` through its gateway; its own clients use gRPC.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -15,15 +16,15 @@ use crate::subject::binary;
 /// How long each rate is measured.
 const SPAN: Duration = Duration::from_secs(3);
 const CROWDS: [usize; 3] = [1, 16, 64];
-/// Values of this size.
+/// The value size in bytes.
 pub const VALUE: usize = 256;
-/// A cluster is there within this.
+/// Timeout for a cluster to start.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A name, what was measured, and beside what.
+/// Name, result and baseline.
 pub type Row = (String, String, String);
 
-/// Servers that end with their value.
+/// Server processes, killed on drop.
 pub struct Servers {
     pub children: Vec<Child>,
     pub addresses: Vec<SocketAddr>,
@@ -51,7 +52,7 @@ impl Drop for Servers {
 }
 
 pub fn here() -> Result<tempfile::TempDir> {
-    // Not below /tmp, which may be memory.
+    // Not under /tmp, which may be a tmpfs.
     Ok(tempfile::Builder::new().prefix("bench-cluster-").tempdir_in(".")?)
 }
 
@@ -78,7 +79,7 @@ pub fn ours() -> Result<Servers> {
     ours_at(here()?)
 }
 
-/// Three of our servers, their directories below this one.
+/// Starts three Curule servers with data directories under `dir`.
 pub fn ours_at(dir: tempfile::TempDir) -> Result<Servers> {
     let mut children = Vec::new();
     for at in 0..3 {
@@ -109,14 +110,14 @@ fn etcd() -> Option<Servers> {
     Some(Servers { children, addresses, dir })
 }
 
-/// The status and the body of one answer.
+/// Sends a request and returns the status and body.
 pub async fn ask(address: SocketAddr, method: &str, target: &str, body: &[u8]) -> Result<(u16, String)> {
     let mut connection = Connection::open(address).await?;
     let (status, ..) = connection.ask(&request(method, target, body)).await?;
     Ok((status, connection.body()))
 }
 
-/// Waits until one leads; its place.
+/// Waits for a leader and returns its index.
 pub async fn leader(servers: &Servers) -> Result<usize> {
     let begin = Instant::now();
     while begin.elapsed() < PATIENCE {
@@ -183,7 +184,7 @@ fn get_stale(count: u64) -> Vec<u8> {
     request("GET", &format!("/v1/kv/bench/{}?stale", count % 1000), b"")
 }
 
-/// The same size of value; keys and values are base64.
+/// An etcd write with the same value size. Keys and values are base64.
 fn etcd_put(count: u64) -> Vec<u8> {
     let body = format!(r#"{{"key":"YmVu{:04}","value":"{}"}}"#, count % 10_000, "eHh4".repeat(VALUE.div_ceil(3)));
     request("POST", "/v3/kv/put", body.as_bytes())
@@ -198,7 +199,7 @@ pub async fn run() -> Result<Vec<Row>> {
         let mut leads = None;
         while leads.is_none() && begin.elapsed() < PATIENCE {
             for address in &etcd.addresses {
-                // A member says who it is and who leads; the leader says the same twice.
+                // The status has the member's id and the leader's id; on the leader they are equal.
                 if let Ok((200, said)) = ask(*address, "POST", "/v3/maintenance/status", b"{}").await {
                     let number = |name: &str| {
                         let rest = said.split(&format!("\"{name}\":\"")).nth(1)?;
@@ -243,7 +244,7 @@ pub async fn run() -> Result<Vec<Row>> {
         let measured = measure(servers.addresses[server], 64, make).await?;
         rows.push((format!("3 servers: {what}, 64 connections"), measured.to_string(), String::new()));
     }
-    // The leader dies; how long until another one has stored a write.
+    // Kill the leader and measure the time until the next successful write.
     servers.children[leads].kill()?;
     let died = Instant::now();
     let another = servers.addresses[follows];

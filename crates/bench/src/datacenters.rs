@@ -1,4 +1,4 @@
-//! Two datacenters of one server each on one machine: asking the other one, and copying its tokens.
+//! Benchmarks request forwarding and token replication between two single-server datacenters on one machine.
 
 use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
@@ -17,13 +17,13 @@ fn host(at: usize) -> String {
     format!("127.0.5.{}", at + 1)
 }
 
-/// The only server of a datacenter. The second one follows the first.
+/// Starts a datacenter's only server. The first datacenter is the primary.
 fn start(servers: &Servers, at: usize) -> Result<Child> {
     let acl = match at {
         0 => format!("tokens {{ initial_management = {ROOT:?} agent = {ROOT:?} }}"),
         _ => format!("enable_token_replication = true tokens {{ replication = {ROOT:?} agent = {ROOT:?} }}"),
     };
-    // Reading keys is open to everybody.
+    // Reading keys needs no token.
     let config = format!(
         "primary_datacenter = \"dc1\" performance {{ raft_multiplier = 1 }} limits {{ http_max_conns_per_client = 8000 }} \
          acl {{ enabled = true default_policy = \"allow\" {acl} }}"
@@ -83,7 +83,7 @@ fn remote(count: u64) -> Vec<u8> {
     request("GET", &format!("/v1/kv/bench/{}?dc=dc1", count % 1000), b"")
 }
 
-/// Measures them.
+/// Runs the benchmarks.
 pub async fn run() -> Result<Vec<Row>> {
     let addresses: Vec<SocketAddr> = (1..=2).map(|at| SocketAddr::from(([127, 0, 5, at], 8500))).collect();
     let (first, second) = (addresses[0], addresses[1]);

@@ -11,7 +11,7 @@ use domain::base::{MessageBuilder, Name};
 /// Queries in flight on the socket.
 const WINDOW: usize = 32;
 
-/// Answers a second to A queries for `name`.
+/// Replies per second to A queries for `name`.
 pub fn rate(server: SocketAddr, name: &str, span: Duration) -> Result<f64> {
     let name: Name<Vec<u8>> = Name::from_str(name).map_err(|error| anyhow!("{error}"))?;
     let mut question = MessageBuilder::new_vec().question();

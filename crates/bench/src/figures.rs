@@ -1,4 +1,4 @@
-//! The figures: what is measured, against which limit, and what was hoped for.
+//! The benchmarks, with their baselines and targets.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -26,7 +26,7 @@ struct Row {
     goal: &'static str,
 }
 
-/// Measures the figures whose names contain one of the words; all without words.
+/// Runs the benchmarks whose names contain one of `words`, or all if there are none.
 pub async fn run(words: &[String]) -> Result<()> {
     let wanted = |name: &str| words.is_empty() || words.iter().any(|word| name.contains(word.as_str()));
     let mut rows = Vec::new();
@@ -57,7 +57,7 @@ pub async fn run(words: &[String]) -> Result<()> {
     if wanted("gossip") {
         rows.extend(tokio::task::block_in_place(gossip)?);
     }
-    // These take several processes and half a minute or more: by name only.
+    // These take several processes and half a minute or more, so they only run if named.
     let is_named = |name: &str| words.iter().any(|word| word == name);
     let mut several = Vec::new();
     if is_named("cluster") {
@@ -100,7 +100,7 @@ fn mebibytes(bytes: u64) -> String {
     format!("{:.1} MiB", bytes as f64 / 1_048_576.0)
 }
 
-/// The body that the agent answers, as a file for the bare server.
+/// Saves the agent's response body to a file for the baseline server.
 async fn body_of(address: SocketAddr, target: &str) -> Result<(tempfile::NamedTempFile, usize)> {
     let mut connection = Connection::open(address).await?;
     let (_, _, length) = connection.ask(&request("GET", target, b"")).await?;
@@ -125,7 +125,7 @@ async fn kv_get() -> Result<Row> {
     against_bare("KV GET, 64 connections, against bare hyper", &subject, "/v1/kv/bench/key", "≥ 0.70").await
 }
 
-/// A token that may read the keys below `bench/`, beside an agent that asks for none.
+/// Compares reads with a token for `bench/` against an agent without ACLs.
 async fn kv_get_with_acls() -> Result<Row> {
     const MANAGER: &str = "5c3c0a3a-6a3b-4f5e-9d0e-2f1e8a7b6c5d";
     const READER: &str = "0e9f1b7c-28d4-4c53-8f0a-91b3de5a7f42";
@@ -145,7 +145,7 @@ async fn kv_get_with_acls() -> Result<Row> {
     }
     let open = Subject::start(Some(other.path())).await?;
     Connection::open(open.http).await?.ask(&request("PUT", key, &[b'v'; 256])).await?;
-    // The machine is shared: the faster of two looks is the limit.
+    // The machine is shared, so use the faster of two runs as the baseline.
     let before = rate(open.http, MANY, SPAN, move |_, _| request("GET", key, b"")).await?;
     let ours = rate(subject.http, MANY, SPAN, move |_, _| request_as("GET", key, READER, b"")).await?;
     let after = rate(open.http, MANY, SPAN, move |_, _| request("GET", key, b"")).await?;
@@ -182,7 +182,7 @@ async fn kv_put() -> Result<Vec<Row>> {
     let one = rate(subject.http, 1, SPAN, put).await?;
     let many = rate(subject.http, MANY, SPAN, put).await?;
     let again = disk::sync_rate(dir.path(), 256, SPAN)?;
-    // The disk is shared: the faster of two looks is the limit.
+    // The disk is shared, so use the faster of two runs as the baseline.
     let raw = raw.max(again);
     Ok(vec![
         ratio_row("KV PUT 256 B durable, 1 connection, against raw append+sync", one, raw, "≥ 0.60"),
@@ -291,7 +291,7 @@ async fn watchers() -> Result<Vec<Row>> {
 /// A member of a pool of [`pool::MEMBERS`].
 fn gossip() -> Result<Vec<Row>> {
     let plain = |name, ours| Row { name, ours, limit: String::new(), ratio: String::new(), goal: "" };
-    // Memory comes first: what others free would be taken for it.
+    // Measure memory first, or it would reuse memory that other benchmarks freed.
     let memory = pool::memory()?;
     let mut rows = vec![plain("gossip: memory of a known member, of 1,000", format!("{memory:.0} B"))];
     for (encrypted, handled, busy, sent) in [
@@ -316,7 +316,7 @@ fn gossip() -> Result<Vec<Row>> {
     Ok(rows)
 }
 
-/// Memory is at rest when the allocator has given back what it does not need, which takes it a few seconds.
+/// The time that the allocator needs to release unused memory.
 const SETTLE: Duration = Duration::from_secs(5);
 
 async fn at_rest() -> Result<Vec<Row>> {

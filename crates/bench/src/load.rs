@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// A kept connection.
+/// A keep-alive connection.
 pub struct Connection {
     stream: TcpStream,
     buffer: Vec<u8>,
@@ -46,7 +46,7 @@ impl Connection {
         Ok(self.stream.write_all(request).await?)
     }
 
-    /// Reads one answer: status, index header, body length.
+    /// Reads one response: status, index header, body length.
     pub async fn receive(&mut self) -> Result<(u16, u64, usize)> {
         self.buffer.clear();
         loop {
@@ -74,7 +74,7 @@ impl Connection {
         Ok(())
     }
 
-    /// The body of the last answer.
+    /// The body of the last response.
     pub fn body(&self) -> String {
         let begin = find(&self.buffer, b"\r\n\r\n").map_or(0, |end| end + 4);
         String::from_utf8_lossy(&self.buffer[begin..]).into_owned()
@@ -90,7 +90,7 @@ fn find(haystack: &[u8], needle: &[u8]) -> Option<usize> {
     haystack.windows(needle.len()).position(|window| window == needle)
 }
 
-/// Requests a second of `connections` connections; `next(connection, count)` makes each request.
+/// Requests per second over `connections` connections; `next(connection, count)` makes each request.
 pub async fn rate(
     address: SocketAddr,
     connections: usize,
@@ -116,7 +116,7 @@ pub async fn rate(
             Ok(())
         }));
     }
-    // Warm first, then count.
+    // Warm up, then measure.
     tokio::time::sleep(span / 4).await;
     let (before, started) = (count.load(Ordering::Relaxed), Instant::now());
     tokio::time::sleep(span).await;

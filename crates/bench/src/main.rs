@@ -1,8 +1,8 @@
-//! Benchmarks that print a ratio against a limit measured in the same run on the same machine.
+//! Benchmarks that print a ratio against a baseline measured in the same run on the same machine.
 //!
 //! `cargo run --release -p bench` builds nothing else: build the agent first (`cargo build --release -p curule`).
-//! Arguments choose figures by name; without any, all are measured. Nothing here is asserted: a table is
-//! printed, and a person reads it.
+//! Arguments select benchmarks by name; without any, all are measured. Nothing here is asserted; the results are
+//! printed as a table.
 
 mod bare;
 mod cluster;
@@ -23,7 +23,7 @@ fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     match arguments.first().map(String::as_str) {
-        // The limits run in processes of their own, as the subject does.
+        // Baseline servers run in separate processes, like the agent.
         Some("bare-http") => runtime.block_on(bare::http(arguments.get(1).map_or("", String::as_str))),
         Some("bare-udp") => bare::udp(),
         Some("mesh") => runtime.block_on(mesh::run(&arguments[1..])),

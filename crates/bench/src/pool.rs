@@ -189,7 +189,7 @@ pub fn idle(encrypted: bool) -> Result<Idle> {
         busy: Duration::ZERO,
         bytes: 0,
     };
-    // Each member pings one a second: so one pings us.
+    // Each member sends one ping per second, so ours receives one per second on average.
     for second in 0..WATCHED.as_secs() {
         let from = 1 + usize::try_from(second)? * 7919 % (MEMBERS - 1);
         let sealed = pool.seal(&[ping(from)])?;
@@ -248,7 +248,7 @@ impl Pool {
     fn open(&self, arrival: Arrival) -> Result<Input> {
         let read = |mut reader: StreamReader, sealed: &Bytes| {
             let message = reader.push(sealed).map_err(|error| anyhow!("{error}"))?;
-            message.context("a stream without its end")
+            message.context("incomplete stream")
         };
         Ok(match arrival {
             Arrival::Packet { from, sealed } => {

@@ -45,7 +45,7 @@ async fn catch_up() -> Result<Row> {
     let meanwhile = tokio::spawn(async move { measure(address, 16, put).await });
     let last = format!("/v1/kv/large/{}?stale", VALUES - 1);
     while !matches!(ask(servers.addresses[new], "GET", &last, b"").await, Ok((200, _))) {
-        ensure!(begin.elapsed() < 4 * PATIENCE, "it does not catch up");
+        ensure!(begin.elapsed() < 4 * PATIENCE, "the server did not catch up");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let took = begin.elapsed().as_secs_f64();
@@ -102,7 +102,7 @@ async fn frozen_disk() -> Result<Row> {
         if matches!(asked.await, Ok(Ok((200, _)))) {
             break;
         }
-        ensure!(begin.elapsed() < PATIENCE, "nobody takes over");
+        ensure!(begin.elapsed() < PATIENCE, "no new leader was elected");
     }
     let took = begin.elapsed().as_millis();
     // Thawed first: a process that waits for its disk cannot be killed.

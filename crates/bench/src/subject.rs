@@ -1,4 +1,4 @@
-//! Processes under measurement: the agent, and the bare servers beside it.
+//! Processes under measurement: the agent, and the baseline servers.
 
 use std::io::{BufRead, BufReader};
 use std::net::{SocketAddr, TcpListener};
@@ -101,7 +101,7 @@ impl Subject {
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        bail!("the agent did not get ready")
+        bail!("the agent did not become ready")
     }
 
     /// Resident memory in bytes.
