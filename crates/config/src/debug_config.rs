@@ -40,7 +40,7 @@ fn is_secret_name(name: &str) -> bool {
     SECRET_NAMES.iter().any(|part| name.contains(part))
 }
 
-/// Hides secrets in free-form maps: all texts whose names suggest one.
+/// Hides secrets in free-form maps: all strings whose names suggest one.
 #[must_use]
 pub fn without_secrets(value: Value) -> Value {
     fn hide(is_secret: bool, value: &mut Value) {

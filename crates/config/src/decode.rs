@@ -1,7 +1,7 @@
 //! Converts a parsed file to [`Written`], for both HCL and JSON.
 //!
-//! Always true: all errors of a file are reported together, in the words and the order of the reference; values are
-//! never converted between texts, numbers and bools.
+//! Always true: all errors of a file are reported together, with Consul's messages and in Consul's order; values are
+//! never converted between strings, numbers and bools.
 //!
 //! The reference first reads HCL into plain maps and lists, where each block is a list of maps. Where it expects no
 //! list, it then unwraps lists with one element. [`Plain`] is that intermediate form: quirks such as `server = [true]`
@@ -285,7 +285,7 @@ impl Decoder {
             (Shape::Text, Plain::Text(value)) => return Some(Setting::Text(value.clone())),
             (Shape::Bool, _) => "bool",
             (Shape::Integer, _) => "int",
-            // Compat: the reference's own types differ in width, and a refusal shows it.
+            // Compat: Consul uses integer types of different widths, which appear in its errors.
             (Shape::Unsigned, _) if path.starts_with("dns_config.soa.") => "uint32",
             (Shape::Unsigned, _) if path == "autopilot.min_quorum" => "uint",
             (Shape::Unsigned, _) => "uint64",

@@ -32,7 +32,7 @@ impl Definition {
         Value::Object(self.0.clone())
     }
 
-    /// A member that is a text; empty if it is absent.
+    /// A string field; empty if it is absent.
     #[must_use]
     pub fn text(&self, name: &str) -> &str {
         self.0.get(name).and_then(Value::as_str).unwrap_or_default()

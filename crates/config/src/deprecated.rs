@@ -1,6 +1,6 @@
-//! Older names of keys: what they mean today, and the warning that comes with them.
+//! Maps deprecated keys to their replacements, with warnings.
 //!
-//! Always true: after [`renew`], no older name is left in what was written, and a current name that was also written wins.
+//! Always true: after [`renew`], no deprecated key remains. If both names are set, the current one wins.
 
 use crate::written::{Setting, Written};
 
@@ -39,7 +39,7 @@ const MOVED: &[(&str, &str)] = &[
 const TLS_VERSIONS: &[(&str, &str)] =
     &[("", "TLS_AUTO"), ("tls10", "TLSv1_0"), ("tls11", "TLSv1_1"), ("tls12", "TLSv1_2"), ("tls13", "TLSv1_3")];
 
-/// Replaces older names by current ones in one source, and gives the warnings.
+/// Replaces older names by current ones in one source, and returns the warnings.
 pub(crate) fn renew(written: &mut Written) -> Vec<String> {
     let mut warnings = Vec::new();
     for (older, current) in MOVED {

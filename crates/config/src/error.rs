@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// One text, complete as the user sees it.
+/// The complete error message for the user.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Error {
     message: String,
@@ -22,7 +22,7 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-/// Several faults as one text, the way the reference lists them.
+/// Formats several errors as one message, as Consul does.
 pub(crate) fn several(faults: &[String]) -> String {
     let lines: Vec<String> = faults.iter().map(|fault| format!("* {fault}")).collect();
     let title = match faults.len() {

@@ -6,7 +6,7 @@ use go::flags::{self, Fault, Flag, Kind};
 
 use crate::written::{Setting, Written};
 
-/// What the command line of `agent` says.
+/// The parsed command line of `agent`.
 #[derive(Clone, Default)]
 pub struct Flags {
     /// The flags that are configuration keys.
@@ -15,7 +15,7 @@ pub struct Flags {
     pub config_paths: Vec<String>,
     pub config_format: Option<String>,
     pub dev: bool,
-    /// `-hcl`: fragments that win over everything else.
+    /// `-hcl`: fragments that override everything else.
     pub hcl: Vec<String>,
     /// Deprecations.
     pub warnings: Vec<String>,

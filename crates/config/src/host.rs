@@ -28,7 +28,7 @@ pub struct InterfaceAddress {
     pub flags: InterfaceFlags,
 }
 
-/// What an interface is, and whether it is in use.
+/// The type and status of an interface.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct InterfaceFlags {
     pub up: bool,
@@ -213,7 +213,7 @@ fn ip_of(address: &nix::sys::socket::SockaddrStorage) -> Option<IpAddr> {
     address.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip()))
 }
 
-/// The interface of the IPv4 default route, as Linux tells it.
+/// The interface of the IPv4 default route, as Linux reports it.
 fn default_interface() -> Option<String> {
     let table = std::fs::read_to_string("/proc/net/route").ok()?;
     table.lines().skip(1).find_map(|line| {

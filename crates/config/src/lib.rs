@@ -1,7 +1,7 @@
 //! The configuration: reads, merges and resolves it.
 //!
-//! Read in this order: [`flags`] (the command line of `agent`), [`sources`] (files and their merge), [`schema`] (all keys),
-//! [`written`] (what sources said), [`resolve`] (what it means, with `address_template`), [`runtime`] (the result).
+//! Read in this order: [`flags`] (the command line of `agent`), [`sources`] (files and their merge), [`schema`] (all
+//! keys), [`written`] (raw values), [`resolve`] (typed values, with `address_template`), [`runtime`] (the result).
 //!
 //! Always true: [`load`] is a function of its arguments (files are read before, by [`Sources::read`]; the machine is
 //! a value, [`Host`]); a [`Runtime`] has passed every check that needs no other crate; error and warning texts are those of

@@ -1,8 +1,7 @@
-//! From the merged sources to [`Runtime`].
+//! Resolves the merged sources to a [`Runtime`].
 //!
-//! Always true: faults are gathered, not returned at once, because the reference tells most of them together and only after
-//! its other checks; what it stops at is returned at once. Nothing is guessed: what a source did not say comes from
-//! `defaults`, or from the machine.
+//! Always true: most errors are collected, because Consul reports them together after its other checks. Errors that
+//! stop Consul immediately are returned immediately. Unset values come from `defaults` or from the machine.
 
 pub(crate) mod addresses;
 mod cipher_suites;
@@ -18,7 +17,7 @@ use crate::host::{Cidr, Host};
 use crate::runtime::{Join, Joining, KvMirror, Runtime, Watch};
 use crate::written::{Section, Written};
 
-/// What is wrong with values, told together at the end.
+/// Errors in individual values, reported together at the end.
 #[derive(Debug, Default)]
 pub struct Faults {
     list: Vec<String>,
@@ -54,7 +53,7 @@ impl Faults {
     }
 }
 
-/// Reads merged settings, gathering faults.
+/// Reads merged settings and collects errors.
 struct Reader<'a> {
     merged: &'a Written,
     host: &'a Host,
@@ -123,7 +122,7 @@ impl Reader<'_> {
     }
 }
 
-/// Resolves what the sources said. Gives the faults that the reference tells after its other checks.
+/// Resolves the merged sources. Also returns the errors that Consul reports after its other checks.
 pub(crate) fn resolve(
     merged: Written,
     dev: bool,
@@ -261,10 +260,10 @@ impl Reader<'_> {
     }
 }
 
-/// A server that was away for longer refuses to start; less than this would refuse after ordinary maintenance.
+/// The minimum for `server_rejoin_age_max`. A lower value would stop servers from starting after ordinary maintenance.
 const SERVER_REJOIN_AGE_MIN: GoDuration = GoDuration(6 * 3600 * 1_000_000_000);
 
-/// Networks that gossip is accepted from. Compat: an empty list that was written accepts nobody.
+/// Networks that gossip is accepted from. Compat: an explicitly empty list allows none.
 fn allowed_cidrs(path: &str, merged: &Written) -> Result<Option<Vec<Cidr>>, Error> {
     if !merged.has(path) {
         return Ok(None);

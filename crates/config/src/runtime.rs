@@ -1,6 +1,6 @@
-//! The configuration as meant: typed, complete, defaults resolved.
+//! The resolved configuration: typed, with all defaults applied.
 //!
-//! Always true: built only by [`crate::resolve`] and handed out only after validation; secrets in it do not print.
+//! Always true: built only by [`crate::resolve`] and handed out only after validation; secrets in it are never printed.
 //! A port of `None` is a listener that is off; a rate of `None` is unlimited.
 
 use std::collections::BTreeMap;
@@ -56,10 +56,10 @@ pub struct Runtime {
     pub tls: TlsPorts,
     pub ui: Ui,
 
-    /// Understood by the agent.
+    /// Interpreted by the agent.
     pub check_definitions: Vec<Definition>,
     pub service_definitions: Vec<Definition>,
-    /// As written: understood by the watch plans.
+    /// Raw parameters, interpreted by the watch plans.
     pub watches: Vec<Watch>,
 
     pub default_query_time: GoDuration,
@@ -81,7 +81,7 @@ pub struct Runtime {
     pub disable_anonymous_signature: bool,
     pub enable_debug: bool,
 
-    /// The sources that all of this came from, for what only `/v1/agent/self` shows.
+    /// The merged sources, for settings that are only shown in `/v1/agent/self`.
     pub merged: Written,
 }
 
@@ -93,7 +93,7 @@ pub struct KvMirror {
     pub token: Secret,
 }
 
-/// Where a face listens.
+/// A listen address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Listen {
     Socket(SocketAddr),
@@ -117,7 +117,7 @@ pub struct Addresses {
     pub serf_lan_advertise: SocketAddr,
     pub serf_wan_bind: Option<SocketAddr>,
     pub serf_wan_advertise: Option<SocketAddr>,
-    /// `lan`, `wan` and their kin, as the node is registered with.
+    /// The node's tagged addresses: `lan`, `wan` and their variants.
     pub tagged: BTreeMap<String, String>,
 }
 
@@ -155,7 +155,7 @@ pub struct Acl {
     pub enable_key_list_policy: bool,
     pub enable_token_persistence: bool,
     pub enable_token_replication: bool,
-    /// Objects of this cluster are deleted when it begins to follow a primary datacenter that does not have them.
+    /// When this cluster becomes a secondary, delete its objects that the primary datacenter does not have.
     pub replace_on_join: bool,
     pub tokens: AclTokens,
 }
@@ -267,7 +267,7 @@ pub struct Http {
     pub idle_timeout: GoDuration,
 }
 
-/// How TLS is spoken on each kind of port.
+/// TLS settings for each kind of port.
 #[derive(Debug, Clone)]
 pub struct TlsPorts {
     pub grpc: Tls,
@@ -275,21 +275,21 @@ pub struct TlsPorts {
     pub internal_rpc: Tls,
 }
 
-/// One of the sections of `tls`, and for what it leaves out `tls.defaults`.
+/// One section of `tls`, with unset values taken from `tls.defaults`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tls {
-    /// Certificate and key. Without them nothing listens for HTTPS, and no TLS is answered on the RPC port.
+    /// Certificate and key. Without them nothing listens for HTTPS, and the RPC port does not accept TLS.
     pub identity: Option<(PathBuf, PathBuf)>,
     pub ca_file: Option<PathBuf>,
     /// `None` if there is a `ca_file`.
     pub ca_path: Option<PathBuf>,
-    /// Who comes has to show a certificate.
+    /// Clients must present a certificate.
     pub verify_incoming: bool,
     /// Servers are called with TLS.
     pub verify_outgoing: bool,
-    /// Servers have to show that they are servers; implies `verify_outgoing`.
+    /// Servers must present a certificate with a server name; implies `verify_outgoing`.
     pub verify_server_hostname: bool,
-    /// `TLSv1_3` or an older version, of which none before 1.2 is spoken.
+    /// `TLSv1_3` or older. Versions before 1.2 are never used.
     pub min_version: String,
     pub cipher_suites: Vec<String>,
     /// The key exchange groups; empty for the defaults of the TLS library.
@@ -373,7 +373,7 @@ pub struct Raft {
     pub prevote_disabled: bool,
 }
 
-/// Anti-entropy, coordinates and server health: periods that are nobody's to change.
+/// Intervals for anti-entropy, coordinates and server health. Users cannot change them.
 #[derive(Debug, Clone, Copy)]
 pub struct Sync {
     pub ae_interval: GoDuration,
@@ -392,7 +392,7 @@ pub struct Telemetry {
     pub filter_default: bool,
     pub allowed_prefixes: Vec<String>,
     pub blocked_prefixes: Vec<String>,
-    /// Prometheus is off at zero.
+    /// Zero disables Prometheus.
     pub prometheus_retention_time: GoDuration,
     pub statsd_address: String,
     pub statsite_address: String,

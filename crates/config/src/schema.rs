@@ -1,7 +1,7 @@
 //! Which keys a configuration may contain, and what each may hold.
 //!
-//! Always true: every key that the reference knows is here, also those that Curule has not built
-//! (see [`crate::unbuilt`]); a key that is not here is an error.
+//! Always true: every key that the reference knows is here, including those that Curule does not implement (see
+//! [`crate::unbuilt`]); a key that is not here is an error.
 
 mod agent;
 mod definition;

@@ -1,8 +1,8 @@
-//! Where configuration comes from: files and directories, fragments, flags; and how they become one [`Written`].
+//! Reads configuration files, directories, fragments and flags, and merges them into one [`Written`].
 //!
-//! Always true: directories are read in the order of file names and not into their subdirectories; files in a directory
-//! that are neither `.json` nor `.hcl` are skipped with a warning unless a format was forced, files named one by one are
-//! an error; a later source wins over an earlier one.
+//! Always true: directories are read in the order of file names and not recursively; files in a directory that are
+//! neither `.json` nor `.hcl` are skipped with a warning unless a format was forced (naming such a file explicitly is
+//! an error); a later source overrides an earlier one.
 
 use std::fmt;
 use std::fs;
@@ -42,7 +42,7 @@ pub struct Sources {
     pub flags: Flags,
     /// The files of `-config-file` and `-config-dir`, in order.
     pub files: Vec<Source>,
-    /// What was noticed while collecting them.
+    /// Warnings from reading the files.
     pub warnings: Vec<String>,
 }
 
@@ -151,7 +151,7 @@ impl Sources {
     }
 }
 
-/// Reads one text against the schema.
+/// Parses one source and checks it against the schema.
 fn parse(source: &Source, warnings: &mut Vec<String>) -> Result<Written, Error> {
     if source.text.is_empty() {
         return Ok(Written::default());
@@ -233,7 +233,7 @@ fn format_of(path: &Path) -> Option<Format> {
     }
 }
 
-/// An I/O error in the words of Go.
+/// Formats an I/O error as Go does.
 fn go_reason(error: &std::io::Error) -> String {
     match error.raw_os_error() {
         Some(code) => nix::errno::Errno::from_raw(code).desc().to_lowercase(),

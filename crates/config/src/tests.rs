@@ -67,7 +67,7 @@ fn refuses(text: &str, expected: &str) {
     refuses_file("f.hcl", text, expected);
 }
 
-/// The text is refused, with all of these faults.
+/// Asserts that the text is rejected with all of these errors.
 #[track_caller]
 fn faults(text: &str, expected: &[&str]) {
     let faults: Vec<String> = expected.iter().map(|fault| (*fault).to_owned()).collect();
@@ -435,7 +435,7 @@ fn ports_take_what_they_leave_out_from_the_defaults() {
     }
 }
 
-/// CVE-2018-19653: agents that were told to check the names of servers spoke plain text to them.
+/// CVE-2018-19653: agents with `verify_server_hostname` still connected without TLS.
 #[test]
 fn checking_the_names_of_servers_implies_tls() {
     for text in [

@@ -56,8 +56,8 @@ pub(crate) fn without_effect(written: &Written) -> Vec<String> {
         .collect()
 }
 
-/// The warnings about Enterprise keys in one source, in the reference's words and order. Keys that the reference
-/// ignores after its warning are removed.
+/// The warnings about Enterprise keys in one source, with Consul's wording and order. Keys that the reference ignores
+/// after its warning are removed.
 pub(crate) fn enterprise(written: &mut Written) -> Vec<String> {
     let has_text = |path: &str| written.text(path).is_some_and(|text| !text.is_empty());
     let mut keys = Vec::new();
@@ -113,7 +113,7 @@ pub(crate) fn enterprise(written: &mut Written) -> Vec<String> {
     keys.iter().map(|key| format!("{key:?} is a Consul Enterprise configuration and will have no effect")).collect()
 }
 
-/// Whether a setting turns on something that is not built.
+/// Whether a setting turns on something that is not implemented.
 fn asks_for_something(path: &str, setting: &Setting) -> bool {
     match setting {
         // Failed connections are always retried.

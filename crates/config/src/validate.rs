@@ -1,7 +1,7 @@
-//! What a configuration must satisfy, in the order in which the reference looks.
+//! Validates a configuration, in the same order as Consul.
 //!
-//! Always true: the first broken rule is the one told; gathered faults of single values are told in the middle, where the
-//! reference tells them; protection that was asked for and is not built stops the start at the end.
+//! Always true: the first violated rule is reported. Collected errors in individual values are reported at the same
+//! point as in Consul. Unimplemented security settings are checked last and prevent startup.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -68,7 +68,7 @@ pub(crate) fn validate(
     crate::connect::validate(runtime)
 }
 
-/// Looks at the data directory. Apart, because it asks the disk.
+/// Checks the data directory. This is separate because it accesses the disk.
 pub(crate) fn data_dir(runtime: &Runtime) -> Result<(), Error> {
     if runtime.dev_mode {
         return Ok(());
@@ -240,7 +240,7 @@ fn values(runtime: &Runtime) -> Result<(), Error> {
     Ok(())
 }
 
-/// The key of gossip, empty for none. The message never shows it.
+/// Validates the gossip key, which may be empty. Errors never include it.
 fn encrypt(key: &str) -> Result<(), Error> {
     match base64::engine::general_purpose::STANDARD.decode(key) {
         Ok(bytes) => refuse_if(
@@ -248,7 +248,7 @@ fn encrypt(key: &str) -> Result<(), Error> {
             format!("encrypt has invalid key: key size must be 16, 24 or 32 bytes, this one has {}", bytes.len()),
         ),
         Err(_) => {
-            // Compat: a group that is too short is told by its first byte.
+            // Compat: an incomplete base64 group is reported at its first byte.
             let digits = key.trim_end_matches('=');
             let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '+' | '/');
             let foreign = key.find(|c| !plain(c) && c != '=').or_else(|| digits.find(|c| !plain(c)));
@@ -285,7 +285,7 @@ pub(crate) fn metadata(meta: &BTreeMap<String, String>, of_mesh_gateway: bool) -
     Ok(())
 }
 
-/// No two of these may share an address.
+/// Checks that no two listeners share an address.
 fn uniqueness(runtime: &Runtime) -> Result<(), Error> {
     let addresses = &runtime.addresses;
     let mut used: BTreeMap<String, &str> = BTreeMap::new();
@@ -317,7 +317,7 @@ fn uniqueness(runtime: &Runtime) -> Result<(), Error> {
     Ok(())
 }
 
-/// What holds where no rule speaks. A typo must never open the cluster, so nothing but the exact words counts.
+/// Validates the policy settings. Only exact values are accepted, so that a typo never grants access.
 fn policies(runtime: &Runtime) -> Result<(), Error> {
     let intentions = runtime.merged.text("default_intention_policy").unwrap_or_default();
     let table: [(&str, &str, &str, &[&str]); 3] = [
@@ -341,7 +341,7 @@ fn policies(runtime: &Runtime) -> Result<(), Error> {
     Ok(())
 }
 
-/// Each copied key has one place that it comes from, and that is another datacenter.
+/// Each mirrored key must have exactly one source, in another datacenter.
 fn kv_mirrors(runtime: &Runtime) -> Result<(), Error> {
     let mirrors = &runtime.kv_mirrors;
     for (at, KvMirror { datacenter, prefix, .. }) in mirrors.iter().enumerate() {
@@ -349,7 +349,7 @@ fn kv_mirrors(runtime: &Runtime) -> Result<(), Error> {
         refuse_if(prefix.is_empty(), format!("{name}: prefix is missing"))?;
         refuse_if(
             datacenter.is_empty() || *datacenter == runtime.datacenter,
-            format!("{name}: datacenter must be another one"),
+            format!("{name}: datacenter must name another datacenter"),
         )?;
         let overlaps = |other: &KvMirror| other.prefix.starts_with(prefix) || prefix.starts_with(&other.prefix);
         let other = mirrors[..at].iter().find(|other| overlaps(other));

@@ -1,7 +1,7 @@
-//! The configuration as written: what sources said, checked against the schema, and how two sources merge.
+//! The raw configuration: values from the sources, checked against the schema, and the rules for merging them.
 //!
-//! Always true: a [`Section`] holds only keys of its [`Schema`], each with a [`Setting`] of the key's shape; what no source
-//! said is absent. Printing a section for debugging shows names, never values, since any of them may be a secret.
+//! Always true: a [`Section`] holds only keys of its [`Schema`], each with a [`Setting`] of the key's shape; unset keys
+//! are absent. Printing a section for debugging shows names, never values, since any of them may be a secret.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 
 use crate::schema::{AGENT, Schema, Shape};
 
-/// One value that a source gave.
+/// One value from a source.
 #[derive(Clone, PartialEq)]
 pub enum Setting {
     Bool(bool),
@@ -167,8 +167,8 @@ impl Section {
         }
     }
 
-    /// Puts a setting at a dotted path of the schema, making sections on the way. A path that the schema does not have
-    /// is left alone: tests hold every caller to the schema.
+    /// Sets the value at a dotted path, creating sections as needed. Paths outside the schema are ignored; tests check
+    /// that no caller uses one.
     pub fn put(&mut self, schema: &'static Schema, path: &str, setting: Setting) {
         let (name, rest) = match path.split_once('.') {
             Some((name, rest)) => (name, Some(rest)),
@@ -186,11 +186,11 @@ impl Section {
                     section.put(inner, rest, setting);
                 }
             }
-            (Some(_), _) => debug_assert!(false, "{name} of {path} is no section"),
+            (Some(_), _) => debug_assert!(false, "{name} of {path} is not a section"),
         }
     }
 
-    /// Lays a later source over this one.
+    /// Merges a later source into this one.
     pub fn merge(&mut self, schema: &'static Schema, later: Section) {
         for (name, setting) in later.settings {
             let shape = schema.key(name).map(|key| key.shape);
@@ -277,7 +277,7 @@ impl Written {
         self.root.text_map(path)
     }
 
-    /// Whether any source said anything at this path.
+    /// Whether any source set this path.
     pub fn has(&self, path: &str) -> bool {
         Written::known(path, |_| true);
         self.root.has(path)

@@ -124,7 +124,7 @@ impl Address {
         })
     }
 
-    /// `10.0.0.5/24`; without the length if the address is all of its network.
+    /// `10.0.0.5/24`; without the length if the address is the only one in its network.
     pub fn with_prefix(&self) -> String {
         if self.prefix == width(self.ip) { self.ip.to_string() } else { format!("{}/{}", self.ip, self.prefix) }
     }

@@ -5,7 +5,7 @@ use super::value::Value;
 /// No padding is wider than this: a template cannot ask for gigabytes.
 const WIDTH_MAX: usize = 1024;
 
-/// Like Go, puts a space between two values only if neither of them is a text.
+/// Like Go, puts a space between two values only if neither of them is a string.
 pub(super) fn print(values: &[Value]) -> String {
     let mut out = String::new();
     let mut was_text = true;

@@ -14,7 +14,7 @@ pub(super) enum Piece {
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Token {
     pub kind: TokenKind,
-    /// A space stands before it: `.Name .Flags` are two operands, `.Name.Flags` is one.
+    /// Preceded by a space: `.Name .Flags` are two operands, `.Name.Flags` is one.
     pub is_apart: bool,
 }
 
@@ -88,7 +88,7 @@ struct Scanner<'a> {
 }
 
 impl<'a> Scanner<'a> {
-    /// The tokens up to the closing `}}` or `-}}`, which stay; `None` for a comment.
+    /// The tokens up to the closing `}}` or `-}}`, which is not consumed; `None` for a comment.
     fn action(&mut self) -> Result<Option<Vec<Token>>, String> {
         if let Some(comment) = self.rest.trim_start_matches(is_space).strip_prefix("/*") {
             let end = comment.find("*/").ok_or("unclosed comment")?;
@@ -163,7 +163,7 @@ impl<'a> Scanner<'a> {
         })
     }
 
-    /// The rest of a quoted text, with its escapes resolved.
+    /// The rest of a quoted string, with its escapes resolved.
     fn quoted(&mut self, quote: char) -> Option<String> {
         let mut text = String::new();
         let mut characters = self.rest.char_indices();

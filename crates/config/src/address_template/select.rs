@@ -1,4 +1,4 @@
-//! Choosing, ordering and cutting lists of addresses: `include`, `exclude`, `sort`, `unique`, `limit`, `offset`.
+//! Filters, sorts and slices lists of addresses: `include`, `exclude`, `sort`, `unique`, `limit`, `offset`.
 //!
 //! Always true: equal addresses keep their order.
 

@@ -38,7 +38,7 @@ pub(super) struct Pipeline {
     pub commands: Vec<Vec<Operand>>,
 }
 
-/// A term and the fields that are taken of it: `$x.Name`.
+/// A term and the fields accessed on it: `$x.Name`.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Operand {
     pub term: Term,

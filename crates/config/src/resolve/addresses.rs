@@ -1,4 +1,4 @@
-//! Ports, and the addresses that the agent binds, listens at and advertises.
+//! Ports, and the addresses that the agent binds, listens on and advertises.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};

@@ -29,7 +29,7 @@ impl Reader<'_> {
         let mut shown = Vec::new();
         let mut secret = |path: &str| {
             let secret = Secret::new(self.text(path));
-            shown.extend(secret.is_placeholder().then(|| format!("{path} is what is shown instead of a token")));
+            shown.extend(secret.is_placeholder().then(|| format!("{path} is a redaction placeholder")));
             secret
         };
         let tokens = AclTokens {
@@ -168,7 +168,7 @@ impl Reader<'_> {
 
     pub(super) fn encrypt(&self) -> Encrypt {
         Encrypt {
-            // Compat: line ends count for nothing in base64, as in a key that was pasted from `keygen > FILE`.
+            // Compat: line breaks in base64 are ignored, for example in a key from `keygen > FILE`.
             key: Secret::new(self.text("encrypt").replace(['\r', '\n'], "")),
             verify_incoming: self.bool("encrypt_verify_incoming"),
             verify_outgoing: self.bool("encrypt_verify_outgoing"),
@@ -187,7 +187,7 @@ impl Reader<'_> {
         let is_name = |c: char| c.is_ascii_alphanumeric() || "!#$%&'*+-.^_`|~".contains(c);
         for name in response_headers.keys().filter(|name| name.is_empty() || !name.chars().all(is_name)) {
             self.warnings
-                .push(format!("http_config.response_headers: {name:?} is no name of a header and is left out"));
+                .push(format!("http_config.response_headers: {name:?} is not a valid header name; ignored"));
         }
         Http {
             block_endpoints: self.merged.texts("http_config.block_endpoints").to_vec(),
@@ -211,7 +211,7 @@ impl Reader<'_> {
         (self.duration(path).nanos() > 0).then(|| self.timeout(path, HTTP_TIMEOUT_MIN))
     }
 
-    /// What the reference refuses, it refuses in this order.
+    /// Reports errors in the same order as Consul.
     pub(super) fn tls(&mut self) -> Result<TlsPorts, Error> {
         Ok(TlsPorts {
             grpc: self.tls_of("grpc")?,
@@ -232,7 +232,7 @@ impl Reader<'_> {
         };
         let verify_incoming = flag("verify_incoming");
         let verify_server_hostname = section == "internal_rpc" && flag("verify_server_hostname");
-        // The stricter setting implies the weaker, whatever that says (CVE-2018-19653). Nobody is called for gRPC.
+        // `verify_server_hostname` always implies `verify_outgoing` (CVE-2018-19653). gRPC has no outgoing connections.
         let verify_outgoing = verify_server_hostname || (section != "grpc" && flag("verify_outgoing"));
         let ca_file = file("ca_file");
         let ca_path = file("ca_path").filter(|_| ca_file.is_none());
@@ -269,7 +269,7 @@ impl Reader<'_> {
         })
     }
 
-    /// Compat: a certificate without its key is no error, and not used.
+    /// Compat: a certificate without a key is ignored, not an error.
     fn warn_of_half_identity(&mut self, section: &str, has_certificate: bool) {
         let (given, missing) = if has_certificate { ("cert_file", "key_file") } else { ("key_file", "cert_file") };
         let is_own = self.merged.has(&format!("tls.{section}.{given}"));
@@ -386,7 +386,7 @@ impl Reader<'_> {
         }
     }
 
-    /// The web page. The keys `ui`, `ui_dir` and `ui_content_path` are older names that warn when used.
+    /// The web UI. The keys `ui`, `ui_dir` and `ui_content_path` are older names that warn when used.
     pub(super) fn ui(&mut self) -> Ui {
         for (older, current) in
             [("ui", "ui_config.enabled"), ("ui_dir", "ui_config.dir"), ("ui_content_path", "ui_config.content_path")]
@@ -407,7 +407,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Values of sections that nothing reads yet, checked all the same: a file that the reference refuses is refused.
+    /// Validates sections that are not used yet, so that a file that Consul rejects is rejected here too.
     pub(super) fn check_other_sections(&mut self) -> Result<(), Error> {
         for path in [
             "auto_config.authorization.static.expiration_leeway",

@@ -1,4 +1,4 @@
-//! Whole configurations, as people have them: what is accepted, what is refused, and what is said about it.
+//! Tests of realistic configurations: which are accepted or rejected, and with which messages.
 
 mod addresses;
 mod consul_2;
@@ -39,7 +39,7 @@ fn accepted(text: &str) -> Loaded {
     load_file("f.hcl", text.as_bytes()).unwrap_or_else(|error| panic!("{text}\nis refused: {error}"))
 }
 
-/// Refused, with a message that has all these words.
+/// Asserts that the text is rejected with a message that contains all of `words`.
 #[track_caller]
 fn refused(text: &str, words: &[&str]) -> String {
     let said = load_file("f.hcl", text.as_bytes()).err().unwrap_or_else(|| panic!("accepted: {text}"));

@@ -1,4 +1,4 @@
-//! A typo in a setting that protects the cluster stops the start. It never means "off".
+//! A typo in a setting that protects the cluster prevents startup. It never means "off".
 
 use super::{accepted, refused};
 
@@ -56,7 +56,7 @@ fn half_an_identity_is_told() {
 fn a_key_of_gossip_has_a_length_that_ciphers_take() {
     let said = refused("encrypt = \"c2VjcmV0c2VjcmV0\"", &["encrypt has invalid key", "16, 24 or 32 bytes"]);
     assert!(!said.contains("c2VjcmV0"), "{said}");
-    // A key that was pasted with the line's end.
+    // A key that was pasted with a trailing newline.
     for end in ["\\n", "\\r\\n"] {
         let loaded = accepted(&format!("encrypt = \"AAAAAAAAAAAAAAAAAAAAAA=={end}\""));
         assert_eq!(loaded.runtime.encrypt.key.expose(), "AAAAAAAAAAAAAAAAAAAAAA==");

@@ -1,4 +1,4 @@
-//! Settings that are not built are reported as such, and cause no other errors.
+//! Settings that are not implemented are reported as such, and cause no other errors.
 
 use super::{accepted, load_file, refused};
 
