@@ -48,12 +48,12 @@ impl Answer {
         answer
     }
 
-    /// The value of a header in any spelling.
+    /// The value of a header (case-insensitive).
     pub fn find(&self, name: &str) -> Option<&str> {
         self.headers.iter().find(|(have, _)| have.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_str())
     }
 
-    /// The value of a header that must be there, spelled exactly so.
+    /// The value of a required header, whose name must have exactly this case.
     #[track_caller]
     pub fn header(&self, name: &str) -> &str {
         match self.headers.iter().find(|(have, _)| have == name) {

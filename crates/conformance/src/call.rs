@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 /// Longest time a single request may take; blocking queries of the tests stay far below.
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
-/// Largest answer that is read; a snapshot of a dev agent is far smaller.
+/// Largest response that is read; a snapshot of a dev agent is far smaller.
 const MAX_ANSWER: u64 = 64 << 20;
 
 /// A request that has not been sent.
@@ -71,7 +71,7 @@ impl Call {
         bytes
     }
 
-    /// Sends the request and reads the whole answer.
+    /// Sends the request and reads the whole response.
     pub fn send(self) -> Answer {
         let start = Instant::now();
         let label = format!("{} {}", self.method, self.path);

@@ -12,7 +12,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_POINTERS: usize = 64;
 const OPT: u16 = 41;
 
-/// A question that has not been asked.
+/// A query that has not been sent.
 #[derive(Clone)]
 #[must_use = "a question does nothing until it is asked"]
 pub struct Question {
@@ -55,7 +55,7 @@ impl Question {
         self
     }
 
-    /// Asks over TCP.
+    /// Uses TCP.
     pub fn tcp(mut self) -> Self {
         self.tcp = true;
         self
@@ -79,7 +79,7 @@ impl Question {
         bytes
     }
 
-    /// Asks, and reads the reply.
+    /// Sends the query and reads the reply.
     pub fn ask(self) -> Reply {
         let label = format!("DNS {} {}", self.name, type_name(self.kind));
         let exchanged = if self.tcp { self.over_tcp() } else { self.over_udp() };

@@ -49,7 +49,7 @@ pub fn eventually<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
 
 /// Reports that the calling test can't run on this machine; the test must return then.
 ///
-/// The line goes past the test runner's capture, and `cargo xtask test` lists and counts it.
+/// The line bypasses the test runner's capture, and `cargo xtask test` lists and counts it.
 pub fn skipped(reason: &str) {
     let thread = std::thread::current();
     // If standard error is closed, there is nowhere to report this.
@@ -70,7 +70,7 @@ impl<F: FnMut()> Drop for Cleanup<F> {
     }
 }
 
-/// Standard base64, as values and payloads travel in JSON.
+/// Standard base64, as used for values and payloads in JSON.
 pub fn base64(bytes: impl AsRef<[u8]>) -> String {
     use base64::Engine as _;
     base64::engine::general_purpose::STANDARD.encode(bytes)

@@ -1,4 +1,4 @@
-//! The agent under test: one that runs already, or one of ours started for this test process.
+//! The agent under test: one that is already running, or one of ours started for this test process.
 //!
 //! A started agent is the child of a small shell that waits for the end of its standard input. The test process holds
 //! the other end of that pipe and never closes it. The kernel closes it when the process ends, for whatever reason, and
@@ -70,7 +70,7 @@ fn binary() -> PathBuf {
         return path.into();
     }
     let exe = std::env::current_exe().expect("a running test knows its executable");
-    // Programs lie in target/<profile>, tests in target/<profile>/deps.
+    // Programs are in target/<profile>, tests in target/<profile>/deps.
     let beside = exe.ancestors().skip(1).take(2).map(|dir| dir.join("curule")).find(|path| path.exists());
     beside.expect("curule is not built: run `cargo build -p curule`, or set CURULE_BIN or CONFORMANCE_HTTP")
 }
@@ -172,7 +172,7 @@ impl Agent {
         self.call("DELETE", path.as_ref())
     }
 
-    /// A question to its DNS, which must be known: set CONFORMANCE_DNS with CONFORMANCE_HTTP.
+    /// A DNS query to the agent. If CONFORMANCE_HTTP is set, CONFORMANCE_DNS must be set too.
     pub fn dig(&self, name: impl AsRef<str>, kind: &str) -> Question {
         let dns = self.dns.expect("CONFORMANCE_DNS goes with CONFORMANCE_HTTP");
         Question::new(dns, name.as_ref(), kind)

@@ -1,4 +1,4 @@
-//! `/v1/acl` and agent tokens while access control is off: every route is there and says so.
+//! `/v1/acl` and agent tokens while access control is off: every route exists and reports that ACLs are disabled.
 
 use conformance::agent;
 

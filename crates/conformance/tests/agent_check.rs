@@ -1,4 +1,4 @@
-//! `/v1/agent/check`: registration, the TTL verbs, what the agent and the catalog then say.
+//! `/v1/agent/check`: registration, the TTL verbs, and the resulting state in the agent and the catalog.
 
 use conformance::{Value, agent, cleanup, eventually, json, unique};
 

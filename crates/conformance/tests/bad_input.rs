@@ -1,4 +1,4 @@
-//! Bodies and parameters that are not what they should be: status and exact text, route by route.
+//! Invalid bodies and parameters: status and exact text, route by route.
 
 use conformance::agent;
 

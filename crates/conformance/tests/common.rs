@@ -1,4 +1,4 @@
-//! What every route has in common: methods, paths, parameters, headers, encodings of the answer.
+//! What every route has in common: methods, paths, parameters, headers, response encodings.
 
 use conformance::{agent, cleanup, json, unique};
 

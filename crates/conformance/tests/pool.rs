@@ -1,4 +1,4 @@
-//! `/v1/agent/join`, `/v1/agent/force-leave` and `/v1/operator/keyring`: agents that meet, and the keys they share.
+//! `/v1/agent/join`, `/v1/agent/force-leave` and `/v1/operator/keyring`: gossip membership and encryption keys.
 //!
 //! Each test starts its own agents, so that their pools have no other members. To prove the expectations, set
 //! `CURULE_BIN` to HashiCorp's `consul` binary.

@@ -11,7 +11,7 @@ fn a_snapshot_is_a_gzip_archive() {
     assert!(answer.index() > 0);
     assert_eq!(answer.header("X-Consul-Knownleader"), "true");
     let archive = answer.gunzip();
-    // A tar: names of its members stand at the start of 512-byte blocks.
+    // In a tar archive, file names are at the start of 512-byte blocks.
     let names: Vec<String> = archive
         .chunks(512)
         .filter(|block| block.get(257..262) == Some(b"ustar"))

@@ -1,4 +1,4 @@
-//! `/v1/txn`: all or nothing, what each verb answers, and where the reads differ from the writes.
+//! `/v1/txn`: atomicity, the result of each verb, and differences between reads and writes.
 
 use conformance::{Answer, Value, agent, base64, cleanup, json, unique};
 
