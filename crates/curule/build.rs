@@ -28,7 +28,7 @@ fn main() {
     }
 }
 
-/// Whether the linker knows the option, and this machine can run what it makes.
+/// Whether the linker knows the option, and this machine can run the resulting binary.
 fn works(rustc: &str, dir: &Path, option: &str) -> bool {
     let (source, program) = (dir.join("probe.rs"), dir.join("probe"));
     if std::fs::write(&source, "fn main() { println!(\"{}\", std::process::id()); }").is_err() {

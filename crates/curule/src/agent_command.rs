@@ -213,7 +213,7 @@ impl Running {
         Ok(running)
     }
 
-    /// Carries out orders until one says to stop; returns the exit code.
+    /// Handles signals and API commands until one stops the agent; returns the exit code.
     async fn serve(mut self, mut orders: mpsc::Receiver<Order>) -> u8 {
         let (graceful, left) = loop {
             let agent = self.role.agent();

@@ -1,4 +1,4 @@
-//! What an agent prints before its log, line by line as the reference lays it out: people and scripts read it.
+//! The startup banner. Its layout matches Consul's line by line, because scripts parse it.
 
 use std::fmt::Write as _;
 
@@ -6,7 +6,7 @@ use config::runtime::Runtime;
 
 use crate::{BUILD_DATE, COMPATIBLE_VERSION};
 
-/// Prints it to the standard output.
+/// Prints the banner to standard output.
 pub fn print(runtime: &Runtime, node_id: &str) {
     print!("{}", text(runtime, node_id));
 }

@@ -17,7 +17,7 @@ pub struct Definitions {
 }
 
 impl Definitions {
-    /// Reads them as the API would.
+    /// Decodes the definitions as the API would.
     pub fn of(runtime: &Runtime) -> Result<Definitions, String> {
         let services = runtime.service_definitions.iter().map(service_body);
         let services = services.map(|body| serde_json::from_value(body).map_err(|error| unreadable(&error)));
@@ -58,7 +58,7 @@ fn service_body(written: &Definition) -> Value {
     body
 }
 
-/// Refuses definitions that no agent would register, naming each, and warns of those that are registered with a fault.
+/// Rejects definitions that cannot be registered, naming each one, and warns about those with minor problems.
 pub fn checked(mut loaded: Loaded) -> Result<Loaded, String> {
     let runtime = &loaded.runtime;
     for (key, join) in [("retry_join", &runtime.joining.lan), ("retry_join_wan", &runtime.joining.wan)] {
@@ -79,7 +79,7 @@ pub fn checked(mut loaded: Loaded) -> Result<Loaded, String> {
         let statuses = body["Checks"].as_array().into_iter().flatten().filter_map(|check| check["Status"].as_str());
         warnings.extend(statuses.filter_map(status_fault).map(|fault| format!("service {name:?}: {fault}")));
         warnings.extend(definition.port_warnings());
-        // Compat: the API refuses such an address, a file may have it.
+        // Compat: the API rejects these addresses, but files may use them.
         if matches!(definition.address.as_str(), "0.0.0.0" | "::" | "[::]") {
             warnings.push(format!(
                 "service {name:?}: nobody can connect to the address {}; leave it out to use the node's",
@@ -117,7 +117,7 @@ fn status_fault(written: &str) -> Option<String> {
     })
 }
 
-/// The status that a check begins with. Compat: an invalid one does not stop the start; the check begins as critical.
+/// The initial status of a check. Compat: an invalid status is not fatal; the check starts as critical.
 fn status(written: &str) -> String {
     let lower = written.to_lowercase();
     if matches!(lower.as_str(), "" | "passing" | "warning" | "critical") { lower } else { "critical".to_owned() }

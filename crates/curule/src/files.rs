@@ -1,6 +1,6 @@
-//! Files that the configuration names: read at start, and looked at by `validate`.
+//! Files that the configuration refers to. They are read at startup and checked by `validate`.
 //!
-//! Always true: a fault names the setting, the file and the reason.
+//! Always true: an error names the setting, the file and the reason.
 
 use std::fs;
 use std::path::Path;
@@ -59,8 +59,8 @@ fn tls_fault(section: &str, error: SettingsError) -> String {
     }
 }
 
-/// The missing or invalid files for which an agent would not start on this machine. The configuration may be for
-/// another one.
+/// Missing or invalid files that would prevent startup on this machine. The configuration may be meant for another
+/// machine.
 pub fn faults(runtime: &Runtime) -> Vec<String> {
     let log = log_file(&runtime.logging.file);
     let faults = [

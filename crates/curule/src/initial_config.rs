@@ -13,7 +13,7 @@ use state::config_entry::Entry;
 
 use crate::{COMPATIBLE_VERSION, settings};
 
-/// Reads it from the configuration.
+/// Builds the leader's settings from the configuration.
 pub fn compile(runtime: &Runtime, node_id: &str) -> Result<Settings, String> {
     let written = &runtime.autopilot;
     let autopilot = autopilot::Config {
@@ -36,7 +36,7 @@ pub fn compile(runtime: &Runtime, node_id: &str) -> Result<Settings, String> {
         acls: runtime.acl.enabled.then(|| runtime.acl.tokens.initial_management.clone()),
         follows_primary: settings::follows_primary(runtime),
         autopilot: Some(autopilot),
-        // The primary datacenter's hold here too.
+        // A secondary datacenter gets its config entries from the primary.
         config_entries: config_entries(runtime)?.into_iter().filter(|_| !settings::follows_primary(runtime)).collect(),
         feature_gates: feature_gates(runtime)?,
         dead_server_patience_ns: written.dead_server_last_contact_threshold.0,

@@ -20,7 +20,7 @@ pub struct Listeners {
     http: Vec<JoinHandle<()>>,
     stop_http: watch::Sender<bool>,
     stop_dns: CancellationToken,
-    /// In use; a reload replaces them.
+    /// The current DNS settings; a reload replaces them.
     pub dns_settings: Arc<ArcSwap<dns::Settings>>,
 }
 
@@ -80,7 +80,7 @@ impl Listeners {
             settings: Arc::clone(&self.dns_settings),
         };
         for listen in &runtime.addresses.dns {
-            // The reference serves DNS on sockets only.
+            // Consul does not serve DNS on Unix sockets.
             if let Listen::Socket(address) = listen {
                 let sockets = dns::bind(*address, 1).map_err(|error| cannot_listen("udp", listen, &error))?;
                 tokio::spawn(dns::serve(sockets, sources.clone(), self.stop_dns.clone()));
@@ -89,7 +89,7 @@ impl Listeners {
         Ok(())
     }
 
-    /// Closes the sockets. Returns when the requests under way are answered or cut off.
+    /// Closes the sockets. Returns when all in-flight requests have finished or been aborted.
     pub async fn close(self) {
         self.stop_http.send_replace(true);
         self.stop_dns.cancel();

@@ -17,7 +17,7 @@ const GAUGE_INTERVAL: Duration = Duration::from_secs(5);
 const USAGE_INTERVAL: Duration = Duration::from_secs(9);
 /// The first pause. By then a new agent has usually joined its cluster and freed the memory of its start.
 const SETTLED_AFTER: Duration = Duration::from_secs(2);
-/// Large for the allocator; never touched.
+/// A size that the allocator treats as large. The memory is never touched.
 const LARGE: usize = 4 << 20;
 
 /// The tasks for one configuration; a reload replaces them. They end when this is dropped.

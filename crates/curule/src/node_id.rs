@@ -6,7 +6,7 @@ use std::path::Path;
 
 use sha2::{Digest as _, Sha512};
 
-/// Length of a UUID in its usual form, the only one that is taken.
+/// Length of a UUID in its usual form, the only one that is accepted.
 const UUID_CHARS: usize = 36;
 
 /// The configured ID, else the one in the file, else one from `fresh`. The file is updated.

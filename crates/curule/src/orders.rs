@@ -1,6 +1,6 @@
-//! Orders that reach the agent from outside: by signal, or through the API.
+//! Commands that control the agent process, from signals or the API.
 //!
-//! Not here: carrying them out (`agent_command.rs`).
+//! Not here: executing them (`agent_command.rs`).
 
 use std::fmt;
 
@@ -8,7 +8,7 @@ use api::Ordered;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
 
-/// Orders that wait while another one is carried out.
+/// Maximum number of queued commands.
 const WAITING_MAX: usize = 16;
 
 pub enum Order {
@@ -20,7 +20,7 @@ pub enum Order {
     Leave(Answer),
 }
 
-/// Answered when an order is carried out.
+/// Receives the result of a command.
 pub type Answer = oneshot::Sender<Result<(), String>>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,7 +41,7 @@ impl fmt::Display for Signal {
     }
 }
 
-/// Sends an order from the API and waits until it is carried out.
+/// Sends a command from the API and waits for its result.
 pub fn order(orders: &mpsc::Sender<Order>, order: fn(Answer) -> Order) -> Ordered {
     let orders = orders.clone();
     Box::pin(async move {
@@ -52,9 +52,9 @@ pub fn order(orders: &mpsc::Sender<Order>, order: fn(Answer) -> Order) -> Ordere
     })
 }
 
-/// Turns signals into orders from now on: none of them ends the process by itself any more.
+/// Installs handlers that turn signals into commands, so that they no longer kill the process.
 pub fn listen() -> Result<(mpsc::Sender<Order>, mpsc::Receiver<Order>), String> {
-    let open = |kind| signal(kind).map_err(|error| format!("signals cannot be received: {error}"));
+    let open = |kind| signal(kind).map_err(|error| format!("cannot install signal handlers: {error}"));
     let (mut hangup, mut interrupt, mut terminate) =
         (open(SignalKind::hangup())?, open(SignalKind::interrupt())?, open(SignalKind::terminate())?);
     let (orders, inbox) = mpsc::channel(WAITING_MAX);
@@ -83,7 +83,7 @@ pub async fn stop_signal(inbox: &mut mpsc::Receiver<Order>, why_not: &str) -> Si
                 tracing::error!(target: "agent", %signal, error = why_not, "Caught");
             }
             Some(Order::Signal(signal)) => return signal,
-            // Dropping the order tells its sender that the agent is stopping.
+            // Dropping the command tells its sender that the agent is stopping.
             Some(Order::Reload(_) | Order::FilesChanged | Order::Leave(_)) => {}
             None => return std::future::pending().await,
         }

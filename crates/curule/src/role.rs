@@ -1,4 +1,4 @@
-//! What an agent is in its datacenter: a server, with a state of its own, or a client that asks servers.
+//! The agent's role: a server, which holds the state, or a client, which forwards requests to servers.
 
 use std::sync::Arc;
 
@@ -16,14 +16,14 @@ use tokio_util::sync::CancellationToken;
 use crate::listeners::cannot_listen;
 use crate::{last_seen, rate_limits, settings};
 
-/// A running agent with what its role needs.
+/// A running agent and its role-specific parts.
 pub enum Role {
     Server { agent: Agent, server: Server, listening: JoinHandle<()>, stop: CancellationToken },
     Client { agent: Agent },
 }
 
 impl Role {
-    /// Starts what the configuration says. `tasks` is what a server does while it leads.
+    /// Starts the configured role. `tasks` configures the leader's tasks.
     pub async fn start(runtime: &Runtime, node_id: &str, tasks: Settings, tls: Policy) -> Result<Self, String> {
         if runtime.server {
             Self::server(runtime, node_id, tasks, tls).await
@@ -81,7 +81,7 @@ impl Role {
         }
     }
 
-    /// The newest state; a client has none, and an empty one in its place.
+    /// The latest state. A client has no state and returns an empty one.
     pub fn state(&self) -> Arc<dyn Fn() -> Arc<State> + Send + Sync> {
         match self {
             Role::Server { server, .. } => {
@@ -95,7 +95,7 @@ impl Role {
         }
     }
 
-    /// Ends what the role has begun; the agent is stopped by then.
+    /// Stops the role-specific parts. Call this after the agent has stopped.
     pub async fn end(self) {
         if let Role::Server { server, listening, stop, .. } = self {
             stop.cancel();

@@ -1,4 +1,4 @@
-//! From the configuration as meant to what each crate needs to know.
+//! Converts the resolved configuration to each crate's settings.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -26,10 +26,10 @@ use wire::duration::GoDuration;
 
 use crate::{BUILD_DATE, COMPATIBLE_VERSION, files};
 
-/// Request heads are held to this unless `http_config.max_header_bytes` says otherwise (Go's default).
+/// The default for `http_config.max_header_bytes`, as in Go.
 const HEADER_BYTES: usize = 1 << 20;
 
-/// Where everything of this agent lives; `None` for -dev agents.
+/// The data directory; `None` for -dev agents.
 pub fn data_dir(runtime: &Runtime) -> Option<PathBuf> {
     (!runtime.dev_mode).then(|| runtime.data_dir.clone())
 }
@@ -59,12 +59,12 @@ fn mirror(written: &config::runtime::KvMirror) -> server::Mirror {
     server::Mirror { datacenter, prefix, token }
 }
 
-/// What holds where no rule speaks; `None` while ACLs are off.
+/// The default ACL policy; `None` if ACLs are disabled.
 fn acls(runtime: &Runtime) -> Option<DefaultPolicy> {
     runtime.acl.enabled.then(|| default_policy(runtime))
 }
 
-/// How what tokens may do is found out where they are not; fails on an unknown policy, in the reference's words.
+/// The cache for tokens that are resolved remotely. An unknown down policy fails with Consul's error.
 pub fn lookups(runtime: &Runtime) -> Result<agent::TokenCache, String> {
     let down = match runtime.acl.down_policy.as_str() {
         "allow" => DownPolicy::Allow,
@@ -81,7 +81,7 @@ pub fn lookups(runtime: &Runtime) -> Result<agent::TokenCache, String> {
     }))
 }
 
-/// Nothing but the word itself may mean "allow".
+/// Only the exact string "allow" means allow.
 fn default_policy(runtime: &Runtime) -> DefaultPolicy {
     if runtime.acl.default_policy == "allow" { DefaultPolicy::Allow } else { DefaultPolicy::Deny }
 }
@@ -119,7 +119,7 @@ pub fn default_intention(runtime: &Runtime) -> DefaultIntention {
     }
 }
 
-/// How other servers are called.
+/// The RPC client for calls to servers.
 pub fn far(runtime: &Runtime, tls: Policy) -> RpcClient {
     let limits = PoolLimits { source: Some(runtime.addresses.bind), ..PoolLimits::default() };
     let limits = if runtime.addresses.bind.is_unspecified() { PoolLimits::default() } else { limits };
@@ -131,7 +131,7 @@ pub fn far(runtime: &Runtime, tls: Policy) -> RpcClient {
     }
 }
 
-/// What holds between this datacenter and the others.
+/// Settings for WAN federation.
 pub fn federation(runtime: &Runtime, far: RpcClient) -> Result<server::Federation, String> {
     let primary = &runtime.primary_datacenter;
     Ok(server::Federation {
@@ -142,7 +142,7 @@ pub fn federation(runtime: &Runtime, far: RpcClient) -> Result<server::Federatio
     })
 }
 
-/// What is copied from the primary datacenter.
+/// Settings for replication from the primary datacenter.
 pub fn replication(runtime: &Runtime) -> agent::FollowSettings {
     agent::FollowSettings { acls: runtime.acl.enabled, replaces_own: runtime.acl.replace_on_join }
 }
@@ -152,7 +152,7 @@ pub fn follows_primary(runtime: &Runtime) -> bool {
     !runtime.primary_datacenter.is_empty() && runtime.primary_datacenter != runtime.datacenter
 }
 
-/// Bounds of the RPC port.
+/// Limits for the RPC port.
 pub fn rpc_limits(runtime: &Runtime) -> net::rpc::Limits {
     let defaults = net::rpc::Limits::default();
     let header_max = usize::try_from(runtime.limits.rpc_max_header_bytes).ok().filter(|bytes| *bytes > 0);
@@ -183,7 +183,7 @@ fn locality(runtime: &Runtime) -> Option<Locality> {
     Some(Locality { region: locality.region.clone(), zone: locality.zone.clone() })
 }
 
-/// Metadata that every node of this version carries, and the configured one.
+/// The built-in and the configured node metadata.
 fn node_meta(runtime: &Runtime) -> BTreeMap<String, String> {
     let mut meta = runtime.node_meta.clone();
     meta.insert("consul-network-segment".to_owned(), String::new());
@@ -230,7 +230,7 @@ pub fn agent(runtime: &Runtime, node_id: &str) -> agent::Settings {
     }
 }
 
-/// The log; fails on an unknown level, in the reference's words.
+/// Log settings. An unknown level fails with Consul's error.
 pub fn logbook(runtime: &Runtime) -> Result<logbook::Config, String> {
     let written = &runtime.logging;
     let level = logbook::level_of(&written.level).ok_or_else(|| {
@@ -268,7 +268,7 @@ pub fn telemetry(runtime: &Runtime) -> telemetry::Config {
     }
 }
 
-/// How this agent takes part in gossip.
+/// Gossip settings.
 pub fn gossip(runtime: &Runtime, node_id: &str) -> agent::GossipSettings {
     let addresses = &runtime.addresses;
     let rejoin_after_leave = runtime.rejoin_after_leave;
@@ -313,7 +313,7 @@ pub fn gossip(runtime: &Runtime, node_id: &str) -> agent::GossipSettings {
             bootstrap: runtime.bootstrap,
             bootstrap_expect: u32::try_from(runtime.bootstrap_expect).unwrap_or(0),
             read_replica: false,
-            // Compat: who has an authority says so, whether it has a certificate or not.
+            // Compat: an agent advertises TLS if it has a CA, even without a certificate.
             use_tls: runtime.tls.internal_rpc.ca_file.is_some() || runtime.tls.internal_rpc.ca_path.is_some(),
             acls_enabled: runtime.acl.enabled,
         }),
@@ -335,7 +335,7 @@ pub fn gossip(runtime: &Runtime, node_id: &str) -> agent::GossipSettings {
     }
 }
 
-/// What servers say that they speak.
+/// The raft protocol version that servers advertise.
 const RAFT_PROTOCOL: u8 = 3;
 const CONSUL_PROTOCOL: u8 = 2;
 
@@ -358,12 +358,12 @@ fn pace(profile: memberlist::Config, written: &Gossip, networks: Option<&[Cidr]>
     }
 }
 
-/// Compat: an unset `reconnect_timeout` is shown as zero and means the default; a negative one is over at once.
+/// Compat: an unset `reconnect_timeout` is shown as zero and means the default; a negative one expires immediately.
 fn reconnect_timeout(written: &Gossip) -> Option<Duration> {
     (written.reconnect_timeout != GoDuration(0)).then(|| written.reconnect_timeout.to_std())
 }
 
-/// After so long a member that was lost may come back at another address (Consul's choice).
+/// How long until a failed member may rejoin with another address, as in Consul.
 const DEAD_NODE_RECLAIM: Duration = Duration::from_secs(30);
 
 fn joining(written: &Join) -> agent::JoinSettings {
@@ -461,7 +461,7 @@ fn listener_tls(section: &Tls, alpn: Vec<Vec<u8>>) -> tls::server::Settings {
     }
 }
 
-/// How servers and clients know each other on the RPC port.
+/// TLS settings for the RPC port.
 pub fn internal_rpc(runtime: &Runtime) -> tls::rpc::Settings {
     let rpc = &runtime.tls.internal_rpc;
     let domain = runtime.dns.domain.trim_end_matches('.');
@@ -481,7 +481,8 @@ pub fn internal_rpc(runtime: &Runtime) -> tls::rpc::Settings {
     }
 }
 
-/// Checks know the system's authorities only and show no certificate, unless they are to use those of the agent.
+/// By default, checks trust only the system's CAs and send no client certificate. They can be configured to use the
+/// agent's.
 fn check_tls(runtime: &Runtime) -> tls::Settings {
     if runtime.merged.bool("enable_agent_tls_for_checks") != Some(true) {
         return tls::Settings::default();
@@ -502,7 +503,7 @@ fn is_tls13_only(tls: &Tls) -> bool {
     tls.min_version == "TLSv1_3"
 }
 
-/// Where a resolver listens. Compat: it may be given by name, which is looked up once, IPv4 first.
+/// The address of a recursor. Compat: it may be given by name, which is looked up once, IPv4 first.
 fn recursor(text: &str) -> Result<SocketAddr, String> {
     const PORT: u16 = 53;
     let unknown = match dns::recursor_address(text) {
@@ -518,7 +519,7 @@ fn recursor(text: &str) -> Result<SocketAddr, String> {
     found.iter().find(|address| address.is_ipv4()).or(found.first()).copied().ok_or_else(|| unknown.to_string())
 }
 
-/// Domains were read once when the configuration was checked; what cannot be read is an error.
+/// DNS settings. Fails if a domain or recursor is invalid.
 pub fn dns(runtime: &Runtime) -> Result<dns::Settings, String> {
     let dns = &runtime.dns;
     let seconds = |span: GoDuration| u32::try_from(span.to_std().as_secs()).unwrap_or(u32::MAX);
@@ -565,7 +566,7 @@ fn size(configured: u64) -> usize {
     usize::try_from(configured).unwrap_or(usize::MAX)
 }
 
-/// Whose the unix sockets are. A user may be named, a group only numbered, as in the reference.
+/// The owner of the Unix sockets. As in Consul, the user may be a name, but the group must be numeric.
 pub fn socket_owner(written: &UnixSockets) -> Result<SocketOwner, String> {
     let UnixSockets { user, group, mode } = written;
     let user = match user.parse() {
@@ -585,7 +586,7 @@ pub fn socket_owner(written: &UnixSockets) -> Result<SocketOwner, String> {
     let mode = match u32::from_str_radix(mode, 8) {
         _ if mode.is_empty() => None,
         Ok(bits) => Some(bits),
-        // Compat: the text does not show what was written.
+        // Compat: the message does not include the invalid value.
         Err(_) => return Err("invalid mode specified: 0".to_owned()),
     };
     Ok(SocketOwner { user, group, mode })

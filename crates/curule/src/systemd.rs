@@ -42,7 +42,7 @@ impl Systemd {
         self.send("READY=1");
     }
 
-    /// A reload begins. Call [`Systemd::ready`] at its end, whatever came of it.
+    /// Reports the start of a reload. Call [`Systemd::ready`] afterwards, even if it failed.
     pub fn reloading(&self) {
         // The time tells systemd whether this is the response to its own request.
         let now = clock_gettime(ClockId::CLOCK_MONOTONIC).map_or(Duration::ZERO, Duration::from);

@@ -1,11 +1,11 @@
-//! What `agent -h` prints: every flag, laid out as the help of the other commands is.
+//! The output of `agent -h`, in the same layout as the help of other commands.
 
 use std::fmt::Write as _;
 
 use api::cli::{USAGE_WIDTH, wrapped};
 use go::flags::Kind;
 
-/// The whole help.
+/// The complete help text.
 pub fn help() -> String {
     let mut text = "Usage: consul agent [options]\n\n  Starts an agent, which runs until it is interrupted or told to leave. Every \
                     option can also stand in\n  a configuration file.\n\nCommand Options\n"

@@ -1,8 +1,8 @@
-//! Access control, seen from outside: every route that the table of routes has, asked by those who may not.
+//! Black-box ACL tests: calls every route with tokens that lack permission.
 //!
-//! Always true: a route cannot be added without saying here how it is asked, since the table itself is walked. Everything
-//! that the agent knows has a word in it that no answer without permission may hold, and a refused call leaves the raft
-//! log as long as it was.
+//! Always true: the test iterates over the route table, so every new route needs a sample request here. All test data
+//! contains a marker that must not appear in an unauthorized response, and a denied request must not append to the raft
+//! log.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,36 +12,36 @@ use conformance::{Answer, Value, json};
 
 use crate::harness::{Home, Process, wait_until};
 
-/// Is in everything that somebody might want to know.
+/// A marker that appears in all protected data.
 const MARK: &str = "zqx";
-/// May do everything.
+/// The management token.
 const ROOT: &str = "11111111-2222-3333-4444-555555555555";
-/// Nothing was written for so long: nothing waits to be.
+/// After this long without a write, no writes are pending.
 const REST: Duration = Duration::from_millis(700);
 const INTENTION: &str = r#"{"SourceName": "*", "DestinationName": "*", "Action": "deny"}"#;
 const CONFIG: &str = r#"
     acl { enabled = true default_policy = "deny" tokens { initial_management = "11111111-2222-3333-4444-555555555555" } }
 "#;
 
-/// What somebody who may read everything, and write nothing, is answered.
+/// The expected response for a token that may read everything and write nothing.
 #[derive(Clone, Copy, PartialEq)]
 enum Reader {
-    /// What there is to know.
+    /// The protected data.
     Sees,
-    /// Something else: facts about the agent, or that something is not there.
+    /// Other data: information about the agent, or "not found".
     Hears,
     Refused,
-    /// A stream without an end: not asked for.
+    /// An endless stream, which is not requested.
     Endless,
 }
 use Reader::{Endless, Hears, Refused, Sees};
 
-/// A request that means something.
+/// A valid request for a route.
 struct Ask {
     path: String,
     body: String,
     reader: Reader,
-    /// Whether the one who may everything does it too: not what would end the agent, or never ends itself.
+    /// Whether to also send it with the management token. Not for requests that stop the agent or never finish.
     by_root: bool,
 }
 
@@ -53,7 +53,7 @@ fn refused_only(path: &str, body: &str) -> Ask {
     Ask { by_root: false, ..ask(path, body, Refused) }
 }
 
-/// How a route is asked; `*` is [`MARK`].
+/// The sample request for a route; `*` is [`MARK`].
 fn how(method: &str, pattern: &str, known: &Known) -> Ask {
     let id = "/v1/acl/token/99999999-0000-0000-0000-000000000000";
     let read_only = if method == "GET" { Sees } else { Refused };
@@ -66,7 +66,7 @@ fn how(method: &str, pattern: &str, known: &Known) -> Ask {
             ask("/v1/acl/explain?resource=key&segment=a&access=read", r#"key "a" { policy = "read" }"#, Hears)
         }
         ("GET", "/v1/acl/info/") => ask("/v1/acl/info/99999999-0000-0000-0000-000000000000", "", Hears),
-        // Secrets are ids there.
+        // The legacy API uses secrets as ids.
         ("GET", "/v1/acl/list") => ask(pattern, "", Refused),
         ("GET", "/v1/acl/policies" | "/v1/acl/roles" | "/v1/acl/tokens") => ask(pattern, "", Sees),
         ("GET", "/v1/acl/policy/") => ask(&format!("/v1/acl/policy/{}", known.policy), "", Sees),
@@ -80,7 +80,7 @@ fn how(method: &str, pattern: &str, known: &Known) -> Ask {
         ("GET", "/v1/acl/token/self") => ask(pattern, "", Hears),
         ("PUT", "/v1/acl/auth-method" | "/v1/acl/auth-method/") => ask("/v1/acl/auth-method", "{}", Refused),
         ("PUT", "/v1/acl/binding-rule" | "/v1/acl/binding-rule/") => ask("/v1/acl/binding-rule", "{}", Refused),
-        // Whoever asks: it is done already.
+        // Fails for every token, since ACLs are already bootstrapped.
         ("PUT", "/v1/acl/bootstrap") => refused_only(pattern, ""),
         ("PUT", "/v1/acl/clone/") => ask("/v1/acl/clone/anonymous", "", Refused),
         ("PUT", "/v1/acl/create") => ask(pattern, "{}", Refused),
@@ -211,7 +211,7 @@ fn how(method: &str, pattern: &str, known: &Known) -> Ask {
     }
 }
 
-/// Ids of what was made.
+/// The ids of the created objects.
 struct Known {
     accessor: String,
     intention: String,
@@ -230,7 +230,7 @@ fn text(made: &Value, field: &str) -> String {
     made[field].as_str().expect("it has an id").to_owned()
 }
 
-/// Puts the mark into everything that the agent keeps.
+/// Creates one object of every kind, each containing the marker.
 fn fill(agent: &Process) -> Known {
     let put = |path: &str, body: Value| made(agent, "PUT", path, &body);
     put(
@@ -261,7 +261,7 @@ fn call(agent: &Process, method: &str, ask: &Ask, token: Option<&str>) -> Answer
         .send()
 }
 
-/// How long the log is.
+/// The length of the raft log.
 fn written(agent: &Process) -> String {
     let this = agent.get("/v1/agent/self").header("X-Consul-Token", ROOT).json();
     text(&this["Stats"]["raft"], "last_log_index")
@@ -281,11 +281,11 @@ fn no_route_tells_or_does_what_a_token_does_not_allow() {
     let known = fill(&agent);
     let reader = made(&agent, "PUT", "/v1/acl/token", &json!({"Policies": [{"Name": "builtin/global-read-only"}]}));
     let reader = text(&reader, "SecretID");
-    // The event has come round, and what was registered is in the catalog.
+    // Wait until the event has arrived and the registrations are in the catalog.
     let ready = |path: &str| agent.get(path).header("X-Consul-Token", ROOT).send().text().contains(MARK);
     wait_until("everything is there", || ready("/v1/event/list") && ready(&format!("/v1/health/node/{MARK}-agent")));
 
-    // What the agent itself has to write comes in bursts.
+    // The agent's own writes come in bursts.
     wait_until("the log rests", || {
         let before = written(&agent);
         std::thread::sleep(REST);
@@ -304,7 +304,7 @@ fn no_route_tells_or_does_what_a_token_does_not_allow() {
         let is_open = matches!(guard, Guard::Open(_) | Guard::Bearer(_));
         for token in [None, Some("99999999-8888-7777-6666-555555555555")] {
             let answer = call(&agent, method, ask, token);
-            // A refusal repeats what was asked.
+            // An error may echo the request.
             let is_refused = (400..=499).contains(&answer.code);
             let is_everybodys = matches!(guard, Guard::Open(_));
             assert!(
@@ -329,7 +329,7 @@ fn no_route_tells_or_does_what_a_token_does_not_allow() {
             }
         }
         assert!(!answer.text().contains(ROOT), "{what} tells a secret to who may only read");
-        // The agent itself may have something to write just now; a request that writes does so each time.
+        // Retry, since the agent may have written something itself. A request that writes does so every time.
         let mut tries = 0..5;
         while written(&agent) != before {
             assert!(tries.next().is_some(), "{what} wrote without permission");
@@ -380,7 +380,7 @@ fn answers_are_kept_for_those_who_may_see_the_same() {
         text(&made(&agent, "PUT", "/v1/acl/token", &json!({"Policies": [{"Name": name}]})), "SecretID")
     };
     let (reader, stranger) = (token("reader", "read"), token("stranger", "deny"));
-    // An answer is kept when it is asked for again.
+    // A response is cached when the request is repeated.
     for _ in 0..4 {
         for (secret, code) in [(ROOT, 200), (reader.as_str(), 200), (stranger.as_str(), 403)] {
             agent.get("/v1/kv/a").header("X-Consul-Token", secret).status(code);
@@ -401,8 +401,8 @@ fn services_come_to_the_catalog_with_their_own_tokens() {
     let rules = "service \"web\" { policy = \"write\" } node_prefix \"\" { policy = \"read\" }";
     made(&agent, "PUT", "/v1/acl/policy", &json!({"Name": "web", "Rules": rules}));
     let token = made(&agent, "PUT", "/v1/acl/token", &json!({"Policies": [{"Name": "web"}]}));
-    // One that is refused does not keep the other out.
-    // Compat: a token in the body is nobody's business.
+    // One denied service does not block the other.
+    // Compat: a token in the body is ignored.
     let web = agent.put("/v1/agent/service/register", r#"{"Name": "web", "Token": "nobody's"}"#);
     web.header("X-Consul-Token", &text(&token, "SecretID")).status(200);
     let services = || agent.get("/v1/catalog/services").header("X-Consul-Token", ROOT).json();

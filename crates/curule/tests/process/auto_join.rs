@@ -7,7 +7,7 @@ use conformance::json;
 
 use crate::harness::{Home, wait_until};
 
-/// The API of a Kubernetes cluster with one pod, at this port of the machine. It lives as long as the process.
+/// A fake Kubernetes API with one pod at this local port. Runs until the process exits.
 fn cluster_with_a_pod_at(port: u64) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("there is a free port");
     let address = listener.local_addr().expect("it is bound");

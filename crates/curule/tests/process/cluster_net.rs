@@ -1,4 +1,4 @@
-//! Clusters whose servers have networks of their own: a leader that is cut off, links that lose packets.
+//! Clusters whose servers have separate network namespaces: a leader that is cut off, links that lose packets.
 
 use conformance::Agent;
 

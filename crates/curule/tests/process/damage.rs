@@ -1,4 +1,4 @@
-//! Damaged files are named at start, and their data is never served. What a crash left unfinished is cut off.
+//! Corrupt files are reported at startup, and their data is never served. Writes torn by a crash are truncated.
 
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -105,7 +105,7 @@ fn a_flipped_byte_of_the_snapshot_is_named() {
         let name = dir.file_name().expect("it has a name").to_string_lossy().into_owned();
         name.split('-').nth(1).and_then(|index| index.parse::<u64>().ok())
     };
-    // The crash may have come while another was written.
+    // The crash may have interrupted a newer snapshot.
     let finished = snapshots.iter().filter(|dir| dir.extension().is_none());
     let newest = finished.max_by_key(|dir| index(dir)).expect("snapshots were taken");
     for name in ["state.bin", "meta.json"] {

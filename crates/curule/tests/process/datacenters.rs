@@ -13,7 +13,7 @@ gossip_lan { probe_interval = "200ms", probe_timeout = "100ms", gossip_interval 
 gossip_wan { probe_interval = "200ms", probe_timeout = "100ms", gossip_interval = "50ms" }
 "#;
 
-/// A server of a datacenter, which founds it unless it joins another one.
+/// Starts a server that bootstraps its datacenter, or joins `lan`.
 pub(crate) fn server(datacenter: &str, node: &str, config: &str, lan: Option<&Agent>) -> (Home, Process) {
     let home = Home::bare().config(QUICK).config(config).flag("-server");
     let data = home.data_dir();
@@ -36,7 +36,7 @@ pub(crate) fn pool(agent: &Agent, wan: bool) -> String {
     format!("127.0.0.1:{}", ports[if wan { "SerfPortWAN" } else { "SerfPortLAN" }])
 }
 
-/// Has the WAN pools of two agents become one.
+/// Joins the WAN pools of two agents.
 pub(crate) fn federate(one: &Agent, other: &Agent) {
     one.put(format!("/v1/agent/join/{}?wan=1", pool(other, true)), "").header("X-Consul-Token", RECOVERY).status(200);
 }
@@ -63,7 +63,7 @@ fn one_join_brings_all_servers_together() {
     for agent in [&first, &second, &other] {
         wait_until("everybody is there", || members(agent) == all);
     }
-    // Its own is nearest to each.
+    // Each server lists its own datacenter first.
     assert_eq!(datacenters(&first), serde_json::json!(["dc1", "dc2"]));
     assert_eq!(datacenters(&other), serde_json::json!(["dc2", "dc1"]));
     let (_home, client) = {
@@ -104,7 +104,7 @@ fn a_cluster_that_is_called_the_same_does_not_get_in() {
     assert_eq!(members(&first), ["a1.dc1"]);
 }
 
-/// Two datacenters of one server each that know each other.
+/// Two federated datacenters with one server each.
 fn two(config: &str) -> ((Home, Process), (Home, Process)) {
     let one = server("dc1", "a1", config, None);
     let two = server("dc2", "b1", config, None);
@@ -133,7 +133,7 @@ fn web(agent: &Agent, name: &str) {
     });
 }
 
-/// Every kind of route, asked of a server and of a client agent of another datacenter.
+/// Calls every kind of route through a server and a client agent in another datacenter.
 #[test]
 fn every_route_leads_to_other_datacenters() {
     let ((_home1, near), (_home2, far)) = two("");
@@ -220,7 +220,7 @@ fn a_blocking_query_waits_in_the_other_datacenter() {
     assert_eq!(waited.code, 200);
 }
 
-/// The servers of the other datacenter go one by one; while one is there, requests reach it.
+/// The other datacenter's servers fail one by one; requests succeed while one remains.
 #[test]
 fn a_lost_server_does_not_cut_a_datacenter_off() {
     let (_home, near) = server("dc1", "a1", "", None);
@@ -238,7 +238,7 @@ fn a_lost_server_does_not_cut_a_datacenter_off() {
     while there.len() > 1 {
         let (_home, gone) = there.pop().expect("there are several");
         gone.crash();
-        // At once, before gossip knows.
+        // Immediately, before gossip detects the failure.
         for _ in 0..6 {
             let answer = near.get("/v1/kv/k?dc=dc2&raw&stale").send();
             assert_eq!((answer.code, answer.text().as_str()), (200, "v"));

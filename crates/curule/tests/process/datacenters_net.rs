@@ -1,5 +1,5 @@
-//! Three datacenters on machines of their own, as far as the network goes: they are cut off from each other, lose packets,
-//! lose the primary one and a server, and get all of it back.
+//! Three datacenters in separate network namespaces recover from partitions, packet loss, and the loss of the primary
+//! datacenter and of a server.
 
 use conformance::{Agent, json};
 
@@ -77,7 +77,7 @@ fn three_datacenters_go_through_partitions_and_losses() {
             wait_until("they follow the primary", || follows(agent));
         }
 
-        // The second datacenter is cut off. It goes on by itself, and the others without it.
+        // Partition the second datacenter. Both sides keep working.
         separate(&[two, other_two]);
         wait_until("it is out of reach", || !writes(&first, "k?dc=dc2"));
         assert!(writes(&second, "alone") && writes(&second_too, "alone"));
@@ -89,19 +89,19 @@ fn three_datacenters_go_through_partitions_and_losses() {
         wait_until("it has caught up", || follows(&second) && has_policy(&second, "meanwhile"));
         wait_until("it is in reach", || writes(&first, "k?dc=dc2"));
 
-        // From now on the third has a bad line.
+        // From now on, the third datacenter has packet loss.
         three.lose(5);
         let written = (0..40).filter(|at| writes(&first, &format!("bad/{at}?dc=dc3"))).count();
         assert!(written > 20, "{written}");
 
-        // A server is replaced by one that has only its name.
+        // Replace a server with an empty one of the same name.
         second_too.crash();
         wait_until("the other one answers", || writes(&first, "k?dc=dc2"));
         let home2c = home(other_two, "dc2", "b2", Some(two), None);
         let replaced = home2c.start_alone();
         wait_until("the new one reaches the others", || writes(&replaced, "k?dc=dc1"));
 
-        // The primary is lost: what was copied holds. It returns, and is followed again.
+        // Replicated data stays valid while the primary is down. Replication resumes when it returns.
         first.crash();
         assert!(writes(&second, "k") && writes(&third, "k?dc=dc2"));
         wait_until("it is known that nothing is copied", || !follows(&third));

@@ -16,7 +16,7 @@ fn limit(agent: &Process, files: usize) {
     assert!(status.success(), "prlimit {files}: {status}");
 }
 
-/// Writes a key over a connection that is already open; gives status line and body.
+/// Writes a key over a connection that is already open; returns the status line and body.
 fn put(stream: &mut BufReader<TcpStream>, key: &str, value: &str) -> (String, String) {
     let head = format!("PUT /v1/kv/{key} HTTP/1.1\r\nHost: a\r\nContent-Length: {}\r\n\r\n", value.len());
     let sent = stream.get_mut().write_all(head.as_bytes()).and_then(|()| stream.get_mut().write_all(value.as_bytes()));

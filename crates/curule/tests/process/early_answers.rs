@@ -9,7 +9,7 @@ use crate::harness::Home;
 /// More than the buffers between client and agent hold.
 const SIZE: usize = 24 << 20;
 
-/// Sends the whole request before it reads anything, as simple clients do; gives the answer to it, and says whether the
+/// Sends the whole request before it reads anything, as simple clients do. Returns the response and whether the
 /// connection can be used again.
 #[track_caller]
 fn send(to: SocketAddr, method: &str, path: &str, is_chunked: bool) -> (String, bool) {

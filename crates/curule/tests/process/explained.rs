@@ -1,4 +1,4 @@
-//! Health in numbers, and explained: both agree with what a query returns.
+//! The health summary and explain routes agree with health queries.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -75,7 +75,7 @@ fn summaries_count_every_instance_once() {
         (&json!(true), &json!(1), &json!({"rack": "2"}))
     );
 
-    // It can be waited for as other reads can.
+    // It supports blocking queries like other reads.
     let index = answer.index();
     let waiting = std::thread::scope(|scope| {
         let path = format!("/v1/health/summary/services?index={index}&wait=60s");

@@ -1,8 +1,8 @@
-//! Servers that fail one after the other, while clients write: any two of three go on, however soon the next one fails, and no
-//! acknowledged write is lost.
+//! Servers fail one after another while clients write. Any two of three keep working, however soon the next one fails,
+//! and no acknowledged write is lost.
 //!
-//! New servers would wait for an hour for their vote. So whoever counted as new, or lost its vote by failing, would be missed
-//! when it is needed.
+//! New servers must wait an hour to become voters here. So the cluster loses quorum if a restarted server is treated as
+//! new or was demoted.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,7 +15,7 @@ use crate::harness::{Home, Process, wait_until};
 use crate::netns::{Net, Node, in_own_network};
 use crate::upkeep::{Server, three, voters, writes};
 
-/// A client agent on a machine that stays.
+/// A client agent on a machine that stays up.
 fn client(net: &Net, servers: &[Server]) -> (Node, Home, Process) {
     let node = net.node(9);
     let home =

@@ -1,4 +1,4 @@
-//! What the clients of a cluster notice when its machines go: those who write, and those who hold locks.
+//! How machine failures affect clients that write or hold locks.
 
 use std::collections::HashSet;
 use std::net::SocketAddr;
@@ -10,14 +10,14 @@ use nix::sys::signal::Signal;
 use crate::cluster::{all_know_the_leader, client, lan, three};
 use crate::harness::wait_until;
 
-/// Writes one key after another until it is told to stop; gives those that were acknowledged.
+/// Writes one key after another until it is told to stop; returns the acknowledged keys.
 fn write_on(http: SocketAddr, name: &str, stop: &AtomicBool) -> Vec<String> {
     let agent = Agent::at(http, None);
     let keys = (0..).map(|at| format!("load/{name}/{at}")).take_while(|_| !stop.load(Ordering::Relaxed));
     keys.filter(|key| agent.put(format!("/v1/kv/{key}"), "v").send().text() == "true").collect()
 }
 
-/// Each server is restarted in turn, and speaks at other ports then, while clients write through client agents.
+/// Each server is restarted in turn on new ports while clients write through client agents.
 #[test]
 fn a_rolling_restart_under_load_loses_no_write() {
     let mut servers = three();
@@ -37,7 +37,7 @@ fn a_rolling_restart_under_load_loses_no_write() {
             let (home, process) = servers.remove(0);
             let gossip = lan(&process);
             process.end(Signal::SIGTERM);
-            // A name that failed is kept for its address for a while: that of gossip stays.
+            // Keep the gossip port: a failed member's name stays bound to its address for a while.
             let port = gossip.rsplit(':').next().unwrap_or_default().to_owned();
             let home = home.flag(format!("-retry-join={}", lan(&servers[0].1))).flag(format!("-serf-lan-port={port}"));
             let process = home.start_alone();
@@ -54,7 +54,7 @@ fn a_rolling_restart_under_load_loses_no_write() {
     assert!(lost.is_empty() && !written.is_empty(), "of {} writes these are lost: {lost:?}", written.len());
 }
 
-/// A lock goes with the machine of its holder, unless its session says that it does not depend on it.
+/// A lock is released when its holder's node fails, unless the session has no node checks.
 #[test]
 fn a_node_that_fails_lets_go_of_its_locks() {
     let servers = three();
@@ -83,7 +83,7 @@ fn a_node_that_fails_lets_go_of_its_locks() {
     wait_until("the lock can be taken", takes);
     server.get(format!("/v1/session/info/{bound}")).expect(200, "[]");
     assert_eq!(server.get("/v1/kv/free").json()[0]["Session"], free);
-    // Nor does the other lock end when somebody makes the machine leave.
+    // The other lock also survives a force-leave.
     server.put("/v1/agent/force-leave/c1", "").status(200);
     wait_until("its services are gone", || server.get("/v1/catalog/service/web").send().text() == "[]");
     assert_eq!(server.get("/v1/kv/free").json()[0]["Session"], free);

@@ -1,4 +1,4 @@
-//! Access control in several datacenters: one owns it, the others follow.
+//! ACL replication from the primary datacenter to secondaries.
 
 use conformance::{Agent, Value, json};
 
@@ -8,7 +8,7 @@ use crate::harness::{Home, Process, wait_until};
 
 const ROOT: &str = "9b4c5f0e-6d0a-4d3a-8f0e-2f6f1f2c7a11";
 
-/// A datacenter that has access control of its own.
+/// A datacenter with its own ACLs.
 fn independent(datacenter: &str, node: &str) -> (Home, Process) {
     let config = format!(
         "acl {{ enabled = true default_policy = \"deny\" tokens {{ initial_management = {ROOT:?} agent = {ROOT:?} \
@@ -19,7 +19,7 @@ fn independent(datacenter: &str, node: &str) -> (Home, Process) {
     (home, process)
 }
 
-/// A datacenter that follows dc1, with this in its `acl` section.
+/// A secondary datacenter of dc1, with this in its `acl` section.
 fn follower(datacenter: &str, node: &str, acl: &str) -> (Home, Process) {
     follower_with(ROOT, datacenter, node, acl)
 }
@@ -65,7 +65,7 @@ fn tokens_are_copied_and_changed_where_they_belong() {
     assert_eq!(replication(&second)["ReplicationType"], "tokens");
     assert_eq!(replication(&first)["Enabled"], false);
 
-    // Made through the follower, they are the primary's.
+    // Writes to the secondary are forwarded to the primary.
     assert_eq!(put(&second, ROOT, "/v1/acl/policy", &policy("app")).0, 200);
     let (code, made) = put(&second, ROOT, "/v1/acl/token", &token("app", false));
     assert_eq!(code, 200, "{made}");
@@ -90,7 +90,7 @@ fn tokens_are_copied_and_changed_where_they_belong() {
         wait_until("it is gone everywhere", || put(agent, secret, "/v1/kv/app/x", &json!(1)).0 == 403);
     }
 
-    // Without the primary what was copied holds, and nothing can be changed.
+    // While the primary is down, replicated data stays valid but cannot be changed.
     first.crash();
     assert_eq!(put(&second, local, "/v1/kv/app/z", &json!(1)).0, 200);
     assert!(may(&second, ROOT, "/v1/kv/app/z"));
@@ -116,7 +116,7 @@ fn tokens_that_are_not_copied_are_looked_up() {
     let (code, refused) = put(&second, ROOT, "/v1/acl/token", &token("app", true));
     assert!(code == 500 && refused.to_string().contains("Local tokens are disabled"), "{refused}");
     first.crash();
-    // What was known holds on (`extend-cache`); what was not is refused.
+    // Cached tokens keep working (`extend-cache`); others are denied.
     assert_eq!(put(&second, secret, "/v1/kv/app/x", &json!(1)).0, 200);
     assert_eq!(put(&second, "11111111-2222-3333-4444-555555555555", "/v1/kv/app/x", &json!(1)).0, 403);
 }
@@ -167,7 +167,7 @@ fn a_replication_token_that_may_not_read_everything_is_told() {
     wait_until("it says what the token lacks", || {
         table("acl-tokens")["LastError"].as_str().is_some_and(|error| error.contains("needs acl = \"write\""))
     });
-    // What it may read is copied, and no token has a secret that everybody knows.
+    // Readable objects are replicated, and no token gets the redaction placeholder as its secret.
     wait_until("policies are copied", || table("acl-policies")["InSync"] == true);
     assert_eq!(table("acl-tokens")["InSync"], false);
 }

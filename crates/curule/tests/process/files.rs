@@ -1,4 +1,4 @@
-//! Files that users bring along: definitions with small faults, texts in other encodings, certificates that cannot be used.
+//! User-supplied files: definitions with minor errors, other text encodings, invalid certificates.
 
 use std::fs;
 use std::path::PathBuf;
@@ -61,7 +61,7 @@ fn a_file_that_cannot_be_used_is_named_with_its_setting() {
     ] {
         let home = Home::dev().config(&config);
         let refusal = home.refused();
-        // The configuration may be meant for another machine, so that it is valid all the same.
+        // The configuration may be meant for another machine, so it is still valid.
         home.write("valid/data.hcl", "data_dir = \"/nowhere\" bind_addr = \"127.0.0.1\"");
         home.write("valid/file.hcl", &config);
         let validated = run(&["validate", &home.path().join("valid").display().to_string()]);

@@ -1,7 +1,7 @@
-//! A data directory and an archive of format 1, as the release that introduced it wrote them: they open completely.
+//! A data directory and an archive of format 1, written by the release that introduced it, must load completely.
 //!
-//! The directory holds a snapshot, a log that goes on behind it, deletions, a locked key, and names of keys beyond ASCII.
-//! Its node is called `old`. That release kept `caf\xe9` as `caf` and U+FFFD.
+//! The directory holds a snapshot, later log entries, deletions, a locked key, and non-ASCII keys. Its node is called
+//! `old`. That release stored `caf\xe9` as `caf` and U+FFFD.
 
 use std::path::Path;
 use std::process::Command;

@@ -49,7 +49,7 @@ fn a_full_disk_refuses_writes_keeps_reads_and_recovers() {
     agent.put("/v1/kv/before", &value).expect(200, "true");
 
     fill(inside(&agent, &home, "ballast"));
-    // The log has some room ahead of itself; it is used up first.
+    // The log's preallocated space is used up first.
     let mut acknowledged = 0;
     let refusal = loop {
         let answer = agent.put(format!("/v1/kv/k{acknowledged}"), &value).send();

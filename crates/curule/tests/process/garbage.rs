@@ -89,7 +89,7 @@ fn mutate(dice: &mut Dice, bytes: &mut Vec<u8>, other: &[u8]) {
     }
 }
 
-/// The run of letters and digits around a place.
+/// The run of letters and digits around a position.
 fn word(bytes: &[u8], at: usize) -> std::ops::Range<usize> {
     let is_part = |byte: &u8| byte.is_ascii_alphanumeric();
     let before = bytes[..at].iter().rev().take_while(|byte| is_part(byte)).count();

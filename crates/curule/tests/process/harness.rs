@@ -17,7 +17,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tempfile::TempDir;
 
-/// How long an agent may take until it serves, or until it has ended.
+/// Timeout for an agent to start or exit.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(10);
 /// Free ports are released before the agent opens them, so another process may take one: try again.
@@ -43,9 +43,9 @@ exit "$code"
 pub(crate) struct Home {
     dir: TempDir,
     flags: Vec<String>,
-    /// Put before the agent's command line.
+    /// A command prefix for running the agent.
     prefix: Vec<String>,
-    /// Where its agents serve clients.
+    /// The client address of its agents.
     client: Ipv4Addr,
     files: usize,
 }
@@ -66,7 +66,7 @@ impl Home {
         home
     }
 
-    /// No flags but those that every agent here needs.
+    /// Only the flags that every test agent needs.
     pub(crate) fn bare() -> Self {
         let dir = tempfile::Builder::new().prefix("curule-").tempdir().expect("there is room for a directory");
         Self { dir, flags: Vec::new(), prefix: Vec::new(), client: Ipv4Addr::LOCALHOST, files: 0 }
@@ -150,7 +150,7 @@ impl Home {
         panic!("the agent did not become ready; it said:\n{}", self.log())
     }
 
-    /// Starts an agent that must refuse to run; gives what it said.
+    /// Starts an agent that must refuse to run; returns its output.
     #[track_caller]
     pub(crate) fn refused(&self) -> String {
         let before = self.log().len();
@@ -245,7 +245,7 @@ impl Process {
         kill(self.pid, signal).expect("the agent runs");
     }
 
-    /// Waits for its end; the exit code, or 128 and the signal that killed it.
+    /// Waits for the agent to exit. Returns the exit code, or 128 plus the signal number.
     #[track_caller]
     pub(crate) fn wait(&mut self) -> i32 {
         let start = Instant::now();
@@ -258,7 +258,7 @@ impl Process {
         }
     }
 
-    /// Sends a signal and waits for the end.
+    /// Sends a signal and waits for the agent to exit.
     #[track_caller]
     pub(crate) fn end(mut self, signal: Signal) -> i32 {
         self.signal(signal);
@@ -280,7 +280,7 @@ impl Drop for Process {
     }
 }
 
-/// Waits for a condition, with a bound.
+/// Waits for a condition, with a timeout.
 #[track_caller]
 pub(crate) fn wait_until(what: &str, is_so: impl FnMut() -> bool) {
     wait_within(PATIENCE, what, is_so);

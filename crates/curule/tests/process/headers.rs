@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::harness::{Home, Process};
 
-/// The whole answer to one request on a connection of its own.
+/// Sends one request on a new connection and returns the raw response.
 fn told(agent: &Process, request: &str) -> String {
     let mut stream = TcpStream::connect(agent.http).expect("the agent listens");
     stream.set_read_timeout(Some(Duration::from_secs(20))).expect("it can be set");

@@ -46,7 +46,7 @@ pub(crate) fn home(settings: &str) -> (Home, SocketAddr) {
     (home.config(&text), address)
 }
 
-/// Asks through HTTPS with the command line.
+/// Runs a command over HTTPS.
 fn ask(home: &Home, address: SocketAddr, command: &[&str], with_certificate: bool) -> Output {
     let file = |name: &str| home.path().join(name);
     let mut asked = Command::new(env!("CARGO_BIN_EXE_curule"));

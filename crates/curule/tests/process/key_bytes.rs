@@ -4,7 +4,7 @@ use conformance::{Agent, base64, json};
 
 use crate::harness::Home;
 
-/// Latin-1, which is no UTF-8, and the same word in UTF-8.
+/// Latin-1, which is not valid UTF-8, and the same word in UTF-8.
 const NAMES: [(&str, &str); 3] = [("caf%C3%A9", "utf-8"), ("caf%E8", "grave"), ("caf%E9", "acute")];
 
 fn check(agent: &Agent) {

@@ -16,13 +16,13 @@ const WRITERS: u64 = 4;
 const ROUNDS: u64 = 8;
 /// Few enough that keys are overwritten and deleted often.
 const KEYS: u64 = 40;
-/// Repeats a failure: `PROCESS_SEED=<seed>`.
+/// Reproduces a failure: `PROCESS_SEED=<seed>`.
 const SEED: u64 = 20_260_101;
 
 /// What a key may hold, as base64; `None`: it is absent.
 type Value = Option<String>;
 
-/// One writer: what it knows of its keys.
+/// A writer and the expected values of its keys.
 struct Writer {
     id: u64,
     dice: Dice,
@@ -81,7 +81,7 @@ impl Writer {
     }
 }
 
-/// One write that counts only when its whole answer has come.
+/// Sends a write. It is acknowledged only if the complete response arrives.
 fn write(to: SocketAddr, key: &str, value: Option<&str>) -> std::io::Result<()> {
     let (method, body) = (if value.is_some() { "PUT" } else { "DELETE" }, value.unwrap_or_default());
     let mut stream = TcpStream::connect(to)?;

@@ -1,4 +1,4 @@
-//! Keys in pages, and the search in them: both go on where they have ended, and tell nothing that a token may not read.
+//! Key pagination and search: both resume where they stopped, and reveal nothing that a token may not read.
 
 use std::fmt::Write as _;
 
@@ -41,9 +41,9 @@ fn pages_have_each_key_once() {
     }
     let all = |query: &str| pages(&agent, query, |_| ());
     assert_eq!(all("p/?keys&limit=3"), [vec!["p/a", "p/b/1", "p/b/2"], vec!["p/b/3", "p/c", "p/d"], vec!["p/e/1"]]);
-    // A folder counts as one name, and is not begun again in the next page.
+    // A folder counts as one name, and is not repeated on the next page.
     assert_eq!(all("p/?keys&separator=/&limit=2"), [vec!["p/a", "p/b/"], vec!["p/c", "p/d"], vec!["p/e/"]]);
-    // A full last page is the last one.
+    // A full last page has no next page.
     assert_eq!(all("p/?keys&limit=7").len(), 1);
     assert_eq!(all("p/b/?keys&limit=1000"), [vec!["p/b/1", "p/b/2", "p/b/3"]]);
     for limit in ["0", "-1", "x"] {
@@ -75,11 +75,11 @@ fn pages_end_at_any_byte() {
     for name in names {
         agent.put(format!("/v1/kv/{name}"), "").expect(200, "true");
     }
-    // JSON shows bytes that are no text all alike; the header does not.
+    // JSON renders all invalid UTF-8 the same; the header preserves the bytes.
     let shown = pages(&agent, "caf?keys&limit=1", |_| ());
     assert_eq!(shown, [["café"], ["caf\u{fffd}"], ["caf\u{fffd}"], ["caf\u{fffd}/x"]]);
     assert_eq!(page(&agent, "caf?keys&limit=2").1.as_deref(), Some("caf%E8"));
-    // A search goes on at any byte as well.
+    // A search can also resume at any byte.
     let found = agent.get("/v1/kv/?search=caf&limit=2").status(200);
     assert_eq!(found.header("X-Curule-Next"), "caf%E8");
     let rest = agent.get("/v1/kv/?search=caf&after=caf%E8").json();
@@ -123,7 +123,7 @@ fn neither_pages_nor_search_tell_what_a_token_may_not_read() {
 
     let keys = ask("?keys&limit=2");
     assert_eq!(keys.json(), json!(["0/open", "2/open"]));
-    // Where the next page begins does not tell of hidden keys either.
+    // The cursor does not reveal hidden keys either.
     assert_eq!(keys.header("X-Curule-Next"), "2%2Fopen");
     let found = ask("?search=password&limit=2");
     assert!(!found.text().contains("shut") && found.text().contains("2/open"), "{}", found.text());

@@ -1,4 +1,4 @@
-//! DNS while a cluster has no leader: known names are answered, and unknown ones are not said to be missing.
+//! DNS while a cluster has no leader: known names are answered, and unknown ones do not get NXDOMAIN.
 
 use nix::sys::signal::Signal;
 

@@ -6,7 +6,7 @@ use crate::harness::wait_until;
 use crate::netns::in_own_network;
 use crate::upkeep::{Server, three, three_with, voters, writes};
 
-/// As systemd does it where `leave_on_terminate` is set.
+/// Like a systemd restart with `leave_on_terminate`.
 #[test]
 fn each_server_leaves_in_turn_and_returns() {
     in_own_network("leaving::each_server_leaves_in_turn_and_returns", |net| {

@@ -21,10 +21,10 @@ const TOO_LONG: Duration = Duration::from_secs(90);
 const LARGE_VALUES: usize = 48;
 const LARGE_VALUE: usize = 512 * 1024;
 
-/// The largest body here; an agent that took it in would grow by as much.
+/// The largest body here; an agent that buffered it would grow by as much.
 const HUGE_MIB: u64 = 96;
 
-/// A connection on which one request was answered and that is kept.
+/// A keep-alive connection after one request.
 fn kept(to: SocketAddr) -> TcpStream {
     let mut stream = connect(to);
     stream.write_all(b"GET /v1/status/leader HTTP/1.1\r\nHost: a\r\n\r\n").expect("the agent takes it");
@@ -106,7 +106,7 @@ fn all_clients_together_leave_files_for_the_agent() {
     wait_until("there is room again", || is_served(&mut connect(agent.http)));
 }
 
-/// Whether a request on this connection is answered, not the connection refused.
+/// Whether a request on this connection is served rather than rejected.
 fn is_served(stream: &mut TcpStream) -> bool {
     let mut part = [0; 1024];
     let asked = stream.write_all(b"GET /v1/status/leader HTTP/1.1\r\nHost: a\r\n\r\n");

@@ -1,7 +1,8 @@
-//! What holds of the process as a whole: it is started, killed, starved and misconfigured, and asked over its sockets.
+//! Tests of the whole process: it is started, killed, starved of resources and misconfigured, and queried over its
+//! sockets.
 //!
-//! Always true: each test has agents and directories of its own; an agent ends with its test, however that ends; what
-//! is random comes from a seed that a failure shows. Waiting is for a condition, with a bound.
+//! Always true: each test has its own agents and directories; agents exit when their test ends, even on failure; random
+//! values come from a seed that is printed on failure. Tests wait for conditions, with a timeout.
 
 mod acl;
 mod addresses;

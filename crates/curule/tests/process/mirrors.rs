@@ -44,7 +44,7 @@ fn a_prefix_follows_another_datacenter() {
         assert!(refused.code >= 400 && refused.text().contains("write them there"), "{}", refused.text());
     }
 
-    // Started again, it goes on where it was, and writes nothing that is there.
+    // After a restart, it resumes without rewriting existing keys.
     copy.crash();
     let copy = home2.start_alone();
     federate(&copy, &source);
@@ -52,7 +52,7 @@ fn a_prefix_follows_another_datacenter() {
     wait_until("it goes on", || same(&copy));
     assert_eq!(copy.get("/v1/kv/shared/2").send().header("X-Consul-Index"), index);
 
-    // Without its source it has what it had, and says so.
+    // When the source is down, the mirror keeps its keys and reports the failure.
     let before = keys(&copy);
     source.crash();
     wait_until("it says what is wrong", || {

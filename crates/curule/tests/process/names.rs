@@ -87,7 +87,7 @@ fn no_name_on_the_command_line_reaches_another_route() {
     let (policy, key) = (up(&format!("acl/policy/{policy}")), up("kv/kept"));
     let (service, session) = (up("agent/service/deregister/kept"), up(&format!("session/destroy/{session}")));
     for arguments in [
-        // Those that delete.
+        // Commands that send DELETE.
         &["kv", "delete", &policy] as &[&str],
         &["kv", "delete", &key],
         &["kv", "delete", "-recurse", &key],
@@ -98,7 +98,7 @@ fn no_name_on_the_command_line_reaches_another_route() {
         &["acl", "auth-method", "delete", &format!("-name={policy}")],
         &["config", "delete", "-kind=service-defaults", &format!("-name={policy}")],
         &["config", "delete", &format!("-kind={policy}"), "-name=x"],
-        // Those that put.
+        // Commands that send PUT.
         &["services", "deregister", &format!("-id={session}")],
         &["maint", "-enable", &format!("-service={service}")],
         &["event", &format!("-name={service}")],

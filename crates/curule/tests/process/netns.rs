@@ -1,15 +1,14 @@
-//! A network of the test's own: a switch, and a network namespace for each [`Node`] at it.
+//! A private test network: a switch, and a network namespace for each [`Node`].
 //!
-//! A test that needs one runs itself once more, in new network, process and mount namespaces ([`in_own_network`]). What
-//! happens there is seen nowhere else, so that tests do not meet and use the same addresses. When the inner test ends or
-//! is killed, the kernel ends all processes in there and then takes the interfaces down: nothing is left to clean up,
-//! whatever happens. The inner test is killed when the outer one ends, and when it takes too long.
+//! A test re-executes itself in new network, process and mount namespaces ([`in_own_network`]). Tests are therefore
+//! isolated and can use the same addresses. When the inner test exits or is killed, the kernel kills its processes and
+//! removes the interfaces, so no cleanup is needed. The inner test is killed when the outer one exits, or on timeout.
 //!
-//! Every node has two interfaces: `lan`, over which the agents talk and which can be cut and made lossy, and `control`,
-//! which is how the test reaches the agents' HTTP API at all times.
+//! Every node has two interfaces. Agents communicate over `lan`, which can be disconnected or made lossy. The test
+//! reaches their HTTP API over `control`, which always works.
 //!
-//! Loss is made with a filter that matches at random and not with `netem`, for the kernels here are built without it.
-//! So there is no constant delay either; a process that is frozen every now and then comes close.
+//! Packet loss uses a random filter, because our kernels are built without `netem`. So constant delay is not available
+//! either; periodically freezing a process approximates it.
 
 use std::env;
 use std::fs;
@@ -27,19 +26,19 @@ const INSIDE: &str = "CURULE_TEST_IN_OWN_NETWORK";
 const TEST_LIMIT: &str = "120";
 /// How long a command that sets the network up may take, in seconds.
 const COMMAND_LIMIT: &str = "10";
-/// What is needed of the system, tried in one go.
+/// A script that checks for all required system features.
 const TRIAL: &str = "set -e
     ip link add hole type bridge
     ip link add one type veth peer name two
     tc qdisc add dev one clsact
     tc filter add dev one egress bpf bytecode '1,6 0 0 0' action mirred egress redirect dev hole";
-/// The switch that nodes are at, and where those go that are separated from them.
+/// The default switch. Partitioned nodes move to `FAR`.
 const NEAR: &str = "near";
 const FAR: &str = "far";
 
-/// Runs the test of this name, which calls this, in a network of its own.
+/// Runs the calling test, identified by name, in a private network.
 ///
-/// Where the system does not let us make one, this says so, past the capture of the output, and does nothing.
+/// If the system does not allow that, prints a notice (bypassing output capture) and skips the test.
 #[track_caller]
 pub(crate) fn in_own_network(test: &str, body: impl FnOnce(&Net)) {
     if env::var_os(INSIDE).is_some() {
@@ -78,7 +77,7 @@ pub(crate) fn in_own_network(test: &str, body: impl FnOnce(&Net)) {
     assert!(said.contains("1 passed"), "there is no test {test}:\n{said}");
 }
 
-/// The command that runs another in namespaces of its own.
+/// The command prefix that runs a program in new namespaces.
 fn enclosure() -> Vec<&'static str> {
     let mut words = vec!["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
     if !geteuid().is_root() {
@@ -93,7 +92,7 @@ fn enclosed() -> Command {
     command
 }
 
-/// The switches, with the test at the one for control.
+/// The switches. The test is attached to the control switch.
 pub(crate) struct Net(());
 
 impl Net {
@@ -102,8 +101,8 @@ impl Net {
         for switch in [NEAR, FAR, "hole"] {
             run(&format!("ip link add {switch} type bridge"));
         }
-        // Without an address of its own, the switch takes a node's. When that node ends, the others do not find the test for
-        // half a minute.
+        // Without its own MAC address, the bridge uses a node's. When that node is removed, the others cannot reach the
+        // test for 30 seconds.
         run("ip link add control address 02:00:00:00:00:fe type bridge");
         for switch in [NEAR, FAR, "hole", "control"] {
             run(&format!("ip link set {switch} up"));
@@ -112,7 +111,7 @@ impl Net {
         Net(())
     }
 
-    /// Adds a node; each number is for one.
+    /// Adds a node. Numbers must be unique.
     pub(crate) fn node(&self, number: u8) -> Node {
         let holder = Command::new("unshare")
             .args(["--net", "sleep", "infinity"])
@@ -137,21 +136,21 @@ impl Net {
     }
 }
 
-/// Moves nodes to a switch that has no way to the others'.
+/// Moves nodes to an isolated switch.
 pub(crate) fn separate(nodes: &[&Node]) {
     for node in nodes {
         run(&format!("ip link set {} master {FAR}", node.port()));
     }
 }
 
-/// Moves nodes back to the switch where all are at first.
+/// Moves nodes back to the default switch.
 pub(crate) fn reunite(nodes: &[&Node]) {
     for node in nodes {
         run(&format!("ip link set {} master {NEAR}", node.port()));
     }
 }
 
-/// A place for an agent.
+/// A network namespace for an agent.
 pub(crate) struct Node {
     number: u8,
     /// A process that does nothing but keep the namespace.
@@ -159,17 +158,17 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Where the other nodes find it.
+    /// Its address on the `lan` network.
     pub(crate) fn address(&self) -> Ipv4Addr {
         Ipv4Addr::new(10, 7, 0, self.number)
     }
 
-    /// Where the test finds it.
+    /// Its address on the `control` network.
     pub(crate) fn control(&self) -> Ipv4Addr {
         Ipv4Addr::new(10, 8, 0, self.number)
     }
 
-    /// Agents of this home run here, with the usual ports for what agents say to each other.
+    /// Configures `home` to run its agents on this node, with the default cluster ports.
     pub(crate) fn houses(&self, home: Home) -> Home {
         let entrance = self.entrance();
         home.under(&entrance.each_ref().map(String::as_str))
@@ -180,17 +179,17 @@ impl Node {
             .flag("-serf-wan-port=8302")
     }
 
-    /// Pulls its cable.
+    /// Disconnects the node.
     pub(crate) fn cut(&self) {
         run(&format!("ip link set {} down", self.port()));
     }
 
-    /// Puts the cable back.
+    /// Reconnects the node.
     pub(crate) fn heal(&self) {
         run(&format!("ip link set {} up", self.port()));
     }
 
-    /// Loses this share of what it says and of what is said to it, packet by packet.
+    /// Drops this percentage of the node's incoming and outgoing packets.
     pub(crate) fn lose(&self, percent: u32) {
         let port = self.port();
         // "Load a random number; if it is below the bound the packet matches", as classic BPF.
@@ -215,17 +214,17 @@ impl Node {
         count("ingress") + count("egress")
     }
 
-    /// The switch's end of its cable.
+    /// The node's interface on the switch.
     fn port(&self) -> String {
         format!("lan{}", self.number)
     }
 
-    /// The command that runs another in here; it becomes that other, so it is also whom a signal reaches.
+    /// The command prefix that runs a program on this node. It execs the program, so signals reach it directly.
     pub(crate) fn entrance(&self) -> [String; 3] {
         ["nsenter".into(), format!("--target={}", self.holder.id()), "--net".into()]
     }
 
-    /// Runs a command in here, which must succeed; gives what it said.
+    /// Runs a command on this node and returns its output. The command must succeed.
     #[track_caller]
     pub(crate) fn run(&self, line: &str) -> String {
         run(&format!("{} {line}", self.entrance().join(" ")))
@@ -234,13 +233,13 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // The end of the test ends it at the latest.
+        // If this fails, the process is killed when the test ends.
         let _ = self.holder.kill();
         let _ = self.holder.wait();
     }
 }
 
-/// Runs a command, which must succeed; gives what it said.
+/// Runs a command and returns its output. The command must succeed.
 #[track_caller]
 pub(crate) fn run(line: &str) -> String {
     run_words(&line.split(' ').collect::<Vec<&str>>())

@@ -1,4 +1,4 @@
-//! Agents with networks of their own: killed, frozen, cut off, or with packet loss. The catalog follows.
+//! Agents in separate network namespaces: killed, frozen, cut off, or with packet loss. The catalog follows.
 //!
 //! Every agent is a server with its own catalog, which shows how it sees the others. [`crate::netns`] simulates the
 //! faults; [`crate::pool`] has the tests that need only one machine.
@@ -19,7 +19,7 @@ const QUICK: &str = r#"gossip_lan { probe_interval = "200ms", probe_timeout = "1
 const FORGIVING: &str = r#"
     gossip_lan { probe_interval = "200ms", probe_timeout = "100ms", gossip_interval = "50ms", suspicion_mult = 6 }
 "#;
-/// Members try a failed one again every 30 seconds, which no configuration changes; the rest is for a busy machine.
+/// Failed members are retried every 30 seconds, which is not configurable. The rest is margin for a busy machine.
 const RECONNECTED: Duration = Duration::from_secs(60);
 
 /// A node with an agent that is named after its number.
@@ -52,7 +52,7 @@ fn members<const N: usize>(net: &Net, config: &str) -> [Member; N] {
 }
 
 impl Member {
-    /// Whether the status of a node's `serfHealth` check is this in its catalog; `None` is for no such check.
+    /// Whether a node's `serfHealth` check has this status in this member's catalog; `None` means no check.
     fn sees(&self, name: &str, status: Option<&str>) -> bool {
         sees(&self.process, name, status)
     }
@@ -73,7 +73,7 @@ fn all_see(others: &[&Member], name: &str, status: Option<&str>) {
     }
 }
 
-/// Waits until each of the one side sees all of the other as failed, and the other way round.
+/// Waits until both sides see all members of the other side as failed.
 #[track_caller]
 fn fail_for_each_other(one: &[&Member], other: &[&Member]) {
     for (watchers, lost) in [(one, other), (other, one)] {
@@ -117,7 +117,7 @@ fn who_is_frozen_fails_and_says_that_it_is_alive() {
         all_see(&[&first, &second], &third.name, Some("critical"));
         third.process.signal(Signal::SIGCONT);
         all_see(&[&first, &second], &third.name, Some("passing"));
-        // When it wakes up, it may take the others for failed, but not for long.
+        // When it wakes up, it may consider the others failed, but not for long.
         all_see(&[&third], &first.name, Some("passing"));
         all_see(&[&third], &second.name, Some("passing"));
     });

@@ -1,4 +1,4 @@
-//! Agents that meet: joining at start, failing, leaving, coming back, and what the catalog makes of it.
+//! Gossip membership: joining, failing, leaving and rejoining, and the effects on the catalog.
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -56,7 +56,7 @@ fn who_leaves_is_taken_out() {
     wait_until("it is out of the catalog", || is_health(&first, "second", None));
     let members = first.get("/v1/agent/members?filter=Name==second").json();
     assert_eq!(members[0]["Status"], 3, "{members}");
-    // Who has left may come back at once, at another address too.
+    // A member that left may rejoin immediately, even with another address.
     let second = home.start();
     wait_until("it is registered again", || is_health(&first, "second", Some("passing")));
     wait_until("and knows the first", || is_health(&second, "first", Some("passing")));
@@ -113,7 +113,7 @@ fn a_port_in_use_is_told_as_the_reference_tells_it() {
     assert!(said.contains(&expected), "{said}");
 }
 
-/// A service on another member's node outlives a restart of the server that the catalog is of.
+/// A service on another node survives a restart of the server.
 #[test]
 fn a_restart_takes_no_member_out() {
     let home = Home::durable().config(QUICK).flag("-node=first");
@@ -138,7 +138,7 @@ fn a_restart_takes_no_member_out() {
     assert_eq!(first.get("/v1/catalog/service/kept").json().as_array().map(Vec::len), Some(1));
 }
 
-/// A key is changed on one of three; the third starts again with nothing but its file, and is let in.
+/// Rotates the key through one of three agents. The third restarts with only its keyring file and can rejoin.
 #[test]
 fn changed_keys_outlive_a_restart() {
     const OLD: &str = "cg8StVXbQJ0gPvMd9o7yrg==";
@@ -151,7 +151,7 @@ fn changed_keys_outlive_a_restart() {
         wait_until("all three are registered", || is_health(&first, node, Some("passing")));
     }
     let key = |key: &str| serde_json::json!({ "Key": key }).to_string();
-    // The WAN pool of each is known to its neighbours later; the LAN pool is what counts here.
+    // The WAN pools merge later; only the LAN pool matters here.
     first.post("/v1/operator/keyring", key(NEW)).status(200);
     first.put("/v1/operator/keyring", key(NEW)).status(200);
     first.delete("/v1/operator/keyring").body(key(OLD)).status(200);
@@ -159,7 +159,7 @@ fn changed_keys_outlive_a_restart() {
     let kept: Vec<String> = serde_json::from_slice(&fs::read(&file).expect("there is a keyring")).expect("it is JSON");
     assert_eq!(kept, [NEW]);
     assert_eq!(fs::metadata(&file).expect("there is a keyring").permissions().mode() & 0o777, 0o600);
-    // Not by a crash: the name of who failed is not free for another address at once.
+    // Leave instead of crashing: a failed member's name cannot be reused immediately with another address.
     third.put("/v1/agent/leave", "").status(200);
     assert_eq!(third.wait(), 0);
     wait_until("it is out of the catalog", || is_health(&first, "third", None));
@@ -171,8 +171,8 @@ fn changed_keys_outlive_a_restart() {
     assert_eq!(lan.map(|pool| &pool["Keys"]), Some(&serde_json::json!({ NEW: 3 })), "{listed}");
 }
 
-/// Debian's `serf`, an implementation that is not ours. With the tags of a Consul client it is a node of the datacenter, and
-/// with others a member of the pool only.
+/// Tests against Debian's `serf`, an independent implementation. With Consul client tags it becomes a catalog node;
+/// otherwise it is only a pool member.
 #[test]
 fn the_serf_program_is_a_member() {
     if Command::new("serf").arg("version").output().is_err() {
@@ -207,7 +207,7 @@ fn the_serf_program_is_a_member() {
     wait_until("it is forgotten", || is_health(&first, "stranger", None));
 }
 
-/// Ends with its value.
+/// Kills the process when dropped.
 struct Serf(Child);
 
 impl Drop for Serf {

@@ -1,5 +1,5 @@
-//! A machine that comes back under its name with an empty data directory replaces its old record in the catalog. Another
-//! living machine cannot take the name.
+//! A machine that comes back under its name with an empty data directory replaces its old record in the catalog.
+//! Another live machine cannot take the name.
 
 use conformance::{Agent, Value};
 

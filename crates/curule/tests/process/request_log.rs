@@ -7,7 +7,7 @@ use crate::harness::{Home, wait_until};
 
 const SECRET: &str = "5ec4e700-1111-2222-3333-444444444444";
 
-/// The line that has all of these.
+/// The log line that contains all of `parts`.
 #[track_caller]
 fn line(home: &Home, parts: &[&str]) -> String {
     let mut found = None;

@@ -1,4 +1,4 @@
-//! A client agent whose servers are away: it answers `?cached` and DNS from its cache, refuses everything else at once,
+//! A client agent whose servers are down: it answers `?cached` and DNS from its cache, refuses everything else at once,
 //! and uses a server as soon as it is back.
 
 use conformance::{Agent, Answer, free_port, json};
@@ -18,7 +18,7 @@ fn server() -> Home {
     Home::durable().config("performance { raft_multiplier = 1 }").flag(port("server-port")).flag(port("serf-lan-port"))
 }
 
-/// Registers an instance that no agent looks after.
+/// Registers an instance that no agent manages.
 fn register(agent: &Agent, node: &str) {
     let node = json!({"Node": node, "Address": "10.0.0.1", "Service": {"Service": "web", "Port": 80}});
     agent.put_json("/v1/catalog/register", &node).status(200);
@@ -32,7 +32,7 @@ fn age(answer: &Answer) -> Option<u64> {
     answer.find("Age").map(|age| age.parse().expect("an age is a number"))
 }
 
-/// A server and a client agent of it.
+/// A server and a client agent joined to it.
 fn pair(config: &str) -> (Home, Process, (Home, Process)) {
     let home = server();
     let process = home.start();

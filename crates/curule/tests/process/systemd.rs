@@ -28,7 +28,7 @@ impl Notify {
         String::from_utf8_lossy(&message[..length]).into_owned()
     }
 
-    /// Whether the agent has said nothing since.
+    /// Whether the agent has sent no further messages.
     fn is_silent(&self) -> bool {
         self.0.set_nonblocking(true).expect("the socket is ours");
         let received = self.0.recv(&mut [0; 200]);
@@ -43,7 +43,7 @@ fn a_single_server_is_ready_at_once_and_says_what_it_does() {
     let agent = home.start();
     assert_eq!(notify.next(), "READY=1");
     for config in ["", "no such key = 1"] {
-        // A reload that fails ends as well: systemd waits for it.
+        // A failed reload must also report readiness, because systemd waits for it.
         home.write("config1.hcl", config);
         agent.signal(Signal::SIGHUP);
         let reloading = notify.next();

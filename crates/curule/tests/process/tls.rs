@@ -1,4 +1,4 @@
-//! A cluster whose servers and clients know each other by certificates, made with the command line as its manual says.
+//! A cluster with mutual TLS, using certificates created with the command line as documented.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -14,10 +14,10 @@ gossip_lan { probe_interval = "200ms", probe_timeout = "100ms", gossip_interval 
 autopilot { server_stabilization_time = "1s" }
 "#;
 
-/// Everything that can be asked of a peer.
+/// Enables all peer verification.
 pub(crate) const STRICT: &str = "verify_incoming = true verify_outgoing = true verify_server_hostname = true";
 
-/// A directory with an authority, and a certificate of each kind. Made again, they are of another authority.
+/// A directory with a CA and a certificate of each kind. Renewing them creates a new CA.
 pub(crate) struct Authority(tempfile::TempDir);
 
 impl Authority {
@@ -104,7 +104,7 @@ fn a_cluster_is_closed_to_who_has_no_certificate_of_it() {
     let tagged = members.iter().filter(|member| member["Tags"]["use_tls"] == "1").count();
     assert_eq!((members.len(), tagged), (4, 3));
 
-    // Gossip is open to them; the servers are not.
+    // These agents can join gossip, but servers reject their RPCs.
     let trusting = format!("ca_file = {:?} verify_outgoing = true", ours.authority());
     let (_plain_home, plain) = agent("c2", &[], "", Some(first));
     let (_stranger_home, stranger) = agent("c3", &[], &theirs.config("client", &trusting), Some(first));
@@ -118,7 +118,7 @@ fn a_cluster_is_closed_to_who_has_no_certificate_of_it() {
         });
     }
 
-    // New certificates, of a new authority: agents take them in one by one.
+    // Agents reload certificates from a new CA one by one.
     ours.renew();
     for agent in servers.iter().map(|(_, process)| process).chain([&client]) {
         agent.signal(Signal::SIGHUP);
@@ -128,7 +128,7 @@ fn a_cluster_is_closed_to_who_has_no_certificate_of_it() {
     wait_until("the others stay", || client.put("/v1/kv/b", "1").send().code == 200);
 }
 
-/// A client's certificate is as good as a server's for being answered, and no good for being a server.
+/// A client certificate allows RPC requests, but not joining as a server.
 #[test]
 fn a_client_cannot_become_a_server() {
     let authority = Authority::new();
@@ -141,7 +141,7 @@ fn a_client_cannot_become_a_server() {
     assert_eq!(peers["Servers"].as_array().map(Vec::len), Some(1));
 }
 
-/// A datacenter's servers show each other's certificates too, and each is good for its own datacenter only.
+/// Servers also verify certificates across datacenters. Each is valid only for its own datacenter.
 #[test]
 fn datacenters_know_each_other_by_certificates() {
     let authority = Authority::new();

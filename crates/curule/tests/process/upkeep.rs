@@ -1,7 +1,7 @@
-//! Servers that fail, move and are installed again, one after the other, each on a machine of its own: the others go on, and
-//! whoever returns is needed at once.
+//! Servers on separate machines fail, move and are reinstalled, one after another. The others keep working, and each
+//! returning server is needed for quorum immediately.
 //!
-//! New servers would wait for an hour for their vote, so that none of these can be mistaken for a new one.
+//! New servers must wait an hour to become voters here, so the tests fail if a returning server is treated as new.
 
 use std::fs;
 
@@ -63,7 +63,7 @@ fn has(agent: &Agent, key: &str) -> bool {
     agent.get(format!("/v1/kv/{key}?stale")).send().code == 200
 }
 
-/// The ids and addresses of those who vote, as the leader sees it.
+/// The ids and addresses of the voters, as the leader sees it.
 pub(crate) fn voters(agent: &Agent) -> Vec<(String, String)> {
     let answer = agent.get("/v1/operator/raft/configuration").send();
     let servers = if answer.code == 200 { answer.json()["Servers"].clone() } else { Value::Null };

@@ -8,7 +8,7 @@ use conformance::{Value, eventually};
 
 use crate::harness::{Home, PATIENCE};
 
-/// Takes one request: the head as lines, and the body.
+/// Accepts one request and returns the head as lines, and the body.
 fn take(listener: &TcpListener) -> (Vec<String>, Value) {
     listener.set_nonblocking(true).expect("a socket can be set so");
     let connection: TcpStream = eventually("the handler calls", || listener.accept().ok()).0;
@@ -54,7 +54,7 @@ fn programs_and_servers_are_told_what_changed() {
     let text = eventually("the script has run", || {
         fs::read_to_string(&out).ok().filter(|text| text.contains("b25l") && text.ends_with('\n'))
     });
-    // Compat: a key that does not exist yet is news too.
+    // Compat: a key that does not exist yet also triggers the handler.
     assert!(text.contains("\nnull\n") && text.contains(&format!("index {index}\n{{")), "{text}");
 
     agent.put("/v1/kv/w/args", "two").expect(200, "true");

@@ -21,7 +21,7 @@ fn the_page_is_at_its_path_and_the_root_leads_there() {
             let answer = get(&agent, path).status(301);
             assert_eq!(answer.header("Location"), base, "{path}");
         }
-        // Addresses of views are for the script of the page.
+        // View URLs are routed by the page's script.
         for view in ["", "dc1/services", "dc1/kv/app/config.js"] {
             let page = get(&agent, &format!("{base}{view}")).status(200);
             assert!(page.text().contains(&format!("<base href=\"{base}\" />")), "{}", page.text());
