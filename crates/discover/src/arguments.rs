@@ -40,13 +40,13 @@ impl Arguments {
         self.0.get(key).map_or("", String::as_str)
     }
 
-    /// The value of a key, or else this one.
+    /// The value of a key, or the given default.
     #[must_use]
     pub fn get_or<'a>(&'a self, key: &str, other: &'a str) -> &'a str {
         Some(self.get(key)).filter(|value| !value.is_empty()).unwrap_or(other)
     }
 
-    /// The value of a key that must be given.
+    /// The value of a required key.
     pub fn needed(&self, key: &str) -> Result<&str, String> {
         Some(self.get(key)).filter(|value| !value.is_empty()).ok_or_else(|| format!("{key} is missing"))
     }

@@ -87,7 +87,7 @@ pub async fn addresses(arguments: &Arguments, caller: &Caller<'_>) -> Result<Vec
     Ok(found)
 }
 
-/// An argument, or else a variable of the environment.
+/// An argument, falling back to an environment variable.
 fn setting(arguments: &Arguments, caller: &Caller<'_>, key: &str, variable: &str) -> Option<String> {
     Some(arguments.get(key).to_owned()).filter(|value| !value.is_empty()).or_else(|| caller.variable(variable))
 }

@@ -72,7 +72,7 @@ struct Token {
     access_token: String,
 }
 
-/// The zones to look into, as a regular expression.
+/// The zones to search, as a regular expression.
 pub fn zone_pattern(arguments: &Arguments) -> Result<Regex, String> {
     Regex::new(arguments.get("zone_pattern")).map_err(|error| format!("zone_pattern: {error}"))
 }

@@ -8,7 +8,7 @@ use crate::arguments::Arguments;
 use crate::kubeconfig::{self, Access};
 use crate::request::{Caller, PAGES_MAX, encoded};
 
-/// A pod may say with this annotation which port to join, by name or number.
+/// The pod annotation that selects the port to join, by name or number.
 const PORT: &str = "consul.hashicorp.com/auto-join-port";
 
 #[derive(Default, Deserialize)]
@@ -106,7 +106,7 @@ pub async fn addresses(arguments: &Arguments, caller: &Caller<'_>) -> Result<Vec
     Ok(found)
 }
 
-/// Where to join a pod; `None` if it is not ready, or does not have what is asked for.
+/// A pod's join address; `None` if it is not ready or lacks the requested address or port.
 fn address(pod: &Pod, is_on_host: bool) -> Option<String> {
     let is_ready =
         pod.status.conditions.iter().all(|condition| condition.kind != "Ready" || condition.status == "True");

@@ -21,7 +21,7 @@ use std::time::SystemTime;
 pub use crate::arguments::Arguments;
 use crate::request::Caller;
 
-/// What a variable of the environment holds.
+/// Looks up an environment variable.
 pub type Variables<'a> = &'a (dyn Fn(&str) -> Option<String> + Sync);
 
 const PROVIDERS: [&str; 6] = ["aws", "azure", "digitalocean", "gce", "k8s", "srv"];

@@ -1,7 +1,7 @@
 //! Requests to the APIs of providers.
 //!
-//! Always true: responses are bounded in size and time, and a request that may succeed later is repeated a few times.
-//! Metadata services are asked directly, never through a proxy.
+//! Always true: responses are bounded in size and time, and a request that may succeed later is retried a few times.
+//! Metadata services are contacted directly, never through a proxy.
 
 use std::time::Duration;
 
@@ -13,15 +13,15 @@ use serde::de::DeserializeOwned;
 
 use crate::Variables;
 
-/// How long one answer may take.
+/// The timeout for one request.
 const ANSWER_WAIT: Duration = Duration::from_secs(15);
 /// Metadata services respond fast. Outside of a cloud, a connection to their address is not refused but times out.
 const METADATA_WAIT: Duration = Duration::from_secs(3);
 /// The largest response, which holds one page of a list.
 const ANSWER_BYTES_MAX: usize = 32 << 20;
-/// The most pages that are read of one list.
+/// Maximum number of pages read per list.
 pub const PAGES_MAX: usize = 100;
-/// Pauses before an overloaded API is asked again.
+/// The delays between retries when an API is overloaded.
 const PAUSES: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(2)];
 /// How much of an error response is shown.
 const SHOWN_CHARS_MAX: usize = 300;
@@ -45,12 +45,12 @@ impl<'a> Caller<'a> {
         Caller { api: client(settings), metadata: self.metadata.clone(), variables: self.variables }
     }
 
-    /// A variable of the environment that is set and not empty.
+    /// An environment variable, unless it is unset or empty.
     pub fn variable(&self, name: &str) -> Option<String> {
         (self.variables)(name).filter(|value| !value.is_empty())
     }
 
-    /// Asks the API of the provider.
+    /// Sends a request to the provider's API.
     pub async fn ask(&self, method: &str, url: &str, headers: Headers<'_>, body: String) -> Result<Vec<u8>, String> {
         let mut pauses = PAUSES.iter();
         loop {
@@ -64,16 +64,16 @@ impl<'a> Caller<'a> {
         }
     }
 
-    /// The same for an answer in JSON.
+    /// Like `ask`, and decodes the JSON response.
     pub async fn json<T: DeserializeOwned>(&self, url: &str, headers: Headers<'_>) -> Result<T, String> {
         decode(url, &self.ask("GET", url, headers, String::new()).await?)
     }
 
-    /// Asks the metadata service of the machine.
+    /// Sends a request to the machine's metadata service.
     pub async fn metadata(&self, method: &str, url: &str, headers: Headers<'_>) -> Result<String, String> {
         let answer = send(&self.metadata, method, url, headers, String::new()).await;
-        let answer = answer.map_err(|refusal| format!("no credentials, and the metadata service: {}", refusal.text))?;
-        String::from_utf8(answer).map_err(|_| format!("{url}: the answer is not UTF-8"))
+        let answer = answer.map_err(|refusal| format!("no credentials; metadata service error: {}", refusal.text))?;
+        String::from_utf8(answer).map_err(|_| format!("{url}: the response is not UTF-8"))
     }
 }
 
@@ -82,13 +82,13 @@ fn client(settings: Settings) -> Client {
     Client { tls, redirects: Redirects::Off, timeout, proxies: Proxies::of_environment() }
 }
 
-/// Reads an answer in JSON. The error does not show it, since it may hold a token.
+/// Decodes a JSON response. Errors omit the body, since it may contain a token.
 pub fn decode<T: DeserializeOwned>(url: &str, answer: &[u8]) -> Result<T, String> {
     serde_json::from_slice(answer)
-        .map_err(|error| format!("{url}: unexpected answer at line {}, column {}", error.line(), error.column()))
+        .map_err(|error| format!("{url}: unexpected response at line {}, column {}", error.line(), error.column()))
 }
 
-/// A value as part of a path, a query or a form.
+/// Percent-encodes a value for a path, query or form.
 pub fn encoded(text: &str) -> String {
     const PLAIN: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
     utf8_percent_encode(text, PLAIN).to_string()

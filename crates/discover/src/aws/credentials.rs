@@ -37,7 +37,7 @@ pub async fn region(arguments: &Arguments, caller: &Caller<'_>) -> Result<String
         let url = format!("{metadata}/task");
         let task: Task = decode(&url, caller.metadata("GET", &url, &[]).await?.as_bytes())?;
         let region = task.arn.split(':').nth(3).filter(|region| !region.is_empty());
-        return region.map(str::to_owned).ok_or_else(|| "the task does not say its region".to_owned());
+        return region.map(str::to_owned).ok_or_else(|| "the task metadata has no region".to_owned());
     }
     let document = instance_metadata(caller, "/latest/dynamic/instance-identity/document").await?;
     let identity: Identity = decode("instance-identity/document", document.as_bytes())?;
@@ -96,7 +96,7 @@ fn of_metadata(url: &str, answer: &str) -> Result<Credentials, String> {
     }
     let Answer { access_key_id, secret_access_key, token } = decode(url, answer.as_bytes())?;
     if access_key_id.is_empty() || secret_access_key.is_empty() {
-        return Err(format!("{url}: the answer has no credentials"));
+        return Err(format!("{url}: the response has no credentials"));
     }
     Ok(Credentials { access_key_id, secret_access_key, session_token: token })
 }

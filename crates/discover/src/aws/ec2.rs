@@ -22,7 +22,7 @@ pub async fn addresses(arguments: &Arguments, caller: &Caller<'_>) -> Result<Vec
     let (mut found, mut page) = (Vec::new(), String::new());
     for _ in 0..PAGES_MAX {
         let answer = ec2.sign(&[], format!("{question}{page}"))?.send(caller).await?;
-        let answer = String::from_utf8(answer).map_err(|_| "the answer is not UTF-8")?;
+        let answer = String::from_utf8(answer).map_err(|_| "the response is not UTF-8")?;
         let answer = Document::parse(&answer).map_err(|error| format!("unexpected answer: {error}"))?;
         found.extend(of_instances(&answer, kind));
         let next = answer.root_element().children().find(|child| child.has_tag_name("nextToken"));

@@ -85,7 +85,7 @@ fn url(service: &str, region: &str, endpoint: &str) -> String {
 /// The text of the first element with this name. Errors do not show the answer, which may contain credentials.
 fn sts_field(answer: &[u8], name: &str) -> Result<String, String> {
     let answer = String::from_utf8_lossy(answer);
-    let answer = Document::parse(&answer).map_err(|_| "unexpected answer of STS")?;
+    let answer = Document::parse(&answer).map_err(|_| "unexpected STS response")?;
     let found = answer.descendants().find(|node| node.tag_name().name() == name).and_then(|node| node.text());
-    found.map(str::to_owned).ok_or_else(|| format!("the answer of STS has no {name}"))
+    found.map(str::to_owned).ok_or_else(|| format!("the STS response has no {name}"))
 }
