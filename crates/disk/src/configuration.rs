@@ -27,7 +27,7 @@ pub(crate) fn read(data_dir: &Path) -> Result<Option<Vec<u8>>, StoreError> {
     let whole = bytes.split_at_checked(CHECKSUM).filter(|(sum, rest)| *sum == crc32fast::hash(rest).to_le_bytes());
     match whole {
         Some((_, rest)) => Ok(Some(rest.to_vec())),
-        None => Err(StoreError::Broken(format!("{} is damaged: its checksum is another one", path.display()))),
+        None => Err(StoreError::Broken(format!("{} is damaged: checksum mismatch", path.display()))),
     }
 }
 

@@ -13,7 +13,7 @@ use crate::private;
 
 /// Files that are only held open, so that closing one frees a descriptor. Global, because the limit is per process.
 static RESERVE: Mutex<Vec<File>> = Mutex::new(Vec::new());
-/// The log has one file open and needs one or two more for moments; a snapshot may be written at the same time.
+/// The log has one file open and needs one or two more briefly; a snapshot may be written at the same time.
 const RESERVED: usize = 8;
 
 /// Calls `open`. If the process is out of descriptors, closes a reserved one and tries again.
@@ -59,7 +59,7 @@ fn is_out_of_descriptors(error: &io::Error) -> bool {
     error.raw_os_error().is_some_and(|code| [Errno::EMFILE, Errno::ENFILE].contains(&Errno::from_raw(code)))
 }
 
-/// Whether an operation failed because something ran out that may be available again later. The disk is sound.
+/// Whether an error is a temporary resource shortage rather than a disk failure.
 pub(crate) fn is_shortage(error: &io::Error) -> bool {
     let has_no_room = matches!(
         error.kind(),
@@ -71,7 +71,7 @@ pub(crate) fn is_shortage(error: &io::Error) -> bool {
 /// Opens files for writing.
 pub(crate) trait Files: Send + Sync + 'static {
     type File: LogFile;
-    /// Opens or makes a file.
+    /// Opens or creates a file.
     fn open(&self, path: &Path) -> io::Result<Self::File>;
 }
 

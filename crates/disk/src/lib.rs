@@ -4,14 +4,14 @@
 //!
 //! ```text
 //! raft/lock                                  held while the directory is in use
-//! raft/configuration                         whose votes count, with a checksum before it
+//! raft/configuration                         the cluster's servers, preceded by a checksum
 //! raft/log/<number>.log                      segments of the log, in the order of their numbers (see segment.rs)
 //! raft/snapshots/<term>-<index>-<millis>/    meta.json, state.bin
 //! ```
 //!
 //! Always true:
 //! - `append` returns after `fdatasync`; a new file's directory is synced before the file is relied on.
-//! - A write that finds no room leaves the log as it was; a failed sync fences the log for good.
+//! - A write that runs out of space leaves the log unchanged; a failed sync permanently blocks further writes.
 //! - The tail that a crash left unfinished is cut off at the next start; damage anywhere else is an error that
 //!   names file and offset. Nothing damaged is ever read as an entry or a state.
 //! - Only the user who runs the agent can read the files below `raft`: they hold values and tokens.
@@ -37,7 +37,7 @@ use crate::files::RealFiles;
 use crate::log::DiskLog;
 pub use crate::snapshot::write_snapshot;
 
-/// Opens the log of a data directory, making it if need be.
+/// Opens the log of a data directory, creating it if necessary.
 pub fn open(data_dir: &Path) -> Result<Box<dyn LogStore>, StoreError> {
     Ok(Box::new(DiskLog::open(data_dir, RealFiles)?))
 }
@@ -63,7 +63,7 @@ pub(crate) fn make_dir(dir: &Path) -> Result<(), StoreError> {
     dir.ancestors().skip(1).take(3).filter(|above| above.is_dir()).try_for_each(sync_dir)
 }
 
-/// An I/O error on a file: `Full` if something ran out, which leaves the disk as it was, else `Broken`.
+/// Converts an I/O error: `Full` for a resource shortage, which leaves the disk unchanged, otherwise `Broken`.
 pub(crate) fn failed(path: &Path, what: &str, error: &std::io::Error) -> StoreError {
     let text = format!("{what} {}: {error}", path.display());
     if files::is_shortage(error) { StoreError::Full(text) } else { StoreError::Broken(text) }

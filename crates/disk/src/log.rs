@@ -74,11 +74,11 @@ pub(crate) struct DiskLog<F: Files> {
     configuration: Option<Vec<u8>>,
     /// Numbers of the segments, oldest first.
     segments: VecDeque<u64>,
-    /// The segment that is appended to, how far it is written, and how far the file goes: zeros in between.
+    /// The active segment, followed by its written length and its file length. The gap between the two is zero-filled.
     tail: F::File,
     tail_length: u64,
     tail_end: u64,
-    /// Past this length it is closed.
+    /// The length at which the active segment is closed.
     tail_limit: u64,
     /// Number of the next append.
     append: u16,
@@ -108,8 +108,8 @@ impl<F: Files> DiskLog<F> {
         let newest = found.segments.back().copied().unwrap_or(1);
         let path = path_of(&log_dir, newest);
         let mut tail = files.open(&path).map_err(|error| broken(&path, "cannot open", &error))?;
-        // Cuts off what a crash left unfinished, before anything is written behind it.
-        let length = fs::metadata(&path).map_err(|error| broken(&path, "cannot look at", &error))?.len();
+        // Truncate any torn write before appending after it.
+        let length = fs::metadata(&path).map_err(|error| broken(&path, "cannot stat", &error))?.len();
         if found.is_unfinished {
             tracing::warn!(path = %path.display(), from = length, to = found.tail_length, "cutting off an unfinished write");
         }
@@ -147,7 +147,7 @@ impl<F: Files> DiskLog<F> {
         if let Some(meta) = snapshot
             && log.last_index() < meta.index
         {
-            // A crash came after a restored snapshot was stored, but before the log was started again behind it.
+            // The process crashed after storing a restored snapshot but before resetting the log.
             log.restart_behind(meta)?;
         }
         Ok(log)
@@ -158,10 +158,10 @@ impl<F: Files> DiskLog<F> {
         self.segments.back().copied().unwrap_or(1)
     }
 
-    /// Closes the tail and starts a segment with the hard state in it. `restart`: the log starts again at this index,
-    /// or goes on when it is zero.
+    /// Closes the active segment and starts a new one with the hard state. A nonzero `restart` resets the log to that
+    /// index.
     fn rotate(&mut self, restart: u64) -> Result<(), StoreError> {
-        // In a closed segment, zeros behind the records would count as damage.
+        // In a closed segment, zeros after the records would count as damage.
         let closed = self.tail.set_len(self.tail_length).and_then(|()| self.tail.sync_data());
         if let Err(error) = closed {
             let path = path_of(&self.log_dir, self.newest());
@@ -180,7 +180,7 @@ impl<F: Files> DiskLog<F> {
         let stable = written.map_err(|error| failed(&path, "cannot begin", &error));
         if let Err(failure) = stable.and_then(|()| sync_dir(&self.log_dir)) {
             drop(file);
-            // Appends go on in the old segment. With an incomplete one behind it, the next start would report damage.
+            // Appends continue in the old segment. An incomplete newer one would be reported as corruption on restart.
             let removed = fs::remove_file(&path).map_err(|error| broken(&path, "cannot remove", &error));
             return match (failure, removed) {
                 (failure @ StoreError::Full(_), Ok(())) => Err(failure),
@@ -297,7 +297,7 @@ impl<F: Files> LogStore for DiskLog<F> {
             match self.rotate(0) {
                 // There may still be room for the entries.
                 Err(StoreError::Full(reason)) => {
-                    tracing::warn!(reason, "the next segment of the log cannot be begun yet");
+                    tracing::warn!(reason, "cannot create the next log segment yet");
                     self.tail_limit = self.tail_length + EXTENSION_BYTES;
                 }
                 rotated => rotated?,
@@ -440,7 +440,7 @@ impl<F: Files> LogStore for DiskLog<F> {
             self.places.shrink_to(2 * self.places.len());
         }
         match sync_dir(&self.log_dir) {
-            // The next sync makes it stable. Until then a crash brings old segments back, which does no harm.
+            // The next sync makes it durable. Until then a crash brings old segments back, which does no harm.
             Err(StoreError::Full(_)) => Ok(()),
             synced => synced,
         }

@@ -19,7 +19,7 @@ use replica::StoreError;
 
 pub(crate) const HEADER: usize = 36;
 const MAGIC: [u8; 4] = *b"CuLg";
-/// No body is longer: the largest entry is a transaction or value far below this.
+/// The maximum body size, far above the largest transaction or value.
 const BODY_MAX: u32 = 1 << 30;
 /// Flag of the last record of an append.
 const ENDS_APPEND: u8 = 1;
@@ -41,7 +41,7 @@ pub(crate) enum Kind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Header {
     pub kind: Kind,
-    /// The number of its append, from 0 again after 65,535.
+    /// The sequence number of its append, wrapping after 65,535.
     pub append: u16,
     pub ends_append: bool,
     /// The index of an entry; for a hard state see `log.rs`.
@@ -80,7 +80,7 @@ pub(crate) fn put(out: &mut Vec<u8>, record: Header, body: &[u8]) {
     header[32..].copy_from_slice(&crc.to_le_bytes());
 }
 
-/// Masks a body, or takes the mask off again.
+/// Masks or unmasks a body.
 pub(crate) fn mask(body: &mut [u8]) {
     const STEP: usize = 64;
     const MASK: [u8; STEP] = {
@@ -102,7 +102,7 @@ pub(crate) fn mask(body: &mut [u8]) {
 /// The result of reading at an offset.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Found<'a> {
-    /// A sound record; its body is still masked.
+    /// A valid record; its body is still masked.
     Record(Header, &'a [u8]),
     /// The end of the segment.
     End,
@@ -133,8 +133,8 @@ pub(crate) fn read(bytes: &[u8], at: usize) -> Found<'_> {
     if crc32fast::hash(body) == stored.crc { Found::Record(stored.header, body) } else { Found::Wrong("body") }
 }
 
-/// Whether the unsound record at `at` of the newest segment is what a crash leaves behind, and not damage: it
-/// belongs to the last append, whose number is `append`, and part of that append was never written.
+/// Whether the invalid record at `at` in the newest segment is a torn write rather than corruption. That is the case if
+/// it belongs to the last append (number `append`) and part of that append was never written.
 pub(crate) fn is_unfinished(bytes: &[u8], at: usize, found: &Found<'_>, append: u16) -> bool {
     let rest = &bytes[at..];
     let mut headers = rest.windows(HEADER).filter(|window| window.starts_with(&MAGIC));
@@ -144,7 +144,7 @@ pub(crate) fn is_unfinished(bytes: &[u8], at: usize, found: &Found<'_>, append: 
     if matches!(found, Found::Short | Found::End) {
         return true;
     }
-    // Leave out the zeros behind the append: they were written ahead.
+    // Ignore the preallocated zeros after the append.
     let written = rest.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     let own = stored(rest).map_or(HEADER, |stored| HEADER + stored.length);
     let Some(append) = rest.get(..own.max(written)) else { return true };

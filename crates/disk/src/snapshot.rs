@@ -13,7 +13,7 @@ use crate::{broken, consul, failed, files, make_dir, private, raft_dir, sync_dir
 /// How many snapshots are kept: the newest, and one to fall back on by hand.
 const KEEP: usize = 2;
 
-/// The form of `meta.json` that is written and read.
+/// The format version of `meta.json`.
 const VERSION: u32 = 1;
 
 /// The content of `meta.json`.
@@ -32,7 +32,7 @@ struct Meta {
 /// Bytes between two syncs. The log is on the same disk, and its syncs must not wait until a whole state is written.
 const SYNC_STEP: u64 = 1 << 20;
 
-/// Counts, checks and syncs what passes through.
+/// A writer that counts, checksums and periodically syncs its data.
 struct Checked {
     inner: fs::File,
     crc: crc32fast::Hasher,
@@ -62,7 +62,7 @@ fn dir(data_dir: &Path) -> PathBuf {
     raft_dir(data_dir).join("snapshots")
 }
 
-/// Writes a snapshot; it is stable under its final name when this returns.
+/// Writes a snapshot; it is durable under its final name when this returns.
 pub fn write_snapshot(
     data_dir: &Path,
     meta: SnapshotMeta,
@@ -124,7 +124,7 @@ fn finished(data_dir: &Path) -> Result<Vec<(u64, u64, u128, PathBuf)>, StoreErro
     Ok(found)
 }
 
-/// Removes what a crash left unfinished. Only at start: later it may be one that is being written.
+/// Removes snapshots left unfinished by a crash. Call only at startup, when none can be in progress.
 fn remove_unfinished(data_dir: &Path) -> Result<(), StoreError> {
     let Ok(listing) = files::list(&dir(data_dir)) else { return Ok(()) };
     for file in listing.flatten() {
@@ -188,7 +188,7 @@ pub(crate) fn open_newest(data_dir: &Path) -> Result<Box<dyn Read + Send>, Store
     Ok(Box::new(io::BufReader::with_capacity(1 << 18, file)))
 }
 
-/// Removes all but the newest. One that cannot be removed does no harm: it is tried again after the next snapshot.
+/// Removes old snapshots. Failures are harmless and are retried after the next snapshot.
 pub(crate) fn prune(data_dir: &Path) {
     let mut all = finished(data_dir).unwrap_or_default();
     all.truncate(all.len().saturating_sub(KEEP));

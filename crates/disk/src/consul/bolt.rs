@@ -1,10 +1,10 @@
 //! Reads BoltDB files, in which Consul keeps its raft log and the table of its write-ahead log.
 //!
 //! A file is a tree of pages. The root names buckets, each of which is a tree of its own, or, if it is small, a single
-//! page inside the root's value. Two meta pages are written in turns; the newest intact one is valid.
+//! page inside the root's value. Two meta pages are written alternately; the newest intact one is valid.
 //!
-//! Always true: nothing is written, and a file that a running Consul holds is refused. Damage ends in an error, not in a
-//! loop or a panic.
+//! Always true: nothing is written, and a file that a running Consul holds is refused. Damage ends in an error, not in
+//! a loop or a panic.
 
 use std::fs::{File, TryLockError};
 use std::os::unix::fs::FileExt as _;
@@ -14,7 +14,7 @@ const MAGIC: u32 = 0xED0C_DAED;
 const VERSION: u32 = 2;
 const HEADER_BYTES: usize = 16;
 const ELEMENT_BYTES: usize = 16;
-/// The checksum of a meta page covers this much of it, and follows.
+/// The length of the checksummed part of a meta page. The checksum follows it.
 const META_BYTES: usize = 56;
 const BRANCH: u16 = 1;
 const LEAF: u16 = 2;
@@ -40,7 +40,7 @@ struct Meta {
 }
 
 type Each<'a> = dyn FnMut(&[u8], &[u8]) -> Result<(), String> + 'a;
-/// The same with the flags of an entry.
+/// Like `Each`, but also receives the entry's flags.
 type EachFlagged<'a> = dyn FnMut(u32, &[u8], &[u8]) -> Result<(), String> + 'a;
 
 impl Bolt {
@@ -58,7 +58,7 @@ impl Bolt {
             None => PAGE_BYTES.iter().find_map(|at| read_meta(&file, *at)),
         };
         let newest = first.into_iter().chain(second).max_by_key(|meta| meta.transaction);
-        let Meta { page_bytes, root, .. } = newest.ok_or("it is no BoltDB file, or damaged")?;
+        let Meta { page_bytes, root, .. } = newest.ok_or("not a BoltDB file, or damaged")?;
         Ok(Bolt { file, file_bytes, page_bytes, root })
     }
 
@@ -73,7 +73,7 @@ impl Bolt {
         })?;
         let found = found.ok_or_else(|| format!("there is no bucket {bucket:?}"))?;
         let page = match number(&found, 0)? {
-            0 => found.get(HEADER_BYTES..).ok_or("a bucket is cut off")?.to_vec(),
+            0 => found.get(HEADER_BYTES..).ok_or("a bucket is truncated")?.to_vec(),
             root => self.page(root)?,
         };
         self.walk(&page, 0, &mut |_, key, value| each(key, value))
@@ -97,7 +97,7 @@ impl Bolt {
     fn walk(&self, page: &[u8], depth: u32, each: &mut EachFlagged<'_>) -> Result<(), String> {
         let (kind, count) = (half(page, 8)?, half(page, 10)?);
         if depth > DEPTH_MAX {
-            return Err("its tree has no end".to_owned());
+            return Err("the page tree is too deep".to_owned());
         }
         for element in 0..usize::from(count) {
             let at = HEADER_BYTES + element * ELEMENT_BYTES;
@@ -143,7 +143,7 @@ fn fnv1a(bytes: &[u8]) -> u64 {
 
 fn bytes_at<const N: usize>(bytes: &[u8], at: usize) -> Result<[u8; N], String> {
     let found = at.checked_add(N).and_then(|end| bytes.get(at..end)).and_then(|found| found.try_into().ok());
-    found.ok_or_else(|| "a page is cut off".to_owned())
+    found.ok_or_else(|| "a page is truncated".to_owned())
 }
 
 fn half(bytes: &[u8], at: usize) -> Result<u16, String> {

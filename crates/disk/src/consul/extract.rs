@@ -41,7 +41,7 @@ pub struct Extracted {
 pub fn extract_consul_state(data_dir: &Path) -> Result<Extracted, StoreError> {
     let raft = raft_dir(data_dir);
     let (boltdb, wal) = (raft.join("raft.db"), raft.join("wal"));
-    // Compat: with both, the reference reads the older format.
+    // Compat: if both exist, Consul reads the older format.
     let log = if boltdb.exists() { boltdb } else { wal };
     if !log.exists() {
         return Err(StoreError::Broken(format!("{} holds no raft log of a Consul server", raft.display())));
@@ -56,7 +56,7 @@ pub fn extract_consul_state(data_dir: &Path) -> Result<Extracted, StoreError> {
     Ok(Extracted { replayed: replay.finish(), snapshot })
 }
 
-/// Reads the newest intact snapshot. An older one will do, because the log still has the entries after the last few.
+/// Reads the newest intact snapshot. An older one also works, because the log reaches back over the last few snapshots.
 fn newest_snapshot(snapshots: &Path) -> Result<(Replay, Option<PathBuf>), StoreError> {
     let mut found = Vec::new();
     for entry in fs::read_dir(snapshots).into_iter().flatten().flatten() {

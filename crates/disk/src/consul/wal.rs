@@ -1,10 +1,11 @@
-//! Reads the write-ahead log in which newer Consul servers keep their raft log: segments of frames, and a table of them.
+//! Reads the write-ahead log in which newer Consul servers keep their raft log: segments of frames, and a table of
+//! them.
 //!
-//! A frame has a header of 8 bytes (type, then length or checksum) and fills up to a multiple of 8. A commit frame ends each
-//! append with the checksum of everything since the last one.
+//! A frame has an 8-byte header (type, then length or checksum) and is padded to a multiple of 8. Each append ends with
+//! a commit frame holding the checksum of everything since the previous one.
 //!
-//! Always true: only committed entries are given. An append that a crash has cut off at the end of the log was never
-//! acknowledged; anywhere else, it is damage.
+//! Invariants: only committed entries are returned. A torn append at the end of the log was never acknowledged and is
+//! ignored; anywhere else it is corruption.
 
 use std::fs;
 use std::path::Path;
@@ -38,7 +39,7 @@ struct Segment {
     id: u64,
     /// The index of its first entry.
     base_index: u64,
-    /// Entries below and above these were cut off. Zero: none.
+    /// Entries outside this range were truncated. Zero means no bound.
     min_index: u64,
     max_index: u64,
 }
@@ -131,7 +132,7 @@ mod tests {
         let whole = segment();
         assert_eq!(committed(&whole, true).unwrap(), [&b"one"[..], b"two", b"three"]);
         assert_eq!(committed(&[&whole[..], &[0; 64]].concat(), false).unwrap().len(), 3);
-        // All cuts and changes within the second append leave the first.
+        // Truncating or corrupting the second append leaves the first intact.
         let second = HEADER_BYTES + 5 * 8;
         let commit = whole.len() - 8;
         for at in (second..=commit).chain(commit + 4..whole.len()) {

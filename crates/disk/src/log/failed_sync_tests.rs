@@ -16,7 +16,8 @@ use crate::files::{Files, LogFile, RealFiles};
 
 const PAGE: usize = 4096;
 
-/// A disk behind a page cache that forgets, as Linux does, what a failed sync did not store. The real files are the cache.
+/// A disk behind a page cache that forgets, as Linux does, what a failed sync did not store. The real files are the
+/// cache.
 #[derive(Clone, Default)]
 struct Disk {
     stored: Arc<Mutex<BTreeMap<PathBuf, Vec<u8>>>>,

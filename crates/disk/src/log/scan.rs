@@ -19,15 +19,15 @@ pub(super) struct Scanned {
     pub hard_state: HardState,
     /// Number of the next append, once there was one.
     pub append: Option<u16>,
-    /// Numbers of the segments that count, oldest first.
+    /// The numbers of the live segments, oldest first.
     pub segments: VecDeque<u64>,
-    /// Segments from before a restore: nothing of them counts.
+    /// Segments from before a restore, which are ignored.
     pub obsolete: Vec<u64>,
-    /// How long the sound part of the newest segment is.
+    /// The length of the valid part of the newest segment.
     pub tail_length: u64,
     /// Where the last whole append begins in it.
     pub last_append: u64,
-    /// Whether a crash left an unfinished append behind that.
+    /// Whether a torn append follows it.
     pub is_unfinished: bool,
     pub first: u64,
     pub places: VecDeque<Place>,
@@ -106,7 +106,7 @@ impl Scanned {
                         whole = at;
                     }
                 }
-                // The rest of the append may be behind the window.
+                // The rest of the append may be beyond the window.
                 _ if !window.is_end => return Ok(whole),
                 Found::End if append.is_empty() => return Ok(whole),
                 // Only the segment that is appended to has zeros written ahead.
@@ -163,7 +163,7 @@ impl Scanned {
         if index > next || index == 0 {
             return Err(segment::damaged(path, at, "a gap in the indexes; record"));
         }
-        // A later record at the same index replaces what stood there and everything behind it.
+        // A later record with the same index replaces that entry and all entries after it.
         self.places.truncate(usize::try_from(index - self.first).unwrap_or(usize::MAX));
         self.places.push_back(place);
         Ok(())

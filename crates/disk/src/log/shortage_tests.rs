@@ -1,4 +1,4 @@
-//! A process without file descriptors: the disk is sound, and the log goes on.
+//! The log keeps working when the process runs out of file descriptors.
 
 use std::fs;
 use std::io;
@@ -13,7 +13,7 @@ use replica::LogStore;
 use super::{DiskLog, EXTENSION_BYTES};
 use crate::files::{Files, RealFiles};
 
-/// Files that cannot be opened on demand.
+/// Files whose `open` can be made to fail.
 #[derive(Clone, Default)]
 struct Scarce(Arc<AtomicBool>);
 

@@ -45,7 +45,7 @@ fn what_was_appended_is_there_after_a_restart() {
     let mut log = open(dir.path()).unwrap();
     log.append(&[entry(1, b"a"), entry(2, b"b")], Some(&hard_state(1, 0))).unwrap();
     log.append(&[entry(3, b"c")], None).unwrap();
-    // An entry of a later leader replaces the second one and all behind it.
+    // An entry of a later leader replaces the second one and all after it.
     log.append(&[Entry { term: 2, ..entry(2, b"B") }], Some(&hard_state(2, 1))).unwrap();
     assert!(matches!(open(dir.path()), Err(StoreError::Broken(text)) if text.contains("in use")));
     drop(log);
@@ -75,7 +75,7 @@ fn a_write_cut_at_any_byte_loses_only_itself() {
         drop(log);
         assert_eq!(data(&open(dir.path()).unwrap()).last().unwrap(), b"more");
     }
-    // The file had grown, but the bytes never came.
+    // The file was extended, but the data was never written.
     let mut zeros = whole[..usize::try_from(stable).unwrap()].to_vec();
     zeros.resize(zeros.len() + 4096, 0);
     fs::write(only_segment(dir.path()), &zeros).unwrap();
@@ -134,7 +134,7 @@ fn sectors_that_were_never_written_are_an_unfinished_append_only_at_the_end() {
             Err(error) => panic!("{error}"),
         }
     }
-    // A flip in the last append is damage as long as everything of it was written.
+    // A flipped bit in a completely written last append is corruption.
     for at in (stable..whole.len()).step_by(7) {
         let mut flipped = whole.clone();
         flipped[at] ^= 1;
@@ -169,7 +169,7 @@ fn the_log_goes_on_behind_a_restored_state_wherever_the_crash_comes() {
     log.restart_behind(meta).unwrap();
     drop(log);
     check(dir.path());
-    // The snapshot was stable, the log not touched yet.
+    // The snapshot was durable, the log not touched yet.
     let dir = tempfile::tempdir().unwrap();
     drop(filled(dir.path()));
     restore(dir.path());
@@ -290,8 +290,8 @@ fn zeros_ahead_hide_neither_crashes_nor_damage() {
         open_ahead(dir.path(), 5000).map(|log| data(&log).len())
     };
     assert_eq!(check(&whole).unwrap(), 6);
-    // The last append was written up to some byte. No disk and no kernel cuts so near to the end of a record, unless
-    // a sector ends there.
+    // The last append is torn at some byte. Real writes never tear this close to the end of a record, except at a
+    // sector boundary.
     for cut in (stable..end).filter(|cut| !ends.iter().any(|end| (1..8).contains(&end.wrapping_sub(*cut)))) {
         let mut torn = whole.clone();
         torn[cut..].fill(0);
@@ -315,7 +315,7 @@ fn zeros_ahead_hide_neither_crashes_nor_damage() {
         gone[sector..sector + 512].fill(0);
         assert!(check(&gone).is_err(), "sector at {sector}");
     }
-    // And it goes on behind what is there.
+    // Appending continues after the existing entries.
     assert_eq!(check(&whole).unwrap(), 6);
     let mut log = open_ahead(dir.path(), 5000).unwrap();
     append(&mut log, 7);
