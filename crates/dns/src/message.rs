@@ -1,4 +1,4 @@
-//! Replies and how they are written, names compressed.
+//! Encodes replies, with name compression.
 //!
 //! Always true: targets of SRV records are written in full (RFC 2782), yet later names may point at them;
 //! names are compressed only against names of the same letter case.
@@ -80,7 +80,7 @@ impl Reply {
         self.write_edns(request, octets);
     }
 
-    /// Compat: version and flags of the request are not repeated.
+    /// Compat: version and flags of the request are not echoed.
     fn write_edns(&self, request: &Request, octets: &mut Vec<u8>) {
         let Some(edns) = &request.edns else { return };
         octets.push(0);
@@ -269,7 +269,7 @@ impl<'a> Writer<'a> {
 
 const FNV_OFFSET: u32 = 0x811c_9dc5;
 const FNV_PRIME: u32 = 0x0100_0193;
-/// The bits that make a pointer of an offset.
+/// The bits that mark an offset as a compression pointer.
 const POINTER: u16 = 0xc000;
 /// Offsets from here on do not fit a pointer.
 const MAX_POINTED: u16 = 0x4000;
@@ -318,7 +318,7 @@ impl Written {
     }
 }
 
-/// Whether the name that is written at `at` is `wanted`. Pointers lead back only, so that this ends.
+/// Whether the name that is written at `at` is `wanted`. Pointers only point backwards, so this terminates.
 fn reads_as(octets: &[u8], mut at: usize, mut wanted: &[u8]) -> bool {
     loop {
         let Some(&length) = octets.get(at) else { return false };

@@ -25,7 +25,7 @@ pub(crate) enum Content {
         port: u16,
         target: Name<Bytes>,
     },
-    /// One text of any length; the wire form cuts it into strings.
+    /// Text of any length; it is split into strings when encoded.
     Txt(Box<str>),
     Soa(Box<SoaContent>),
 }

@@ -1,6 +1,6 @@
 //! Parses requests.
 //!
-//! Always true: a [`Request`] has exactly one question and was readable to its end.
+//! Always true: a [`Request`] has exactly one question and was parsed completely.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

@@ -1,4 +1,4 @@
-//! What configuration says about DNS, ready for use: names are wire names, durations are whole seconds.
+//! Parsed DNS settings: names are in wire format, durations are whole seconds.
 //!
 //! Not here: reading configuration.
 
@@ -12,7 +12,7 @@ use domain::base::Name;
 
 use crate::name;
 
-/// The `dns_config` of configuration and what belongs to it.
+/// `dns_config` and related settings.
 #[derive(Debug, Clone)]
 pub struct Settings {
     pub datacenter: String,
@@ -24,13 +24,13 @@ pub struct Settings {
     pub alt_domain: Option<Name<Bytes>>,
     pub node_ttl_s: u32,
     pub service_ttl: ServiceTtls,
-    /// Leaves out instances in state warning.
+    /// Omits instances with the status warning.
     pub only_passing: bool,
-    /// Most answers in a UDP reply of at most 512 bytes.
+    /// Maximum number of answers in a UDP reply of at most 512 bytes.
     pub udp_answer_limit: usize,
-    /// Most A and AAAA answers; zero means all.
+    /// Maximum number of A and AAAA answers; zero means all.
     pub a_record_limit: usize,
-    /// Says so (TC) when answers were left out.
+    /// Sets the TC flag if answers were omitted.
     pub enable_truncate: bool,
     pub disable_compression: bool,
     /// Puts the metadata of nodes into the additional section.
@@ -39,27 +39,27 @@ pub struct Settings {
     pub recursors: Vec<SocketAddr>,
     pub recursor_strategy: RecursorStrategy,
     pub recursor_timeout: Duration,
-    /// Whether a server may answer that does not lead,
+    /// Whether followers may answer.
     pub allow_stale: bool,
-    /// and how long ago it may have heard of the leader.
+    /// The maximum time since a follower's last contact with the leader.
     pub max_stale: Duration,
     /// Whether a client agent answers from its cache (`dns_config.use_cache`).
     pub use_cache: bool,
-    /// Executed prepared queries are fetched again if they are older. Zero: never.
+    /// The maximum age of cached prepared query results. Zero means no limit.
     pub cache_max_age: Duration,
-    /// Nodes and services of other datacenters are found at their WAN addresses.
+    /// Nodes and services of other datacenters resolve to their WAN addresses.
     pub translate_wan_addrs: bool,
 }
 
 impl Settings {
-    /// The defaults of configuration.
+    /// The default settings.
     #[must_use]
     pub fn new(datacenter: &str, node_name: &str) -> Self {
         Settings {
             datacenter: datacenter.to_owned(),
             node_name: node_name.to_owned(),
             segment: String::new(),
-            domain: name::from_text("consul.").expect("a short name of letters is a name"),
+            domain: name::from_text("consul.").expect("the default domain is valid"),
             alt_domain: None,
             node_ttl_s: 0,
             service_ttl: ServiceTtls::default(),
@@ -105,7 +105,7 @@ pub enum RecursorStrategy {
     Random,
 }
 
-/// The map of `dns_config.service_ttl`: whole names, and beginnings of names marked with a final `*`.
+/// The map of `dns_config.service_ttl`: exact names, and prefixes ending in `*`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ServiceTtls {
     exact: BTreeMap<String, u32>,
@@ -114,7 +114,7 @@ pub struct ServiceTtls {
 }
 
 impl ServiceTtls {
-    /// Of several entries for one name the last counts.
+    /// If a name occurs several times, the last entry wins.
     #[must_use]
     pub fn new(entries: impl IntoIterator<Item = (String, Duration)>) -> Self {
         let mut exact = BTreeMap::new();
@@ -131,10 +131,9 @@ impl ServiceTtls {
         ServiceTtls { exact, prefixes }
     }
 
-    /// Seconds for a service.
+    /// The TTL of a service in seconds.
     ///
-    /// Compat: names are compared with their letter case, while questions arrive folded: an entry with
-    /// capitals never counts.
+    /// Compat: matching is case-sensitive and query names are lowercased, so an entry with capitals never matches.
     #[must_use]
     pub fn of(&self, service: &str) -> u32 {
         let by_prefix = || self.prefixes.iter().find(|(prefix, _)| service.starts_with(prefix.as_str()));
@@ -142,7 +141,7 @@ impl ServiceTtls {
     }
 }
 
-/// A text that names neither a zone nor a resolver.
+/// An invalid domain or recursor address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BadAddress(String);
 
@@ -154,12 +153,12 @@ impl fmt::Display for BadAddress {
 
 impl std::error::Error for BadAddress {}
 
-/// The zone that a configured `domain` or `alt_domain` names, folded to lower case.
+/// Parses `domain` or `alt_domain` and converts it to lower case.
 pub fn domain(text: &str) -> Result<Name<Bytes>, BadAddress> {
     name::from_text(&text.to_ascii_lowercase()).ok_or_else(|| BadAddress(format!("invalid DNS domain {text:?}")))
 }
 
-/// The resolver that one of `recursors` means: an address with or without a port.
+/// Parses an entry of `recursors`: an address with an optional port.
 pub fn recursor_address(text: &str) -> Result<SocketAddr, BadAddress> {
     const PORT: u16 = 53;
     if let Ok(address) = text.parse::<SocketAddr>() {

@@ -13,8 +13,8 @@ use crate::settings::Settings;
 
 /// The UDP message size that every client accepts.
 const PLAIN_UDP_BYTES: usize = 512;
-/// The maximum size of a reply over UDP, whatever the client accepts. The sender's address may be forged: a packet of
-/// some ten bytes must not send 64 KiB to a third party.
+/// The maximum size of a reply over UDP, whatever the client accepts. The sender's address may be forged: a packet of a
+/// few dozen bytes must not send 64 KiB to a third party.
 const MAX_UDP_BYTES: usize = 4096;
 /// The header of UDP, which the reference subtracts from the size that the client accepts.
 const UDP_HEADER_BYTES: usize = 8;

@@ -1,4 +1,4 @@
-//! Which of its addresses an instance or a node is reached at.
+//! Selects the address to return for a service instance or a node.
 
 use std::net::IpAddr;
 
@@ -8,17 +8,17 @@ use state::catalog::{CheckServiceNode, Node};
 const LAN_V4: &str = "lan_ipv4";
 const LAN_V6: &str = "lan_ipv6";
 
-/// Where an instance is.
+/// The address of a service instance.
 pub(super) enum Address<'a> {
-    /// At the address of its node.
+    /// Its node's IP address.
     Node(IpAddr),
-    /// At its own.
+    /// Its own IP address.
     Own(IpAddr),
-    /// Behind a name.
+    /// A host name.
     Name(&'a str),
 }
 
-/// The address of a node as it serves a question of this type.
+/// The node's address for a query of this type.
 pub(super) fn of_node(node: &Node, rtype: Rtype) -> &str {
     let tagged = |tag: &'static str| {
         node.tagged_addresses.as_ref().and_then(|tagged| tagged.get(tag)).map_or("", String::as_str)
@@ -26,7 +26,7 @@ pub(super) fn of_node(node: &Node, rtype: Rtype) -> &str {
     choose(rtype, &node.address, tagged)
 }
 
-/// Where an instance is; `asked` is the question's name as text, behind which it cannot be.
+/// The address of an instance. `asked` is the queried name, which the instance must not point back to.
 pub(super) fn of_instance<'a>(
     instance: &'a CheckServiceNode,
     rtype: Rtype,
@@ -54,13 +54,13 @@ pub(super) fn of_instance<'a>(
     }
 }
 
-/// An address, with IPv4 in IPv6 clothes undressed.
+/// Parses an IP address, converting IPv4-mapped IPv6 addresses to IPv4.
 pub(super) fn ip(text: &str) -> Option<IpAddr> {
     text.parse().ok().map(|ip: IpAddr| ip.to_canonical())
 }
 
-/// Compat: an address tagged for the family wins, and IPv6 wins where both will do; the main address is
-/// given whatever its family.
+/// Compat: a tagged address of the requested family is preferred, IPv6 first if both match. The main address is
+/// returned regardless of its family.
 fn choose<'a>(rtype: Rtype, main: &'a str, tagged: impl Fn(&'static str) -> &'a str) -> &'a str {
     let (v4, v6) = (tagged(LAN_V4), tagged(LAN_V6));
     if rtype != Rtype::A && !v6.is_empty() {

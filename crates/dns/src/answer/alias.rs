@@ -63,7 +63,7 @@ impl<R: Rng> Answerer<'_, R> {
         if let Some(zone) = zone.filter(|zone| zone.name.len() < target.len()) {
             self.followed += 1;
             let Some(depth) = depth.checked_sub(1).filter(|_| self.followed <= MAX_FOLLOWED) else {
-                tracing::error!(name = %target, "names lead to each other without an end");
+                tracing::error!(name = %target, "CNAME loop");
                 return Vec::new();
             };
             // A question for IPv4 addresses gets no IPv6 addresses, and the other way round.
@@ -73,7 +73,7 @@ impl<R: Rng> Answerer<'_, R> {
             };
             let question = Question { name: target.clone(), rtype, class: Class::IN };
             let mut found = Found::default();
-            // An alias that leads nowhere is still part of the answer.
+            // A dangling CNAME is still part of the answer.
             let _ = self.look_up(Asked { question: &question, zone: &zone, depth }, &mut found);
             return found.answer;
         }

@@ -20,9 +20,9 @@ use crate::settings::Settings;
 
 /// The maximum size of all cached replies, including the requests that they answer.
 const BYTES_MAX: usize = 1 << 20;
-/// What an entry takes besides its contents.
+/// Memory overhead per entry.
 const ENTRY_OVERHEAD: usize = 256;
-/// The id of a message, which is the asker's.
+/// The message id, which the client chooses.
 const ID_BYTES: usize = 2;
 /// The header of a message.
 const HEADER_BYTES: usize = 12;
@@ -30,7 +30,7 @@ const HEADER_BYTES: usize = 12;
 const QUESTION_TAIL_BYTES: usize = 4;
 /// An OPT record without options.
 const OPT_BYTES: usize = 11;
-/// The parts of a record besides its owner and its address: type, class, lifetime, length.
+/// The parts of a record besides its owner and its address: type, class, TTL, length.
 const RECORD_BYTES: usize = 10;
 
 /// The cached replies of one UDP loop.
@@ -54,14 +54,14 @@ impl Kept {
         }
     }
 
-    /// Forgets everything, and lets go of the state.
+    /// Clears the cache and releases the state.
     pub(crate) fn forget(&mut self) {
         self.made_from = None;
         self.by_request.clear();
         self.bytes = 0;
     }
 
-    /// Writes the reply to a request if there is one.
+    /// Writes the cached reply to a request if there is one.
     pub(crate) fn deal(&mut self, request: &[u8], rng: &mut impl Rng, reply: &mut Vec<u8>) -> Option<Subject> {
         let (id, rest) = request.split_at_checked(ID_BYTES)?;
         let deal = self.by_request.get_mut(rest)?;
@@ -87,7 +87,7 @@ impl Kept {
     }
 }
 
-/// A reply whose answers are addresses of one family, in any choice and order.
+/// A reply whose answers are addresses of one family, selected and ordered at random.
 #[derive(Debug)]
 pub(crate) struct ReplyTemplate {
     subject: Subject,

@@ -1,4 +1,4 @@
-//! What stands behind a name of the zone.
+//! Looks up the records for a name in the zone.
 
 use std::net::IpAddr;
 
@@ -20,7 +20,7 @@ use crate::record::{Content, Record, wants};
 use crate::request::Question;
 
 impl<R: Rng> Answerer<'_, R> {
-    /// The answer, and whether it is the same for whoever asks.
+    /// Looks up a name. Also returns whether the answer is the same for all clients.
     pub(super) fn look_up(&mut self, asked: Asked<'_>, found: &mut Found) -> (Result<(), Miss>, bool) {
         let labels = Labels::new(&asked.question.name, asked.zone.labels);
         let Some(lookup) = labels::parse(&labels, asked.question.rtype == Rtype::SRV) else {
@@ -43,12 +43,12 @@ impl<R: Rng> Answerer<'_, R> {
         (result, true)
     }
 
-    /// A datacenter as a name gives it, if it is another one.
+    /// The datacenter from the query name, unless it is the local one.
     pub(super) fn elsewhere<'n>(&self, datacenter: Option<&'n str>) -> Option<&'n str> {
         datacenter.filter(|asked| !asked.eq_ignore_ascii_case(&self.settings().datacenter))
     }
 
-    /// Why there is no answer; remembers that others are to be asked.
+    /// Converts a failed lookup to a [`Miss`], and records whether a remote query is needed.
     pub(super) fn missed(&mut self, wanted: Wanted) -> Miss {
         match wanted {
             Wanted::Others => {
@@ -59,8 +59,7 @@ impl<R: Rng> Answerer<'_, R> {
         }
     }
 
-    /// Compat: types that nodes do not have are answered without an SOA record and before the node is looked
-    /// for.
+    /// Compat: for record types that nodes do not have, the reply has no SOA record and the node is not looked up.
     fn node(&mut self, asked: Asked<'_>, node: &str, place: Place<'_>, found: &mut Found) -> Result<(), Miss> {
         let Question { name, rtype, .. } = asked.question;
         if ![Rtype::A, Rtype::AAAA, Rtype::ANY, Rtype::TXT].contains(rtype) {
@@ -85,7 +84,7 @@ impl<R: Rng> Answerer<'_, R> {
         Ok(())
     }
 
-    /// The address of a node, or the name that stands in its place with what that leads to.
+    /// The node's address record or, if its address is a host name, a CNAME and the target's records.
     pub(super) fn node_records(&mut self, node: &Node, rtype: Rtype, owner: &Name<Bytes>, depth: u8) -> Vec<Record> {
         let ttl_s = self.settings().node_ttl_s;
         if let Some(ip) = ip(address::of_node(node, rtype)) {
@@ -106,9 +105,9 @@ impl<R: Rng> Answerer<'_, R> {
         Ok(())
     }
 
-    /// An address that the name itself spells out.
+    /// Returns the IP address that is encoded in the name.
     ///
-    /// Compat: asked for another type it goes into the additional section; the owner is folded.
+    /// Compat: for other query types, it goes into the additional section. The owner name is lowercased.
     fn encoded_address(&self, asked: Asked<'_>, labels: &Labels, ip: IpAddr, found: &mut Found) {
         let Some(owner) = name::below(&[labels.all()], &asked.zone.name) else { return };
         let record = Record::address(owner, self.settings().node_ttl_s, ip);
@@ -130,7 +129,7 @@ pub(super) fn push_metadata(node: &Node, owner: &Name<Bytes>, ttl_s: u32, record
     }
 }
 
-/// A pair as RFC 1464 writes it: the backquote quotes itself, `=` in keys, and spaces around keys.
+/// Encodes a pair as in RFC 1464: a backquote escapes itself, `=` in keys, and spaces around keys.
 fn attribute(key: &str, value: &str) -> String {
     let bare = key.trim_start_matches(' ');
     let leading = key.len() - bare.len();
@@ -139,7 +138,7 @@ fn attribute(key: &str, value: &str) -> String {
     format!("{}{inner}{}={}", "` ".repeat(leading), "` ".repeat(trailing), value.replace('`', "``"))
 }
 
-/// What a refused lookup looks like.
+/// Maps a lookup error to a [`Miss`].
 pub(super) fn miss(error: Error) -> Miss {
     if matches!(error, Error::NotFound(_)) { Miss::Name } else { Miss::Failed }
 }

@@ -1,7 +1,7 @@
-//! From the bytes of a request to the bytes of its reply, on one state.
+//! Builds the reply to a DNS request from one snapshot of the state.
 //!
-//! Always true: a reply is complete, or the [`Outcome`] names what is missing and nothing is sent yet; names
-//! that lead to each other are followed a bounded number of times.
+//! Always true: either the reply is complete, or the [`Outcome`] says what is missing and nothing is sent yet; CNAME
+//! chains are followed to a limited depth.
 //!
 //! Not here: sockets and upstream resolvers.
 
@@ -37,22 +37,22 @@ use crate::request::{Question, Request};
 use crate::settings::Settings;
 use crate::truncate;
 
-/// What a request is answered from.
+/// The inputs for answering a request.
 #[derive(Clone, Copy)]
 pub struct Context<'a> {
     pub state: &'a State,
-    /// `false` while the state lacks what is known to the cluster: nothing can be said to be missing then.
+    /// `false` while the state may lack committed entries. NXDOMAIN must not be returned then.
     pub is_loaded: bool,
-    /// Answers from elsewhere, where there is no state.
+    /// Results fetched from servers, used instead of the local state.
     pub fetched: Option<&'a Fetched>,
     pub settings: &'a Settings,
     pub may: &'a dyn Authorizer,
     pub transport: Transport,
-    /// The address of whoever asks.
+    /// The client's address.
     pub source: Option<IpAddr>,
     /// Seconds since 1970: the serial number of the zone.
     pub now_s: u64,
-    /// What upstream resolvers said about names outside the zone.
+    /// Upstream answers for names outside the zone.
     pub aliases: &'a Aliases,
 }
 
@@ -62,7 +62,7 @@ pub enum Transport {
     Tcp,
 }
 
-/// What is to be done with a request, and what it was about.
+/// The next step for a request, and its category for metrics.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answered {
     pub outcome: Outcome,
@@ -75,25 +75,24 @@ pub enum Outcome {
     Reply,
     /// Nothing is to be sent.
     Ignore,
-    /// The reply that stands for now says that recursion failed: pass the request on to upstream resolvers.
+    /// Forward the request to upstream resolvers. The current reply is the fallback if recursion fails.
     Recurse,
-    /// The reply that stands would be better with what these names have of this type; ask for it and answer
-    /// again.
+    /// Resolve these names upstream with this record type, then answer again. The current reply is the fallback.
     Resolve(Vec<Name<Bytes>>, Rtype),
-    /// The reply needs what only servers know; nothing is written yet.
+    /// The reply needs data from servers; nothing is written yet.
     Fetch,
 }
 
-/// What a question was about: measured apart.
+/// The category of a query, for metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Subject {
     Domain(Rtype),
     Reverse,
-    /// Names outside the zone, and what is no question.
+    /// Names outside the zone, and invalid requests.
     Elsewhere,
 }
 
-/// How often names may lead to other names of the zone.
+/// Maximum length of a CNAME chain within the zone.
 const MAX_DEPTH: u8 = 3;
 
 /// Answers one request into `reply`.
@@ -101,8 +100,7 @@ pub fn answer(context: &Context<'_>, request: &[u8], rng: &mut impl Rng, reply: 
     answer_once(context, request, rng, reply, &mut None)
 }
 
-/// The same over UDP, and keeps the reply for those who ask the same if that can be done. `kept` is of this state and
-/// these settings.
+/// Like `answer`, for UDP, and caches the reply if possible. `kept` must belong to this state and these settings.
 pub(crate) fn answer_and_keep(
     context: &Context<'_>,
     request: &[u8],
@@ -118,7 +116,7 @@ pub(crate) fn answer_and_keep(
     answered
 }
 
-/// `deal` becomes what those who ask the same can be answered with, if anything.
+/// If the reply can be cached, its template is stored in `deal`.
 fn answer_once(
     context: &Context<'_>,
     request: &[u8],
@@ -137,7 +135,7 @@ fn answer_once(
     let recursion_available = !settings.recursors.is_empty();
     let recurses = recursion_available && request.recursion_desired;
     let zone = Zone::of(&request.question.name, settings);
-    // A DS record belongs to the zone above.
+    // A DS record belongs to the parent zone.
     let above = recurses && request.question.rtype == Rtype::DS;
     let answerer = Answerer {
         context,
@@ -168,14 +166,14 @@ fn answer_once(
     }
 }
 
-/// What is sent when no upstream resolver answers.
+/// Writes the reply for when no upstream resolver responds.
 fn fail_recursion(request: &Request, compress: bool, octets: &mut Vec<u8>) {
     let mut reply = Reply::new(Rcode::SERVFAIL);
     reply.recursion_available = true;
     reply.write(request, compress, octets);
 }
 
-/// The zone as a question names it: letter case is the asker's.
+/// The zone as it appears in the query, with the client's letter case.
 struct Zone {
     name: Name<Bytes>,
     /// Number of labels.
@@ -185,7 +183,7 @@ struct Zone {
 }
 
 impl Zone {
-    /// The zone that a name belongs to, the longer one of two.
+    /// The zone that a name belongs to. If both zones match, the longer one is used.
     fn of(name: &Name<Bytes>, settings: &Settings) -> Option<Zone> {
         let wire = name.as_slice();
         let starts = Starts::of(wire);
@@ -206,7 +204,7 @@ impl Zone {
     }
 }
 
-/// The answer to a question while it is put together.
+/// The records collected for a reply.
 #[derive(Default)]
 struct Found {
     answer: Vec<Record>,
@@ -218,7 +216,7 @@ struct Found {
 enum Miss {
     /// There is no such name.
     Name,
-    /// There is, but nothing of this type.
+    /// The name exists, but has no records of this type.
     Kind,
     Failed,
 }
@@ -227,22 +225,22 @@ struct Answerer<'a, R> {
     context: &'a Context<'a>,
     request: &'a Request,
     rng: &'a mut R,
-    /// Names that upstream resolvers should be asked for.
+    /// Names to resolve upstream.
     wanted: Vec<Name<Bytes>>,
     /// How many aliases were followed for this request.
     followed: usize,
-    /// The answer is one record for each instance, in an order that was drawn.
+    /// The answer has one record per instance, in random order.
     any_order: bool,
-    /// Something is to be asked of other datacenters first.
+    /// Another datacenter must be queried first.
     needs_others: bool,
 }
 
-/// A question with where its name belongs: the one that was sent, or one that it leads to.
+/// A question and its zone: either the client's question or one for a CNAME target.
 #[derive(Clone, Copy)]
 struct Asked<'a> {
     question: &'a Question,
     zone: &'a Zone,
-    /// How often the answer may still lead to other names.
+    /// How many more CNAMEs may be followed.
     depth: u8,
 }
 

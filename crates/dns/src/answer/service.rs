@@ -1,4 +1,4 @@
-//! Instances of services and of prepared queries as records.
+//! Converts the results of service lookups and prepared queries to records.
 
 use std::collections::HashSet;
 use std::net::IpAddr;
@@ -23,10 +23,10 @@ use crate::name;
 use crate::record::{Content, Record, wants};
 use crate::settings::Settings;
 
-/// Most records of one alias for askers that do not speak EDNS.
+/// Maximum number of records per alias for clients without EDNS.
 const MAX_ALIAS_RECORDS: usize = 5;
 
-/// What is asked of health about a service, but for which instances settings let pass.
+/// The health query for a service, without the configured health filter.
 pub(super) fn by_tag(service: &str, tag: &str, place: Place<'_>) -> ServiceQuery {
     ServiceQuery {
         service_name: service.to_owned(),
@@ -37,12 +37,12 @@ pub(super) fn by_tag(service: &str, tag: &str, place: Place<'_>) -> ServiceQuery
     }
 }
 
-/// See [`by_tag`]; what makes the service reachable through the mesh.
+/// Like [`by_tag`], for the service's mesh endpoints.
 pub(super) fn mesh(service: &str) -> ServiceQuery {
     ServiceQuery { connect: true, ..by_tag(service, "", Place::default()) }
 }
 
-/// See [`by_tag`]; the gateways that expose the service.
+/// Like [`by_tag`], for the gateways that expose the service.
 pub(super) fn ingress(service: &str) -> ServiceQuery {
     ServiceQuery { ingress: true, ..by_tag(service, "", Place::default()) }
 }
@@ -75,7 +75,8 @@ impl<R: Rng> Answerer<'_, R> {
         instances.shuffle(self.rng);
         let ttl_s = self.settings().service_ttl.of(&query.0.service_name);
         let result = self.instances(asked, &instances, ttl_s, found);
-        // An address that several instances share is more likely to come early: that order cannot be drawn without them.
+        // An address shared by several instances is more likely to come first. Shuffling the records alone cannot
+        // reproduce that.
         self.any_order = found.answer.len() == instances.len();
         result
     }
@@ -88,7 +89,7 @@ impl<R: Rng> Answerer<'_, R> {
         found: &mut Found,
     ) -> Result<(), Miss> {
         let (context, settings) = (self.context, self.context.settings);
-        // Compat: the subnet that the asker speaks for wins over the asker's own address.
+        // Compat: the EDNS client subnet takes precedence over the source address.
         let subnet = self.request.subnet().map(|subnet| subnet.address);
         let ip = subnet.or(context.source).map(|ip| ip.to_canonical().to_string()).unwrap_or_default();
         let query = PreparedQueryExecute {
@@ -164,7 +165,7 @@ impl<R: Rng> Answerer<'_, R> {
         }
     }
 
-    /// An SRV record for each place, with addresses and metadata of nodes aside.
+    /// One SRV record per target and port, with node addresses and metadata in the additional section.
     fn servers_of(&mut self, asked: Asked<'_>, instances: &[CheckServiceNode], ttl_s: u32, found: &mut Found) {
         let zone = &asked.zone.name;
         found.answer.reserve(instances.len());
@@ -190,12 +191,12 @@ impl<R: Rng> Answerer<'_, R> {
                     (name, aside.unwrap_or_default())
                 }
             };
-            // A name that does not fit the wire is left out, where the reference would not answer at all.
+            // Skip names that cannot be encoded. Consul would not reply at all.
             let Some(target) = target else { continue };
             found.answer.push(Record {
                 owner: asked.question.name.clone(),
                 ttl_s,
-                // Compat: both are cut to their width.
+                // Compat: both are truncated to 16 bits.
                 content: Content::Srv { weight: weight(instance) as u16, port: service.default_port() as u16, target },
             });
             found.additional.append(&mut aside);
@@ -205,10 +206,9 @@ impl<R: Rng> Answerer<'_, R> {
         }
     }
 
-    /// Addresses and aliases that an alias leads to: those of the zone with the lifetime of the service, those of others
-    /// with their own.
+    /// The records for a CNAME target. Those in the zone get the service's TTL; external ones keep their own.
     fn behind(&mut self, target: &Name<Bytes>, ttl_s: u32, depth: u8) -> Vec<Record> {
-        // Compat: names that lead to each other within the zone are followed as if asked without EDNS.
+        // Compat: CNAME chains within the zone are followed as if the request had no EDNS.
         let inner = depth < super::MAX_DEPTH;
         let most = if self.request.edns.is_some() && !inner { usize::MAX } else { MAX_ALIAS_RECORDS };
         let mut records = self.follow(target, depth);
@@ -236,7 +236,7 @@ fn at(owner: Option<&Name<Bytes>>, ttl_s: u32, ip: IpAddr) -> Vec<Record> {
     owner.map(|owner| Record::address(owner.clone(), ttl_s, ip)).into_iter().collect()
 }
 
-/// The label that spells an address out.
+/// Encodes an address as a label.
 fn spelled(ip: IpAddr) -> String {
     match ip {
         IpAddr::V4(ip) => hex::encode(ip.octets()),
@@ -244,12 +244,12 @@ fn spelled(ip: IpAddr) -> String {
     }
 }
 
-/// Whether a text is the name, letter case included.
+/// Whether `text` equals `name`, case-sensitively.
 fn is_name(text: &str, name: &Name<Bytes>) -> bool {
     name::from_text(text).is_some_and(|other| other.as_slice() == name.as_slice())
 }
 
-/// The addresses that are in the answer already: few are searched, many are hashed.
+/// The addresses already in the answer. Uses linear search while small, then a hash set.
 #[derive(Default)]
 struct Given {
     few: Vec<IpAddr>,
@@ -271,9 +271,9 @@ impl Given {
     }
 }
 
-/// The weight of an instance for its health.
+/// The SRV weight of an instance, based on its health.
 ///
-/// Compat: in maintenance it has none, and one in a state of no known name.
+/// Compat: the weight is 0 in maintenance mode and 1 for an unknown status.
 fn weight(instance: &CheckServiceNode) -> i64 {
     const NODE_MAINTENANCE: &str = "_node_maintenance";
     const SERVICE_MAINTENANCE: &str = "_service_maintenance:";

@@ -21,7 +21,7 @@ use state::{Error, Found};
 
 use super::Context;
 
-/// A query by its datacenter, its method and its bytes. The own datacenter is "".
+/// Identifies a query by datacenter, method and encoded request. The local datacenter is "".
 type Key = (String, &'static str, Vec<u8>);
 type Known = Arc<dyn Any + Send + Sync>;
 type Fetching = Pin<Box<dyn Future<Output = (Key, Known)> + Send>>;
@@ -33,7 +33,7 @@ pub(crate) struct Freshness {
     pub options: ReadOptions,
     /// How to use the agent's cache; `None` if it is off.
     pub cache: Option<CacheControl>,
-    /// Whether what is in other datacenters is reached at its WAN address; this is then the own one.
+    /// The local datacenter, if addresses in other datacenters are translated to WAN addresses.
     pub translates_from: Option<String>,
 }
 
@@ -79,7 +79,7 @@ impl Fetched {
         })
     }
 
-    /// The same for a prepared query, which may look in other datacenters.
+    /// The same for a prepared query, which may fail over to other datacenters.
     fn execute(&self, datacenter: Option<&str>, query: &PreparedQueryExecute) -> Result<Found<Executed>, Error> {
         self.find(datacenter, query, |cluster, freshness, may, query, key| {
             Box::pin(async move {
@@ -100,7 +100,7 @@ impl Fetched {
         })
     }
 
-    /// What is known of a query; if that is nothing, `fetch` is to find it out.
+    /// Returns the fetched result of a query, or queues `fetch` if there is none yet.
     fn find<Q>(
         &self,
         datacenter: Option<&str>,
@@ -138,7 +138,7 @@ fn known<Q: RpcQuery>(read: Result<Answer<Q::Answer>, server::Error>) -> Known {
             Ok(Found::new(answer.meta.index, answer.answer))
         }
         Err(server::Error::Refused(error)) => Err(error),
-        // Compat: no name leads to a datacenter that does not exist.
+        // Compat: an unknown datacenter results in NXDOMAIN.
         Err(error @ server::Error::NoPath) => Err(Error::not_found(error.to_string())),
         Err(error) => Err(Error::failed(error.to_string())),
     };
@@ -172,7 +172,7 @@ impl Context<'_> {
         }
     }
 
-    /// Executes a prepared query. If nothing is healthy here and it says where else to look, others are to be asked.
+    /// Executes a prepared query. Requests a remote query if it has failover and no local instance is healthy.
     pub(super) fn execute(
         &self,
         datacenter: Option<&str>,
@@ -189,7 +189,7 @@ impl Context<'_> {
 
 /// Why a lookup has no answer yet.
 pub(super) enum Wanted {
-    /// Only servers elsewhere know it.
+    /// A remote query is needed.
     Others,
     Failed(Error),
 }

@@ -1,5 +1,5 @@
-//! Names and what they answer. The expectations were observed on the reference (1.22) with the same catalog
-//! and the same configuration, but for what a comment says.
+//! Tests of DNS answers. Unless noted, the expected replies were recorded from Consul 1.22 with the same catalog and
+//! configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -25,7 +25,7 @@ use crate::settings::{ServiceTtls, Settings, domain};
 
 type Text = &'static str;
 
-/// A catalog in the making.
+/// Builds a catalog.
 #[derive(Default)]
 struct World {
     state: State,
@@ -77,7 +77,7 @@ fn service(id: &str, name: &str, address: &str, port: i64) -> NodeService {
     NodeService { id: id.into(), service: name.into(), address: address.into(), port, ..NodeService::default() }
 }
 
-/// The catalog that the reference was asked about.
+/// The catalog that Consul's replies were recorded with.
 fn world() -> State {
     let mut world = World::default();
     world.put("vm", "127.0.0.1", &[], service("consul", "consul", "", 21401), &[]);
@@ -126,7 +126,7 @@ fn settings() -> Settings {
     settings
 }
 
-/// What to ask, and how.
+/// The state and options for test queries.
 struct Ask {
     state: State,
     is_loaded: bool,
@@ -302,7 +302,7 @@ fn what_is_not_there_has_no_name() {
     }
     ask.check("consul A", &[NOTHING, SOA]);
     ask.check("foo.ALT.test A", &[NOTHING, ALT_SOA]);
-    // The reference gives the SOA record of its main domain here, which is not about the name.
+    // Consul returns the SOA record of its main domain here, which is the wrong zone.
     ask.check("alt.test A", &[NOTHING, ALT_SOA]);
     ask.check("nope.virtual.consul A", &[FOUND]);
     ask.check("_._tcp.service.consul SRV", &["SERVFAIL aa rd"]);
@@ -343,7 +343,7 @@ fn services_answer_with_places() {
             "+ dot.ted.node.dc1.Consul. 5 TXT \"a=b\"",
         ],
     );
-    // A state of no known name weighs one.
+    // An unknown status has weight 1.
     ask.check(
         "mt.service.consul SRV",
         &[FOUND, "mt.service.consul. 5 SRV 1 1 9 maint.node.dc1.consul", "+ maint.node.dc1.consul. 5 A 198.18.0.6"],
@@ -397,7 +397,7 @@ fn names_in_place_of_addresses_are_followed_within_the_zone() {
     ask.check("three.node.consul A", &[FOUND, "three.node.consul. 9 CNAME ext.example.com"]);
     ask.check("ext.service.consul A", &[FOUND, "ext.service.consul. 5 CNAME ext.example.com"]);
     ask.check("ext.service.consul SRV", &[FOUND, "ext.service.consul. 5 SRV 1 1 82 ext.example.com"]);
-    // Where an alias leads, the reference also gives records of other types than the one that was asked for.
+    // For a CNAME target, Consul also returns record types that were not requested.
     let alias = "four.node.consul. 9 CNAME one.node.consul";
     ask.check("four.node.consul A", &[FOUND, alias, "one.node.consul. 9 A 198.18.0.1"]);
     ask.check("four.node.consul AAAA", &[FOUND, alias]);
@@ -411,7 +411,7 @@ fn names_in_place_of_addresses_are_followed_within_the_zone() {
         "self.service.consul SRV",
         &[FOUND, &format!("self.service.consul. 5 SRV 1 1 82 {own_name}"), &format!("+ {own_name}. 5 A 198.18.0.5")],
     );
-    // In a ring the walk ends.
+    // A CNAME loop terminates.
     ask.check(
         "ring.service.consul A",
         &[
@@ -488,8 +488,8 @@ fn replies_are_cut_to_what_the_asker_takes() {
     ask.settings.udp_answer_limit = 20;
     assert_eq!(ask.measure("crowd.service.consul", Rtype::A), (8, 0, 166, true));
     ask.settings.udp_answer_limit = 3;
-    // With EDNS as many as fit. The reference drops the OPT record of what it cuts, which puts one answer
-    // more into 520 bytes and leaves the asker to believe that EDNS is not spoken here.
+    // With EDNS, as many as fit. Consul drops the OPT record when truncating, which fits one more answer into 520 bytes
+    // but makes the client assume that EDNS is not supported.
     for (size, expected) in [(512, (3, 1, 97, true)), (520, (28, 1, 497, true)), (1050, (60, 1, 1009, false))] {
         ask.udp_size = Some(size);
         assert_eq!(ask.measure("crowd.service.consul", Rtype::A), expected, "{size}");
@@ -525,7 +525,7 @@ fn a_long_reply_stays_within_its_frame() {
         ask.udp_size = udp_size;
         for rtype in [Rtype::A, Rtype::SRV, Rtype::ANY] {
             let (answers, _, size, cut) = ask.measure("huge.service.consul", rtype);
-            // What a small packet can make us send has a bound, too.
+            // The reply to a small packet is limited, too.
             let most = usize::from(udp_size.unwrap_or_default()).clamp(512, 4096);
             assert!(answers > 0 && size <= most && cut, "{udp_size:?} {rtype}: {answers} {size} {cut}");
         }
@@ -563,7 +563,7 @@ fn options_are_echoed() {
     assert_eq!(opt(&ask, "web.service.consul"), (1232, false, global.clone()));
     assert_eq!(opt(&ask, "none.query.consul"), (1232, false, global));
     assert_eq!(opt(&ask, "pq.query.consul"), (1232, false, vec![vec![0, 1, 24, 24, 10, 1, 2]]));
-    // Bits beyond the mask are not repeated, nor are bytes.
+    // Bits and bytes beyond the mask are not echoed.
     ask.subnet = Some(vec![0, 2, 20, 9, 0x20, 0x01, 0xff, 0xff]);
     assert_eq!(opt(&ask, "web.service.consul").2, [[0, 2, 20, 0, 0x20, 0x01, 0xf0]]);
     ask.subnet = Some(vec![0, 1, 33, 0, 10, 1, 2]);
@@ -595,11 +595,11 @@ fn what_is_no_question_is_refused() {
     }
     assert_eq!(change(&|request| request[7] = 2), bare([0x81, 0x01]));
     assert_eq!(change(&|request| request.truncate(20)), bare([0x81, 0x01]));
-    // Flags come back, but for AA and those that nobody has named.
+    // Flags are echoed, except AA and the reserved bits.
     assert_eq!(change(&|request| request.splice(2..6, [0x2e, 0x6a, 0, 1]).for_each(drop)), bare([0xaa, 0x24]));
     // A pointer to itself.
     assert_eq!(change(&|request| request.splice(12.., [0xc0, 12, 0, 1, 0, 1]).for_each(drop)), bare([0x81, 0x01]));
-    // Notifications are answered like questions, but for the wish for recursion.
+    // NOTIFY is answered like a query, except for the RD flag.
     let notified = change(&|request| request[2] |= 0x20).unwrap();
     assert_eq!(lines(&notified), ["NOERROR aa", "web.service.consul. 30 A 198.18.0.1"]);
 }
@@ -639,7 +639,7 @@ fn upstream_resolvers_are_named_but_not_asked() {
     ask.aliases.learn(external, Some(&upstream.finish()));
     let (complete, shown) = outcome(&ask, "ext.service.consul", Rtype::SRV);
     assert_eq!(complete, Outcome::Reply);
-    // Five records for askers without EDNS, with their own lifetime.
+    // Five records for clients without EDNS, with the upstream TTL.
     assert_eq!(shown.len(), 2 + 5);
     assert_eq!(shown[2], "+ ext.example.com. 77 A 10.0.0.1");
     ask.transport = Transport::Tcp;
@@ -676,9 +676,9 @@ fn nothing_is_said_not_to_exist_before_the_state_is_loaded() {
         }
     }
     assert_eq!(ask.lines("consul", Rtype::NS)[0], "SERVFAIL aa rd");
-    // A name that spells its address needs no state.
+    // A name that encodes its address needs no state.
     ask.check("c0a80001.addr.consul A", &[FOUND, "c0a80001.addr.consul. 9 A 192.168.0.1"]);
-    // What others know is still passed on.
+    // Queries for other zones are still forwarded.
     ask.settings.recursors.push(([127, 0, 0, 1], 53).into());
     let asked = ask.raw(&ask.request("1.0.18.198.in-addr.arpa", Rtype::PTR), &AllowAll);
     assert_eq!(asked.0.outcome, Outcome::Recurse);
@@ -760,11 +760,11 @@ fn a_kept_reply_is_as_one_that_is_made_anew() {
             firsts.insert(addresses[0]);
             all.extend(addresses);
         }
-        // That one of 60 does not come first in 2000 draws has a chance of 10^-13.
+        // The chance that one of 60 addresses never comes first in 2000 draws is 10^-13.
         assert_eq!((all.len(), firsts.len()), (60, 60));
         kept.renew(&state, &settings);
         assert!(kept.deal(&request, &mut rng, &mut reply).is_some());
-        // Another state, if only in name.
+        // An equal state in a different allocation.
         kept.renew(&Arc::new(ask.state.clone()), &settings);
         assert!(kept.deal(&request, &mut rng, &mut reply).is_none());
     }
@@ -811,7 +811,7 @@ fn what_is_no_deal_is_not_kept() {
     assert!(!is_kept("pq.query.consul", Rtype::A, &AllowAll), "depends on who asks");
 }
 
-/// Names of labels that mean something here, and of some that mean nothing.
+/// Names made of both meaningful and arbitrary labels.
 fn names() -> impl Strategy<Value = Vec<u8>> {
     let words = "web crowd ring loop ext one three pq dc1 dc2 dc peer _tcp _web service node query addr connect \
                  virtual ingress consul CONSUL alt test arpa in-addr c0a80001 1 198";
@@ -846,7 +846,7 @@ fn readable_and_bounded(ask: &Ask, request: &[u8]) {
     assert!(message.header_counts().ancount() <= 1 || reply.len() <= most);
 }
 
-/// A reply that is kept is the one that is made, but for the order of its addresses.
+/// A cached reply equals a fresh one, except for the order of its addresses.
 fn readable_and_alike_when_kept(ask: &Ask, request: &[u8], made: &[u8]) {
     let (state, settings, mut rng) = (Arc::default(), Arc::new(ask.settings.clone()), StdRng::seed_from_u64(8));
     let (mut kept, mut reply) = (Kept::default(), Vec::new());
@@ -872,7 +872,7 @@ fn readable_and_alike_when_kept(ask: &Ask, request: &[u8], made: &[u8]) {
             octets.sort_unstable();
             (reply[..12].to_vec(), octets)
         };
-        // Those of a crowd are drawn, the few of all others are only in another order.
+        // Large services return a random subset; small ones differ only in order.
         if Message::from_octets(made).unwrap().header_counts().ancount() < 3 {
             assert_eq!(sorted(&reply), sorted(made));
         }

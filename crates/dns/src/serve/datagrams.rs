@@ -31,12 +31,12 @@ pub struct Datagrams {
 /// The sender of a packet, and the address that it was sent to.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Client {
-    /// As the socket has it: an IPv4 client may have an IPv6 address here.
+    /// As reported by the socket: may be an IPv4-mapped IPv6 address.
     address: SocketAddr,
     asked: Asked,
 }
 
-/// The address that a packet was sent to, as the kernel takes it for the reply.
+/// The destination address of a packet, in the form that the kernel needs for the reply.
 #[derive(Debug, Clone, Copy)]
 enum Asked {
     /// The address that the socket is bound to.
@@ -53,8 +53,8 @@ impl Client {
 }
 
 impl Datagrams {
-    /// Binds a socket; with `is_shared`, others of ours may have the same address, and the kernel spreads clients over
-    /// them.
+    /// Binds a socket; with `is_shared`, our other sockets may bind the same address, and the kernel spreads clients
+    /// over them.
     pub(super) fn bind(address: SocketAddr, is_shared: bool) -> io::Result<Self> {
         let socket = net::listen::udp(address, |socket| {
             // Without `is_shared`, no other process may bind this port, or it would get some of our packets.
@@ -87,7 +87,7 @@ impl Datagrams {
         let received =
             recvmsg::<SockaddrStorage>(self.socket.as_raw_fd(), &mut packet, Some(control), MsgFlags::empty())?;
         let address = received.address.as_ref().and_then(socket_address);
-        let address = address.ok_or_else(|| io::Error::other("a packet from no address"))?;
+        let address = address.ok_or_else(|| io::Error::other("packet has no source address"))?;
         let asked = received.cmsgs()?.find_map(|message| match message {
             ControlMessageOwned::Ipv4PacketInfo(info) => Some(Asked::V4(from_there_v4(info))),
             ControlMessageOwned::Ipv6PacketInfo(info) => Some(Asked::V6(from_there_v6(info))),
@@ -96,7 +96,7 @@ impl Datagrams {
         Ok((received.bytes, Client { address, asked: asked.unwrap_or(Asked::Own) }))
     }
 
-    /// Sends a reply from the address that the client asked.
+    /// Sends a reply from the address that the client queried.
     pub(super) fn reply(&self, reply: &[u8], client: &Client) -> io::Result<()> {
         let control = match &client.asked {
             Asked::Own => {

@@ -1,7 +1,7 @@
-//! Sockets around [`answer`](crate::answer): time, chance, upstream resolvers.
+//! The I/O around [`answer`](crate::answer): sockets, clock, randomness and upstream resolvers.
 //!
-//! Always true: a packet that can be answered from the state is answered by the loop that received it; what
-//! must wait for others waits in a task of its own, a bounded number of them; shutdown ends all.
+//! Always true: the receiving loop answers a packet itself if the local state is enough. Requests that must wait run in
+//! a limited number of separate tasks. Shutdown stops all of them.
 
 mod datagrams;
 mod meter;
@@ -36,32 +36,32 @@ use crate::answer::{
 };
 use crate::settings::Settings;
 
-/// Where requests arrive.
+/// The listening sockets.
 #[derive(Debug, Default)]
 pub struct Listeners {
     pub udp: Vec<Datagrams>,
     pub tcp: Vec<TcpListener>,
 }
 
-/// Where answers come from. Each is asked anew for each request.
+/// The data sources for answers. Each is read again for every request.
 #[derive(Clone)]
 pub struct Sources {
     pub state: Arc<dyn Fn() -> Arc<State> + Send + Sync>,
-    /// What the token for DNS may see.
+    /// The permissions of the DNS token.
     pub authorizer: Arc<dyn Fn() -> Arc<dyn Authorizer> + Send + Sync>,
     pub settings: Arc<ArcSwap<Settings>>,
-    /// Whom to ask when the state here will not do; `None` where it always does.
+    /// The cluster to query when the local state is not enough; `None` if it always is.
     pub cluster: Option<Cluster>,
 }
 
-/// Attempts at a reply that needs what servers know: each may show that something else is to be asked.
+/// Maximum number of fetch rounds per request. Each round may reveal that more data is needed.
 const FETCHES_MAX: usize = 8;
-/// Requests that may wait for upstream resolvers at a time; further ones are told at once that it failed.
+/// Maximum number of requests waiting for upstream resolvers. Further ones fail immediately.
 const MAX_WAITING: usize = 1024;
-/// The kernel asks a silent client this often whether it is still there.
+/// The interval of TCP keep-alive probes.
 const TCP_KEEP_ALIVE: Duration = Duration::from_secs(15);
 
-/// Tries to find a port that is free for both, where any will do.
+/// With port 0, the number of attempts to find a port that is free for both TCP and UDP.
 const MAX_BIND_TRIES: usize = 16;
 
 /// Binds one address for TCP and UDP; with several UDP sockets the kernel spreads clients over them. With
@@ -119,13 +119,13 @@ async fn keep_up(socket: Datagrams, desk: Arc<Responder>, shutdown: Cancellation
     waker.abort();
 }
 
-/// At the end sends the receiver an empty packet, which nobody answers.
+/// On shutdown, wakes the receiver with an empty packet, which gets no reply.
 async fn wake(socket: Arc<Datagrams>, shutdown: CancellationToken) {
     shutdown.cancelled().await;
     socket.wake();
 }
 
-/// What the loops share.
+/// State shared by all loops.
 struct Responder {
     sources: Sources,
     waiting: Arc<Semaphore>,
@@ -133,11 +133,11 @@ struct Responder {
 }
 
 impl Responder {
-    /// Whom to ask instead of looking here: a client agent has no state, and a server's may be older than is allowed.
+    /// The cluster to query instead of the local state: a client agent has no state, and a server's may be too stale.
     fn elsewhere(&self, settings: &Settings) -> Option<&Cluster> {
         let cluster = self.sources.cluster.as_ref()?;
         let is_fresh = cluster.server().is_some_and(|server| {
-            // Without a leader the rest of the state does not come: the query is answered from what is there.
+            // Without a leader the server cannot catch up, so use the state that it has.
             let is_settled = || server.has_caught_up() || server.leader().is_none();
             server.is_leader() || (settings.allow_stale && is_settled() && server.last_contact() <= settings.max_stale)
         });
@@ -149,7 +149,7 @@ impl Responder {
         self.sources.cluster.as_ref().and_then(Cluster::server).is_none_or(Server::has_caught_up)
     }
 
-    /// Counts a reply, and tells of it whoever wants to know of each.
+    /// Records metrics for a reply and writes the request log.
     fn served(&self, subject: Subject, request: &[u8], transport: Transport, client: SocketAddr, since: Instant) {
         self.meter.count(subject, since);
         if !tracing::enabled!(target: "agent.dns", tracing::Level::DEBUG) {
@@ -224,7 +224,7 @@ impl Responder {
         }
     }
 
-    /// Answers with what servers say: each attempt shows what else is to be asked.
+    /// Answers with data fetched from servers. Each attempt reveals which queries are still needed.
     async fn answer_from_afar(
         &self,
         cluster: &Cluster,
@@ -267,7 +267,7 @@ impl Responder {
         Answered { outcome: Outcome::Ignore, subject: Subject::Elsewhere }
     }
 
-    /// The same over UDP, with a kept reply if there is one.
+    /// Answers a UDP request, from the reply cache if possible.
     fn answer_over_udp(
         &self,
         request: &[u8],
@@ -303,7 +303,7 @@ impl Responder {
         answer_and_keep(&context, request, &mut rand::rng(), reply, kept)
     }
 
-    /// Does what an outcome asks for and replaces the reply by the better one.
+    /// Performs the step that an outcome requests and replaces the fallback reply.
     async fn complete(
         &self,
         outcome: Outcome,
@@ -326,7 +326,7 @@ impl Responder {
             }
             Outcome::Resolve(names, rtype) => {
                 let aliases = recursor::resolve(names, rtype, &settings).await;
-                // What is still unknown stays so: one round of questions is all a request gets.
+                // Each request gets one round of upstream queries; remaining names stay unresolved.
                 self.answer_anywhere(request, transport, source, &aliases, reply).await;
             }
         }

@@ -19,7 +19,7 @@ use crate::answer::{Aliases, Transport};
 use crate::settings::{RecursorStrategy, Settings};
 
 const MAX_MESSAGE_BYTES: usize = 65535;
-/// How many unrelated packets are ignored before a resolver is given up.
+/// How many unrelated packets are ignored before giving up on a resolver.
 const MAX_STRAYS: usize = 32;
 
 /// Forwards a request. Returns the first answer of a resolver that knows the name, under the id of the request, or
@@ -33,9 +33,9 @@ pub(super) async fn pass_on(request: &[u8], transport: Transport, settings: &Set
             answer.get_mut(..2)?.copy_from_slice(id);
             return Some(answer);
         }
-        tracing::debug!(%recursor, %rcode, "a recursor does not know");
+        tracing::debug!(%recursor, %rcode, "recursor returned an error");
     }
-    tracing::error!("no recursor answers");
+    tracing::error!("all recursors failed");
     None
 }
 
@@ -50,7 +50,7 @@ pub(super) async fn resolve(names: Vec<Name<Bytes>>, rtype: Rtype, settings: &Se
                 return Some(answer);
             }
         }
-        tracing::error!(%name, "no recursor answers");
+        tracing::error!(%name, "all recursors failed");
         None
     }));
     let answers = answers.await;
@@ -116,7 +116,7 @@ async fn over_udp(request: &[u8], recursor: SocketAddr) -> io::Result<Vec<u8>> {
             return Ok(packet);
         }
     }
-    Err(io::Error::other("too many packets that are no answer"))
+    Err(io::Error::other("too many unrelated packets"))
 }
 
 async fn over_tcp(request: &[u8], recursor: SocketAddr) -> io::Result<Vec<u8>> {
@@ -131,16 +131,16 @@ async fn over_tcp(request: &[u8], recursor: SocketAddr) -> io::Result<Vec<u8>> {
     if answer.len() == usize::from(length) && answers(&answer, request) {
         Ok(answer)
     } else {
-        Err(io::Error::other("not the answer to the question"))
+        Err(io::Error::other("response does not match the query"))
     }
 }
 
-/// Whether a message is the answer to a request: the same id, the same question, readable to its end.
+/// Whether a message is the answer to a request: the same id, the same question, and well-formed.
 fn answers(answer: &[u8], request: &[u8]) -> bool {
     let (Ok(answer), Ok(request)) = (Message::from_slice(answer), Message::from_slice(request)) else { return false };
     let header = answer.header();
     if header.qr() && header.id() == request.header().id() && answer.header_counts().qdcount() == 0 {
-        // Some refuse without repeating the question.
+        // Some resolvers omit the question from error responses.
         return header.rcode() != Rcode::NOERROR && header.rcode() != Rcode::NXDOMAIN;
     }
     answer.is_answer(&request.for_slice_ref()) && answer.iter().all(|record| record.is_ok())

@@ -17,17 +17,17 @@ use tokio_util::sync::CancellationToken;
 use super::Responder;
 use crate::answer::{Aliases, Outcome, Transport};
 
-/// Connections at a time; further ones wait in the kernel's queue.
+/// Maximum number of concurrent connections; further ones wait in the kernel's queue.
 const MAX_CONNECTIONS: usize = 1024;
 /// Connections may use at most this fraction of the process's limit of open files.
 const OPEN_FILES_DIVISOR: u64 = 16;
-/// Requests of one connection, as the reference's library has it.
+/// Maximum number of requests per connection, as in Consul's DNS library.
 const MAX_REQUESTS: usize = 128;
 /// How long a connection may be silent between requests.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(8);
 /// The time limit for receiving a request and for sending a reply.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long to hold back after an error of accepting, such as too many open files.
+/// The pause after an accept error, such as too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const BUFFER_BYTES: usize = 1024;
 

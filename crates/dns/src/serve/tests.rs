@@ -22,7 +22,7 @@ use crate::settings::Settings;
 /// A time limit far above what any test needs.
 const BOUND: Duration = Duration::from_secs(20);
 
-/// What upstream resolvers say to questions about IPv6.
+/// The upstream answer to AAAA queries.
 const IPV6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 9);
 
 struct Agent {
@@ -271,7 +271,7 @@ async fn external_services_have_addresses_of_both_families() {
                 let record = record.unwrap();
                 format!("{} {} {}", record.ttl().as_secs(), record.rtype(), record.data())
             });
-            // The address keeps the lifetime that the resolver gave it.
+            // The address keeps the TTL that the resolver gave it.
             let expected = ["0 CNAME ext.example.com.".to_owned(), format!("60 {address}")];
             assert_eq!(answer.collect::<Vec<_>>(), expected, "{name} {rtype}");
         }
