@@ -1,9 +1,9 @@
 //! The grammar of filter expressions, with the reference's syntax errors.
 //!
-//! The reference's parser is generated. Its errors list everything that it looked for at the furthest position it
-//! reached, and clients see them. So this parser is written by hand to look for the same things in the same order, and
-//! keeps the same list ([`Text::seen`]). There is one difference: where the reference parses a text again from the same
-//! position, this parser does it once, since neither the result nor the list would change.
+//! Consul's parser is generated. Its errors list everything that it looked for at the furthest position it reached, and
+//! clients see them. So this parser is written by hand to look for the same things in the same order, and keeps the
+//! same list ([`Text::seen`]). There is one difference: where Consul parses a string again from the same position, this
+//! parser does it once, since neither the result nor the list would change.
 //!
 //! Not here: whether selectors, operators and values make sense for a row.
 
@@ -57,7 +57,7 @@ pub(crate) fn parse(text: &str) -> Result<Expression, Error> {
         return Err(Error(format!("expression nests deeper than {MAX_DEPTH} levels")));
     }
     match parsed {
-        // A fault that was found on the way refuses the expression, even if another reading succeeded.
+        // Any recorded error rejects the expression, even if another alternative parsed.
         Some(expression) if parser.text.faults.is_empty() => Ok(expression),
         _ => Err(parser.text.refusal()),
     }
@@ -90,7 +90,7 @@ struct Text<'t> {
     inverted: bool,
     furthest: usize,
     wanted: BTreeSet<(bool, Want)>,
-    /// Faults that the grammar names, in order of discovery, each once.
+    /// Distinct errors raised by grammar rules, in order of discovery.
     faults: Vec<String>,
     known_faults: BTreeSet<(usize, &'static str)>,
 }

@@ -4,7 +4,8 @@
 //! copying any values.
 //!
 //! Always true:
-//! - What parses cannot fail later: selectors, operators, numbers and regular expressions were checked before.
+//! - A parsed filter cannot fail at evaluation: selectors, operators, numbers and regular expressions are checked up
+//!   front.
 //! - Parsing takes linear time for any text; it never panics, and its depth is bounded.
 //! - The memory for all regular expressions of one filter is bounded.
 //! - Errors are worded like the reference's (`hashicorp/go-bexpr` 0.1), including positions and expected tokens.
@@ -33,7 +34,7 @@ pub const MAX_DEPTH: usize = 64;
 #[derive(Debug, Clone)]
 pub struct Filter(check::Test);
 
-/// Why an expression is refused, as the reference says it.
+/// An invalid expression, with Consul's error message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Error(String);
 

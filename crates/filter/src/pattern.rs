@@ -29,7 +29,7 @@ use crate::Error;
 const MAX_COMPILED_BYTES: usize = 10 * 1024 * 1024;
 /// Memory limit for all patterns of one expression, which get equal shares.
 const MAX_COMPILED_BYTES_TOTAL: usize = 32 * 1024 * 1024;
-/// Named Unicode classes in one expression: each is a table of some hundred ranges before it is compiled.
+/// The maximum number of named Unicode classes per expression. Each expands to hundreds of ranges before compilation.
 const MAX_PROPERTIES: usize = 1000;
 /// Go's engine refuses more repetitions than this, nested ones multiplied.
 const MAX_REPEAT: u32 = 1000;
@@ -176,7 +176,7 @@ impl<'t, 'c> Reader<'t, 'c> {
         self.part(start);
     }
 
-    /// Makes the output from `start` on the part that a repetition would apply to.
+    /// Marks the output from `start` as the operand of any following repetition.
     fn part(&mut self, start: usize) {
         self.settle();
         self.atom = Some(Atom { start, end: self.out.len(), repeated: false, weight: 1, height: 1 });
@@ -230,7 +230,7 @@ impl<'t, 'c> Reader<'t, 'c> {
         if height > MAX_HEIGHT { Err(refusal("expression nests too deeply", self.whole)) } else { Ok(()) }
     }
 
-    /// What begins at a `(`: a group, or flags.
+    /// Parses a group or a flag setting, starting at its `(`.
     fn open(&mut self) -> Result<(), String> {
         let before = self.rest;
         if !before.starts_with("(?") {
@@ -319,7 +319,7 @@ struct Count {
 }
 
 impl Count {
-    /// Reads the count that starts with this `{`. `None` if it is none: the brace then stands for itself.
+    /// Parses the count that starts at this `{`. Returns `None` if there is none, in which case the brace is a literal.
     fn read(text: &str) -> Option<Self> {
         let end = text.find('}')?;
         let body = &text[1..end];

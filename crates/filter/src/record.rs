@@ -12,7 +12,7 @@ pub trait Record {
 
 /// A map with string keys.
 pub trait Entries {
-    /// What is under `key`.
+    /// The value under `key`.
     fn entry(&self, key: &str) -> Option<Value<'_>>;
     fn is_empty(&self) -> bool;
 

@@ -17,7 +17,7 @@ pub enum Shape {
     /// A list of scalars accepts `in` and `is empty`. A list of structs accepts `is empty`, and selectors continue into
     /// its elements.
     List(&'static Shape),
-    /// With string keys, which selectors and `in` name.
+    /// A map with string keys, which selectors and `in` can refer to.
     Map(&'static Shape),
     /// The fields by name.
     Struct(&'static [(&'static str, Shape)]),

@@ -27,7 +27,7 @@ static ROW: Shape = Shape::Struct(&[
     ("MM", Shape::Map(&Shape::Map(&Shape::String))),
 ]);
 
-/// A value of any kind. A named one is a struct's or a map's.
+/// A value of any kind. Named values are struct fields or map entries.
 enum Tree {
     Nil,
     Bool(bool),

@@ -1,4 +1,4 @@
-//! Whether patterns match a text, and the errors of invalid ones, as in Go's `regexp`.
+//! Whether patterns match a string, and the errors of invalid ones, as in Go's `regexp`.
 
 use filter::{Filter, Record, Shape, Value};
 

@@ -1,4 +1,4 @@
-//! Refusals, word for word as Consul 1.22 gives them on `/v1/catalog/nodes`.
+//! The exact errors that Consul 1.22 returns on `/v1/catalog/nodes`.
 
 use filter::{Filter, Shape};
 
@@ -13,7 +13,7 @@ static NODE: Shape = Shape::Struct(&[
     ("Meta", Shape::Map(&Shape::String)),
 ]);
 
-/// Expression, and its refusal; `OK` when it is taken.
+/// Expressions with their errors, or `OK` if they are valid.
 const REFUSALS: &[(&str, &str)] = &[
     ("zork == 1", r#"Selector "zork" is not valid"#),
     ("Node", r#"1:5 (4): no match found, expected: "!=", ".", "==", "[", [ \t\r\n] or [a-zA-Z0-9_]"#),

@@ -1,6 +1,6 @@
-//! Classes: `[...]`, `\d` and its like, `\p{...}`.
+//! Character classes: `[...]`, shorthands such as `\d`, and `\p{...}`.
 //!
-//! Not here: single characters behind a backslash.
+//! Not here: single-character escapes.
 
 use std::fmt::Write;
 
@@ -17,7 +17,7 @@ const NOTHING: &str = "a&&b";
 pub(super) struct Property(String);
 
 impl Property {
-    /// Takes `\pN`, `\p{Name}` or `\p{^Name}` from the start of `rest`, if it stands there.
+    /// Takes `\pN`, `\p{Name}` or `\p{^Name}` from the start of `rest`, if present.
     pub(super) fn read(rest: &mut &str, compiler: &mut Compiler) -> Result<Option<Self>, String> {
         let text = *rest;
         let (after, mut negated) = match (text.strip_prefix(r"\p"), text.strip_prefix(r"\P")) {
@@ -102,7 +102,7 @@ fn range(out: &mut String, low: u32, high: u32) {
 }
 
 impl Reader<'_, '_> {
-    /// Takes a class, from its `[`.
+    /// Parses a class, starting at its `[`.
     pub(super) fn class(&mut self) -> Result<(), String> {
         let start = self.out.len();
         let whole = self.rest;

@@ -4,7 +4,7 @@ use super::class::{shorthand, single};
 use super::{Reader, refusal};
 
 impl Reader<'_, '_> {
-    /// Takes an escape sequence outside of classes.
+    /// Parses an escape sequence outside of classes.
     pub(super) fn escape(&mut self) -> Result<(), String> {
         let start = self.out.len();
         let mut after = self.rest.chars();
@@ -50,14 +50,14 @@ impl Reader<'_, '_> {
     }
 }
 
-/// Takes one character.
+/// Consumes one character.
 pub(super) fn character(rest: &mut &str) -> Option<u32> {
     let next = rest.chars().next()?;
     *rest = &rest[next.len_utf8()..];
     Some(u32::from(next))
 }
 
-/// Takes an escape that stands for one character, from its `\`: the character's code, which may be a surrogate's.
+/// Parses a single-character escape, starting at its `\`. Returns the code point, which may be a surrogate.
 pub(super) fn escaped(rest: &mut &str) -> Result<u32, String> {
     let before = *rest;
     *rest = &before[1..];
