@@ -13,7 +13,7 @@ use wire::json::{Mode, Options, Value, from_slice};
 
 use crate::commands::apply;
 
-/// Catalog, session, transaction, query and coordinate requests, and what agents are told to register.
+/// Catalog, session, transaction, query and coordinate requests, and agent registrations.
 pub fn json_bodies(data: &[u8]) {
     for mode in [Mode::Decoder, Mode::Unmarshal] {
         let _ = Value::parse(data, mode);
@@ -45,7 +45,7 @@ pub fn json_bodies(data: &[u8]) {
     });
 }
 
-/// Applies what can be decoded.
+/// Applies the body as a command if it decodes.
 fn take<T: DeserializeOwned>(data: &[u8], command: impl Fn(T) -> Command) {
     if let Ok(request) = from_slice::<T>(data, Options::STRICT) {
         apply(command(request));

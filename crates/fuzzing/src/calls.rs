@@ -1,4 +1,4 @@
-//! What comes to the RPC port before anybody is known: first bytes, sessions, conversations.
+//! Unauthenticated input on the RPC port: protocol bytes, yamux sessions and streams.
 
 use std::io;
 use std::net::SocketAddr;
@@ -13,16 +13,16 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use wire::msgpack::skip_value;
 use wire::rpc::{Empty, RequestHeader, write_request};
 
-/// What a stream gives at a time when it dribbles: nothing falls on a boundary.
+/// The chunk size for fragmented input, chosen not to align with frame boundaries.
 const DRIBBLE: usize = 3;
-/// How often the end of a stream is put off, so that what came before it is answered.
+/// How many times EOF is deferred, so that earlier requests get their responses.
 const PUT_OFF: usize = 64;
-/// Streams that a session may have; seeds open fewer, mutations more.
+/// Maximum number of streams per session. Seeds stay below it; mutations can exceed it.
 const STREAMS: usize = 4;
-/// Where it comes from.
+/// The client's address.
 const PEER: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 1);
 
-/// A connection that brings these bytes and takes all that is said.
+/// A connection that yields the input bytes and discards all writes.
 struct Feed {
     bytes: Bytes,
     at_once: usize,
@@ -56,7 +56,7 @@ impl AsyncWrite for Feed {
     }
 }
 
-/// Writes down what it is asked.
+/// A handler that records its calls.
 #[derive(Default)]
 struct Asked {
     calls: Mutex<Vec<(String, Bytes)>>,
@@ -91,8 +91,8 @@ fn asked(data: &[u8], at_once: usize) -> Vec<(String, Bytes)> {
     std::mem::take(&mut *asked.calls.lock().unwrap_or_else(PoisonError::into_inner))
 }
 
-/// Whatever comes, in one piece or dribbling: a call is asked once, in order, with one whole value, and all calls
-/// together are no longer than what came.
+/// For any input, whole or fragmented, each call is dispatched once, in order, with one complete value. The calls
+/// together are no longer than the input.
 pub fn rpc_connections(data: &[u8]) {
     let whole = asked(data, usize::MAX);
     let dribbled = asked(data, DRIBBLE);
@@ -103,7 +103,7 @@ pub fn rpc_connections(data: &[u8]) {
             assert_eq!(skip_value(args).map_err(|error| error.to_string()), Ok(args.len()));
         }
     }
-    // Streams of a session overtake each other.
+    // Streams of a session may be reordered.
     if data.first() == Some(&0) {
         assert_eq!(whole, dribbled);
     }
@@ -151,7 +151,7 @@ pub fn call_seeds() -> Vec<(&'static str, &'static str, Vec<u8>)> {
 mod tests {
     use super::{asked, call_seeds};
 
-    /// A target that asks nothing finds nothing.
+    /// The target is only useful if its seeds reach the handler.
     #[test]
     fn seeds_reach_the_handler() {
         let counts: Vec<_> =

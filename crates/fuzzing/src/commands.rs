@@ -1,4 +1,4 @@
-//! Bytes that servers send each other and keep: log entries, msgpack values, snapshots.
+//! Bytes that servers exchange and store: log entries, msgpack values, snapshots.
 
 use acl::AllowAll;
 use replica::codec;
@@ -13,32 +13,32 @@ use wire::rpc::MessageScanner;
 
 use crate::world;
 
-/// Larger states are refused: the target must not run out of memory on a promise of one.
+/// Larger states are rejected, so that a forged length cannot exhaust memory.
 const STATE_MAX: u64 = 1 << 20;
 
-/// An entry of the raft log: what is in the log was once proposed by somebody, perhaps an older or newer server.
+/// A raft log entry, possibly written by an older or newer server.
 pub fn log_entries(data: &[u8]) {
     let Ok(Some(command)) = codec::decode(data) else { return };
     let bytes = codec::encode(&command).expect("what was decoded can be encoded");
     let again = codec::decode(&bytes).expect("what we wrote can be read").expect("it is of a kind that we know");
-    // Not the values: NaN differs from itself.
+    // Compare bytes instead of values, because NaN is not equal to itself.
     assert_eq!(codec::encode(&again).ok(), Some(bytes), "decoding lost something of {command:?}");
     apply(command);
 }
 
-/// Applies a command to the world, prepared or not, and holds the world to its promises.
+/// Applies a command to the test state, prepared or not, and checks the invariants.
 pub(crate) fn apply(command: Command) {
     let mut state = world::state();
     let mut prepared = command.clone();
     if prepared.prepare(&state).is_ok() {
-        // Permission may be asked of everything that is proposed.
+        // Authorization must handle every command that can be proposed.
         let _ = prepared.authorize(&state, &AllowAll);
     }
     let _ = command.locks();
     let mut twin = state.clone();
     let index = Index(state.applied().0 + 1);
     let outcome = state.apply(index, command.clone()).outcome;
-    // Debug, since NaN differs from itself.
+    // Compare the `Debug` output, because NaN is not equal to itself.
     let shown = |outcome: &Outcome| format!("{outcome:?}");
     assert_eq!(shown(&outcome), shown(&twin.apply(index, command.clone()).outcome), "{command:?}");
     let bytes = write(&state);
@@ -49,15 +49,15 @@ pub(crate) fn apply(command: Command) {
 
 fn write(state: &State) -> Vec<u8> {
     let mut out = Vec::new();
-    codec::write_state(state, &mut out).expect("memory takes it");
+    codec::write_state(state, &mut out).expect("writing to memory succeeds");
     out
 }
 
-/// Any msgpack value, and the requests that travel as such.
+/// Arbitrary msgpack values, and msgpack-encoded requests.
 pub fn msgpack_values(data: &[u8]) {
     let mut decoder = Decoder::new(data);
     let mut end = 0;
-    // However the bytes are cut, the same values are found.
+    // However the bytes are split, the same values are found.
     while let Ok(value) = decoder.skip() {
         let length = value.len();
         assert!(length > 0 && length <= data.len() - end, "a value of {length} bytes in {}", data.len());
@@ -76,7 +76,7 @@ pub fn msgpack_values(data: &[u8]) {
     same_again::<TxnRequest>(data);
 }
 
-/// What can be decoded is the same after another round.
+/// A decoded value must survive an encode/decode round trip.
 fn same_again<T: serde::Serialize + serde::de::DeserializeOwned>(data: &[u8]) {
     let Ok(value) = msgpack::from_slice::<T>(data) else { return };
     let bytes = msgpack::to_vec(&value).expect("what was decoded can be encoded");
@@ -89,12 +89,12 @@ pub fn snapshot_archives(data: &[u8]) {
     let mut inside = Vec::new();
     if let Ok(meta) = archive::read(data, &mut inside, STATE_MAX) {
         let mut out = Vec::new();
-        archive::write(&mut out, &meta, inside.as_slice(), 0).expect("memory takes it");
+        archive::write(&mut out, &meta, inside.as_slice(), 0).expect("writing to memory succeeds");
         let mut again = Vec::new();
         assert!(archive::read(out.as_slice(), &mut again, STATE_MAX).is_ok(), "what we wrote cannot be read");
         assert!(again == inside, "the state came back changed");
     }
-    // The sums of an archive keep most mutations out of what it holds, so that is read on its own, too.
+    // Checksums reject most mutated archives, so also decode the input directly as a state.
     for bytes in [data, inside.as_slice()] {
         let Ok(state) = codec::read_state(bytes, Limits::default()) else { continue };
         let first = write(&state);
@@ -103,7 +103,7 @@ pub fn snapshot_archives(data: &[u8]) {
     }
 }
 
-/// Sound inputs for the targets of this file, made from the world: name of the target, name of the seed, bytes.
+/// Valid seeds for this file's targets, built from the test state: `(target, name, bytes)`.
 #[must_use]
 pub fn command_seeds() -> Vec<(&'static str, &'static str, Vec<u8>)> {
     let state = world::state();
@@ -111,7 +111,7 @@ pub fn command_seeds() -> Vec<(&'static str, &'static str, Vec<u8>)> {
     let all = write(&state);
     let mut packed = Vec::new();
     let meta = archive::SnapshotMeta::new(state.applied().0, 1, 0, archive::Configuration::default(), 1);
-    archive::write(&mut packed, &meta, all.as_slice(), 0).expect("memory takes it");
+    archive::write(&mut packed, &meta, all.as_slice(), 0).expect("writing to memory succeeds");
     seeds.push(("snapshot_archives", "archive", packed));
     seeds.push(("snapshot_archives", "state", all));
     for record in state.records() {
@@ -134,7 +134,7 @@ pub fn command_seeds() -> Vec<(&'static str, &'static str, Vec<u8>)> {
             }
             _ => continue,
         };
-        let entry = codec::encode(&command).expect("memory takes it");
+        let entry = codec::encode(&command).expect("writing to memory succeeds");
         seeds.push(("msgpack_values", name, entry[1..].to_vec()));
         seeds.push(("log_entries", name, entry));
     }
@@ -157,7 +157,7 @@ pub fn command_seeds() -> Vec<(&'static str, &'static str, Vec<u8>)> {
             )),
         ),
     ] {
-        let entry = codec::encode(&command).expect("memory takes it");
+        let entry = codec::encode(&command).expect("writing to memory succeeds");
         seeds.push(("msgpack_values", name, entry[1..].to_vec()));
         seeds.push(("log_entries", name, entry));
     }

@@ -1,10 +1,10 @@
-//! What is fuzzed: each target takes any bytes and says by a panic that a promise was broken.
+//! Fuzz targets. Each takes arbitrary bytes and panics if an invariant is violated.
 //!
-//! `fuzz/` runs the targets under cargo-fuzz, as long as one likes; `tests/targets.rs` runs each over its seeds and
-//! mutations of them on every test run, so that the targets cannot rot. A target is more than "does not crash" where
-//! it can be: what was decoded is encoded and decoded again, what is applied twice comes to the same.
+//! `fuzz/` runs the targets under cargo-fuzz. `tests/targets.rs` runs each on its seeds and their mutations in every
+//! test run, so that the targets keep working. Where possible, a target checks more than "does not crash": decoded
+//! values must round-trip, and applying a command must be deterministic.
 //!
-//! Always true: a target depends on its input alone; it opens nothing and starts nothing.
+//! Always true: a target depends only on its input; it opens no files or sockets and starts no processes.
 
 mod bodies;
 mod calls;
@@ -26,7 +26,7 @@ pub struct Target {
     pub run: fn(&[u8]),
 }
 
-/// All of them.
+/// All targets.
 pub const TARGETS: [Target; 16] = [
     Target { name: "config_files", run: config_files },
     Target { name: "dns_packets", run: dns_packets },

@@ -1,4 +1,4 @@
-//! What gossip takes from anybody: packets, streams, keyring files, snapshots, and a whole member that is fed.
+//! Untrusted gossip input: packets, streams, keyring files, snapshots, and scripted input for a complete member.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -22,16 +22,16 @@ use gossip::stream::StreamReader;
 
 const KEY: [u8; 16] = *b"sixteen byte key";
 const NONCE: [u8; 12] = [7; 12];
-/// The member that is fed.
+/// The name of the member under test.
 const OURSELVES: &str = "ourselves";
-/// Framing around messages that are packed again: well beyond what compounds of [`PARTS_MAX`] parts take.
+/// Allowance for framing when messages are repacked; far more than compounds of [`PARTS_MAX`] parts need.
 const FRAMING: usize = 8 * 1024;
-/// No alive message that names somebody is shorter: its type, its map, and the key of the name.
+/// The minimum size of an alive message with a name: type, map header and name key.
 const ALIVE_MIN: usize = 8;
-/// How often a member may want to be asked again at once.
+/// Maximum number of consecutive ticks that a member may request without delay.
 const TURNS_MAX: usize = 1000;
 
-/// A plain pool, one in which all is encrypted, and one on its way there.
+/// Envelopes for an unencrypted pool, an encrypted pool, and a pool in transition.
 fn envelopes() -> &'static [Envelope; 3] {
     static ENVELOPES: OnceLock<[Envelope; 3]> = OnceLock::new();
     ENVELOPES.get_or_init(|| {
@@ -46,14 +46,14 @@ fn key() -> Key {
     Key::new(&KEY).expect("16 bytes are a key")
 }
 
-/// A packet as it comes, and as what somebody who has the key encrypted.
+/// Opens the input as a packet, both as is and encrypted with the pool's key.
 pub fn gossip_packets(data: &[u8]) {
     for envelope in envelopes() {
         if let Ok(opened) = envelope.open_packet(data) {
             packet_parts(envelope, data.len(), &opened);
         }
     }
-    // Nobody guesses a sum of AES-GCM: so that what lies behind it is reached, it is made here.
+    // The fuzzer cannot guess an AES-GCM tag, so encrypt the input to reach the code after decryption.
     let [_, sealed, _] = envelopes();
     let Ok(packet) = sealed.seal_packet(&[Bytes::copy_from_slice(data)], false, NONCE) else { return };
     if let Ok(opened) = sealed.open_packet(&packet) {
@@ -61,7 +61,7 @@ pub fn gossip_packets(data: &[u8]) {
     }
 }
 
-/// Holds what a packet of so many bytes held to its bounds, reads it, and packs it again.
+/// Checks the size limits of an opened packet, decodes its messages and repacks them.
 fn packet_parts(envelope: &Envelope, length: usize, opened: &Opened) {
     let bytes: usize = opened.messages.iter().map(Bytes::len).sum();
     assert!(opened.messages.len() <= PARTS_MAX, "{} messages", opened.messages.len());
@@ -84,7 +84,7 @@ fn packet_parts(envelope: &Envelope, length: usize, opened: &Opened) {
     }
 }
 
-/// A message of Serf, which may hold others.
+/// A Serf message, which may contain others.
 fn layer_above(body: &[u8]) {
     let Ok(message) = Message::decode(body) else { return };
     let encoded = message.encode();
@@ -92,7 +92,7 @@ fn layer_above(body: &[u8]) {
     assert_eq!(again.encode(), encoded, "decoding lost something of {message:?}");
 }
 
-/// A stream in pieces: its first byte says how long they are.
+/// A stream in chunks; the first byte sets the chunk size.
 pub fn gossip_streams(data: &[u8]) {
     let Some((&piece, data)) = data.split_first() else { return };
     for envelope in envelopes() {
@@ -116,7 +116,7 @@ fn stream_pieces(envelope: &Envelope, data: &[u8], piece: u8) {
     }
     assert_eq!(found, whole, "pieces of {piece} and the whole differ");
     let Ok(Some(message)) = whole else { return };
-    // Two readers: of a stream that we were sent, and of an answer.
+    // There are two readers: one for incoming streams and one for responses.
     assert_eq!(
         StreamReader::reply(envelope.clone()).push(&envelope.seal_reply(&message, NONCE)),
         Ok(Some(message.clone()))
@@ -152,7 +152,7 @@ pub fn gossip_keyrings(data: &[u8]) {
     }
 }
 
-/// A snapshot of an earlier life, or whatever stands in its file.
+/// A gossip snapshot file with arbitrary content.
 pub fn gossip_snapshots(data: &[u8]) {
     for rejoin in [false, true] {
         let replayed = replay(data, rejoin);
@@ -161,13 +161,13 @@ pub fn gossip_snapshots(data: &[u8]) {
         let text = Recorder::new(&replayed, rejoin).text();
         let mut again = replay(text.as_bytes(), rejoin);
         assert_eq!(again.unread, 0, "we cannot read what we wrote: {text:?}");
-        // A recorder begins a life in which nobody left yet.
+        // A new recorder starts with the `left` flag cleared.
         (again.bytes, again.left) = (replayed.bytes, replayed.left);
         assert_eq!(again, gossip::serf::snapshot::Replayed { unread: 0, ..replayed });
     }
 }
 
-/// A whole member, fed by a script: of each step a byte that says what, two that say how long, and so many bytes.
+/// Drives a complete member with a script. Each step is a type byte, a two-byte length and the payload.
 pub fn gossip_machines(data: &[u8]) {
     let mut fed = Fed::new();
     let mut rest = data;
@@ -189,7 +189,7 @@ struct Fed {
     serf: Serf,
     now: Now,
     streams: u64,
-    /// What it waits for.
+    /// The pending exchanges.
     exchanges: VecDeque<ExchangeId>,
 }
 
@@ -235,7 +235,7 @@ impl Fed {
         }
     }
 
-    /// Lets time pass, and ticks whenever it wants to be ticked.
+    /// Advances time and ticks the member at each deadline.
     fn wait(&mut self, span: Duration) {
         let until = self.now + span.min(Duration::from_secs(5));
         let mut turns = 0;
@@ -255,7 +255,7 @@ impl Fed {
         self.carry_out(out);
     }
 
-    /// What sockets and the agent would do.
+    /// Simulates the sockets and the agent.
     fn carry_out(&mut self, out: Vec<Output>) {
         let mut due = VecDeque::from(out);
         while let Some(output) = due.pop_front() {
@@ -268,7 +268,7 @@ impl Fed {
                 }
                 Output::KeyringChanged { change, .. } => self.serf.keyring_kept(self.now, change, Ok(()), &mut more),
                 Output::Event(Event::Query(query)) => {
-                    // It may be too late by now, or the answer too long.
+                    // Fails if the deadline has passed or the response is too long.
                     let _ = self.serf.respond(self.now, query.asked, query.payload, &mut more);
                 }
                 _ => {}
@@ -282,7 +282,7 @@ fn address(last: u8) -> SocketAddr {
     ([10, 0, 0, last], 8301).into()
 }
 
-/// Sound inputs for the targets of this file: name of the target, name of the seed, bytes.
+/// Valid seeds for this file's targets: `(target, name, bytes)`.
 #[must_use]
 pub fn gossip_seeds() -> Vec<(&'static str, &'static str, Vec<u8>)> {
     let packets = packets();

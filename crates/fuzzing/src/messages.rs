@@ -1,4 +1,4 @@
-//! What servers say to each other.
+//! Raft messages between servers.
 
 use std::sync::OnceLock;
 
@@ -9,7 +9,7 @@ use replica::{
 };
 use state::Limits;
 
-/// Servers of the cluster that hears the messages; the first is the one that is asked.
+/// The servers of the cluster; the first one receives the messages.
 const SERVERS: [&str; 3] = ["a", "b", "c"];
 
 fn configuration() -> &'static Configuration {
@@ -17,7 +17,8 @@ fn configuration() -> &'static Configuration {
     CONFIGURATION.get_or_init(|| Configuration::founding(7, SERVERS.map(|id| (id.to_owned(), format!("{id}:8300")))))
 }
 
-/// Messages, each behind its length in two bytes: what is read is written as it was, and a server that hears it all goes on.
+/// Messages with two-byte length prefixes. Each decoded message must round-trip, and the receiving server must not
+/// panic.
 pub fn raft_messages(data: &[u8]) {
     let settings = Settings {
         id: SERVERS[0].to_owned(),
@@ -39,14 +40,14 @@ pub fn raft_messages(data: &[u8]) {
         assert!(message::encode(&parcel, &mut again), "what is read can be written");
         assert_eq!(message::decode(&again).as_ref(), Some(&parcel), "and read again");
         now = now.after_ns(50_000_000);
-        // A server may refuse to go on; it may not break.
+        // A server may return an error, but must not panic.
         if replica.step(parcel, None, now).is_err() || replica.turn(now).is_err() {
             return;
         }
     }
 }
 
-/// A vote is asked for, a leader speaks, another one takes over.
+/// Seeds: a vote request, messages from a leader, and a leader change.
 #[must_use]
 pub fn message_seeds() -> Vec<(&'static str, &'static str, Vec<u8>)> {
     let [this, leader, other] = SERVERS.map(number_of);

@@ -10,12 +10,12 @@ use rand::rngs::StdRng;
 
 use crate::world;
 
-/// The octets of a header.
+/// The size of a DNS header.
 const HEADER: usize = 12;
-/// The most that EDNS can ask for; what is larger does not fit a datagram.
+/// The largest EDNS payload size; anything larger does not fit in a datagram.
 const UDP_MAX: usize = 65_535;
 
-/// One packet from anybody.
+/// An arbitrary DNS packet.
 pub fn dns_packets(data: &[u8]) {
     static SETTINGS: OnceLock<Settings> = OnceLock::new();
     let settings = SETTINGS.get_or_init(|| Settings::new("dc1", "n1"));

@@ -1,4 +1,4 @@
-//! A small state to run against: it has something of everything that inputs can name.
+//! A small test state with objects of every kind that inputs can refer to.
 
 use std::sync::OnceLock;
 

@@ -1,8 +1,8 @@
-//! Each target over its seeds and over mutations of them, for a bounded time.
+//! Runs each target on its seeds and their mutations, for a limited time.
 //!
-//! The mutations are the same on each run, as far as the time goes; `FUZZING_SEED` gives others, `FUZZING_SECONDS`
-//! more. A failure shows the input as a byte string; put it among the seeds under a name that says what it was.
-//! `WRITE_SEEDS=1` writes anew the seeds that are made from values.
+//! The mutations are deterministic. `FUZZING_SEED` selects others and `FUZZING_SECONDS` runs longer. A failure prints
+//! the input as a byte string; add it to the seeds with a descriptive name. `WRITE_SEEDS=1` regenerates the generated
+//! seeds.
 
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 
 use fuzzing::{TARGETS, Target, call_seeds, command_seeds, gossip_seeds, message_seeds};
 
-/// So many mutations, or so long, whichever ends first.
+/// A run stops after this many mutations or after `SPAN`, whichever comes first.
 const MUTATIONS: u32 = 20_000;
 const SPAN: Duration = Duration::from_secs(3);
 /// Longer inputs find nothing that shorter ones do not.
 const LENGTH_MAX: usize = 4096;
-/// What formats hold dear, besides what the seeds show.
+/// A dictionary of byte sequences that are significant in the formats.
 const TOKENS: [&[u8]; 14] = [
     b"null",
     b"true",
@@ -50,7 +50,7 @@ fn seeds(target: &str) -> Vec<Vec<u8>> {
     files.iter().map(|file| fs::read(file).expect("it can be read")).collect()
 }
 
-/// Numbers that a seed repeats: xorshift64*.
+/// A seeded random number generator: xorshift64*.
 struct Dice(u64);
 
 impl Dice {
@@ -62,7 +62,7 @@ impl Dice {
         usize::try_from(number).unwrap_or(0) % bound.max(1)
     }
 
-    /// A place to cut at, the end included.
+    /// A random split position, which may be the end.
     fn cut(&mut self, bytes: &[u8]) -> usize {
         self.below(bytes.len() + 1)
     }
@@ -74,7 +74,7 @@ impl Dice {
 
     fn mutated(&mut self, seeds: &[Vec<u8>]) -> Vec<u8> {
         let mut bytes = seeds[self.below(seeds.len())].clone();
-        // Mostly one or two: what is changed too much is refused at once.
+        // Usually one or two mutations: heavily mutated input is rejected too early.
         for _ in 0..[1, 1, 1, 2, 3, 6][self.below(6)] {
             let (at, end) = (self.cut(&bytes), self.cut(&bytes));
             match self.below(12) {
@@ -92,7 +92,7 @@ impl Dice {
                     bytes.splice(at.min(end)..at.max(end), part);
                 }
                 7 => bytes.truncate(at),
-                // A word for a word: what stands between punctuation is most of what texts are about.
+                // Replace one word with another, since words carry most of the meaning in text formats.
                 _ => {
                     let other = self.below(seeds.len());
                     let from = self.cut(&seeds[other]);
@@ -108,7 +108,7 @@ impl Dice {
     }
 }
 
-/// The run of letters and digits around a place.
+/// The run of letters and digits around a position.
 fn word(bytes: &[u8], at: usize) -> std::ops::Range<usize> {
     let is_part = |byte: &u8| byte.is_ascii_alphanumeric() || *byte >= 0x80;
     let before = bytes[..at].iter().rev().take_while(|byte| is_part(byte)).count();
