@@ -13,7 +13,7 @@ const SECOND: u64 = 1_000_000_000;
 const MINUTE: u64 = 60 * SECOND;
 const HOUR: u64 = 60 * MINUTE;
 
-/// Why a text is not a duration; displays Go's error text.
+/// Why a string is not a duration; displays Go's error message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ParseDurationError {
     Invalid { text: String },
@@ -60,7 +60,7 @@ pub fn quote(text: &str) -> String {
 /// The largest magnitude: one more than `i64::MAX`, reachable only with a minus sign.
 const LIMIT: u64 = 1 << 63;
 
-/// Reads a sequence of decimal numbers with units, such as `-1.5h` or `2h45m`; gives nanoseconds.
+/// Reads a sequence of decimal numbers with units, such as `-1.5h` or `2h45m`; returns nanoseconds.
 pub fn parse(text: &str) -> Result<i64, ParseDurationError> {
     let invalid = || ParseDurationError::Invalid { text: text.to_owned() };
     let (negative, mut rest) = match text.as_bytes().first() {
@@ -86,7 +86,7 @@ pub fn parse(text: &str) -> Result<i64, ParseDurationError> {
     i64::try_from(total).map_err(|_| invalid())
 }
 
-/// Reads one number with its unit from the front of `rest`; answers nanoseconds and what follows.
+/// Reads one number with its unit from the front of `rest`; returns nanoseconds and what follows.
 fn parse_term<'a>(text: &str, rest: &'a str) -> Result<(u64, &'a str), ParseDurationError> {
     let invalid = || ParseDurationError::Invalid { text: text.to_owned() };
     let (whole, after_whole) = leading_integer(rest).ok_or_else(invalid)?;
@@ -133,7 +133,7 @@ fn unit_nanos(unit: &str) -> Option<u64> {
     Some(nanos)
 }
 
-/// Digits at the front of `text`, none giving zero; `None` past the limit.
+/// Parses the leading digits of `text`: zero if there are none, `None` on overflow.
 fn leading_integer(text: &str) -> Option<(u64, &str)> {
     let mut value: u64 = 0;
     let mut len = 0;

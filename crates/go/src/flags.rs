@@ -18,7 +18,7 @@ pub enum Kind {
     Int,
     Uint,
     Duration,
-    /// A repeatable text.
+    /// A string flag that can be repeated.
     List,
     /// A repeatable `key=value`.
     Map,
@@ -121,7 +121,7 @@ impl Parsed {
         self.given.push((name, value.to_owned()));
     }
 
-    /// The last value given to any of `names`, which set one and the same thing.
+    /// The last value given for any of `names`, which are aliases of one flag.
     pub fn given_last(&self, names: &[&str]) -> Option<&str> {
         self.given.iter().rev().find(|(flag, _)| names.contains(flag)).map(|(_, value)| value.as_str())
     }
@@ -162,7 +162,7 @@ impl Parsed {
 pub enum Fault {
     /// `-h` or `-help` was given, and the command has no such flag.
     Help,
-    /// In Go's words; Go prints [`defaults`] after them.
+    /// An error with Go's message. Go prints [`defaults`] after it.
     Refused(String),
 }
 

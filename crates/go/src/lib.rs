@@ -1,6 +1,7 @@
-//! Texts as Go reads and writes them: quoted strings, numbers, bools, durations, flags, operating system errors.
+//! Go-compatible parsing and formatting of quoted strings, numbers, bools, durations, flags and operating system
+//! errors.
 //!
-//! Users see these texts in answers, in errors and on the command line, and programs compare them.
+//! Users see these strings in responses, in errors and on the command line, and programs compare them.
 //!
 //! Always true: pure functions of their input.
 //!

@@ -4,10 +4,10 @@ use std::fmt;
 
 use crate::quote;
 
-/// Why a text is not a number or a bool.
+/// Why a string is not a number or a bool.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NumberError {
-    /// The function of `strconv` that refuses.
+    /// The name of the `strconv` function that failed.
     function: &'static str,
     text: String,
     pub is_out_of_range: bool,
@@ -52,7 +52,7 @@ pub fn parse_bool(text: &str) -> Result<bool, NumberError> {
     }
 }
 
-/// `strconv.ParseInt(text, 0, 64)`: the prefix tells the base, underscores may stand between digits.
+/// `strconv.ParseInt(text, 0, 64)`: the prefix selects the base, and underscores are allowed between digits.
 pub fn parse_int(text: &str) -> Result<i64, NumberError> {
     let (negative, digits) = match text.as_bytes().first() {
         Some(b'-') => (true, &text[1..]),
@@ -89,7 +89,7 @@ pub fn parse_signed_decimal(text: &str) -> Result<i64, NumberError> {
     })
 }
 
-/// `strconv.ParseFloat(text, 64)`, but for hexadecimal floats and underscores.
+/// `strconv.ParseFloat(text, 64)`, without support for hexadecimal floats and underscores.
 pub fn parse_float(text: &str) -> Result<f64, NumberError> {
     let signed_nan = text.strip_prefix(['+', '-']).is_some_and(|rest| rest.eq_ignore_ascii_case("nan"));
     let number: f64 =
@@ -111,7 +111,7 @@ fn magnitude(text: &str) -> Result<u64, Fault> {
         _ => (10, bytes, false),
     };
     let mut number = Ok(0_u64);
-    // An underscore stands between digits, or between the prefix and a digit.
+    // An underscore must be between digits, or between the prefix and a digit.
     let (mut digit_before, mut any) = (prefixed, false);
     for byte in digits {
         if *byte == b'_' {

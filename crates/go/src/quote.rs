@@ -9,7 +9,7 @@ pub fn quote(text: &str) -> String {
     quote_bytes(text.as_bytes())
 }
 
-/// The same for bytes that need not be UTF-8: invalid ones are escaped one by one.
+/// Like `quote`, for bytes that need not be UTF-8. Invalid bytes are escaped individually.
 #[must_use]
 pub fn quote_bytes(bytes: &[u8]) -> String {
     let mut out = String::with_capacity(bytes.len() + 2);
@@ -17,7 +17,7 @@ pub fn quote_bytes(bytes: &[u8]) -> String {
     for chunk in bytes.utf8_chunks() {
         chunk.valid().chars().for_each(|letter| push_quoted(&mut out, letter, '"'));
         for byte in chunk.invalid() {
-            // Writing to a text cannot fail.
+            // Writing to a `String` cannot fail.
             let _ = write!(out, "\\x{byte:02x}");
         }
     }
@@ -35,7 +35,7 @@ pub fn quote_byte(byte: u8) -> String {
 }
 
 fn push_quoted(out: &mut String, letter: char, delimiter: char) {
-    // Writing to a text cannot fail.
+    // Writing to a `String` cannot fail.
     let _ = match letter {
         '\\' => out.write_str("\\\\"),
         '\x07' => out.write_str("\\a"),

@@ -1,4 +1,4 @@
-//! Error texts of the operating system.
+//! Error messages of the operating system.
 
 use std::io;
 
