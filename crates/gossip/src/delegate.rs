@@ -34,12 +34,12 @@ pub trait Delegate {
     fn node_meta(&self, limit: usize) -> Bytes;
     /// A user message, from a packet, a stream or the end of a compound.
     fn message(&mut self, now: Now, message: &[u8], outputs: &mut Vec<Output>);
-    /// Messages of the layer above (bodies of user messages) to be sent along, each costing `overhead` beside its
-    /// length, all within `limit` bytes.
+    /// Returns user message bodies to piggyback. Each costs its length plus `overhead`, and all must fit in `limit`
+    /// bytes.
     fn broadcasts(&mut self, overhead: usize, limit: usize) -> Vec<Bytes>;
     /// State of the layer above for a push/pull.
     fn local_state(&mut self, now: Now, join: bool) -> Bytes;
-    /// What the other side of a push/pull sent.
+    /// Merges the state that the other side of a push/pull sent.
     fn merge_remote_state(&mut self, now: Now, state: &[u8], join: bool, outputs: &mut Vec<Output>);
     /// Decides whether this set of members may be merged with ours. The error says why not.
     fn allow_merge(&mut self, peers: &[Node]) -> Result<(), String>;

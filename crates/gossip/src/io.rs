@@ -20,11 +20,11 @@ pub struct Peer {
     pub address: SocketAddr,
 }
 
-/// A stream that another member opened to us. It waits for an answer or to be closed.
+/// A stream that another member opened to us. It waits for a response or to be closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct StreamId(pub u64);
 
-/// An exchange over a stream of our own: one message out, at most one back.
+/// An exchange on an outgoing stream: one request and at most one reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ExchangeId(pub u64);
 
@@ -47,17 +47,17 @@ pub enum Input {
 pub enum ExchangeError {
     /// The peer could not be reached.
     Unreachable(String),
-    /// Nothing came back in time, or not all of it.
+    /// The complete reply did not arrive in time.
     TimedOut,
-    /// What came back was not what a member of this pool sends (wrong key, label, framing).
+    /// The reply was invalid for this pool (wrong key, label or framing).
     Refused(String),
 }
 
 /// An action for the driver.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Output {
-    /// Send these as one packet; what does not fit was left out by the machine already. `checksum` if the receiver
-    /// understands it (protocol version 5).
+    /// Send these messages as one packet; the machine ensures that they fit. `checksum` is set if the receiver supports
+    /// it (protocol version 5).
     Packet { to: Peer, messages: Vec<Bytes>, checksum: bool },
     /// Open a stream, send the message, and, if `reply`, read one message back, all within `timeout`.
     Exchange { exchange: ExchangeId, to: Peer, message: Bytes, reply: bool, timeout: Duration },
@@ -65,7 +65,7 @@ pub enum Output {
     Answer { stream: StreamId, message: Bytes },
     /// Close a stream that was opened to us.
     Hangup { stream: StreamId },
-    /// Worth a line in the log (already rate-limited by the machine).
+    /// Log a line. The machine has already applied rate limits.
     Log { level: Level, line: String },
     /// Add to a counter, named without its prefix (`memberlist.msg.alive`, …). The driver counts `memberlist.udp.*` and
     /// `memberlist.tcp.*` itself.

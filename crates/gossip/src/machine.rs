@@ -11,7 +11,7 @@ pub trait Machine {
 
     fn handle(&mut self, now: Now, input: Input, outputs: &mut Vec<Self::Output>);
 
-    /// When to hand it [`Input::Tick`] at the latest.
+    /// The latest time at which the machine must receive [`Input::Tick`].
     fn deadline(&self) -> Now;
 
     /// Decides who handles an output.

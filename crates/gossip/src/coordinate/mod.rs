@@ -24,7 +24,7 @@ const ERROR_WEIGHT: f64 = 0.25;
 const MOVE_WEIGHT: f64 = 0.25;
 const ADJUSTMENT_WINDOW: usize = 20;
 const HEIGHT_MIN: f64 = 10.0e-6;
-/// Samples of each peer, of which the median counts.
+/// The number of samples per peer in the median filter.
 const LATENCY_SAMPLES: usize = 3;
 const GRAVITY_RHO: f64 = 150.0;
 const ZERO: f64 = 1.0e-6;
@@ -68,7 +68,7 @@ impl Coordinate {
         self.vec.len() == other.vec.len()
     }
 
-    /// The round trip to expect, in seconds; `None` between places of different dimensions.
+    /// The estimated round-trip time in seconds; `None` if the dimensions differ.
     pub fn seconds_to(&self, other: &Coordinate) -> Option<f64> {
         if !self.is_compatible_with(other) {
             return None;
@@ -78,12 +78,12 @@ impl Coordinate {
         Some(if adjusted > 0.0 { adjusted } else { raw })
     }
 
-    /// The same in whole nanoseconds; zero if it is negative or not a number.
+    /// The estimated round-trip time in whole nanoseconds; zero if it is negative or NaN.
     pub fn distance_to(&self, other: &Coordinate) -> Option<Duration> {
         Some(Duration::from_nanos((self.seconds_to(other)? * 1.0e9) as u64))
     }
 
-    /// Without adjustments.
+    /// The distance without adjustments.
     fn raw_distance(&self, other: &Coordinate) -> f64 {
         magnitude(&difference(&self.vec, &other.vec)) + self.height + other.height
     }
@@ -117,7 +117,7 @@ impl Coordinate {
         match payload {
             [] => Ok(None),
             [PING_VERSION, body @ ..] => {
-                // Compat: bytes behind the coordinate are ignored.
+                // Compat: bytes after the coordinate are ignored.
                 let coordinate: Coordinate =
                     msgpack::Decoder::new(body).decode().map_err(|error| Rejected::Malformed(error.to_string()))?;
                 if coordinate.vec.len() > DIMENSIONS_READ_MAX {
@@ -190,13 +190,6 @@ impl Client {
         &self.coordinate
     }
 
-    /// Restores an earlier coordinate, for example after a restart.
-    pub fn set_coordinate(&mut self, coordinate: Coordinate) -> Result<(), Rejected> {
-        self.check(&coordinate)?;
-        self.coordinate = coordinate;
-        Ok(())
-    }
-
     /// How often the coordinate was reset because it was no longer valid.
     pub fn resets(&self) -> u64 {
         self.resets
@@ -259,7 +252,7 @@ impl Client {
         sorted[sorted.len() / 2]
     }
 
-    /// Vivaldi, figure 3: the more certain the other, the more we move.
+    /// Vivaldi, figure 3: the lower the peer's error, the further we move.
     fn pull(&mut self, other: &Coordinate, seconds: f64, random: &mut impl Rng) {
         let distance = whole_nanoseconds(self.coordinate.seconds_to(other).unwrap_or(0.0));
         let seconds = seconds.max(ZERO);

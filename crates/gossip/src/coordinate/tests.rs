@@ -10,7 +10,7 @@ use super::*;
 
 const RUN: &str = include_str!("client.golden.txt");
 
-/// The generator that both sides of the recording ran.
+/// The random generator that was also used for the recording.
 struct Sequence(u32);
 
 impl Sequence {

@@ -1,7 +1,7 @@
-//! AES-GCM of packets and streams: version byte, nonce, ciphertext, tag.
+//! AES-GCM encryption of packets and streams. The format is: version byte, nonce, ciphertext, tag.
 //!
-//! Always true: nothing is handed out that was not authenticated; keys are tried in their order, the primary first.
-//! Not here: nonces (the caller's, never twice for a key), the length header of streams.
+//! Invariants: only authenticated data is returned; keys are tried in order, starting with the primary.
+//! Not here: generating nonces (the caller must never reuse one with a key), and the length header of streams.
 
 use super::Refusal;
 use super::overhead::{self, Version};

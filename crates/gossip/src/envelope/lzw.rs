@@ -12,7 +12,7 @@ use super::{Refusal, kind};
 
 const LITERAL_BITS: u8 = 8;
 const ALGORITHM: u8 = 0;
-/// Output grows by this much at a time, so that a bomb costs no more than the bound.
+/// The output grows in steps of this size, so that a decompression bomb cannot exceed the limit.
 const CHUNK: usize = 4096;
 
 #[derive(Serialize, Deserialize, Default)]
@@ -24,7 +24,7 @@ struct Compressed {
     buffer: Bytes,
 }
 
-/// The message, type byte first, that holds `plain` compressed.
+/// Compresses `plain` into a message, including the type byte.
 pub(crate) fn compress(plain: &[u8]) -> Option<Vec<u8>> {
     let buffer = weezl::encode::Encoder::new(BitOrder::Lsb, LITERAL_BITS).encode(plain).ok()?;
     let mut out = vec![kind::COMPRESS];
@@ -34,7 +34,7 @@ pub(crate) fn compress(plain: &[u8]) -> Option<Vec<u8>> {
 
 /// Decompresses the body (without its type byte) of a compressed message. Fails if the result is longer than `limit`.
 pub(crate) fn decompress(body: &[u8], limit: usize) -> Result<Vec<u8>, Refusal> {
-    // Compat: bytes behind the msgpack value are ignored.
+    // Compat: bytes after the msgpack value are ignored.
     let compressed: Compressed =
         msgpack::Decoder::new(body).decode().map_err(|error| Refusal::Malformed(error.to_string()))?;
     if compressed.algorithm != ALGORITHM {

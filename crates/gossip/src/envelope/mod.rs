@@ -1,8 +1,8 @@
-//! Packets as they travel: label, encryption, checksum, compression and compound around plain messages.
+//! The wire format of packets: label, encryption, checksum, compression and compound framing around plain messages.
 //!
-//! Always true: a refused packet has no effect; one packet yields at most [`PARTS_MAX`] messages and unpacks to at most
-//! [`INFLATED_MAX`] bytes, however often it compresses within itself; nothing nests deeper than [`DEPTH_MAX`]. Messages
-//! of an opened packet share its buffer: keep copies, not slices.
+//! Invariants: a rejected packet has no effect. A packet yields at most [`PARTS_MAX`] messages and decompresses to at
+//! most [`INFLATED_MAX`] bytes, even with nested compression. Nesting is limited to [`DEPTH_MAX`]. The messages of an
+//! opened packet share its buffer, so copy any that you keep.
 //! Not here: what messages mean, sockets, where nonces come from.
 
 mod cipher;
@@ -21,7 +21,7 @@ pub use refusal::Refusal;
 pub(crate) use cipher::{NONCE, open as open_sealed, seal, sealed_len};
 pub(crate) use lzw::{compress, decompress};
 
-/// Type bytes: of messages, and of what is wrapped around them.
+/// The type bytes of messages and framing layers.
 pub mod kind {
     pub const PING: u8 = 0;
     pub const INDIRECT_PING: u8 = 1;
@@ -74,7 +74,7 @@ impl Label {
 pub struct Envelope {
     pub label: Label,
     pub keyring: Option<Arc<Keyring>>,
-    /// Refuse what is not encrypted, if there is a keyring.
+    /// Rejects unencrypted input, if there is a keyring.
     pub verify_incoming: bool,
     /// Encrypt, if there is a keyring.
     pub verify_outgoing: bool,
@@ -100,7 +100,7 @@ impl Default for Envelope {
 pub struct Opened {
     /// Type byte and body each, in order.
     pub messages: Vec<Bytes>,
-    /// Why a part was left out; the first reason. Compat: the other parts count nevertheless.
+    /// The first error that caused a part to be dropped. Compat: the other parts are still processed.
     pub refused: Option<Refusal>,
 }
 
@@ -125,7 +125,7 @@ impl Envelope {
         limit.saturating_sub(overhead::COMPOUND_HEADER + overhead::label(self.label.as_str()) + encryption)
     }
 
-    /// The messages of one packet.
+    /// Decodes a packet into its messages.
     pub fn open_packet(&self, packet: &[u8]) -> Result<Opened, Refusal> {
         let rest = self.check_label(packet)?;
         let plain = self.decrypt(rest)?;
@@ -201,7 +201,7 @@ impl Envelope {
         };
         match cipher::open(keyring, self.label.as_bytes(), rest) {
             Ok(plain) => Ok(plain.into()),
-            // Compat: while a pool turns encryption on, plain packets are taken beside encrypted ones.
+            // Compat: while a pool is enabling encryption, plaintext packets are accepted too.
             Err(_) if !self.verify_incoming => Ok(Bytes::copy_from_slice(rest)),
             Err(refusal) => Err(refusal),
         }
@@ -221,7 +221,7 @@ fn verify_checksum(plain: Bytes) -> Result<Bytes, Refusal> {
     Ok(plain.slice(overhead::CHECKSUM..))
 }
 
-/// How much more one packet may unpack to.
+/// The remaining unpacking budget of one packet.
 struct Room {
     depth: usize,
     inflated: usize,

@@ -27,12 +27,6 @@ pub enum Version {
     Plain = 1,
 }
 
-impl Version {
-    pub fn of_protocol(protocol: u8) -> Version {
-        if protocol == 1 { Version::Padded } else { Version::Plain }
-    }
-}
-
 /// The most that encryption adds.
 pub const fn encryption(version: Version) -> usize {
     match version {

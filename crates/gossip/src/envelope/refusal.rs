@@ -11,7 +11,7 @@ pub enum Refusal {
     LabelTruncated,
     /// A label header without a label.
     LabelEmpty,
-    /// Another pool's label, or none where one is due.
+    /// The label belongs to another pool or is missing.
     Label(String),
     /// Empty where encrypted data was expected.
     EncryptedEmpty,
@@ -19,11 +19,11 @@ pub enum Refusal {
     EncryptedShort(usize),
     /// Padding of version 0 that is longer than what it pads.
     Padding,
-    /// None of our keys fits, or the bytes were changed on the way.
+    /// No key matches, or the data was modified in transit.
     NoKey,
     /// Encrypted, and we have no keys.
     UnexpectedEncryption,
-    /// Plain, and we insist on encryption.
+    /// The stream is plaintext, but encryption is required.
     PlainStream,
     Checksum {
         computed: u32,
@@ -35,19 +35,19 @@ pub enum Refusal {
     CompoundLengths,
     /// The compound was cut off; this many parts are missing.
     CompoundTruncated(usize),
-    /// Framing is nested deeper than any member does it.
+    /// The framing is nested too deeply.
     Depth,
-    /// More parts than one packet may bring.
+    /// The packet has too many parts.
     Parts,
     Algorithm(u8),
     Compressed,
-    /// More than fits: a decompressed packet, or a stream.
+    /// A decompressed packet or a stream exceeds the size limit.
     TooLarge(u64),
     /// Invalid msgpack.
     Malformed(String),
-    /// A type that has no business in a packet.
+    /// A message type that is not allowed in a packet.
     PacketKind(u8),
-    /// A type that has no business on a stream.
+    /// A message type that is not allowed on a stream.
     StreamKind(u8),
 }
 
@@ -79,7 +79,7 @@ impl fmt::Display for Refusal {
             Refusal::EncryptedEmpty => f.write_str("Cannot decrypt empty payload"),
             Refusal::EncryptionVersion(version) => write!(f, "Unsupported encryption version {version}"),
             Refusal::EncryptedShort(len) => write!(f, "Payload is too small to decrypt: {len}"),
-            Refusal::Padding => f.write_str("Payload is not padded as its version asks"),
+            Refusal::Padding => f.write_str("Payload has invalid padding"),
             Refusal::NoKey => f.write_str("No installed keys could decrypt the message"),
             Refusal::UnexpectedEncryption => f.write_str("Remote state is encrypted and encryption is not configured"),
             Refusal::PlainStream => f.write_str("Encryption is configured but remote state is not encrypted"),

@@ -1,5 +1,5 @@
-//! Golden bytes were recorded from memberlist 0.5.0: one line a packet, of label, version and key, checksum,
-//! compression, nonce, messages, packet ("-" for none).
+//! The golden bytes were recorded from memberlist 0.5.0. Each line describes one packet: label, version and key,
+//! checksum, compression, nonce, messages, packet ("-" for none).
 
 use proptest::collection::vec;
 use proptest::prelude::{Just, any, prop_assert_eq, prop_oneof, proptest};
@@ -45,7 +45,7 @@ fn ping(text: &str) -> Bytes {
     Bytes::from(format!("\0{text}"))
 }
 
-/// The reference's input: a little generator that both sides of the recording ran.
+/// Generates the same input that was used for the recording.
 fn sample(len: usize, alphabet: u32, mut seed: u32) -> Vec<u8> {
     (0..len)
         .map(|_| {

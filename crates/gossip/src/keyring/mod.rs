@@ -1,6 +1,6 @@
-//! The keys of a pool: one that we encrypt with, and others that we also read.
+//! A pool's keyring: the primary key for encryption, and further keys that are accepted for decryption.
 //!
-//! Always true: a ring holds at least one key and none twice; the first is the primary; no key is printed, and two keys
+//! Invariants: a keyring has at least one key and no duplicates; the first is the primary; keys are never printed and
 //! are compared in constant time.
 //! Not here: asking other members to change theirs, writing the file.
 
@@ -41,7 +41,7 @@ impl Key {
         Ok(Key(Arc::new(Secret { bytes: bytes.to_vec(), cipher: LessSafeKey::new(cipher) })))
     }
 
-    /// The key that users write: `consul keygen` makes 32 bytes.
+    /// Parses a base64 key, such as the 32-byte keys from `consul keygen`.
     pub fn from_base64(text: &str) -> Result<Key, KeyringError> {
         Key::new(&base64::decode(text.as_bytes()).map_err(KeyringError::Base64)?)
     }
@@ -51,7 +51,7 @@ impl Key {
         base64::encode(&self.0.bytes)
     }
 
-    /// For the query that installs it elsewhere.
+    /// The raw key, for the query that installs it on other members.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0.bytes
     }
@@ -68,7 +68,7 @@ impl Key {
         out
     }
 
-    /// Decrypts `ciphertext` into `plain`, which is as long; false if this is not the key, or the bytes were changed.
+    /// Decrypts `ciphertext` into `plain`, which must have the same length. Returns false if authentication fails.
     pub(crate) fn open(&self, nonce: [u8; 12], aad: &[u8], ciphertext: &[u8], tag: &[u8], plain: &mut [u8]) -> bool {
         let nonce = Nonce::assume_unique_for_key(nonce);
         self.0.cipher.open_separate_gather(nonce, Aad::from(aad), ciphertext, tag, plain).is_ok()
@@ -89,7 +89,7 @@ impl fmt::Debug for Key {
     }
 }
 
-/// Why a keyring was refused or not changed. The texts are sent in answers to `_serf_*-key` queries.
+/// Why a keyring was refused or not changed. The texts are sent in responses to `_serf_*-key` queries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeyringError {
     Size,
@@ -99,7 +99,7 @@ pub enum KeyringError {
     RemovingPrimary,
     /// A file without a key.
     Empty,
-    /// [`KEYS_MAX`].
+    /// The keyring already has [`KEYS_MAX`] keys.
     Full,
     /// The file is not a JSON list of strings; has the parser's error.
     File(String),
@@ -186,7 +186,7 @@ impl Keyring {
         format!("[\n{}\n]", lines.join(",\n"))
     }
 
-    /// The file as an agent first makes it from `-encrypt`: on one line.
+    /// The initial file that an agent creates from `-encrypt`, on a single line.
     pub fn to_first_file(&self) -> String {
         let texts: Vec<String> = self.keys.iter().map(|key| format!("\"{}\"", key.to_base64())).collect();
         format!("[{}]", texts.join(","))

@@ -1,4 +1,4 @@
-//! The keyring against the reference's rules: who may be primary, what may be removed, what its file says.
+//! Checks the keyring against Consul's rules: changing the primary key, removing keys, and the file format.
 
 use super::*;
 

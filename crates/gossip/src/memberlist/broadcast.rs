@@ -78,7 +78,7 @@ impl News {
             let from = (transmits, Reverse(free), Reverse(u64::MAX));
             let Some((&rank, _)) = self.waiting.range(from..).next() else { break };
             if rank.0 > transmits {
-                // Nothing of this tier fits; that was the first of the next one.
+                // Nothing in this tier fits; the entry found is the first of the next tier.
                 tier = Some(rank.0);
                 continue;
             }

@@ -13,7 +13,7 @@ pub const COMPOUND_EACH: usize = 2;
 pub const COMPOUND_MESSAGES_MAX: usize = 255;
 /// The type byte of a message of the layer above.
 pub const USER_EACH: usize = 1;
-/// Type byte and CRC-32. The reference forgets it when it fills packets.
+/// Type byte and CRC-32. Consul does not count it when filling packets.
 pub const CHECKSUM: usize = 5;
 /// Type byte and length before a label.
 pub const LABEL_HEADER: usize = 2;

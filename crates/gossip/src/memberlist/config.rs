@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::budget;
 use super::message::Versions;
 
-/// Memberlist protocols that are understood, and the one that is spoken.
+/// The range of supported memberlist protocol versions, and the version in use.
 pub const PROTOCOL_MIN: u8 = 1;
 pub const PROTOCOL_MAX: u8 = 5;
 pub const PROTOCOL: u8 = 2;
@@ -27,7 +27,7 @@ pub struct Config {
     pub probe_timeout: Duration,
     /// How many others are asked to probe a member that did not answer.
     pub indirect_checks: usize,
-    /// Ping over TCP, too, if UDP brought nothing.
+    /// Whether to fall back to a TCP ping if a UDP ping gets no ack.
     pub tcp_pings: bool,
     /// The health score stays below this. The probe interval is multiplied by the score plus one.
     /// 1 turns local health awareness off.

@@ -72,7 +72,7 @@ impl Exchanges {
         Some(exchange)
     }
 
-    /// None if too many are under way.
+    /// Starts a TCP ping. Returns `None` if too many exchanges are in progress.
     pub(super) fn start_ping(
         &mut self,
         now: Now,
@@ -234,7 +234,7 @@ impl Memberlist {
                 turn.outputs.push(Output::Hangup { stream });
                 return;
             }
-            Ok(Stream::Ack(_) | Stream::Error(_)) => format!("an answer that was not asked for from={from}"),
+            Ok(Stream::Ack(_) | Stream::Error(_)) => format!("unsolicited response from={from}"),
             Err(error) => format!("{error} from={from}"),
         };
         turn.outputs.push(Output::Hangup { stream });
@@ -294,10 +294,10 @@ impl Memberlist {
         let took = turn.now.saturating_sub(since);
         turn.sample("memberlist.pushPullNode", took.as_secs_f64() * 1000.0);
         match reply? {
-            // Our request decides whether this is a join, not the flag in the answer.
+            // Our request decides whether this is a join, not the flag in the response.
             Stream::PushPull(theirs) => self.merge_state(turn, PushPull { join, ..theirs }),
             Stream::Error(error) => Err(format!("remote error: {error}")),
-            Stream::Ping(_) | Stream::Ack(_) | Stream::User(_) => Err("the answer is no push/pull".to_owned()),
+            Stream::Ping(_) | Stream::Ack(_) | Stream::User(_) => Err("the response is not a push/pull".to_owned()),
         }
     }
 

@@ -11,7 +11,7 @@ use super::{Level, Memberlist, Turn, budget, peer_of};
 use crate::delegate::{Delegate, Node, NodeState};
 use crate::io::{Output, Peer};
 
-/// The least memberlist protocol that understands checksums.
+/// The first memberlist protocol version that supports checksums.
 const CHECKSUM_SINCE: u8 = 5;
 
 pub(super) fn takes_checksum(node: &Node) -> bool {

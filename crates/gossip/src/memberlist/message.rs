@@ -1,7 +1,7 @@
 //! Messages between members: a type byte and a msgpack map with the field names of the reference.
 //!
-//! [`Packet`] is what travels alone or among others over UDP, [`Stream`] is the one message of either direction of a
-//! TCP stream. Framing (compound, checksum, compression, encryption, labels) is `envelope`'s.
+//! A [`Packet`] is a message sent over UDP, alone or in a compound. A [`Stream`] is the single message in either
+//! direction of a TCP stream. `envelope` handles framing (compound, checksum, compression, encryption, labels).
 //!
 //! Always true: decoding accepts any bytes without a panic, allocates at most a small multiple of their number, and
 //! skips unknown fields. Names, metadata and counts of decoded messages are within the bounds below. Encoding writes
@@ -17,14 +17,14 @@ use wire::msgpack;
 
 use crate::delegate::NodeState;
 
-/// Maximum number of bytes of metadata of a member. The reference limits only its own metadata, we that of all members.
+/// The maximum size of a member's metadata. Consul limits only its own; we enforce the limit for all members.
 pub const META_MAX: usize = 512;
 /// Maximum number of bytes in a member's name. Serf allows 128, memberlist any number; `<node>.<dc>` of the WAN pool
 /// fits.
 pub const NAME_MAX: usize = 512;
-/// Members in one push/pull, and in the machine. The largest pools known have some ten thousand.
+/// The maximum number of members, per push/pull and in total. The largest known pools are on the order of ten thousand.
 pub const MEMBERS_MAX: usize = 1 << 16;
-/// Bytes of an error that is shown in our log.
+/// The maximum length of a remote error message in our log.
 const ERROR_TEXT_MAX: usize = 512;
 
 /// The type byte. `envelope` knows the framing ones that are left out here.
@@ -110,7 +110,7 @@ pub struct IndirectPing {
 #[serde(default, rename_all = "PascalCase")]
 pub struct Ack {
     pub seq_no: u32,
-    /// Of the layer above (coordinates).
+    /// A payload from the layer above (coordinates).
     #[serde(with = "wire::nil_when_empty")]
     pub payload: Bytes,
 }
@@ -164,7 +164,7 @@ pub struct PushPull {
     /// True in a join, false in a periodic exchange.
     pub join: bool,
     pub nodes: Vec<PushedNode>,
-    /// Of the layer above.
+    /// The state of the layer above.
     pub user_state: Bytes,
 }
 
@@ -179,7 +179,7 @@ pub struct PushedNode {
     #[serde(serialize_with = "wire::nil_when_empty::serialize", deserialize_with = "meta")]
     pub meta: Bytes,
     pub incarnation: u32,
-    /// `None` if only later versions know it: such a node is ignored.
+    /// `None` for states from newer protocol versions. Such nodes are ignored.
     #[serde(with = "state")]
     pub state: Option<NodeState>,
     #[serde(with = "versions")]
@@ -224,7 +224,7 @@ struct ErrorText {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DecodeError {
     Empty,
-    /// No message of that type belongs here.
+    /// This message type is not valid here.
     Type(u8),
     Body {
         what: &'static str,
@@ -258,7 +258,7 @@ impl fmt::Display for DecodeError {
 impl std::error::Error for DecodeError {}
 
 impl Packet {
-    /// With its type byte.
+    /// Encodes the message, including its type byte.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         match self {
@@ -289,7 +289,7 @@ impl Packet {
     }
 }
 
-/// A user message as it stands in a packet.
+/// Encodes a user message for a packet.
 #[must_use]
 pub fn user(body: &[u8]) -> Bytes {
     let mut message = Vec::with_capacity(1 + body.len());
@@ -299,7 +299,7 @@ pub fn user(body: &[u8]) -> Bytes {
 }
 
 impl Stream {
-    /// With its type byte.
+    /// Encodes the message, including its type byte.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         match self {
@@ -384,7 +384,7 @@ fn signed(length: usize) -> i64 {
     i64::try_from(length).unwrap_or(i64::MAX)
 }
 
-/// Compat: bytes behind the map are ignored.
+/// Compat: bytes after the map are ignored.
 fn read<'de, T: Deserialize<'de>>(what: &'static str, body: &'de [u8]) -> Result<T, DecodeError> {
     next(what, &mut msgpack::Decoder::new(body))
 }
@@ -446,7 +446,7 @@ mod address {
         }
         let octets = <[u8; 16]>::try_from(&bytes[..])
             .map_err(|_| D::Error::custom(format_args!("an address of {} bytes", bytes.len())))?;
-        // Go has two forms of an IPv4 address, and either may come.
+        // Go may send an IPv4 address as either 4 or 16 bytes.
         Ok(Some(Ipv6Addr::from(octets).to_canonical()))
     }
 }

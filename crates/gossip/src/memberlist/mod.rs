@@ -6,11 +6,11 @@
 //! Lifeguard, and the additional rules of the reference).
 //!
 //! Reading order: `message`, `roster`, `rules` (what news does to a member), `probe` and `relay`, `suspicion` and
-//! `awareness`, `gossip` (what leaves), `exchange` (streams).
+//! `awareness`, `gossip` (packets), `exchange` (streams).
 //!
-//! Always true: only the member itself raises its incarnation; news of an incarnation below the one that is known changes
-//! nothing; every table and queue is bounded by [`message::MEMBERS_MAX`] or a bound of its own; the same seed and the
-//! same inputs give the same outputs.
+//! Always true: only the member itself raises its incarnation; news of an incarnation below the one that is known
+//! changes nothing; every table and queue is bounded by [`message::MEMBERS_MAX`] or a bound of its own; the same seed
+//! and the same inputs give the same outputs.
 //!
 //! Not here: framing and encryption (`envelope`), sockets (`net`), what members mean (the [`Delegate`]).
 
@@ -67,7 +67,7 @@ pub enum SendError {
     Busy,
 }
 
-/// One member's view of the pool, and its part in it.
+/// One member's memberlist state machine, including its view of the pool.
 ///
 /// It starts with the first call that passes a delegate, and adds itself to the members then. The
 /// [`Memberlist::deadline`] of a new one is zero, so this happens at once.
@@ -76,9 +76,9 @@ pub struct Memberlist {
     config: Config,
     rng: SmallRng,
     begun: bool,
-    /// We have said that we leave.
+    /// Whether we have announced that we are leaving.
     leaving: bool,
-    /// Our own, as last announced.
+    /// Our last announced incarnation.
     incarnation: u32,
     seq_no: u32,
     roster: Roster,
@@ -168,7 +168,7 @@ impl Memberlist {
         if !self.begun {
             return Now::ZERO;
         }
-        // A probe under way keeps the next one waiting.
+        // The next probe waits for the current one.
         let probe = self.probe.as_ref().map_or(self.probe_at, Probe::deadline);
         let regular = probe.min(self.gossip_at).min(self.push_pull_at).min(self.check_queue_at);
         let suspicion = self.suspicions.values().map(Suspicion::expires).min();
@@ -193,7 +193,7 @@ impl Memberlist {
         self.exchanges.take_joined(join)
     }
 
-    /// Announces that we leave. We go on gossiping to spread this, until the driver stops us: see [`Memberlist::told`].
+    /// Announces that we are leaving. Gossip continues until the driver stops us: see [`Memberlist::told`].
     pub fn leave<D: Delegate>(&mut self, delegate: &mut D, now: Now, outputs: &mut Vec<Output>) -> TellId {
         let turn = &mut Turn { delegate, now, outputs };
         self.begin(turn);
@@ -335,7 +335,7 @@ impl Memberlist {
             return Some(meta);
         }
         let length = meta.len();
-        self.complain(turn, Level::Error, || format!("our own metadata of {length} bytes is too long to be told"));
+        self.complain(turn, Level::Error, || format!("our own metadata of {length} bytes is too long to announce"));
         None
     }
 

@@ -16,7 +16,7 @@ use super::{Memberlist, Turn, gossip, peer_of};
 use crate::delegate::{Delegate, Node, NodeState};
 use crate::io::{ExchangeId, Level, Now, Output};
 
-/// The least memberlist protocols that answer pings over TCP, and that send nacks.
+/// The first memberlist protocol versions that support TCP pings and nacks, respectively.
 const TCP_PING_SINCE: u8 = 3;
 const NACK_SINCE: u8 = 4;
 

@@ -10,14 +10,14 @@ use super::{Level, Memberlist, Turn};
 use crate::delegate::Delegate;
 use crate::io::{Now, Peer};
 
-/// Each lasts half a second, and a well-behaved member asks for a few of them at most.
+/// The maximum number of concurrent relays. Each lasts half a second, and a well-behaved member requests only a few.
 const RELAYS_MAX: usize = 1024;
 
 #[derive(Debug, Default)]
 pub(super) struct Relays {
     /// By our own sequence number.
     open: BTreeMap<u32, Relay>,
-    /// In the order in which they end. Those acked are not open any more.
+    /// Relays in deadline order. May include acked ones that are no longer in `open`.
     order: VecDeque<(Now, u32)>,
 }
 
@@ -77,7 +77,7 @@ impl Memberlist {
     }
 }
 
-/// Where to send an answer: to the address in the message, or else to the sender of the packet.
+/// Where to send a response: to the address in the message, or else to the sender of the packet.
 pub(super) fn answer_to(address: Option<IpAddr>, port: u16, name: String, from: SocketAddr) -> Peer {
     let address = match address {
         Some(address) if port > 0 => (address, port).into(),

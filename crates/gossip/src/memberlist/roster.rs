@@ -35,7 +35,7 @@ impl Entry {
 pub(super) struct Roster {
     ring: Vec<Entry>,
     places: BTreeMap<String, usize>,
-    /// Who is probed next.
+    /// The index of the next member to probe.
     next: usize,
 }
 
@@ -60,7 +60,7 @@ impl Roster {
         self.ring.iter()
     }
 
-    /// Adds a new member at a random position of the round. At the end, each would wait as long as possible for its
+    /// Inserts a new member at a random position in the probe order. Appending it would maximize the delay until its
     /// first probe.
     pub(super) fn insert(&mut self, rng: &mut SmallRng, entry: Entry) {
         debug_assert!(!self.places.contains_key(&entry.node.name), "names are unique");

@@ -52,7 +52,7 @@ impl Memberlist {
         }
     }
 
-    /// Announces that we leave, with a dead message from ourselves about ourselves.
+    /// Announces that we are leaving, with a dead message from ourselves about ourselves.
     pub(super) fn tell_leave<D: Delegate>(&mut self, turn: &mut Turn<'_, D>, tell: TellId) {
         let name = self.config.name.clone();
         self.take_dead(turn, Dead { incarnation: self.incarnation, node: name.clone(), from: name }, Some(tell));
@@ -260,8 +260,7 @@ impl Memberlist {
     /// Announces our real state with an incarnation above `accused`. That this is necessary suggests that our
     /// connection is bad, so our health score gets worse.
     fn refute(&mut self, accused: u32) {
-        // The highest incarnation cannot be raised. The reference starts again at zero there, which others do not
-        // believe either.
+        // The maximum incarnation cannot be exceeded. Consul wraps to zero, which other members ignore too.
         self.incarnation = self.incarnation.max(accused).saturating_add(1);
         self.awareness.worse_by(1);
         let incarnation = self.incarnation;

@@ -18,7 +18,8 @@ pub(super) struct Suspicion {
     /// How many confirmations lead to the shortest timeout.
     wanted: u32,
     confirmed: u32,
-    /// Members that suspect it, including the first one: its own message may come back to us, and is no confirmation.
+    /// The members that suspect the node. Includes the originator, so that an echo of its message does not count as a
+    /// confirmation.
     from: BTreeSet<String>,
 }
 
@@ -84,7 +85,7 @@ impl Suspicion {
         shortened.max(self.shortest)
     }
 
-    /// How many confirmed it.
+    /// The number of confirmations.
     pub(super) fn confirmed(&self) -> u32 {
         self.confirmed
     }

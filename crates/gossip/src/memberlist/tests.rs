@@ -137,7 +137,7 @@ impl Bench {
             .collect()
     }
 
-    /// Goes to the machine's own deadline.
+    /// Advances to the machine's next deadline.
     fn tick(&mut self) {
         self.now = self.now.max(self.machine.deadline());
         self.input(Input::Tick);

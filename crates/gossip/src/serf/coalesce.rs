@@ -1,10 +1,10 @@
 //! Combines events that happen in a short time: an agent that starts a program for each event should start it once when
 //! five members join.
 //!
-//! Events gather until none came for the quiescent period, or the coalesce period is over.
+//! Events are buffered until none has arrived for the quiescent period, or until the coalesce period ends.
 //!
-//! Always true: for each member only the latest event of a window is delivered, and not if it repeats the one delivered
-//! before; for each name of user events, those with the latest time are.
+//! Invariants: only a member's latest event in a window is delivered, and only if it does not repeat the previous
+//! delivery. For each user event name, only the events with the latest Lamport time are delivered.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,10 +13,10 @@ use super::event::{MemberEvent, MemberEventKind, UserEvent};
 use super::member::Member;
 use crate::io::Now;
 
-/// How many user events may gather before they are delivered early.
+/// The number of buffered user events that triggers an early flush.
 const GATHERED_MAX: usize = 4096;
 
-/// How long events gather.
+/// How long events are buffered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Window {
     pub coalesce: Duration,

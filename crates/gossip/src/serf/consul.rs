@@ -1,4 +1,4 @@
-//! What Consul says over Serf: the tags of its agents, whom it lets into a pool, and its user events.
+//! Consul's use of Serf: agent tags, pool admission rules and user events.
 //!
 //! Not here: what a server is used for (`agent`), what an event means (`state::event`).
 
@@ -14,21 +14,13 @@ use wire::msgpack;
 use super::Admission;
 use super::member::{Member, MemberStatus, Tags};
 
-/// A client asks by this tag to be forgotten earlier or later than others once it failed.
+/// The tag with which a client overrides how long it is remembered after failing.
 pub const RECONNECT_TIMEOUT_TAG: &str = "rc_tm";
-/// Least and greatest Consul protocol (`vsn_min`, `vsn_max`).
+/// The minimum and maximum Consul protocol versions (`vsn_min`, `vsn_max`).
 pub const PROTOCOL_MIN: u8 = 2;
 pub const PROTOCOL_MAX: u8 = 3;
 
-/// The Serf protocol that agents of a Consul protocol speak.
-#[must_use]
-pub fn serf_protocol(consul_protocol: u8) -> u8 {
-    // Compat: protocol 1 spoke Serf's 4 as well; all that is left speaks it.
-    debug_assert!(consul_protocol <= PROTOCOL_MAX);
-    4
-}
-
-/// What every agent says of itself.
+/// The tags that every agent advertises.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AgentTags {
     pub datacenter: String,
@@ -40,11 +32,11 @@ pub struct AgentTags {
     pub build: String,
 }
 
-/// What a server says besides.
+/// The additional tags that a server advertises.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerTags {
     pub rpc_port: u16,
-    /// Said in the LAN pool only, and only if there is a WAN pool.
+    /// Advertised only in the LAN pool, and only if there is a WAN pool.
     pub wan_serf_port: Option<u16>,
     pub grpc_port: Option<u16>,
     pub grpc_tls_port: Option<u16>,
@@ -53,7 +45,7 @@ pub struct ServerTags {
     /// 0 if not configured.
     pub bootstrap_expect: u32,
     pub read_replica: bool,
-    /// Other servers are to use TLS.
+    /// Whether other servers should connect with TLS.
     pub use_tls: bool,
     pub acls_enabled: bool,
 }
@@ -143,7 +135,7 @@ pub struct Server {
     pub id: String,
     pub datacenter: String,
     pub segment: String,
-    /// Where it takes RPCs.
+    /// The RPC address.
     pub address: SocketAddr,
     /// Addresses by segment.
     pub segments: BTreeMap<String, (String, u16)>,
@@ -162,19 +154,19 @@ pub struct Server {
     pub features: BTreeMap<String, i64>,
 }
 
-/// The three numbers that a build begins with.
+/// The major, minor and patch version from a build string.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Version(pub [i64; 3]);
 
 impl Version {
-    /// The first `1.2.3` in a text.
+    /// The first `1.2.3` in a string.
     #[must_use]
     pub fn find(text: &str) -> Option<Version> {
         let mut rest = text;
         while let Some(start) = rest.find(|character: char| character.is_ascii_digit()) {
             rest = &rest[start..];
             if let Some(numbers) = leading_numbers(rest) {
-                // Compat: numbers too great for 64 bits make no version, however the text goes on.
+                // Compat: if a number overflows 64 bits, parsing fails instead of searching further.
                 let mut version = [0; 3];
                 for (into, number) in version.iter_mut().zip(numbers) {
                     *into = number.parse().ok()?;
@@ -206,13 +198,13 @@ fn leading_numbers(text: &str) -> Option<[&str; 3]> {
     Some(found)
 }
 
-/// The version that a member says it is.
+/// The version that a member advertises.
 #[must_use]
 pub fn build(member: &Member) -> Option<Version> {
     Version::find(member.tag("build"))
 }
 
-/// The server that a member is, if it is one and its tags make sense.
+/// Parses a member as a server. Returns `None` if it is not one or its tags are invalid.
 #[must_use]
 pub fn server(member: &Member) -> Option<Server> {
     if member.tag("role") != "consul" {
@@ -254,12 +246,12 @@ pub fn server(member: &Member) -> Option<Server> {
     })
 }
 
-/// A tag that may be absent, but not nonsense.
+/// Parses an optional numeric tag: zero if absent, `None` if invalid.
 fn number_or_zero(member: &Member, tag: &str) -> Option<i64> {
     member.tags.get(tag).map_or(Some(0), |value| value.parse().ok())
 }
 
-/// Both gRPC ports. If any is given, one must make sense.
+/// Parses both gRPC ports. If any is set, at least one must be valid.
 fn grpc_ports(member: &Member) -> Option<[u16; 2]> {
     let ports = ["grpc_port", "grpc_tls_port"].map(|tag| member.tags.get(tag));
     let numbers = ports.map(|port| port.and_then(|port| port.parse().ok()).unwrap_or(0));
@@ -267,20 +259,20 @@ fn grpc_ports(member: &Member) -> Option<[u16; 2]> {
     sensible.then_some(numbers)
 }
 
-/// How long a failed or left member is remembered: as it asks itself, else `timeout`.
+/// How long a failed or left member is remembered: its advertised override, or else `timeout`.
 #[must_use]
 pub fn reconnect_timeout(member: &Member, timeout: Duration) -> Duration {
     match member.tags.get(RECONNECT_TIMEOUT_TAG).map(|asked| GoDuration::parse(asked)) {
-        // Compat: zero stands for the default; a negative timeout is over at once.
+        // Compat: zero selects the default; a negative timeout expires immediately.
         Some(Ok(asked)) if asked != GoDuration(0) => asked.to_std(),
         _ => timeout,
     }
 }
 
-/// Since this version agents have an id of their own; before, clones had the same.
+/// The first version with unique node ids. Before it, cloned machines shared an id.
 const UNIQUE_IDS_SINCE: Version = Version([0, 8, 5]);
 
-/// Who may be in the LAN pool: agents of this datacenter, each with its own id.
+/// Admission rules for the LAN pool: agents of this datacenter with unique node ids.
 #[derive(Debug, Clone)]
 pub struct LanAdmission {
     pub datacenter: String,
@@ -295,7 +287,7 @@ impl Admission for LanAdmission {
             let (name, id) = (member.name.as_str(), member.tag("id"));
             if !id.is_empty() {
                 if member.status == MemberStatus::Left {
-                    // Compat: no other rule is asked either.
+                    // Compat: the remaining checks are skipped too.
                     continue;
                 }
                 if id == self.node_id && !equal_fold(name, &self.node_name) {
@@ -319,7 +311,7 @@ impl Admission for LanAdmission {
     }
 }
 
-/// What members of an enterprise pool have.
+/// Rejects members that use Consul Enterprise features.
 fn only_in_enterprise(member: &Member) -> Result<(), String> {
     let name = &member.name;
     if !member.tag("fips").is_empty() {
@@ -340,17 +332,17 @@ fn only_in_enterprise(member: &Member) -> Result<(), String> {
     Ok(())
 }
 
-/// Go's `strings.EqualFold`, for the names that nodes have.
+/// Go's `strings.EqualFold`, as far as node names need it.
 fn equal_fold(left: &str, right: &str) -> bool {
     left.to_lowercase() == right.to_lowercase()
 }
 
-/// Who may be in the WAN pool: servers, each with its own id, and of this datacenter only those that are in its LAN pool
-/// too.
+/// Admission rules for the WAN pool: servers with unique node ids. Servers of this datacenter must also be in its LAN
+/// pool.
 pub struct WanAdmission {
     pub datacenter: String,
     pub node_id: String,
-    /// This server in the WAN pool.
+    /// This server's name in the WAN pool.
     pub name: String,
     /// Whether a node id is that of a member of the LAN pool.
     pub is_in_lan: Box<dyn Fn(&str) -> bool + Send>,
@@ -367,7 +359,7 @@ impl Admission for WanAdmission {
     fn join(&self, members: &[Member]) -> Result<(), String> {
         self.admit(members)?;
         let present = |member: &&Member| !matches!(member.status, MemberStatus::Left | MemberStatus::Failed);
-        // An earlier life of this server may still be known, with the id that it had.
+        // A previous instance of this server may still be listed, with its old id.
         let others = members.iter().filter(present).filter(|member| !equal_fold(&member.name, &self.name));
         let mut names = BTreeMap::from([(self.node_id.as_str(), self.name.as_str())]);
         let mut strangers = Vec::new();
@@ -384,8 +376,8 @@ impl Admission for WanAdmission {
                 if (self.is_in_lan)(id) { has_own = true } else { strangers.push(name) }
             }
         }
-        // A server that is new to the datacenter may be known there before it is here. One alone does not count either,
-        // if others are known.
+        // A new server may appear in the WAN pool before we see it in the LAN pool, so unknown servers are tolerated if
+        // others are known.
         match strangers.first() {
             Some(name) if !has_own => Err(format!(
                 "Member '{name}' is in datacenter '{}' too, but not in the LAN pool of this server: servers of one \
@@ -397,12 +389,10 @@ impl Admission for WanAdmission {
     }
 }
 
-/// Before the name of a user event of `/v1/event`.
+/// The name prefix of user events fired through `/v1/event`.
 const EVENT_PREFIX: &str = "consul:event:";
 /// A server has become the leader; the payload is its name.
 pub const NEW_LEADER: &str = "consul:new-leader";
-/// The greatest version of an event's payload that we understand, and the one that we write.
-pub const EVENT_VERSION: u64 = 1;
 
 /// The Serf name of a Consul event.
 #[must_use]
@@ -410,20 +400,20 @@ pub fn event_name(name: &str) -> String {
     format!("{EVENT_PREFIX}{name}")
 }
 
-/// What a user event of the LAN pool is to Consul.
+/// The meaning of a LAN user event to Consul.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConsulEvent<'e> {
     /// A server says that there is a new leader.
     NewLeader,
-    /// One of `/v1/event`, with the name that it was fired by.
+    /// An event from `/v1/event`, with its original name.
     User(&'e str),
-    /// Consul's, but none that we know: worth a warning.
+    /// An unrecognized Consul event, which should be logged as a warning.
     Unknown,
-    /// Not Consul's.
+    /// Not a Consul event.
     Foreign,
 }
 
-/// Sorts a user event by its Serf name.
+/// Classifies a user event by its Serf name.
 #[must_use]
 pub fn classify_event(name: &str) -> ConsulEvent<'_> {
     if name == NEW_LEADER {
@@ -463,7 +453,7 @@ impl EventPayload {
         msgpack::Decoder::new(payload).decode()
     }
 
-    /// Unlike everything else, events are written in the later msgpack dialect, which tells text from bytes.
+    /// Unlike other messages, events use the newer msgpack format, which distinguishes strings from bytes.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         // In the order of the keys.
@@ -521,7 +511,7 @@ fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     put_long(out, [0xc4, 0xc5, 0xc6], bytes);
 }
 
-/// With a length of one, two or four bytes.
+/// Writes bytes with a one-, two- or four-byte length prefix.
 fn put_long(out: &mut Vec<u8>, markers: [u8; 3], bytes: &[u8]) {
     let len = u32::try_from(bytes.len()).expect("events are shorter than 4 GiB");
     match (u8::try_from(len), u16::try_from(len)) {

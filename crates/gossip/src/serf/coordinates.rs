@@ -14,7 +14,7 @@ use crate::coordinate::{Client, Coordinate, Rejected};
 #[derive(Debug)]
 pub(super) struct Coordinates {
     client: Client,
-    /// The last known one of each member, and ours under our own name.
+    /// The last known coordinate of each member, including our own.
     heard: BTreeMap<String, Coordinate>,
     name: String,
     rng: StdRng,

@@ -13,7 +13,7 @@ pub enum Event {
     Query(QueryEvent),
 }
 
-/// The same happened to these members.
+/// An event that applies to one or more members.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberEvent {
     pub kind: MemberEventKind,
@@ -59,14 +59,14 @@ pub struct QueryEvent {
     pub name: String,
     pub payload: Bytes,
     pub source_node: String,
-    /// An answer after this time is ignored.
+    /// A response after this time is ignored.
     pub deadline: Now,
 }
 
-/// Identifies a query to this member.
+/// Identifies an incoming query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AskedId(pub u64);
 
-/// Identifies a query of this member.
+/// Identifies a query that this member sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct QueryId(pub LamportTime);

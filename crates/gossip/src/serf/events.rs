@@ -6,7 +6,7 @@
 use super::lamport::{LamportClock, LamportTime};
 use super::message::{EventsAt, PastEvent, UserEventMessage};
 
-/// Name and payload of a user event, before and after encoding, may not be longer, whatever is configured.
+/// The hard limit on a user event's name and payload, both before and after encoding.
 pub const EVENT_SIZE_MAX: usize = 9 * 1024;
 /// How many Lamport times are remembered.
 const TIMES_MAX: usize = 512;
@@ -22,7 +22,7 @@ const EVENT_OVERHEAD: usize = size_of::<PastEvent>();
 pub(super) enum Seen {
     New,
     Before,
-    /// It is too long ago to know.
+    /// Too old to tell whether it was seen.
     TooOld,
 }
 
@@ -41,7 +41,8 @@ impl EventLog {
     pub(super) fn new(known: LamportTime) -> EventLog {
         let mut clock = LamportClock::new();
         clock.witness(known);
-        // Compat: without a snapshot events of time 0 are taken, with one of time 0 they are not. No event has time 0.
+        // Compat: events with time 0 are accepted without a snapshot, but not with a snapshot at time 0. No real event
+        // has time 0.
         EventLog { clock, least: known.next(), slots: vec![None; TIMES_MAX], bytes: 0 }
     }
 

@@ -11,7 +11,7 @@ use super::{KeyringChange, Output};
 use crate::io::{Level, Now};
 use crate::keyring::{Key, Keyring, KeyringError};
 
-/// The prefix of their names.
+/// The name prefix of internal queries.
 pub(super) const PREFIX: &str = "_serf_";
 pub(super) const PING: &str = "_serf_ping";
 pub(super) const CONFLICT: &str = "_serf_conflict";
@@ -83,7 +83,7 @@ impl Pool {
             Ok(()) => {
                 let change = KeyringChange(self.next_id());
                 if self.unkept.len() >= KEPT_WAITING_MAX {
-                    // The oldest change gets no answer, so the member that asked sees that it was not confirmed here.
+                    // The oldest change gets no response, so the member that asked sees that it was not confirmed here.
                     self.unkept.pop_first();
                 }
                 self.unkept.insert(change, query.asked);

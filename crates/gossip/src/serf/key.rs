@@ -1,4 +1,4 @@
-//! Changes the keys of all members of a pool, and combines their answers.
+//! Changes the keys of all members of a pool, and combines their responses.
 //!
 //! Not here: what keys do (`keyring`), what a member does when asked (`internal`).
 
@@ -34,7 +34,7 @@ impl KeyOperation {
             .find(|operation| operation.query() == query)
     }
 
-    /// The query that does it. Listing takes no key.
+    /// The query for this operation. Listing takes no key.
     pub(super) fn params(self, key: &[u8], relay_factor: u8) -> QueryParams {
         QueryParams {
             name: self.query().to_owned(),
@@ -45,12 +45,12 @@ impl KeyOperation {
     }
 }
 
-/// The combined answers of the members (`KeyringResponse`). Keys are base64.
+/// The combined responses of the members (`KeyringResponse`). Keys are base64.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct KeyAnswer {
     /// Messages of the members, by name.
     pub messages: BTreeMap<String, String>,
-    /// How many were asked.
+    /// The number of members queried.
     pub members: usize,
     pub responses: usize,
     pub errors: usize,
@@ -80,7 +80,7 @@ impl KeyAnswer {
         KeyAnswer { members, ..KeyAnswer::default() }
     }
 
-    /// Adds the answer of one member. Returns whether all have answered.
+    /// Adds the response of one member. Returns whether all have answered.
     pub(super) fn take_in(&mut self, from: &str, payload: &[u8]) -> bool {
         self.responses += 1;
         let response = match payload.first() {
@@ -116,7 +116,7 @@ impl KeyAnswer {
         self.responses == self.members
     }
 
-    /// Why it did not succeed everywhere.
+    /// An error summary, unless the operation succeeded on every member.
     #[must_use]
     pub fn error(&self) -> Option<String> {
         let of = self.members;
@@ -133,7 +133,7 @@ fn shown(bytes: &[u8]) -> String {
     format!("[{}]", numbers.join(" "))
 }
 
-/// The message of a member whose keys do not all fit into its answer.
+/// The message of a member whose keys do not all fit into its response.
 pub(super) fn truncated(shown: usize, all: usize) -> String {
     format!("truncated key list response, showing first {shown} of {all} keys")
 }

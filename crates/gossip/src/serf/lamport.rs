@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 pub struct LamportTime(pub u64);
 
 impl LamportTime {
-    /// Times past this are taken for garbage. A pool that makes a million events a second reaches it in 146,000
-    /// years; without it, one forged message would put every clock at its end.
+    /// Later times are rejected as invalid. A pool firing a million events per second would take 146,000 years to get
+    /// here. Without the limit, one forged message could max out every clock.
     pub const LIMIT: LamportTime = LamportTime(1 << 62);
 
     #[must_use]
@@ -21,7 +21,7 @@ impl LamportTime {
         LamportTime(self.0.saturating_add(1))
     }
 
-    /// The time before, and 0 before 0.
+    /// The previous time, saturating at 0.
     #[must_use]
     pub fn previous(self) -> LamportTime {
         LamportTime(self.0.saturating_sub(1))

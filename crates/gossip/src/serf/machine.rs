@@ -27,7 +27,7 @@ use crate::keyring::Keyring;
 use crate::machine::{Machine, Route};
 use crate::memberlist::{self, Joined, Memberlist, TellId};
 
-/// Serf protocols that are understood.
+/// The supported Serf protocol versions.
 pub const PROTOCOL_MIN: u8 = 2;
 pub const PROTOCOL_MAX: u8 = 5;
 
@@ -74,11 +74,11 @@ enum Joining {
 /// The phase of a graceful leave.
 #[derive(Debug, Clone, Copy)]
 enum Leaving {
-    /// The others are told that we mean to leave.
+    /// Broadcasting our leave intent.
     Announcing { broadcast: BroadcastId, until: Now },
-    /// Memberlist tells them that we are gone.
+    /// Broadcasting memberlist's leave message.
     Departing { tell: TellId, until: Now },
-    /// They pass it on, and we still answer members that have not received it.
+    /// Waiting for the leave to propagate, while still responding to members that have not received it.
     Lingering { until: Now },
 }
 
@@ -236,7 +236,7 @@ impl Serf {
         Some(broadcast)
     }
 
-    /// Fires a user event, here first.
+    /// Fires a user event, delivering it locally first.
     pub fn user_event(
         &mut self,
         now: Now,
@@ -302,11 +302,6 @@ impl Serf {
         Ok(())
     }
 
-    /// Changes the rules for who may join.
-    pub fn set_admission(&mut self, admission: Box<dyn Admission>) {
-        self.pool.admission = admission;
-    }
-
     /// Stops without a leave. The other members will find that this one failed.
     pub fn shut_down(&mut self) {
         self.pool.shut_down();
@@ -356,7 +351,7 @@ impl Serf {
         &self.list
     }
 
-    /// What `consul info` shows of a pool.
+    /// The pool statistics shown by `consul info`.
     #[must_use]
     pub fn stats(&self) -> BTreeMap<&'static str, String> {
         let pool = &self.pool;

@@ -1,4 +1,4 @@
-//! A member as Serf knows it, and how its tags travel.
+//! Serf members and the encoding of their tags.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,13 +9,13 @@ use wire::msgpack;
 
 use crate::delegate::{Node, NodeState};
 
-/// What a member says of itself.
+/// The key/value pairs that a member advertises.
 pub type Tags = BTreeMap<String, String>;
 
-/// The encoded tags may not be longer: memberlist's bound for metadata.
+/// The maximum size of the encoded tags, which is memberlist's metadata limit.
 pub const TAGS_MAX: usize = 512;
 
-/// Tells a map of tags from the bare role of protocol 2.
+/// Distinguishes a tag map from the bare role string of protocol 2.
 const TAGS_MAGIC: u8 = 255;
 
 /// The first Serf protocol that has tags.
@@ -27,7 +27,7 @@ pub struct Member {
     pub address: SocketAddr,
     pub tags: Tags,
     pub status: MemberStatus,
-    /// Memberlist protocol: least, most, spoken; then the same of Serf's.
+    /// The minimum, maximum and current memberlist protocol versions, followed by Serf's.
     pub versions: [u8; 6],
 }
 
@@ -35,7 +35,7 @@ pub struct Member {
 pub enum MemberStatus {
     None,
     Alive,
-    /// Has said that it leaves, and is still here.
+    /// Has announced that it is leaving but has not left yet.
     Leaving,
     Left,
     Failed,
@@ -61,7 +61,7 @@ impl fmt::Display for MemberStatus {
 }
 
 impl Member {
-    /// A node that asks to be let in. Its status is known only if it has left or failed.
+    /// A node that is requesting admission. Its status is known only if it has left or failed.
     #[must_use]
     pub fn candidate(node: &Node) -> Member {
         let status = match node.state {

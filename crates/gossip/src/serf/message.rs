@@ -53,7 +53,7 @@ pub enum Message {
     Relay(Relay),
 }
 
-/// A member means to leave, or is made to.
+/// A leave intent, either voluntary or forced.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Leave {
@@ -64,7 +64,7 @@ pub struct Leave {
     pub prune: bool,
 }
 
-/// A member has joined, or is still here.
+/// A join intent, also used to refute a leave.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Join {
@@ -119,7 +119,7 @@ pub struct UserEventMessage {
     pub name: String,
     #[serde(with = "wire::nil_when_empty")]
     pub payload: Bytes,
-    /// Receivers may drop all but the newest of a name.
+    /// Receivers may drop all but the newest event with this name.
     #[serde(rename = "CC")]
     pub coalesce: bool,
 }
@@ -131,7 +131,7 @@ pub struct QueryMessage {
     pub time: LamportTime,
     #[serde(rename = "ID")]
     pub id: u32,
-    /// The address for answers: 4 or 16 bytes.
+    /// The address for responses: 4 or 16 bytes.
     pub addr: Bytes,
     pub port: u16,
     pub source_node: String,
@@ -304,7 +304,7 @@ impl fmt::Display for DecodeError {
 impl std::error::Error for DecodeError {}
 
 impl Message {
-    /// Reads a message. Bytes behind it are passed over, as the reference does.
+    /// Decodes a message. Trailing bytes are ignored, as in Consul.
     pub fn decode(message: &[u8]) -> Result<Message, DecodeError> {
         let (&kind, body) = message.split_first().ok_or(DecodeError::Empty)?;
         match kind {
@@ -375,7 +375,7 @@ fn body_of<T: for<'de> Deserialize<'de>>(kind: Kind, body: &[u8]) -> Result<T, D
 
 fn encode<T: Serialize>(kind: Kind, body: &T) -> Bytes {
     let mut out = vec![kind as u8];
-    msgpack::write_to(&mut out, body).expect("these types have only what msgpack has, shorter than 4 GiB");
+    msgpack::write_to(&mut out, body).expect("Serf messages are always encodable");
     out.into()
 }
 

@@ -1,14 +1,14 @@
-//! Serf: what members say of themselves, who means to leave, events and queries, over memberlist.
+//! Serf, layered on memberlist: member tags, join and leave intents, user events and queries.
 //!
-//! [`Serf`] is handed time and what arrived, and gives what is to be done ([`Output`]). Whoever drives it carries out
-//! what is memberlist's, writes the snapshot and the keyring, and tells the agent its [`Event`]s.
+//! [`Serf`] takes the time and incoming messages, and returns actions ([`Output`]). The driver executes memberlist's
+//! outputs, writes the snapshot and keyring files, and delivers [`Event`]s to the agent.
 //!
-//! Reading order: `message`, `lamport`, `member`, `roster` (who is here, who meant to leave), `events` (what was seen),
-//! `broadcast` (what is passed on), `pool` (all of it together), `query`, `internal` and `key`, `machine` (with
-//! memberlist), `snapshot`; `consul` for what Consul puts on top.
+//! Reading order: `message`, `lamport`, `member`, `roster` (members and intents), `events` (deduplication), `broadcast`
+//! (rebroadcasting), `pool` (which combines them), `query`, `internal` and `key`, `machine` (which adds memberlist),
+//! `snapshot`, and `consul` for Consul's additions.
 //!
-//! Always true: the three Lamport clocks never run backwards; what is told once is not told again; nothing that others
-//! send makes a table or queue grow past its named bound.
+//! Invariants: the three Lamport clocks never run backwards; no event is delivered twice; no remote input can grow a
+//! table or queue past its limit.
 //! Not here: sockets and files (`net`), what members and events mean (`agent`).
 
 mod broadcast;
@@ -45,18 +45,18 @@ use crate::io;
 use crate::keyring::Keyring;
 use crate::memberlist::Joined;
 
-/// Who may be in the pool.
+/// Decides which members may join the pool.
 pub trait Admission: Send {
-    /// The text says why not.
+    /// Checks the members. The error gives the reason for rejecting them.
     fn admit(&self, members: &[Member]) -> Result<(), String>;
 
-    /// The same for everybody that another member knows, when one of the two joins through the other.
+    /// Like `admit`, for the other side's full member list during a join.
     fn join(&self, members: &[Member]) -> Result<(), String> {
         self.admit(members)
     }
 }
 
-/// Lets everybody in.
+/// Admits every member.
 #[derive(Debug, Clone, Copy)]
 pub struct Open;
 
@@ -66,40 +66,40 @@ impl Admission for Open {
     }
 }
 
-/// A change of the keyring that whoever drives Serf is to keep.
+/// Identifies a keyring change that the driver must persist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KeyringChange(pub u64);
 
-/// A join that was asked for.
+/// Identifies a requested join.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct JoinId(pub u64);
 
-/// What is to be done, or known, in this order.
+/// An action or notification for the driver. Outputs must be handled in order.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Output {
-    /// Memberlist's: packets, streams, lines for the log, metrics.
+    /// A memberlist output: a packet, stream, log line or metric.
     Memberlist(io::Output),
-    /// For the agent.
+    /// An event for the agent.
     Event(Event),
-    /// For the snapshot file.
+    /// A write to the snapshot file.
     Snapshot(SnapshotWrite),
-    /// The keyring is another now: use it for what is sent from here on, write it to its file, then say so with
-    /// [`Serf::keyring_kept`]; only then whoever asked for the change is answered.
+    /// The keyring changed. Use it for all further messages, write it to its file, then call [`Serf::keyring_kept`].
+    /// Only then does the requester get a response.
     KeyringChanged { change: KeyringChange, keyring: Keyring },
-    /// A join is over.
+    /// A join has finished.
     Joined { join: JoinId, joined: Joined },
-    /// A removal was passed on to the others, or not in time.
+    /// The broadcast of a removal has finished or timed out.
     Broadcast { broadcast: BroadcastId, in_time: bool },
-    /// A leave is over: this member may stop.
+    /// The leave is complete, so this member may stop.
     Left,
-    /// Somebody acknowledges a query of ours.
+    /// A member acknowledged one of our queries.
     Acked { query: QueryId, from: String },
-    /// Somebody answers a query of ours.
+    /// A member responded to one of our queries.
     Responded { query: QueryId, from: String, payload: Bytes },
-    /// A query of ours is over.
+    /// One of our queries has finished.
     QueryDone { query: QueryId },
-    /// All have answered what was done to their keys, or time is up.
+    /// All members have responded to a keyring operation, or it timed out.
     KeysDone { query: QueryId, answer: KeyAnswer },
-    /// The majority knows another member by our name: this one is to stop.
+    /// This member lost a name conflict vote and must stop.
     NameLost,
 }

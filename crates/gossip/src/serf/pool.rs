@@ -1,7 +1,7 @@
-//! All of a Serf member but memberlist: what memberlist asks of it, what it hears, and what it tells.
+//! The Serf layer of a member: implements memberlist's delegate, handles incoming messages and emits events.
 //!
-//! Always true: nothing here waits; what comes too early, too late or twice changes nothing; what was heard for the first time
-//! is passed on once.
+//! Invariants: nothing here blocks; early, late or duplicate messages have no effect; each new message is queued for
+//! rebroadcast once.
 //! Not here: commands that need memberlist (`super`), queries (`query`), keys (`internal`, `key`).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -32,19 +32,19 @@ use crate::keyring::Keyring;
 
 /// Memberlist's type byte of a message for the layer above.
 const USER_MESSAGE: u8 = 8;
-/// The least memberlist protocol that understands checksums of packets.
+/// The first memberlist protocol version that supports packet checksums.
 const CHECKSUM_SINCE: u8 = 5;
 /// How long the member clock may run ahead of the snapshot.
 const CLOCK_RECORD_DELAY: Duration = Duration::from_millis(500);
-/// A queue is cut at once when it is this many times as long as it may be; else only at its regular check.
+/// A queue that reaches this multiple of its limit is pruned immediately instead of at the next periodic check.
 const QUEUE_SLACK: usize = 2;
 /// How many messages to ourselves are handled in one go.
 const LOOPBACK_MAX: usize = 1024;
-/// How many complaints about what others send are logged in [`COMPLAINTS_EVERY`].
+/// The maximum number of log lines about invalid messages per [`COMPLAINTS_EVERY`].
 const COMPLAINTS_MAX: u32 = 10;
 const COMPLAINTS_EVERY: Duration = Duration::from_secs(10);
 
-/// Where this member stands.
+/// The lifecycle state of this member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Standing {
     Alive,
@@ -53,7 +53,7 @@ pub enum Standing {
     Shutdown,
 }
 
-/// What is passed on goes into one of three queues.
+/// The three broadcast queues.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Outbound {
     Intents,
@@ -77,14 +77,14 @@ pub(super) struct Pool {
     pub(super) running: BTreeMap<LamportTime, Running>,
     pub(super) asked: BTreeMap<AskedId, Asked>,
     pub(super) keyring: Option<Keyring>,
-    /// Changes of the keyring that are not in its file yet, and who waits for them.
+    /// Keyring changes that are not persisted yet, with the queries waiting for them.
     pub(super) unkept: BTreeMap<KeyringChange, AskedId>,
     pub(super) coordinates: Option<Coordinates>,
     member_events: Option<MemberCoalescer>,
     user_events: Option<UserCoalescer>,
     recorder: Option<Recorder>,
     record_clock_at: Option<Now>,
-    /// Joins under way that want no events from before them.
+    /// The number of running joins that ignore earlier events.
     pub(super) ignoring_old: usize,
     /// A failed member to try again.
     pub(super) reconnect: Option<Peer>,
@@ -107,7 +107,7 @@ struct Complaints {
     withheld: u64,
 }
 
-/// What a pool takes from the configuration of memberlist.
+/// The memberlist settings that a pool needs.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct GossipPace {
     pub(super) interval: Duration,
@@ -177,7 +177,7 @@ impl Pool {
         self.roster.get(&self.config.name).map_or(unknown, |member| member.address)
     }
 
-    /// How many members memberlist takes for reachable, this one included.
+    /// The number of members that memberlist considers reachable, including this one.
     pub(super) fn reachable(&self) -> usize {
         self.roster.len() - self.roster.failed() - self.roster.left().len()
     }
@@ -186,14 +186,14 @@ impl Pool {
         self.out.push(Output::Memberlist(io::Output::Log { level, line }));
     }
 
-    /// Logs what is wrong with something that others sent, not too often.
+    /// Logs a problem with a received message, subject to a rate limit.
     pub(super) fn complain(&mut self, now: Now, level: Level, line: impl FnOnce() -> String) {
         let complaints = &mut self.complaints;
         if now.saturating_sub(complaints.since) >= COMPLAINTS_EVERY {
             let withheld = std::mem::take(complaints).withheld;
             complaints.since = now;
             if withheld > 0 {
-                self.log(Level::Warn, format!("serf: {withheld} more lines about messages of others withheld"));
+                self.log(Level::Warn, format!("serf: {withheld} more lines about received messages suppressed"));
             }
         }
         if self.complaints.made < COMPLAINTS_MAX {
@@ -226,7 +226,7 @@ impl Pool {
         self.out.push(Output::Memberlist(io::Output::Packet { to, messages: vec![framed], checksum }));
     }
 
-    /// Has a message passed on by gossip.
+    /// Queues a message for broadcast.
     pub(super) fn queue(&mut self, which: Outbound, message: Bytes, ticket: Option<BroadcastId>) {
         let most = self.queue_depth_max().saturating_mul(QUEUE_SLACK);
         let queue = &mut self.queues[which as usize];
@@ -247,7 +247,7 @@ impl Pool {
         }
     }
 
-    /// Tells the agent, or handles what is Serf's own.
+    /// Delivers an event to the agent, or handles it if it is internal to Serf.
     pub(super) fn tell(&mut self, now: Now, event: Event) {
         self.record(&event);
         match event {
@@ -323,7 +323,7 @@ impl Pool {
         self.standing = Standing::Shutdown;
     }
 
-    /// Says that we are here, as of `time`.
+    /// Broadcasts our join intent with this Lamport time.
     pub(super) fn announce(&mut self, now: Now, time: LamportTime) {
         self.clock.witness(time);
         let join = Join { time, node: self.config.name.clone() };
@@ -331,7 +331,7 @@ impl Pool {
         self.queue(Outbound::Intents, Message::Join(join).encode(), None);
     }
 
-    /// Takes in that a member leaves, or is to be taken for one that left. Answers whether to pass it on.
+    /// Handles a voluntary or forced leave intent. Returns whether to rebroadcast it.
     pub(super) fn leave_heard(&mut self, now: Now, leave: &Leave) -> bool {
         self.clock.witness(leave.time);
         let refute = leave.node == self.config.name && self.standing == Standing::Alive;
@@ -420,7 +420,7 @@ impl Pool {
         true
     }
 
-    /// Takes in one message and passes it on if it is news.
+    /// Handles one message and rebroadcasts it if it is new.
     fn heard(&mut self, now: Now, raw: &[u8]) {
         if raw.is_empty() {
             return;
@@ -477,7 +477,7 @@ impl Pool {
         .fold(regular, Now::min)
     }
 
-    /// Does what is due.
+    /// Runs the timers that are due.
     pub(super) fn tick(&mut self, now: Now) {
         self.hear_ourselves(now);
         self.close_queries(now);
@@ -564,7 +564,7 @@ impl Pool {
 impl Delegate for Pool {
     fn node_meta(&self, limit: usize) -> Bytes {
         let mut meta = encode_tags(self.config.protocol, &self.config.tags);
-        // `Serf::new` and `Serf::set_tags` let in no more.
+        // `Serf::new` and `Serf::set_tags` already enforce this limit.
         meta.truncate(limit);
         meta
     }
@@ -613,7 +613,7 @@ impl Delegate for Pool {
                 return self.complain(now, Level::Error, || format!("serf: Failed to decode remote state: {error}"));
             }
         };
-        // Nothing of these very times was sent yet.
+        // No message has used these exact times yet.
         for (clock, time) in [
             (&mut self.clock, all.time),
             (&mut self.events.clock, all.event_time),
@@ -623,7 +623,7 @@ impl Delegate for Pool {
                 clock.witness(time.previous());
             }
         }
-        // Those who left come first. When they left is not said, but it was after they joined.
+        // Handle left members first. Their leave time is not sent, but it was after their join.
         let left: BTreeSet<&String> = all.left_members.iter().collect();
         for node in &left {
             let joined = all.status_times.get(*node).copied().unwrap_or_default();

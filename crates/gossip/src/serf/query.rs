@@ -1,9 +1,9 @@
-//! Queries: ours that are open, and those of others that may still be answered.
+//! Tracks open queries, both outgoing and incoming.
 //!
 //! A query floods the pool like a user event; answers come straight back, and with a relay factor through others too.
 //!
-//! Always true: of each member one acknowledgement and one response count; a query is answered at most once; the
-//! number of open ones of both kinds is bounded.
+//! Invariants: at most one acknowledgement and one response count per member; we respond to a query at most once; the
+//! number of open queries in each direction is bounded.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -28,7 +28,7 @@ use crate::io::{Level, Now};
 
 /// How many of our own queries may be open.
 const RUNNING_MAX: usize = 256;
-/// How many queries of others may wait for our answer.
+/// How many queries of others may wait for our response.
 const ASKED_MAX: usize = 1024;
 /// How many answers a query takes beyond one per member.
 const ANSWERS_EXTRA: usize = 1024;
@@ -36,7 +36,7 @@ const ANSWERS_EXTRA: usize = 1024;
 const ASKED_TIMEOUT_MAX: Duration = Duration::from_secs(3600);
 /// Maximum number of bytes for the compiled expression of a tag filter.
 const EXPRESSION_BYTES_MAX: usize = 1 << 20;
-/// The least memberlist protocol of members that relay.
+/// The first memberlist protocol version that supports relaying.
 const RELAYS_SINCE: u8 = 5;
 
 /// The parameters of a query.
@@ -51,16 +51,16 @@ pub struct QueryParams {
     pub ack: bool,
     /// Members do not pass it on.
     pub no_broadcast: bool,
-    /// Each answer is also sent through this many other members.
+    /// Each response is also sent through this many other members.
     pub relay_factor: u8,
-    /// A default by the size of the pool if `None`.
+    /// If `None`, a default based on the pool size is used.
     pub timeout: Option<Duration>,
 }
 
-/// Why a query was not asked.
+/// Why a query could not be sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum QueryError {
-    /// Serf protocols before 4 have none.
+    /// Queries need Serf protocol 4 or later.
     Unsupported,
     TooLong {
         limit: usize,
@@ -80,7 +80,7 @@ impl std::fmt::Display for QueryError {
 
 impl std::error::Error for QueryError {}
 
-/// Why an answer was not sent.
+/// Why a response was not sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RespondError {
     TooLong { limit: usize },
@@ -100,7 +100,7 @@ impl std::fmt::Display for RespondError {
 
 impl std::error::Error for RespondError {}
 
-/// A query of ours.
+/// An outgoing query.
 #[derive(Debug)]
 pub(super) struct Running {
     id: u32,
@@ -110,10 +110,10 @@ pub(super) struct Running {
     purpose: Purpose,
 }
 
-/// What the answers are used for.
+/// What the responses are used for.
 #[derive(Debug)]
 pub(super) enum Purpose {
-    /// Each is an output of its own.
+    /// Each response is delivered as a separate output.
     Told,
     Keys(KeyAnswer),
     /// Votes on who may keep our name: how many there were, and how many for us.
@@ -121,11 +121,11 @@ pub(super) enum Purpose {
         votes: usize,
         ours: usize,
     },
-    /// The query ended early; further answers are ignored.
+    /// The query ended early; further responses are ignored.
     Over,
 }
 
-/// A query of another member.
+/// An incoming query.
 #[derive(Debug, Clone)]
 pub(super) struct Asked {
     pub(super) deadline: Now,
@@ -288,7 +288,7 @@ impl Pool {
         Ok(())
     }
 
-    /// How long an answer with this payload would be.
+    /// How long a response with this payload would be.
     pub(super) fn answer_length(&self, id: AskedId, payload: Bytes) -> usize {
         self.asked.get(&id).map_or(0, |asked| self.encode_answer(asked, 0, payload).len())
     }
@@ -315,7 +315,7 @@ impl Pool {
         Ok(())
     }
 
-    /// Sends an answer through others too, unless there are too few.
+    /// Also relays a response through other members, if there are enough.
     fn relay(&mut self, now: Now, factor: u8, to: SocketAddr, name: &str, answer: Bytes) {
         if factor == 0 || self.roster.len() < usize::from(factor) + 1 {
             return;
@@ -341,7 +341,7 @@ impl Pool {
         }
     }
 
-    /// Handles an answer to one of our queries.
+    /// Handles a response to one of our queries.
     pub(super) fn response_heard(&mut self, now: Now, response: QueryResponseMessage) {
         let most = 2 * self.roster.len() + ANSWERS_EXTRA;
         let Some(running) = self.running.get_mut(&response.time) else {
@@ -443,7 +443,7 @@ impl Pool {
         running.chain(asked).min().map(|deadline| deadline + Duration::from_nanos(1))
     }
 
-    /// Closes what is past its deadline.
+    /// Closes the queries whose deadline has passed.
     pub(super) fn close_queries(&mut self, now: Now) {
         self.asked.retain(|_, asked| now <= asked.deadline);
         let over: Vec<_> =

@@ -1,4 +1,4 @@
-//! Who is in the pool, and who meant to leave it.
+//! The pool's members and their join and leave intents.
 //!
 //! Memberlist reports who is reachable. Join and leave intents, ordered by Lamport time, tell what each member wanted:
 //! a member that vanishes has left if it had announced that, else it has failed. An intent may arrive before the member
@@ -6,7 +6,7 @@
 //!
 //! Always true: of two intents for a member the one with the later time wins, in whatever order they come; a member is
 //! in `failed` exactly if its status is failed, and in `left` exactly if its status is left; no more than
-//! [`INTENTS_MAX`] intents of strangers are kept.
+//! [`INTENTS_MAX`] intents for unknown nodes are kept.
 //! Not here: what is sent (`pool`).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,11 +66,11 @@ pub(super) struct Joined {
 pub(super) enum LeaveIntent {
     /// It is known already, or older than another intent.
     Old,
-    /// News worth passing on.
+    /// New, so it should be rebroadcast.
     News,
     /// It is about us, and we are not leaving.
     Refute,
-    /// A failed member is now taken as one that left.
+    /// A failed member is now marked as left.
     Left(Member),
 }
 
@@ -187,14 +187,15 @@ impl Roster {
         let Some(entry) = self.entries.get_mut(name) else {
             return if self.keep_intent(now, name, Want::Leave, time) { LeaveIntent::News } else { LeaveIntent::Old };
         };
-        // Also at equal times: others may have received the leave first, and keep it until a later intent comes.
+        // Refute at equal times too: other members may have received the leave first and keep it until a later intent.
         if refute && time >= entry.status_time {
             return LeaveIntent::Refute;
         }
         if time <= entry.status_time {
             return LeaveIntent::Old;
         }
-        // Also if the status stays the same. Otherwise two members would pass each other's leaves on for ever.
+        // Update the time even if the status is unchanged, or two members would rebroadcast each other's leaves
+        // forever.
         entry.status_time = time;
         let was = entry.member.status;
         match was {
@@ -226,7 +227,7 @@ impl Roster {
         true
     }
 
-    /// When [`Roster::take_pruned`] has something.
+    /// When the next member is due for [`Roster::take_pruned`].
     pub(super) fn prune_deadline(&self) -> Option<Now> {
         self.pruning.values().min().copied()
     }
@@ -337,7 +338,7 @@ mod tests {
         assert_eq!(leave(&mut roster, "a", 5), LeaveIntent::News);
         let joined = roster.joined(S, &node("a"), Tags::new());
         assert_eq!(joined.member.status, MemberStatus::Leaving);
-        // An older join does not call it back, a newer does.
+        // An older join does not revive the member, but a newer one does.
         assert!(!roster.join_intent(S, "a", T(5)));
         assert!(roster.join_intent(S, "a", T(6)));
         assert_eq!(status(&roster, "a"), MemberStatus::Alive);

@@ -25,10 +25,9 @@ use super::lamport::LamportTime;
 const COMPACT_MIN: usize = 128 * 1024;
 /// Assumed size of a member's entry in a snapshot.
 const BYTES_PER_NODE: usize = 128;
-/// A snapshot is rewritten when it is this many times as long.
+/// A snapshot is compacted when it exceeds its estimated compacted size by this factor.
 const COMPACT_FACTOR: usize = 2;
-/// Maximum number of members in a snapshot, and most bytes in a line. These are limits in case the file is not a
-/// snapshot at all.
+/// The maximum number of members and the maximum line length, in case the file is not a snapshot at all.
 const NODES_MAX: usize = 1 << 20;
 const LINE_MAX: usize = 4096;
 
@@ -44,7 +43,7 @@ pub struct Replayed {
     pub left: bool,
     /// Lines that could not be read, worth a warning.
     pub unread: usize,
-    /// How long the snapshot was.
+    /// The size of the snapshot file.
     pub bytes: usize,
 }
 
@@ -52,7 +51,7 @@ pub struct Replayed {
 #[must_use]
 pub fn replay(snapshot: &[u8], rejoin_after_leave: bool) -> Replayed {
     let mut replayed = Replayed { bytes: snapshot.len(), ..Replayed::default() };
-    // A last line without its end was torn by a crash.
+    // An unterminated last line was torn by a crash.
     let whole = snapshot.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
     for line in snapshot[..whole].split_inclusive(|byte| *byte == b'\n') {
         let line = &line[..line.len() - 1];
@@ -161,7 +160,7 @@ impl Recorder {
         self.append(line, out);
     }
 
-    /// Left or failed.
+    /// Records that a member left or failed.
     pub fn gone(&mut self, name: &str, out: &mut Vec<SnapshotWrite>) {
         if self.leaving || name.contains('\n') {
             return;
@@ -176,7 +175,7 @@ impl Recorder {
         now.previous() > self.clock
     }
 
-    /// The member clock shows `now`; so the last time that was seen is the one before.
+    /// Records the member clock. The last witnessed time is the one before `now`.
     pub fn clock(&mut self, now: LamportTime, out: &mut Vec<SnapshotWrite>) {
         if self.lags(now) {
             self.clock = now.previous();
@@ -289,7 +288,7 @@ query-clock: 2
         assert_eq!((replayed.unread, replayed.clock), (5, LamportTime(0)));
     }
 
-    /// Applies changes of the file to a text.
+    /// Applies changes of the file to a string.
     fn write(file: &mut String, writes: Vec<SnapshotWrite>) {
         for write in writes {
             match write {

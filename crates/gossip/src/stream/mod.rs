@@ -1,7 +1,7 @@
 //! The format of streams: a label header, then one message, which may be compressed and encrypted.
 //!
-//! Always true: a reader keeps at most [`MESSAGE_MAX`] and a header of what arrived, and hands out one whole message; it
-//! allocates for bytes that came, not for lengths that were claimed. Whatever follows the message is ignored.
+//! Invariants: a reader buffers at most [`MESSAGE_MAX`] plus a header, and returns one complete message. It allocates
+//! only for bytes received, never for declared lengths. Anything after the message is ignored.
 //! Not here: what messages mean, deadlines.
 
 use bytes::{Bytes, BytesMut};
@@ -32,7 +32,7 @@ enum Stage {
     Encrypted {
         len: usize,
     },
-    /// Compressed, and not encrypted: the end is found by reading over it.
+    /// Compressed but not encrypted. The end is found by scanning the value.
     Compressed(ValueScanner),
     Plain(MessageEnd),
     Over,
@@ -44,13 +44,13 @@ impl StreamReader {
         StreamReader { envelope, buffer: BytesMut::new(), stage: Stage::Label }
     }
 
-    /// For the answer on a stream that we opened. Compat: answers carry no label header, though the label is still
+    /// For the response on a stream that we opened. Compat: answers carry no label header, though the label is still
     /// authenticated.
     pub fn reply(envelope: Envelope) -> StreamReader {
         StreamReader { envelope, buffer: BytesMut::new(), stage: Stage::Kind }
     }
 
-    /// Whether nothing has arrived yet. A stream that ends then is no error.
+    /// Whether nothing has arrived yet. A stream that ends then is not an error.
     pub fn is_untouched(&self) -> bool {
         self.buffer.is_empty() && matches!(self.stage, Stage::Label | Stage::Kind)
     }
@@ -116,7 +116,7 @@ impl StreamReader {
         }
     }
 
-    /// The framing, according to the first byte behind the label.
+    /// The framing, according to the first byte after the label.
     fn framing(&self) -> Result<Option<Stage>, Refusal> {
         let Some(first) = self.buffer.first() else {
             return Ok(None);
@@ -185,7 +185,7 @@ struct MessageEnd {
     values: usize,
     /// Whether the header of a push/pull or user message was read. Other messages have none.
     counted: bool,
-    /// Bytes behind the last value.
+    /// Bytes after the last value.
     tail: usize,
 }
 
@@ -237,7 +237,7 @@ impl MessageEnd {
             usize::try_from(count).ok().filter(|count| *count <= MESSAGE_MAX).ok_or(Refusal::TooLarge(count as u64))
         };
         self.counted = true;
-        // Compat: a negative length of what follows is taken for none.
+        // Compat: a negative payload length is treated as zero.
         if self.kind == kind::PUSH_PULL {
             self.values = within(header.nodes)?;
             self.tail = within(header.state_len.max(0))?;
@@ -254,7 +254,7 @@ impl Envelope {
         self.seal_behind(self.label_header(), message, nonce)
     }
 
-    /// The bytes for an answer on a stream that was opened to us: no label header.
+    /// The bytes for a response on a stream that was opened to us: no label header.
     pub fn seal_reply(&self, message: &[u8], nonce: [u8; NONCE]) -> Bytes {
         self.seal_behind(Vec::new(), message, nonce)
     }
@@ -268,7 +268,7 @@ impl Envelope {
             Some(keyring) => {
                 let header = out.len();
                 out.push(kind::ENCRYPT);
-                // Beyond 4 GiB no receiver reads on: its limit is MESSAGE_MAX.
+                // The exact length does not matter beyond 4 GiB, because receivers stop at MESSAGE_MAX.
                 let len = u32::try_from(sealed_len(self.version, plain.len())).unwrap_or(u32::MAX);
                 out.extend_from_slice(&len.to_be_bytes());
                 let aad = [&out[header..], self.label.as_bytes()].concat();

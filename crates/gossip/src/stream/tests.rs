@@ -1,5 +1,5 @@
-//! Golden bytes were recorded from memberlist 0.5.0: one line a stream, of label, version and key, compression, nonce,
-//! message, stream.
+//! The golden bytes were recorded from memberlist 0.5.0. Each line describes one stream: label, version and key,
+//! compression, nonce, message, stream.
 
 use std::sync::Arc;
 
@@ -55,7 +55,7 @@ fn streams_of_the_reference_open_and_ours_are_the_same_bytes() {
         // All but the last byte is not yet a message.
         let early = read_in(StreamReader::incoming(envelope.clone()), &stream[..stream.len() - 1], 5);
         assert_eq!(early, Ok(None), "{line}");
-        // An answer is the same behind the label.
+        // A reply has the same bytes, minus the label header.
         let reply = envelope.seal_reply(&message, nonce_of(nonce));
         let header = if label == "-" { 0 } else { 2 + label.len() };
         assert_eq!(reply, stream[header..], "{line}");

@@ -1,4 +1,5 @@
-//! The bytes of every message, compared with what `hashicorp/memberlist` 0.5.0 writes; what else is read; what is refused.
+//! Compares the encoding of every message with `hashicorp/memberlist` 0.5.0, and tests alternative and invalid
+//! encodings.
 
 use proptest::collection::vec;
 use proptest::prelude::{any, proptest};

@@ -160,7 +160,7 @@ fn client(name: &str, id: &str) -> Member {
 fn the_lan_pool_takes_agents_of_its_datacenter() {
     let lan = lan();
     assert_eq!(lan.admit(&[client("a", "1"), client("b", "2"), client("US", "id-us"), client("c", "")]), Ok(()));
-    // Not Consul's at all.
+    // Not a Consul agent.
     assert_eq!(lan.admit(&[member("serf", Tags::new())]), Ok(()));
     let wrong = |member: Member| lan.admit(&[member]).unwrap_err();
     assert_eq!(wrong(changed(client("a", "1"), &[("dc", "dc2")])), "Member 'a' part of wrong datacenter 'dc2'");
@@ -220,7 +220,7 @@ fn servers_of_the_wan_pool_have_ids_of_their_own() {
     assert_eq!(wan().join(&[wan_server("a.dc2", "1"), wan_server("b.dc2", "2")]), Ok(()));
     assert_eq!(wan().join(&[wan_server("a.dc2", "1"), wan_server("b.dc2", "1")]), clash("1", "b.dc2", "a.dc2"));
     assert_eq!(wan().join(&[wan_server("a.dc2", "own")]), clash("own", "a.dc2", "s1.dc1"));
-    // A server that was renamed, and this one in an earlier life.
+    // A renamed server, and a previous instance of this one.
     let failed = Member { status: MemberStatus::Failed, ..wan_server("a.dc2", "1") };
     assert_eq!(wan().join(&[failed, wan_server("b.dc2", "1")]), Ok(()));
     assert_eq!(wan().join(&[wan_server("s1.dc1", "before")]), Ok(()));
@@ -230,7 +230,7 @@ fn servers_of_the_wan_pool_have_ids_of_their_own() {
 fn two_clusters_with_one_datacenter_name_do_not_join() {
     let refused = wan().join(&[wan_server("a.dc2", "1"), wan_server("x.dc1", "2")]).unwrap_err();
     assert!(refused.starts_with("Member 'x.dc1' is in datacenter 'dc1' too, but not in the LAN pool"), "{refused}");
-    // A server that is known there first comes with others that are known here.
+    // A server not yet in the LAN pool is accepted along with known ones.
     assert_eq!(wan().join(&[wan_server("s2.dc1", "lan2"), wan_server("s3.dc1", "3")]), Ok(()));
 }
 

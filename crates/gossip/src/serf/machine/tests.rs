@@ -1,4 +1,4 @@
-//! Small pools in memory: several machines, a network that may lose packets, and no clock but theirs.
+//! Small in-memory pools with a lossy network and virtual time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

@@ -23,7 +23,7 @@ fn bytes(hex: &str) -> Vec<u8> {
     (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()
 }
 
-/// The message has these bytes, and these bytes are the message.
+/// Checks that the message encodes to these bytes and decodes from them.
 fn golden(message: Message, expect: &str) {
     assert_eq!(hex(&message.encode()), expect);
     assert_eq!(Message::decode(&bytes(expect)), Ok(message));

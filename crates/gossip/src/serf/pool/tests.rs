@@ -245,7 +245,7 @@ fn a_push_pull_brings_everything() {
     assert_eq!(queued(&mut pool), [], "what came by push/pull is not gossiped");
     pool.joined(S, &node("later", 2, &[]), &mut vec![]);
     assert_eq!(pool.roster.get("later").unwrap().status, MemberStatus::Leaving);
-    // Once more changes nothing.
+    // Merging again changes nothing.
     pool.out.clear();
     pool.merge_remote_state(S, &raw, true, &mut vec![]);
     assert_eq!(events(&pool.out), [""; 0]);
@@ -498,7 +498,7 @@ fn with_key(pool: &mut Pool, key: u8) {
     pool.keyring = Some(Keyring::new(Key::new(&[key; 16]).unwrap()));
 }
 
-/// The answer to a key query.
+/// The response to a key query.
 fn key_answer(outputs: &[Output]) -> Option<KeyResponse> {
     sent(outputs).into_iter().find_map(|(_, message)| match message {
         Message::QueryResponse(response) => match Message::decode(&response.payload) {
@@ -515,7 +515,7 @@ fn key_query(pool: &mut Pool, name: &str, key: &[u8]) -> Vec<Output> {
     hear(pool, &Message::Query(QueryMessage { payload, time, ..query(0, name) }))
 }
 
-/// Reports that a changed keyring was written, or not; returns the answer to the query.
+/// Reports that a changed keyring was written, or not; returns the response to the query.
 fn kept(pool: &mut Pool, outputs: &[Output], result: Result<(), String>) -> KeyResponse {
     assert_eq!(key_answer(outputs), None, "answered before it was kept");
     let change = outputs.iter().find_map(|output| match output {
