@@ -67,7 +67,7 @@ pub(crate) fn without_mark(text: &str) -> &str {
     text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text)
 }
 
-/// Where the next character would stand.
+/// The position just past the end of `text`.
 fn end_of(text: &str) -> Position {
     let line_start = text.rfind('\n').map_or(0, |at| at + 1);
     let line = text.bytes().filter(|byte| *byte == b'\n').count() + 1;

@@ -1,4 +1,4 @@
-//! Parses JSON into the same tree as HCL: strict JSON, JSON as people write it in files, and JSON in place of HCL.
+//! Parses JSON into the same tree as HCL. Supports strict JSON, lenient JSON in files, and JSON where HCL is expected.
 //!
 //! Always true: syntax errors use the words of Go's `encoding/json`, because that is what users and their scripts see;
 //! a repeated key stays repeated (the last one counts); nesting is bounded by [`MAX_DEPTH`].
@@ -282,7 +282,7 @@ impl<'a> Reader<'a> {
         Ok(text)
     }
 
-    /// What follows a backslash. Compat: half a surrogate pair reads as U+FFFD.
+    /// Parses the escape after a backslash. Compat: a lone surrogate becomes U+FFFD.
     fn escape(&mut self) -> Result<char, Error> {
         let plain = match self.peek() {
             Some(b'u') => {

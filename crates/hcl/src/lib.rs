@@ -2,14 +2,14 @@
 //!
 //! Configuration files and ACL rules are both written in this language. [`decode`] turns a file's bytes into text.
 //! [`parse`] reads native HCL and, like the reference, switches to JSON when the first visible character is `{`.
-//! [`json::parse`] reads strict JSON, [`json::parse_file`] JSON as people write it. The errors of both are worded like
+//! [`json::parse`] reads strict JSON, [`json::parse_file`] lenient JSON. The errors of both are worded like
 //! those of Go's `encoding/json`.
 //!
 //! Always true: a block with labels (`key "foo" { … }`) and the equivalent nested object (`{"key": {"foo": {…}}}`) give
 //! the same tree; entries stay in the order written, and repeated keys stay repeated; neither the length nor the
 //! nesting of a text can exhaust memory or stack ([`MAX_TEXT_BYTES`], [`MAX_DEPTH`]).
 //!
-//! Not here: no interpolation (`${…}` stays as written), no schema, no decoding into structs.
+//! Not here: interpolation (`${…}` stays as written), schemas, and decoding into structs.
 
 mod decode;
 pub mod json;
@@ -24,10 +24,10 @@ use std::fmt;
 pub use decode::decode;
 pub use tree::{Entry, Kind, Object, Position, Value};
 
-/// Longest text that is read: far above any real configuration file, far below what could hurt.
+/// The maximum input size: far above any real configuration file, but small enough to be safe.
 pub const MAX_TEXT_BYTES: usize = 16 * 1024 * 1024;
 
-/// Deepest nesting of objects and lists: the parsers recurse, and nobody writes this by hand.
+/// The maximum nesting of objects and lists. The parsers are recursive, and real files are much shallower.
 pub const MAX_DEPTH: usize = 128;
 
 /// Why a text could not be read, and where.
@@ -78,7 +78,7 @@ pub fn parse_noting_rest(text: &str) -> Result<(Object, Option<Position>), Error
     read(text, native::Repeats::Allowed)
 }
 
-/// No HCL begins with a brace, so a text that does is JSON, also behind a comment.
+/// HCL never starts with a brace, so input that does is JSON, even after a leading comment.
 fn is_json(text: &str) -> bool {
     scan::Scanner::new(text).scan().kind == scan::TokenKind::LeftBrace
 }

@@ -51,7 +51,7 @@ fn interpolation_end(text: &str) -> Option<usize> {
     None
 }
 
-/// Reads what follows a backslash; gives the text after it.
+/// Parses the escape after a backslash and returns the remaining text.
 fn unescape<'a>(text: &'a str, bytes: &mut Vec<u8>) -> Option<&'a str> {
     let c = text.chars().next()?;
     let rest = &text[c.len_utf8()..];

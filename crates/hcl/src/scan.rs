@@ -25,12 +25,12 @@ pub(crate) enum TokenKind {
     Assign,
     Add,
     Sub,
-    /// Only [`Scanner::scan_all`] gives it.
+    /// Returned only by [`Scanner::scan_all`].
     Comment,
 }
 
 impl TokenKind {
-    /// The name that error texts use.
+    /// The name that error messages use.
     pub(crate) fn name(self) -> &'static str {
         match self {
             TokenKind::Illegal => "ILLEGAL",
@@ -248,7 +248,7 @@ impl<'a> Scanner<'a> {
         true
     }
 
-    /// The rest of `<<ANCHOR … ANCHOR`, up to and with the line end after the closing anchor.
+    /// The rest of `<<ANCHOR … ANCHOR`, up to and including the line end after the closing anchor.
     fn heredoc(&mut self) {
         if self.take() != Some('<') {
             return self.note("heredoc expected second '<', didn't see it");

@@ -1,4 +1,4 @@
-//! Texts, trees and error texts; the latter as the reference prints them.
+//! Parser tests: inputs with their trees or Consul's error messages.
 
 use super::{Kind, Object, Value, json, parse, parse_unique};
 use proptest::prelude::{ProptestConfig, any, prop, prop_assert, proptest};

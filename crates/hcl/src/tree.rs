@@ -3,7 +3,7 @@
 //! Always true: `entries` keeps the order and the repetitions of the text. Labels of a block are nested objects with
 //! one entry each.
 
-/// A place in the text, both counted from one; columns count characters.
+/// A 1-based line and column. Columns count characters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
     pub line: usize,
@@ -56,12 +56,12 @@ pub enum Kind {
 }
 
 impl Object {
-    /// All values under `key`, in the order written. Keys are compared as the reference does: case does not count.
+    /// All values under `key`, in source order. Keys are case-insensitive, as in Consul.
     pub fn values<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a Value> + 'a {
         self.entries.iter().filter(move |entry| same_key(&entry.key, key)).map(|entry| &entry.value)
     }
 
-    /// The last value under `key`, which counts if there can be only one.
+    /// The last value under `key`, which wins for single-valued settings.
     pub fn last(&self, key: &str) -> Option<&Value> {
         self.entries.iter().rev().find(|entry| same_key(&entry.key, key)).map(|entry| &entry.value)
     }
@@ -97,7 +97,7 @@ impl Value {
         }
     }
 
-    /// The Go type that the reference decodes this value into, as its error texts name it.
+    /// The Go type that Consul decodes this value into, as its error messages name it.
     pub fn go_type(&self) -> &'static str {
         match &self.kind {
             Kind::Null => "nil",

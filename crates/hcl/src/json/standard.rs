@@ -1,4 +1,4 @@
-//! Turns JSON as people write it in files into standard JSON.
+//! Converts lenient JSON, with comments and trailing commas, to standard JSON.
 //!
 //! Always true: removed text is replaced by spaces, so positions stay the same; standard JSON is not changed.
 
@@ -38,7 +38,7 @@ pub fn standard(text: &str) -> String {
     out
 }
 
-/// How long the quoted text at the beginning is; all the rest if it never ends.
+/// The length of the leading string literal, or of the whole text if it is unterminated.
 fn string_length(text: &str) -> usize {
     let mut is_escaped = false;
     for (at, byte) in text.bytes().enumerate().skip(1) {
@@ -52,7 +52,7 @@ fn string_length(text: &str) -> usize {
     text.len()
 }
 
-/// How long the comment at the beginning is, without its line end; zero if there is none, or if it never ends.
+/// The length of the leading comment without its line break; zero if there is none or it is unterminated.
 fn comment_length(text: &str) -> usize {
     if let Some(inside) = text.strip_prefix("/*") {
         return inside.find("*/").map_or(0, |end| end + 4);

@@ -15,7 +15,7 @@ pub(super) struct Printer<'a> {
     document: &'a Document,
     /// Comments that belong to no item, in their order.
     alone: Vec<&'a Group>,
-    /// The place of what was printed last.
+    /// The position of the last printed element.
     last: Place,
 }
 
@@ -322,7 +322,7 @@ fn literal_text(literal: &Literal) -> String {
     }
 }
 
-/// Indents each line that has something on it.
+/// Indents each non-empty line.
 fn indented(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for line in text.split_inclusive('\n') {

@@ -128,7 +128,7 @@ impl<'a> Reader<'a> {
             return self.token;
         }
         if self.token.position.line == before {
-            // On the line of the token before: no lead comment, but perhaps a line comment.
+            // A comment on the previous token's line cannot be a lead comment, but may be a line comment.
             let (group, end_line) = self.group(0);
             if self.token.position.line != end_line {
                 self.line = Some(group);

@@ -169,7 +169,7 @@ fn what_cannot_be_read_is_refused() {
     assert_eq!(refused(&deep), "nested deeper than 6 levels");
 }
 
-/// The tree without its places.
+/// The tree without its positions.
 fn show(object: &Object) -> String {
     let text = format!("{object:?}");
     let mut shown = String::new();
