@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// The connections of one service, on whatever listeners they arrive.
+/// The connections of one service, across all of its listeners.
 #[derive(Debug)]
 pub struct Connections {
     max: usize,
-    /// Held for a look-up; connections begin and end on different tasks.
+    /// Locked only briefly. Connections are opened and closed on different tasks.
     open: Mutex<Open>,
 }
 
@@ -26,9 +26,9 @@ struct Open {
 /// Why a connection is not admitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Refusal {
-    /// All clients together have too many.
+    /// The total limit has been reached.
     Total,
-    /// This client has.
+    /// This client's limit has been reached.
     Client,
 }
 
@@ -46,8 +46,8 @@ impl Connections {
         Arc::new(Connections { max, open: Mutex::default() })
     }
 
-    /// Counts a connection in. `max` is for connections of this address, zero for any number; a client without an
-    /// address (at a Unix socket) counts in the total only.
+    /// Admits a connection. `max` is the per-address limit; zero means unlimited. Clients without an address (on a Unix
+    /// socket) count only toward the total.
     pub fn admit(self: &Arc<Self>, address: Option<IpAddr>, max: usize) -> Result<Permit, Refusal> {
         let address = address.map(|address| address.to_canonical());
         let mut open = self.open.lock();

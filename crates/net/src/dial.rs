@@ -1,9 +1,9 @@
 //! Connects to an address given as text. Errors have the texts that Go would print.
 //!
-//! Always true: a dial ends within its timeout; the addresses of a name are tried in order, those of the other IP version
-//! too when the first version takes long (RFC 8305), and the first failure is the one reported; reads and writes of a
-//! [`Socket`] fail with Go's texts, addresses included.
-//! Not here: proxies of the environment.
+//! Invariants: a dial ends within its timeout. A name's addresses are tried in order, racing the other IP version if
+//! the first is slow (RFC 8305), and the first failure is reported. [`Socket`] reads and writes fail with Go's
+//! messages, including the addresses.
+//! Not here: proxies configured in the environment.
 
 use std::fmt;
 use std::io;
@@ -17,7 +17,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UdpSocket, UnixStream, lookup_host};
 use tokio::time::Instant;
 
-/// The least share of the timeout that one of several addresses gets.
+/// The minimum time allowed per address when there are several.
 const ATTEMPT_MIN: Duration = Duration::from_secs(2);
 /// How long one IP version is tried alone, as in Go.
 const FALLBACK_DELAY: Duration = Duration::from_millis(300);
@@ -183,7 +183,7 @@ async fn resolve_until(
     resolve(host, port, deadline).await.map_err(fail)
 }
 
-/// The addresses of a host: at least one, those of the system's resolver unless it is an address itself.
+/// Resolves a host to at least one address, using the system resolver unless the host is an IP literal.
 pub async fn lookup(host: &str, deadline: Option<Instant>) -> Result<Vec<IpAddr>, DialCause> {
     let found = resolve(host, 0, deadline).await?;
     Ok(found.into_iter().map(|address| address.ip()).collect())
@@ -218,7 +218,7 @@ fn lookup_reason(error: &io::Error) -> &'static str {
     if error.to_string().contains("Temporary failure") { "server misbehaving" } else { "no such host" }
 }
 
-/// The server a lookup error names; which one answered is not known, so it is the first.
+/// The name server to mention in a lookup error. We cannot tell which one responded, so use the first.
 async fn first_name_server() -> Option<String> {
     let text = tokio::fs::read("/etc/resolv.conf").await.ok()?;
     let text = String::from_utf8_lossy(&text[..text.len().min(RESOLV_CONF_BYTES_MAX)]);
@@ -298,7 +298,7 @@ fn port_number(network: &'static str, port: &str) -> Result<u16, DialCause> {
     known.ok_or_else(|| DialCause::Lookup { host: format!("{network}/{port}"), server: None, reason: "unknown port" })
 }
 
-/// Whether a host can be a name of the domain name system at all, by Go's rules.
+/// Whether `host` is a syntactically valid DNS name by Go's rules.
 pub(crate) fn is_domain_name(host: &str) -> bool {
     let bare = host.strip_suffix('.').unwrap_or(host);
     if bare.is_empty() || bare.len() > 253 {
@@ -393,7 +393,7 @@ pub enum Stream {
 }
 
 impl Stream {
-    /// The protocol that the TLS handshake settled on.
+    /// The protocol negotiated in the TLS handshake.
     pub fn alpn(&self) -> Option<&[u8]> {
         match self {
             Stream::Plain(_) => None,
@@ -448,7 +448,7 @@ impl FirstBytes {
 
 impl Socket {
     fn from_tcp(stream: TcpStream) -> Socket {
-        // Requests are small and awaited; a failure to set this only costs latency.
+        // Requests are small and latency-sensitive. Failing to set this only costs latency.
         let _ = stream.set_nodelay(true);
         let end = |address: io::Result<SocketAddr>| address.map(|a| a.to_string()).unwrap_or_default();
         let route = format!("tcp {}->{}", end(stream.local_addr()), end(stream.peer_addr()));
@@ -465,7 +465,7 @@ impl Socket {
     }
 }
 
-/// Gives a read or write error the text of Go, and keeps its kind.
+/// Rewrites a read or write error with Go's message, keeping its kind.
 pub fn operation_error(operation: &str, route: &str, error: io::Error) -> io::Error {
     let text = format!("{operation} {route}: {operation}: {}", go::reason(&error));
     io::Error::new(error.kind(), text)
@@ -566,7 +566,7 @@ mod tests {
         assert_eq!(got, expect, "dialling {address:?}");
     }
 
-    /// The expectations were read off the reference's TCP checks.
+    /// The expected messages were taken from Consul's TCP checks.
     #[tokio::test]
     async fn addresses_fail_in_gos_words() {
         check("127.0.0.1:1", "dial tcp 127.0.0.1:1: connect: connection refused").await;

@@ -1,9 +1,9 @@
 //! gRPC over HTTP/2 on a stream of bytes: a server for calls with one request message and any number of answers, and a
 //! client for calls with one answer. [`server`] serves calls that stream in both directions.
 //!
-//! Always true: the size of a request is limited before it is read; the next answer is produced only when the last one
-//! was taken, so a slow client costs the memory of one message; when the connection ends, or [`serve`] is dropped, all
-//! its calls end.
+//! Always true: the size of a request is limited before it is read; the next response is produced only when the last
+//! one was taken, so a slow client costs the memory of one message; when the connection ends, or [`serve`] is dropped,
+//! all its calls end.
 //! Not here: what messages mean; compression, which no client of ours needs.
 
 mod requests;
@@ -31,7 +31,7 @@ pub use self::requests::Requests;
 use crate::meter::Active;
 use crate::rpc::BoxedStream;
 
-/// The longest message that a call may bring.
+/// The maximum size of a request message.
 const REQUEST_MAX: usize = 4 << 20;
 /// Before each message: whether it is compressed, and its length.
 const PREFIX: usize = 5;
@@ -49,7 +49,7 @@ impl KeepAlive {
     pub const DEFAULT: KeepAlive = KeepAlive { interval: Duration::from_secs(30), timeout: Duration::from_secs(10) };
 }
 
-/// How a call ended, in gRPC's numbers.
+/// A gRPC status code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Code {
     Unknown = 2,
@@ -92,10 +92,10 @@ const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 const GRPC_STATUS: http::HeaderName = http::HeaderName::from_static("grpc-status");
 const GRPC_MESSAGE: http::HeaderName = http::HeaderName::from_static("grpc-message");
 
-/// The messages of an answer; an error is always the last item.
+/// The messages of a response; an error is always the last item.
 pub type Messages = Pin<Box<dyn Stream<Item = Result<Bytes, Status>> + Send>>;
 
-/// The answer to a call.
+/// The response to a call.
 pub struct Reply {
     /// Sent before the messages.
     pub metadata: HeaderMap,
@@ -108,7 +108,7 @@ impl From<Messages> for Reply {
     }
 }
 
-/// An answer of one message, or an error.
+/// A response of one message, or an error.
 impl From<Result<Bytes, Status>> for Reply {
     fn from(answer: Result<Bytes, Status>) -> Reply {
         Reply::from(Box::pin(stream::iter([answer])) as Messages)
@@ -117,7 +117,7 @@ impl From<Result<Bytes, Status>> for Reply {
 
 pub type Replying = Pin<Box<dyn Future<Output = Reply> + Send>>;
 
-/// Answers calls.
+/// Handles gRPC calls.
 pub trait Service: Send + Sync + 'static {
     /// Answers a call of `/package.Service/Method`.
     fn call(&self, path: &str, metadata: &HeaderMap, message: Bytes) -> Replying;
@@ -135,7 +135,7 @@ pub fn unknown(path: &str, services: &[&str]) -> Status {
     Status::new(Code::Unimplemented, message)
 }
 
-/// Answers the calls of one connection until it ends; `calls_max` of them at a time.
+/// Serves one connection until it closes, with at most `calls_max` concurrent calls.
 pub async fn serve(stream: BoxedStream, service: Arc<dyn Service>, calls_max: usize) -> Result<(), String> {
     serve_calls(stream, "internal", calls_max, KeepAlive::DEFAULT, move |head, body| {
         let service = Arc::clone(&service);
@@ -199,7 +199,7 @@ fn response(reply: Reply, open: Active) -> Response<Answer> {
     response
 }
 
-/// Makes a call that is answered with one message, on a connection of its own.
+/// Makes a unary call on a dedicated connection.
 pub async fn call(stream: BoxedStream, path: &str, metadata: HeaderMap, message: &[u8]) -> Result<Bytes, Status> {
     let failed = |error: hyper::Error| Status::new(Code::Unavailable, error.to_string());
     let connecting = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream));
@@ -238,14 +238,14 @@ async fn read(body: Incoming) -> Result<Bytes, Status> {
 
 fn unframed(body: Bytes) -> Result<Bytes, Status> {
     let Some((prefix, message)) = body.split_first_chunk::<PREFIX>() else {
-        return Err(Status::new(Code::Internal, "a call without a message"));
+        return Err(Status::new(Code::Internal, "request has no message"));
     };
     let [compressed, length @ ..] = *prefix;
     if compressed != 0 {
-        return Err(Status::new(Code::Unimplemented, "compressed messages are not read"));
+        return Err(Status::new(Code::Unimplemented, "compressed messages are not supported"));
     }
     if u32::from_be_bytes(length) as usize != message.len() {
-        return Err(Status::new(Code::Internal, "a call with more or less than one message"));
+        return Err(Status::new(Code::Internal, "request must have exactly one message"));
     }
     Ok(body.slice(PREFIX..))
 }
@@ -285,7 +285,7 @@ fn framed(message: &[u8]) -> Bytes {
     frame.freeze()
 }
 
-/// Percent-encodes a text for a header: `%` and everything but printable ASCII.
+/// Percent-encodes a string for a header: `%` and everything but printable ASCII.
 fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for byte in text.bytes() {
@@ -312,7 +312,7 @@ mod tests {
 
     use super::{Code, Messages, Reply, Replying, Service, Status, serve, unknown};
 
-    /// Counts the answers that were asked for, and the calls that run.
+    /// Counts the responses that were asked for, and the calls that run.
     #[derive(Default)]
     struct Echo {
         asked: Arc<AtomicUsize>,
@@ -376,7 +376,7 @@ mod tests {
         Request::post(format!("http://server/test.Echo/{method}")).body(Full::new(body.freeze())).unwrap()
     }
 
-    /// The body of the response, its status and its error text.
+    /// The body of the response, its status and its error message.
     async fn answer(client: &mut Client, request: Request<Full<Bytes>>) -> (Vec<u8>, String, String) {
         let response = client.send_request(request).await.unwrap();
         assert_eq!(response.headers()["content-type"], "application/grpc");
@@ -443,7 +443,7 @@ mod tests {
             tokio::time::timeout(Duration::from_secs(20), waited).await.expect("it comes to that");
         };
         until(|asked| asked > 1, Arc::clone(&asked)).await;
-        // The window is 64 KiB, and some lies in buffers.
+        // The window is 64 KiB, and some more data is buffered.
         assert!(asked.load(Ordering::SeqCst) < 200);
         assert_eq!(running.load(Ordering::SeqCst), 1);
         serving.abort();

@@ -1,9 +1,8 @@
 //! Connections: sockets, TLS, a small HTTP/1.1 client, and the sockets that gossip runs over.
 //!
-//! Always true: nothing here is global (no shared pools, no process-wide TLS provider); every wait can be bounded by
-//! the caller; failures read as Go words them, because check outputs and command line errors carry these texts to
-//! users and scripts.
-//! Not here: what the bytes mean.
+//! Invariants: there is no global state (no shared pools, no process-wide TLS provider); the caller can put a timeout
+//! on every wait; error messages match Go's, because users and scripts see them in check output and CLI errors.
+//! Not here: application protocols.
 
 pub mod connections;
 pub mod dial;

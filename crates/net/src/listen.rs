@@ -4,7 +4,7 @@
 //! on a machine without IPv6, `0.0.0.0` listens on IPv4 alone. Accepted connections send small writes at once and
 //! are probed while they are silent.
 //!
-//! An IPv4 client of such a socket arrives as `::ffff:a.b.c.d`: [`canonical`] gives the address that it is known by.
+//! IPv4 clients of a dual-stack socket appear as `::ffff:a.b.c.d`. [`canonical`] converts that to the IPv4 address.
 
 use std::io;
 use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
@@ -24,7 +24,7 @@ const OPEN_FILES_MIN: u64 = 1024;
 pub fn tcp(address: SocketAddr, keep_alive: Duration) -> io::Result<TcpListener> {
     let socket = bind(address, Type::STREAM, Protocol::TCP, |socket| {
         socket.set_reuse_address(true)?;
-        // Linux hands these on to each accepted connection, which saves three system calls for each.
+        // On Linux, accepted connections inherit these options, which saves three system calls each.
         socket.set_tcp_nodelay(true)?;
         socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(keep_alive).with_interval(keep_alive))
     })?;
@@ -71,7 +71,7 @@ fn bind(
     open(address)
 }
 
-/// The address that a client or a member is known by: IPv4 where it came over IPv4.
+/// Converts an IPv4-mapped IPv6 address to plain IPv4.
 #[must_use]
 pub fn canonical(address: SocketAddr) -> SocketAddr {
     match address.ip().to_canonical() {

@@ -1,7 +1,7 @@
-//! TLS for outbound connections: settings as the configuration writes them, errors as Go's `crypto/tls` words them.
+//! TLS for outbound connections. Settings mirror the agent's configuration, and errors match Go's `crypto/tls`.
 //!
-//! Always true: verification is on unless `skip_verify` says otherwise; without any given authority the system's roots
-//! decide.
+//! Invariants: certificates are verified unless `skip_verify` is set; if no CA is configured, the system roots are
+//! used.
 //! Not here: listening (`server.rs`), the servers' RPC port (`rpc.rs`).
 
 mod any_certificate;
@@ -39,7 +39,7 @@ use crate::dial::{Socket, Stream};
 
 pub use error::{TlsError, io_error_text};
 
-/// A CA file or directory holds some certificates, not an archive.
+/// The size limit for CA data, far above what a few certificates need.
 const PEM_BYTES_MAX: u64 = 16 << 20;
 /// How many files of a CA directory are read.
 const CA_FILES_MAX: usize = 4096;
@@ -49,7 +49,7 @@ const CA_FILES_MAX: usize = 4096;
 pub struct Settings {
     pub ca_file: Option<PathBuf>,
     pub ca_path: Option<PathBuf>,
-    /// Authorities given as PEM text, beside those of files.
+    /// CA certificates as PEM text, in addition to those from files.
     pub ca_pem: Option<String>,
     pub cert_file: Option<PathBuf>,
     pub key_file: Option<PathBuf>,
@@ -63,7 +63,7 @@ pub struct Settings {
     pub offers_cbc: bool,
 }
 
-/// Trust and identity for connections; cheap to clone, and clones share what was read.
+/// The CAs and client certificate for connections. Cheap to clone; clones share the loaded files.
 #[derive(Clone, Debug)]
 pub struct ClientConfig {
     shared: Arc<Shared>,
@@ -74,7 +74,7 @@ pub struct ClientConfig {
 
 type Read = Result<Arc<rustls::ClientConfig>, SettingsError>;
 
-/// Settings, and what reading them gave; read once, and again after [`ClientConfig::reload`].
+/// The settings and the configuration loaded from them, cached until [`ClientConfig::reload`].
 #[derive(Debug)]
 struct Shared {
     settings: Settings,
@@ -91,7 +91,7 @@ impl Shared {
 pub enum SettingsError {
     #[error("Error loading CA File: {0}")]
     CaFile(String),
-    /// An agent's authorities: the file, and why.
+    /// An agent's CA file could not be loaded: the path and the reason.
     #[error("Error loading from {0}: {1}")]
     Authorities(String, String),
     #[error("Error loading CA Path: {0}")]
@@ -109,7 +109,7 @@ pub enum SettingsError {
 }
 
 impl Settings {
-    /// Reads the files named and checks that they belong together.
+    /// Loads the configured files and checks that the certificate and key match.
     pub fn load(&self) -> Result<ClientConfig, SettingsError> {
         let config = self.when_needed();
         config.shared.rustls()?;
@@ -210,7 +210,7 @@ fn authorities(ca_file: Option<&Path>, ca_path: Option<&Path>) -> Result<Vec<Cer
     let settings =
         Settings { ca_file: ca_file.map(Into::into), ca_path: ca_path.map(Into::into), ..Settings::default() };
     settings.roots().map_err(|error| match (error, ca_file) {
-        // Compat: agents word it differently from commands.
+        // Compat: agents and CLI commands use different messages.
         (SettingsError::CaFile(reason), Some(file)) => SettingsError::Authorities(file.display().to_string(), reason),
         (error, _) => error,
     })
@@ -269,13 +269,13 @@ pub fn first_certificate(path: &Path) -> Option<Vec<u8>> {
     certificates(&read_bounded(path).ok()?).first().map(|der| der.to_vec())
 }
 
-/// Refuses what holds no certificate of an authority, or one that is damaged.
+/// Fails if the PEM text contains no CA certificate, or a malformed one.
 pub fn check_certificates(pem: &str) -> Result<(), &'static str> {
     let found = certificates(pem.as_bytes());
     if found.is_empty() {
         return Err("data does not contain any valid RSA or ECDSA certificates");
     }
-    // Those of authorities may be of the first version, which has no extensions.
+    // CA certificates may be X.509 v1, which has no extensions.
     let mut known = RootCertStore::empty();
     if found.into_iter().all(|certificate| known.add(certificate).is_ok()) {
         Ok(())
@@ -284,7 +284,7 @@ pub fn check_certificates(pem: &str) -> Result<(), &'static str> {
     }
 }
 
-/// The first public key of a text, its own or that of a certificate, in DER (`SubjectPublicKeyInfo`).
+/// The first public key in a PEM text, standalone or in a certificate, as DER (`SubjectPublicKeyInfo`).
 #[must_use]
 pub fn public_key(pem: &str) -> Option<Vec<u8>> {
     match rustls_pemfile::read_one(&mut pem.as_bytes()).ok()?? {
@@ -301,7 +301,7 @@ pub fn public_key(pem: &str) -> Option<Vec<u8>> {
     }
 }
 
-/// Whether a certificate (PEM) is good for `name` under an authority (PEM); if not, the reason is Go's.
+/// Verifies a PEM certificate for `name` against a PEM CA. Errors match Go's.
 pub fn verify(authority: &str, certificate: &str, name: &str) -> Result<(), String> {
     let certificate = certificates(certificate.as_bytes());
     let certificate = certificate.first().ok_or("failed to parse certificate")?;
@@ -331,7 +331,7 @@ impl ClientConfig {
         self.shared.read.store(Arc::default());
     }
 
-    /// Shakes hands over a fresh connection. `host` is the dialled one, without port or brackets.
+    /// Performs the TLS handshake on a new connection. `host` is the dialled host, without port or brackets.
     pub async fn connect(&self, stream: Stream, host: &str, timeout: Option<Duration>) -> Result<Stream, TlsError> {
         // An address's zone has a meaning on this machine only.
         let host = host.split_once('%').map_or(host, |(address, _)| address);
@@ -361,7 +361,7 @@ impl ClientConfig {
         if let Some(read) = self.shared.read.load().get() {
             return read.clone();
         }
-        // Files are read away from the threads that drive connections.
+        // Read the files on a blocking thread.
         let shared = Arc::clone(&self.shared);
         tokio::task::spawn_blocking(move || shared.rustls())
             .await

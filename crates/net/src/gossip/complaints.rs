@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Lines in [`EVERY`]; enough to see what is wrong, too few to fill a disk.
+/// The maximum number of lines per [`EVERY`]: enough to diagnose a problem, too few to fill a disk.
 const LINES: u32 = 10;
 const EVERY: Duration = Duration::from_secs(10);
 

@@ -1,8 +1,8 @@
 //! The loop that drives a state machine: it passes inputs to the machine and carries out its outputs.
 //!
-//! Always true: the machine is touched by one task only; outputs are performed in their order, and an output for the
-//! layer above is handed over before the next packet is sealed, so that changed keys count at once. What waits is
-//! bounded: packets by the kernel's buffer, streams and exchanges by number and bytes, commands by their queue.
+//! Invariants: only one task accesses the machine. Outputs are executed in order, and outputs for the layer above are
+//! delivered before the next packet is sealed, so key changes take effect immediately. All queues are bounded: packets
+//! by the kernel buffer, streams and exchanges by count and size, and commands by their channel.
 //! Not here: what a packet means.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -30,16 +30,16 @@ use crate::meter::Timer;
 
 /// Packets that are read in one go, before other events are handled.
 const PACKETS_AT_ONCE: usize = 64;
-/// The largest packet that UDP has.
+/// The maximum size of a UDP packet.
 const PACKET_MAX: usize = 65_536;
 /// Streams that other members may have open to us; more are closed at once. The reference has this limit for
 /// push/pulls.
 pub const STREAMS_MAX: usize = 128;
-/// Streams that we have open to others. More fail at once.
+/// The maximum number of outgoing streams. Further ones fail immediately.
 pub const EXCHANGES_MAX: usize = 128;
-/// Commands that may wait.
+/// The capacity of the command queue.
 const COMMANDS_MAX: usize = 256;
-/// How long a stream that was opened to us may take, from its first byte to our answer.
+/// The timeout for an incoming stream, from its first byte to our response.
 pub const STREAM_TIMEOUT: Duration = Duration::from_secs(10);
 /// The shortest time between ticks, whatever the machine asks for.
 const TICK_MIN: Duration = Duration::from_millis(1);
@@ -47,17 +47,17 @@ const TICK_MIN: Duration = Duration::from_millis(1);
 const SLEEP_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Pause after a failed accept, for example if there are no file descriptors left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// How long answers in progress may take after a stop.
+/// How long responses in progress may take after a stop.
 const STOP_WAIT: Duration = Duration::from_secs(1);
 
-/// A machine's time.
+/// The clock that drives a machine.
 #[derive(Debug, Clone, Copy)]
 pub struct Clock {
     start: Instant,
 }
 
 impl Clock {
-    /// Its zero is now.
+    /// Starts a clock at zero.
     #[must_use]
     pub fn start() -> Clock {
         Clock { start: Instant::now() }
@@ -93,7 +93,7 @@ pub struct Stopped;
 pub enum NotTaken {
     #[error("gossip has stopped")]
     Stopped,
-    #[error("too many commands wait for gossip")]
+    #[error("the gossip command queue is full")]
     Busy,
 }
 
@@ -118,7 +118,7 @@ impl<M: Machine + 'static> Handle<M> {
         answered.await.map_err(|_| Stopped)
     }
 
-    /// The same without waiting, for callers that must not block, such as a callback of the layer above.
+    /// Like `run`, but does not wait. For callers that must not block, such as callbacks in the layer above.
     pub fn tell(
         &self,
         command: impl FnOnce(&mut M, Now, &mut Vec<M::Output>) + Send + 'static,
@@ -130,7 +130,7 @@ impl<M: Machine + 'static> Handle<M> {
     }
 }
 
-/// A machine, and what it is driven with.
+/// A machine and everything needed to drive it.
 pub struct Member<M: Machine, A> {
     pub machine: M,
     /// The outputs from when the machine was created.
@@ -141,7 +141,7 @@ pub struct Member<M: Machine, A> {
     pub envelope: Arc<ArcSwap<Envelope>>,
     /// Handles the outputs that are not for sockets. Called within the loop, so it must not block.
     pub above: A,
-    /// [`STREAM_TIMEOUT`], but for tests.
+    /// [`STREAM_TIMEOUT`], except in tests.
     pub stream_timeout: Duration,
     /// The pool's label in metrics: `lan` or `wan`.
     pub network: &'static str,
@@ -261,7 +261,7 @@ where
             }
         }
         let answers = async { while self.answering.join_next().await.is_some() {} };
-        // A member that does not get its answer in this time has to ask again.
+        // A member that does not get its response in this time has to ask again.
         let _ = tokio::time::timeout(STOP_WAIT, answers).await;
         self.machine
     }
@@ -270,7 +270,7 @@ where
         let wake_at = self.wake_at();
         tokio::select! {
             () = stop.cancelled() => Woken::Stop,
-            // An error shows again when reading.
+            // Any error will resurface on the read.
             _ = self.sockets.udp.readable() => Woken::Readable,
             accepted = self.sockets.tcp.accept(), if self.accept_after.is_none() => Woken::Accepted(accepted),
             Some(arrived) = self.arriving.join_next() => arrived.map_or(Woken::Nothing, Woken::Arrived),
@@ -370,7 +370,7 @@ where
                     NoMessage::Refused(refusal) => refusal.to_string(),
                     NoMessage::Io(error) => error.to_string(),
                     NoMessage::Late => "i/o timeout".to_owned(),
-                    NoMessage::Crowded => "Too many streams keep too much".to_owned(),
+                    NoMessage::Crowded => "Stream buffer limit exceeded".to_owned(),
                     NoMessage::Ended { .. } => "unexpected EOF".to_owned(),
                 };
                 self.complaints.say(from, format_args!("failed to receive: {why}"));
@@ -417,7 +417,7 @@ where
         metrics::counter!("consul.memberlist.udp.sent", "network" => self.shared.network)
             .increment(packet.len() as u64);
         if let Err(error) = self.sockets.send(to, &packet).await {
-            // If the packet needs an answer, the machine notices that none comes.
+            // If the packet needs a response, the machine notices that none comes.
             tracing::debug!("memberlist: failed to send a packet to {to}: {error}");
         }
     }

@@ -1,4 +1,4 @@
-//! Sockets under a gossip machine: packets over UDP, single messages over TCP, time, and commands from outside.
+//! Connects a gossip state machine to UDP packets, TCP messages, timers and external commands.
 //!
 //! Always true: a machine gets only messages whose envelope was opened, and everything that is sent is sealed with the
 //! current envelope.
@@ -12,7 +12,7 @@ mod streams;
 pub use driver::{Clock, EXCHANGES_MAX, Handle, Member, NotTaken, STREAM_TIMEOUT, STREAMS_MAX, Stopped, drive};
 pub use sockets::{Sockets, bind};
 
-/// A nonce that is not used twice with a key: 96 bits of the thread's cryptographic generator.
+/// A fresh 96-bit nonce from the thread's cryptographic random generator.
 fn nonce() -> [u8; 12] {
     rand::random()
 }

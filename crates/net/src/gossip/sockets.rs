@@ -1,6 +1,6 @@
-//! A UDP and a TCP socket of the same address, and sending from it.
+//! A UDP socket and a TCP listener bound to the same address.
 //!
-//! Always true: an IPv4 peer is addressed by its IPv4 address, even if the socket is one of IPv6.
+//! Always true: an IPv4 peer is addressed by its IPv4 address, even if the socket uses IPv6.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -15,9 +15,10 @@ use crate::listen;
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 /// The receive buffer that we ask the kernel for. It may give less.
 const RECEIVE_BUFFER: usize = 2 * 1024 * 1024;
-/// With port 0: how often another port is tried if UDP cannot have the one that TCP got.
+/// With port 0, the number of attempts to find a port that is free for both TCP and UDP.
 const ANY_PORT_TRIES: usize = 16;
-/// How long a packet waits for room in the kernel. Gossip can do without a packet, but a late one holds up the others.
+/// How long to wait for space in the kernel's send buffer. Gossip tolerates a lost packet, but a blocked one delays
+/// others.
 const SEND_WAIT: Duration = Duration::from_millis(100);
 
 /// Both sockets of a member.
@@ -36,7 +37,7 @@ pub async fn bind(address: SocketAddr) -> io::Result<Sockets> {
         let tcp = listen::tcp(address, KEEP_ALIVE)?;
         let bound = tcp.local_addr()?;
         let udp = listen::udp(SocketAddr::new(address.ip(), bound.port()), |socket| {
-            // The kernel's own size will do if it refuses.
+            // If this fails, the kernel's default size is good enough.
             let _ = socket.set_recv_buffer_size(RECEIVE_BUFFER);
             Ok(())
         });
@@ -49,7 +50,7 @@ pub async fn bind(address: SocketAddr) -> io::Result<Sockets> {
 }
 
 impl Sockets {
-    /// Where we listen, with the port that was found.
+    /// The bound address, with the actual port.
     pub fn address(&self) -> SocketAddr {
         self.address
     }

@@ -24,12 +24,12 @@ use crate::dial;
 /// Maximum number of bytes of incomplete messages in all streams of a member: three of the largest messages.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
 const CHUNK: usize = 16 * 1024;
-/// After an answer, the rest of the stream is read and dropped, for this long and up to this many bytes. Closing a
-/// socket with unread bytes would reset the connection, and the answer could be lost.
+/// After a response, the rest of the stream is read and dropped, for this long and up to this many bytes. Closing a
+/// socket with unread bytes would reset the connection, and the response could be lost.
 const DRAIN: Duration = Duration::from_millis(500);
 const DRAIN_MAX: usize = 1024 * 1024;
 
-/// What all streams of a member share.
+/// State shared by all streams of a member.
 #[derive(Debug, Clone)]
 pub(super) struct Shared {
     pub(super) envelope: Arc<ArcSwap<Envelope>>,
@@ -42,7 +42,7 @@ pub(super) struct Shared {
 #[derive(Debug)]
 pub(super) enum NoMessage {
     Io(io::Error),
-    /// Ended before it was whole; `true` if nothing came at all.
+    /// The stream ended before the message was complete. `untouched` means that no bytes arrived.
     Ended {
         untouched: bool,
     },
@@ -147,9 +147,9 @@ impl Shared {
             NoMessage::Ended { untouched: true } => ExchangeError::Refused("EOF".to_owned()),
             NoMessage::Ended { untouched: false } => ExchangeError::Refused("unexpected EOF".to_owned()),
             NoMessage::Io(error) => ExchangeError::Refused(error.to_string()),
-            NoMessage::Crowded => ExchangeError::Refused("too many streams keep too much".to_owned()),
+            NoMessage::Crowded => ExchangeError::Refused("stream buffer limit exceeded".to_owned()),
             NoMessage::Refused(Refusal::StreamKind(kind)) => ExchangeError::Refused(format!(
-                // A peer that does not speak gossip is mostly found in a join, for which the reference has this text.
+                // A non-gossip peer is usually discovered during a join, so use Consul's message for that case.
                 "received invalid msgType ({kind}), expected pushPullMsg (6) from={}",
                 to.address
             )),
@@ -205,6 +205,6 @@ struct ErrorBody<'a> {
 /// The message that tells the other side why its stream was refused.
 fn error_message(why: &str) -> Vec<u8> {
     let mut message = vec![kind::ERROR];
-    wire::msgpack::write_to(&mut message, &ErrorBody { error: why }).expect("a text encodes");
+    wire::msgpack::write_to(&mut message, &ErrorBody { error: why }).expect("encoding a string cannot fail");
     message
 }

@@ -13,7 +13,7 @@ use crate::dial::DialError;
 use crate::http_client::url::ParseUrlError;
 use crate::tls::{self, TlsError};
 
-/// Why a request got no answer.
+/// Why a request got no response.
 #[derive(Debug)]
 pub struct HttpError {
     /// The request's method and the address it failed at; absent when the request could not even be built.
@@ -30,10 +30,10 @@ pub enum Cause {
     /// The proxy that the environment names was not reached.
     Proxy(Box<DialError>),
     Tls(TlsError),
-    /// The time was over before the answer's headers were complete.
+    /// The request timed out before the response headers were complete.
     TimeoutAwaitingHeaders,
     TimeoutReadingBody,
-    /// The peer closed without an answer.
+    /// The peer closed without a response.
     Closed,
     /// The connection broke, or the peer does not speak HTTP; the text is Go's.
     Broken(String),
@@ -134,7 +134,7 @@ pub(crate) fn io_source<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a i
     None
 }
 
-/// Go's error text for an answer that is not HTTP.
+/// Go's error message for a response that is not HTTP.
 fn malformed(received: &[u8]) -> String {
     let end = received.iter().position(|byte| *byte == b'\n').unwrap_or(received.len());
     let line = received[..end].strip_suffix(b"\r").unwrap_or(&received[..end]);

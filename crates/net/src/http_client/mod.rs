@@ -1,8 +1,8 @@
 //! A small HTTP client that behaves like Go's. It supports `http://`, `https://` and Unix sockets, HTTP/2 if the server
-//! chooses it, and the environment's proxies, and has Go's redirect rules and error texts.
+//! chooses it, and the environment's proxies, and has Go's redirect rules and error messages.
 //!
-//! Always true: one request is bounded by its client's timeout, body included; each request has a connection of its own,
-//! which ends when its response is dropped.
+//! Always true: one request is bounded by its client's timeout, body included; each request has a connection of its
+//! own, which ends when its response is dropped.
 //! Not here: cookies, transparent decompression.
 
 mod error;
@@ -40,14 +40,14 @@ pub use url::{ParseUrlError, Scheme, Url};
 
 /// Maximum number of bytes of a response's status line and headers.
 const HEAD_BYTES_MAX: usize = 1 << 20;
-/// As many headers as fit into that in practice; some servers send hundreds.
+/// The maximum number of response headers. Some servers send hundreds.
 const HEADERS_MAX: usize = 10_000;
-/// What is offered to servers over TLS, best first.
+/// The ALPN protocols to offer, in order of preference.
 const PROTOCOLS: &[&[u8]] = &[HTTP2, b"http/1.1"];
 const HTTP2: &[u8] = b"h2";
 /// `HTTP/1.1 200`: what follows is the reason, or the end of the line.
 const STATUS_LINE_BYTES_MIN: usize = 12;
-/// How many bytes from the start of an answer are kept to quote them in an error.
+/// How many bytes from the start of a response are kept to quote them in an error.
 const RECORDED_BYTES_MAX: usize = 512;
 
 /// How to send requests; holds no connections.
@@ -75,7 +75,7 @@ impl Request {
         Request { method, url, headers: HeaderMap::new(), host: None, body: Bytes::new() }
     }
 
-    /// Parses a method and an address, with Go's checks and error texts.
+    /// Parses a method and an address, with Go's checks and error messages.
     pub fn parse(method: &str, url: &str) -> Result<Request, HttpError> {
         let method = match method {
             "" => Method::GET,
@@ -104,7 +104,7 @@ impl Request {
     }
 }
 
-/// An answer whose body is still to be read.
+/// A response whose body is still to be read.
 #[derive(Debug)]
 pub struct Response {
     pub status: StatusCode,
@@ -113,7 +113,7 @@ pub struct Response {
     /// Go prints no space after a status code that had none.
     has_reason: bool,
     pub headers: HeaderMap,
-    /// Where the answer came from, after redirects.
+    /// Where the response came from, after redirects.
     pub url: Url,
     method: Method,
     body: Incoming,
@@ -384,14 +384,14 @@ fn dial_failure(error: DialError) -> Cause {
 fn host_header(request: &Request) -> Result<HeaderValue, Cause> {
     match (&request.host, &request.url.scheme) {
         (Some(host), _) => Ok(host.clone()),
-        // A socket path is no host; Go's clients send this name.
+        // A socket path is not a host name. Go's clients send this instead.
         (None, Scheme::Unix(_)) => Ok(HeaderValue::from_static("localhost")),
         (None, _) => HeaderValue::from_str(&request.url.host_header())
             .map_err(|_| Cause::Request("http: invalid Host header".to_owned())),
     }
 }
 
-/// Remembers how an answer begins, so that an error can quote it.
+/// Remembers how a response begins, so that an error can quote it.
 struct Recorded {
     stream: Stream,
     received: Arc<Mutex<Vec<u8>>>,

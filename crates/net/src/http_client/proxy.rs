@@ -1,6 +1,6 @@
-//! Proxies of the environment (`HTTP_PROXY`, `HTTPS_PROXY`, `NO_PROXY`), chosen by the rules of Go's `httpproxy`.
+//! Proxies from the environment (`HTTP_PROXY`, `HTTPS_PROXY`, `NO_PROXY`), chosen by the rules of Go's `httpproxy`.
 //!
-//! Always true: this machine is never reached through a proxy; a proxy's password is in no text.
+//! Invariants: requests to localhost never use a proxy; a proxy's password never appears in messages.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -81,7 +81,7 @@ impl Proxies {
         Proxies { rules: asks_proxies.then(|| Arc::new(rules)) }
     }
 
-    /// The proxy for an address, if one is to be asked.
+    /// The proxy to use for a URL, if any.
     pub fn choose(&self, url: &Url) -> Result<Option<Proxy>, Cause> {
         let Some(rules) = &self.rules else { return Ok(None) };
         let (proxy, usual_port) = match url.scheme {
@@ -169,7 +169,7 @@ fn is_in_network(address: IpAddr, network: IpAddr, prefix: u8) -> bool {
 }
 
 impl Proxy {
-    /// Compat: a text that is not an address is read again with `http://` before it, and ignored if that fails.
+    /// Compat: a string that is not an address is read again with `http://` before it, and ignored if that fails.
     fn parse(text: &str) -> Option<Proxy> {
         if text.is_empty() {
             return None;
@@ -222,7 +222,7 @@ impl Proxy {
             Scheme::Other { name, .. } => {
                 Err(Cause::Request(format!("proxy scheme {} is not supported yet", quote(name))))
             }
-            Scheme::Unix(_) => Err(Cause::Request("a proxy has a host".to_owned())),
+            Scheme::Unix(_) => Err(Cause::Request("proxy URL must have a host".to_owned())),
         }
     }
 
@@ -285,7 +285,7 @@ impl Proxy {
 mod tests {
     use super::{Proxies, Url};
 
-    /// What the variables `NAME=value …` make of an address: the proxy, `-`, or the error.
+    /// Checks the result for a URL given the variables `NAME=value …`: a proxy, `-` for none, or an error.
     fn check(variables: &str, url: &str, expect: &str) {
         let proxies = Proxies::from_variables(|name| {
             let mut pairs = variables.split(' ').filter_map(|pair| pair.split_once('='));
@@ -328,7 +328,7 @@ mod tests {
         check(variables, "https://a.example/", "http://p:1");
     }
 
-    /// The expectations are what Go's `httpproxy` makes of these.
+    /// The expected values come from Go's `httpproxy`.
     #[test]
     fn exceptions_are_read_as_in_go() {
         fn direct(exceptions: &str, host: &str, expect: bool) {

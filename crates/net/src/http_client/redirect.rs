@@ -40,12 +40,12 @@ impl Trail {
         Trail { redirects, first_method: request.method.clone(), first_host, sent: 0 }
     }
 
-    /// Whether a redirect has led to another host than that of the first request.
+    /// Whether a redirect has left the host of the first request.
     pub(super) fn leaves_host(&self, request: &Request) -> bool {
         request.url.host_name() != self.first_host
     }
 
-    /// Go names the method of the first request, whichever failed.
+    /// Go reports the first request's method, no matter which request failed.
     pub(super) fn failure(&self, mut error: HttpError) -> HttpError {
         if let Some((method, _)) = &mut error.at {
             *method = self.first_method.to_string();
@@ -75,8 +75,8 @@ impl Trail {
     }
 }
 
-/// Whether an address is reached from this machine's own link only, such as the metadata service of clouds. No redirect
-/// leads there from another host.
+/// Whether an address is link-local, like cloud metadata services. Redirects from other hosts to such addresses are
+/// blocked.
 pub(super) fn is_link_local(address: IpAddr) -> bool {
     match address.to_canonical() {
         IpAddr::V4(address) => address.is_link_local(),

@@ -1,7 +1,7 @@
-//! Addresses of HTTP requests, read and printed by the rules of Go's `net/url`.
+//! Request URLs, parsed and formatted by the rules of Go's `net/url`.
 //!
-//! Always true: a parsed [`Url`] shows itself as Go would inside an error (password hidden), and its request target
-//! holds only bytes that may stand in a request line.
+//! Invariants: a parsed [`Url`] displays as it would in a Go error (with the password hidden), and its request target
+//! contains only bytes that are valid in a request line.
 //! Not here: resolving of relative references beyond what a redirect needs.
 
 use std::fmt;
@@ -11,13 +11,13 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use go::quote;
 
-/// Where to connect and what to ask for.
+/// A parsed request URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Url {
     pub scheme: Scheme,
     user: Option<User>,
-    /// As written, but for an address's zone, which is decoded: `host`, `host:port`, `[v6%zone]:port`; percent-encoded
-    /// socket path for [`Scheme::Unix`].
+    /// As written, except for an address's zone, which is decoded: `host`, `host:port`, `[v6%zone]:port`;
+    /// percent-encoded socket path for [`Scheme::Unix`].
     host: String,
     /// Percent-encoded, may be empty.
     path: String,
@@ -45,7 +45,7 @@ struct User {
     password: Option<String>,
 }
 
-/// Why a text is not a URL; displays as Go's text.
+/// Why a string is not a URL; displays as Go's text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ParseUrlError {
     text: String,
@@ -126,7 +126,7 @@ impl Url {
         }
     }
 
-    /// The same server, another target. `path_and_query` starts with a slash.
+    /// Returns this URL with a different path and query. `path_and_query` must start with a slash.
     pub fn with_target(&self, path_and_query: &str) -> Url {
         let (path, query) = cut(path_and_query, '?');
         Url { path: encode(path, PATH_EXTRA), query: query.map(str::to_owned), fragment: None, ..self.clone() }
@@ -145,7 +145,7 @@ impl Url {
         }
     }
 
-    /// The host without its port, an address of IPv6 in brackets.
+    /// The host without its port. IPv6 addresses keep their brackets.
     pub(crate) fn bare_host(&self) -> &str {
         match self.host.rsplit_once(':') {
             Some((host, port)) if !port.contains(']') => host,
@@ -184,7 +184,7 @@ impl Url {
         }
     }
 
-    /// Path and query as they stand in the request line.
+    /// Path and query as they appear in the request line.
     pub(crate) fn request_target(&self) -> String {
         let path = if self.path.is_empty() { "/" } else { &self.path };
         match &self.query {
@@ -388,7 +388,7 @@ mod tests {
         assert_eq!(got, expect, "parsing {text:?}");
     }
 
-    /// The expectations were read off the reference's HTTP checks.
+    /// The expected values were taken from Consul's HTTP checks.
     #[test]
     fn texts_parse_and_fail_as_in_go() {
         check("http://127.0.0.1:1", "http://127.0.0.1:1");

@@ -1,8 +1,8 @@
 //! The server's side of one net/rpc conversation.
 //!
-//! Always true: one call at a time, answered in the order they came; when the other side is gone, the running call is
-//! dropped; an answer is taken within a bounded time or the conversation ends.
-//! Not here: what carries it (a connection of its own or a stream of a session).
+//! Invariants: calls are handled one at a time, in order. If the client disconnects, the running call is dropped. If it
+//! stops reading a response, the conversation times out.
+//! Not here: the transport (a dedicated connection or a multiplexed stream).
 
 use std::io;
 use std::net::SocketAddr;
@@ -19,10 +19,10 @@ use super::inbox::{Budget, Inbox, Message, NoMessage, Patience};
 use super::serve::{Handler, Limits};
 use crate::tls::rpc::Policy;
 
-/// Answers up to this length go out in one piece with their header; longer ones are not copied.
+/// Responses up to this size are written together with their header. Larger ones are not copied.
 const ONE_PIECE: usize = 16 * 1024;
 
-/// What all conversations of a server have in common.
+/// State shared by all conversations of a server.
 #[derive(Clone)]
 pub(super) struct Common {
     pub(super) handler: Arc<dyn Handler>,
@@ -40,14 +40,14 @@ enum Broken {
     NoMessage(NoMessage),
     #[error("server cannot decode request: {0}")]
     Header(msgpack::Error),
-    #[error("answer was not taken: {0}")]
+    #[error("failed to write response: {0}")]
     Answer(io::Error),
 }
 
-/// Answers until the other side ends it.
+/// Serves calls until the client closes the stream.
 pub(super) async fn converse<S: AsyncRead + AsyncWrite + Unpin>(stream: &mut S, peer: SocketAddr, common: &Common) {
     match answer_all(stream, peer, common).await {
-        // It is no error when the other side disconnects.
+        // A disconnect is not an error.
         Ok(()) | Err(Broken::NoMessage(NoMessage::Ended | NoMessage::Io(_))) => {}
         Err(error) => {
             if !matches!(error, Broken::Answer(_)) {
@@ -84,7 +84,7 @@ async fn answer_all<S: AsyncRead + AsyncWrite + Unpin>(
         let (error, body) = match answer {
             Ok(body) => (String::new(), body),
             // An empty text would read as success.
-            Err(text) if text.is_empty() => ("rpc: error without a text".to_owned(), empty()),
+            Err(text) if text.is_empty() => ("rpc: error without a message".to_owned(), empty()),
             Err(text) => (text, empty()),
         };
         let header = ResponseHeader { error, seq, service_method };
@@ -114,7 +114,7 @@ async fn send<S: AsyncWrite + Unpin>(
     };
     for mut rest in [Bytes::from(first), second] {
         while !rest.is_empty() {
-            // The timeout is for each piece: a client may read a long answer slowly, but must not stop reading.
+            // The timeout is for each piece: a client may read a long response slowly, but must not stop reading.
             timeout(limits.answer_stall, stream.write_buf(&mut rest)).await??;
         }
     }

@@ -1,4 +1,4 @@
-//! The purpose of a connection to the RPC port, which its first byte tells, or the first one inside of TLS.
+//! The first byte of an RPC connection, which selects its protocol. With TLS, a second such byte follows the handshake.
 //!
 //! Not here: TLS without the byte [`TLS`] before it. A ClientHello as the first message closes the connection.
 
@@ -16,15 +16,15 @@ pub(super) const TLS: u8 = 3;
 /// The kinds of connections that are served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FirstByte {
-    /// One conversation of calls.
+    /// A single sequence of net/rpc calls.
     Calls,
     /// Raft messages between servers.
     Raft,
-    /// A session whose streams are conversations of calls.
+    /// A multiplexed session whose streams carry net/rpc calls.
     Session,
     /// One snapshot, saved or restored.
     Snapshot,
-    /// HTTP/2 with calls of gRPC.
+    /// gRPC over HTTP/2.
     Grpc,
 }
 

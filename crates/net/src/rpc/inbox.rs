@@ -2,7 +2,7 @@
 //!
 //! Always true: memory grows with the bytes that arrived, not with announced lengths, and is freed between messages;
 //! all inboxes that share a [`Budget`] hold no more than it allows.
-//! Not here: what the two values of a message are.
+//! Not here: decoding a message's header and body.
 
 use std::io;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ const ROOM_FIRST: usize = 512;
 /// By how much the buffer grows while a message arrives.
 const ROOM_MORE: usize = 16 * 1024;
 /// Maximum number of bytes that are read ahead while a call is answered. Only reading shows that the other side is
-/// gone, and a client that waits for its answers does not send more than this meanwhile.
+/// gone, and a client that waits for its responses does not send more than this meanwhile.
 const AHEAD_MAX: usize = 64 * 1024;
 /// Messages up to this length are not counted in a budget: there is at most one for each stream, and streams are
 /// limited.
@@ -65,7 +65,7 @@ impl Drop for Share {
 /// How slowly a message may arrive.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Patience {
-    /// The time that every message has.
+    /// The time allowed for any message, regardless of its size.
     pub(super) grace: Duration,
     /// The rate at which a message must arrive if it takes longer.
     pub(super) bytes_per_second: u64,
@@ -92,10 +92,10 @@ pub(super) enum NoMessage {
     Malformed(wire::msgpack::Error),
     #[error("request header exceeds limits.rpc_max_header_bytes ({0})")]
     LongHeader(usize),
-    #[error("message came too slowly")]
+    #[error("message arrived too slowly")]
     Late,
     /// All inboxes together hold too many bytes.
-    #[error("too much is kept of messages that are not whole")]
+    #[error("too much data buffered for incomplete messages")]
     Crowded,
 }
 
@@ -186,7 +186,7 @@ impl Inbox {
         let body = header.split_off(extent.header_len);
         self.scanner = MessageScanner::new();
         if self.buffer.is_empty() {
-            // Free the buffer: its empty rest would keep the memory of the whole message.
+            // Free the buffer: even when empty, it would keep the whole message's allocation alive.
             self.buffer = BytesMut::new();
         }
         Message { header, body }

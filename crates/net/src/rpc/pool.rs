@@ -1,15 +1,15 @@
-//! Calls to RPC ports: one session an address, streams that are used again, and what to do about those who do not
-//! answer.
+//! The RPC connection pool: one multiplexed session per address, with stream reuse and backoff for unreachable
+//! addresses.
 //!
-//! Always true: a call has a stream to itself from its first byte to the last of its answer; a stream goes back only
-//! when the answer was whole, so a call that is dropped, late or broken closes its stream; an error says whether the call
-//! can have been heard; an address that cannot be reached is not dialled at every call.
+//! Invariants: a call has exclusive use of its stream until the response is complete, and only then is the stream
+//! reused. A cancelled, timed-out or failed call closes its stream. Errors indicate whether the call may have been
+//! received. Unreachable addresses are not redialled on every call.
 //!
 //! Compat: servers of Consul 2.0.4 and later close a stream that is idle for `rpc_handshake_timeout` (5 s). A call that
 //! crosses that close fails just like one that was executed and lost its answer, so a write could not be repeated safely.
 //! The pool avoids the race instead: it reuses a stream only within [`PoolLimits::stream_reuse`].
 //!
-//! Not here: which address to ask, and whether to ask again.
+//! Not here: choosing a server and retrying.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -39,36 +39,36 @@ use super::stream::{BoxedStream, MuxStream};
 use crate::tls::TlsError;
 use crate::tls::rpc::Policy;
 
-/// The first pause after an address could not be reached; each further failure doubles it.
+/// The initial backoff after a failed dial, doubled after each further failure.
 const PAUSE_FIRST: Duration = Duration::from_millis(50);
-/// No pause is longer: callers are refused during a pause, and a server that is back must be used at once.
+/// The maximum backoff. It is short because calls fail during the backoff, even if the server is back.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
-/// The pause after so many failures is the longest.
+/// The number of failures at which the backoff reaches its maximum.
 const FAILURES_MAX: u32 = 2;
-/// Addresses that are remembered before those that nobody talks to are forgotten.
+/// The number of tracked addresses above which unused ones are evicted.
 const ADDRESSES: usize = 256;
-/// What is longer is cut to this: clocks have an end.
+/// Longer timeouts are clamped to this, to avoid overflowing the clock.
 const FOR_EVER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
-/// Streams of calls that were given up, kept until the other side has ended them too.
+/// The maximum number of streams of cancelled calls that are kept until the server closes them.
 const LEAVING_MAX: usize = 64;
-/// Wishes for a stream that a session has not come to.
+/// The capacity of a session's queue of requests for new streams.
 const WISHES: usize = 64;
 /// How often streams that are too old for reuse are closed. Consul logs an error if it has to close them itself.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What a pool allows itself.
+/// The limits of a pool.
 #[derive(Clone, Copy, Debug)]
 pub struct PoolLimits {
     pub dial_timeout: Duration,
     /// The address to dial from.
     pub source: Option<IpAddr>,
-    /// Calls under way on one session.
+    /// The maximum number of concurrent calls per session.
     pub calls_per_session: usize,
-    /// Streams that are kept on one session while no call uses them.
+    /// The maximum number of idle streams per session.
     pub idle_streams: usize,
     /// A stream is reused only this long after its last call was sent. The server's idle timer starts later than that.
     pub stream_reuse: Duration,
-    /// How long a session is kept that no call uses. It goes with the next beat of `keep_alive` after that.
+    /// The idle timeout of a session, checked at each `keep_alive` interval.
     pub idle_session: Duration,
     /// As in [`super::Limits`].
     pub keep_alive: Duration,
@@ -91,21 +91,21 @@ impl Default for PoolLimits {
     }
 }
 
-/// Why a call has no answer. Shown as the reference shows it.
+/// A failed call. The messages match Consul's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CallError {
-    /// The other side's own words.
+    /// An error message from the server.
     Remote(String),
     /// There is no session with the address; nothing was sent.
     Unreachable(String),
-    /// The call was sent, and no answer came in time.
+    /// The call was sent, and no response came in time.
     TimedOut,
     /// The session or the stream ended first.
     Closed { never_sent: bool },
 }
 
 impl CallError {
-    /// Whether the other side cannot have acted on the call, so that asking again is safe whatever it does.
+    /// Whether the server cannot have executed the call, so that even a write is safe to retry.
     pub fn never_sent(&self) -> bool {
         match self {
             CallError::Unreachable(_) => true,
@@ -128,7 +128,7 @@ impl fmt::Display for CallError {
 
 impl std::error::Error for CallError {}
 
-/// Sessions with whom we call. Clones are the same pool; with the last, its sessions end.
+/// A pool of RPC sessions, shared between clones. The sessions close when the last clone is dropped.
 #[derive(Clone)]
 pub struct Pool {
     shared: Arc<Shared>,
@@ -137,7 +137,7 @@ pub struct Pool {
 struct Shared {
     limits: PoolLimits,
     tls: Policy,
-    // Held for a look-up only.
+    // Locked only for lookups.
     addresses: Mutex<HashMap<SocketAddr, Arc<Address>>>,
     budget: Budget,
     over: CancellationToken,
@@ -145,12 +145,12 @@ struct Shared {
 }
 
 impl Pool {
-    /// A pool that calls in plain text.
+    /// Creates a pool without TLS.
     pub fn new(limits: PoolLimits) -> Pool {
         Pool::with_tls(limits, Policy::default())
     }
 
-    /// A pool that calls as the policy says.
+    /// Creates a pool with this TLS policy.
     pub fn with_tls(limits: PoolLimits, tls: Policy) -> Pool {
         let over = CancellationToken::new();
         Pool {
@@ -158,7 +158,7 @@ impl Pool {
                 limits,
                 tls,
                 addresses: Mutex::default(),
-                // An answer is what its caller asked for.
+                // Responses need no memory budget, since the caller requested them.
                 budget: Budget::new(usize::MAX),
                 _ends_sessions: over.clone().drop_guard(),
                 over,
@@ -166,21 +166,20 @@ impl Pool {
         }
     }
 
-    /// A pool of its own for the servers of another datacenter.
+    /// Creates a separate pool for the servers of another datacenter.
     #[must_use]
     pub fn of_datacenter(&self, datacenter: &str) -> Pool {
         Pool::with_tls(self.shared.limits, self.shared.tls.of_datacenter(datacenter))
     }
 
-    /// Whoever calls this address next connects anew. Calls that wait go on.
+    /// Makes the next call to this address reconnect. Calls in flight continue.
     pub fn forget(&self, address: SocketAddr) {
         if let Some(known) = self.shared.addresses.lock().get(&address) {
             *known.current.lock() = None;
         }
     }
 
-    /// Calls a method with encoded arguments, and answers with the encoded body of the answer. Dropping the future ends
-    /// the call.
+    /// Calls a method with encoded arguments and returns the encoded response. Dropping the future cancels the call.
     pub async fn call(
         &self,
         address: SocketAddr,
@@ -189,7 +188,7 @@ impl Pool {
         timeout: Duration,
     ) -> Result<Bytes, CallError> {
         let deadline = Instant::now() + timeout.min(FOR_EVER);
-        // A session may have died since it was last used, so once is not enough; twice in a row is the address's fault.
+        // Retry once, since the session may have died while idle. A second failure points to the server.
         match self.call_once(address, method, &args, deadline).await {
             Err(CallError::Closed { never_sent: true }) => self.call_once(address, method, &args, deadline).await,
             answered => answered,
@@ -223,8 +222,8 @@ impl Pool {
         answer.map_err(CallError::Remote)
     }
 
-    /// A connection for one snapshot: says first what is wanted. Shutting it down ends what we send, so that the other
-    /// side knows the end of an archive, and still can answer.
+    /// Opens a snapshot connection and sends the request. Shutting it down closes only the write half, so the server
+    /// sees the end of the archive and can still respond.
     pub async fn snapshot(&self, address: SocketAddr, first_message: Vec<u8>) -> io::Result<BoxedStream> {
         let mut stream = self.shared.dial(address, FirstByte::Snapshot).await?;
         stream.write_all(&first_message).await?;
@@ -232,17 +231,17 @@ impl Pool {
         Ok(stream)
     }
 
-    /// A connection for Raft.
+    /// Opens a raft connection.
     pub async fn raft(&self, address: SocketAddr) -> io::Result<BoxedStream> {
         self.shared.dial(address, FirstByte::Raft).await
     }
 
-    /// A connection for calls of gRPC.
+    /// Opens a gRPC connection.
     pub async fn grpc(&self, address: SocketAddr) -> io::Result<BoxedStream> {
         self.shared.dial(address, FirstByte::Grpc).await
     }
 
-    /// A part in the session with an address, which is made if there is none.
+    /// Reserves a call slot in the session for this address, connecting if necessary.
     async fn lease(&self, address: SocketAddr, deadline: Instant) -> Result<Lease, CallError> {
         let limits = self.shared.limits;
         let known = self.shared.address(address);
@@ -250,7 +249,7 @@ impl Pool {
             return Ok(lease);
         }
         let late = || CallError::Unreachable(format!("dial tcp {address}: i/o timeout"));
-        // One dials, and the others wait for what comes of it.
+        // One caller dials while the others wait for the result.
         let _dialling = timeout_at(deadline, known.dialling.lock()).await.map_err(|_| late())?;
         if let Some(lease) = known.current_lease(&limits) {
             return Ok(lease);
@@ -286,7 +285,7 @@ impl Shared {
         Arc::clone(addresses.entry(address).or_default())
     }
 
-    /// Connects and says what for.
+    /// Connects and sends the protocol byte.
     async fn dial(&self, address: SocketAddr, kind: FirstByte) -> io::Result<BoxedStream> {
         let connect = async {
             let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
@@ -301,7 +300,7 @@ impl Shared {
     }
 }
 
-/// Why an address was not reached, as the reference shows it: a handshake that failed speaks for itself.
+/// Formats a dial error as Consul does. TLS handshake errors get no prefix.
 fn dial_text(address: SocketAddr, error: &io::Error) -> String {
     if error.get_ref().is_some_and(|inner| inner.is::<TlsError>()) {
         return error.to_string();
@@ -312,17 +311,17 @@ fn dial_text(address: SocketAddr, error: &io::Error) -> String {
     }
 }
 
-/// What is known of an address.
+/// The pool's state for one address.
 #[derive(Default)]
 struct Address {
-    /// Held while a session is made.
+    /// Held while connecting.
     dialling: tokio::sync::Mutex<()>,
-    // Both held for a look only.
+    // Both mutexes are held only briefly.
     current: Mutex<Option<Arc<Link>>>,
     trouble: Mutex<Trouble>,
 }
 
-/// What went wrong with an address lately.
+/// Recent dial failures for an address.
 #[derive(Default)]
 struct Trouble {
     failures: u32,
@@ -332,7 +331,7 @@ struct Trouble {
 
 impl Address {
     fn current_lease(&self, limits: &PoolLimits) -> Option<Lease> {
-        // The lock must be gone when a dead link is.
+        // Release the lock before a dead link is dropped.
         let link = self.current.lock().clone()?;
         link.lease(limits)
     }
@@ -346,7 +345,7 @@ impl Address {
     fn failed(&self, text: String) {
         let mut trouble = self.trouble.lock();
         let pause = PAUSE_FIRST.saturating_mul(1 << trouble.failures.min(FAILURES_MAX)).min(PAUSE_MAX);
-        // Half of it or more, so that not all who wait come at once.
+        // Add jitter, so that callers do not all retry at once.
         let pause = pause.mul_f64(rand::random_range(0.5..=1.0));
         *trouble = Trouble { failures: trouble.failures.saturating_add(1), text, until: Some(Instant::now() + pause) };
     }
@@ -357,24 +356,24 @@ impl Address {
     }
 }
 
-/// A session and the task that turns it.
+/// A session and the task that drives it.
 struct Link {
     wishes: mpsc::Sender<oneshot::Sender<MuxStream>>,
-    /// Calls that may still begin.
+    /// Free call slots.
     room: Arc<Semaphore>,
     /// Notified when a stream becomes idle.
     returned: Notify,
-    // Held for moments between which nothing waits.
+    // Held briefly, and never across an await.
     state: Mutex<LinkState>,
 }
 
 struct LinkState {
     alive: bool,
-    /// An answer came on it.
+    /// Whether the session has delivered a response.
     proven: bool,
     calls: usize,
     idle: Vec<Conversation>,
-    /// Streams of calls that were given up.
+    /// Streams of cancelled calls.
     leaving: Vec<MuxStream>,
     used: Instant,
 }
@@ -396,7 +395,7 @@ impl Link {
                 used: Instant::now(),
             }),
         });
-        // Streams that were dropped count until the session has come round to them.
+        // Dropped streams count until the session has cleaned them up.
         let streams_max = limits.calls_per_session.saturating_add(limits.idle_streams).saturating_mul(2);
         let session = Session::new(stream, Mode::Client, streams_max, limits.keep_alive, limits.keep_alive_timeout);
         let turning = Arc::clone(&link);
@@ -418,14 +417,14 @@ impl Link {
             }
             drop(current);
             if !proven {
-                // It let us in and threw us out: as good as unreachable.
+                // The server accepted the connection and then closed it. Treat it as unreachable.
                 known.failed(format!("dial tcp {address}: session ended: {why}"));
             }
         });
         link
     }
 
-    /// Turns the session until it is over, and says why.
+    /// Drives the session until it ends, and returns the reason.
     async fn turn(
         &self,
         mut session: Session<BoxedStream>,
@@ -446,7 +445,7 @@ impl Link {
                 happening = session.next(wish.is_some()) => match happening {
                     Happening::New(stream) => {
                         if let Some(wish) = wish.take() {
-                            // Whoever wished may be gone; so is the stream then.
+                            // If the requester is gone, the stream is dropped.
                             let _ = wish.send(stream);
                         }
                     }
@@ -484,7 +483,7 @@ impl Link {
         None
     }
 
-    /// Whether it was not used for long, in which case it will not be.
+    /// Retires the session if it has been idle for too long. Returns whether it did.
     fn retire(&self, limits: &PoolLimits) -> bool {
         let mut state = self.state.lock();
         state.leaving.retain_mut(|stream| !stream.is_drained());
@@ -492,7 +491,7 @@ impl Link {
             return false;
         }
         state.alive = false;
-        // An idle session is not one that failed.
+        // An idle timeout does not count as a failure.
         state.proven = true;
         for mut conversation in state.idle.drain(..) {
             conversation.stream.end();
@@ -516,7 +515,7 @@ impl Link {
         stream.await.ok()
     }
 
-    /// An answer came.
+    /// Records that a response arrived.
     fn proven(&self, shared: &Shared, address: SocketAddr) {
         let first = !std::mem::replace(&mut self.state.lock().proven, true);
         if first {
@@ -525,7 +524,7 @@ impl Link {
     }
 }
 
-/// A part in a session for one call. What is in it when it ends goes back.
+/// A session slot reserved for one call. Dropping it returns its stream to the session.
 struct Lease {
     link: Arc<Link>,
     conversation: Option<Conversation>,
@@ -544,19 +543,19 @@ impl Drop for Lease {
                 self.link.returned.notify_one();
             }
             Between::Calls | Between::CallAndEnd => stream.end(),
-            // Compat: a reset stream is an error in the reference's log and its metrics, an ended one is not. But who
-            // then writes a long answer waits for ever for somebody to read it, so it is read, up to a bound.
+            // Compat: Consul logs and counts a reset stream as an error, but not a closed one. A server writing a long
+            // response to a closed stream would block forever, so a limited number of such streams are drained.
             Between::CallAndAnswer if state.alive && state.leaving.len() < LEAVING_MAX => {
                 stream.end();
                 state.leaving.push(stream);
             }
-            // Dropped, it is reset.
+            // Dropping the stream resets it.
             Between::CallAndAnswer => {}
         }
     }
 }
 
-/// A stream that calls follow each other on.
+/// A stream that carries calls one after another.
 struct Conversation {
     stream: MuxStream,
     inbox: Inbox,
@@ -567,14 +566,14 @@ struct Conversation {
     at: Between,
 }
 
-/// Where a conversation has come to.
+/// The state of a conversation.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Between {
     /// The stream can carry another call.
     Calls,
-    /// A call went out, some of it at least.
+    /// At least part of a call has been sent.
     CallAndAnswer,
-    /// The stream is of no more use, and nothing is to come.
+    /// The stream cannot be reused, and no response is pending.
     CallAndEnd,
 }
 
@@ -583,7 +582,7 @@ impl Conversation {
         Conversation { stream, inbox: Inbox::new(budget), calls: 0, sent: Instant::now(), at: Between::Calls }
     }
 
-    /// Sends a call. One that is not whole is not acted on.
+    /// Sends a call. The server ignores incomplete calls.
     async fn ask(&mut self, method: &str, args: &[u8]) -> Result<(), CallError> {
         self.calls += 1;
         self.sent = Instant::now();
@@ -595,7 +594,7 @@ impl Conversation {
         self.stream.write_all(&request).await.map_err(|_| CallError::Closed { never_sent: true })
     }
 
-    /// Waits for the answer: a body or a text.
+    /// Waits for the response: a body or an error message.
     async fn answer(&mut self) -> Result<Result<Bytes, String>, CallError> {
         let broken = CallError::Closed { never_sent: false };
         let Ok(Message { header, body }) = self.inbox.next(&mut self.stream, None).await else { return Err(broken) };
@@ -607,8 +606,8 @@ impl Conversation {
             self.at = Between::Calls;
             return Ok(Ok(body));
         }
-        // Compat: the reference ends a stream after some errors and keeps it after others, and nothing says which it
-        // will be; its own pool never uses a stream again that brought one.
+        // Compat: Consul closes the stream after some errors but not others, with no way to tell which. Its own pool
+        // never reuses a stream after an error.
         self.at = Between::CallAndEnd;
         Ok(Err(header.error))
     }

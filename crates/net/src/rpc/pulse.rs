@@ -47,7 +47,7 @@ impl Pulse {
         self.heard.load(Ordering::Relaxed)
     }
 
-    /// For how long the connection has taken nothing of what we want to write.
+    /// How long writes have been blocked.
     pub(super) fn stuck(&self) -> Duration {
         match self.stuck_ms.load(Ordering::Relaxed) {
             NOT_STUCK => Duration::ZERO,

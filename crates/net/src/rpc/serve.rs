@@ -4,7 +4,7 @@
 //! limited, for each address and in total; a connection that fails, panics or stalls does not affect others; when
 //! cancelled, no task of the port is left running; where certificates are required, only enrollment works without
 //! one, and raft is spoken with servers only.
-//! Not here: other protocols. A connection that begins with another byte than TLS or one of [`FirstByte`] is closed.
+//! Not here: other protocols. A connection is closed unless it starts with the TLS byte or a [`FirstByte`].
 
 use std::io;
 use std::net::SocketAddr;
@@ -41,7 +41,7 @@ const OPEN_FILES_DIVISOR: u64 = 4;
 
 /// Handles each kind of connection.
 pub trait Handler: Send + Sync {
-    /// Answers a call with the body of the answer, or with the text of an error. Dropped when the caller is gone.
+    /// Answers a call with the body of the response, or with the text of an error. Dropped when the caller is gone.
     fn call(&self, method: &str, args: Bytes, peer: SocketAddr) -> BoxFuture<'static, Result<Vec<u8>, String>>;
 
     /// Answers a call of an agent that has no certificate yet.
@@ -55,22 +55,23 @@ pub trait Handler: Send + Sync {
     /// Saves or restores one snapshot.
     fn snapshot(&self, stream: BoxedStream, peer: SocketAddr) -> BoxFuture<'static, ()>;
 
-    /// Answers calls of gRPC until the connection ends (see [`crate::grpc`]).
+    /// Serves gRPC until the connection closes (see [`crate::grpc`]).
     fn grpc(&self, stream: BoxedStream, peer: SocketAddr) -> BoxFuture<'static, ()>;
 }
 
 /// The limits of the port.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// `limits.rpc_handshake_timeout`: until the first byte, and until that inside of TLS. Zero is for ever.
+    /// `limits.rpc_handshake_timeout`: the time allowed for the first byte, and again for the one inside TLS. Zero
+    /// disables it.
     pub handshake_timeout: Duration,
-    /// `limits.rpc_max_conns_per_client`: connections of one address. Zero is any number.
+    /// `limits.rpc_max_conns_per_client`: the maximum number of connections per address. Zero means unlimited.
     pub connections_per_client: usize,
     /// `limits.rpc_max_header_bytes`: the header of a call, which holds its method and its number.
     pub header_max: usize,
-    /// Connections of all addresses together.
+    /// The maximum total number of connections.
     pub connections: usize,
-    /// Streams of one session. A client agent has one for each query that blocks.
+    /// The maximum number of streams per session. A client agent uses one per blocking query.
     pub streams_per_session: usize,
     /// Maximum number of bytes of large calls that all conversations together hold.
     pub buffered_max: usize,
@@ -78,7 +79,7 @@ pub struct Limits {
     pub message_grace: Duration,
     /// How fast the rest of a long call must arrive.
     pub bytes_per_second: u64,
-    /// How long a client may read nothing of its answer.
+    /// How long a client may stall while reading a response.
     pub answer_stall: Duration,
     /// How often a session sends a ping. Not below ten seconds: the library sends them no more often than that.
     pub keep_alive: Duration,
@@ -141,7 +142,7 @@ pub async fn serve(
         };
         metrics::counter!("consul.rpc.accept_conn").increment(1);
         if let Err(error) = prepare(&stream) {
-            debug!(%peer, %error, "RPC conn was gone at once");
+            debug!(%peer, %error, "RPC conn closed immediately");
             continue;
         }
         let common = common.clone();
@@ -155,7 +156,7 @@ pub async fn serve(
     running.wait().await;
 }
 
-/// Serves one connection that came by another way than a listener.
+/// Serves a connection that did not come from the listener.
 pub async fn serve_stream(stream: BoxedStream, peer: SocketAddr, handler: Arc<dyn Handler>, limits: Limits) {
     let common = Common {
         handler,
@@ -179,7 +180,7 @@ async fn connection(mut stream: BoxedStream, peer: SocketAddr, common: &Common) 
     let first = match within(limit, stream.read_u8()).await {
         Some(Ok(first)) => first,
         Some(Err(_)) => return,
-        None => return debug!(%peer, "RPC conn said nothing"),
+        None => return debug!(%peer, "RPC conn timed out before its first byte"),
     };
     if first == ENROLLMENT {
         return Box::pin(enrollment::serve(stream, peer, common)).await;
@@ -197,7 +198,7 @@ async fn connection(mut stream: BoxedStream, peer: SocketAddr, common: &Common) 
     };
     let (stream, server, first) = match within(limit, handshake).await {
         Some(Ok(shaken)) => shaken,
-        // It is no error when the other side disconnects.
+        // A disconnect is not an error.
         Some(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => return,
         Some(Err(error)) => return warn!(%peer, error = io_error_text(&error), "failed to read byte"),
         None => return debug!(%peer, "RPC conn did not finish its handshake"),

@@ -33,7 +33,7 @@ pub(super) struct Session<S> {
     next: Beat,
 }
 
-/// What is due next.
+/// The next keep-alive step.
 #[derive(Clone, Copy)]
 enum Beat {
     /// Send a ping at this time.
@@ -46,11 +46,11 @@ enum Beat {
 pub(super) enum Happening {
     /// The other side opened a stream.
     Opened(MuxStream),
-    /// A deadline has passed; look whether there is something to do.
+    /// A timer fired; the owner should run its periodic work.
     Tick,
-    /// The stream that was wanted.
+    /// The requested outgoing stream.
     New(MuxStream),
-    /// It is over.
+    /// The session ended, for this reason.
     Over(String),
 }
 

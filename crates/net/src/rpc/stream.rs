@@ -1,7 +1,7 @@
 //! Adapters between the asynchronous read and write traits of tokio, which we use, and those of the multiplexing
 //! library.
 //!
-//! Always true: adapters pass bytes, ends and errors through; shutting down is ending the writing half.
+//! Invariants: the adapters pass data, EOF and errors through unchanged; a shutdown closes only the write half.
 
 use std::io;
 use std::pin::Pin;
@@ -106,9 +106,9 @@ impl MuxStream {
 
     /// Acknowledges a stream that the other side opened.
     ///
-    /// Compat: the reference's client gives up a whole session when one of its streams is not acknowledged within 75
-    /// seconds, and has no more than 256 such streams. The library acknowledges with the first answer, which may take
-    /// ten minutes for a blocking query. Writing zero bytes acknowledges the stream at once.
+    /// Compat: Consul's client gives up a whole session when one of its streams is not acknowledged within 75 seconds,
+    /// and has no more than 256 such streams. The library acknowledges with the first response, which may take ten
+    /// minutes for a blocking query. Writing zero bytes acknowledges the stream at once.
     pub(super) fn acknowledge(&mut self) {
         let mut cx = Context::from_waker(Waker::noop());
         // A new stream has room for a frame; if not, the connection is gone.

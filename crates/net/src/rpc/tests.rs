@@ -1,4 +1,4 @@
-//! Both sides over loopback.
+//! Client and server tests over loopback.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ mod hostile;
 mod idle_streams;
 mod tls;
 
-/// No test waits longer for anything.
+/// The timeout for every wait in these tests.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Answers `Test.*`.

@@ -1,8 +1,8 @@
-//! Connections without certificate checks (`tls_skip_verify`): every certificate will do, also one that is expired, of the
-//! first version, signed with SHA-1 or has an unknown extension.
+//! Connections without certificate verification (`tls_skip_verify`). Any certificate is accepted, even if it is
+//! expired, is X.509 v1, is signed with SHA-1 or has unknown extensions.
 //!
-//! Always true: the peer proves that it holds the certificate's key, as far as the library can verify that: not with RSA
-//! keys under 2048 bits together with a padding that it supports for larger keys only.
+//! Invariants: the peer must prove that it holds the certificate's key. The exception is an RSA key under 2048 bits
+//! with a padding that the library supports only for larger keys.
 
 use aws_lc_rs::signature::{self, UnparsedPublicKey, VerificationAlgorithm};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -10,7 +10,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
 use x509_parser::public_key::PublicKey;
 
-/// What peers may sign the handshake with, best first. SHA-1 is for servers that know nothing else.
+/// The accepted handshake signature schemes, in order of preference. SHA-1 is for servers that support nothing else.
 const SCHEMES: &[SignatureScheme] = &[
     SignatureScheme::ECDSA_NISTP256_SHA256,
     SignatureScheme::ECDSA_NISTP384_SHA384,
@@ -91,14 +91,14 @@ fn verify(
         .map_err(|_| Error::InvalidCertificate(CertificateError::BadSignature))
 }
 
-/// The size of a number that is written with its most significant byte first.
+/// The bit length of a big-endian number.
 fn bits(number: &[u8]) -> usize {
     let start = number.iter().position(|byte| *byte != 0).unwrap_or(number.len());
     let zeros = number.get(start).map_or(0, |byte| byte.leading_zeros() as usize);
     (number.len() - start) * 8 - zeros
 }
 
-/// `None` if the library has none for keys of this size.
+/// Returns `None` if the library has no algorithm for this key size.
 fn rsa_algorithm(scheme: SignatureScheme, bits: usize) -> Option<&'static dyn VerificationAlgorithm> {
     let algorithm: &'static dyn VerificationAlgorithm = match scheme {
         SignatureScheme::RSA_PKCS1_SHA1 => &signature::RSA_PKCS1_1024_8192_SHA1_FOR_LEGACY_USE_ONLY,
@@ -151,7 +151,7 @@ mod tests {
     use rustls::pki_types::CertificateDer;
     use rustls::pki_types::pem::PemObject;
 
-    /// Of the first version, signed with SHA-1, for an RSA key of 1024 bits; made by openssl.
+    /// An X.509 v1 certificate from OpenSSL, signed with SHA-1, with a 1024-bit RSA key.
     const OLD: &str = "-----BEGIN CERTIFICATE-----
 MIIBnjCCAQcCFHpOTFfF9mew/wOeJwLnARD7nwwlMA0GCSqGSIb3DQEBBQUAMA0x
 CzAJBgNVBAMMAnYxMCAXDTI2MTIxOTAwMDAzN1oYDzIxMjYxMTI1MDAwMDM3WjAN

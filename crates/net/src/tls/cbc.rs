@@ -2,7 +2,7 @@
 //! (RFC 5246, sections 6.2.3.2 and F.1). Go offers them as well.
 //!
 //! Always true: they are offered only if the settings ask for it, and as the last choice; a record with wrong padding
-//! fails like one with a wrong HMAC and takes about as long, so that the timing reveals nothing about its text.
+//! fails like one with a wrong HMAC and takes about as long, so that the timing reveals nothing about the plaintext.
 //! Not here: key exchange with RSA, which rustls cannot do.
 
 use std::sync::LazyLock;
@@ -22,10 +22,10 @@ use rustls::crypto::cipher::{
 use rustls::{CipherSuite, ConnectionTrafficSecrets, Error, SupportedCipherSuite, Tls12CipherSuite};
 
 const BLOCK_BYTES: usize = 16;
-/// A record holds no more text than this.
+/// The maximum plaintext size of a record.
 const TEXT_BYTES_MAX: usize = 1 << 14;
 
-/// Best first.
+/// The suites in order of preference.
 static SUITES: LazyLock<Vec<Tls12CipherSuite>> = LazyLock::new(|| {
     let rsa = &TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256;
     let ecdsa = &TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256;
@@ -80,8 +80,8 @@ impl Records {
     }
 }
 
-/// A key block of these suites holds the keys of both HMACs before those of both ciphers. rustls names the first two "keys"
-/// and the others "fixed IVs", and gives them in this order.
+/// A key block of these suites holds the keys of both HMACs before those of both ciphers. rustls names the first two
+/// "keys" and the others "fixed IVs", and gives them in this order.
 impl Tls12AeadAlgorithm for Records {
     fn encrypter(&self, mac_key: AeadKey, cipher_key: &[u8], _extra: &[u8]) -> Box<dyn MessageEncrypter> {
         Box::new(self.keys(mac_key.as_ref(), cipher_key))
@@ -193,7 +193,7 @@ impl Keys {
     }
 }
 
-/// The length of the padding and whether it is right; a wrong one counts as one byte. Looks at the same bytes either way.
+/// The padding's length and validity. Invalid padding counts as one byte. Reads the same bytes either way.
 fn padding(opened: &[u8], mac_bytes: usize) -> (usize, bool) {
     let last = opened.last().copied().unwrap_or(0);
     let length = usize::from(last) + 1;
@@ -213,7 +213,7 @@ mod tests {
     /// Made with OpenSSL's command line: the text, its HMAC and padding, encrypted after an initialization vector.
     const RECORD: &str = "c8c9cacbcccdcecfd0d1d2d3d4d5d6d7e72211a38a85857a68218f5b373d0d2a7a3ba649235a419d9ab31157574cfbad46e67511a4209248474ba7ddcfd951a9";
 
-    /// The text of a record that is the eighth of its connection, after changing this byte of it.
+    /// Decrypts the record as the eighth of its connection, optionally after corrupting one byte.
     fn opened(changed: Option<usize>) -> Option<Vec<u8>> {
         let byte = |at: usize| u8::from_str_radix(&RECORD[at..at + 2], 16).unwrap();
         let mut record: Vec<u8> = (0..RECORD.len()).step_by(2).map(byte).collect();

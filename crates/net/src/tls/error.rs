@@ -1,6 +1,6 @@
-//! Why a connection with TLS failed, as Go's `crypto/tls` words it; where Go has no such failure, in plain words.
+//! TLS errors with the messages of Go's `crypto/tls`, or plain descriptions where Go has no equivalent.
 //!
-//! Always true: no name of a library's type or variant is shown.
+//! Invariants: messages never contain a library's type or variant names.
 
 use std::fmt;
 use std::io;
@@ -10,15 +10,15 @@ use rustls::{AlertDescription, CertificateError, PeerIncompatible, PeerMisbehave
 
 use super::verifier::CommonNameOnly;
 
-/// Why a handshake failed; displays as Go words it.
+/// A failed handshake. The messages match Go's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TlsError {
-    /// The peer speaks something else; kept apart because HTTP words it differently.
+    /// The peer does not speak TLS. A separate variant because the HTTP client has its own message for it.
     NotTls {
         http: bool,
     },
     Verification(String),
-    /// The peer refused and told why.
+    /// The peer sent an alert.
     Alert(String),
     Closed,
     Timeout,
@@ -70,7 +70,7 @@ const ALERT_RECORD: u8 = 21;
 const OLD_CIPHERS: &str = "server offers only TLS cipher suites that are not supported";
 const OLD_VERSIONS: &str = "server offers only TLS versions that are not supported, older than 1.2";
 
-/// The reason why a server answers our first message with nothing but this alert.
+/// Explains an alert that a server sent in response to our ClientHello.
 fn hello_refusal(alert: AlertDescription) -> Option<&'static str> {
     match alert {
         AlertDescription::HandshakeFailure | AlertDescription::InsufficientSecurity => Some(OLD_CIPHERS),
@@ -109,7 +109,7 @@ impl fmt::Display for TlsError {
 
 impl std::error::Error for TlsError {}
 
-/// An error that arrived on an established connection, in Go's words: a server may refuse our certificate only after
+/// An error that arrived on an established connection, in Go's wording: a server may refuse our certificate only after
 /// its side of the handshake.
 pub fn io_error_text(error: &io::Error) -> String {
     match rustls_error(error) {
@@ -153,7 +153,7 @@ pub(super) fn x509_text(reason: &CertificateError, expected: &str) -> String {
             "x509: certificate uses a signature algorithm that is not supported".to_owned()
         }
         CertificateError::Other(cause) if cause.0.is::<CommonNameOnly>() => format!("x509: {cause}"),
-        // The cause is a variant without a text of its own.
+        // The cause is a variant without a string of its own.
         CertificateError::Other(cause) => format!("x509: {}", words(&cause.to_string())),
         other => format!("x509: {}", words(&format!("{other:?}"))),
     }

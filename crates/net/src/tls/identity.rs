@@ -14,7 +14,7 @@ use x509_parser::public_key::PublicKey;
 
 use super::{SettingsError, authorities, certificates, open_error, read_bounded};
 
-/// The TLS library signs with no smaller ones.
+/// The smallest RSA key that the TLS library can sign with.
 const RSA_BITS_MIN: usize = 2048;
 
 /// Refuses authorities that cannot be read, even if they are not used to verify a peer.
@@ -68,9 +68,9 @@ pub(super) fn read_identity(cert: &Path, key: &Path) -> Result<Arc<SingleCertAnd
 }
 
 pub(super) fn private_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, &'static str> {
-    // Either the kind of the block says so, or a line within it.
+    // Encryption is indicated by either the PEM label or a header line.
     if pem.windows(b"ENCRYPTED".len()).any(|window| window == b"ENCRYPTED") {
-        return Err("tls: the private key is encrypted, and nobody can type its passphrase here; store it without one");
+        return Err("tls: the private key is encrypted, which is not supported; store it without a passphrase");
     }
     let found = rustls_pemfile::private_key(&mut &*pem).ok().flatten();
     found.ok_or("tls: failed to find any PEM data in key input")

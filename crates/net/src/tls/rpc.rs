@@ -1,9 +1,8 @@
-//! TLS on the servers' RPC port, both ways (`tls.internal_rpc`): how servers are called, who is let in, and who passes
-//! for a server.
+//! Inbound and outbound TLS for the server RPC port (`tls.internal_rpc`), including which peers count as servers.
 //!
-//! Always true: all connections to servers begin the same way, whatever they are for; what a reload cannot read leaves in
-//! force what was read before; a connection keeps what it began with.
-//! Not here: the bytes that say that TLS follows, and what a connection is for.
+//! Invariants: all connections to servers use the same handshake, regardless of protocol; a failed reload keeps the
+//! previous settings; established connections are unaffected by reloads.
+//! Not here: the leading bytes that announce TLS and select the protocol.
 
 use std::fmt;
 use std::io;
@@ -27,39 +26,39 @@ use super::error::x509_text;
 use super::verifier::{GoVerifier, is_root, may_be_root};
 use super::{SettingsError, TlsError, authorities, certificates, provider, read_identity, server, versions};
 
-/// What is asked of connections.
+/// TLS settings for RPC.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
-    /// Certificate and key. Without them no TLS is answered, and none is shown to servers.
+    /// The certificate and key. Without them, inbound TLS fails and no client certificate is sent.
     pub identity: Option<(PathBuf, PathBuf)>,
     pub ca_file: Option<PathBuf>,
     pub ca_path: Option<PathBuf>,
-    /// Who comes speaks TLS and shows a certificate of our authorities.
+    /// Requires clients to use TLS with a certificate signed by our CAs.
     pub verify_incoming: bool,
     pub outgoing: Outgoing,
-    /// TLS 1.2 is not spoken.
+    /// Disables TLS 1.2.
     pub is_tls13_only: bool,
-    /// Those of TLS 1.2 that may be used, by their registered names; empty for all.
+    /// The allowed TLS 1.2 cipher suites by IANA name; empty allows all.
     pub cipher_suites: Vec<String>,
     /// Key exchange groups, by their names in `tls_ecdh_curves`; empty for the defaults.
     pub ecdh_curves: Vec<String>,
 }
 
-/// How servers are called.
+/// The TLS mode for connections to servers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Outgoing {
     #[default]
     Plain,
-    /// With TLS; whoever has a certificate of our authorities may answer (`verify_outgoing`).
+    /// TLS, accepting any certificate signed by our CAs (`verify_outgoing`).
     Verified,
-    /// With TLS; the certificate is for this name, `server.<datacenter>.<domain>` (`verify_server_hostname`). Who comes
-    /// and shows a certificate passes for a server with this name only. Servers of other datacenters are called by their
-    /// own name ([`Policy::of_datacenter`]).
+    /// TLS, requiring a certificate for `server.<datacenter>.<domain>` (`verify_server_hostname`). A client that
+    /// presents a certificate counts as a server only if it has this name. Other datacenters use their own name
+    /// ([`Policy::of_datacenter`]).
     Named(String),
 }
 
 impl Settings {
-    /// Reads the files named and checks that they belong together.
+    /// Loads the configured files and checks that the certificate and key match.
     pub fn load(&self) -> Result<Policy, SettingsError> {
         self.load_as(&Part::None)
     }
@@ -111,8 +110,8 @@ impl Settings {
             ecdh_curves: self.ecdh_curves.clone(),
             alpn: Vec::new(),
         };
-        // Sessions are few and last, so none is resumed. A ticket that nobody reads would lie in the way of those who only
-        // write, as raft does: a connection that is closed over it is reset.
+        // Sessions are few and long-lived, so resumption is disabled. Write-only peers such as raft would never read a
+        // session ticket, and closing a socket with unread data resets the connection.
         let mut config = settings.read(part)?;
         config.send_tls13_tickets = 0;
         Ok(Some(TlsAcceptor::from(Arc::new(config))))
@@ -146,11 +145,11 @@ impl Settings {
     }
 }
 
-/// What holds at present; without settings, nothing is encrypted. Clones are the same policy.
+/// The current TLS policy, shared between clones. The default uses no encryption.
 #[derive(Clone, Default)]
 pub struct Policy {
     rules: Arc<ArcSwap<Rules>>,
-    /// Where the servers are that are called, unless they are in the own datacenter.
+    /// The datacenter of the servers being called; `None` for the local one.
     datacenter: Option<Arc<str>>,
 }
 
@@ -189,34 +188,35 @@ impl Policy {
         self.rules.load().enrollment.clone()
     }
 
-    /// Holds from now on what another policy says.
+    /// Adopts the settings of another policy.
     pub fn follow(&self, newer: &Policy) {
         self.rules.store(newer.rules.load_full());
     }
 
-    /// The same for calling the servers of another datacenter.
+    /// This policy, adapted for calling the servers of another datacenter.
     #[must_use]
     pub fn of_datacenter(&self, datacenter: &str) -> Policy {
         Policy { datacenter: Some(datacenter.into()), ..self.clone() }
     }
 
-    /// Whether only those are let in who speak TLS.
+    /// Whether inbound connections must use TLS.
     pub(crate) fn verifies_incoming(&self) -> bool {
         self.rules.load().verify_incoming
     }
 
-    /// Who shakes hands with servers; `None` when they are called in plain text.
+    /// The TLS connector for servers; `None` if outbound connections are plaintext.
     pub(crate) fn caller(&self) -> Option<Caller> {
         let rules = self.rules.load();
         let name = match (&rules.name, &self.datacenter) {
-            // What cannot be a name is no certificate's either: then the address is compared, and found in none.
+            // An invalid name cannot match any certificate. The address is compared instead, which fails too.
             (Some(own), Some(datacenter)) => name_in(own, datacenter),
             (own, _) => own.clone(),
         };
         Some(Caller { connector: rules.connector.clone()?, name })
     }
 
-    /// Shakes hands with who called. Says besides why the caller does not pass for a server, if so.
+    /// Performs the server side of the handshake. Also returns why the client does not count as a server, if it does
+    /// not.
     pub(crate) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         stream: S,
@@ -229,7 +229,7 @@ impl Policy {
     }
 }
 
-/// The name of another datacenter's servers, from that of the own ones.
+/// Derives another datacenter's server name from the local one.
 fn name_in(own: &ServerName<'_>, datacenter: &str) -> Option<ServerName<'static>> {
     let own = own.to_str();
     let (kind, rest) = own.split_once('.')?;
@@ -244,14 +244,14 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    /// Shakes hands with a server.
+    /// Performs the client side of the handshake.
     pub(crate) async fn connect(self, socket: TcpStream) -> io::Result<TlsStream<TcpStream>> {
-        // An address is not told to the server.
+        // IP addresses are not sent in SNI.
         let name = self.name.clone().unwrap_or(ServerName::from(socket.peer_addr()?.ip()));
         let expected = name.to_str().into_owned();
         self.connector.connect(name, socket).await.map_err(|error| {
             let error = match TlsError::from_handshake(&error, &[], &expected) {
-                // Compat: the reference checks such a chain after the handshake, and then nothing stands before the reason.
+                // Compat: Consul verifies such a chain after the handshake, so its error has no prefix.
                 TlsError::Verification(reason) if self.name.is_none() => TlsError::Io(reason),
                 other => other,
             };
@@ -287,7 +287,7 @@ impl Rules {
     }
 }
 
-/// Takes every certificate of the authorities, whatever its name.
+/// Accepts any certificate signed by our CAs, regardless of its name.
 #[derive(Debug)]
 pub(super) struct AnyName {
     by_name: GoVerifier,
@@ -316,7 +316,7 @@ impl ServerCertVerifier for AnyName {
         let verdict =
             verify_server_cert_signed_by_trust_anchor(&certificate, &self.authorities, intermediates, now, algorithms);
         if may_be_root(&verdict) {
-            // As with names: one that is itself trusted needs no issuer.
+            // As with name verification, a directly trusted certificate needs no issuer.
             let is_trusted = is_root(&self.by_name.roots, end_entity, |purposes| purposes.server_auth);
             return is_trusted.then(ServerCertVerified::assertion).ok_or(CertificateError::UnknownIssuer.into());
         }

@@ -24,11 +24,11 @@ pub struct Settings {
     pub key_file: PathBuf,
     pub ca_file: Option<PathBuf>,
     pub ca_path: Option<PathBuf>,
-    /// A client has to show a certificate of these authorities.
+    /// Requires clients to present a certificate signed by these CAs.
     pub verify_incoming: bool,
-    /// TLS 1.2 is not spoken.
+    /// Disables TLS 1.2.
     pub is_tls13_only: bool,
-    /// Those of TLS 1.2 that may be used, by their registered names; empty for all.
+    /// The allowed TLS 1.2 cipher suites by IANA name; empty allows all.
     pub cipher_suites: Vec<String>,
     /// Key exchange groups, by their names in `tls_ecdh_curves`; empty for the defaults.
     pub ecdh_curves: Vec<String>,
@@ -37,7 +37,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Reads the files named and checks that they belong together.
+    /// Loads the configured files and checks that the certificate and key match.
     pub fn load(&self) -> Result<Acceptor, SettingsError> {
         Ok(Acceptor { config: Arc::new(ArcSwap::from_pointee(self.read(&Part::None)?)) })
     }
@@ -71,7 +71,7 @@ impl Settings {
     }
 }
 
-/// Shakes hands with clients; clones share what was read.
+/// Accepts TLS connections. Clones share the loaded files.
 #[derive(Clone, Debug)]
 pub struct Acceptor {
     config: Arc<ArcSwap<rustls::ServerConfig>>,
@@ -83,7 +83,7 @@ impl Acceptor {
         self.config.store(other.config.load_full());
     }
 
-    /// Shakes hands over a fresh connection.
+    /// Performs the TLS handshake on a new connection.
     pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> io::Result<TlsStream<S>> {
         TlsAcceptor::from(self.config.load_full()).accept(stream).await
     }

@@ -81,7 +81,7 @@ fn careless() -> Settings {
     Settings { skip_verify: true, ..Settings::default() }
 }
 
-/// The same certificate as one of the first version: without extensions, and with a signature that does not fit any more.
+/// Converts a certificate to X.509 v1, which drops its extensions and invalidates its signature.
 fn of_first_version(certificate: &CertificateDer<'_>) -> CertificateDer<'static> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).unwrap();
     let whole: &[u8] = certificate;
@@ -140,7 +140,7 @@ async fn old_servers_are_reached_or_the_reason_is_told() {
     for suite in cbc::suites() {
         let mut ciphers = aws_lc_rs::default_provider();
         ciphers.cipher_suites = vec![suite];
-        // Suites for RSA keys want another certificate.
+        // RSA suites need a different certificate.
         if format!("{:?}", suite.suite()).contains("RSA_WITH") && !format!("{:?}", suite.suite()).contains("ECDSA") {
             continue;
         }

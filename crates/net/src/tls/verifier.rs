@@ -171,7 +171,8 @@ pub(super) fn may_be_root<T>(verdict: &Result<T, Error>) -> bool {
     matches!(verdict, Err(Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::Other(_))))
 }
 
-/// Whether a certificate is itself one of these authorities and good for a purpose; one that names none is good for all.
+/// Whether a certificate is itself one of these roots and allows the given key usage. One that lists no usages allows
+/// all.
 pub(super) fn is_root(
     roots: &[CertificateDer<'static>],
     certificate: &CertificateDer<'_>,
@@ -194,8 +195,8 @@ fn as_unknown_issuer(error: Error) -> Error {
     }
 }
 
-/// Refuses a certificate that names no host: one without the extension for it, which the first versions did not have. Go
-/// looks at this before the chain, and rustls does not read such a certificate at all.
+/// Rejects a certificate without a subject alternative name extension, which early X.509 versions lack. Go checks this
+/// before the chain, and rustls cannot parse such certificates.
 fn refuse_nameless(end_entity: &CertificateDer<'_>, name: &ServerName<'_>, now: UnixTime) -> Result<(), Error> {
     // If it cannot be read here, rustls reports the error.
     let Some(certificate) = parsed(end_entity) else { return Ok(()) };

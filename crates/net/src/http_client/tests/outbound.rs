@@ -1,4 +1,4 @@
-//! Proxies, HTTP/2 and unusual answers.
+//! Proxies, HTTP/2 and unusual responses.
 
 use std::convert::Infallible;
 use std::sync::Arc;

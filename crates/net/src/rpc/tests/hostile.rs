@@ -19,7 +19,7 @@ async fn begin(address: SocketAddr, bytes: &[u8]) -> TcpStream {
     stream
 }
 
-/// Everything until the other side closes, which it does.
+/// Reads until the peer closes the connection. Fails if it stays open.
 async fn until_closed(stream: &mut TcpStream) -> Vec<u8> {
     let mut all = Vec::new();
     // A connection that is closed with something unread in it is reset.
@@ -55,7 +55,7 @@ fn request(method: &str, args: &[u8]) -> Vec<u8> {
     request
 }
 
-/// A frame of a session: what, flags, stream, length.
+/// A yamux frame header: type, flags, stream id and length.
 fn frame(what: u8, flags: u16, stream: u32, length: u32) -> Vec<u8> {
     let mut frame = vec![0, what];
     frame.extend_from_slice(&flags.to_be_bytes());
@@ -85,7 +85,7 @@ async fn who_says_nothing_is_closed() {
     let port = Port::open(Limits { handshake_timeout: SHORT, ..Limits::default() }).await;
     let mut stream = begin(port.address, &[]).await;
     assert_eq!(until_closed(&mut stream).await, b"");
-    // The time is for the first byte only.
+    // The timeout applies only to the first byte.
     let mut stream = begin(port.address, &[0]).await;
     tokio::time::sleep(SHORT * 2).await;
     stream.write_all(&request("Test.Echo", &[7])).await.unwrap();
@@ -152,7 +152,7 @@ async fn malformed_and_endless_messages_are_closed() {
         b"\x91\x01\x80",
         // A sequence number below zero.
         b"\x81\xa3Seq\xff\x80",
-        // More than any message.
+        // Larger than the message size limit.
         b"\x80\xdb\xff\xff\xff\xff",
         b"\x80\xdd\xff\xff\xff\xff",
         b"\xdf\xff\xff\xff\xff",
@@ -161,13 +161,13 @@ async fn malformed_and_endless_messages_are_closed() {
         let mut stream = begin(port.address, &[&[0], message].concat()).await;
         assert_eq!(until_closed(&mut stream).await, b"", "{message:x?}");
     }
-    // No more than any message, but more than there is room for.
+    // Within the message size limit, but over the memory budget.
     let mut stream = begin(port.address, &[&[0], &request("Test.Echo", b"\xdb\x04\x00\x00\x00")[..]].concat()).await;
     let piece = vec![b'x'; 64 << 10];
     let mut sent = 0;
     while timeout(PATIENCE, stream.write_all(&piece)).await.unwrap().is_ok() {
         sent += piece.len();
-        // What the kernel keeps of it comes on top.
+        // Allow for data buffered in the kernel.
         assert!(sent < 32 << 20, "it is never closed");
     }
     bystander.goes_on(port).await;
@@ -206,7 +206,7 @@ async fn an_answer_that_nobody_reads_is_given_up() {
     let port = Port::open(Limits { answer_stall: SHORT, ..Limits::default() }).await;
     let long = wire::msgpack::to_vec(&"x".repeat(32 << 20)).unwrap();
     let mut stream = begin(port.address, &[&[0], &request("Test.Echo", &long)[..]].concat()).await;
-    // It is over before anything was read.
+    // The connection closes before anything is read.
     let watched = port.address;
     eventually(|| port.answers.calls.load(std::sync::atomic::Ordering::SeqCst) == 1).await;
     tokio::time::sleep(SHORT * 4).await;
@@ -221,12 +221,12 @@ async fn malformed_frames_end_their_session_only() {
     let bystander = Bystander::on(&port).await;
     let frames = [
         b"GET / HTTP/1.1\r\n\r\n".to_vec(),
-        // Another version, another kind.
+        // An unknown version and an unknown frame type.
         [&[1u8], &frame(DATA, SYN, 1, 0)[1..]].concat(),
         frame(9, 0, 0, 0),
         // Longer than a frame may be.
         frame(DATA, SYN, 1, u32::MAX),
-        // Good-bye.
+        // A go-away frame.
         frame(3, 0, 0, 0),
     ];
     for frame in frames {
@@ -245,7 +245,7 @@ async fn frames_against_the_protocol_are_answered_with_good_bye() {
         many.extend(frame(WINDOW, SYN, 2 * stream + 1, 0));
     }
     let cases = [
-        // A stream that is ours to open; one twice; more than there may be; credit beyond measure.
+        // A stream id reserved for the server, a duplicate stream, too many streams, and a window overflow.
         frame(WINDOW, SYN, 2, 0),
         [frame(WINDOW, SYN, 1, 0), frame(WINDOW, SYN, 1, 0)].concat(),
         many,
@@ -278,7 +278,7 @@ async fn a_session_without_a_sign_of_life_is_closed() {
 async fn a_session_that_reads_nothing_is_closed() {
     let port = Port::open(Limits { keep_alive: SHORT, keep_alive_timeout: SHORT, ..Limits::default() }).await;
     let mut stream = begin(port.address, &[4]).await;
-    // Pings want answers.
+    // Each ping makes the server write a reply.
     let pings = frame(PING, SYN, 0, 1).repeat(1000);
     let flood = async { while stream.write_all(&pings).await.is_ok() {} };
     timeout(PATIENCE, flood).await.expect("it is closed");
@@ -339,7 +339,7 @@ async fn a_server_that_says_nonsense_is_left_alone_for_a_while() {
 
 #[tokio::test]
 async fn an_answer_to_another_call_is_none() {
-    // The first byte, a ping, and the head of the call have come; this takes the stream and answers call 9.
+    // After the first byte, a ping and the call's header, the mock acknowledges the stream and responds to call 9.
     let (address, _ends) =
         mock(25, b"\0\0\0\x02\0\0\0\x01\0\0\0\x1e\x83\xa5Error\xa0\xa3Seq\x09\xadServiceMethod\xa1x\x80").await;
     let wrong = pool().call(address, "Test.Echo", body(""), PATIENCE).await;

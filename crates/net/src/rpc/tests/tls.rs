@@ -43,13 +43,13 @@ impl Authority {
         self.0.path().join(name)
     }
 
-    /// Settings with a certificate for a name, that ask for nothing.
+    /// Settings with a certificate for `name` and no verification.
     fn settings(&self, name: &str) -> Settings {
         let identity = Some((self.file(name), self.file(&format!("{name}.key"))));
         Settings { identity, ca_file: Some(self.file("ca.pem")), ..Settings::default() }
     }
 
-    /// Everything on.
+    /// Settings with all verification enabled.
     fn strict(&self, name: &str) -> Settings {
         let outgoing = Outgoing::Named(SERVER.to_owned());
         Settings { verify_incoming: true, outgoing, ..self.settings(name) }
@@ -89,7 +89,7 @@ async fn every_kind_of_connection_goes_through_tls() {
     grpc.write_u8(1).await.unwrap();
     grpc.flush().await.unwrap();
     assert_eq!(grpc.read_u8().await.unwrap(), 3);
-    // Half of a connection ends, and the answer comes through the other: more than buffers hold.
+    // Half-close the connection and read a response that is larger than the buffers.
     let archive: Vec<u8> = (0..3_000_000u32).map(|at| at.to_le_bytes()[0]).collect();
     let mut snapshot = pool.snapshot(port.address, archive.clone()).await.unwrap();
     snapshot.shutdown().await.unwrap();
