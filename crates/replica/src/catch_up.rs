@@ -1,14 +1,14 @@
 //! Tracks whether the state of a server that has just started is complete enough to answer reads.
 //!
-//! The log does not tell how much of it is committed. Until a leader does, the state lacks everything after the last
-//! snapshot, and may even be empty.
+//! The log does not record its commit index. Until a leader sends it, the state lacks everything after the last
+//! snapshot and may even be empty.
 //!
-//! Always true: once a server has caught up it stays so until it ends, however far it falls behind later.
+//! Invariants: once a server has caught up, it counts as caught up until it stops, even if it falls behind later.
 
 /// Tells when enough of the log is applied for the state to be read.
 #[derive(Debug)]
 pub(crate) struct CatchUp {
-    /// The last entry that was stored when the server began.
+    /// The last stored index at startup.
     stored: u64,
     /// The commit index of the first leader that sent a message.
     committed: Option<u64>,
@@ -25,12 +25,12 @@ impl CatchUp {
         CatchUp { stored, committed: None, heartbeats: 0, is_done: false }
     }
 
-    /// Records an append of a leader, which has the leader's commit index.
+    /// Records an append message, which carries the leader's commit index.
     pub fn note_append(&mut self, committed: u64) {
         self.committed.get_or_insert(committed);
     }
 
-    /// Records a heartbeat of a leader, whose commit index includes only entries that this server has.
+    /// Records a heartbeat. Its commit index covers only entries that this server has.
     pub fn note_heartbeat(&mut self, committed: u64) {
         self.heartbeats = self.heartbeats.saturating_add(1);
         if self.heartbeats >= HEARTBEATS {
@@ -61,7 +61,7 @@ mod tests {
         // The last snapshot.
         state.look(false, 100, 500);
         assert!(!state.is_done(), "nobody has said what is committed");
-        // A leader that was just elected knows little of what is committed.
+        // A newly elected leader's commit index may lag.
         state.note_append(100);
         state.look(false, 100, 500);
         assert!(!state.is_done());

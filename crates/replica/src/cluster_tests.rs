@@ -214,7 +214,7 @@ fn a_new_server_is_taken_in_learns_everything_and_votes() {
         assert!(pool.agree());
         pool.leader().change(ProposalId(200 + at as u64), &peer(true)).unwrap();
         pool.pass(1000);
-        // By its log or by a snapshot.
+        // It catches up from the log or from a snapshot.
         let snapshot = pool.leader().snapshot_meta();
         pool.leader().snapshot_taken(snapshot, 0).unwrap();
     }
@@ -340,7 +340,7 @@ fn an_archive_is_restored_by_all_servers_at_the_same_entry() {
     pool.pass(3000);
     pool.leader().propose(ProposalId(1), set("gone")).unwrap();
     pool.pass(200);
-    // An archive of a state with a far higher index, of bytes that do not shrink, so that there are several pieces.
+    // An archive with a much higher index. Its data is incompressible, so that it needs several pieces.
     let mut archived = State::new(Limits::default());
     let noise: Vec<u8> =
         (0..500_000_u64).flat_map(|at| (at.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32).to_le_bytes()).collect();
@@ -374,7 +374,7 @@ fn an_archive_is_restored_by_all_servers_at_the_same_entry() {
     assert!(state.applied() > state::Index(5000), "{:?}", state.applied());
     let keys = state.records().filter(|record| matches!(record, state::snapshot::Record::Kv(_)));
     assert_eq!(keys.count(), 2, "one of the archive, one since");
-    // A snapshot of it brings the same indexes.
+    // A snapshot of the restored state has the same indexes.
     let meta = pool.leader().snapshot_meta();
     assert!(meta.index < 5000);
     pool.leader().snapshot_taken(meta, 0).unwrap();

@@ -1,4 +1,4 @@
-//! Commands and records as bytes: a message type byte and a msgpack body (protocols.md C1, C3).
+//! Encodes commands and snapshot records as Consul does: a message type byte followed by a msgpack body.
 
 use std::fmt;
 use std::io::{Read, Write};
@@ -23,15 +23,15 @@ const LOCK_DELAY: MessageType = match MessageType::new(121) {
     Some(kind) => kind,
     None => panic!("the highest bit is not set"),
 };
-/// Our own record of where an archive was restored.
+/// Curule's record type for the index at which an archive was restored.
 const RESTORED: MessageType = match MessageType::new(122) {
     Some(kind) => kind,
     None => panic!("the highest bit is not set"),
 };
-/// Set on entries that a version which does not know them may pass over.
+/// Flags entries that older versions may skip.
 const IGNORABLE: u8 = 128;
 
-/// Bytes that are no command or record.
+/// An invalid command or record.
 #[derive(Debug)]
 pub enum Error {
     Empty,
@@ -65,7 +65,7 @@ impl From<state_bin::Error> for Error {
     }
 }
 
-/// A command as a log entry.
+/// Encodes a command as a log entry.
 pub fn encode(command: &Command) -> Result<Vec<u8>, Error> {
     let entry = match command {
         Command::Register(request) => log_entry::encode(MessageType::REGISTER, request),
@@ -74,7 +74,7 @@ pub fn encode(command: &Command) -> Result<Vec<u8>, Error> {
         Command::Session(request) => log_entry::encode(MessageType::SESSION, request),
         Command::Tombstone(request) => log_entry::encode(MessageType::TOMBSTONE, request),
         Command::CoordinateBatchUpdate(batch) => {
-            // Compat: the reference flags this one, for servers older than coordinates.
+            // Compat: Consul marks this entry as ignorable, for servers that predate coordinates.
             let entry = log_entry::encode(MessageType::COORDINATE_BATCH_UPDATE, batch);
             entry.map(ignorable)
         }
@@ -90,7 +90,7 @@ pub fn encode(command: &Command) -> Result<Vec<u8>, Error> {
         Command::Ca(CaCommand::Leaf(request)) => {
             log_entry::encode(MessageType::CONNECT_CA_LEAF, request).map(ignorable)
         }
-        // Servers of a version before it pass over it.
+        // Older servers skip this entry.
         Command::SystemMetadata(request) => log_entry::encode(MessageType::SYSTEM_METADATA, request).map(ignorable),
     };
     Ok(entry?)
@@ -118,7 +118,7 @@ fn encode_acl(command: &AclCommand) -> Result<Vec<u8>, msgpack::Error> {
     }
 }
 
-/// The word for a command in metric names (`consul.fsm.<word>`).
+/// The command's name in metrics (`consul.fsm.<name>`).
 #[must_use]
 pub fn word(command: &Command) -> &'static str {
     match command {
@@ -147,7 +147,7 @@ pub fn word(command: &Command) -> &'static str {
     }
 }
 
-/// A log entry as a command; `None` when it may be passed over.
+/// Decodes a log entry. Returns `None` if it can be skipped.
 pub fn decode(entry: &[u8]) -> Result<Option<Command>, Error> {
     let log_entry::Record { kind, ignorable, body } = log_entry::split(entry).ok_or(Error::Empty)?;
     let command = match kind {
@@ -197,7 +197,7 @@ pub fn write_state(state: &State, out: &mut dyn Write) -> Result<(), Error> {
     write_records(state, state.records(), out)
 }
 
-/// Writes a state for servers of our own: with what the reference would not know.
+/// Writes a state for Curule servers, including records that Consul does not support.
 pub fn write_snapshot(state: &State, out: &mut dyn Write) -> Result<(), Error> {
     write_records(state, state.records().chain(state.own_records()), out)
 }
@@ -248,7 +248,8 @@ fn write_record(writer: &mut state_bin::Writer<&mut dyn Write>, record: Record) 
     Ok(())
 }
 
-/// Reads a `state.bin`, from an archive or from a snapshot of ours. Unknown record types are refused; those of concepts that are not built yet are kept.
+/// Reads a `state.bin` from an archive or a Curule snapshot. Unknown record types are rejected; records of
+/// unimplemented features are preserved.
 pub fn read_state(input: impl Read, limits: Limits) -> Result<State, Error> {
     let mut reader = state_bin::Reader::new(input)?;
     let mut restore = Restore::new(limits, Index(reader.header().last_index));
@@ -270,7 +271,7 @@ fn read_record(kind: MessageType, body: RawValue) -> Result<Record, Error> {
         MessageType::TOMBSTONE => Record::Tombstone(value(&body)?),
         MessageType::PREPARED_QUERY => Record::PreparedQuery(value(&body)?),
         MessageType::AUTOPILOT => Record::Autopilot(value(&body)?),
-        // Entries of kinds without rules here are kept as they are.
+        // Entries of unsupported kinds are preserved unchanged.
         MessageType::CONFIG_ENTRY if KINDS.contains(&&*Entry::kind_of_packed(&body)?) => {
             Record::ConfigEntry(value::<ConfigEntryRequest>(&body)?.entry)
         }

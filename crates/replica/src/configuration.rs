@@ -1,7 +1,7 @@
 //! Which servers make up the cluster, and when their votes count.
 //!
-//! Always true: a configuration changes by one server at a time, and only by a committed log entry; the newest one that
-//! this server applied is stable before its votes count ([`crate::LogStore::set_configuration`]).
+//! Invariants: the configuration changes by one server at a time, and only through a committed log entry. An applied
+//! configuration is persisted before its votes count ([`crate::LogStore::set_configuration`]).
 
 use std::collections::BTreeMap;
 
@@ -21,13 +21,13 @@ pub struct Peer {
     /// The node id, a UUID.
     #[serde(rename = "ID")]
     pub id: String,
-    /// Where its RPC port is, `ip:port`.
+    /// The RPC address, `ip:port`.
     pub address: String,
     /// Whether its vote counts. A server without a vote only receives the log.
     pub voter: bool,
 }
 
-/// The number under which raft knows the server with this node id: FNV-1a of 64 bits, never zero.
+/// The raft id for a node id: its 64-bit FNV-1a hash, never zero.
 #[must_use]
 pub fn number_of(id: &str) -> u64 {
     let hash = id.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
@@ -46,8 +46,8 @@ pub struct Configuration {
     /// The index of the log entry that last changed it; zero for the first configuration.
     pub index: u64,
     pub peers: BTreeMap<u64, Peer>,
-    /// While there are no peers: the number of the newest attempt to found a cluster that this server knows of. Unless
-    /// `cluster` is zero, the server has promised to join it in this attempt ([`crate::founding`]).
+    /// Until there are peers: the latest bootstrap attempt known to this server. If `cluster` is nonzero, the server
+    /// has promised to join that cluster in this attempt ([`crate::founding`]).
     #[serde(skip_serializing_if = "is_zero")]
     pub attempt: u64,
 }
@@ -76,7 +76,7 @@ impl Configuration {
         self.peers.get(&number).is_some_and(|peer| peer.voter)
     }
 
-    /// How many votes there are.
+    /// The number of voters.
     #[must_use]
     pub fn voters(&self) -> usize {
         self.peers.values().filter(|peer| peer.voter).count()
@@ -97,7 +97,7 @@ impl Configuration {
 
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        // Strings, numbers and maps always fit.
+        // Encoding strings, numbers and maps cannot fail.
         msgpack::to_vec(self).unwrap_or_default()
     }
 
@@ -133,7 +133,7 @@ impl Peer {
 /// One step from a configuration to the next.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
-    /// Adds a server, or gives one that is there another address or the right to vote.
+    /// Adds a server, or updates an existing server's address or voter status.
     Put(Peer),
     /// Removes the server with this node id.
     Remove(String),
@@ -171,7 +171,7 @@ impl Change {
         (number_of(made.id()) == change.node_id).then_some(made)
     }
 
-    /// The node id of the server that it is about.
+    /// The node id of the affected server.
     #[must_use]
     pub fn id(&self) -> &str {
         match self {

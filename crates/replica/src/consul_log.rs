@@ -32,7 +32,7 @@ const COMMAND: u64 = 0;
 /// A command has at most this many parts, each of 512 KiB.
 const PARTS_MAX: usize = 4096;
 
-/// An entry as Consul stores it, without the time of its writing.
+/// An entry as Consul stores it, without its timestamp.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct Entry {
@@ -161,7 +161,7 @@ impl Replay {
         applied.map_err(|error| format!("entry {index}: {error}"))
     }
 
-    /// Keeps a part of a command; returns the whole command with its last part.
+    /// Buffers one part of a command. Returns the whole command once the last part arrives.
     fn complete(&mut self, entry: &Entry) -> Result<Option<Vec<u8>>, String> {
         let part = Part::decode(&entry.extensions.0).map_err(|error| error.to_string())?;
         if part.count > PARTS_MAX || part.number >= part.count {

@@ -1,24 +1,25 @@
 //! Forms a new cluster (`bootstrap_expect`), from the view of one server.
 //!
-//! Each expected server promises to join the cluster. A promise is stored on disk, and a server makes it to one cluster
-//! at a time. When all of them have promised, the one with the lowest node id founds the cluster; the others learn of
-//! it from its first message. So two new clusters never have a server in common: both would need its promise.
+//! Each expected server promises to join the cluster. Promises are stored on disk, and a server has at most one at a
+//! time. Once all servers have promised, the one with the lowest node id (the founder) bootstraps the cluster; the
+//! others learn of it from its first message. Two new clusters can never share a server, because both would need its
+//! promise.
 //!
 //! The caller drives an [`Attempt`]: [`Attempt::step`] returns what to do next, and [`Attempt::told`] takes the result.
 //! [`crate::Replica::promise`] and [`crate::Replica::release`] are the other side: they make and release a promise.
 //!
 //! Always true:
-//! - Attempts have growing numbers, and a server promises only for a newer one than it knows of. A promise or a release
-//!   that arrives late changes nothing.
-//! - A promise ends only when its founder has given up the attempt, and says so, on its own or when asked. A silent
-//!   founder does not end it: it may be founding the cluster at this moment.
-//! - No promise is released once the founding has begun, even if its result is unknown.
+//! - Attempt numbers increase, and a server only makes a promise for an attempt newer than any it knows. A late promise
+//!   or release has no effect.
+//! - A promise ends only when the founder reports, unprompted or on request, that it has abandoned the attempt. An
+//!   unresponsive founder may still be bootstrapping, so the promise remains.
+//! - No promise is released once the bootstrap has begun, even if its result is unknown.
 
 use serde::{Deserialize, Serialize};
 
 use crate::configuration::{Configuration, number_of};
 
-/// A promise to join a cluster that is about to be founded.
+/// A promise to join a cluster that is about to be bootstrapped.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Promise {
     /// The id of the cluster, the same in every attempt of a founder.
@@ -31,7 +32,7 @@ pub struct Promise {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Standing {
-    /// It belongs to a cluster that was founded.
+    /// Whether the server belongs to a bootstrapped cluster.
     pub is_member: bool,
     /// The cluster that it belongs to, or is promised to.
     pub cluster: u64,
@@ -54,7 +55,7 @@ impl Standing {
         !self.is_member && self.promise() == promise
     }
 
-    /// Whether a founder with this standing may still found the cluster of a promise, or has founded it.
+    /// Whether a founder with this status has bootstrapped the promised cluster or may still do so.
     fn stands_by(&self, promise: Promise) -> bool {
         self.cluster == promise.cluster && (self.is_member || self.attempt == promise.attempt)
     }
@@ -65,7 +66,7 @@ impl Standing {
 pub enum Wish {
     Standing,
     Promise(Promise),
-    /// To forget a promise.
+    /// Releases a promise.
     Release(Promise),
 }
 
@@ -78,7 +79,7 @@ pub enum Step {
         address: String,
         wish: Wish,
     },
-    /// Found this cluster here.
+    /// Bootstrap this cluster locally.
     Found(Configuration),
     Over(Founding),
 }
@@ -86,9 +87,9 @@ pub enum Step {
 /// The result of an attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Founding {
-    /// This server has founded the cluster, or belongs to one.
+    /// This server has bootstrapped the cluster, or belongs to one.
     Done,
-    /// Another server is to found the cluster: this one waits for its message.
+    /// Another server will bootstrap the cluster; this one waits for its first message.
     LeftTo(String),
     /// A server (its node id) belongs to a cluster, whose leader will add this one.
     Exists(String),
@@ -96,31 +97,31 @@ pub enum Founding {
     NotYet(String),
 }
 
-/// The cluster that a server founds.
+/// The id of the cluster that this server would bootstrap.
 fn cluster_of(id: &str) -> u64 {
     number_of(&format!("cluster of {id}"))
 }
 
 #[derive(Debug)]
 enum Stage {
-    /// All servers are asked for their standing.
+    /// All servers are asked for their status.
     Look,
     /// This server is released from a promise whose founder has given up.
     Leave(Promise),
     /// All servers are asked for a promise; this many have given it.
     Gather(Promise, usize),
-    /// A server did not promise: this many servers still have to be released, this one as the last.
+    /// A server did not promise. Holds the number of servers left to release; this server is released last.
     GiveBack(Promise, usize, String),
     Found(Promise),
     Over(Founding),
 }
 
-/// One attempt to form a cluster: asks all expected servers, and founds the cluster if this server has to.
+/// One attempt to form a cluster: asks all expected servers, and bootstraps it if this server is the founder.
 #[derive(Debug)]
 pub struct Attempt {
     /// Node ids and RPC addresses: this server, then the others in order.
     servers: Vec<(String, String)>,
-    /// The answers so far.
+    /// The responses so far.
     stands: Vec<Result<Standing, String>>,
     stage: Stage,
 }
@@ -224,7 +225,7 @@ mod tests {
 
     use super::{Attempt, Founding, Promise, Standing, Step, Wish, cluster_of};
 
-    /// Servers that keep the rules; `a` to `c` are to found a cluster.
+    /// Well-behaved servers; `a` to `c` are expected to form a cluster.
     #[derive(Default)]
     struct Pool(BTreeMap<String, Standing>);
 

@@ -1,4 +1,4 @@
-//! Who leads, how a leader proves it, and how leadership is handed over.
+//! Tracks, confirms and transfers leadership.
 //!
 //! Always true:
 //! - Ticks are never closer together than [`Timing`](crate::Timing) says, so that a lease ends before a follower starts
@@ -14,7 +14,7 @@ use raft::{INVALID_ID, StateRole};
 use crate::configuration::{Peer, number_of};
 use crate::{Error, Lease, Moment, OWN, ProposalId, Replica, Turn};
 
-/// Maximum number of rounds in flight. Heartbeats are sent every few ticks, and a leader without answers steps down.
+/// Maximum number of rounds in flight. Heartbeats are sent every few ticks, and a leader without responses steps down.
 const ROUNDS_MAX: usize = 1024;
 
 /// The role of this server in raft.
@@ -130,7 +130,7 @@ impl Replica {
         Ok(())
     }
 
-    /// The most advanced voter besides this one, if possible one that answers.
+    /// The most up-to-date other voter, preferring responsive ones.
     #[must_use]
     pub fn heir(&self) -> Option<&Peer> {
         let progress = |number: u64| self.node.raft.prs().get(number).map_or(0, |progress| progress.matched);
@@ -144,7 +144,7 @@ impl Replica {
         self.answered.get(&number).is_some_and(|answered| answered.after_ns(patience) >= self.next_tick)
     }
 
-    /// What a leader knows of a server's log: the last index that it has, and when it last answered.
+    /// The leader's view of a server: its last log index and when it last responded.
     #[must_use]
     pub fn progress(&self, id: &str, now: Moment) -> Option<(u64, Option<Moment>)> {
         let number = number_of(id);
@@ -218,7 +218,7 @@ impl Replica {
         raft.set_randomized_election_timeout(timing.election_ticks() + extra);
     }
 
-    /// Updates who leads, and starts or ends the tasks of a leader.
+    /// Detects leadership changes, and starts or stops the leader's tasks.
     pub(crate) fn look_around(&mut self, now: Moment, turn: &mut Turn) {
         if self.node.raft.state == StateRole::Leader && !self.configuration().votes(self.me) {
             // This server was removed, and the others know it.
@@ -234,7 +234,7 @@ impl Replica {
         if leads && alone {
             self.lease.extend(Moment(u64::MAX));
         } else if self.was_alone {
-            // There are other servers now, so this one needs their answers for a lease.
+            // There are other servers now, so this one needs their responses for a lease.
             self.lease.revoke();
         }
         self.was_alone = alone;

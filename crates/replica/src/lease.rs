@@ -1,4 +1,4 @@
-//! Until when a leader may answer without asking its peers.
+//! The leader lease: how long a leader may serve reads without contacting its peers.
 //!
 //! Always true: while [`Lease::holds`], no other server leads. A server gives up its lease before it sends any message
 //! that could let another one lead.

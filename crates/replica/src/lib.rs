@@ -1,16 +1,15 @@
-//! One server's mind: raft, the replicated state, and the leader's tasks.
+//! The core of a server: raft, the replicated state and the leader's tasks.
 //!
-//! [`Replica`] is driven from outside: proposals, messages of its peers and the time go in, what was applied comes out.
-//! It owns its log through [`LogStore`], whose `append` returns when the entries are stable: that one call is the only
-//! place where it can wait, and simulations give it a store that does not. What it has to say to its peers goes
-//! out through [`Outbox`] as soon as it may be said: a leader's entries before they are stable here, votes and
-//! acknowledgements after.
+//! The caller drives [`Replica`]: it passes in proposals, peer messages and the time, and gets back the applied
+//! results. The log is stored through [`LogStore`], whose `append` returns once the entries are durable. That is the
+//! only call that can block, and simulations supply a non-blocking store. Messages go to [`Outbox`] as early as is
+//! safe: a leader sends entries before they are durable locally, while votes and acknowledgements are sent afterwards.
 //!
 //! Always true:
-//! - An entry is on stable storage of a quorum before it is applied, and applied before it is answered.
-//! - What was proposed while an append ran goes into the next append together: one sync serves many writes.
-//! - A proposal that was answered with an error is in no log, unless the error is [`Error::Fatal`] or [`Error::Lost`].
-//! - [`Lease::holds`] only where nobody else leads.
+//! - An entry is durable on a quorum before it is applied, and applied before it is acknowledged.
+//! - Proposals that arrive during an append are batched into the next one, so one sync covers many writes.
+//! - A proposal that failed is not in any log, unless the error is [`Error::Fatal`] or [`Error::Lost`].
+//! - [`Lease::holds`] is true only while no other server is the leader.
 //! - No session expires before its TTL, counted from its creation, its last renewal, or the start of this
 //!   leadership, whichever is latest; it expires at about twice the TTL.
 //! - An entry that cannot be decoded stops this replica; it is never skipped.
@@ -63,29 +62,29 @@ use crate::storage::leads_to;
 pub use crate::timing::Timing;
 use crate::view::LogView;
 
-/// Raft hands out committed entries in portions of about this size.
+/// The approximate size of the batches in which raft returns committed entries.
 const COMMITTED_BYTES_MAX: u64 = 8 << 20;
-/// While the store has no room, it is tried again this often.
+/// The retry interval while the store is full.
 const RETRY_NS: i64 = 500_000_000;
-/// Bytes of entries that are proposed and not committed yet.
+/// The maximum total size of uncommitted entries.
 const UNCOMMITTED_BYTES_MAX: u64 = 256 << 20;
-/// Messages with entries that a follower is sent before it has answered.
+/// The maximum number of unacknowledged append messages per follower.
 const INFLIGHT_MAX: usize = 256;
-/// Entries travel in messages of about this size.
+/// The approximate maximum size of an append message.
 const MESSAGE_BYTES: u64 = 1 << 20;
 
-/// Why a replica cannot do it.
+/// An error from a replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Error {
-    /// The command cannot travel as bytes; it was not proposed.
+    /// The command cannot be encoded and was not proposed.
     Unfit(String),
     /// This replica does not lead; nothing was proposed.
     NotLeader,
-    /// It led when the proposal was made and lost the leadership since: the entry may be applied yet, or never.
+    /// Leadership was lost after the proposal was made. The entry may or may not be applied.
     Lost,
-    /// The cluster is changing by another server just now, or such a change is not possible.
+    /// Another membership change is in progress, or the change is invalid.
     NoChange(String),
-    /// The store has no room: nothing was written. Reads go on, and so do writes once there is room.
+    /// The store is full and nothing was written. Reads still work, and writes resume once space is freed.
     Full(String),
     /// Storage or the log is broken: this replica must not serve any more.
     Fatal(String),
@@ -103,34 +102,34 @@ impl std::fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-/// Which proposal or confirmation an answer belongs to; chosen by the caller, below [`OWN`].
+/// Identifies a proposal or confirmation request. Chosen by the caller; must be below [`OWN`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ProposalId(pub u64);
 
-/// Proposals that the replica makes itself get ids from here up.
+/// The first id of the replica's internal proposals.
 const OWN: u64 = 1 << 63;
 
-/// What one turn of the crank gave.
+/// The results of one call to [`Replica::turn`].
 #[derive(Debug, Default)]
 pub struct Turn {
-    /// Outcomes of proposals, in log order; errors of confirmations and changes, too.
+    /// The outcomes of proposals in log order, plus failed confirmations and configuration changes.
     pub answers: Vec<(ProposalId, Result<Outcome, Error>)>,
-    /// Leadership is confirmed, and everything that was committed when it was asked for is applied. Also changes of the
-    /// configuration that were made.
+    /// Applied configuration changes and successful leadership confirmations. A confirmation also means that everything
+    /// committed before the request has been applied.
     pub confirmed: Vec<ProposalId>,
-    /// Whether this server began or ceased to lead, or heard of another leader or configuration.
+    /// Whether this server's role, the known leader or the configuration changed.
     pub changed_hands: bool,
-    /// Everything that the turn changed; publish the state before waking anybody.
+    /// The topics that the turn changed. Publish the state before waking their watchers.
     pub touched: Touched,
-    /// Whether the state is another one than before.
+    /// Whether the state changed.
     pub changed: bool,
-    /// Failed members that gossip is to treat as ones that left.
+    /// Failed members to force-leave from the gossip pool.
     pub force_leave: Vec<String>,
-    /// What the leader's tasks have to say.
+    /// Log messages from the leader's tasks.
     pub notices: Vec<leader::Notice>,
 }
 
-/// Facts about raft that operators look at.
+/// Raft statistics for operators.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Stats {
     pub is_leader: bool,
@@ -147,20 +146,20 @@ pub struct Stats {
     pub timed_sessions: usize,
 }
 
-/// What a replica must be told about itself.
+/// A replica's settings.
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// Its node id.
     pub id: String,
     pub limits: Limits,
     pub timing: Timing,
-    /// Decides when elections begin; equal seeds and inputs give equal behaviour.
+    /// Seeds the election timeouts. The same seed and inputs produce the same behavior.
     pub seed: u64,
-    /// The cluster that this server is to found, when its store knows none. Without one it waits to be taken in.
+    /// The cluster to bootstrap if the store has none. With `None`, the server waits to be added to a cluster.
     pub founding: Option<Configuration>,
 }
 
-/// One server's mind.
+/// One server's raft node, state and leader tasks.
 pub struct Replica {
     node: RawNode<LogView>,
     me: u64,
@@ -168,9 +167,9 @@ pub struct Replica {
     state: State,
     tasks: leader::Tasks,
     task_settings: leader::Settings,
-    /// What gossip says.
+    /// The members of the gossip pool.
     members: Vec<leader::Member>,
-    /// The time of day at the last turn.
+    /// The wall-clock time of the last turn.
     wall: GoTime,
     probe: Box<dyn Probe>,
     outbox: Box<dyn Outbox>,
@@ -179,35 +178,35 @@ pub struct Replica {
     /// Proposals in flight by log index, with the term in which they were appended.
     pending: BTreeMap<u64, (u64, ProposalId)>,
     own_proposals: u64,
-    /// The store has no room, and raft has forgotten what was not stored. A lone voter leads nevertheless:
-    /// nobody else can.
+    /// Set while the store is full; raft has discarded its unstored entries. A sole voter still acts as the leader,
+    /// since no other server can.
     full: Option<Full>,
-    /// Confirmations asked for meanwhile.
+    /// Confirmations requested while the store is full.
     granted: Vec<ProposalId>,
     fenced: Option<String>,
     lease: Lease,
     rounds: Rounds,
-    /// The state of a snapshot that a leader has sent, and what raft calls it.
+    /// A snapshot received from the leader and not yet installed.
     incoming: Option<(SnapshotMeta, Configuration, State)>,
     next_tick: Moment,
-    /// Until then this server gives nobody its vote: it may have told a leader before it began that it follows.
+    /// This server grants no votes until then, because it may have supported a leader's lease before it restarted.
     silent_until: Moment,
-    /// When a leader was last heard of; for a leader, when that was said whose answers proved its leadership.
+    /// The last contact with a leader. On the leader, the send time of the last heartbeats that a quorum acknowledged.
     heard: Option<Moment>,
-    /// Leads, and has applied everything that was committed before.
+    /// Whether this server is the leader and has applied all previously committed entries.
     leads: bool,
     known_leader: u64,
     ticks: u64,
-    /// A change of this leader itself, to be made when raft can bear it.
+    /// A configuration change affecting this leader, deferred until raft can apply it safely.
     own_change: Option<ConfChange>,
-    /// How far the state's index runs ahead of raft's, since an archive with a higher one was restored.
+    /// The offset of the state's index from raft's, caused by restoring an archive with a higher index.
     ahead: u64,
     restoring: restore::Restoring,
     catch_up: CatchUp,
     /// When each peer last answered this leader.
     answered: BTreeMap<u64, Moment>,
     was_alone: bool,
-    /// The term in which leadership was offered to another server, who may take it at any time.
+    /// The term in which a leadership transfer was started. The target may take over at any time, so there is no lease.
     lease_is_void_in: u64,
 }
 
@@ -218,7 +217,7 @@ struct Full {
 }
 
 impl Replica {
-    /// Takes up where the store left off: snapshot, then log. A lone voter campaigns at once.
+    /// Recovers from the store's snapshot and log. A sole voter campaigns immediately.
     pub fn open(
         store: Box<dyn LogStore>,
         settings: Settings,
@@ -239,12 +238,12 @@ impl Replica {
             }
         };
         if !leads_to(&*store, applied)? {
-            // It came from a leader, and the crash before the log was started again behind it.
+            // The snapshot came from a leader, and the server crashed before resetting the log to follow it.
             store.restart_behind(applied).map_err(fatal)?;
         }
         let configuration = recover_configuration(&mut *store, &settings)?;
         let me = number_of(&settings.id);
-        // One that never heard of a term owes nobody anything.
+        // A server with no term yet cannot have supported a leader, so it may vote immediately.
         let is_new = store.recovered().hard_state.term == 0;
         let catch_up = CatchUp::new(store.last_index());
         let view = LogView::new(store, configuration, me, applied);
@@ -284,8 +283,8 @@ impl Replica {
         };
         replica.ahead = replica.state.applied().0.saturating_sub(applied.index);
         let mut turn = Turn { changed: true, changed_hands: true, ..Turn::default() };
-        // First everything that was ever acknowledged: even when there is no room to begin a term, nothing older
-        // is served.
+        // Apply all acknowledged entries first, so that reads are current even if the store is too full to start a new
+        // term.
         replica.drive(now, &mut turn)?;
         if let Some(full) = &replica.full
             && replica.node.store().applied.index < replica.node.raft.raft_log.committed
@@ -305,28 +304,28 @@ impl Replica {
         &self.state
     }
 
-    /// Whether the state has what this server had before it began, so that it may be shown. Before that it may be empty, or
-    /// as old as the last snapshot.
+    /// Whether the state has caught up since startup and may serve reads. Until then it may be empty or as old as the
+    /// last snapshot.
     #[must_use]
     pub fn has_caught_up(&self) -> bool {
         self.catch_up.is_done()
     }
 
-    /// Why writes are refused at present, if they are.
+    /// The reason why writes are currently rejected, if any.
     #[must_use]
     pub fn refuses_writes(&self) -> Option<Error> {
         let fenced = self.fenced.clone().map(Error::Fatal);
         fenced.or_else(|| self.full.as_ref().map(|full| Error::Full(full.reason.clone())))
     }
 
-    /// Takes a command, as [`codec::encode`] wrote it, into the next append. An `Err` means that it will never
-    /// be applied.
+    /// Stages a command, encoded by [`codec::encode`], for the next append. An `Err` means that it will never be
+    /// applied.
     pub fn propose(&mut self, id: ProposalId, data: Vec<u8>) -> Result<(), Error> {
         if let Some(error) = self.refuses_writes() {
             return Err(error);
         }
-        // Who was elected just now may not have applied what was committed before: the command would be judged by an old
-        // state, and by timers that know nothing yet.
+        // A newly elected leader may not have applied all committed entries yet. The command would be checked against a
+        // stale state and uninitialized timers.
         if !self.is_leader() {
             return Err(Error::NotLeader);
         }
@@ -334,7 +333,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Hands what was proposed since the last turn to raft, all at once: one message for each follower.
+    /// Passes the staged proposals to raft as one batch, so that each follower gets one message.
     fn propose_staged(&mut self, turn: &mut Turn) {
         if self.staged.is_empty() {
             return;
@@ -355,7 +354,7 @@ impl Replica {
         }
     }
 
-    /// Appends what was proposed, applies what is committed, and does what the leader's tasks find to do.
+    /// Appends proposals, applies committed entries and runs the leader's tasks.
     pub fn turn(&mut self, now: Moment) -> Result<Turn, Error> {
         if let Some(reason) = &self.fenced {
             return Err(Error::Fatal(reason.clone()));
@@ -381,33 +380,33 @@ impl Replica {
         Ok(turn)
     }
 
-    /// When a turn is due, though nobody asks for one.
+    /// When the next turn is due, even if there is no new input.
     #[must_use]
     pub fn deadline(&self) -> Option<Moment> {
-        // Without room the leader's tasks can do nothing.
+        // The leader's tasks cannot make progress while the store is full.
         if let Some(full) = &self.full {
             return Some(full.retry_at);
         }
-        // Nobody waits for the heartbeats of a lone voter, and followers have no tasks.
+        // A sole voter needs no heartbeats, and followers have no tasks.
         let tick = (!self.is_alone()).then_some(self.next_tick);
         let task = self.tasks.deadline().filter(|_| self.leads);
         tick.into_iter().chain(task).min()
     }
 
-    /// Resets the expiry of a session; `None` when there is none, or when its end is on the way. No log entry: only the
-    /// leader counts.
+    /// Renews a session. Returns `None` if it does not exist or is being destroyed. No log entry is needed, because
+    /// only the leader runs timers.
     pub fn renew(&mut self, id: &str, now: Moment) -> Option<Arc<state::session::Session>> {
         let session = self.state.session_by_id(id)?.clone();
         self.tasks.renew(&session, now).then_some(session)
     }
 
-    /// Whether a key may not be locked yet, since its last holder's session ended.
+    /// Whether a key is in the lock-delay that follows the end of its holder's session.
     #[must_use]
     pub fn is_lock_delayed(&self, key: &[u8], now: Moment) -> bool {
         self.tasks.is_lock_delayed(key, now)
     }
 
-    /// Facts about raft.
+    /// Raft statistics.
     #[must_use]
     pub fn stats(&self) -> Stats {
         let raft = &self.node.raft;
@@ -428,7 +427,7 @@ impl Replica {
         }
     }
 
-    /// Nothing is done here any more.
+    /// Marks the replica as failed, so that later calls return an error.
     fn fence(&mut self, reason: String) -> Error {
         self.lease.revoke();
         self.fenced = Some(reason.clone());
@@ -515,7 +514,7 @@ impl Replica {
                 (None, _) => {}
                 (Some((_, id)), Some(outcome)) => turn.answers.push((id, Ok(outcome))),
                 (Some((_, id)), None) if is_change => turn.confirmed.push(id),
-                // Raft put nothing in its place.
+                // Raft replaced the proposal with an empty entry.
                 (Some((_, id)), None) => turn.answers.push((id, Err(Error::NotLeader))),
             }
         }
@@ -550,7 +549,7 @@ impl Replica {
     }
 }
 
-/// Raft on what a store holds.
+/// Creates a raft node from the contents of a store.
 fn node(view: LogView, me: u64, timing: Timing) -> Result<RawNode<LogView>, Error> {
     let config = Config {
         id: me,
@@ -559,7 +558,7 @@ fn node(view: LogView, me: u64, timing: Timing) -> Result<RawNode<LogView>, Erro
         heartbeat_tick: timing.heartbeat_ticks(),
         pre_vote: true,
         check_quorum: true,
-        // Not `batch_append`, which puts entries behind an empty message whatever index that has.
+        // `batch_append` stays off: it appends entries to an empty message regardless of that message's index.
         max_inflight_msgs: INFLIGHT_MAX,
         max_size_per_msg: MESSAGE_BYTES,
         max_uncommitted_size: UNCOMMITTED_BYTES_MAX,

@@ -40,12 +40,12 @@ impl std::error::Error for StoreError {}
 
 /// A raft log with its hard state and snapshots.
 pub trait LogStore: Send + Sync {
-    /// Hard state and newest snapshot. A snapshot that a leader has sent is included only after the next start or
-    /// [`LogStore::restart_behind`]: until then the log does not lead to it.
+    /// The hard state and the latest snapshot. A snapshot from a leader is included only after a restart or
+    /// [`LogStore::restart_behind`], because the log is not contiguous with it until then.
     fn recovered(&self) -> Recovered;
 
     /// Appends entries and the hard state. Entries that already exist from the first new index on are removed. Returns
-    /// when both are stable: they survive power loss.
+    /// when both are durable: they survive power loss.
     fn append(&mut self, entries: &[Entry], hard_state: Option<&HardState>) -> Result<(), StoreError>;
 
     /// Entries `low..high`, at least one, and no more than about `max_bytes`.
@@ -59,32 +59,32 @@ pub trait LogStore: Send + Sync {
         Ok(self.entries(index, index + 1, u64::MAX)?.first().map(|entry| entry.term))
     }
 
-    /// First index that `entries` can give; one past the snapshot when the log is empty.
+    /// The first index that `entries` can return; one past the snapshot if the log is empty.
     fn first_index(&self) -> u64;
 
     /// Last index of the log; the snapshot's when the log is empty.
     fn last_index(&self) -> u64;
 
-    /// Removes all entries. The log continues after `meta`, whose snapshot is stable. The hard state stays.
+    /// Removes all entries. The log continues after `meta`, whose snapshot is durable. The hard state stays.
     fn restart_behind(&mut self, meta: SnapshotMeta) -> Result<(), StoreError>;
 
-    /// Notes that the snapshot of this meta is stable in the place where [`LogStore::open_snapshot`] finds it.
+    /// Records that this snapshot is durable and available to [`LogStore::open_snapshot`].
     fn snapshot_taken(&mut self, meta: SnapshotMeta) -> Result<(), StoreError>;
 
-    /// Forgets the entries before `index`.
+    /// Discards the entries before `index`.
     fn compact(&mut self, index: u64) -> Result<(), StoreError>;
 
     /// The bytes (`state.bin`) of the newest snapshot.
     fn open_snapshot(&self) -> Result<Box<dyn Read + Send>, StoreError>;
 
-    /// What [`LogStore::set_configuration`] was given last.
+    /// The last value passed to [`LogStore::set_configuration`].
     fn configuration(&self) -> Option<Vec<u8>>;
 
-    /// Keeps the configuration of the cluster, as bytes. It is stable when this returns.
+    /// Stores the encoded cluster configuration durably.
     fn set_configuration(&mut self, bytes: Vec<u8>) -> Result<(), StoreError>;
 }
 
-/// A log in memory: -dev agents and simulations.
+/// An in-memory log for `-dev` agents and simulations.
 #[derive(Debug, Default)]
 pub struct MemoryLog {
     entries: std::collections::VecDeque<Entry>,
@@ -162,7 +162,7 @@ impl LogStore for MemoryLog {
     }
 
     fn snapshot_taken(&mut self, meta: SnapshotMeta) -> Result<(), StoreError> {
-        // The state itself is the snapshot while the process lives, and nothing outlives it.
+        // No data is needed: the live state serves as the snapshot, and nothing survives a restart.
         self.snapshot = Some((meta, Vec::new()));
         Ok(())
     }

@@ -1,9 +1,9 @@
-//! Which servers the cluster has, and how that changes: by entries of the log, or by founding a cluster.
+//! Cluster membership, which changes through log entries or by bootstrapping a cluster.
 //!
-//! Always true: a configuration is stable before its votes count; a server belongs to one cluster.
+//! Always true: a configuration is durable before its votes count; a server belongs to one cluster.
 //!
-//! Not here: the configuration itself (`configuration.rs`), who is to found a cluster (`founding.rs`), and which servers
-//! the leader takes in and removes (`leader/`).
+//! Not here: the configuration type (`configuration.rs`), the bootstrap protocol (`founding.rs`), and which servers the
+//! leader adds and removes (`leader/`).
 
 use raft::StateRole;
 use raft::eraftpb::{Entry, EntryType};
@@ -13,7 +13,7 @@ use crate::founding::Promise;
 use crate::{Error, LogStore, Moment, ProposalId, Replica, Settings, Turn, fatal, message};
 
 impl Replica {
-    /// The servers of the cluster, as far as this one has applied the log.
+    /// The cluster's servers as of the last applied entry.
     #[must_use]
     pub fn configuration(&self) -> &Configuration {
         &self.node.store().configuration
@@ -25,7 +25,7 @@ impl Replica {
         self.configuration().is_only(self.me)
     }
 
-    /// Asks for a change of the configuration; a later turn answers in [`Turn::confirmed`] once it is applied.
+    /// Proposes a configuration change. A later turn reports it in [`Turn::confirmed`] once it is applied.
     pub fn change(&mut self, id: ProposalId, change: &Change) -> Result<(), Error> {
         if let Some(error) = self.refuses_writes() {
             return Err(error);
@@ -37,7 +37,7 @@ impl Replica {
         let known = configuration.peer(change.id());
         let refusal = match change {
             Change::Put(peer) if configuration.peers.contains_key(&number_of(&peer.id)) && known.is_none() => {
-                Some(format!("server id {:?} cannot be told from another one", peer.id))
+                Some(format!("server id {:?} collides with another server's id", peer.id))
             }
             Change::Put(_) if known.is_none() && configuration.peers.len() >= PEERS_MAX => {
                 Some("there are too many servers".to_owned())
@@ -66,7 +66,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Applies a committed change. The new configuration is stable before its votes count.
+    /// Applies a committed change. The new configuration is durable before its votes count.
     pub(crate) fn apply_change(&mut self, entry: &Entry, turn: &mut Turn) -> Result<(), Error> {
         let view = self.node.store();
         // Skip old changes: the log may begin before the stored configuration.
@@ -76,7 +76,7 @@ impl Replica {
         let change = message::read_change(&entry.data).filter(|_| entry.get_entry_type() == EntryType::EntryConfChange);
         let parsed = change.as_ref().and_then(Change::from_raft);
         let (Some(raft_change), Some(change)) = (change, parsed) else {
-            return Err(self.fence(format!("log entry {} is no change of the configuration", entry.index)));
+            return Err(self.fence(format!("log entry {} is not a valid configuration change", entry.index)));
         };
         let mut configuration = view.configuration.clone();
         configuration.apply(entry.index, &change);
@@ -92,7 +92,7 @@ impl Replica {
         made.map(|_| ()).map_err(|error| self.fence(format!("log entry {} cannot be applied: {error}", entry.index)))
     }
 
-    /// Makes a change that is about this leader itself. If it has no vote any more, it steps down.
+    /// Applies a deferred change that affects this leader. If it is no longer a voter, it steps down.
     pub(crate) fn make_own_change(&mut self) -> Result<(), Error> {
         let Some(change) = self.own_change.take() else { return Ok(()) };
         let made: Result<_, raft::Error> = self.node.apply_conf_change(&change);
@@ -101,7 +101,7 @@ impl Replica {
             self.node.raft.become_follower(term, raft::INVALID_ID);
             self.settle();
         }
-        made.map(|_| ()).map_err(|error| self.fence(format!("a change of the configuration cannot be made: {error}")))
+        made.map(|_| ()).map_err(|error| self.fence(format!("failed to apply configuration change: {error}")))
     }
 
     pub(crate) fn take_configuration(&mut self, configuration: Configuration) -> Result<(), Error> {
@@ -112,8 +112,8 @@ impl Replica {
         kept.map_err(|error| self.fence(error.to_string()))
     }
 
-    /// Promises that this server, which belongs to no cluster, joins one that is about to be founded. The promise is
-    /// stable when this returns. Until it is released, the server joins no other cluster.
+    /// Promises to join a cluster that is being bootstrapped; this server must not belong to one yet. The promise is
+    /// durable when this returns. Until it is released, the server joins no other cluster.
     pub fn promise(&mut self, promise: Promise) -> Result<(), Error> {
         let (own, refused) = (self.configuration(), |why: &str| Err(Error::NoChange(why.to_owned())));
         if !own.peers.is_empty() || promise.cluster == 0 || (own.cluster != 0 && own.cluster != promise.cluster) {
@@ -123,7 +123,7 @@ impl Replica {
             return Ok(());
         }
         if promise.attempt <= own.attempt {
-            return refused("there was a later attempt to found a cluster");
+            return refused("there was a later attempt to bootstrap a cluster");
         }
         let Promise { cluster, attempt } = promise;
         self.take_configuration(Configuration { cluster, attempt, ..Configuration::default() })
@@ -139,7 +139,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Founds a cluster of which every server has given its [`Replica::promise`].
+    /// Bootstraps a cluster once all of its servers have made a [`Replica::promise`].
     pub fn found(&mut self, configuration: &Configuration, now: Moment) -> Result<Turn, Error> {
         let own = self.configuration();
         let may = own.peers.is_empty() && own.cluster == configuration.cluster;
@@ -153,7 +153,7 @@ impl Replica {
         self.take_configuration(configuration.clone())?;
         self.begin_again(now)?;
         let mut turn = Turn { changed_hands: true, ..Turn::default() };
-        // Nobody else can lead yet.
+        // No other server can be the leader yet.
         self.silent_until = now;
         self.campaign(now, &mut turn)?;
         self.look_around(now, &mut turn);
@@ -161,7 +161,7 @@ impl Replica {
     }
 }
 
-/// The stored configuration of the cluster, or else the one that it is founded with.
+/// The stored cluster configuration, falling back to the bootstrap configuration.
 pub(crate) fn recover_configuration(store: &mut dyn LogStore, settings: &Settings) -> Result<Configuration, Error> {
     if let Some(bytes) = store.configuration() {
         return Configuration::decode(&bytes)
@@ -175,6 +175,6 @@ pub(crate) fn recover_configuration(store: &mut dyn LogStore, settings: &Setting
             Ok(founding.clone())
         }
         None if is_empty => Ok(Configuration::default()),
-        None => Err(Error::Fatal("there is a log, but it is not known whose votes count".to_owned())),
+        None => Err(Error::Fatal("found a raft log but no cluster configuration".to_owned())),
     }
 }

@@ -3,7 +3,7 @@
 //! Always true: [`decode`] accepts only types of messages that servers send each other, in a form that does not make
 //! raft panic. Numbers are little-endian; a length is checked before memory is allocated for it.
 //!
-//! Not here: what a message means; the state that goes with a snapshot (it travels behind the message).
+//! Not here: the meaning of messages, and a snapshot's state, which is sent after the message.
 
 use raft::eraftpb::{ConfChange, Entry, EntryType, Message, MessageType};
 
@@ -15,21 +15,22 @@ const VERSION: u8 = 1;
 pub const BYTES_MAX: usize = 64 << 20;
 /// Contexts hold the type of an election or the number of a read.
 const CONTEXT_MAX: usize = 64;
-/// The highest term or index that is accepted. No cluster gets there, and the library could overflow when it counts on.
+/// The highest accepted term or index. No real cluster reaches it, and higher values could overflow in the raft
+/// library.
 const COUNT_MAX: u64 = 1 << 62;
 const ENTRIES_MAX: usize = 1 << 20;
 
-/// A message, with the configuration that belongs to its snapshot or that a new server cannot know yet.
+/// A raft message. Includes the cluster configuration if it is a snapshot or is addressed to a new server.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct RaftMessage {
     /// The sender's cluster ([`Configuration::cluster`]).
     pub cluster: u64,
     pub message: Message,
-    /// As of the snapshot's index; for servers that have no log yet, as of now.
+    /// The configuration at the snapshot's index, or the current one for servers without a log.
     pub configuration: Option<Configuration>,
 }
 
-/// The messages that servers send each other, by the numbers that are written.
+/// The message types that servers exchange, indexed by their wire code.
 const KINDS: [MessageType; 10] = [
     MessageType::MsgAppend,
     MessageType::MsgAppendResponse,
@@ -43,7 +44,7 @@ const KINDS: [MessageType; 10] = [
     MessageType::MsgTimeoutNow,
 ];
 
-/// The place of `MsgSnapshot` in [`KINDS`].
+/// The index of `MsgSnapshot` in [`KINDS`].
 const SNAPSHOT: usize = 8;
 
 fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
@@ -97,7 +98,7 @@ pub fn encode(parcel: &RaftMessage, out: &mut Vec<u8>) -> bool {
     true
 }
 
-/// Takes bytes from the front.
+/// Consumes bytes from the front of a slice.
 struct Reader<'b>(&'b [u8]);
 
 impl<'b> Reader<'b> {
@@ -188,7 +189,7 @@ fn read_entry(reader: &mut Reader<'_>) -> Option<Entry> {
     Some(entry)
 }
 
-/// Reads the change of a configuration as the library writes it, field by field: number, kind, node, context.
+/// Parses a configuration change in the raft library's protobuf encoding: id, type, node and context.
 pub(crate) fn read_change(bytes: &[u8]) -> Option<ConfChange> {
     let mut change = ConfChange::default();
     let mut rest = Reader(bytes);
@@ -255,7 +256,7 @@ fn is_sound(parcel: &RaftMessage) -> bool {
         && in_order
         && follows_something
         && counts
-        // All votes are equal here.
+        // Election priorities are not used.
         && message.priority == 0
         && message.entries.iter().enumerate().all(|(at, entry)| follows(at, entry))
         && (!brings_snapshot || (has_index && configuration.is_some()))

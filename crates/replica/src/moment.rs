@@ -5,13 +5,13 @@
 pub struct Moment(pub u64);
 
 impl Moment {
-    /// This much later; negative spans count as none.
+    /// Adds a duration. Negative durations count as zero.
     #[must_use]
     pub fn after_ns(self, span: i64) -> Moment {
         Moment(self.0.saturating_add(u64::try_from(span).unwrap_or(0)))
     }
 
-    /// Nanoseconds since an earlier moment; none if it is later.
+    /// Nanoseconds since `earlier`, or zero if that is in the future.
     #[must_use]
     pub fn since_ns(self, earlier: Moment) -> i64 {
         i64::try_from(self.0.saturating_sub(earlier.0)).unwrap_or(i64::MAX)

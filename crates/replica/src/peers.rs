@@ -37,7 +37,7 @@ impl Outbox for Unconnected {
 }
 
 impl Replica {
-    /// Handles a message of a peer. A snapshot comes with its state, which must be stable under the snapshot's name.
+    /// Handles a message from a peer. A snapshot message comes with its state, which must already be stored durably.
     pub fn step(&mut self, parcel: RaftMessage, state: Option<State>, now: Moment) -> Result<(), Error> {
         if let Some(reason) = &self.fenced {
             return Err(Error::Fatal(reason.clone()));
@@ -93,7 +93,7 @@ impl Replica {
             }
         }
         self.probe.received(&message);
-        // Errors are about peers that are not there any more.
+        // Errors only occur for peers that have been removed.
         let _ = self.node.step(message);
         self.settle();
         Ok(())
@@ -116,7 +116,7 @@ impl Replica {
             }
         }
         contradicts.map_or(Ok(()), |index| {
-            Err(self.fence(format!("the leader's log entry {index} is another one than the one committed here")))
+            Err(self.fence(format!("the leader's log entry {index} differs from the one committed here")))
         })
     }
 
@@ -166,8 +166,8 @@ impl Replica {
         }
     }
 
-    /// The peer with this number. A server that is not in the cluster yet answers a leader of which it knows only the
-    /// number.
+    /// Looks up a peer by raft id. A server that has not joined yet may know only the id of the leader that it replies
+    /// to.
     fn peer_or_sender(&self, number: u64) -> Option<Peer> {
         let known = self.configuration().peers.get(&number).cloned();
         known.or_else(|| (number != INVALID_ID).then(Peer::default))

@@ -14,7 +14,7 @@ pub trait Probe: Send {
     /// This many entries are about to be stored.
     fn storing(&mut self, _entries: usize) {}
     fn stored(&mut self) {}
-    /// A command is about to be applied.
+    /// Called before a command is applied.
     fn applying(&mut self, _command: &Command) {}
     fn applied(&mut self) {}
     /// A message of a peer is about to be passed to raft.

@@ -12,13 +12,13 @@ use state::{Error, Index, Limits, Outcome, State};
 use wire::archive;
 use wire::msgpack;
 
-/// The type of these entries; the reference knows none above 43.
+/// The message type of these entries. Consul uses none above 43.
 const RESTORE: u8 = 120;
 /// Bytes of an archive in one entry.
 pub const PIECE: usize = 512 << 10;
 /// A larger archive is refused: every server holds it in memory while it is restored.
 pub const ARCHIVE_MAX: usize = 1 << 30;
-/// An archive may unpack to this much state.
+/// The maximum decompressed size of an archive.
 const STATE_MAX: u64 = 16 << 30;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,7 +33,7 @@ struct Piece {
     data: Octets,
 }
 
-/// An archive as log entries, in order. `id` tells this restore from others.
+/// Splits an archive into log entries. `id` distinguishes this restore from others.
 pub fn entries(id: u64, archive: &[u8]) -> impl Iterator<Item = Vec<u8>> + '_ {
     let count = archive.len().div_ceil(PIECE).max(1);
     (0..count).map(move |at| {
@@ -41,19 +41,19 @@ pub fn entries(id: u64, archive: &[u8]) -> impl Iterator<Item = Vec<u8>> + '_ {
         let data = Octets::copied(&archive[offset..archive.len().min(offset + PIECE)]);
         let piece = Piece { id, offset: offset as u64, is_last: at + 1 == count, data };
         let mut entry = vec![RESTORE];
-        // Numbers and bytes always fit.
+        // Encoding numbers and bytes cannot fail.
         entry.extend(msgpack::to_vec(&piece).unwrap_or_default());
         entry
     })
 }
 
-/// Whether a log entry is one of these.
+/// Whether a log entry is a piece of an archive.
 #[must_use]
 pub fn is_piece(entry: &[u8]) -> bool {
     entry.first() == Some(&RESTORE)
 }
 
-/// What has arrived of an archive.
+/// A partially received archive.
 #[derive(Debug, Default)]
 pub struct Restoring {
     id: u64,
@@ -73,8 +73,8 @@ impl Restoring {
         *self = Restoring::default();
     }
 
-    /// Adds a piece. With the last one, returns the state of the archive, which replaces the one at `applied`. Its
-    /// index is higher than that of both.
+    /// Adds a piece. After the last one, returns the archive's state, with an index above both `applied` and the
+    /// archive's.
     pub fn take(&mut self, entry: &[u8], applied: Index, limits: Limits) -> (Outcome, Option<State>) {
         let failed = |text: &str| (Outcome::Failed(Error::failed(text.to_owned())), None);
         let Some(Ok(piece)) = entry.get(1..).map(msgpack::from_slice::<Piece>) else {

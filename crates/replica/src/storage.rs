@@ -1,6 +1,6 @@
 //! A replica and its store: snapshots that are taken, sent and restored, and what happens when an append fails.
 //!
-//! Always true: a snapshot is stable before the log before it is removed, and before its state is shown.
+//! Invariants: a snapshot is durable before the log entries it covers are removed, and before its state is served.
 //!
 //! Not here: the contract of a store (`log.rs`), the pieces of an archive (`restore.rs`).
 
@@ -12,7 +12,7 @@ use crate::view::LogView;
 use crate::{Error, Full, LogStore, Moment, RETRY_NS, Replica, SnapshotMeta, StoreError, Turn, fatal, node};
 
 impl Replica {
-    /// How many entries lie behind the last snapshot.
+    /// The number of entries after the last snapshot.
     #[must_use]
     pub fn entries_since_snapshot(&self) -> u64 {
         let snapshot = self.node.store().store.recovered().snapshot.map_or(0, |meta| meta.index);
@@ -25,7 +25,7 @@ impl Replica {
         self.node.store().applied
     }
 
-    /// Reports that a snapshot is stable. Removes the log before it, except for `trailing` entries. A snapshot that is
+    /// Reports that a snapshot is durable. Removes the log before it, except for `trailing` entries. A snapshot that is
     /// older than a restored one is ignored.
     pub fn snapshot_taken(&mut self, meta: SnapshotMeta, trailing: u64) -> Result<(), Error> {
         let view = self.node.mut_store();
@@ -48,15 +48,15 @@ impl Replica {
         SnapshotMeta { index: last.max(archive.0).max(self.state.applied().0) + 1, term: self.node.raft.term }
     }
 
-    /// Replaces the state with another one, which must be stable as the snapshot `meta`. The log continues after it.
-    /// Take a turn first, so that nothing is in flight. This works only for the only server of a cluster: others would
-    /// keep their state.
+    /// Replaces the state, which must already be durable as the snapshot `meta`. The log continues after it. Run a turn
+    /// first, so that nothing is in flight. Only valid in a single-server cluster, since other servers would keep their
+    /// state.
     pub fn replace_state(&mut self, mut state: State, meta: SnapshotMeta, now: Moment) -> Result<Turn, Error> {
         if let Some(reason) = &self.fenced {
             return Err(Error::Fatal(reason.clone()));
         }
         if !self.is_alone() {
-            return Err(Error::NoChange("other servers have a say in what the state is".to_owned()));
+            return Err(Error::NoChange("cannot restore locally in a multi-server cluster".to_owned()));
         }
         let configuration = self.configuration().clone();
         let mut store = self.node.mut_store().take_store();
@@ -82,7 +82,7 @@ impl Replica {
         let meta = SnapshotMeta { index: meta.index, term: meta.term };
         let Some((_, configuration, mut state)) = self.incoming.take().filter(|(incoming, ..)| *incoming == meta)
         else {
-            return Err(self.fence(format!("the state of the snapshot at index {} is not there", meta.index)));
+            return Err(self.fence(format!("the state of the snapshot at index {} is missing", meta.index)));
         };
         self.take_configuration(Configuration { index: meta.index, ..configuration })?;
         let view = self.node.mut_store();
@@ -115,15 +115,14 @@ impl Replica {
         outcome
     }
 
-    /// Whether pieces of an archive have arrived and not all of them: no snapshot may be taken.
+    /// Whether an archive is partially applied. No snapshot may be taken during that time.
     #[must_use]
     pub fn is_restoring(&self) -> bool {
         self.restoring.is_under_way()
     }
 
-    /// Called when the log could not be written or read: raft then counts on entries that are not stored. All pending
-    /// proposals get an error. If only space is missing, raft starts again from what is stored, which includes
-    /// everything that was ever applied.
+    /// Handles a failed log read or write, after which raft assumes entries that are not stored. All pending proposals
+    /// fail. If the store is merely full, raft restarts from the stored log, which includes every applied entry.
     pub(crate) fn append_failed(&mut self, error: StoreError, now: Moment, turn: &mut Turn) -> Result<(), Error> {
         let error = match error {
             StoreError::Full(reason) => Error::Full(reason),

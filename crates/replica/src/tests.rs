@@ -26,7 +26,7 @@ struct Disk {
     log: MemoryLog,
     appends: Vec<usize>,
     fails: Option<StoreError>,
-    /// A snapshot that was received from another server, and is stable.
+    /// A snapshot that was received from another server, and is durable.
     received: Option<(SnapshotMeta, Vec<u8>)>,
 }
 
@@ -274,7 +274,7 @@ fn run(replica: &mut Replica, now: &mut Moment, until: Moment) -> Vec<Turn> {
 
 #[test]
 fn a_session_lives_for_its_ttl_and_ends_at_twice_that() {
-    // Many ways in which renewals can fall, from one seed.
+    // Try many renewal timings from one seed.
     let mut dice = 0x9e37_79b9_7f4a_7c15_u64;
     let mut roll = |sides: i64| {
         dice = dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -343,7 +343,7 @@ fn a_snapshot_of_ours_tells_of_lock_delays_and_an_archive_does_not() {
     for (bytes, knows) in [(ours, true), (archive, false)] {
         let store = MemoryLog::from_snapshot(replica.snapshot_meta(), bytes);
         let restored = open(Box::new(store), at(5)).unwrap().0;
-        // The store does not tell how much of it is over, so it begins again.
+        // The store does not record the elapsed time, so the delay restarts.
         assert_eq!(restored.is_lock_delayed(b"k", at(19)), knows);
         assert!(!restored.is_lock_delayed(b"k", at(20)));
         assert!(same(replica.state(), restored.state()));

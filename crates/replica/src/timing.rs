@@ -1,7 +1,7 @@
 //! How long servers wait for each other.
 //!
-//! Always true: a lease ends before a follower starts an election, as long as ticks are never closer together than said
-//! here.
+//! Invariants: a lease expires before any follower starts an election, provided that ticks are never faster than
+//! specified here.
 
 /// The timeouts between servers, all derived from the length of a tick.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -10,8 +10,8 @@ pub struct Timing {
 }
 
 impl Timing {
-    /// Compat: `raft_multiplier` is 5 by default, and 1 for the best of networks. The reference gives a leader up after
-    /// one second times the multiplier, and begins an election after one to two.
+    /// Compat: `raft_multiplier` defaults to 5; 1 suits the fastest networks. Consul times out a leader after
+    /// `multiplier` seconds, and starts an election after one to two times that.
     #[must_use]
     pub fn of_multiplier(multiplier: u32) -> Self {
         Timing { tick_ns: 75_000_000 * i64::from(multiplier.clamp(1, 10)) }
@@ -35,7 +35,7 @@ impl Timing {
         self.tick_ns * 2
     }
 
-    /// Elections begin after this many ticks at most; the library allows up to twice the least.
+    /// The maximum election timeout in ticks. The library allows up to twice the minimum.
     pub(crate) fn election_ticks_max(self) -> usize {
         16
     }

@@ -12,9 +12,9 @@ use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
 use crate::{Configuration, LogStore, MemoryLog, SnapshotMeta, StoreError};
 
-/// Entries from before the last append stay in memory only while all take no more than this.
+/// The cache size above which entries from earlier appends are evicted.
 const CACHE_BYTES_MAX: usize = 1 << 20;
-/// What an entry takes besides its data.
+/// Memory used by an entry besides its data.
 const ENTRY_OVERHEAD: usize = 128;
 
 /// The log as raft reads it.
@@ -52,8 +52,8 @@ impl LogView {
         }
     }
 
-    /// The error, if the log could not be read when raft needed it. Raft has continued with too few entries then: drop
-    /// what it holds in memory, and send none of its messages.
+    /// The error from a failed log read, if any. Raft has then continued with missing entries, so the caller must
+    /// discard its in-memory state and its messages.
     pub fn failure(&self) -> Option<&StoreError> {
         self.failure.get()
     }
@@ -65,7 +65,7 @@ impl LogView {
         std::mem::replace(&mut self.store, Box::new(MemoryLog::default()))
     }
 
-    /// Removes the log, which continues after a stable snapshot.
+    /// Removes the log, which continues after a durable snapshot.
     pub fn restart_behind(&mut self, meta: SnapshotMeta) -> Result<(), StoreError> {
         self.cache.clear();
         self.cached_bytes = 0;
@@ -73,7 +73,7 @@ impl LogView {
         self.store.restart_behind(meta)
     }
 
-    /// Stores entries; they are stable when this returns.
+    /// Stores entries; they are durable when this returns.
     pub fn append(&mut self, entries: Vec<Entry>, hard_state: Option<&HardState>) -> Result<(), StoreError> {
         self.store.append(&entries, hard_state)?;
         let Some(first) = entries.first().map(|entry| entry.index) else { return Ok(()) };
@@ -106,7 +106,7 @@ impl LogView {
 impl Storage for LogView {
     fn initial_state(&self) -> raft::Result<RaftState> {
         let mut hard_state = self.store.recovered().hard_state;
-        // The stored commit index lags behind, since it alone is never synced; what was applied is committed.
+        // The stored commit index may lag, because updating it does not trigger a sync. Applied entries are committed.
         let known = hard_state.commit.max(self.applied.index);
         hard_state.commit = if self.alone { self.store.last_index() } else { known.min(self.store.last_index()) };
         Ok(RaftState { hard_state, conf_state: self.configuration.conf_state() })
@@ -178,7 +178,7 @@ impl Storage for LogView {
         Ok(self.store.last_index())
     }
 
-    /// Always of the current state, which can be copied and sent at any time.
+    /// Always a snapshot of the current state, which can be cloned and sent at any time.
     fn snapshot(&self, request_index: u64, _to: u64) -> raft::Result<Snapshot> {
         if self.applied.index == 0 || self.applied.index < request_index || self.is_restoring {
             return Err(raft::Error::Store(StorageError::SnapshotTemporarilyUnavailable));

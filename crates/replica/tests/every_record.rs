@@ -1,5 +1,5 @@
-//! A state with a record of every kind survives a snapshot of ours and an archive, byte for byte: indexes, ids, metadata,
-//! locks, tombstones, access control and what is only carried along.
+//! A state with every kind of record round-trips through a snapshot and an archive, byte for byte: indexes, ids,
+//! metadata, locks, tombstones, ACLs and opaque records.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on should stop")]
 
@@ -17,7 +17,7 @@ use wire::json::{self, Options};
 const BEGINNING: [&[u8]; 2] =
     [include_bytes!("../src/acl_records.bin"), b"\x1e\x82\xa2ID\xa1x\xa4Name\xa3\xff\xfe\xfd"];
 
-/// All kinds. A new one has to be named here, and to be in the state below.
+/// Names every record kind. A new kind must be added here and to the state below.
 fn kind(record: &Record) -> &'static str {
     match record {
         Record::Register(_) => "register",
@@ -116,7 +116,7 @@ fn nothing_is_lost_on_the_way_through_a_snapshot() {
     write_snapshot(&restored, &mut again).unwrap();
     assert!(again == snapshot);
 
-    // Archives are for the reference, too, which knows no records of ours.
+    // Archives must be readable by Consul, so they omit Curule's own records.
     let restored = read_state(&archive[..], Limits::default()).unwrap();
     assert!(state.records().eq(restored.records()));
     assert_eq!(restored.own_records().count(), 0);

@@ -1,4 +1,4 @@
-//! Logs that cannot be read when raft needs old entries. Raft would panic over a storage error; it must not see one.
+//! Read errors while raft fetches old log entries. The raft library panics on storage errors, so it must never see one.
 
 use std::io::Read;
 use std::sync::{Arc, Mutex};
@@ -13,7 +13,7 @@ use crate::{
     Unconnected, Unwatched, codec,
 };
 
-/// A store that outlives its replica and cannot be read on demand.
+/// A store that outlives its replica and can be told to fail reads.
 #[derive(Clone, Default)]
 struct Store {
     log: Arc<Mutex<MemoryLog>>,

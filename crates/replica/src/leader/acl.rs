@@ -1,6 +1,6 @@
 //! Access control: creates the built-in policies and the first tokens, and deletes expired tokens.
 //!
-//! The rules are in `state::acl::duty`. Each step depends on the one before, so this gives one command at a time.
+//! The rules are in `state::acl::duty`. Each step depends on the one before, so this returns one command at a time.
 
 use acl::Secret;
 use state::Command;
@@ -8,15 +8,15 @@ use state::acl::duty::{builtin_policies, expired, owed};
 
 use super::Look;
 
-/// The tables are looked at this often at least.
+/// The maximum interval between checks of the ACL tables.
 const LOOK_NS: i64 = 60 * 1_000_000_000;
 /// Tokens that expire close together are deleted together.
 const TOGETHER_NS: i64 = 1_000_000_000;
 
-/// What the tables of access control lack. `initial_management` is the configured token; it may be empty.
+/// The next command that the ACL tables need. `initial_management` is the configured token and may be empty.
 pub(super) fn missing(look: &Look<'_>, initial_management: &Secret) -> Option<Command> {
     if look.settings.follows_primary {
-        // All but this comes from the primary datacenter.
+        // Everything else is replicated from the primary datacenter.
         return builtin_policies(look.state).or_else(|| expired(look.state, true, look.wall)).map(Command::Acl);
     }
     let accessor = new_id(look.seed, look.state.applied().0);
@@ -26,13 +26,13 @@ pub(super) fn missing(look: &Look<'_>, initial_management: &Secret) -> Option<Co
     step.map(Command::Acl)
 }
 
-/// When to look again.
+/// The delay until the next check.
 pub(super) fn pause_ns(look: &Look<'_>) -> i64 {
     let due = [false, true].into_iter().filter_map(|local| look.state.acl_tokens_next_due(local)).min();
     due.map_or(LOOK_NS, |due| due.since(&look.wall).0.clamp(TOGETHER_NS, LOOK_NS))
 }
 
-/// A random UUID: the seed is random, and no index comes twice.
+/// A random UUID, derived from a random seed and an index that never repeats.
 fn new_id(seed: u64, index: u64) -> String {
     let (high, low) = (crate::leadership::mix(seed ^ index), crate::leadership::mix(seed.rotate_left(32) ^ !index));
     format!(

@@ -11,11 +11,11 @@ use super::Look;
 use super::member::{Admission, Member, ServerMember, Status};
 use crate::{Moment, Peer, number_of};
 
-/// What the leader knows of the log of a server in raft's configuration.
+/// The leader's view of a server's replication progress.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Progress {
     pub last_index: u64,
-    /// For how long an answer is overdue, in nanoseconds; `None` if the server never answered this leader.
+    /// How long a response has been overdue, in nanoseconds; `None` if the server never responded to this leader.
     pub silent_ns: Option<i64>,
 }
 
@@ -29,7 +29,7 @@ pub(super) struct ServerFacts {
     pub version: String,
     /// `None` if gossip does not know it.
     pub status: Option<Status>,
-    /// Its RPC address as gossip has it, or else as raft's configuration has it.
+    /// The RPC address from gossip, falling back to the raft configuration.
     pub address: String,
     /// Its entry in raft's configuration.
     pub peer: Option<Peer>,
@@ -123,7 +123,7 @@ pub(super) fn failure_tolerance(servers: &[ServerFacts]) -> usize {
     voters.filter(|server| server.healthy).count().saturating_sub(quorum)
 }
 
-/// Since when each server has been healthy, or not.
+/// When each server's health last changed.
 #[derive(Debug, Default)]
 pub(super) struct Stability(BTreeMap<String, Since>);
 
@@ -168,7 +168,7 @@ pub struct ServerReport {
     pub leader: bool,
     pub voter: bool,
     pub read_replica: bool,
-    /// For how many nanoseconds an answer is overdue; `None` if it never answered.
+    /// How long a response has been overdue, in nanoseconds; `None` if the server never responded.
     pub last_contact: Option<i64>,
     pub last_index: u64,
     pub last_term: u64,

@@ -3,8 +3,8 @@
 //!
 //! The expected records are compared with the existing ones, and only differences are written.
 //!
-//! Always true: the leader's own node is never removed; what others registered on a node is not touched; after a restart
-//! no node is removed before its agent had time to join again.
+//! Always true: the leader's own node is never removed; what others registered on a node is not touched; after a
+//! restart no node is removed before its agent had time to join again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,8 +18,8 @@ use super::member::{Member, Status};
 use super::{Look, OwnNode};
 use crate::Moment;
 
-/// Nodes that were registered before this leadership have this long to join the pool again. The reference does not
-/// wait, but there Serf has rejoined before a leader is elected.
+/// How long nodes registered before this leader's term have to rejoin the pool. Consul does not wait, because its Serf
+/// rejoins before a leader is elected.
 const REJOIN_NS: i64 = 60 * 1_000_000_000;
 
 const ALIVE: &str = "Agent alive and reachable";
@@ -150,8 +150,8 @@ fn register(look: &Look<'_>, member: &Member, status: &str, output: &str) -> Vec
     released.into_iter().chain([Command::Register(request)]).collect()
 }
 
-/// A machine that was installed again has the name of its old record and a new id. The catalog protects a name while
-/// `serfHealth` passes, so the old record has to fail before it can be replaced.
+/// A reinstalled machine has its old name but a new id. The catalog reserves a name while `serfHealth` is passing, so
+/// the old record must be marked as failed before it can be replaced.
 fn release_name(look: &Look<'_>, name: &str, id: &str) -> Option<Command> {
     let known = look.state.node_by_name(name)?;
     let is_other = !id.is_empty() && !known.id.is_empty() && !known.id.eq_ignore_ascii_case(id);
@@ -201,7 +201,7 @@ mod tests {
     use crate::leader::member::Status;
     use crate::leader::tests::{Scene, at, client, id, server};
 
-    /// Writes the differences; says how many there were.
+    /// Writes the differences and returns their number.
     fn reconcile(catalog: &mut Catalog, scene: &mut Scene) -> usize {
         let commands = catalog.differences(&scene.look());
         let count = commands.len();

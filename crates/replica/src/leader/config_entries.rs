@@ -7,7 +7,7 @@ use state::{Command, Index};
 
 use super::Look;
 
-/// The commands that create what is missing, each with the text that precedes the reason if it is refused.
+/// The commands that create the missing settings, each with a prefix for its error message.
 pub(super) fn missing(look: &Look<'_>) -> Vec<(Command, String)> {
     let datacenter = &look.settings.datacenter;
     let autopilot = look.settings.autopilot.as_ref().filter(|_| look.state.autopilot_config().is_none());

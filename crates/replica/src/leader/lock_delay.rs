@@ -17,7 +17,7 @@ const DELAY_MAX_NS: i64 = 60 * 1_000_000_000;
 pub(super) struct LockDelays(BTreeMap<Key, Moment>);
 
 impl LockDelays {
-    /// A snapshot does not tell how much of each delay is over, so all of them start again: they may end late, but
+    /// Restarts all delays, because a snapshot does not record how much of each has elapsed. A delay may end late but
     /// never early.
     pub fn restart(&mut self, state: &State, now: Moment) {
         self.0 = state.lock_delays().map(|delay| (delay.key.clone(), end(delay.delay_ns, now))).collect();
@@ -28,7 +28,8 @@ impl LockDelays {
         self.0.insert(key.clone(), end(delay_ns, now));
     }
 
-    /// A key is locked again, so its delay is over. A server that replays the log learns it from this.
+    /// Clears the delay of a key that was locked again. This is how a server replaying the log learns that it has
+    /// ended.
     pub fn locked(&mut self, key: &Key) {
         self.0.remove(key);
     }

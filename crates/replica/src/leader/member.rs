@@ -1,4 +1,4 @@
-//! The members of the datacenter's gossip pool, as far as the leader's tasks need them.
+//! The gossip member data that the leader's tasks need.
 //!
 //! The agent converts them, because this crate does not depend on gossip. Only Consul agents are listed: a plain Serf
 //! agent may be in the pool, but is not a node of the datacenter.
@@ -9,7 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Status {
     Alive,
-    /// It has said that it leaves, and is still here.
+    /// The member has announced that it is leaving but has not left yet.
     Leaving,
     Left,
     Failed,
@@ -42,10 +42,10 @@ pub struct Member {
     pub server: Option<ServerMember>,
 }
 
-/// What a server announces in addition.
+/// Additional data that servers advertise.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerMember {
-    /// Where its RPC port is.
+    /// The RPC address.
     pub address: SocketAddr,
     /// It never votes.
     pub read_replica: bool,
@@ -54,7 +54,7 @@ pub struct ServerMember {
     pub admission: Admission,
 }
 
-/// Whether a server that is not in raft's configuration may join the cluster. The server itself was asked.
+/// Whether a server outside the raft configuration may join the cluster, based on the status it reported.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Admission {
     /// It has not answered yet.

@@ -1,19 +1,18 @@
 //! Everything that only the leader does, one task per file.
 //!
-//! Each task is a function of the state, the members of the gossip pool, the time and the configuration. It gives commands
-//! and membership changes, and does nothing itself. [`Tasks`] is the one driver: it runs a task when leadership begins,
-//! when something that the task depends on has changed, and when its deadline passes. `run.rs` carries out what they
-//! decide.
+//! Each task is a pure function of the state, the gossip members, the time and the configuration. It returns commands
+//! and membership changes. [`Tasks`] runs a task when leadership begins, when its inputs change and when its deadline
+//! passes. `run.rs` executes the results.
 //!
-//! To add a task: write its file, give it a name in [`Task`], and say in [`Tasks::run`] what it does and when to look again.
+//! To add a task, create its file, add a variant to [`Task`], and call and schedule it in [`Tasks::run`].
 //!
 //! Always true:
-//! - Nothing is proposed where nothing differs.
+//! - Only actual differences lead to proposals.
 //! - A task does not run again before everything that it proposed was applied or refused, so it never acts twice on one
 //!   difference.
-//! - What could not be stored is due again shortly, here or at the next leader.
+//! - Proposals that could not be stored are retried shortly, by this leader or the next.
 //!
-//! Not here: how decisions are carried out ([`crate::Replica`]), and what gossip says (the agent tells it).
+//! Not here: executing the decisions ([`crate::Replica`]), and gossip, whose members the agent supplies.
 
 mod acl;
 mod api_gateways;
@@ -42,24 +41,24 @@ pub use self::member::{Admission, Member, ServerMember, Status};
 use self::raft_membership::Step;
 use crate::{Change, Configuration, Error, Moment, number_of};
 
-/// What could not be done is tried again after this.
+/// The delay before a failed action is retried.
 const RETRY_NS: i64 = 1_000_000_000;
-/// The whole catalog is compared with the members this often, whatever has changed.
+/// The interval between full reconciliations of the catalog with the gossip members.
 const RECONCILE_NS: i64 = 60 * 1_000_000_000;
-/// Comparing takes about 2 µs for each member. With this pause for each, it takes at most a tenth of the time.
+/// Reconciling takes about 2 µs per member, so this delay per member limits it to 10% of the time.
 const PAUSE_PER_MEMBER_NS: i64 = 20_000;
-/// How often the servers are looked at.
+/// The interval between server health checks.
 const LOOK_NS: i64 = 1_000_000_000;
-/// The same while a server only has to catch up to get its vote.
+/// The shorter interval used while a server only needs to catch up to become a voter.
 const IMPATIENT_LOOK_NS: i64 = 100_000_000;
 /// The status of API gateways is computed once for all config entries that are written within this time.
 const STATUS_DELAY_NS: i64 = 100_000_000;
-/// Steps that depend on each other and are taken without a pause.
+/// The maximum number of dependent steps to run without a delay.
 const STEPS_MAX: u32 = 64;
 /// A failed server keeps its vote for this long unless the configuration says otherwise.
 pub const DEAD_SERVER_PATIENCE_NS: i64 = 10 * 60 * 1_000_000_000;
 
-/// What the tasks need to know of the configuration. By default there is nothing to do but timers.
+/// Settings for the leader's tasks. By default, only the timers run.
 #[derive(Debug, Clone)]
 pub struct Settings {
     pub datacenter: String,
@@ -67,9 +66,9 @@ pub struct Settings {
     pub node: Option<OwnNode>,
     /// The initial management token, which may be empty; `None` while ACLs are off.
     pub acls: Option<Secret>,
-    /// Another datacenter owns policies, roles and global tokens: they are copied from there, not made here.
+    /// Whether policies, roles and global tokens are replicated from a primary datacenter instead of created here.
     pub follows_primary: bool,
-    /// What autopilot's configuration begins with.
+    /// The initial autopilot configuration.
     pub autopilot: Option<state::autopilot::Config>,
     /// Config entries that are created if they do not exist.
     pub config_entries: Vec<Entry>,
@@ -105,16 +104,16 @@ pub struct OwnNode {
     pub has_coordinate: bool,
 }
 
-/// What the tasks decide on.
+/// The inputs of the tasks.
 pub(crate) struct Look<'a> {
     pub state: &'a State,
     /// Raft's configuration.
     pub servers: &'a Configuration,
     pub members: &'a [Member],
     pub settings: &'a Settings,
-    /// By raft's numbers.
+    /// Replication progress by raft id.
     pub progress: &'a BTreeMap<u64, Progress>,
-    /// This server's number.
+    /// This server's raft id.
     pub leader: u64,
     pub last_term: u64,
     /// Random for each server.
@@ -123,7 +122,7 @@ pub(crate) struct Look<'a> {
     pub wall: GoTime,
 }
 
-/// The tasks that compare what is with what should be.
+/// The tasks that reconcile the actual state with the desired state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Task {
     Acl,
@@ -137,12 +136,12 @@ enum Task {
 const TASKS: [Task; 6] =
     [Task::Acl, Task::ApiGateways, Task::Catalog, Task::ConfigEntries, Task::FeatureGates, Task::RaftMembership];
 
-/// Something that the leader is to do.
+/// An action for the leader to execute.
 #[derive(Debug)]
 pub(crate) struct Action {
-    /// `None` for timers, which have their own way to try again.
+    /// `None` for timers, which handle their own retries.
     task: Option<Task>,
-    /// What to say before the reason if it is refused.
+    /// The prefix of the error message if the action is rejected.
     about: String,
     pub what: What,
 }
@@ -152,11 +151,11 @@ pub(crate) struct Action {
 pub(crate) enum What {
     Write(Command),
     Change(Change),
-    /// Gossip is to treat this failed member as one that left.
+    /// Force-leaves this failed member from the gossip pool.
     ForceLeave(String),
 }
 
-/// A line for the log.
+/// A log message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Notice {
     pub is_error: bool,
@@ -188,12 +187,12 @@ pub(crate) struct Tasks {
     catalog: catalog::Catalog,
     membership: raft_membership::RaftMembership,
     stability: autopilot::Stability,
-    /// When each task is to look again.
+    /// When each task runs next.
     next_look: BTreeMap<Task, Moment>,
-    /// What the tasks have proposed and nobody has answered yet, by the numbers of the proposals.
+    /// The tasks' pending proposals, by proposal number.
     proposed: BTreeMap<u64, Proposed>,
     acl_steps: u32,
-    /// Servers that cannot join, and why, as far as that was logged.
+    /// Servers whose rejection has already been logged, with the reason.
     refused: BTreeMap<String, String>,
 }
 
@@ -204,14 +203,14 @@ impl Tasks {
         tasks
     }
 
-    /// Another state takes the place of the old one, be it a snapshot's or an archive's.
+    /// Called when a snapshot or an archive replaces the state.
     pub fn replace_state(&mut self, state: &State, now: Moment) {
         self.lock_delays.restart(state, now);
         self.tombstones = Default::default();
         self.lead(state, now);
     }
 
-    /// Leadership begins: sessions get their full time, and every task looks at everything.
+    /// Called when leadership begins. Restarts the session timers and schedules every task.
     pub fn lead(&mut self, state: &State, now: Moment) {
         self.sessions.restart(state, now);
         self.tombstones.made(state.applied(), now);
@@ -223,7 +222,7 @@ impl Tasks {
         self.next_look = TASKS.map(|task| (task, now)).into();
     }
 
-    /// Leadership has ended, or the store had no room: nobody will answer what was proposed.
+    /// Called when pending proposals will never complete, because leadership was lost or the store is full.
     pub fn not_stored(&mut self, now: Moment) {
         self.sessions.not_stored();
         self.tombstones.not_stored(now);
@@ -239,9 +238,9 @@ impl Tasks {
         self.membership.meet(members, configuration);
     }
 
-    /// Gossip has news of its members, of whom there are so many.
+    /// Called when the gossip members have changed. `count` is the size of the pool.
     pub fn members_changed(&mut self, count: usize, now: Moment) {
-        // Many agents may join at once: the catalog is not compared for each of them.
+        // Many agents may join at once, so avoid reconciling for each one.
         let pause = PAUSE_PER_MEMBER_NS.saturating_mul(i64::try_from(count).unwrap_or(i64::MAX));
         self.look_soon(Task::Catalog, now.after_ns(pause));
         self.look_soon(Task::RaftMembership, now);
@@ -253,7 +252,7 @@ impl Tasks {
         }
     }
 
-    /// Takes in what an applied command has caused.
+    /// Handles the effects of an applied command.
     pub fn applied(&mut self, effects: &[Effect], index: Index, now: Moment) {
         for effect in effects {
             match effect {
@@ -261,7 +260,7 @@ impl Tasks {
                 Effect::SessionDestroyed { id } => self.sessions.stop(id),
                 Effect::LockDelayed { key, delay_ns } => {
                     self.lock_delays.begin(key, *delay_ns, now);
-                    // The state remembers it for as long as a tombstone.
+                    // The state retains lock-delays for as long as tombstones.
                     self.tombstones.made(index, now);
                 }
                 Effect::TombstonesMade => self.tombstones.made(index, now),
@@ -269,19 +268,19 @@ impl Tasks {
         }
     }
 
-    /// Tombstones up to an index are gone.
+    /// Called when tombstones up to `index` have been removed.
     pub fn tombstones_removed(&mut self, index: Index) {
         self.tombstones.removed(index);
     }
 
-    /// Keys are locked again.
+    /// Called when keys have been locked.
     pub fn locked(&mut self, keys: &[state::kv::Key]) {
         for key in keys {
             self.lock_delays.locked(key);
         }
     }
 
-    /// Tokens or policies have changed.
+    /// Called when tokens or policies have changed.
     pub fn acls_changed(&mut self, now: Moment) {
         self.look_soon(Task::Acl, now.after_ns(RETRY_NS));
     }
@@ -316,12 +315,12 @@ impl Tasks {
         self.proposed.values().any(|proposed| proposed.task == task)
     }
 
-    /// Whether every task has looked at everything, and nothing that it proposed is under way.
+    /// Whether every task has run and no proposal is pending.
     pub fn are_done(&self, now: Moment) -> bool {
         self.proposed.is_empty() && self.next_look.values().all(|at| *at > now)
     }
 
-    /// What is to be done at this moment.
+    /// Runs the tasks that are due and returns their actions.
     pub fn due(&mut self, look: &Look<'_>) -> (Vec<Action>, Vec<Notice>) {
         let timer = |command| Action { task: None, about: String::new(), what: What::Write(command) };
         let mut actions: Vec<Action> = self.sessions.due(look.state, look.now).into_iter().map(timer).collect();
@@ -337,8 +336,7 @@ impl Tasks {
         (actions, notices)
     }
 
-    /// What a task wants to be done, each with what to say if it is refused, and after how long to look again if nothing
-    /// changes before.
+    /// Runs one task. Returns its actions, each with an error prefix, and the delay until its next periodic run.
     fn run(&mut self, task: Task, look: &Look<'_>, notices: &mut Vec<Notice>) -> (Vec<(What, String)>, i64) {
         let written = |commands: Vec<(Command, String)>| {
             commands.into_iter().map(|(command, about)| (What::Write(command), about)).collect()
@@ -408,7 +406,7 @@ impl Tasks {
         (step, if self.membership.is_impatient(&servers) { IMPATIENT_LOOK_NS } else { LOOK_NS })
     }
 
-    /// How the servers are.
+    /// Reports the health of the servers.
     pub fn report(&mut self, look: &Look<'_>) -> Report {
         let config = look.state.autopilot_config().cloned().unwrap_or_default();
         let servers = autopilot::servers(look, &config);
@@ -416,7 +414,7 @@ impl Tasks {
         autopilot::report(look, &servers, &self.stability)
     }
 
-    /// What an action does, as a line for the log.
+    /// Describes an action in a log message.
     pub fn describe(action: &Action) -> Option<Notice> {
         let text = match &action.what {
             What::Change(Change::Put(peer)) => {
@@ -434,17 +432,17 @@ impl Tasks {
         Some(Notice::info(text))
     }
 
-    /// An action was proposed under this number.
+    /// Records that an action was proposed with this number.
     pub fn note_proposed(&mut self, number: u64, action: Action) {
         if let Action { task: Some(task), about, .. } = action {
             self.proposed.insert(number, Proposed { task, about });
         }
     }
 
-    /// An action could not be proposed.
+    /// Records that an action could not be proposed.
     pub fn note_refused(&mut self, action: Action, error: &Error, now: Moment) -> Option<Notice> {
         let Action { task: Some(task), about, .. } = action else { return None };
-        // Where something is wrong with one member, the next attempt waits until something has changed.
+        // If a member's data is invalid, retry only after something changes.
         let is_lasting = matches!(error, Error::Unfit(_));
         if !is_lasting {
             self.look_soon(task, now.after_ns(IMPATIENT_LOOK_NS));
@@ -452,13 +450,13 @@ impl Tasks {
         is_lasting.then(|| Notice::error(format!("{about}: {error}")))
     }
 
-    /// What was proposed under this number was applied, or will not be.
+    /// Handles the result of the proposal with this number.
     pub fn answered(&mut self, number: u64, answer: Result<Option<&Outcome>, &Error>, now: Moment) -> Option<Notice> {
         let Proposed { task, about } = self.proposed.remove(&number)?;
         match answer {
             Ok(Some(Outcome::Failed(error))) => Some(Notice::error(format!("{about}: {error}"))),
             Ok(_) => {
-                // Each step shows what the next one is. The others have written all that they found.
+                // Each ACL step determines the next. The other tasks propose everything at once.
                 if task == Task::Acl && self.acl_steps < STEPS_MAX {
                     self.acl_steps += 1;
                     self.look_soon(task, now);

@@ -1,13 +1,13 @@
 //! Which servers belong to the raft cluster, and which of them vote.
 //!
 //! Always true:
-//! - A server that fails keeps its vote until there is a voter to spare, which is when a replacement has got its vote, or until
-//!   it was gone for `autopilot.dead_server_last_contact_threshold`. So the cluster has a leader whenever a majority of its
-//!   servers runs.
+//! - A failed server remains a voter until a replacement has been promoted, or until it has been down for
+//!   `autopilot.dead_server_last_contact_threshold`. The cluster therefore has a leader whenever a majority of its
+//!   servers is running.
 //! - Removing a server never reduces the number of failures that the cluster tolerates. If the others would have no
 //!   majority without it, even a server that left stays in the configuration until one of them returns.
-//! - A new server votes after it was healthy for the stabilization time. One that was a server of this cluster before, or
-//!   that replaces one, votes as soon as it has caught up.
+//! - A new server votes after it was healthy for the stabilization time. One that was a server of this cluster before,
+//!   or that replaces one, votes as soon as it has caught up.
 //! - The leader never removes itself. At most one change is under way.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +18,7 @@ use super::autopilot::{ServerFacts, Stability};
 use super::member::{Admission, Member, Status};
 use crate::{Change, Configuration, Moment, Peer};
 
-/// A server that has not answered for this long does not run.
+/// A server that has not responded for this long is considered down.
 const SILENT_NS: i64 = 1_000_000_000;
 /// A running server that was removed is added again only after this, so that the operator sees the removal.
 const READMIT_NS: i64 = 3_000_000_000;
@@ -27,20 +27,20 @@ const READMIT_NS: i64 = 3_000_000_000;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Step {
     Change(Change),
-    /// Gossip is to treat this failed member as one that left.
+    /// Force-leaves this failed member from the gossip pool.
     ForceLeave(String),
 }
 
-/// What this leader remembers of a server.
+/// The leader's tracking data for one server.
 #[derive(Debug, Clone, Default)]
 struct Memory {
-    /// Since when neither gossip nor raft has heard of it.
+    /// When it became unreachable through both gossip and raft.
     gone_since: Option<Moment>,
-    /// It takes the place of a server of this cluster, or was one itself.
+    /// It replaces a server of this cluster, or used to be one.
     is_trusted: bool,
-    /// Gossip was told to treat it as one that left.
+    /// A force-leave was issued for it.
     is_forced_out: bool,
-    /// Since when gossip says that it has left.
+    /// When gossip first reported it as left.
     left_since: Option<Moment>,
     /// When it was last seen in raft's configuration, if it has been alive ever since.
     configured_at: Option<Moment>,
@@ -50,23 +50,25 @@ struct Memory {
 pub(super) struct RaftMembership {
     /// By node id.
     servers: BTreeMap<String, Memory>,
-    /// What followers remember, too, since they may lead next: the names of servers, by node id,
+    /// Server names by node id. Followers also maintain this and the following fields, since they may become the
+    /// leader.
     names: BTreeMap<String, String>,
-    /// the node ids of those that had a vote,
+    /// The ids of servers that have been voters.
     voted: BTreeSet<String>,
-    /// of those that were in raft's configuration,
+    /// The ids of servers that have been in the raft configuration.
     joined: BTreeSet<String>,
-    /// and of those that joined it after they had left. Gossip has not told this server yet that they are back.
+    /// The ids of servers that rejoined the configuration after leaving, but that gossip still reports as left.
     returned: BTreeSet<String>,
 }
 
 impl RaftMembership {
-    /// A new leader forgets since when servers are gone, so that every failed one gets its full time again.
+    /// Resets the failure timers, so that a new leader gives every failed server the full grace period.
     pub fn lead(&mut self) {
         self.servers.clear();
     }
 
-    /// Takes in whom gossip and raft know. Call it before either changes: who is forgotten there may have to be known here.
+    /// Records the servers known to gossip and raft. Call this before either changes, so that removed servers are
+    /// remembered.
     pub fn meet(&mut self, members: &[Member], configuration: &Configuration) {
         let is_known = |id: &String| {
             configuration.peer(id).is_some() || members.iter().any(|member| member.id.eq_ignore_ascii_case(id))
@@ -77,7 +79,7 @@ impl RaftMembership {
             members.iter().any(|member| member.status == Status::Left && member.id.eq_ignore_ascii_case(id))
         };
         let joined: BTreeSet<String> = configuration.peers.values().map(|peer| peer.id.clone()).collect();
-        // At first all are new to this server, and what gossip says is fresh.
+        // On the first call all servers are new and the gossip data is current.
         if !self.joined.is_empty() {
             self.returned.extend(joined.difference(&self.joined).cloned());
         }
@@ -93,7 +95,7 @@ impl RaftMembership {
         self.servers.get(id).is_some_and(|memory| memory.is_trusted)
     }
 
-    /// Whether a server waits for its vote only until it has caught up, so that it is worth looking often.
+    /// Whether a server will be promoted as soon as it catches up, which makes frequent checks worthwhile.
     pub fn is_impatient(&self, servers: &[ServerFacts]) -> bool {
         let waits = |server: &&ServerFacts| server.status == Some(Status::Alive) && !server.votes();
         servers.iter().filter(waits).any(|server| server.peer.is_none() || self.is_trusted(&server.id))
@@ -136,8 +138,8 @@ impl RaftMembership {
         }
     }
 
-    /// A server that was installed again has a new id and the name or address of its old entry, which can never come
-    /// back. The old entry goes first; the new server then inherits its vote.
+    /// A reinstalled server has a new id but the name or address of its old entry, which can never come back. The old
+    /// entry is removed first; the new server then inherits its vote.
     fn replace(&mut self, servers: &[ServerFacts]) -> Option<Step> {
         let newcomers = servers.iter().filter(|server| {
             let may_join = server.peer.is_some() || matches!(server.admission, Admission::New | Admission::Returning);
@@ -159,7 +161,7 @@ impl RaftMembership {
         None
     }
 
-    /// Adds servers that are new, and notes where others have moved to.
+    /// Adds new servers and updates changed addresses.
     fn add_or_move(&mut self, servers: &[ServerFacts]) -> Option<Step> {
         for server in servers.iter().filter(|server| server.status == Some(Status::Alive)) {
             let peer = Peer { id: server.id.clone(), address: server.address.clone(), voter: server.votes() };
@@ -189,7 +191,7 @@ impl RaftMembership {
         Some(Step::Change(Change::Put(peer)))
     }
 
-    /// Compat: a server that left of its own will is removed whatever autopilot is told.
+    /// Compat: a server that left gracefully is removed regardless of the autopilot settings.
     fn remove_left(&self, servers: &[ServerFacts], now: Moment) -> Option<Step> {
         let may_go = |server: &&ServerFacts| {
             let left_since = self.servers.get(&server.id).and_then(|memory| memory.left_since);
@@ -207,24 +209,24 @@ impl RaftMembership {
         let voters = servers.iter().filter(|server| server.votes()).count();
         // At most a minority is removed, and never so many that fewer than `min_quorum` are left.
         let a_voter_may_go = voters > 2 && u64::try_from(voters).unwrap_or(u64::MAX) > config.min_quorum;
-        // A majority of an even number of voters is still one after any of them was removed.
+        // With an even number of voters, a majority remains a majority after any one voter is removed.
         let has_spare = voters.is_multiple_of(2);
         for server in servers.iter().filter(|server| !server.is_leader) {
             let memory = self.servers.get(&server.id).cloned().unwrap_or_default();
             let Some(gone_since) = memory.gone_since else { continue };
             let is_over = now >= gone_since.after_ns(patience_ns);
             if server.peer.is_none() {
-                // Its vote was taken from it, perhaps by an earlier leader.
+                // It was removed from the voters, possibly by an earlier leader.
                 let was_removed = self.voted.contains(&server.id) && !memory.is_forced_out;
                 if server.status == Some(Status::Failed) && (is_over || was_removed) {
-                    // If that is lost, again after the whole time.
+                    // If the force-leave is lost, repeat it after another full period.
                     let again = Memory { gone_since: Some(now), is_forced_out: true, ..memory };
                     self.servers.insert(server.id.clone(), again);
                     return Some(Step::ForceLeave(server.name.clone()));
                 }
                 continue;
             }
-            // Whoever only restarts is back before.
+            // A server that is only restarting returns within this time.
             let is_given_up = has_spare && now >= gone_since.after_ns(config.server_stabilization_time.0);
             let is_due = if server.votes() { (is_over || is_given_up) && a_voter_may_go } else { is_over };
             if is_due {
@@ -235,8 +237,8 @@ impl RaftMembership {
     }
 }
 
-/// Whether the other voters are a majority without this one. If they are not, the cluster needs one of those that are gone, and
-/// it must not matter which. Gossip notices late that a server has failed, so they must have answered since this one left.
+/// Whether the remaining voters have a quorum without this one. If not, it stays, so that any returning server can
+/// restore the quorum. Gossip detects failures late, so only voters that have responded since it left are counted.
 fn leaves_majority(servers: &[ServerFacts], gone: &ServerFacts, since: Moment, now: Moment) -> bool {
     let others = servers.iter().filter(|server| server.votes() && server.id != gone.id);
     let is_there = |server: &&ServerFacts| {
@@ -245,7 +247,7 @@ fn leaves_majority(servers: &[ServerFacts], gone: &ServerFacts, since: Moment, n
     others.clone().filter(is_there).count() > others.count() / 2
 }
 
-/// Gossip may take a server for failed that still answers raft, and the other way round.
+/// Gossip may report a server as failed while it still responds to raft, and vice versa.
 fn is_running(server: &ServerFacts) -> bool {
     server.status == Some(Status::Alive) || answers(server)
 }

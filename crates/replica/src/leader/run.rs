@@ -1,4 +1,4 @@
-//! How a replica carries out what the leader's tasks decide.
+//! Executes the actions of the leader's tasks on a replica.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +8,12 @@ use super::{Action, Look, Member, Progress, Report, Settings, Task, Tasks, What}
 use crate::{Error, Moment, OWN, ProposalId, Replica, Turn, codec};
 
 impl Replica {
-    /// What the leader's tasks need to know of the configuration. They run from the next turn on.
+    /// Configures the leader's tasks, starting with the next turn.
     pub fn set_tasks(&mut self, settings: Settings) {
         self.task_settings = settings;
     }
 
-    /// Takes in what gossip says of all members.
+    /// Updates the list of gossip members.
     pub fn set_members(&mut self, members: Vec<Member>, now: Moment) {
         if self.members != members {
             self.tasks.meet(&self.members, &self.node.store().configuration);
@@ -22,18 +22,18 @@ impl Replica {
         }
     }
 
-    /// The time of day, for what ends at a date. Tell it before each turn.
+    /// Sets the wall-clock time, which is used for expiration times. Call before each turn.
     pub fn set_wall_clock(&mut self, wall: GoTime) {
         self.wall = wall;
     }
 
-    /// Whether this server does not lead, or has done everything that a new leader has to do.
+    /// Whether a new leader has finished its initial tasks. Always true on followers.
     #[must_use]
     pub fn has_settled(&self, now: Moment) -> bool {
         !self.is_leader() || self.full.is_some() || self.tasks.are_done(now)
     }
 
-    /// How the servers are; `None` unless this one leads.
+    /// Reports the health of the servers; `None` unless this server is the leader.
     pub fn report(&mut self, now: Moment) -> Option<Report> {
         let progress = self.is_leader().then(|| self.all_progress(now))?;
         Some(self.tasks.report(&Look {
@@ -50,7 +50,7 @@ impl Replica {
         }))
     }
 
-    /// Does what is due.
+    /// Runs the tasks that are due.
     pub(crate) fn run_tasks(&mut self, now: Moment, turn: &mut Turn) {
         if self.tasks.deadline().is_none_or(|deadline| deadline > now) {
             return;
@@ -87,7 +87,7 @@ impl Replica {
             let (last_index, answered) = self.progress(&peer.id, now)?;
             // Servers answer heartbeats, so nothing is overdue before the next one.
             let overdue = |answered| now.since_ns(answered).saturating_sub(self.settings.timing.heartbeat_ns()).max(0);
-            // Its own last entries may still be on their way to the disk, and others have them already.
+            // Followers may already have entries that the leader is still writing to its own disk.
             let is_own = *number == self.me;
             let last_index = if is_own { self.node.raft.raft_log.last_index() } else { last_index };
             Some((*number, Progress { last_index, silent_ns: answered.map(overdue) }))
@@ -124,7 +124,7 @@ impl Replica {
         }
     }
 
-    /// Answers to the tasks' own proposals concern nobody outside.
+    /// Consumes the results of the tasks' own proposals, which callers do not need.
     pub(crate) fn take_own_answers(&mut self, now: Moment, turn: &mut Turn) {
         for (id, answer) in turn.answers.extract_if(.., |(id, _)| id.0 >= OWN) {
             self.probe.task_answered(id);

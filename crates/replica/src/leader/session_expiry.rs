@@ -1,4 +1,4 @@
-//! Ends sessions whose TTL is over.
+//! Destroys sessions whose TTL has expired.
 //!
 //! Always true: no session expires before its TTL, counted from its creation, its last renewal, or the start of this
 //! leadership, whichever is latest. A new leader starts every timer again, which makes expiry late, never early.
@@ -11,7 +11,7 @@ use state::{Command, State};
 use super::RETRY_NS;
 use crate::Moment;
 
-/// Compat: the reference lets a session live for twice its TTL, and clients send half of what they mean.
+/// Compat: Consul keeps a session for twice its TTL, and clients compensate by sending half the intended value.
 const TTL_FACTOR: i64 = 2;
 /// One turn expires at most this many sessions.
 const EXPIRIES_PER_TURN: usize = 256;
@@ -74,7 +74,7 @@ impl SessionExpiry {
         self.ending.clear();
     }
 
-    /// Destroys the sessions whose TTL is over. Each is due again shortly, until the command is applied.
+    /// Returns commands that destroy expired sessions. Each is retried after a short delay until it is applied.
     pub fn due(&mut self, state: &State, now: Moment) -> Vec<Command> {
         let expired = self.sessions_by_expiry.iter().take_while(|(at, _)| *at <= now);
         let expired: Vec<String> = expired.take(EXPIRIES_PER_TURN).map(|(_, id)| id.clone()).collect();

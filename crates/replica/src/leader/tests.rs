@@ -42,7 +42,7 @@ pub(crate) fn server(name: &str) -> Member {
     Member { address, server: Some(server), ..client(name) }
 }
 
-/// Everything that a task looks at. Server `a` leads.
+/// The inputs of a task. Server `a` is the leader.
 #[derive(Default)]
 pub(crate) struct Scene {
     pub state: State,
@@ -95,7 +95,7 @@ pub(crate) fn address(member: &Member) -> String {
     member.server.as_ref().map(|server| server.address.to_string()).unwrap_or_default()
 }
 
-/// Runs the tasks until nothing is due at this moment; says how many commands were applied.
+/// Runs the tasks until nothing is due at this moment; returns how many commands were applied.
 fn settle(tasks: &mut Tasks, scene: &mut Scene) -> usize {
     let mut number = 0;
     while !tasks.are_done(scene.now) {

@@ -10,7 +10,7 @@ use crate::Moment;
 
 /// Tombstones are kept this long, so that watchers of a prefix notice deletions.
 const TTL_NS: i64 = 15 * 60 * 1_000_000_000;
-/// Tombstones are removed in steps of this, so that one log entry serves many deletions.
+/// The granularity of tombstone removal, so that one log entry covers many deletions.
 const STEP_NS: i64 = 30 * 1_000_000_000;
 
 #[derive(Debug, Default)]
@@ -22,14 +22,14 @@ pub(super) struct Tombstones {
 }
 
 impl Tombstones {
-    /// There are new tombstones at this index.
+    /// Records that tombstones were created at this index.
     pub fn made(&mut self, index: Index, now: Moment) {
         if !index.is_zero() {
             self.remove_at.insert(step(now.after_ns(TTL_NS)), index);
         }
     }
 
-    /// Tombstones up to an index are gone.
+    /// Records that tombstones up to this index were removed.
     pub fn removed(&mut self, index: Index) {
         self.remove_at.retain(|_, due| *due > index);
     }
@@ -53,7 +53,7 @@ impl Tombstones {
     }
 }
 
-/// The next full step at or after a moment.
+/// Rounds a time up to the next step.
 fn step(moment: Moment) -> Moment {
     let step = u64::try_from(STEP_NS).unwrap_or(1);
     Moment(moment.0.div_ceil(step) * step)

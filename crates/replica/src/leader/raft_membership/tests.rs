@@ -24,7 +24,7 @@ impl Watch {
         Watch { scene, membership: Default::default(), stability: Default::default(), config: Config::default() }
     }
 
-    /// Looks at a moment; does what is decided, and says it in short.
+    /// Runs the task at the given time, applies its decision and returns a summary.
     fn look(&mut self, seconds: i64) -> Option<String> {
         let look = self.scene.look();
         let facts = servers(&look, &self.config);
@@ -85,7 +85,7 @@ fn a_new_server_votes_after_the_stabilization_time() {
     assert_eq!(watch.look(10), None);
     assert_eq!(watch.look(11), said("b votes"));
     assert_eq!(watch.look(12), None);
-    // One that lags behind is not healthy, and its time begins when it has caught up.
+    // A lagging server is unhealthy. Its stabilization time starts once it has caught up.
     watch.scene.members.push(server("c"));
     assert_eq!(watch.look(20), said("c learns"));
     watch.scene.progress_of("c").last_index = 10;
@@ -122,7 +122,7 @@ fn a_failed_server_keeps_its_vote_until_it_was_gone_for_long() {
     watch.fails("b");
     assert_eq!(watch.look(1), None);
     assert_eq!(watch.look(PATIENCE), None);
-    // Back and gone again: its time begins again.
+    // It returns and fails again, which restarts its timer.
     watch.returns("b");
     assert_eq!(watch.look(PATIENCE + 1), None);
     watch.fails("b");
@@ -131,7 +131,7 @@ fn a_failed_server_keeps_its_vote_until_it_was_gone_for_long() {
     assert_eq!(watch.look(2 * PATIENCE + 2), said("b is removed"));
     assert_eq!(watch.look(2 * PATIENCE + 3), said("b leaves"));
     assert_eq!(watch.look(2 * PATIENCE + 4), None);
-    // Of two voters none is removed, however long it is gone.
+    // With only two voters, neither is removed, no matter how long it is down.
     watch.fails("c");
     assert_eq!(watch.look(3 * PATIENCE), None);
     assert_eq!(watch.look(9 * PATIENCE), None);
@@ -160,7 +160,7 @@ fn a_healthy_replacement_takes_over_the_vote_of_a_failed_server() {
     assert_eq!(watch.look(13), said("d votes"));
     assert_eq!(watch.look(14), said("b is removed"));
     assert_eq!(watch.look(15), said("b leaves"));
-    // It replaces one server, and no second one.
+    // It replaces only one server.
     watch.fails("c");
     assert_eq!(watch.look(16), None);
     assert_eq!(watch.look(17), None);
@@ -217,7 +217,7 @@ fn a_server_that_left_keeps_its_vote_while_it_could_be_needed() {
     assert_eq!(watch.look(0), None);
     watch.scene.members[2].status = Status::Left;
     assert_eq!(watch.look(1), None, "the leader and either of the others are a majority");
-    // It ran still when the other one left.
+    // It was still running when the other server left.
     watch.scene.progress_of("b").silent_ns = Some(0);
     assert_eq!(watch.look(2), said("c is removed"));
     // Two that leave at the same time run on until they are removed.
@@ -236,7 +236,7 @@ fn a_leader_that_has_not_heard_of_a_return_removes_nobody() {
     watch.scene.members[1].status = Status::Left;
     assert_eq!(watch.look(0), None);
     assert_eq!(watch.look(1), said("b is removed"));
-    // Another leader has taken it in again.
+    // Another leader has added it again.
     watch.membership.lead();
     let peer = Peer { id: id("b"), address: address(&watch.scene.members[1]), voter: true };
     watch.membership.meet(&watch.scene.members, &watch.scene.servers);
@@ -261,7 +261,7 @@ fn the_next_leader_knows_who_had_a_vote_and_which_name() {
     watch.membership.lead();
     watch.stability = Stability::default();
     assert_eq!(watch.look(3), said("b votes"), "it is no new server");
-    // Installed again at another address while nobody led.
+    // Reinstalled at another address while there was no leader.
     watch.scene.progress_of("c").silent_ns = Some(60 * SECOND);
     watch.scene.members[2].id = id("c2");
     watch.scene.members[2].server.as_mut().unwrap().address = "10.9.9.9:8300".parse().unwrap();
