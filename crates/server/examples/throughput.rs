@@ -1,5 +1,5 @@
-//! Rough figures of one server in this process, against what the disk can do: `throughput [directory]`; and of one
-//! that starts on what an earlier run left: `throughput directory again`.
+//! A rough benchmark of an in-process server against raw disk speed: `throughput [directory]`. To measure a restart on
+//! the data of an earlier run, use `throughput directory again`.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -42,7 +42,7 @@ async fn put(server: &Server, key: String) -> Result<(), Error> {
     server.write(command, &AllowAll).await.map(|_| ())
 }
 
-/// Never the same, so that each write is one.
+/// A unique value, so that no write is a no-op.
 fn value() -> [u8; VALUE] {
     static COUNT: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(0);
     let mut value = [7; VALUE];
@@ -70,7 +70,7 @@ fn resident_mib() -> u64 {
     line.split_whitespace().nth(1).and_then(|kib| kib.parse::<u64>().ok()).unwrap_or(0) / 1024
 }
 
-/// Writes a second, and the slowest write in milliseconds.
+/// Returns the writes per second and the slowest write in milliseconds.
 async fn write_keys(server: &Server, keys: u64, proposers: u64) -> Result<(f64, f64), Error> {
     let started = Instant::now();
     let tasks: Vec<_> = (0..proposers)
@@ -148,7 +148,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     for (what, key_range, proposers) in
         [("new values, 64 proposers", 3 * KEYS, PROPOSERS), ("one after the other", 8192, 1)]
     {
-        // Different keys than before, so that snapshots of this large a state are written meanwhile.
+        // Use new keys, so that snapshots of this large state are written during the run.
         let (rate, slowest) = write_keys(&server, key_range, proposers).await?;
         println!("{what:<26}  {rate:9.0}/s  slowest {slowest:.1} ms");
     }

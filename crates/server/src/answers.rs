@@ -1,7 +1,8 @@
-//! Caches encoded answers, so that equal requests are encoded only once. A change of the data removes the answer.
+//! Caches encoded responses, so that identical requests are encoded only once. A change to the data invalidates the
+//! entry.
 //!
-//! Always true: a cached answer was correct at some moment after the request arrived; the size of the cache is bounded,
-//! and outdated answers are removed soon.
+//! Invariants: a cached response was correct at some moment after the request arrived; the cache size is bounded, and
+//! stale entries are evicted promptly.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -14,17 +15,17 @@ use state::{Index, Seen, State};
 
 use crate::watch::{Registration, Registry};
 
-/// The maximum size of all cached answers, keys included.
+/// The maximum total size of the cache, including keys.
 pub const BYTES_MAX: usize = 32 << 20;
-/// What an entry takes besides key and body: map, registration, topics.
+/// Memory used by an entry besides its key and body: map slot, registration and topics.
 const ENTRY_OVERHEAD: usize = 512;
-/// Outdated answers are removed when there are more than this, and more than a quarter of all.
+/// Stale entries are evicted once they exceed both this number and a quarter of the cache.
 const DEAD_MAX: usize = 32;
 
-/// How many recent questions are remembered, to cache only answers that are requested again. Power of two.
+/// How many recent request keys are tracked, so that only repeated requests are cached. Must be a power of two.
 const ASKED_MAX: usize = 1024;
 
-/// An answer as it goes out.
+/// An encoded response, ready to send.
 #[derive(Debug, Clone)]
 pub struct Encoded {
     pub body: Bytes,
@@ -41,11 +42,11 @@ struct Kept {
 struct Answers {
     by_question: HashMap<Box<str>, Kept>,
     bytes: usize,
-    /// How many of them are outdated, at most.
+    /// An upper bound on the number of stale entries.
     dead: usize,
 }
 
-/// The kept answers by question.
+/// Cached responses by request key.
 ///
 /// A reader-writer lock, since looking up is the common case by far.
 #[derive(Debug)]
@@ -53,7 +54,7 @@ pub struct AnswerCache {
     registry: Arc<Registry>,
     kept: RwLock<Answers>,
     bytes_max: usize,
-    /// Hashes of recent questions, each in the slot that the hash selects; a later question overwrites an earlier one.
+    /// Hashes of recent request keys, indexed by hash. On a collision the newer key wins.
     asked: Box<[AtomicU64]>,
     hashing: RandomState,
 }
@@ -65,8 +66,8 @@ impl AnswerCache {
         AnswerCache { registry, kept: RwLock::default(), bytes_max, asked, hashing: RandomState::new() }
     }
 
-    /// Whether this question was asked recently. Answers that are requested only once are not worth caching. May be
-    /// wrong either way.
+    /// Whether this key was requested recently; one-off requests are not worth caching. False positives and false
+    /// negatives are both possible.
     #[must_use]
     pub fn was_asked(&self, key: &str) -> bool {
         let hash = self.hashing.hash_one(key);
@@ -75,7 +76,7 @@ impl AnswerCache {
         place.load(Ordering::Relaxed) == hash || place.swap(hash, Ordering::Relaxed) == hash
     }
 
-    /// The cached answer to this question, if it is still current.
+    /// The cached response for this key, unless it is stale.
     #[must_use]
     pub fn get(&self, key: &str) -> Option<Encoded> {
         let kept = self.kept.read();
@@ -83,7 +84,7 @@ impl AnswerCache {
         (!found.registration.signal().is_touched()).then(|| found.encoded.clone())
     }
 
-    /// Caches an answer that was evaluated on `state`, unless it is outdated by now.
+    /// Caches a response computed from `state`, unless it is already stale.
     pub fn put(&self, key: &str, seen: &Seen, state: &State, encoded: Encoded) {
         let size = cost(key, &encoded);
         if size > self.bytes_max / 8 {
@@ -95,7 +96,7 @@ impl AnswerCache {
         }
         let mut kept = self.kept.write();
         if kept.bytes + size > self.bytes_max {
-            // Remove outdated answers. If that is not enough, clear the cache.
+            // Remove outdated responses. If that is not enough, clear the cache.
             kept.clear_dead();
             if kept.bytes + size > self.bytes_max {
                 *kept = Answers::default();
@@ -107,7 +108,7 @@ impl AnswerCache {
         }
     }
 
-    /// Records that this many cached answers are outdated.
+    /// Records that `count` entries have become stale.
     pub(crate) fn touched(&self, count: usize) {
         if count == 0 {
             return;
@@ -128,7 +129,7 @@ impl Answers {
     }
 }
 
-/// What an entry takes.
+/// The memory used by an entry, in bytes.
 fn cost(key: &str, encoded: &Encoded) -> usize {
     key.len() + encoded.body.len() + ENTRY_OVERHEAD
 }

@@ -1,4 +1,5 @@
-//! The whole state as a snapshot archive (`/v1/snapshot`), from this server or from the disk of a stopped Consul server.
+//! The whole state as a snapshot archive (`/v1/snapshot`), from this server or from the disk of a stopped Consul
+//! server.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -11,7 +12,7 @@ use wire::archive;
 
 use crate::Error;
 
-/// What [`extract_consul_archive`] has read.
+/// A summary of the data read by [`extract_consul_archive`].
 #[derive(Debug)]
 pub struct Extracted {
     /// The index of the last entry that is included.
@@ -20,7 +21,7 @@ pub struct Extracted {
     pub snapshot: Option<PathBuf>,
     /// How many entries of the log came after it.
     pub entries: u64,
-    /// Entries that this version has no rules for, by kind: they are not included.
+    /// Counts of unsupported entries, by kind. They are not included in the archive.
     pub passed_over: BTreeMap<String, u64>,
 }
 
@@ -41,7 +42,7 @@ pub fn extract_consul_archive(data_dir: &Path, out: &mut dyn Write) -> Result<Ex
     Ok(Extracted { index, snapshot, entries, passed_over })
 }
 
-/// A state as an archive.
+/// Encodes a state as an archive.
 pub(crate) fn write(state: &State, configuration: &Configuration, stats: &Stats) -> Result<Bytes, Error> {
     let failed = |error: &dyn std::fmt::Display| Error::BadArchive(format!("failed to save snapshot: {error}"));
     let mut body = Vec::new();

@@ -1,9 +1,10 @@
-//! When changes were applied here, so that people can be told how long ago something changed.
+//! Records when changes were applied on this server, so that users can see how long ago something changed.
 //!
-//! Objects carry the index of their last change, and no time. This remembers the time of recent indexes, to the second.
+//! Objects store the index of their last change but no timestamp. This module maps recent indexes to times, with
+//! one-second resolution.
 //!
-//! Always true: memory is bounded, and older times become less exact instead of being forgotten; changes from before this
-//! server caught up have no time. Nothing is decided by these times.
+//! Invariants: memory is bounded, and older times lose precision instead of being dropped. Changes from before this
+//! server caught up have no time. The times are for display only.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,12 +17,12 @@ use state::Index;
 use crate::endpoint::Endpoint;
 use crate::{Error, Server};
 
-/// With a change in every second this is more than an hour to the second.
+/// Enough for more than an hour at full resolution with one change per second.
 const SAMPLES_MAX: usize = 4096;
-/// Older times are told with an error of at most one part in so many of their age. Ten years fit into the samples that way.
+/// The error of an older time is at most its age divided by this value, so the samples can cover ten years.
 const EXACTNESS: i64 = 100;
 
-/// The newest index of a second, and that second since 1970.
+/// The last index applied in a given second, and that second as Unix time.
 type Sample = (Index, i64);
 
 #[derive(Debug, Default)]
@@ -33,7 +34,7 @@ impl ChangeTimes {
         let is_first = samples.len() == 1;
         match samples.back_mut() {
             Some((last, _)) if index <= *last => return,
-            // The first sample stands for everything before it.
+            // The first sample covers all earlier indexes.
             Some((last, at)) if *at == now && !is_first => *last = index,
             _ => samples.push_back((index, now)),
         }
@@ -50,11 +51,11 @@ impl ChangeTimes {
     }
 }
 
-/// Drops samples whose time is nearly that of the next kept one, which then holds for both. The first one stays.
+/// Merges each sample into the next retained one if their times are close. The first sample is always retained.
 fn thin_out(samples: &mut VecDeque<Sample>, now: i64) {
     let mut kept: VecDeque<Sample> = VecDeque::with_capacity(samples.len());
     for at in (0..samples.len()).rev() {
-        // What a dropped sample stood for is no older than the sample before it.
+        // The changes covered by a sample are no older than the previous sample.
         let oldest = at.checked_sub(1).map(|before| samples[before].1);
         let is_close = oldest
             .zip(kept.front())
@@ -63,14 +64,14 @@ fn thin_out(samples: &mut VecDeque<Sample>, now: i64) {
             kept.push_front(samples[at]);
         }
     }
-    // A clock that was turned back makes everything look new.
+    // If the clock was set back, all samples look recent and none were merged.
     while kept.len() > SAMPLES_MAX {
         kept.pop_front();
     }
     *samples = kept;
 }
 
-/// Asks any server when the changes with these indexes were applied. Beyond the reference.
+/// Asks any server when the changes with these indexes were applied. Curule extension.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ChangeTimesOf {

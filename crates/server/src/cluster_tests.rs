@@ -107,7 +107,7 @@ async fn found(servers: &[Running]) {
     leader(servers).await;
 }
 
-/// Waits for one that leads and whom all the others know.
+/// Waits until there is a leader that all servers know.
 async fn leader(servers: &[Running]) -> usize {
     let mut found = 0;
     until("one leads and all know", async || {
@@ -157,7 +157,7 @@ async fn three_servers_write_read_and_lose_their_leader() {
     let second = leader(&servers).await;
     put(&servers[second].server, "a", b"3").await.unwrap();
     assert_eq!(get(&servers[second].server, "a", ReadMode::Default).await.unwrap().as_deref(), Some(&b"3"[..]));
-    // Without a quorum nobody leads for long, and nobody answers for the cluster.
+    // Without a quorum the leader soon steps down, and no server acts for the cluster.
     servers.remove(1 - second).stop().await;
     let last = servers.pop().unwrap();
     until("the last one steps down", async || !last.server.is_leader()).await;
@@ -176,7 +176,7 @@ async fn a_server_that_comes_late_is_sent_a_snapshot_and_stays_after_a_restart()
     for at in 0..50 {
         put(&servers[0].server, &format!("k/{at}"), &large).await.unwrap();
     }
-    // A restart compacts nothing, so the log is made to begin late.
+    // A restart does not compact the log, so use a restore to drop its beginning.
     let archive = servers[0].server.save_snapshot(ReadMode::Default).await.unwrap().0;
     servers[0].server.restore_snapshot(archive).await.unwrap();
     servers.push(Running::start("two", "127.0.0.1:0", Some(dirs[1].path())).await);
@@ -194,7 +194,7 @@ async fn a_server_that_comes_late_is_sent_a_snapshot_and_stays_after_a_restart()
     put(&servers[0].server, "after", b"1").await.unwrap();
     servers[0].server.hand_over(None).await.unwrap();
     until("leadership moves", async || servers[1].server.is_leader()).await;
-    // Both again, from their disks.
+    // Restart both from their disks.
     let addresses: Vec<String> = servers.iter().map(|running| running.address.clone()).collect();
     for running in servers.drain(..) {
         running.stop().await;
@@ -205,7 +205,7 @@ async fn a_server_that_comes_late_is_sent_a_snapshot_and_stays_after_a_restart()
     let leading = leader(&servers).await;
     assert_eq!(get(&servers[leading].server, "after", ReadMode::Default).await.unwrap().as_deref(), Some(&b"1"[..]));
     assert!(has_all(&servers[leading].server).await);
-    // And one leaves.
+    // Remove one server.
     let other = servers[1 - leading].id.clone();
     servers[leading].server.remove_peer(&other).await.unwrap();
     servers.remove(1 - leading).stop().await;
@@ -222,7 +222,7 @@ async fn who_greets_in_the_name_of_another_cluster_is_sent_away() {
         stream.write_all(&[FirstByte::Raft.byte()]).await.unwrap();
         stream.write_all(garbage).await.unwrap();
         let mut rest = Vec::new();
-        // Closed, be it with a reset.
+        // The connection is closed, possibly with a reset.
         let _ = tokio::time::timeout(Duration::from_secs(10), stream.read_to_end(&mut rest)).await.unwrap();
         assert!(rest.is_empty());
     }
@@ -238,17 +238,17 @@ async fn two_clusters_never_form_that_share_a_server() {
     let known = |range: std::ops::Range<usize>| -> Vec<_> {
         servers[range].iter().map(|running| (running.id.clone(), running.address.clone())).collect()
     };
-    // Server 2 is wanted by both, who do not know of each other.
+    // Two founders that do not know of each other both need server 2.
     let (one, two) =
         tokio::join!(servers[0].server.try_to_found(known(0..3)), servers[2].server.try_to_found(known(2..5)));
     let founded = [one.unwrap(), two.unwrap()].into_iter().filter(|done| *done == Founding::Done).count();
     assert!(founded <= 1);
-    // Whoever was refused finds the other's cluster, or forms one that excludes it.
+    // The rejected founder discovers the other cluster, or forms one without the shared server.
     let (mut again, mut theirs) = (Founding::NotYet(String::new()), Founding::NotYet(String::new()));
     until("both know", async || {
         again = servers[0].server.try_to_found(known(0..3)).await.unwrap();
         theirs = servers[2].server.try_to_found(known(2..5)).await.unwrap();
-        // A promise is known to be kept once the cluster's first message has come.
+        // A promise is only resolved once the cluster's first message arrives.
         ![&again, &theirs].into_iter().any(|done| matches!(done, Founding::NotYet(_)))
     })
     .await;

@@ -1,4 +1,4 @@
-//! Why the server could not do it. One enum; faces map it to statuses.
+//! The server's error type. The API layers map it to status codes.
 
 use std::fmt;
 
@@ -9,31 +9,31 @@ use crate::limits::Exceeded;
 pub enum Error {
     /// The request itself was refused; it changed nothing.
     Refused(state::Error),
-    /// Nobody leads, or this server must not speak for the cluster any more.
+    /// There is no leader, or this server may no longer act for the cluster.
     NoLeader,
     /// There is no such datacenter.
     NoPath,
-    /// Storage has no room: writes are refused until it has, reads go on.
+    /// Storage is full. Writes fail until space is freed; reads still work.
     StorageFull(String),
     /// Storage is broken: this server has fenced itself.
     StorageBroken(String),
-    /// The data directory cannot be served from: it is in use, damaged, or cannot be read.
+    /// The data directory is in use, corrupt or unreadable.
     CannotStart(String),
     /// Too many writes are waiting.
     Busy,
     /// A configured rate limit was exceeded; nothing was done.
     RateLimited(Exceeded),
-    /// The write was handed in, but no answer came in time: it may or may not happen.
+    /// The write was submitted but timed out. It may still be applied.
     TimedOut,
-    /// Leadership was lost after the write was handed in: it may or may not happen.
+    /// Leadership was lost after the write was submitted. It may still be applied.
     LeadershipLost,
-    /// Another server has refused; its words.
+    /// An error message returned by another server.
     Remote(String),
-    /// Another server cannot be reached: nothing was done.
+    /// Another server is unreachable. The request was not executed.
     Unreachable(String),
-    /// The connection broke before the answer came: it may be done, or not.
+    /// The connection broke before the response arrived. The request may have been executed.
     Interrupted(String),
-    /// What a server said on a connection is nothing that this one takes in.
+    /// A peer sent invalid or unacceptable data.
     Connection(String),
     /// The archive cannot be restored; nothing was changed.
     BadArchive(String),
@@ -51,7 +51,7 @@ impl fmt::Display for Error {
             Error::RateLimited(limit) => f.write_str(limit.text()),
             Error::TimedOut => f.write_str("raft apply failed: timed out enqueuing operation"),
             Error::LeadershipLost => f.write_str("leadership lost while committing log"),
-            // Compat: in the reference's words, which say that another server was asked.
+            // Compat: Consul's prefix for errors from another server.
             Error::Remote(text) => write!(f, "rpc error making call: {text}"),
             Error::Unreachable(reason) | Error::Interrupted(reason) => f.write_str(reason),
             Error::Connection(reason) | Error::BadArchive(reason) | Error::CannotStart(reason) => f.write_str(reason),

@@ -1,6 +1,6 @@
-//! Prepared queries that find nothing healthy here: other datacenters are asked, as the query says.
+//! Prepared query failover: if there are no healthy local instances, tries the datacenters that the query specifies.
 //!
-//! Always true: a query goes one step far. Whoever is asked looks in its own datacenter only.
+//! Invariants: failover is limited to one hop. A remote server searches only its own datacenter.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use state::prepared_query::{Executed, PreparedQueryExecute, PreparedQueryExecute
 use crate::{Answer, Error, ReadOptions, Server};
 
 impl Server {
-    /// Completes what a query has found here with what others have, if that is nothing.
+    /// If the local result is empty, fills it from the failover targets.
     pub async fn fail_over(
         &self,
         found: Answer<Executed>,
@@ -42,14 +42,14 @@ impl Server {
                 Err(error) => tracing::warn!(
                     target: "agent.server.prepared_query", service = remote.query.service.service,
                     datacenter = target.datacenter, peer = target.peer, %error,
-                    "a datacenter could not be asked for a service"
+                    "failed to query a failover datacenter"
                 ),
             }
         }
         Answer { answer: last, meta }
     }
 
-    /// Executes a query elsewhere, or here for an empty datacenter.
+    /// Executes a query in the given datacenter, or locally if the name is empty.
     async fn execute_at(
         &self,
         datacenter: &str,

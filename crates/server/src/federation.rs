@@ -1,7 +1,6 @@
-//! This server among several datacenters: how the others are reached, and which of them owns access control and config
-//! entries.
+//! Federation: how this server reaches other datacenters, and which datacenter owns ACLs and config entries.
 //!
-//! Not here: copying what the primary datacenter owns (`agent::replication`).
+//! Not here: replication from the primary datacenter (`replication`).
 
 use std::sync::Arc;
 
@@ -15,19 +14,20 @@ use crate::replication::Replicated;
 use crate::rpc::Datacenters;
 use crate::{Error, ReadMode, ReadOptions, Server};
 
-/// The other datacenters, and the rules between them.
+/// The other datacenters and the federation settings.
 pub struct Federation {
     pub datacenters: Datacenters,
     /// The datacenter that owns policies, roles, global tokens and config entries; `None` if it is this one.
     pub primary: Option<String>,
-    /// Tokens of the primary datacenter are copied here, and local ones may be made (`acl.enable_token_replication`).
+    /// Whether tokens are replicated from the primary, which also enables local tokens
+    /// (`acl.enable_token_replication`).
     pub replicates_tokens: bool,
-    /// What the primary datacenter said of tokens that are not copied here.
+    /// Cached lookups in the primary datacenter, for tokens that are not replicated.
     pub lookups: TokenCache,
 }
 
 impl Server {
-    /// Lets requests go to other datacenters. Call it once, before the server is asked anything.
+    /// Enables forwarding to other datacenters. Call once, before serving requests.
     pub fn federate(&self, federation: Federation) {
         assert!(self.shared.federation.set(federation).is_ok(), "a server is federated once");
     }
@@ -43,22 +43,22 @@ impl Server {
         self.federation()?.primary.as_deref()
     }
 
-    /// Whether tokens may be made that hold in this datacenter only: where those of the primary are not copied, tokens are
-    /// looked up there, and a local one would be known to nobody.
+    /// Whether local tokens can be created. Without token replication, tokens are resolved in the primary datacenter,
+    /// which would not know a local token.
     #[must_use]
     pub fn keeps_tokens(&self) -> bool {
         self.federation().is_none_or(|federation| federation.primary.is_none() || federation.replicates_tokens)
     }
 
-    /// The token that goes along to another datacenter. A local one is not known there, so that none goes in its place.
+    /// The token to forward to another datacenter. Local tokens are unknown there, so they are stripped.
     #[must_use]
     pub fn token_abroad(&self, token: &Secret) -> Secret {
         let known = self.state().acl_token_by_secret(token.expose());
         if known.is_some_and(|known| known.local) { Secret::default() } else { token.clone() }
     }
 
-    /// The datacenter that a method belongs to whatever is asked for, unless that is this one. Config entries are changed in
-    /// the primary; so are tokens read there where they are not copied.
+    /// The remote datacenter that must handle this method regardless of the one requested, if any. The primary handles
+    /// config entry writes, and token reads if tokens are not replicated.
     #[must_use]
     pub fn owner_of(&self, method: &str) -> Option<&str> {
         let primary = self.primary_elsewhere()?;
@@ -70,7 +70,7 @@ impl Server {
         is_primary_s.then_some(primary)
     }
 
-    /// Does what has an endpoint of its own, in the primary datacenter if that owns what is changed.
+    /// Runs an endpoint request, forwarding it to the primary datacenter if the primary owns the affected data.
     pub async fn run<E: Endpoint>(&self, request: E, may: &Arc<dyn Authorizer>) -> Result<E::Answer, Error> {
         let Some(primary) = self.primary_elsewhere().filter(|_| request.is_primary_s(self, &**may)) else {
             let timer = self.time_call(Some(E::METHOD), None);
@@ -85,8 +85,8 @@ impl Server {
         datacenters.ask(primary, |error| matches!(error, Error::NoLeader | Error::Unreachable(_)), ask).await
     }
 
-    /// Finds out about a token that only the primary datacenter knows, for [`Server::authorizer`] to give. What holds while
-    /// that cannot be asked is for `acl.down_policy` to say.
+    /// Resolves a token in the primary datacenter and caches it for [`Server::authorizer`]. If the primary is
+    /// unreachable, `acl.down_policy` applies.
     pub async fn learn(&self, token: &Secret) {
         let Some(federation) = self.federation().filter(|federation| federation.primary.is_some()) else { return };
         if !self.acls_enabled() || self.has_token(token) {
@@ -96,7 +96,7 @@ impl Server {
         self.shared.tokens.told(token, may.ok());
     }
 
-    /// Whether the own tables say what a token may do. They say that there is none once they were copied.
+    /// Whether the token can be resolved locally. Once tokens have been replicated, a local miss is authoritative too.
     fn has_token(&self, token: &Secret) -> bool {
         let state = self.state();
         let secret = if token.is_empty() { state::acl::ANONYMOUS_SECRET } else { token.expose() };
@@ -107,18 +107,18 @@ impl Server {
         &self.shared.replicated
     }
 
-    /// How other datacenters are asked; an error in a server that knows of none.
+    /// The routes to other datacenters. Fails if this server is not federated.
     pub(crate) fn datacenters(&self) -> Result<&Datacenters, Error> {
         self.federation().map(|federation| &federation.datacenters).ok_or(Error::NoPath)
     }
 }
 
-/// The primary datacenter as whoever has the tokens.
+/// Looks up tokens in the primary datacenter.
 struct Primary<'a>(&'a Server);
 
 impl Source for Primary<'_> {
     fn datacenter(&self) -> &str {
-        // Policies may hold in some datacenters only: what counts is where the token is used.
+        // Policies can be scoped to datacenters, so resolve the token for the datacenter where it is used.
         &self.0.shared.config.datacenter
     }
 

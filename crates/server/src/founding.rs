@@ -1,6 +1,6 @@
 //! Creates a new cluster (`bootstrap_expect`): sends the requests that [`replica::founding`] decides on.
 //!
-//! Always true: there is one attempt at a time, so that a promise to this server is always one to its newest attempt.
+//! Invariants: only one attempt runs at a time, so a promise to this server always refers to its latest attempt.
 
 use replica::founding::{Attempt, Founding, Standing, Step, Wish};
 use tokio::sync::oneshot;
@@ -9,12 +9,12 @@ use crate::transport::ask;
 use crate::{Error, Request, Server};
 
 impl Server {
-    /// This server's current standing.
+    /// This server's current bootstrap status.
     fn standing(&self) -> Standing {
         Standing::of(&self.shared.position.borrow().configuration)
     }
 
-    /// Tries to found a cluster of servers (node id and RPC address), this one among them.
+    /// Tries to bootstrap a cluster from `servers` (node id and RPC address), which includes this server.
     pub async fn try_to_found(&self, servers: Vec<(String, String)>) -> Result<Founding, Error> {
         let _one = self.shared.founding.lock().await;
         let config = &self.shared.config;
@@ -34,7 +34,7 @@ impl Server {
         }
     }
 
-    /// Fulfils a request if possible, and returns this server's standing afterwards.
+    /// Grants a bootstrap request if possible, and returns this server's resulting status.
     async fn grant(&self, wish: Wish) -> Result<Standing, Error> {
         if wish != Wish::Standing {
             let (answer, done) = oneshot::channel();

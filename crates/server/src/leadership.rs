@@ -12,7 +12,7 @@ use crate::replica_thread::failed;
 use crate::transport::ask;
 use crate::{Error, RaftServer, Request, Server, now, wall_clock};
 
-/// The maximum number of turns that a single server takes before it answers requests. Each completes what it proposes.
+/// The maximum number of turns that a single server runs before serving requests. Each turn applies its own proposals.
 const FIRST_TURNS_MAX: usize = 64;
 
 /// Creates the first tokens, nodes and config entries of a single server before it answers requests.
@@ -46,13 +46,13 @@ impl Server {
         self.inbox.send(Request::Members(members))
     }
 
-    /// Failed members that gossip is to treat as ones that left, whenever the leader finds some.
+    /// Notifies the receiver of failed members that the leader wants to force-leave.
     #[must_use]
     pub fn force_leaves(&self) -> watch::Receiver<Vec<String>> {
         self.shared.force_leaves.subscribe()
     }
 
-    /// How the servers are; only the leader knows.
+    /// Reports the health of the servers. Only available on the leader.
     pub async fn servers_report(&self) -> Result<Report, Error> {
         let (answer, told) = oneshot::channel();
         self.inbox.send(Request::Report { answer })?;
@@ -80,12 +80,12 @@ impl Server {
             Ok(other) if other.cluster == 0 || other.cluster == own => Admission::New,
             Ok(other) if other.is_member => Admission::Refused("it belongs to another cluster".to_owned()),
             Ok(_) => Admission::Refused("it is promised to another cluster".to_owned()),
-            Err(error) => Admission::Refused(format!("it cannot be asked: {error}")),
+            Err(error) => Admission::Refused(format!("failed to query it: {error}")),
         }
     }
 
-    /// Hands leadership over to the voter with this node id, or to the most advanced one. Returns when another server
-    /// leads, or when that has failed.
+    /// Transfers leadership to the voter with this node id, or to the most up-to-date one. Returns once another server
+    /// is the leader or the transfer has failed.
     pub async fn transfer_leadership(&self, id: Option<&str>) -> Result<(), Error> {
         let mut position = self.position();
         self.hand_over(id).await?;

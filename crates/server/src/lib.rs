@@ -1,10 +1,10 @@
-//! The shell around one replica: a thread that turns it, readers that never meet it, watchers that sleep.
+//! The runtime around a replica: the thread that drives it, reads that bypass that thread, and blocking watchers.
 //!
 //! Always true:
 //! - Readers work on a published state and take no lock that the writer holds while it writes.
-//! - A state is published before its watchers wake and before its writers are answered.
-//! - `default` reads are answered only while this server leads.
-//! - Everything that waits here has a bound: the queue of writes, the time of a write, the answers kept.
+//! - A state is published before watchers are woken and before writes are acknowledged.
+//! - `default` reads are served only while this server is the leader.
+//! - The write queue, the duration of a write and the response cache are all bounded.
 
 mod answers;
 mod archive;
@@ -79,17 +79,17 @@ pub use crate::read::{Answer, Patience, QueryMeta, ReadMode, ReadOptions, Shared
 pub use crate::target::Target;
 pub use crate::watch::{Registration, Registry, Signal, Woken};
 
-/// Bytes of requests that wait for the replica's thread at most; beyond this writes are refused at once. What peers say
-/// may take as much again: it must not be lost because of a crowd of writers.
+/// The maximum size of the requests queued for the replica thread. Further writes are rejected immediately. Peer
+/// messages get the same amount on top, so that a burst of writes cannot crowd them out.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
-/// What a request counts for at least, so that the bound on bytes is one on their number too (16,384).
+/// The minimum size charged per request, so that the byte limit also caps the number of requests (at 16,384).
 const REQUEST_BYTES_MIN: usize = 4 << 10;
-/// Compat: the reference's newest version, which operators see.
+/// Compat: the raft protocol version shown to operators; the latest that Consul has.
 const RAFT_PROTOCOL: &str = "3";
-/// How long a write waits for its answer.
+/// The timeout for a write.
 const WRITE_WAIT: Duration = Duration::from_secs(30);
 
-/// What a server needs to know.
+/// Server configuration.
 #[derive(Debug, Clone)]
 pub struct Config {
     pub node_name: String,
@@ -99,38 +99,38 @@ pub struct Config {
     pub address: String,
     /// Where the log and snapshots live; `None` keeps everything in memory.
     pub data_dir: Option<PathBuf>,
-    /// A snapshot is taken when so many entries came after the last one.
+    /// The number of new log entries that triggers a snapshot.
     pub snapshot_threshold: u64,
-    /// But not more often than this.
+    /// The minimum interval between snapshots.
     pub snapshot_interval: Duration,
-    /// So many entries before a snapshot stay in the log.
+    /// The number of log entries to retain after taking a snapshot.
     pub trailing_logs: u64,
     pub limits: Limits,
-    /// How patient servers are with each other (`performance.raft_multiplier`).
+    /// Scales the raft timeouts (`performance.raft_multiplier`).
     pub raft_multiplier: u32,
-    /// What holds where no rule of a token speaks; `None` while ACLs are off.
+    /// The policy that applies if no rule matches; `None` if ACLs are disabled.
     pub acls: Option<DefaultPolicy>,
-    /// Founds a cluster of this server alone when it knows of none (`-bootstrap`, `-bootstrap-expect=1`, `-dev`).
+    /// Bootstraps a single-server cluster if this server has none yet (`-bootstrap`, `-bootstrap-expect=1`, `-dev`).
     pub bootstrap: bool,
-    /// How other servers are called.
+    /// The TLS policy for connections to other servers.
     pub tls: Policy,
     /// Keys that are copied from other datacenters.
     pub mirrors: Vec<Mirror>,
-    /// What this server does while it leads.
+    /// Settings for the leader's tasks.
     pub tasks: leader::Settings,
 }
 
-/// Where a server stands among its peers.
+/// A server's view of the cluster's leadership and membership.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Position {
-    /// It leads, and has applied everything that was committed before.
+    /// Whether this server is the leader and has applied all previously committed entries.
     pub leads: bool,
     pub leader: Option<Peer>,
-    /// The servers of the cluster; none while this server belongs to no cluster.
+    /// The servers in the cluster; empty until this server joins one.
     pub configuration: Configuration,
 }
 
-/// A running server. Clones are handles to the same one; when the last is gone, it stops.
+/// A handle to a running server. The server stops when the last clone is dropped.
 #[derive(Clone)]
 pub struct Server {
     shared: Arc<Shared>,
@@ -139,7 +139,8 @@ pub struct Server {
     _last: Arc<LastHandle>,
 }
 
-/// Stops the replica's thread when the last handle is gone: the thread's own transport never lets go of the inbox.
+/// Stops the replica thread when the last handle is dropped. The inbox never closes by itself, because the thread's
+/// transport holds a sender.
 struct LastHandle(Inbox);
 
 impl Drop for LastHandle {
@@ -148,16 +149,16 @@ impl Drop for LastHandle {
     }
 }
 
-/// Where requests for the replica's thread are handed in.
+/// The sending side of the replica thread's request queue.
 #[derive(Clone)]
 pub(crate) struct Inbox {
     requests: Sender<Request>,
-    /// Bytes of the requests that wait.
+    /// The total size of the queued requests.
     queued_bytes: Arc<AtomicUsize>,
 }
 
 impl Inbox {
-    /// Hands a request in, or says why not.
+    /// Queues a request, or fails if it cannot be accepted.
     fn send(&self, request: Request) -> Result<(), Error> {
         let weight = request.weight();
         let max = if matches!(request, Request::Write(_)) { QUEUE_BYTES_MAX } else { 2 * QUEUE_BYTES_MAX };
@@ -171,14 +172,14 @@ impl Inbox {
         })
     }
 
-    /// Hands in what must not be lost, also while the queue is full. Only for requests whose number is bounded.
+    /// Queues a request even if the queue is full. Use only for requests whose number is bounded.
     fn insist(&self, request: Request) {
         self.queued_bytes.fetch_add(request.weight(), Ordering::Relaxed);
-        // Without a thread to take it, nobody waits for it either.
+        // If the thread has stopped, the request no longer matters.
         let _ = self.requests.send(request);
     }
 
-    /// Hands in what may be lost.
+    /// Queues a request on a best-effort basis.
     fn offer(&self, request: Request) {
         if self.send(request).is_err() {
             metrics::counter!("curule.raft.dropped").increment(1);
@@ -186,7 +187,7 @@ impl Inbox {
     }
 }
 
-/// What the replica's thread and its readers share.
+/// State shared between the replica thread and readers.
 pub(crate) struct Shared {
     config: Config,
     state: ArcSwap<State>,
@@ -195,13 +196,13 @@ pub(crate) struct Shared {
     /// Whether this server has left the cluster and is about to stop.
     has_left: AtomicBool,
     request_limiter: limits::RequestLimiter,
-    /// Whether the state may be shown; once it may, it always may.
+    /// Whether the state is complete enough to serve reads. Never reset.
     has_caught_up: AtomicBool,
     lease: Lease,
     position: changing::Sender<Arc<Position>>,
-    /// Failed members that gossip is to treat as ones that left.
+    /// Failed members to force-leave from the gossip pool.
     force_leaves: changing::Sender<Vec<String>>,
-    /// When the leader was last heard of, in nanoseconds; zero for never.
+    /// The time of the last contact with the leader, in nanoseconds; zero if there was none.
     heard: AtomicU64,
     registry: Arc<Registry>,
     answers: AnswerCache,
@@ -213,34 +214,34 @@ pub(crate) struct Shared {
     queued_bytes: Arc<AtomicUsize>,
     /// Set once, if there can be other datacenters.
     federation: OnceLock<Federation>,
-    /// What this server copies from the primary datacenter.
+    /// The progress of replication from the primary datacenter.
     replicated: replication::Replicated,
     mirrors: mirror::Mirrors,
     ca: ca::Ca,
-    /// Held while this server tries to found a cluster.
+    /// Held while this server tries to bootstrap a cluster.
     founding: tokio::sync::Mutex<()>,
     /// Joined at shutdown.
     thread: Mutex<Option<std::thread::JoinHandle<()>>>,
 }
 
-/// What the replica's thread is asked to do.
+/// A request to the replica thread.
 pub(crate) enum Request {
     Write(Write),
     Renew {
         id: String,
         answer: oneshot::Sender<Result<Option<Arc<Session>>, Error>>,
     },
-    /// Answered once leadership is confirmed with everything before it applied.
+    /// Completes once leadership is confirmed and all earlier entries are applied.
     Confirm {
         answer: oneshot::Sender<Result<(), Error>>,
     },
-    /// Puts a state in the place of the present one; `archive` is the index that its archive stands for.
+    /// Replaces the current state. `archive` is the index at which the archive was taken.
     Restore {
         state: Box<State>,
         archive: Index,
         answer: oneshot::Sender<Result<(), Error>>,
     },
-    /// What a peer says; with its state when it is a snapshot. `bytes` is the size of the message.
+    /// A raft message from a peer, with the state if it is a snapshot. `bytes` is the message size.
     Step {
         parcel: Box<RaftMessage>,
         state: Option<Box<State>>,
@@ -250,22 +251,22 @@ pub(crate) enum Request {
     Unreachable {
         number: u64,
     },
-    /// What came of sending a snapshot.
+    /// The result of sending a snapshot.
     SnapshotSent {
         number: u64,
         arrived: bool,
     },
-    /// Answered once the change of the configuration is applied.
+    /// Completes once the configuration change is applied.
     Change {
         change: Change,
         answer: oneshot::Sender<Result<(), Error>>,
     },
-    /// Answered once the handing over has begun.
+    /// Completes once the leadership transfer has started.
     HandOver {
         id: Option<String>,
         answer: oneshot::Sender<Result<(), Error>>,
     },
-    /// Promises this server to a cluster that is about to be founded, or forgets such a promise.
+    /// Makes or releases a promise to join a cluster that is being bootstrapped.
     Promise {
         wish: Wish,
         answer: oneshot::Sender<Result<(), Error>>,
@@ -274,9 +275,9 @@ pub(crate) enum Request {
         configuration: Configuration,
         answer: oneshot::Sender<Result<(), Error>>,
     },
-    /// What gossip says of all members.
+    /// The current members of the gossip pool.
     Members(Vec<Member>),
-    /// Answered with `None` unless this server leads.
+    /// Returns `None` unless this server is the leader.
     Report {
         answer: oneshot::Sender<Option<Report>>,
     },
@@ -292,13 +293,13 @@ impl Request {
         }
     }
 
-    /// What it counts for while it waits.
+    /// The size charged against the queue limit.
     fn weight(&self) -> usize {
         if matches!(self, Request::Stop) { 0 } else { self.bytes().max(REQUEST_BYTES_MIN) }
     }
 }
 
-/// A command on its way into the log.
+/// A command waiting to be proposed.
 pub(crate) struct Write {
     data: Vec<u8>,
     locks: Locks,
@@ -309,7 +310,7 @@ pub(crate) struct Write {
 pub(crate) enum Locks {
     None,
     Key(Key),
-    /// With the place of the operation.
+    /// Each key comes with the index of its operation.
     Txn(Vec<(usize, Key)>),
 }
 
@@ -328,7 +329,7 @@ impl Locks {
     }
 }
 
-/// Monotonic time that also counts while the machine sleeps: a lease must not outlast a nap.
+/// Monotonic time that includes system suspend, so that leases expire during a suspend too.
 pub(crate) fn now() -> Moment {
     let now = nix::time::clock_gettime(nix::time::ClockId::CLOCK_BOOTTIME).map_or(Duration::MAX, Duration::from);
     Moment(u64::try_from(now.as_nanos()).unwrap_or(u64::MAX))
@@ -345,7 +346,7 @@ fn replica_settings(config: &Config, founding: Option<Configuration>) -> replica
 }
 
 impl Server {
-    /// Recovers from the data directory, leads, and serves. Returns when reads and writes are possible.
+    /// Recovers the state from the data directory and starts the server. Returns once it accepts requests.
     pub fn start(config: Config) -> Result<Self, Error> {
         let store: Box<dyn LogStore> = match &config.data_dir {
             None => Box::new(MemoryLog::default()),
@@ -426,7 +427,7 @@ impl Server {
         Ok(Server { shared, inbox, reception, _last: last })
     }
 
-    /// Lets what is in flight finish, then stops the thread.
+    /// Waits for in-flight requests, then stops the thread.
     pub async fn shutdown(&self) {
         let thread = self.shared.thread.lock().take();
         if let Some(thread) = thread {
@@ -446,14 +447,14 @@ impl Server {
         self.shared.state.load_full()
     }
 
-    /// Whether this server leads. Whether it still does while a read is answered is for its lease to say.
+    /// Whether this server is the leader. Reads must also check the lease.
     #[must_use]
     pub fn is_leader(&self) -> bool {
         self.shared.leads.load(Ordering::Acquire)
     }
 
-    /// Whether this server has had its whole state since it began. Before that it must answer no read, not even a `stale`
-    /// one: it would say that there is nothing, or show what is long gone.
+    /// Whether this server has caught up since it started. Until then it must not serve any reads, even `stale` ones,
+    /// because its state may be empty or far out of date.
     #[must_use]
     pub fn has_caught_up(&self) -> bool {
         self.shared.has_caught_up.load(Ordering::Acquire)
@@ -465,7 +466,7 @@ impl Server {
         self.is_leader() && self.shared.lease.holds(now())
     }
 
-    /// Where this server stands, and whenever that changes.
+    /// Subscribes to changes in leadership and membership.
     #[must_use]
     pub fn position(&self) -> changing::Receiver<Arc<Position>> {
         self.shared.position.subscribe()
@@ -483,7 +484,7 @@ impl Server {
         &self.shared.config.node_id
     }
 
-    /// Where a server takes RPCs: as gossip has it, else as the configuration has it.
+    /// A server's RPC address from gossip, falling back to the raft configuration.
     #[must_use]
     pub fn address_of(&self, peer: &Peer) -> String {
         self.reception.acquaintances.address(number_of(&peer.id)).unwrap_or_else(|| peer.address.clone())
@@ -501,7 +502,7 @@ impl Server {
         self.leader().map(|peer| self.address_of(&peer))
     }
 
-    /// How long the leader was not heard of; nothing for the leader itself, as long as it knows that it is one.
+    /// The time since the last contact with the leader. Zero on a leader whose leadership is confirmed.
     #[must_use]
     pub fn last_contact(&self) -> Duration {
         if self.holds_lease() {
@@ -531,8 +532,8 @@ impl Server {
         peers.collect()
     }
 
-    /// Takes in what a server sends on a connection of raft, whose first byte was read. Returns when the
-    /// connection ends, with the reason.
+    /// Handles an incoming raft connection whose first byte has been read. Returns when the connection ends, with the
+    /// reason.
     pub async fn receive_raft<S>(&self, stream: S) -> Result<(), Error>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -541,12 +542,12 @@ impl Server {
         self.reception.clone().receive(stream, move || Standing::of(&shared.position.borrow().configuration)).await
     }
 
-    /// Says where a server is, as gossip has it: messages go there, whatever the configuration says.
+    /// Records a server's address from gossip. It takes precedence over the address in the raft configuration.
     pub fn introduce(&self, id: &str, address: &str) {
         self.reception.acquaintances.note(id, address);
     }
 
-    /// Adds a server to the cluster, or gives one that is there another address or the right to vote.
+    /// Adds a server to the cluster, or updates an existing server's address or voter status.
     pub async fn put_peer(&self, peer: Peer) -> Result<(), Error> {
         self.change(Change::Put(peer)).await
     }
@@ -562,47 +563,47 @@ impl Server {
         self.await_answer(done).await?
     }
 
-    /// Begins to hand leadership over to the voter with this node id, or to the most advanced one.
+    /// Starts transferring leadership to the voter with this node id, or to the most up-to-date one.
     pub async fn hand_over(&self, id: Option<&str>) -> Result<(), Error> {
         let (answer, done) = oneshot::channel();
         self.inbox.send(Request::HandOver { id: id.map(str::to_owned), answer })?;
         self.await_answer(done).await?
     }
 
-    /// Facts about raft.
+    /// Raft statistics.
     #[must_use]
     pub fn stats(&self) -> Stats {
         Stats::clone(&self.shared.stats.load())
     }
 
-    /// Kept answers.
+    /// The response cache.
     #[must_use]
     pub fn answers(&self) -> &AnswerCache {
         &self.shared.answers
     }
 
-    /// Who waits for what.
+    /// The registry of watchers.
     #[must_use]
     pub fn registry(&self) -> &Arc<Registry> {
         &self.shared.registry
     }
 
-    /// Authorizes, checks, replicates and applies a command; returns what it came to once it is stable.
+    /// Authorizes, validates, replicates and applies a command. Returns its outcome once it is durable.
     pub async fn write(&self, command: Command, may: &dyn Authorizer) -> Result<Outcome, Error> {
         self.shared.mirrors.refuse(&command)?;
         let timer = self.time_call(rpc::method_of(&command), None);
         self.write_unguarded(command, may).await.inspect(|_| timer.succeeded())
     }
 
-    /// The same, also to keys that are copied from another datacenter.
+    /// Like `write`, but may also modify keys that are mirrored from another datacenter.
     async fn write_unguarded(&self, mut command: Command, may: &dyn Authorizer) -> Result<Outcome, Error> {
         let state = self.state();
         command.authorize(&state, may)?;
         command.prepare(&state)?;
-        // Once more for what will be proposed: preparing may have changed what it is about.
+        // Authorize again: preparing the command may have changed which resources it affects.
         command.authorize(&state, may)?;
         if let Command::Txn(request) = &command {
-            // A transaction is refused operation by operation.
+            // Transactions report errors per operation.
             let refusals = request.refusals(&state, may);
             if !refusals.is_empty() {
                 return Ok(Outcome::Txn(TxnResponse::failed(refusals)));
@@ -612,7 +613,7 @@ impl Server {
         if let Command::Txn(request) = &command
             && request.is_read_only()
         {
-            // Nobody needs a permission for this, and so nobody may have it written to the log.
+            // Read-only transactions need no permission, so they must not be able to grow the log.
             self.confirm().await?;
             let read = TxnRead { ops: request.ops.clone() };
             let found = state::execute(&read, &self.state(), &mut Seen::default(), may)?;
@@ -620,7 +621,7 @@ impl Server {
         }
         let started = Instant::now();
         let data = codec::encode(&command).map_err(unfit)?;
-        // What is in the log must be readable for ever: nothing goes in that does not come out again.
+        // Log entries must stay readable forever, so check that this one decodes.
         codec::decode(&data).map_err(unfit)?;
         let (answer, outcome) = oneshot::channel();
         let meter = &self.shared.meters.requests;
@@ -655,7 +656,7 @@ impl Server {
         self.inbox.send(Request::Renew { id: id.to_owned(), answer })?;
         let renewed = self.await_answer(renewed).await?;
         if !self.holds_lease() {
-            // Another one may lead by now, whose timer was not reset.
+            // A new leader may have been elected, and its timer would not have been reset.
             self.confirm().await?;
         }
         record_ms("consul.session.renew", started);
@@ -669,7 +670,7 @@ impl Server {
         self.await_answer(confirmed).await?
     }
 
-    /// The whole state as an archive, with the index it stands for. It is as fresh as a read in this mode.
+    /// Returns an archive of the whole state and its index, with the consistency of a read in this mode.
     pub async fn save_snapshot(&self, mode: ReadMode) -> Result<(Bytes, Index), Error> {
         let is_proven = self.prove(mode).await?;
         let (state, stats) = (self.state(), self.stats());
@@ -683,7 +684,7 @@ impl Server {
         Ok((bytes, index))
     }
 
-    /// Puts the state of an archive in the place of the present one. It is stable when this returns.
+    /// Replaces the current state with an archive. The new state is durable when this returns.
     pub async fn restore_snapshot(&self, archive: Bytes) -> Result<(), Error> {
         metrics::counter!("consul.raft.restore").increment(1);
         let _timer = net::meter::Timer::start(metrics::histogram!("consul.raft.restoreUserSnapshot"));
@@ -705,7 +706,7 @@ impl Server {
         Ok(())
     }
 
-    /// Where there are other servers, the archive is replicated, and replaces the state of all at the same entry.
+    /// In a multi-server cluster, replicates the archive so that all servers restore it at the same log index.
     async fn restore_through_the_log(&self, archive: &[u8]) -> Result<(), Error> {
         if archive.len() > replica::restore::ARCHIVE_MAX {
             return Err(Error::BadArchive("the archive is too large".to_owned()));

@@ -1,7 +1,7 @@
-//! Resolves tokens for agents that do not store them: a client agent asks a server, a server of another datacenter asks the
-//! primary one. Answers are cached, and `acl.down_policy` applies when nobody answers.
+//! Resolves tokens for agents that do not store them: client agents ask a server, and secondary datacenters ask the
+//! primary. Results are cached, and `acl.down_policy` applies if no server responds.
 //!
-//! Always true: a token that a server does not know grants nothing, whatever was cached; cached answers older than
+//! Always true: a token that a server does not know grants nothing, whatever was cached; cached responses older than
 //! `acl.token_ttl` are used only while no server answers, and only if the down policy allows it.
 
 use std::collections::HashMap;
@@ -20,20 +20,20 @@ use crate::monitoring::TOKENS;
 /// How many tokens are cached. When the cache is full, it is cleared.
 const KEPT_MAX: usize = 4096;
 
-/// What applies while no server answers (`acl.down_policy`).
+/// The behavior when no server responds (`acl.down_policy`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum DownPolicy {
     Allow,
     Deny,
-    /// The cached answer, whatever its age; without one, the default policy.
+    /// Use the cached result regardless of its age, or the default policy if there is none.
     #[default]
     ExtendCache,
 }
 
-/// Settings of access control where tokens are looked up.
+/// ACL settings for remote token resolution.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct LookupSettings {
-    /// While ACLs are off here, this agent refuses nothing; servers may.
+    /// If false, this agent allows everything. Servers may still deny requests.
     pub enabled: bool,
     pub default: DefaultPolicy,
     pub down: DownPolicy,
@@ -45,7 +45,7 @@ pub struct LookupSettings {
 pub trait Source: Sync {
     /// The datacenter in which the permissions are needed.
     fn datacenter(&self) -> &str;
-    /// Answers at once or fails: a cached answer may take its place, so it must not wait.
+    /// Looks up a token. Must fail fast, so that the caller can fall back to the cache.
     fn tell(
         &self,
         query: &TokenRead,
@@ -53,12 +53,12 @@ pub trait Source: Sync {
     ) -> impl Future<Output = Result<TokenAnswer, Error>> + Send;
 }
 
-/// Cached answers about tokens.
+/// Cached token lookups.
 #[derive(Clone, Default)]
 pub struct TokenCache {
     settings: LookupSettings,
     kept: Arc<Mutex<HashMap<Box<str>, Kept>>>,
-    /// The next number for rights.
+    /// The next permissions version number.
     next: Arc<AtomicU64>,
 }
 
@@ -66,16 +66,16 @@ pub struct TokenCache {
 struct Kept {
     may: Arc<dyn Authorizer>,
     until: Instant,
-    /// The servers' answer. `number` changes when it changes.
+    /// The servers' response. `number` changes when it changes.
     said: Arc<TokenAnswer>,
     number: u64,
 }
 
 /// The result of looking up a token.
 enum Known {
-    /// Servers said this within `acl.token_ttl`.
+    /// A result younger than `acl.token_ttl`.
     Fresh(Kept),
-    /// No server answers. The last cached answer, if any.
+    /// No server answers. The last cached response, if any.
     Down(Option<Kept>),
 }
 
@@ -98,7 +98,7 @@ impl TokenCache {
         Arc::new(if self.settings.enabled { ForwardedToken::refusing(token) } else { ForwardedToken::granting(token) })
     }
 
-    /// What the token may do.
+    /// Resolves a token to its authorizer.
     pub async fn authorizer(&self, cluster: &impl Source, token: &Secret) -> Result<Arc<dyn Authorizer>, Error> {
         if !self.settings.enabled {
             return Ok(self.carrier(token));
@@ -147,7 +147,7 @@ impl TokenCache {
             // A client must not be able to bring the down policy into force by using up a rate limit.
             Err(error @ Error::RateLimited(_)) => Err(error),
             Err(error) => {
-                tracing::warn!(target: "agent.client.acl", %error, "no server says what a token may do");
+                tracing::warn!(target: "agent.client.acl", %error, "failed to resolve token");
                 if let (DownPolicy::ExtendCache, Some(known)) = (self.settings.down, &known) {
                     // Cache it again, so that the next request does not wait for the servers.
                     self.keep(token, known.clone());
@@ -157,7 +157,7 @@ impl TokenCache {
         }
     }
 
-    /// Remembers this for `acl.token_ttl` from now on.
+    /// Caches a result for `acl.token_ttl`.
     fn keep(&self, token: &Secret, known: Kept) -> Kept {
         let mut kept = self.kept.lock();
         if kept.len() >= KEPT_MAX {

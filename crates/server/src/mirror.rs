@@ -1,7 +1,7 @@
-//! Keys that are copied from another datacenter, below a prefix, and cannot be written here (`kv_mirrors`).
+//! Read-only mirrors of KV prefixes from other datacenters (`kv_mirrors`).
 //!
-//! Always true: only the leader copies, and where nothing differs nothing is written; how far it has come is in the state, so
-//! that the next leader goes on there; a key below the prefix changes only as it has changed there.
+//! Invariants: only the leader copies keys, and it writes only differences. Progress is stored in the state, so the
+//! next leader can resume. Mirrored keys change only when the source changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,41 +21,41 @@ use wire::duration::GoDuration;
 use crate::endpoint::Endpoint;
 use crate::{Error, ReadMode, ReadOptions, Server};
 
-/// How long a question for changes waits.
+/// The wait time of the blocking query.
 const WAIT: Duration = Duration::from_secs(60);
-/// Changes that come one after the other are copied together.
+/// A delay that batches changes made in quick succession.
 const PAUSE: Duration = Duration::from_millis(100);
-/// What has failed is tried again after this; each further failure doubles it,
+/// The initial retry delay, doubled after each failure.
 const RETRY_MIN: Duration = Duration::from_secs(1);
-/// up to this.
+/// The maximum retry delay.
 const RETRY_MAX: Duration = Duration::from_secs(30);
-/// Keys that are written together, in one log entry.
+/// The maximum number of keys per log entry.
 const BATCH: usize = 64;
 
-/// A prefix that is copied.
+/// A mirrored prefix.
 #[derive(Debug, Clone)]
 pub struct Mirror {
     pub datacenter: String,
     pub prefix: String,
-    /// Reads there.
+    /// The token for reading from the source datacenter.
     pub token: Secret,
 }
 
-/// How far a mirror has come.
+/// The progress of a mirror.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct MirrorStatus {
     pub datacenter: String,
     pub prefix: String,
-    /// The index there up to which everything is here.
+    /// The source index up to which all changes have been copied.
     pub index: u64,
     pub keys: u64,
-    /// How long ago it was last known that everything is here.
+    /// The time since the mirror was last known to be in sync.
     pub lag: GoDuration,
     pub last_error: String,
 }
 
-/// The mirrors of a server, with what its leader knows of them.
+/// A server's mirrors and, on the leader, their progress.
 #[derive(Debug, Default)]
 pub(crate) struct Mirrors {
     mirrors: Vec<Mirror>,
@@ -75,7 +75,7 @@ impl Mirrors {
         Mirrors { mirrors, progress: Mutex::default() }
     }
 
-    /// Refuses a write to what comes from elsewhere.
+    /// Rejects writes to mirrored keys.
     pub fn refuse(&self, command: &Command) -> Result<(), state::Error> {
         if self.mirrors.is_empty() {
             return Ok(());
@@ -99,7 +99,7 @@ impl Mirrors {
     fn refuse_key(&self, verb: Verb, key: &Key) -> Result<(), state::Error> {
         let covers = |mirror: &&Mirror| {
             let prefix = mirror.prefix.as_bytes();
-            // A tree that is deleted may hold the prefix.
+            // A recursive delete may cover the prefix.
             key.starts_with(prefix) || (verb == Verb::DeleteTree && prefix.starts_with(key))
         };
         match self.mirrors.iter().find(covers) {
@@ -112,7 +112,7 @@ impl Mirrors {
 }
 
 impl Server {
-    /// Copies keys from other datacenters while this server leads. Ends only with the server's position.
+    /// Mirrors keys whenever this server is the leader. Runs until the server stops.
     pub async fn mirror_keys(self) {
         let count = self.shared.mirrors.mirrors.len();
         if count == 0 {
@@ -145,7 +145,7 @@ impl Server {
         }
     }
 
-    /// Takes down what came of a round. Says how long to wait for the next one.
+    /// Records the result of a round and returns the delay before the next one.
     fn note_progress(
         &self,
         at: usize,
@@ -160,7 +160,7 @@ impl Server {
         let wait = match result {
             Ok((index, keys)) => {
                 *entry = Progress { index, keys, at: Instant::now(), error: String::new() };
-                // An index that falls is that of another state: everything is asked for again.
+                // The index went backwards, so the source state was replaced. Start over.
                 *known = if index < *known { Index(0) } else { index };
                 *pause = RETRY_MIN;
                 PAUSE
@@ -170,7 +170,7 @@ impl Server {
                 if entry.error != error {
                     tracing::warn!(
                         target: "agent.server.kv", datacenter = mirror.datacenter, prefix = mirror.prefix, error,
-                        "keys cannot be copied"
+                        "failed to mirror keys"
                     );
                 }
                 entry.error = error;
@@ -184,7 +184,7 @@ impl Server {
         wait
     }
 
-    /// Waits for something newer than `known`, and makes the keys here the same. Says how many there are.
+    /// Waits for an index above `known`, then syncs the local keys. The result includes the number of keys.
     async fn mirror_once(&self, mirror: &Mirror, fact: &str, known: Index) -> Result<(Index, usize), Error> {
         let query = &KvList(KeyQuery { key: mirror.prefix.as_bytes().to_vec().into() });
         let options = &ReadOptions::blocking(known, Some(WAIT), ReadMode::Default, &mut rand::rng());
@@ -211,7 +211,7 @@ impl Server {
     }
 }
 
-/// What makes these keys the same as those.
+/// The operations that make `here` equal to `there`.
 fn changes(here: &[Arc<Entry>], there: &[Arc<Entry>]) -> Vec<Op> {
     let by_key = |entries: &[Arc<Entry>]| -> BTreeMap<Key, Arc<Entry>> {
         entries.iter().map(|entry| (entry.key.clone(), Arc::clone(entry))).collect()
@@ -230,7 +230,7 @@ fn changes(here: &[Arc<Entry>], there: &[Arc<Entry>]) -> Vec<Op> {
     gone.chain(written).collect()
 }
 
-/// Asks for the mirrors of this datacenter. Beyond the reference.
+/// Lists the mirrors of this datacenter. Curule extension.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct MirrorList {}
 
@@ -248,7 +248,7 @@ impl Endpoint for MirrorList {
                 prefix: mirror.prefix.clone(),
                 index: known.map_or(0, |known| known.index.0),
                 keys: known.map_or(0, |known| known.keys as u64),
-                // While nothing fails, a change would have been heard of.
+                // There is no lag while the blocking query is healthy, because it would have reported any change.
                 lag: known
                     .filter(|known| !known.error.is_empty())
                     .map_or(GoDuration(0), |known| known.at.elapsed().into()),

@@ -1,7 +1,7 @@
 //! Orders the requests for the raft thread.
 //!
-//! Always true: messages of peers are taken before all writes, however many wait. If many agents register at the same
-//! moment, only other writes are delayed; heartbeats and votes arrive on time, so the leader stays.
+//! Invariants: peer messages take priority over all queued writes. If many agents register at once, only other writes
+//! are delayed; heartbeats and votes arrive on time, so leadership is stable.
 //! Not here: how many requests may wait (`Inbox`).
 
 use std::collections::VecDeque;
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::{Request, Write};
 
-/// One turn takes at most this many writes: the latency of the first is bounded by the work of the rest.
+/// The maximum number of writes per turn, which bounds how long the rest of a batch can delay its first write.
 const BATCH_MAX: usize = 1024;
 /// The same limit in bytes, roughly. It also bounds the memory that an append needs.
 const BATCH_BYTES_MAX: usize = 8 << 20;

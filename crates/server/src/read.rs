@@ -1,8 +1,8 @@
-//! Runs queries: consistency modes, blocking, and the metadata of answers.
+//! Runs queries: consistency modes, blocking and response metadata.
 //!
 //! Always true:
-//! - A blocking query is evaluated again when its data changes, and when its time is over; not otherwise.
-//! - While it waits it holds neither an answer nor a state, so that many waiting queries do not keep old states in
+//! - A blocking query is re-evaluated only when its data changes or it times out.
+//! - While it waits it holds neither a response nor a state, so that many waiting queries do not keep old states in
 //!   memory.
 
 use std::sync::Arc;
@@ -24,7 +24,7 @@ const WAIT_MAX: Duration = Duration::from_secs(600);
 /// Up to this fraction is added to the wait, so that many clients do not return at once.
 const JITTER_PART: u32 = 16;
 
-/// How fresh an answer must be (Consul documentation, "Consistency Modes").
+/// How fresh a response must be (Consul documentation, "Consistency Modes").
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum ReadMode {
     /// Only a leader with a valid lease answers.
@@ -32,26 +32,26 @@ pub enum ReadMode {
     Default,
     /// Only a leader that has just confirmed its leadership answers.
     Consistent,
-    /// Any server answers; the answer says how stale it may be.
+    /// Any server answers; the response says how stale it may be.
     Stale,
 }
 
 /// The options that all reads share.
 #[derive(Debug, Clone, Default)]
 pub struct ReadOptions {
-    /// Blocks until the answer's index is above this; zero answers at once.
+    /// Blocks until the response's index is above this; zero answers at once.
     pub min_index: Index,
     /// How long to block, jitter included.
     pub wait: Duration,
     pub mode: ReadMode,
-    /// If the server has had no contact with its leader for longer, its answer is refused.
+    /// The read is rejected if the last contact with the leader is older than this.
     pub max_stale: Option<Duration>,
 }
 
 /// How long blocking queries wait (`default_query_time`, `max_query_time`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Patience {
-    /// If the request does not say.
+    /// Used if the request specifies no wait time.
     pub default: Duration,
     /// The upper limit.
     pub max: Duration,
@@ -86,7 +86,7 @@ impl ReadOptions {
         ReadOptions { min_index: index, wait: wait + jitter, mode, max_stale: None }
     }
 
-    /// For how long the query may block.
+    /// How long the query may block.
     #[must_use]
     pub fn blocks(&self) -> Duration {
         if self.min_index.is_zero() { Duration::ZERO } else { self.wait }
@@ -95,12 +95,12 @@ impl ReadOptions {
     /// The options for repeating the query after this much of the wait has passed.
     #[must_use]
     pub fn after(&self, passed: Duration) -> Self {
-        // No wait at all would mean the default one.
+        // A zero wait would select the default.
         ReadOptions { wait: self.wait.saturating_sub(passed).max(WAIT_MIN), ..self.clone() }
     }
 }
 
-/// The metadata of an answer.
+/// The metadata of a response.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct QueryMeta {
     pub index: Index,
@@ -111,21 +111,21 @@ pub struct QueryMeta {
     pub filtered: bool,
 }
 
-/// An answer with its facts.
+/// A query result with its metadata.
 #[derive(Debug, Clone)]
 pub struct Answer<A> {
     pub answer: A,
     pub meta: QueryMeta,
 }
 
-/// The result of a read that may use cached answers.
+/// The result of a read that may use cached responses.
 #[derive(Debug)]
 pub enum SharedAnswer<A> {
-    /// The cached answer to the same question, which is still current.
+    /// A cached response to an identical request that is still current.
     Kept(Encoded),
-    /// A new answer, which may be kept: see [`crate::AnswerCache::put`].
+    /// A new result, which may be cached: see [`crate::AnswerCache::put`].
     Fresh { answer: Answer<A>, seen: Seen, state: Arc<State> },
-    /// The answer of another server. It cannot be cached, since this server does not see when it changes.
+    /// The response of another server. It cannot be cached, since this server does not see when it changes.
     Remote(Answer<A>),
 }
 
@@ -141,7 +141,7 @@ enum Awake {
 }
 
 impl Server {
-    /// Evaluates a query, waiting for a change if the options say so. `seen` receives the topics of the answer; the
+    /// Evaluates a query, waiting for a change if the options say so. `seen` receives the topics of the response; the
     /// returned state is the one that it was evaluated on.
     pub async fn read<Q: Query>(
         &self,
@@ -156,13 +156,13 @@ impl Server {
                 Ok((answer, state))
             }
             SharedAnswer::Kept(_) | SharedAnswer::Remote(_) => {
-                unreachable!("a kept answer is given for a key only, and this server asks no other")
+                unreachable!("a local read without a cache key always returns a fresh result")
             }
         }
     }
 
-    /// The same, but uses the cached answer for `key` if there is one. The key must contain everything that the answer
-    /// depends on, including the token's permissions.
+    /// Like `read`, but returns the cached response for `key` if there is one. The key must cover everything that the
+    /// response depends on, including the token's permissions.
     pub async fn read_shared<Q: Query>(
         &self,
         query: &Q,
@@ -175,17 +175,17 @@ impl Server {
         // Only blocking queries need the time.
         let deadline = (!options.min_index.is_zero()).then(|| Instant::now() + options.wait);
         let mut awake = Awake::First;
-        // The index of the answer that was not new.
+        // The index of the last result that was too old to return.
         let mut known = Index::default();
         let (mut may, number) = (Arc::clone(may), may.number());
         let answer = loop {
             if awake != Awake::First
                 && let Some(secret) = may.secret()
             {
-                // The change may be one of the token's permissions.
+                // The token's permissions may have changed.
                 may = self.authorizer(secret.expose())?;
             }
-            // An answer cached for the old permissions must not be used with new ones.
+            // A response cached for the old permissions must not be used with new ones.
             let key = key.filter(|_| awake == Awake::First || may.allows_everything() || may.number() == number);
             let is_proven = self.prove(options.mode).await?;
             let is_new = |index: Index| {
@@ -212,7 +212,7 @@ impl Server {
                     }
                 };
                 if awake == Awake::TimeIsUp {
-                    // The answer's data has not changed, so neither has its index. If there is no data, the index may
+                    // The response's data has not changed, so neither has its index. If there is no data, the index may
                     // come from an unrelated change.
                     found.index = found.index.min(known);
                 }
@@ -233,7 +233,7 @@ impl Server {
                 // Changes since this state was published are remembered, and wake the query at once.
                 self.watch(&seen, &state)
             };
-            let deadline = deadline.expect("who has seen no index is answered at once");
+            let deadline = deadline.expect("only blocking queries wait");
             awake = match tokio::time::timeout_at(deadline, registration.touched()).await {
                 Err(_) => Awake::TimeIsUp,
                 Ok(()) if registration.signal().is_replaced() => Awake::Replaced,
@@ -245,7 +245,7 @@ impl Server {
         Ok(answer)
     }
 
-    /// Watches what was seen in a state: [`Registration::touched`] returns at the first change since.
+    /// Watches the topics read from `state`. [`Registration::touched`] returns on the first later change.
     #[must_use]
     pub fn watch(&self, seen: &Seen, state: &State) -> Registration {
         self.registry().register(seen, state.applied())
@@ -267,7 +267,7 @@ impl Server {
         }
     }
 
-    /// Whether a cached answer may be used in this mode.
+    /// Whether a cached response may be used in this mode.
     #[must_use]
     pub fn may_answer_from_memory(&self, mode: ReadMode) -> bool {
         match mode {
@@ -277,7 +277,7 @@ impl Server {
         }
     }
 
-    /// The metadata of an answer with this index.
+    /// The metadata of a response with this index.
     #[must_use]
     pub fn meta(&self, index: Index, mode: ReadMode) -> QueryMeta {
         QueryMeta {
@@ -290,7 +290,7 @@ impl Server {
     }
 
     fn answer<A>(&self, found: Found<A>, mode: ReadMode, may: &dyn Authorizer) -> Answer<A> {
-        // Compat: without a token, the answer does not reveal that results were left out.
+        // Compat: without a token, the response does not reveal that results were left out.
         let filtered = found.filtered && may.secret().is_some_and(|secret| !secret.is_empty());
         let meta = QueryMeta { filtered, ..self.meta(found.index, mode) };
         Answer { answer: found.answer, meta }

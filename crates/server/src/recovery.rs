@@ -31,7 +31,7 @@ them:
 An id is what the file node-id in the data directory of that server holds.
 ";
 
-/// One server of the file.
+/// A server entry in `peers.json`.
 #[derive(Deserialize)]
 struct Entry {
     id: String,
@@ -40,14 +40,14 @@ struct Entry {
     non_voter: bool,
 }
 
-/// Writes [`INFO`], for its owner only, as all below the data directory is.
+/// Writes [`INFO`] with owner-only permissions, like everything in the data directory.
 fn write_info(dir: &Path, file: &Path) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
     let mut file = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(file)?;
     file.write_all(INFO.as_bytes())
 }
 
-/// Takes in `peers.json` if there is one. The store of the data directory must not be open.
+/// Applies `peers.json` if it exists. The data directory's store must not be open.
 pub(crate) fn recover(data_dir: &Path, settings: &Settings) -> Result<(), String> {
     let raft = data_dir.join("raft");
     let (file, info) = (raft.join("peers.json"), raft.join("peers.info"));
@@ -92,7 +92,7 @@ fn parse(text: &[u8]) -> Result<BTreeMap<u64, Peer>, String> {
         }
     }
     if !peers.values().any(|peer| peer.voter) || peers.len() > PEERS_MAX {
-        return Err("need at least one voter in configuration, and not more servers than make sense".to_owned());
+        return Err("need at least one voter in configuration, and no more servers than the limit".to_owned());
     }
     Ok(peers)
 }

@@ -45,7 +45,7 @@ pub(crate) struct ReplicaLoop {
 }
 
 impl Drop for ReplicaLoop {
-    /// The thread ends, possibly by a panic: this server must no longer claim to lead.
+    /// When the thread ends, even by a panic, this server must stop claiming leadership.
     fn drop(&mut self) {
         if std::thread::panicking() {
             tracing::error!(
@@ -299,9 +299,9 @@ impl ReplicaLoop {
         let is_full = refuses.is_some();
         match refuses {
             Some(error) if !self.was_full => {
-                tracing::error!(%error, "no room for the log: writes are refused, reads go on");
+                tracing::error!(%error, "no disk space for the raft log: rejecting writes, still serving reads");
             }
-            None if self.was_full => tracing::info!("the log takes writes again"),
+            None if self.was_full => tracing::info!("the raft log is writable again"),
             _ => {}
         }
         self.was_full = is_full;
@@ -371,7 +371,7 @@ impl ReplicaLoop {
         match spawned {
             Ok(thread) => self.snapshot = Some(thread),
             // Tried again after the interval.
-            Err(error) => tracing::error!(%error, "no thread for a snapshot"),
+            Err(error) => tracing::error!(%error, "failed to start the snapshot thread"),
         }
     }
 
@@ -406,7 +406,7 @@ impl ReplicaLoop {
             return Err(failed(error));
         }
         if !replica.is_alone() {
-            return Err(failed(replica::Error::NoChange("other servers have a say in what the state is".to_owned())));
+            return Err(failed(replica::Error::NoChange("cannot restore locally in a multi-server cluster".to_owned())));
         }
         let meta = replica.restore_meta(archive);
         if let Some(dir) = &self.shared.config.data_dir {
@@ -469,7 +469,7 @@ fn refused_lock(locks: &Locks, is_delayed: impl Fn(&[u8]) -> bool) -> Option<Out
             let errors: Vec<_> = refused
                 .map(|(op_index, key)| TxnError {
                     op_index: *op_index,
-                    // Compat: the reference's words, with Go's quoting of the key.
+                    // Compat: Consul's message, with the key quoted as in Go.
                     what: format!("failed to lock key {key:?} due to lock delay"),
                 })
                 .collect();

@@ -10,7 +10,7 @@ use crate::Server;
 pub enum Target {
     /// The server in this process.
     Here(Server),
-    /// A server elsewhere, by its RPC address.
+    /// A remote server, by its RPC address.
     There(SocketAddr),
 }
 
@@ -24,7 +24,7 @@ impl Server {
         self.leader_elsewhere().map(Target::There)
     }
 
-    /// The RPC address of another server that leads.
+    /// The leader's RPC address, unless this server is the leader.
     pub(crate) fn leader_elsewhere(&self) -> Option<SocketAddr> {
         let leader = self.leader().filter(|leader| leader.id != self.node_id())?;
         self.address_of(&leader).parse().ok()

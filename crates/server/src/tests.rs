@@ -1,4 +1,4 @@
-//! A whole server: writes that last, reads that wait.
+//! Tests of a whole server: durable writes and blocking reads.
 
 mod stopped_replica;
 
@@ -166,14 +166,14 @@ async fn a_restore_wakes_every_blocked_read_and_sets_no_index_back() {
     put(&target, "other", b"mine").await.unwrap();
     let before = target.state().applied();
     let (_, index) = get(&target, "k/7", &ReadOptions::default()).await;
-    // One that its new index alone would wake, one that would sleep on.
+    // The first would be woken by its new index alone; the second would not.
     let (one, other) = (blocked(&target, "k/7", index), blocked(&target, "other", Index(1_000_000)));
     park(&target, 2).await;
     target.restore_snapshot(archive).await.unwrap();
     assert_eq!(one.await.unwrap().0.as_deref(), Some(&b"from the archive"[..]));
     assert_eq!(other.await.unwrap().0, None, "evaluated on the restored state");
     assert!(target.state().applied() > archived.max(before));
-    // Who watches a restored key hears of the next write, whose index is above all that came with the archive.
+    // A watcher of a restored key sees the next write, whose index is above all indexes in the archive.
     let (_, index) = get(&target, "k/7", &ReadOptions::default()).await;
     let waiting = blocked(&target, "k/7", index);
     park(&target, 1).await;
@@ -455,7 +455,7 @@ async fn a_log_cut_at_any_byte_gives_a_state_that_once_was() {
     server.shutdown().await;
     let log = std::fs::read_dir(dir.path().join("raft/log")).unwrap().next().unwrap().unwrap().path();
     let mut whole = std::fs::read(&log).unwrap();
-    // Behind the records stand zeros for those to come.
+    // Strip the preallocated zeros after the records.
     whole.truncate(whole.iter().rposition(|byte| *byte != 0).unwrap() + 1);
     let mut least = 0;
     for cut in (0..=whole.len()).step_by(13).chain([whole.len()]) {

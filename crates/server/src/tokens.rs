@@ -1,9 +1,9 @@
-//! What tokens may do, as the state has it.
+//! Resolves tokens against the replicated state.
 //!
-//! Always true: what is kept is what the state at hand would give; a token whose life is over gives nothing, whatever is
-//! kept; what is kept has a bound.
+//! Invariants: cached results match the given state; an expired token grants nothing, even if it is cached; the cache
+//! is bounded.
 //!
-//! Not here: how a client agent finds out, and what its recovery token may do (`agent`).
+//! Not here: token resolution on client agents, and the recovery token's permissions (`agent`).
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,34 +20,33 @@ use wire::time::GoTime;
 use crate::monitoring::TOKENS;
 use crate::{Error, Server};
 
-/// So many resolved tokens are kept; beyond it all are forgotten, which costs each its next look-up.
+/// The maximum number of cached tokens. A full cache is cleared, which costs one extra lookup per token.
 const KEPT_MAX: usize = 16_384;
 
-/// The time of day.
+/// The current wall-clock time.
 #[must_use]
 pub fn wall_clock() -> GoTime {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     GoTime::from_unix(i64::try_from(since.as_secs()).unwrap_or(i64::MAX), since.subsec_nanos())
 }
 
-/// Resolves tokens, and keeps what they came to.
+/// Resolves tokens and caches the results.
 pub(crate) struct Tokens {
     datacenter: String,
     /// `None` while ACLs are off.
     default: Option<DefaultPolicy>,
     everybody: Arc<dyn Authorizer>,
-    /// Numbers the authorizers.
+    /// The next authorizer id.
     next: AtomicU64,
     /// A reader-writer lock, since looking up is the common case by far.
     kept: RwLock<Kept>,
-    /// The one token that no state holds: with this agent's recovery token an operator gets in whatever has become of the
-    /// others.
+    /// This agent's recovery token. It is not stored in the state, so it works even if all other tokens are lost.
     recovery: ArcSwapOption<TokenAuthorizer>,
-    /// What another datacenter said of tokens that are not in the state.
+    /// Tokens that are not in the state and were resolved by another datacenter.
     told: RwLock<HashMap<Box<str>, Arc<dyn Authorizer>>>,
 }
 
-/// Tokens by secret, as one version of the tables resolves them.
+/// Resolved tokens by secret, valid for one version of the ACL tables.
 #[derive(Default)]
 struct Kept {
     rights: Rights,
@@ -58,7 +57,7 @@ struct Kept {
 struct Resolved {
     may: Arc<dyn Authorizer>,
     ends: Option<GoTime>,
-    /// What it depends on.
+    /// The topics that the result depends on.
     topics: Arc<[Topic]>,
 }
 
@@ -76,7 +75,7 @@ impl Tokens {
         }
     }
 
-    /// Takes over what another datacenter says of a token; `None` if it does not know it.
+    /// Stores a token resolved by another datacenter; `None` means that it is unknown there.
     pub fn told(&self, token: &Secret, may: Option<Arc<dyn Authorizer>>) {
         let mut told = self.told.write();
         match may {
@@ -90,7 +89,7 @@ impl Tokens {
         }
     }
 
-    /// What a secret may do in this state; the empty one is the anonymous token's.
+    /// Resolves a secret in this state. An empty secret selects the anonymous token.
     pub fn authorizer(&self, state: &State, secret: &str) -> Result<Arc<dyn Authorizer>, Error> {
         let Some(default) = self.default else { return Ok(Arc::clone(&self.everybody)) };
         let started = Instant::now();
@@ -99,7 +98,7 @@ impl Tokens {
         resolved.map(|resolved| resolved.may)
     }
 
-    /// The same, and notes in `seen` what would change it.
+    /// Like `authorizer`, but also records in `seen` the topics that the result depends on.
     pub fn watched(&self, state: &State, secret: &str, seen: &mut Seen) -> Result<Arc<dyn Authorizer>, Error> {
         let Some(default) = self.default else { return Ok(Arc::clone(&self.everybody)) };
         let resolved = self.resolved(state, secret, default)?;
@@ -162,12 +161,12 @@ impl Server {
         self.shared.tokens.default.is_some()
     }
 
-    /// Takes the recovery token of this server's agent for good from now on, in the place of an earlier one.
+    /// Sets this agent's recovery token, replacing any previous one.
     pub fn know_recovery(&self, may: Option<TokenAuthorizer>) {
         self.shared.tokens.recovery.store(may.map(Arc::new));
     }
 
-    /// What a token may do, by its secret; the empty one is the anonymous token's. While ACLs are off, everything.
+    /// Resolves a secret. An empty secret selects the anonymous token. If ACLs are disabled, everything is allowed.
     pub fn authorizer(&self, secret: &str) -> Result<Arc<dyn Authorizer>, Error> {
         if self.acls_enabled() {
             self.shared.tokens.authorizer(&self.shared.state.load(), secret)

@@ -1,8 +1,8 @@
 //! Sends raft's messages between servers, over connections to the RPC port.
 //!
-//! A connection carries messages in one direction. It begins with a greeting, followed by frames: length and CRC-32 of
-//! the following bytes, both little-endian 32 bit numbers. A snapshot has its own connection: the message, the state in
-//! pieces, an empty frame; the receiver sends one byte when the state is on disk.
+//! A connection carries messages in one direction. It starts with a handshake, followed by frames. Each frame is
+//! prefixed with its length and CRC-32, both 32-bit little-endian. A snapshot uses a separate connection: the message,
+//! the state in chunks, then an empty frame. The receiver replies with one byte once the state is on disk.
 //!
 //! Always true: if a message cannot be sent at once, it is dropped; the result of sending a snapshot is always
 //! reported; connections, queues and message sizes are bounded; servers of another cluster are refused.
@@ -35,7 +35,7 @@ use crate::{Config, Error, Inbox, Request};
 const QUEUE: usize = 512;
 /// Messages are written together up to this size.
 const WRITE_TOGETHER: usize = 1 << 20;
-/// A state travels in pieces of this size.
+/// The chunk size for snapshots.
 const PIECE: usize = 256 << 10;
 const GREETING_MAX: usize = 4 << 10;
 const FRAME_HEAD: usize = 8;
@@ -70,20 +70,20 @@ const VERSION: u32 = 1;
 /// The purpose of a connection.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Purpose {
-    /// Messages of raft follow.
+    /// Raft messages follow.
     #[default]
     Messages,
     /// One message and a state follow.
     Snapshot,
-    /// Nothing follows. Asks for the server's standing.
+    /// Nothing follows. Asks for the server's bootstrap status.
     Ask,
     /// Asks for a promise to join `cluster`, which is about to be created.
     Promise,
-    /// Asks to forget that promise.
+    /// Asks the server to release that promise.
     Release,
 }
 
-/// Sends a request about founding a cluster to another server.
+/// Sends a bootstrap request to another server.
 pub(crate) async fn ask(own: &Config, address: &str, wish: Wish) -> Result<Standing, Error> {
     let failed = |error: &dyn std::fmt::Display| Error::Connection(error.to_string());
     let (purpose, Promise { cluster, attempt }) = match wish {
@@ -104,8 +104,8 @@ pub(crate) async fn ask(own: &Config, address: &str, wish: Wish) -> Result<Stand
     wire::msgpack::from_slice(&bytes).map_err(|error| failed(&error))
 }
 
-/// The addresses of servers, as reported by the servers or by gossip. So a server that has moved is found before raft's
-/// configuration is updated, and a server without a configuration can answer its peers.
+/// Server addresses learned from handshakes or gossip. They let us reach a moved server before the raft configuration
+/// is updated, and let a server without a configuration reply to its peers.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PeerAddresses(Arc<Mutex<HashMap<u64, String>>>);
 
@@ -198,7 +198,7 @@ impl Outbox for RaftSender {
                 if let Err(error) = &sent {
                     tracing::warn!(target: "agent.server.raft", peer = address, %error, "a snapshot could not be sent");
                 }
-                // Raft sends this peer nothing else until it hears of the snapshot.
+                // Raft sends this peer nothing else until the snapshot's result is reported.
                 inbox.insist(Request::SnapshotSent { number, arrived: sent.is_ok() });
             });
             return;
@@ -239,7 +239,7 @@ struct PeerConnection {
     tls: Policy,
 }
 
-/// Sends the messages of a queue to a peer. Ends when there were none for [`IDLE`].
+/// Sends queued messages to a peer. Returns after [`IDLE`] without messages.
 async fn carry(way: PeerConnection, number: u64, mut parcels: Receiver<RaftMessage>, inbox: Inbox) {
     let mut back_off = Duration::from_millis(20);
     let mut stream = None;
@@ -339,7 +339,7 @@ async fn send_snapshot(
         let mut pieces = Pieces { inner: &mut bridge, piece: Vec::with_capacity(PIECE) };
         codec::write_snapshot(&state, &mut pieces).map_err(std::io::Error::other)?;
         pieces.flush()?;
-        // An empty piece is the end.
+        // An empty chunk marks the end.
         pieces.end_piece()?;
         bridge.flush()?;
         let mut stored = [0];
@@ -360,7 +360,7 @@ pub(crate) struct RaftReceiver {
 }
 
 impl RaftReceiver {
-    /// Handles a connection of another server, after its first byte. `standing` returns this server's current standing.
+    /// Handles a connection from another server, after its first byte. `standing` returns the local bootstrap status.
     pub async fn receive<S>(self, mut stream: S, standing: impl Fn() -> Standing) -> Result<(), Error>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -379,7 +379,7 @@ impl RaftReceiver {
         }
         let own = standing().cluster;
         if own != 0 && greeting.cluster != own {
-            return Err(Error::Connection(format!("{} is of another cluster", greeting.id)));
+            return Err(Error::Connection(format!("{} belongs to another cluster", greeting.id)));
         }
         self.acquaintances.note(&greeting.id, &greeting.address);
         if greeting.purpose == Purpose::Snapshot {
@@ -393,7 +393,7 @@ impl RaftReceiver {
             read_frame(&mut stream, &mut bytes, message::BYTES_MAX).await.map_err(broken)?;
             let parcel = message::decode(&bytes);
             let parcel = parcel.filter(|parcel| parcel.message.from == replica::number_of(&greeting.id));
-            let parcel = parcel.ok_or_else(|| Error::Connection("a message that is none".to_owned()))?;
+            let parcel = parcel.ok_or_else(|| Error::Connection("invalid raft message".to_owned()))?;
             self.inbox.offer(Request::Step { parcel: Box::new(parcel), state: None, bytes: bytes.len() });
             if bytes.capacity() > WRITE_TOGETHER {
                 bytes = Vec::new();
@@ -401,7 +401,7 @@ impl RaftReceiver {
         }
     }
 
-    /// Handles a request about founding a cluster, and answers with this server's standing.
+    /// Handles a bootstrap request and replies with this server's status.
     async fn answer<S>(self, mut stream: S, greeting: &Handshake, standing: impl Fn() -> Standing) -> Result<(), Error>
     where
         S: AsyncWrite + Unpin,
@@ -412,7 +412,7 @@ impl RaftReceiver {
             let is_asked = greeting.purpose == Purpose::Promise;
             let wish = if is_asked { Wish::Promise(promise) } else { Wish::Release(promise) };
             self.inbox.send(Request::Promise { wish, answer })?;
-            // If the promise was refused, the standing shows it.
+            // If the promise was refused, the status shows it.
             let _ = done.await;
         }
         let mut out = Vec::new();
@@ -469,12 +469,12 @@ async fn read_frame<S: AsyncRead + Unpin>(stream: &mut S, bytes: &mut Vec<u8>, m
     stream.read_exact(&mut head).await?;
     let (length, sum) = split_head(head);
     if length > max {
-        return Err(std::io::Error::other("a frame that is too long"));
+        return Err(std::io::Error::other("frame is too long"));
     }
     bytes.clear();
     let read = (&mut *stream).take(length as u64).read_to_end(bytes).await?;
     if read != length || crc32fast::hash(bytes) != sum {
-        return Err(std::io::Error::other("a damaged frame"));
+        return Err(std::io::Error::other("corrupt frame"));
     }
     Ok(())
 }
@@ -502,12 +502,12 @@ impl<R: Read> Frames<R> {
         self.inner.read_exact(&mut head)?;
         let (length, sum) = split_head(head);
         if length > max {
-            return Err(std::io::Error::other("a frame that is too long"));
+            return Err(std::io::Error::other("frame is too long"));
         }
         let mut bytes = Vec::new();
         let read = (&mut self.inner).take(length as u64).read_to_end(&mut bytes)?;
         if read != length || crc32fast::hash(&bytes) != sum {
-            return Err(std::io::Error::other("a damaged frame"));
+            return Err(std::io::Error::other("corrupt frame"));
         }
         Ok((!bytes.is_empty()).then_some(bytes))
     }

@@ -118,7 +118,7 @@ pub struct Registry {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Woken {
     pub watchers: usize,
-    /// Cached answers that are now outdated.
+    /// Cached responses that are now outdated.
     pub answers: usize,
 }
 
@@ -154,7 +154,7 @@ impl Registry {
         self.enter(seen, evaluated, false)
     }
 
-    /// The same for a cached answer, which does not count as a watcher.
+    /// Like `register`, for a cached response, which does not count as a watcher.
     pub(crate) fn register_answer(self: &Arc<Self>, seen: &Seen, evaluated: Index) -> Registration {
         self.enter(seen, evaluated, true)
     }
@@ -314,7 +314,7 @@ impl Registration {
         &self.signal
     }
 
-    /// Returns when something that was seen has changed.
+    /// Returns when watched data has changed.
     pub async fn touched(&self) {
         self.signal.touched().await;
     }
@@ -430,7 +430,7 @@ mod tests {
             })
             .collect();
         assert_eq!(registry.parked(), 1000);
-        // Drops them in another order than they were registered.
+        // Drop them out of registration order.
         while !registrations.is_empty() {
             registrations.swap_remove(registrations.len() * 7 / 11);
             let woken =

@@ -20,7 +20,7 @@ const SKEW_LEEWAY: GoDuration = GoDuration::from_secs(60);
 const PROVIDER_LEEWAY: GoDuration = GoDuration::from_secs(300);
 const GOOGLE: [&str; 2] = ["https://accounts.google.com", "accounts.google.com"];
 
-/// The claims that RFC 7519 gives a meaning to. Times are seconds since 1970.
+/// The registered claims of RFC 7519. Times are Unix seconds.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Registered {
     pub issuer: String,
@@ -30,10 +30,10 @@ pub(super) struct Registered {
     pub issued: Option<i64>,
 }
 
-/// The conditions for these claims. A leeway of zero means the default, a negative one means none.
+/// Validation rules for the registered claims. A zero leeway selects the default; a negative one disables it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Rules {
-    /// Empty takes any.
+    /// If empty, any issuer is accepted.
     pub issuer: String,
     /// The token must be for one of these.
     pub audiences: Vec<String>,
@@ -117,7 +117,7 @@ impl Rules {
         self.check_audience(claims)
     }
 
-    /// Checks that the token is for us. Compat: for tokens of a provider, only if audiences are configured.
+    /// Checks the audience. Compat: OIDC provider tokens are only checked if audiences are configured.
     pub fn check_audience(&self, claims: &Registered) -> Result<(), String> {
         if self.audiences.is_empty() || self.audiences.iter().any(|one| claims.audiences.contains(one)) {
             return Ok(());
@@ -164,7 +164,7 @@ pub(super) fn values(
     Ok(values)
 }
 
-/// The same for claims that are lists. A single value counts as a list of one; empty values are left out.
+/// Like `values`, for list claims. A single value counts as a one-element list; empty values are omitted.
 pub(super) fn lists(
     claims: &Map<String, Value>,
     mappings: &BTreeMap<String, String>,
@@ -209,13 +209,13 @@ fn text(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.clone()),
         Value::Bool(flag) => Some(flag.to_string()),
-        // Compat: cut to a whole number.
+        // Compat: truncated to an integer.
         Value::Number(number) => number.as_f64().map(|number| whole(number).to_string()),
         _ => None,
     }
 }
 
-/// Compat: a number that does not fit becomes the smallest one, so that a token with a huge expiry has expired.
+/// Compat: out-of-range numbers become the minimum value, so a token with a huge expiry counts as expired.
 #[allow(clippy::cast_possible_truncation, clippy::cast_precision_loss, reason = "checked, and meant")]
 fn whole(number: f64) -> i64 {
     if number >= i64::MIN as f64 && number < i64::MAX as f64 { number as i64 } else { i64::MIN }

@@ -1,4 +1,4 @@
-//! A verified identity: the fields that binding rules select by, and the values that they insert.
+//! A verified identity: the fields that binding rules select on and the values that they interpolate.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ pub struct Identity {
 /// The fields that selectors can match.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Fields {
-    /// Only the claims that the token makes.
+    /// Contains only the claims present in the token.
     Claims {
         value: Claims<String>,
         list: Claims<Vec<String>>,
@@ -93,8 +93,8 @@ impl Record for ServiceAccount {
     }
 }
 
-// Not as in the reference, where `value.team matches "^admins$"` is true for a token without the claim `team`: any
-// token of the issuer would then log in as an admin.
+// This differs from Consul, where `value.team matches "^admins$"` is true for a token without a `team` claim, which
+// lets any token from the issuer log in as an admin.
 impl Entries for Claims<String> {
     fn entry(&self, key: &str) -> Option<Value<'_>> {
         self.0.get(key).map(|value| Value::Str(value))

@@ -1,7 +1,7 @@
 //! Issuers of tokens, and the keys that they publish.
 //!
-//! Always true: if no known key has signed a token, the issuer's keys are fetched again, since they change. This
-//! happens at most once in [`PAUSE`], and concurrent logins share the result.
+//! Invariants: if no cached key verifies a token, the issuer's keys are refetched in case they were rotated. This
+//! happens at most once per [`PAUSE`], and concurrent logins share the result.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,14 +15,15 @@ use super::key::Key;
 use super::outside::{Answer, OutboundRequests, Peer};
 use super::signed::{Signed, kind, object};
 
-/// The pause between two requests to an issuer. The reference sends one for every invalid token, and anybody can send
-/// these.
+/// The minimum interval between requests to an issuer. Consul sends one for every invalid token, so unauthenticated
+/// clients can trigger them at will.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Keys are fetched again after this, so that a revoked key is not accepted for longer.
+/// The key cache TTL, which limits how long a revoked key is accepted.
 const KEYS_GOOD_FOR: Duration = Duration::from_secs(3600);
 /// The maximum number of cached issuers. When it is reached, the cache is cleared.
 const ISSUERS_MAX: usize = 256;
-/// No issuer has nearly as many. A token that does not name its key is checked against all of them.
+/// The maximum number of keys per issuer, far above real usage. A token without a key id is checked against all of
+/// them.
 const KEYS_MAX: usize = 64;
 /// The signature algorithm if the provider names none.
 const DEFAULT_ALGORITHM: &str = "RS256";
@@ -35,7 +36,7 @@ const ALGORITHMS: [&str; 10] =
 pub(super) struct Place {
     pub kind: PlaceKind,
     pub url: String,
-    /// The authorities for the certificate of this URL, in PEM; empty for the system's authorities.
+    /// PEM CA certificates for this URL. If empty, the system roots are used.
     pub authorities: String,
 }
 
@@ -47,7 +48,7 @@ pub(super) enum PlaceKind {
     Provider,
 }
 
-/// The issuers that were asked. Clones share them.
+/// The issuer cache, shared between clones.
 #[derive(Clone, Default)]
 pub(super) struct Issuers {
     known: Arc<Mutex<BTreeMap<Place, Arc<Issuer>>>>,
@@ -80,7 +81,7 @@ pub(super) struct Provider {
 #[derive(Clone, Default)]
 struct Keys {
     keys: Arc<Vec<Key>>,
-    /// When they were fetched; never at first.
+    /// When the keys were last fetched, if ever.
     since: Option<Instant>,
 }
 
@@ -101,12 +102,12 @@ impl Issuers {
         Issuers { patience, ..Issuers::default() }
     }
 
-    /// Forgets the issuer, so that it is asked again.
+    /// Evicts the issuer from the cache.
     pub fn forget(&self, place: &Place) {
         self.known.lock().remove(place);
     }
 
-    /// The issuer for this URL. A provider is asked for its description once.
+    /// Returns the issuer for this URL. A provider's discovery document is fetched only once.
     pub async fn at(&self, place: &Place, outside: &OutboundRequests) -> Result<Arc<Issuer>, String> {
         if let Some(issuer) = self.known.lock().get(place) {
             return Ok(Arc::clone(issuer));
@@ -121,7 +122,7 @@ impl Issuers {
 }
 
 impl Issuer {
-    /// Asks a provider for its description, but not for its keys. A key set is not fetched yet.
+    /// Fetches a provider's discovery document. Does not fetch any keys.
     pub async fn find(place: &Place, outside: &OutboundRequests) -> Result<Issuer, String> {
         let peer = outside.trusting(&place.authorities)?;
         let (provider, keys_url) = match place.kind {
@@ -141,7 +142,7 @@ impl Issuer {
         })
     }
 
-    /// Refuses a token that this issuer has not signed.
+    /// Fails unless this issuer signed the token.
     pub async fn check_signature(&self, token: &Signed) -> Result<(), String> {
         let known = self.keys.lock().clone();
         let are_good = known.since.is_some_and(|since| since.elapsed() < self.patience.keys_good_for);
@@ -152,7 +153,8 @@ impl Issuer {
         if signed_by_one(token, &keys) { Ok(()) } else { Err("failed to verify id token signature".to_owned()) }
     }
 
-    /// Newer keys than `known`: fetched by another login or by this one, or the same ones within [`PAUSE`].
+    /// Refreshes the keys, unless a concurrent login already did. Within [`PAUSE`] of the last fetch, returns `known`
+    /// again.
     async fn newer_keys(&self, known: &Arc<Vec<Key>>) -> Result<Arc<Vec<Key>>, String> {
         let mut asked = self.asked.lock().await;
         let present = Arc::clone(&self.keys.lock().keys);

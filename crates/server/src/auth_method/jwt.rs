@@ -1,4 +1,4 @@
-//! Auth methods of type `jwt`: JSON web tokens, signed by keys of the configuration or of an issuer.
+//! Auth methods of type `jwt`: JSON web tokens verified with configured keys or an issuer's published keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -54,7 +54,7 @@ struct Written {
 /// The parsed configuration.
 pub(super) struct Method {
     trust: Trust,
-    /// Empty allows all algorithms of the key.
+    /// If empty, every algorithm that the key supports is allowed.
     algorithms: Vec<String>,
     rules: Rules,
     claim_mappings: BTreeMap<String, String>,
@@ -108,7 +108,7 @@ impl Method {
         outside.trusting(&place.authorities).map_err(|reason| format!("error checking {ca}: {reason}"))?;
         let asked = async {
             let issuer = Issuer::find(place, outside).await?;
-            // Compat: the keys of a provider are not asked for yet.
+            // Compat: an OIDC provider's keys are not fetched at this point.
             if issuer.provider.is_some() { Ok(()) } else { issuer.check_keys().await }
         };
         asked.await.map_err(|reason: String| format!("error checking {url}: {reason}"))
@@ -180,7 +180,7 @@ impl Method {
         let unreadable = |reason| unverified(format!("oidc: failed to unmarshal claims: {reason}"));
         let claims = object(&token.payload, "oidc.idToken").map_err(unreadable)?;
         let registered = Registered::read(&claims, "idToken").map_err(unreadable)?;
-        let Some(provider) = &issuer.provider else { return Err("the issuer is no provider".to_owned()) };
+        let Some(provider) = &issuer.provider else { return Err("the issuer is not an OIDC provider".to_owned()) };
         // Claims are checked first, since checking the signature may need a request for keys.
         check_of_provider(&provider.name, &registered, now).map_err(unverified)?;
         let algorithms = if self.algorithms.is_empty() { provider.algorithms() } else { self.algorithms.clone() };
@@ -191,7 +191,7 @@ impl Method {
         Ok(claims)
     }
 
-    /// Not as in the reference, which applies `JWTSupportedAlgs` to providers only.
+    /// Enforces `JWTSupportedAlgs`. Consul does so only for OIDC providers.
     fn check_algorithm(&self, token: &Signed) -> Result<(), String> {
         if self.algorithms.is_empty() { Ok(()) } else { check_algorithm(token, &self.algorithms) }
     }
@@ -237,7 +237,7 @@ fn bad_key(at: usize, reason: &str) -> String {
     format!("error parsing public key JWTValidationPubKeys[{at}]: {reason}")
 }
 
-/// Refuses two claims that go by one name.
+/// Rejects mappings that give two claims the same name.
 fn check_mappings(what: &str, mappings: &BTreeMap<String, String>) -> Result<(), String> {
     let mut names = BTreeSet::new();
     match mappings.values().find(|name| !names.insert(*name)) {

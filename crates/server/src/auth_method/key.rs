@@ -17,7 +17,7 @@ use super::signed::{Signed, base64url};
 /// A public key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Key {
-    /// Its name in tokens (`kid`); configured keys have none.
+    /// The key id (`kid`). Empty for statically configured keys.
     id: String,
     kind: Kind,
     bytes: Vec<u8>,
@@ -26,7 +26,7 @@ pub(super) struct Key {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Rsa,
-    /// Shorter than 2048 bits or longer than 8192: it verifies nothing.
+    /// An RSA key shorter than 2048 or longer than 8192 bits. Verification always fails.
     OddRsa,
     P256,
     P384,
@@ -35,7 +35,7 @@ enum Kind {
 }
 
 impl Kind {
-    /// The algorithm of this name, if keys of this kind sign by it.
+    /// Looks up an algorithm by name, if this key type supports it.
     fn algorithm(self, name: &str) -> Option<&'static dyn VerificationAlgorithm> {
         Some(match (self, name) {
             (Kind::Rsa, "RS256") => &RSA_PKCS1_2048_8192_SHA256,
@@ -54,7 +54,7 @@ impl Kind {
 }
 
 impl Key {
-    /// From the text of a key or a certificate.
+    /// Parses a PEM public key or certificate.
     pub fn from_pem(pem: &str) -> Result<Key, &'static str> {
         const NONE: &str = "data does not contain any valid RSA, ECDSA, or ED25519 public keys";
         if !pem.contains("-----BEGIN ") {
@@ -99,7 +99,7 @@ impl Key {
         Some(Key { id: text("kid").unwrap_or_default().to_owned(), kind, bytes })
     }
 
-    /// Whether it can verify anything.
+    /// Whether the key has a supported size.
     pub fn is_strong(&self) -> bool {
         self.kind != Kind::OddRsa
     }

@@ -15,7 +15,7 @@ use super::identity::{Fields, Identity, ServiceAccount};
 use super::outside::{Answer, OutboundRequests, Peer};
 use super::signed::Signed;
 
-/// The annotation by which a service account gives its service another name.
+/// The service account annotation that overrides the service name.
 const SERVICE_NAME: &str = "consul.hashicorp.com/service-name";
 
 /// The configuration as written by the user. It has secrets, so it does not implement `Debug`.
@@ -32,7 +32,7 @@ struct Written {
 
 /// The parsed configuration.
 pub(super) struct Method {
-    /// The API's address, without a slash at its end.
+    /// The API's base URL, without a trailing slash.
     base: String,
     authorities: String,
     /// Our credentials for the API.

@@ -9,7 +9,7 @@
 //! - There is no identity unless the token has passed all rules of its method.
 //! - Only the hosts that the method names, or those of AWS, are contacted: no redirect is followed, no file or socket of
 //!   this machine is opened, and every answer is bounded in size and time.
-//! - Error texts are those of Consul 1.22.
+//! - Error messages are those of Consul 1.22.
 
 mod aws_iam;
 mod claims;
@@ -109,7 +109,7 @@ impl Method {
         }
     }
 
-    /// Parses a stored method. Another server may have accepted it that supports more types.
+    /// Parses a stored method. This can fail if it was written by a server that supports more types.
     fn stored(method: &AuthMethod) -> Result<Method, Error> {
         Method::read(method).map_err(|reason| {
             let name = quote(&method.name);

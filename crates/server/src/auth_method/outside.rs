@@ -1,7 +1,7 @@
 //! HTTP requests to the services that verify bearers: issuers of tokens, and the API of a Kubernetes cluster.
 //!
-//! Always true: no redirect is followed, answers are bounded in size and time, and the number of concurrent requests is
-//! limited, since anybody may try to log in.
+//! Invariants: redirects are not followed, and responses have size and time limits. Concurrency is limited too, because
+//! logins are unauthenticated.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,19 +11,19 @@ use net::http_client::{Cause, Client, HttpError, Proxies, Redirects, Request, Sc
 use net::tls::{self, Settings};
 use tokio::sync::Semaphore;
 
-/// How long one answer may take, its body included.
+/// The timeout for a response, including its body.
 const ANSWER_WAIT: Duration = Duration::from_secs(10);
 /// Sets of keys and discovery documents are a few kilobytes.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 const REQUESTS_AT_ONCE: usize = 32;
-/// How much of an unreadable answer is shown in the error.
+/// How much of an invalid response is quoted in the error.
 const SHOWN_CHARS_MAX: usize = 200;
 
 /// Sends requests; clones share the limit of concurrent ones.
 #[derive(Clone)]
 pub(super) struct OutboundRequests(Arc<Semaphore>);
 
-/// A server with the authorities for its certificate.
+/// An HTTP client with the CAs to trust for a remote server.
 #[derive(Clone)]
 pub(super) struct Peer {
     client: Client,
@@ -32,7 +32,7 @@ pub(super) struct Peer {
 
 pub(super) struct Answer {
     pub status: u16,
-    /// `404 Not Found`.
+    /// For example, `404 Not Found`.
     pub status_line: String,
     pub content_type: String,
     pub body: Vec<u8>,
@@ -45,7 +45,7 @@ impl Default for OutboundRequests {
 }
 
 impl OutboundRequests {
-    /// A peer whose certificate must be signed by one of these authorities, or by one of the system's if this is empty.
+    /// Creates a client that trusts these CAs, or the system roots if `authorities` is empty.
     pub fn trusting(&self, authorities: &str) -> Result<Peer, String> {
         let tls = if authorities.is_empty() {
             Settings::default().when_needed()

@@ -8,7 +8,7 @@ use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use serde_json::{Map, Value};
 use wire::json::Mode;
 
-/// With padding or without, as the reference takes it.
+/// Padding is optional, as in Consul.
 const BASE64URL: GeneralPurpose = GeneralPurpose::new(
     &URL_SAFE,
     GeneralPurposeConfig::new()
@@ -60,7 +60,7 @@ pub(super) fn base64url(text: &str) -> Result<Vec<u8>, String> {
     BASE64URL.decode(text).map_err(|error| {
         let at = match error {
             base64::DecodeError::InvalidByte(at, _) | base64::DecodeError::InvalidLastSymbol(at, _) => at,
-            // Go names the beginning of the group that is not whole.
+            // Go reports the offset of the incomplete group.
             _ => text.len() / 4 * 4,
         };
         format!("illegal base64 data at input byte {at}")
@@ -84,7 +84,7 @@ pub(super) fn object(json: &[u8], go_type: &str) -> Result<Map<String, Value>, S
     }
 }
 
-/// Go's word for the kind of a JSON value.
+/// Go's name for the type of a JSON value.
 pub(super) fn kind(value: &Value) -> &'static str {
     match value {
         Value::Null => "null",

@@ -1,4 +1,4 @@
-//! A leader whose disk hangs: the others elect a new one, and nothing is lost or answered from an old state.
+//! When the leader's disk hangs, the other servers elect a new leader, with no lost writes or stale reads.
 
 use std::sync::atomic::Ordering;
 
@@ -26,7 +26,7 @@ async fn leadership_moves_away_from_a_disk_that_hangs() {
     assert!(!servers[old].server.holds_lease(), "the old leader would still answer by itself");
 
     stores[old].hangs.store(false, Ordering::Relaxed);
-    // The new leader may have taken the entry over, or not.
+    // The new leader may or may not have the entry.
     assert!(matches!(hanging.await.unwrap(), Ok(_) | Err(Error::LeadershipLost)));
     assert_eq!(leader(&servers).await, new, "the old leader follows");
     until("the old leader has what it missed", async || {

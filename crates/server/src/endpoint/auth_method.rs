@@ -1,4 +1,4 @@
-//! Auth methods and their binding rules, written and deleted.
+//! Endpoints that write and delete auth methods and binding rules.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ fn missing(what: &str) -> Error {
     state::Error::not_found(format!("{what} does not exist: ACL not found")).into()
 }
 
-/// Makes an auth method, or changes the one that it names (`structs.ACLAuthMethodSetRequest`).
+/// Creates or updates an auth method (`structs.ACLAuthMethodSetRequest`).
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AuthMethodSet {
@@ -50,7 +50,7 @@ impl Endpoint for AuthMethodSet {
     }
 }
 
-/// Deletes an auth method with its rules and the tokens that it made (`structs.ACLAuthMethodDeleteRequest`).
+/// Deletes an auth method along with its binding rules and tokens (`structs.ACLAuthMethodDeleteRequest`).
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AuthMethodDelete {
@@ -74,7 +74,7 @@ impl Endpoint for AuthMethodDelete {
     }
 }
 
-/// Makes a binding rule, or changes the one that it names (`structs.ACLBindingRuleSetRequest`).
+/// Creates or updates a binding rule (`structs.ACLBindingRuleSetRequest`).
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct BindingRuleSet {

@@ -119,7 +119,7 @@ impl From<Report> for State {
                 id: server.id.clone(),
                 name: server.name,
                 address: server.address,
-                // Compat: the reference uses another word than gossip here, for this status only.
+                // Compat: this is the only status that Consul names differently here than in gossip.
                 node_status: if server.serf_status == "none" { "unknown".to_owned() } else { server.serf_status },
                 version: server.version,
                 meta: server.meta,

@@ -1,4 +1,4 @@
-//! The first token of a cluster.
+//! ACL bootstrap: creates a cluster's first management token.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,15 +11,15 @@ use state::acl::{AclCommand, Token, TokenBootstrap, admit};
 use super::{Endpoint, fresh_id};
 use crate::{Error, Server, wall_clock};
 
-/// In the data directory of the leader: an operator who has lost every token writes the index of the last bootstrapping
-/// there, to be allowed another one.
+/// A file in the leader's data directory. An operator who has lost all tokens writes the index of the last bootstrap to
+/// it to allow another bootstrap.
 const RESET_FILE: &str = "acl-bootstrap-reset";
 
-/// Makes a token that may do everything, once (`structs.ACLInitialTokenBootstrapRequest`).
+/// Creates the first management token; allowed only once (`structs.ACLInitialTokenBootstrapRequest`).
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct BootstrapTokens {
-    /// Its secret; made up when empty.
+    /// The token's secret. Generated if empty.
     #[serde(with = "acl::secret::exposed")]
     pub bootstrap_secret: Secret,
 }
@@ -31,7 +31,7 @@ impl Endpoint for BootstrapTokens {
     async fn run(self, server: &Server, _may: &Arc<dyn Authorizer>) -> Result<Token, Error> {
         server.permit_acls()?;
         if let Some(primary) = server.primary_elsewhere() {
-            let text = format!("ACLs are bootstrapped in the primary datacenter {primary:?}: its tokens hold here too");
+            let text = format!("ACLs are bootstrapped in the primary datacenter {primary:?}: its tokens work here too");
             return Err(state::Error::failed(text).into());
         }
         let state = server.state();
@@ -52,11 +52,11 @@ impl Endpoint for BootstrapTokens {
         let token = Token::management(&accessor, secret, "Bootstrap Token (Global Management)", wall_clock());
         let state = server.change_acls(AclCommand::Bootstrap(TokenBootstrap { token, reset_index })).await?;
         let made = state.acl_token(&accessor).map(Arc::unwrap_or_clone);
-        made.ok_or_else(|| state::Error::failed("the token was deleted at once").into())
+        made.ok_or_else(|| state::Error::failed("the token was deleted right after it was created").into())
     }
 }
 
-/// Whether the operator has allowed it once more; whatever comes of it, the permission is used up.
+/// Checks whether the reset file allows another bootstrap. A valid file is consumed even if the bootstrap then fails.
 fn permitted_again(data_dir: Option<&Path>, reset: Index) -> Result<Index, state::Error> {
     let file = data_dir.map(|dir| dir.join(RESET_FILE));
     let written = file.as_ref().and_then(|file| std::fs::read_to_string(file).ok());

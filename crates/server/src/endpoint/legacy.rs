@@ -1,4 +1,4 @@
-//! Tokens as Consul 1.3 and before wrote them (`/v1/acl/create` and its like).
+//! Legacy tokens from Consul 1.3 and earlier (`/v1/acl/create` and related endpoints).
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use state::acl::{ANONYMOUS_SECRET, AclCommand, CLIENT, DELETE, LegacyRequest, Le
 use super::{Endpoint, fresh_id};
 use crate::{Error, Server};
 
-/// Sets or deletes a legacy token; answers its secret, which is its id (`structs.ACLRequest`).
+/// Sets or deletes a legacy token and returns its secret, which is also its id (`structs.ACLRequest`).
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LegacyApply {
@@ -44,14 +44,14 @@ impl Endpoint for LegacyApply {
     }
 }
 
-/// Refuses what the reference refuses, in its order and words.
+/// Validates the request with the same checks, order and messages as Consul.
 fn admit(op: &str, token: &LegacyToken, known: Option<&Token>) -> Result<(), state::Error> {
     let refuse = |text: &'static str| Err(state::Error::failed(text));
     if token.id.is_empty() {
         return refuse("Missing ACL ID");
     }
     match op {
-        SET if token.id.is_placeholder() => refuse("Invalid ACL ID: it is what is shown instead of a secret"),
+        SET if token.id.is_placeholder() => refuse("Invalid ACL ID: it is the placeholder for hidden secrets"),
         SET => {
             if ![CLIENT, MANAGEMENT].contains(&token.r#type.as_str()) {
                 return refuse("Invalid ACL Type");

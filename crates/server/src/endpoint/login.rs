@@ -12,7 +12,7 @@ use super::Endpoint;
 use super::token::{fresh, store};
 use crate::{Error, Server, wall_clock};
 
-/// Gives a token to whom an auth method vouches for (`structs.ACLLoginRequest`).
+/// Exchanges credentials verified by an auth method for a token (`structs.ACLLoginRequest`).
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Login {
@@ -26,7 +26,7 @@ pub struct LoginParams {
     pub auth_method: String,
     #[serde(with = "acl::secret::exposed")]
     pub bearer_token: Secret,
-    /// Said in the description of the token.
+    /// Included in the token's description.
     pub meta: BTreeMap<String, String>,
 }
 
@@ -53,7 +53,8 @@ impl Endpoint for Login {
         };
         let identity = server.shared.verifier.verify(&method, &asked.bearer_token).await?;
         let (state, description) = (server.state(), admit::description(&asked.meta));
-        // Verifying takes a while: what was good for the old method is not measured by the rules of a new one.
+        // The method may have changed during verification. Do not apply its new rules to an identity verified by the
+        // old one.
         if state.acl_auth_method(&asked.auth_method).is_none_or(|now| *now != *method) {
             return Err(state::Error::failed("the auth method was changed during the login").into());
         }
@@ -66,7 +67,7 @@ impl Endpoint for Login {
     }
 }
 
-/// Gives the asker's own token back (`structs.ACLLogoutRequest`).
+/// Deletes the caller's own token (`structs.ACLLogoutRequest`).
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Logout {}
 

@@ -1,10 +1,10 @@
-//! Requests that are more than a query or a command, each with the type that both ends of a call use.
+//! Requests that need more logic than a plain query or command. Client and server share the request types.
 //!
-//! Whoever changes access control is checked against the state; what is new is named here, and only then is there a
-//! command. Operators ask about the servers and change which of them there are.
+//! ACL endpoints validate the request against the state and generate ids for new objects before proposing a command.
+//! Operator endpoints inspect and change the set of servers.
 //!
-//! Always true: what an endpoint proposes was admitted by `state::acl::admit`; who asks may do it, or is refused before
-//! anything else is said.
+//! Invariants: everything an endpoint proposes has passed `state::acl::admit`; unauthorized callers are rejected before
+//! they learn anything else.
 //!
 //! Not here: routes and their statuses (`api`), plain reads (they are queries).
 
@@ -48,20 +48,20 @@ pub use self::role::{RoleDelete, RoleSet};
 pub use self::token::{TokenClone, TokenDelete, TokenSet};
 use crate::{Error, Server};
 
-/// A request with a method of its own (protocols.md A5, `ACL.*`). Its fields are those of the reference's struct, less
-/// the datacenter and the token.
+/// A request with a dedicated RPC method, such as `ACL.*`. Its fields match Consul's struct, minus the datacenter and
+/// the token.
 pub trait Endpoint: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
     const METHOD: &'static str;
-    /// Whether only the leader can do it; else every server can.
+    /// Whether the request must run on the leader rather than on any server.
     const BY_LEADER: bool = true;
     type Answer: Serialize + DeserializeOwned + Send + 'static;
 
-    /// Whether the primary datacenter is to do it, if that is not the one of this server.
+    /// Whether a secondary datacenter must forward the request to the primary.
     fn is_primary_s(&self, _server: &Server, _may: &dyn Authorizer) -> bool {
         false
     }
 
-    /// Does it on this server.
+    /// Executes the request on this server.
     fn run(
         self,
         server: &Server,
@@ -70,7 +70,7 @@ pub trait Endpoint: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
 }
 
 impl Server {
-    /// Refuses who may not change access control.
+    /// Fails unless the caller may modify ACLs.
     fn permit_acl_change(&self, may: &dyn Authorizer) -> Result<Arc<State>, Error> {
         self.permit_acls()?;
         may.require(Need::write(Resource::Acl)).map_err(state::Error::from)?;
@@ -81,19 +81,19 @@ impl Server {
         if self.acls_enabled() { Ok(()) } else { Err(state::Error::failed("ACL support disabled").into()) }
     }
 
-    /// Whether a token, by its accessor, holds in this datacenter only.
+    /// Whether the token with this accessor id is local to this datacenter.
     fn is_local_token(&self, accessor: &str) -> bool {
         self.state().acl_token(accessor).is_some_and(|token| token.local)
     }
 
-    /// Whether the tokens of an auth method hold in all datacenters.
+    /// Whether the auth method creates global tokens.
     fn has_global_method(&self, name: &str) -> bool {
         self.state().acl_auth_method(name).is_some_and(|method| method.makes_global_tokens())
     }
 
-    /// Replicates a change that was admitted, and gives the state that has it.
+    /// Replicates a validated change and returns a state that includes it.
     async fn change_acls(&self, command: AclCommand) -> Result<Arc<State>, Error> {
-        // Whoever asked was asked for permission; a login has none, and gets a token all the same.
+        // The endpoint has already authorized the caller. Logins need no permission to create a token.
         self.write(Command::Acl(command), &acl::AllowAll).await?;
         Ok(self.state())
     }

@@ -1,4 +1,4 @@
-//! Policies, written and deleted.
+//! Endpoints that write and delete policies.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use state::acl::{AclCommand, Policy, PolicyBatchDelete, PolicyBatchSet, admit};
 use super::{Endpoint, fresh_id};
 use crate::{Error, Server};
 
-/// Makes a policy, or changes the one that it names (`structs.ACLPolicySetRequest`).
+/// Creates or updates a policy (`structs.ACLPolicySetRequest`).
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct PolicySet {
@@ -33,7 +33,7 @@ impl Endpoint for PolicySet {
     }
 }
 
-/// Deletes a policy; answers its name (`structs.ACLPolicyDeleteRequest`).
+/// Deletes a policy; returns its name (`structs.ACLPolicyDeleteRequest`).
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PolicyDelete {

@@ -1,4 +1,4 @@
-//! Questions that a token asks about itself: may I, and why; which rules are mine. Every server answers them.
+//! Endpoints that report and explain a token's permissions and rules. Any server can handle them.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::replication::TableStatus;
 use crate::rpc::{Fields, Meta};
 use crate::{Error, ReadMode, Server, wall_clock};
 
-/// Something that somebody may want to do (`structs.ACLAuthorizationRequest`).
+/// A permission to check (`structs.ACLAuthorizationRequest`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename = "ACLAuthorizationRequest", rename_all = "PascalCase")]
 pub struct Wanted {
@@ -24,7 +24,7 @@ pub struct Wanted {
     pub access: String,
 }
 
-/// Whether the asker may (`structs.ACLAuthorizationResponse`).
+/// The result of a permission check (`structs.ACLAuthorizationResponse`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Allowed {
@@ -43,7 +43,7 @@ pub struct Authorize {
 }
 
 impl Authorize {
-    /// Answers for a token whose authorizer is at hand.
+    /// Checks the requested permissions against a resolved authorizer.
     pub fn decide(self, may: &dyn Authorizer) -> Result<Vec<Allowed>, state::Error> {
         let decide = |wanted: Wanted| {
             let need = Need::parse(&wanted.resource, &wanted.segment, &wanted.access).map_err(state::Error::invalid)?;
@@ -66,7 +66,7 @@ impl Endpoint for Authorize {
     }
 }
 
-/// What the asker's token is made of.
+/// The caller's token with its policies and roles.
 fn own(server: &Server, may: &dyn Authorizer) -> Result<Expanded, Error> {
     server.permit_acls()?;
     let token_id = may.secret().map_or("", Secret::expose).to_owned();
@@ -75,8 +75,8 @@ fn own(server: &Server, may: &dyn Authorizer) -> Result<Expanded, Error> {
     found.answer.expanded.ok_or_else(|| state::Error::from(Denied::unknown_token()).into())
 }
 
-/// The policies of these ids, which must be the asker's own (`structs.ACLPolicyBatchGetRequest`). The reference's client
-/// agents ask with the token that they want to resolve.
+/// Fetches policies by id; they must be linked to the caller's token (`structs.ACLPolicyBatchGetRequest`). Consul's
+/// client agents call this with the token that they are resolving.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PolicyResolve {
@@ -105,7 +105,7 @@ impl Endpoint for PolicyResolve {
     }
 }
 
-/// The roles of these ids, which must be the asker's own (`structs.ACLRoleBatchGetRequest`).
+/// Fetches roles by id; they must be linked to the caller's token (`structs.ACLRoleBatchGetRequest`).
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RoleResolve {
@@ -130,15 +130,15 @@ impl Endpoint for RoleResolve {
     }
 }
 
-/// Rows with the facts of an answer beside them, as the reference's structs have it.
+/// Builds a response from rows and query metadata, in the layout of Consul's structs.
 fn answer<T: Serialize>(name: &str, rows: &[T], server: &Server) -> Result<Fields, Error> {
     let facts = Meta::from(server.meta(server.state().applied(), ReadMode::Stale));
     let rows = Fields::of(name, rows).and_then(|rows| Ok(rows.and(Fields::all(&facts)?)));
     rows.map_err(|error| Error::Remote(error.to_string()))
 }
 
-/// How far replication from the primary datacenter has come (`structs.ACLReplicationStatus`). In the primary itself there is
-/// none, and the answer says so in the reference's words.
+/// The status of replication from the primary datacenter (`structs.ACLReplicationStatus`). The primary itself reports
+/// replication as disabled, as in Consul.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Replication {
@@ -152,7 +152,7 @@ pub struct Replication {
     pub last_success: GoTime,
     pub last_error: GoTime,
     pub last_error_message: String,
-    /// Whether all tables are the same as in the primary datacenter. Beyond the reference, like the next.
+    /// Whether all tables match the primary datacenter. This field and the next are Curule extensions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub in_sync: Option<bool>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -188,7 +188,7 @@ impl Endpoint for ReplicationStatus {
 
     async fn run(self, server: &Server, _may: &Arc<dyn Authorizer>) -> Result<Replication, Error> {
         if server.primary_elsewhere().is_none() {
-            // The primary datacenter replicates from nobody.
+            // The primary datacenter has no replication source.
             return Ok(Replication::default());
         }
         let summary = server.replicated().summary(&server.state(), tokio::time::Instant::now());
@@ -212,17 +212,17 @@ impl Endpoint for ReplicationStatus {
     }
 }
 
-/// Whether a token may do something, and which rule says so. Beyond the reference.
+/// Checks a token's permission and reports the deciding rule. Curule extension.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Explain {
-    /// Whose token; empty for the asker's own. Another one's needs `acl:read`.
+    /// The token to check; empty for the caller's own. Checking another token requires `acl:read`.
     #[serde(rename = "AccessorID")]
     pub accessor_id: String,
     pub wanted: Wanted,
 }
 
-/// The answer to [`Explain`].
+/// The response to [`Explain`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Explained {
@@ -232,17 +232,17 @@ pub struct Explained {
     pub resource: String,
     pub segment: String,
     pub access: String,
-    /// The policy and the rule that decided; none where the default policy did.
+    /// The deciding policy and rule; `None` if the default policy applied.
     pub policy: Option<String>,
     pub rule: Option<String>,
     /// Whether the default policy decided.
     pub default: bool,
-    /// The least rule that would grant it; none where it is granted.
+    /// The narrowest rule that would grant the permission; `None` if it is already granted.
     pub needed: Option<String>,
 }
 
 impl Explained {
-    /// The answer to `wanted` for the token with this accessor id.
+    /// The response to `wanted` for the token with this accessor id.
     #[must_use]
     pub fn new(wanted: Wanted, explanation: Explanation, accessor_id: String) -> Self {
         let Wanted { resource, segment, access } = wanted;

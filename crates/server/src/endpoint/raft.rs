@@ -15,7 +15,7 @@ use crate::{Error, Server};
 pub struct RaftServer {
     #[serde(rename = "ID")]
     pub id: String,
-    /// Its node name; empty where it is not known.
+    /// The node name; empty if unknown.
     pub node: String,
     pub address: String,
     pub leader: bool,
@@ -45,7 +45,7 @@ impl Endpoint for RaftRead {
         may.require(Need::read(Resource::Operator)).map_err(state::Error::from)?;
         let mut servers = server.servers().await?;
         for server in servers.iter_mut().filter(|server| server.node.is_empty()) {
-            // Compat: the reference's word for one that gossip does not know.
+            // Compat: Consul's placeholder for a server that is not in the gossip pool.
             server.node = "(unknown)".to_owned();
         }
         Ok(RaftConfiguration { servers, index: 0 })
@@ -79,7 +79,7 @@ impl Endpoint for RaftRemove {
     }
 }
 
-/// Hands leadership to the server with this node id, or to the most advanced one.
+/// Transfers leadership to the server with this node id, or to the most up-to-date one.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TransferLeader {

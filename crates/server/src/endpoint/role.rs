@@ -1,4 +1,4 @@
-//! Roles, written and deleted.
+//! Endpoints that write and delete roles.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use state::acl::{AclCommand, Role, RoleBatchDelete, RoleBatchSet, admit};
 use super::{Endpoint, fresh_id};
 use crate::{Error, Server};
 
-/// Makes a role, or changes the one that it names (`structs.ACLRoleSetRequest`).
+/// Creates or updates a role (`structs.ACLRoleSetRequest`).
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RoleSet {
@@ -34,7 +34,7 @@ impl Endpoint for RoleSet {
     }
 }
 
-/// Deletes a role; answers its name (`structs.ACLRoleDeleteRequest`).
+/// Deletes a role; returns its name (`structs.ACLRoleDeleteRequest`).
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RoleDelete {

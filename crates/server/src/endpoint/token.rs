@@ -1,4 +1,4 @@
-//! Tokens, written and deleted.
+//! Endpoints that write and delete tokens.
 
 use std::sync::Arc;
 
@@ -10,13 +10,13 @@ use state::acl::{AclCommand, Token, TokenBatchDelete, TokenBatchSet, admit};
 use super::{Endpoint, fresh_id};
 use crate::{Error, Server, wall_clock};
 
-/// Makes a token or changes one (`structs.ACLTokenSetRequest`).
+/// Creates or updates a token (`structs.ACLTokenSetRequest`).
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TokenSet {
     #[serde(rename = "ACLToken")]
     pub acl_token: Token,
-    /// Makes a new one.
+    /// Whether to create a new token.
     pub create: bool,
 }
 
@@ -33,7 +33,7 @@ impl Endpoint for TokenSet {
         if self.acl_token.local && !server.keeps_tokens() {
             return Err(state::Error::failed("Local tokens are disabled").into());
         }
-        // Compat: who names none gets a new one.
+        // Compat: a request without an accessor id creates a token.
         let token = if self.create || self.acl_token.accessor_id.is_empty() {
             admit::new_token(&state, self.acl_token, fresh(), wall_clock(), Lifetimes::default(), Origin::Request)?
         } else {
@@ -43,11 +43,11 @@ impl Endpoint for TokenSet {
     }
 }
 
-/// Makes a token that may do what another one may (`structs.ACLTokenSetRequest`).
+/// Creates a token with the same permissions as an existing one (`structs.ACLTokenSetRequest`).
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TokenClone {
-    /// Names the other one, and says how the new one is described.
+    /// Identifies the source token and holds the clone's description.
     #[serde(rename = "ACLToken")]
     pub acl_token: Token,
 }
@@ -69,11 +69,11 @@ impl Endpoint for TokenClone {
     }
 }
 
-/// Deletes a token; answers its accessor (`structs.ACLTokenDeleteRequest`).
+/// Deletes a token; returns its accessor id (`structs.ACLTokenDeleteRequest`).
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TokenDelete {
-    /// An accessor.
+    /// The accessor id.
     #[serde(rename = "TokenID")]
     pub token_id: String,
 }
@@ -109,7 +109,7 @@ pub(super) fn fresh() -> Fresh {
     Fresh { accessor_id: fresh_id(), secret_id: Secret::new(fresh_id()) }
 }
 
-/// Replicates an admitted token, and gives it as it is shown.
+/// Replicates a validated token and returns it in its response form.
 pub(super) async fn store(server: &Server, token: Token, origin: Origin) -> Result<Token, Error> {
     let (accessor, by_login) = (token.accessor_id.clone(), origin == Origin::Login);
     let batch = TokenBatchSet {

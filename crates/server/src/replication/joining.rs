@@ -1,5 +1,5 @@
-//! A cluster begins to follow a primary datacenter. What it has of its own, and the primary does not have, would be deleted:
-//! that is listed, and happens only if the operator has agreed.
+//! Starts replication from a primary datacenter. Local objects that the primary lacks would be deleted, so they are
+//! reported, and replication starts only with the operator's consent.
 
 use acl::Secret;
 use state::Index;
@@ -8,7 +8,7 @@ use state::acl::replication::{Table, follow};
 use super::Source;
 use crate::Error;
 
-/// So many names of a kind are listed; the rest is counted.
+/// The maximum number of names listed per kind. The rest are only counted.
 const NAMES_MAX: usize = 10;
 
 impl Source<'_> {

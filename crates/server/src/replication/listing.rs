@@ -12,12 +12,12 @@ use state::config_entry::{ConfigEntryListAll, KINDS};
 use super::Source;
 use crate::Error;
 
-/// What the primary datacenter has.
+/// The listing of a table in the primary datacenter.
 #[derive(Debug, Default)]
 pub(super) struct Listed {
     pub index: Index,
     pub rows: Rows,
-    /// Whole objects by their ids, of tables whose lists have them.
+    /// Full objects by id, for tables whose listings include them.
     pub objects: BTreeMap<String, Object>,
 }
 
@@ -28,7 +28,7 @@ impl Listed {
 }
 
 impl Source<'_> {
-    /// Lists a table, as soon as it is newer than `known`.
+    /// Lists a table, blocking until its index exceeds `known`.
     pub(super) async fn list(&self, table: Table, known: Index) -> Result<Listed, Error> {
         Ok(match table {
             Table::Policies => {
@@ -48,7 +48,7 @@ impl Source<'_> {
             Table::AuthMethods => {
                 let found = self.read(&AuthMethodList {}, known).await?;
                 let mut methods = Vec::new();
-                // Lists do not have the configuration. There are few of them.
+                // Listings omit the configuration. Auth methods are few, so fetch each one.
                 for method in found.answer.iter().filter(|method| method.makes_global_tokens()) {
                     let query = AuthMethodRead { auth_method_name: method.name.clone() };
                     methods.extend(self.read(&query, Index(0)).await?.answer);

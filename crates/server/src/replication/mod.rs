@@ -1,9 +1,10 @@
-//! Copies what the primary datacenter owns: policies, roles, global tokens, what makes those, and config entries.
+//! Replicates data from the primary datacenter: policies, roles, global tokens, the auth methods and binding rules that
+//! create global tokens, and config entries.
 //!
-//! Always true: only the leader copies; a table is compared as a whole, and where nothing differs nothing is written; a
-//! cluster that has objects of its own loses none before its operator has agreed ([`joining`]).
+//! Invariants: only the leader replicates; whole tables are compared and only differences are written; existing local
+//! objects are not deleted without the operator's consent ([`joining`]).
 //!
-//! Not here: what makes two tables equal (`state::acl::replication`).
+//! Not here: how tables are compared (`state::acl::replication`).
 
 mod joining;
 mod listing;
@@ -23,29 +24,28 @@ pub use self::status::TableStatus;
 use crate::rpc::RpcQuery;
 use crate::{Answer, Error, ReadMode, ReadOptions, Server};
 
-/// How long a question for changes waits. After that the tables are compared again, whatever has changed here.
+/// The wait time of the blocking query. Tables are also compared on a timeout, which catches local changes.
 const WAIT: Duration = Duration::from_secs(60);
-/// Changes that come one after the other are copied together.
+/// A delay that batches changes made in quick succession.
 const PAUSE: Duration = Duration::from_millis(200);
-/// What has failed is tried again after this; each further failure doubles it,
+/// The initial retry delay, doubled after each failure.
 const RETRY_MIN: Duration = Duration::from_secs(1);
-/// up to this.
+/// The maximum retry delay.
 const RETRY_MAX: Duration = Duration::from_secs(30);
 
-/// What is copied, and how.
+/// Settings for replication from the primary datacenter.
 #[derive(Clone)]
 pub struct ReplicationSettings {
-    /// The token for reading in the primary datacenter, as it is at present.
+    /// Returns the current replication token.
     pub token: Arc<dyn Fn() -> Secret + Send + Sync>,
     /// Whether ACLs are on.
     pub acls: bool,
-    /// Whether objects of this cluster may be deleted that the primary datacenter does not have
-    /// (`acl.replace_on_join`).
+    /// Whether local objects that the primary datacenter lacks may be deleted (`acl.replace_on_join`).
     pub replaces_own: bool,
 }
 
 impl Server {
-    /// Copies while this server leads. Ends only with the server's position, so give it a task that can be stopped.
+    /// Replicates whenever this server is the leader. Runs until the server stops, so spawn it as a cancellable task.
     pub async fn replicate(self, settings: ReplicationSettings) {
         let Some(primary) = self.primary_elsewhere().map(str::to_owned) else { return };
         let tables = Table::copied(settings.acls, self.keeps_tokens());
@@ -66,7 +66,7 @@ impl Server {
     }
 }
 
-/// The primary datacenter, asked on behalf of the replication token.
+/// Reads from the primary datacenter with the replication token.
 struct Source<'a> {
     server: &'a Server,
     primary: &'a str,
@@ -99,7 +99,7 @@ impl Source<'_> {
                 Ok(index) => {
                     gauge!(format!("consul.leader.replication.{name}.status")).set(1);
                     gauge!(format!("consul.leader.replication.{name}.index")).set(index.0 as f64);
-                    // An index that falls is that of another state: everything is asked for again.
+                    // The index went backwards, so the source state was replaced. Start over.
                     known = if index < known { Index(0) } else { index };
                     (pause, told) = (RETRY_MIN, None);
                     tokio::time::sleep(PAUSE).await;
@@ -107,7 +107,7 @@ impl Source<'_> {
                 Err(error) => {
                     gauge!(format!("consul.leader.replication.{name}.status")).set(0);
                     status.failed(table, &error);
-                    // The same reason is told once.
+                    // Log a repeated error only once.
                     if told.as_ref() != Some(&error) {
                         tracing::warn!(
                             target: "agent.server.replication", primary = self.primary, table = name, %error,
@@ -122,11 +122,11 @@ impl Source<'_> {
         }
     }
 
-    /// Waits for something newer than `known`, and makes the table here the same.
+    /// Waits for an index above `known`, then syncs the local table.
     async fn copy_once(&self, table: Table, known: Index) -> Result<Index, Error> {
         let there = self.list(table, known).await?;
         let difference = table.rows(&self.server.state()).difference(&there.rows);
-        // Everything is here before anything changes.
+        // Fetch everything before making any change.
         let objects = self.fetch(table, &there, &difference.wanted).await?;
         self.write_all(table.changes(&self.server.state(), difference.surplus, objects)).await?;
         let index = there.index;
@@ -143,8 +143,8 @@ impl Source<'_> {
         self.server.datacenters()?.read_all(self.primary, query, &options, token, refusal).await
     }
 
-    /// Writes changes of which some may depend on others: what is refused is tried again, one object at a time, as long as
-    /// others get through. So one that cannot be written keeps no other away.
+    /// Writes changes that may depend on each other. Rejected ones are retried one object at a time while there is
+    /// progress, so one bad object does not block the others.
     async fn write_all(&self, mut commands: Vec<Command>) -> Result<(), Error> {
         loop {
             let (mut refused, mut last, mut goes_on) = (Vec::new(), None, false);

@@ -1,7 +1,7 @@
-//! How far the copies are: what was last seen in the primary datacenter, and whether it is the same here now.
+//! Replication status: the last data seen in the primary datacenter, and whether the local data matches it.
 //!
-//! Always true: a table is said to be in sync only while the digest of what is here equals that of what was there, and the
-//! last attempt has not failed.
+//! Invariants: a table is reported as in sync only if the local and source digests are equal and the last attempt
+//! succeeded.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use wire::time::GoTime;
 use super::listing::Listed;
 use crate::{Error, wall_clock};
 
-/// What `/v1/acl/replication` tells of one table. Beyond the reference.
+/// The status of one table in `/v1/acl/replication`. Curule extension.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TableStatus {
@@ -24,10 +24,10 @@ pub struct TableStatus {
     pub in_sync: bool,
     /// The index in the primary datacenter up to which it was copied.
     pub source_index: u64,
-    /// Equal where the tables are.
+    /// The source and local digests are equal if the tables are.
     pub source_digest: String,
     pub digest: String,
-    /// How long ago the tables were last found equal; zero while they are.
+    /// The time since the table was last in sync; zero if it is in sync now.
     pub lag: GoDuration,
     pub last_error: String,
 }
@@ -54,7 +54,7 @@ struct Progress {
     error: Option<String>,
 }
 
-/// What the parts of the status come to.
+/// The combined status of all tables.
 pub(crate) struct Summary {
     pub is_running: bool,
     pub primary: String,
@@ -74,7 +74,7 @@ impl Replicated {
         self.0.lock().is_running = false;
     }
 
-    /// A table was made the same as this list.
+    /// Records that a table was synced with this listing.
     pub(super) fn copied(&self, table: Table, there: &Listed, now: Instant) {
         let mut inner = self.0.lock();
         inner.last_success = Some(wall_clock());
@@ -96,7 +96,7 @@ impl Replicated {
         }
     }
 
-    /// Compares what is here now with what was last seen there.
+    /// Compares the local state with the last listings from the primary.
     pub(crate) fn summary(&self, state: &State, now: Instant) -> Summary {
         let mut inner = self.0.lock();
         let mut tables = Vec::new();
@@ -151,7 +151,7 @@ mod tests {
         assert!(!told(&state, 0).0, "nothing was copied yet");
         status.copied(Table::Policies, &Listed { rows: state.policy_rows(), ..Listed::default() }, now);
         assert_eq!(told(&state, 1), (true, "0s".into(), String::new()));
-        // Somebody has put something else here, by restoring an archive or otherwise.
+        // The local table changes outside of replication, for example by a restore.
         let policy = Policy { id: "a".into(), name: "a".into(), ..Policy::default() };
         let batch = PolicyBatchSet { policies: vec![policy] };
         state.apply(Index(1), Command::Acl(AclCommand::PolicySet(batch)));

@@ -1,4 +1,4 @@
-//! Saving and restoring archives over a connection of their own (protocols.md A6).
+//! Saves and restores snapshot archives over a dedicated RPC connection.
 
 use acl::{Authorizer, Need, Resource, Secret};
 use bytes::Bytes;
@@ -15,7 +15,7 @@ use crate::{Error, QueryMeta, ReadMode};
 
 const SAVE: u8 = 0;
 const RESTORE: u8 = 1;
-/// The longest head of a message.
+/// The maximum size of a message header.
 const HEAD_MAX: usize = 64 << 10;
 
 /// `structs.SnapshotRequest`.
@@ -43,12 +43,12 @@ fn broken(error: std::io::Error) -> Error {
     Error::Interrupted(error.to_string())
 }
 
-/// Reads one value, and what came with it.
+/// Reads the msgpack header. Also returns any bytes read past it.
 async fn read_head(stream: &mut BoxedStream) -> Result<(Bytes, Vec<u8>), Error> {
     let (mut bytes, mut scanner) = (Vec::new(), ValueScanner::new());
     loop {
         if stream.read_buf(&mut bytes).await.map_err(broken)? == 0 {
-            return Err(Error::Connection("a head that is cut short".to_owned()));
+            return Err(Error::Connection("truncated snapshot header".to_owned()));
         }
         let found = scanner.advance(&bytes).map_err(|error| Error::Connection(error.to_string()))?;
         if let Some(length) = found {
@@ -56,7 +56,7 @@ async fn read_head(stream: &mut BoxedStream) -> Result<(Bytes, Vec<u8>), Error> 
             return Ok((bytes.into(), rest));
         }
         if bytes.len() > HEAD_MAX {
-            return Err(Error::Connection("a head that is too long".to_owned()));
+            return Err(Error::Connection("snapshot header is too long".to_owned()));
         }
     }
 }
@@ -70,7 +70,7 @@ async fn read_archive(stream: &mut BoxedStream, mut archive: Vec<u8>) -> Result<
     Ok(archive.into())
 }
 
-/// Answers one connection, whose first byte was read.
+/// Serves a connection whose first byte has been read.
 pub(super) async fn answer(dispatcher: &Dispatcher, mut stream: BoxedStream) -> Result<(), Error> {
     let (head, rest) = read_head(&mut stream).await?;
     let request: Request = msgpack::from_slice(&head).map_err(|error| Error::Connection(error.to_string()))?;
@@ -80,7 +80,7 @@ pub(super) async fn answer(dispatcher: &Dispatcher, mut stream: BoxedStream) -> 
     }
     let is_here = server.is_leader() || (request.op == SAVE && request.allow_stale && server.has_caught_up());
     if !is_here && let Some(leader) = server.leader_elsewhere() {
-        // As it came, both ways.
+        // Proxy the bytes unchanged in both directions.
         let mut far = dispatcher.far.pool.snapshot(leader, head.to_vec()).await.map_err(broken)?;
         far.write_all(&rest).await.map_err(broken)?;
         tokio::io::copy_bidirectional(&mut stream, &mut far).await.map_err(broken)?;
@@ -97,7 +97,7 @@ pub(super) async fn answer(dispatcher: &Dispatcher, mut stream: BoxedStream) -> 
     stream.shutdown().await.map_err(broken)
 }
 
-/// Connects both sides to each other: an archive of another datacenter.
+/// Proxies a snapshot request to another datacenter.
 async fn relay(dispatcher: &Dispatcher, mut stream: BoxedStream, request: Request, rest: Vec<u8>) -> Result<(), Error> {
     let token = dispatcher.server.token_abroad(&request.token);
     let datacenter = request.datacenter.clone();
@@ -172,7 +172,7 @@ impl RpcClient {
         }
     }
 
-    /// The whole state as an archive.
+    /// Downloads an archive of the whole state.
     pub async fn save(
         &self,
         server: SocketAddr,
@@ -185,7 +185,7 @@ impl RpcClient {
         Ok((archive, meta.facts(mode)))
     }
 
-    /// Puts an archive's state in the place of the present one.
+    /// Replaces the cluster's state with an archive.
     pub async fn restore(&self, server: SocketAddr, archive: &[u8], may: &dyn Authorizer) -> Result<(), Error> {
         self.exchange(server, &self.request(RESTORE, may), archive).await.map(drop)
     }

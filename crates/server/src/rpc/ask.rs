@@ -1,4 +1,4 @@
-//! The asking side: queries and commands to a server elsewhere.
+//! The RPC client: sends queries and commands to a remote server.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,11 +19,11 @@ use super::envelope::{Options, RpcQuery, pack_query, unpack_answer};
 use crate::limits::{CallLimiter, Exceeded};
 use crate::{Answer, Error, ReadMode, ReadOptions};
 
-/// Pauses between attempts begin and end with this.
+/// The initial delay between retries.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// How long to go on trying while nobody leads (`rpc_hold_timeout`).
+/// How long to keep retrying while there is no leader (`rpc_hold_timeout`).
 #[derive(Debug, Clone, Copy)]
 pub struct Hold {
     until: tokio::time::Instant,
@@ -36,7 +36,7 @@ impl Hold {
         Hold { until: tokio::time::Instant::now() + hold, pause: PAUSE_MIN }
     }
 
-    /// Waits before the next attempt; `false` when the time is over.
+    /// Waits before the next attempt. Returns `false` once the deadline has passed.
     pub async fn pause(&mut self) -> bool {
         let pause = self.pause.mul_f64(rand::rng().random_range(0.5..1.5));
         self.pause = (self.pause * 2).min(PAUSE_MAX);
@@ -48,7 +48,7 @@ impl Hold {
     }
 }
 
-/// Servers elsewhere, called through a pool.
+/// Calls remote servers over a connection pool.
 #[derive(Clone)]
 pub struct RpcClient {
     pub pool: Pool,
@@ -59,7 +59,7 @@ pub struct RpcClient {
 }
 
 impl RpcClient {
-    /// The same for another datacenter's servers.
+    /// Returns a client for the servers of another datacenter.
     #[must_use]
     pub fn of_datacenter(&self, datacenter: &str) -> RpcClient {
         RpcClient { pool: self.pool.of_datacenter(datacenter), datacenter: datacenter.into(), ..self.clone() }
@@ -75,7 +75,7 @@ impl RpcClient {
         self.pool.call(server, method, args, wait).await.map_err(failed)
     }
 
-    /// Has a method do something there on behalf of a token.
+    /// Calls a method with the given token.
     pub async fn ask<A: Serialize, R: DeserializeOwned>(
         &self,
         server: SocketAddr,
@@ -89,7 +89,7 @@ impl RpcClient {
         msgpack::from_slice(&body).map_err(|error| Error::Remote(error.to_string()))
     }
 
-    /// Evaluates a query there.
+    /// Runs a query on the remote server.
     pub async fn read<Q: RpcQuery>(
         &self,
         server: SocketAddr,
@@ -100,7 +100,7 @@ impl RpcClient {
         unpack(query, &self.read_packed(server, query, options, may).await?, options.mode)
     }
 
-    /// Evaluates a query there, and leaves the answer encoded; see [`unpack`].
+    /// Runs a query on the remote server and returns the encoded response; see [`unpack`].
     pub async fn read_packed<Q: RpcQuery>(
         &self,
         server: SocketAddr,
@@ -109,12 +109,12 @@ impl RpcClient {
         may: &dyn Authorizer,
     ) -> Result<Bytes, Error> {
         let args = pack_query(query, Options::of(&self.datacenter, options, may)).map_err(|error| unfit(&error))?;
-        // The server adds a sixteenth of the wait.
+        // The server adds up to 1/16 of the wait as jitter.
         let blocks = options.blocks() + options.blocks() / 16;
         self.call(server, Q::METHOD, args, blocks + self.timeout()).await
     }
 
-    /// Has a command replicated there.
+    /// Submits a command to the remote server.
     pub async fn write(&self, server: SocketAddr, command: &Command, may: &dyn Authorizer) -> Result<Outcome, Error> {
         let Some(method) = commands::method(command) else { return Err(Error::NoLeader) };
         let args = commands::pack(command).and_then(|args| commands::with_token(args, &self.datacenter, may.secret()));
@@ -142,7 +142,7 @@ impl RpcClient {
     }
 }
 
-/// Decodes the answer to a query that was read in this mode.
+/// Decodes the response to a query that was read in this mode.
 pub fn unpack<Q: RpcQuery>(query: &Q, body: &Bytes, mode: ReadMode) -> Result<Answer<Q::Answer>, Error> {
     unpack_answer(query, body, mode).map_err(|error| unfit(&error))
 }
@@ -153,12 +153,12 @@ pub fn unpack<Q: RpcQuery>(query: &Q, body: &Bytes, mode: ReadMode) -> Result<An
 pub(crate) struct Renewal {
     #[serde(rename = "SessionID")]
     pub session_id: String,
-    /// What agents before 1.7 called it.
+    /// The field name used by agents before 1.7.
     pub session: String,
 }
 
 fn unfit(error: &msgpack::Error) -> Error {
-    Error::Remote(format!("the answer cannot be read: {error}"))
+    Error::Remote(format!("failed to decode the response: {error}"))
 }
 
 pub(crate) fn failed(error: CallError) -> Error {

@@ -1,4 +1,4 @@
-//! The form of each command on the wire: its log entry's struct, and the answer that its method gives.
+//! The RPC encoding of commands and their responses. A command uses the same struct as its log entry.
 
 use acl::{Denied, Secret};
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use wire::rpc::Empty;
 use super::config_entries::with_fields;
 use super::envelope::Fields;
 
-/// The method that carries a command.
+/// The RPC method for a command.
 #[must_use]
 pub fn method(command: &Command) -> Option<&'static str> {
     match command {
@@ -26,7 +26,7 @@ pub fn method(command: &Command) -> Option<&'static str> {
         Command::Autopilot(_) => Some("Operator.AutopilotSetConfiguration"),
         Command::ConfigEntry(request) if request.op.deletes() => Some("ConfigEntry.Delete"),
         Command::ConfigEntry(_) => Some("ConfigEntry.Apply"),
-        // Those are for leaders only.
+        // Only the leader issues these commands.
         Command::Tombstone(_)
         | Command::CoordinateBatchUpdate(_)
         | Command::Acl(_)
@@ -38,14 +38,14 @@ pub fn method(command: &Command) -> Option<&'static str> {
     }
 }
 
-/// A command's arguments.
+/// Encodes a command as RPC arguments.
 pub(crate) fn pack(command: &Command) -> Result<Vec<u8>, msgpack::Error> {
     match command {
         Command::Register(request) => msgpack::to_vec(request),
         Command::Deregister(request) => msgpack::to_vec(request),
         Command::Kvs(request) => msgpack::to_vec(request),
         Command::Session(request) => msgpack::to_vec(request),
-        // Compat: whoever writes the log names it, and refuses other names.
+        // Compat: the leader assigns the id and rejects ids set by clients.
         Command::PreparedQuery(request) if request.op == prepared_query::CREATE => {
             let mut request = request.clone();
             request.query.id.clear();
@@ -66,7 +66,7 @@ pub(crate) fn pack(command: &Command) -> Result<Vec<u8>, msgpack::Error> {
     }
 }
 
-/// Reads a method's arguments as the command that they ask for.
+/// Decodes a method's arguments into a command.
 pub(crate) type Decode = fn(&[u8]) -> Result<Command, msgpack::Error>;
 
 /// The methods that replicate a command.
@@ -82,15 +82,15 @@ pub(crate) const METHODS: &[(&str, Decode)] = &[
     ("ConfigEntry.Delete", |args| config_entry(args, ConfigOp::Delete, ConfigOp::DeleteCas)),
 ];
 
-/// Compat: the method says whether an entry is written or deleted. Agents leave it unsaid here when there is nothing to
-/// compare.
+/// Compat: the method determines whether the entry is written or deleted. Agents omit the operation unless it is a
+/// check-and-set.
 fn config_entry(args: &[u8], op: ConfigOp, compared: ConfigOp) -> Result<Command, msgpack::Error> {
     let mut request: ConfigEntryRequest = msgpack::from_slice(args)?;
     request.op = if request.op == compared { compared } else { op };
     Ok(Command::ConfigEntry(request))
 }
 
-/// Compat: servers, not clients, name what is created.
+/// Compat: ids of new objects are assigned by the server, not the client.
 pub(crate) fn name_what_is_new(command: &mut Command, new_id: impl FnOnce() -> String) {
     match command {
         Command::Session(request) if request.op == CREATE && request.session.id.is_empty() => {
@@ -110,12 +110,12 @@ struct Deleted {
     deleted: bool,
 }
 
-/// What a method answers when the command came to this.
+/// Encodes a command's outcome as the method's response.
 pub(crate) fn pack_outcome(command_id: &str, method: &str, outcome: Outcome) -> Result<Vec<u8>, msgpack::Error> {
     match (method, outcome) {
         ("Txn.Apply", Outcome::Txn(response)) => msgpack::to_vec(&response),
         ("Session.Apply", Outcome::Created(id)) => msgpack::to_vec(&id),
-        // Compat: it answers for the operations that can fail, and `false` for a plain set.
+        // Compat: conditional operations return their result; a plain set returns `false`.
         ("KVS.Apply", outcome) => msgpack::to_vec(&(outcome == Outcome::Decided(true))),
         ("Session.Apply", _) => msgpack::to_vec(""),
         ("PreparedQuery.Apply", _) => msgpack::to_vec(command_id),
@@ -128,7 +128,7 @@ pub(crate) fn pack_outcome(command_id: &str, method: &str, outcome: Outcome) -> 
     }
 }
 
-/// What a method's answer says that a command came to.
+/// Decodes a method's response into the command's outcome.
 pub(crate) fn unpack_outcome(command: &Command, body: &Bytes) -> Result<Outcome, msgpack::Error> {
     let decided = || msgpack::from_slice(body).map(Outcome::Decided);
     match command {
@@ -146,7 +146,7 @@ pub(crate) fn unpack_outcome(command: &Command, body: &Bytes) -> Result<Outcome,
     }
 }
 
-/// Arguments with the datacenter and the token beside them.
+/// Adds the datacenter and the token to encoded arguments.
 pub(crate) fn with_token(args: Vec<u8>, datacenter: &str, token: Option<&Secret>) -> Result<Vec<u8>, msgpack::Error> {
     #[derive(Serialize)]
     #[serde(rename_all = "PascalCase")]
@@ -158,13 +158,13 @@ pub(crate) fn with_token(args: Vec<u8>, datacenter: &str, token: Option<&Secret>
     with_fields(&args, beside)
 }
 
-/// An error that the far side put into words: what clients tell apart by its text comes back as it was.
+/// Converts a remote error message back into a typed error, for the errors that clients recognize by their text.
 pub(crate) fn refusal(text: &str) -> Option<Error> {
     match text {
         _ if text.ends_with("Query not found") || text.ends_with("does not exist: ACL not found") => {
             Some(Error::not_found(format!("rpc error making call: {text}")))
         }
-        // Compat: who asked another server is told so, and the status is that of a refusal all the same.
+        // Compat: the message gets the RPC prefix, but the status is still that of an ACL denial.
         _ if text.contains("Permission denied") || text.contains("ACL not found") => {
             Some(Denied::quoted(format!("rpc error making call: {text}")).into())
         }

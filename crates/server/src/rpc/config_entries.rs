@@ -16,7 +16,7 @@ use super::envelope::{Fields, RpcQuery};
 
 type Packed = Result<Vec<u8>, Error>;
 
-/// Values one after the other, in a byte string.
+/// A sequence of encoded values wrapped in a byte string.
 #[derive(Default)]
 struct Wrapping(Vec<u8>);
 
@@ -160,7 +160,7 @@ impl RpcQuery for ConfigEntryListAll {
     }
 }
 
-/// A map like others, in a byte string.
+/// A regular map, wrapped in a byte string.
 impl RpcQuery for ConfigEntryResolveServiceConfig {
     fn pack(&self, answer: Self::Answer) -> Result<Fields, Error> {
         Fields::all(&answer)

@@ -1,8 +1,9 @@
-//! Other datacenters as a server reaches them: their servers, in which order those are asked, and when another one is.
+//! Routes requests to other datacenters: tracks their servers, orders them and fails over between them.
 //!
-//! Always true: each server is asked once at most for a request, those first that gossip takes for alive; while one of them
-//! can be reached, a request reaches it. What changes something goes to another server only if none can have heard it.
-//! Not here: who the servers are, which the WAN pool says; what is asked.
+//! Invariants: each server is tried at most once per request, starting with those that are alive in gossip. If any
+//! server is reachable, the request reaches it. A write is retried on another server only if it cannot have been
+//! received.
+//! Not here: server discovery (the WAN pool) and the contents of requests.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,7 +20,7 @@ use tokio::sync::watch;
 use super::{RpcClient, RpcQuery};
 use crate::{Answer, Error, ReadOptions};
 
-/// Compat: the reference's words for a datacenter that is known, and that no server of answers.
+/// Compat: Consul's message for a known datacenter with no reachable server.
 const NOT_AVAILABLE: &str = "Remote DC has no server currently reachable";
 
 /// A server of another datacenter.
@@ -27,9 +28,9 @@ const NOT_AVAILABLE: &str = "Remote DC has no server currently reachable";
 pub struct WanServer {
     /// Its name in the WAN pool.
     pub name: String,
-    /// Where it takes RPCs.
+    /// The RPC address.
     pub address: SocketAddr,
-    /// Gossip does not take it for failed.
+    /// Gossip has not marked it as failed.
     pub is_alive: bool,
 }
 
@@ -38,8 +39,8 @@ pub struct WanServer {
 struct Route(Vec<WanServer>);
 
 impl Route {
-    /// These are the servers now. Who was known keeps its place; who is new gets any, so that the servers of one datacenter
-    /// spread over those of another. Calls `lost` with those that have failed since.
+    /// Updates the server list. Known servers keep their position; new ones are inserted at random to spread the load.
+    /// Calls `lost` for each server that has failed since the last update.
     fn follow(&mut self, mut now_known: Vec<WanServer>, dice: &mut impl Rng, mut lost: impl FnMut(&WanServer)) {
         self.0.retain_mut(|server| {
             let Some(at) = now_known.iter().position(|known| known.name == server.name) else { return false };
@@ -55,13 +56,13 @@ impl Route {
         }
     }
 
-    /// The next one to ask for a request that these have had.
+    /// The next server to try, excluding those in `tried`.
     fn next(&self, tried: &[(String, Error)]) -> Option<&WanServer> {
         let mut left = self.0.iter().filter(|server| tried.iter().all(|(name, _)| *name != server.name));
         left.clone().find(|server| server.is_alive).or_else(|| left.next())
     }
 
-    /// A server did not answer: the others are asked first from now on.
+    /// Moves an unresponsive server to the end of the list.
     fn failed(&mut self, name: &str) {
         if let Some(at) = self.0.iter().position(|server| server.name == name) {
             let server = self.0.remove(at);
@@ -70,13 +71,13 @@ impl Route {
     }
 }
 
-/// Every other datacenter. Clones are the same.
+/// The routes to all other datacenters, shared between clones.
 #[derive(Clone)]
 pub struct Datacenters {
-    /// How servers of the own datacenter are called.
+    /// The client for the local datacenter.
     own: RpcClient,
     known: Arc<watch::Sender<BTreeMap<String, (RpcClient, Route)>>>,
-    /// The names of the others, the nearest first.
+    /// The names of the other datacenters, nearest first.
     nearest: Arc<ArcSwap<Vec<String>>>,
 }
 
@@ -92,7 +93,7 @@ impl Datacenters {
         Datacenters { own, known: Arc::new(watch::Sender::default()), nearest: Arc::default() }
     }
 
-    /// Takes over who the servers of each datacenter are. The own one is not among the others.
+    /// Updates the servers of each datacenter, ignoring the local one.
     pub fn follow(&self, mut servers: BTreeMap<String, Vec<WanServer>>) {
         servers.remove(&*self.own.datacenter);
         self.known.send_if_modified(|known| {
@@ -101,39 +102,39 @@ impl Datacenters {
             for (datacenter, servers) in servers {
                 let far = || self.own.of_datacenter(&datacenter);
                 let (far, route) = known.entry(datacenter.clone()).or_insert_with(|| (far(), Route::default()));
-                // Its connections may stand for long after it is gone.
+                // Connections to a dead server can stay open for a long time.
                 route.follow(servers, &mut rand::rng(), |server| far.pool.forget(server.address));
             }
             !known.values().map(|(_, route)| route).eq(&before)
         });
     }
 
-    /// How a datacenter's servers are called.
+    /// The client for a datacenter's servers.
     #[must_use]
     pub fn far(&self, datacenter: &str) -> RpcClient {
         let known = self.known.borrow().get(datacenter).map(|(far, _)| far.clone());
         known.unwrap_or_else(|| self.own.of_datacenter(datacenter))
     }
 
-    /// Takes over the order of all datacenters by their distance.
+    /// Updates the order of the datacenters by distance.
     pub fn sort(&self, mut nearest: Vec<String>) {
         nearest.retain(|datacenter| *datacenter != *self.own.datacenter);
         self.nearest.store(Arc::new(nearest));
     }
 
-    /// The others, the nearest first.
+    /// The other datacenters, nearest first.
     #[must_use]
     pub fn nearest(&self) -> Arc<Vec<String>> {
         self.nearest.load_full()
     }
 
-    /// The names of the others.
+    /// The names of the other datacenters.
     #[must_use]
     pub fn names(&self) -> Vec<String> {
         self.known.borrow().keys().cloned().collect()
     }
 
-    /// Asks a server of a datacenter, and others if it does not answer. `again` says which failures may be repeated.
+    /// Sends a request to a datacenter, trying its servers in turn. `again` decides which errors are safe to retry.
     pub async fn ask<T, F>(
         &self,
         datacenter: &str,
@@ -159,7 +160,7 @@ impl Datacenters {
             };
             tracing::warn!(
                 target: "agent.server.rpc", datacenter, server = server.name, address = %server.address, %error,
-                "a server of another datacenter does not answer"
+                "server in remote datacenter is not responding"
             );
             self.known.send_if_modified(|known| {
                 if let Some((_, route)) = known.get_mut(datacenter) {
@@ -174,8 +175,8 @@ impl Datacenters {
         }
     }
 
-    /// Reads everything that a query finds in another datacenter, to copy it. If the token may not read all of it, the error is
-    /// `refusal`: a part must not be taken for the whole.
+    /// Runs a query in another datacenter for replication. Fails with `refusal` if ACLs filtered the result, so that a
+    /// partial result is not mistaken for a complete one.
     pub(crate) async fn read_all<Q: RpcQuery>(
         &self,
         datacenter: &str,
@@ -192,14 +193,14 @@ impl Datacenters {
         if answer.meta.filtered { Err(Error::Refused(state::Error::failed(refusal))) } else { Ok(answer) }
     }
 
-    /// Returns once gossip takes a server for failed that it took for alive.
+    /// Returns when gossip marks a previously alive server as failed.
     async fn lost(&self, datacenter: &str, server: &WanServer) -> Error {
         let is_there = |known: &BTreeMap<String, (RpcClient, Route)>| {
             let servers = known.get(datacenter).map(|(_, route)| route.0.as_slice()).unwrap_or_default();
             servers.iter().any(|known| known.address == server.address && known.is_alive)
         };
         if server.is_alive {
-            // The sender lives as long as these datacenters.
+            // The sender lives as long as `self`.
             let _ = self.known.subscribe().wait_for(|known| !is_there(known)).await;
             return Error::Interrupted(format!("rpc error making call: server {} has failed", server.name));
         }
@@ -207,12 +208,12 @@ impl Datacenters {
     }
 }
 
-/// Another server may know more.
+/// Whether another server might succeed after this error.
 fn is_unanswered(error: &Error) -> bool {
     matches!(error, Error::Unreachable(_) | Error::Interrupted(_) | Error::TimedOut | Error::NoLeader)
 }
 
-/// What to say when every server of a datacenter was asked.
+/// The error to return after all servers of a datacenter were tried.
 fn unanswered(datacenter: &str, mut tried: Vec<(String, Error)>) -> Error {
     let names: Vec<&str> = tried.iter().map(|(name, _)| name.as_str()).collect();
     let names = names.join(",");
@@ -220,7 +221,7 @@ fn unanswered(datacenter: &str, mut tried: Vec<(String, Error)>) -> Error {
         tracing::debug!(target: "agent.server.rpc", datacenter, "the datacenter is not in the WAN pool");
         return Error::NoPath;
     };
-    tracing::error!(target: "agent.server.rpc", datacenter, tried = names, "no server of the datacenter answers");
+    tracing::error!(target: "agent.server.rpc", datacenter, tried = names, "no server in the datacenter responded");
     match last {
         Error::NoLeader => Error::Remote(Error::NoLeader.to_string()),
         Error::Unreachable(_) => Error::Unreachable(NOT_AVAILABLE.to_owned()),
@@ -242,7 +243,7 @@ mod tests {
     use super::{Datacenters, Route, RpcClient, WanServer};
     use crate::Error;
 
-    /// Servers by a letter; those in capitals have failed.
+    /// One server per letter; uppercase means failed.
     fn servers(names: &str) -> Vec<WanServer> {
         let server = |name: char| WanServer {
             name: name.to_ascii_lowercase().to_string(),
@@ -265,14 +266,14 @@ mod tests {
         }
     }
 
-    /// Datacenters of which the second has these servers.
+    /// Routes in which the second datacenter has these servers.
     fn knowing(names: &str) -> Datacenters {
         let datacenters = Datacenters::new(far());
         datacenters.follow(BTreeMap::from([("dc1".to_owned(), servers("xyz")), ("dc2".to_owned(), servers(names))]));
         datacenters
     }
 
-    /// Asks where these do not answer, or fail like this; says what came of it and who was asked.
+    /// Sends a request while the given servers fail with the given error. Returns the result and the servers tried.
     async fn ask(
         datacenters: &Datacenters,
         silent: &str,
@@ -322,7 +323,7 @@ mod tests {
             assert_eq!(answered, Ok(()));
             assert!(asked.ends_with(answers), "{asked}");
             if answers != "c" {
-                // Who did not answer is not asked first again.
+                // An unresponsive server is not tried first again.
                 assert_eq!(ask(&datacenters, &silent, refused(), |_| true).await.1, answers);
             }
         }
@@ -343,7 +344,7 @@ mod tests {
         let not_heard = |error: &Error| matches!(error, Error::Unreachable(_));
         let (answered, asked) = ask(&knowing("abc"), "abc", broken.clone(), not_heard).await;
         assert_eq!((answered, asked.len()), (Err(broken), 1));
-        // What was refused would be refused anywhere.
+        // Every other server would reject the request too.
         let refused = Error::Remote("Permission denied".to_owned());
         assert_eq!(ask(&knowing("abc"), "abc", refused, |_| true).await.1.len(), 1);
     }

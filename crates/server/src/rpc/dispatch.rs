@@ -1,4 +1,4 @@
-//! The answering side: a call is answered here or handed to the leader, and asked again while nobody leads.
+//! The RPC server: handles calls locally or forwards them to the leader, retrying while there is no leader.
 //!
 //! Not here: what each method does (`state_methods.rs`, and the agent's own).
 
@@ -16,10 +16,10 @@ use super::method::{By, Call, Method, Methods, unreadable};
 use super::{Fields, Hold, RpcClient};
 use crate::{Error, Server, Target};
 
-/// What a call comes to: the body of the answer, or an error in words.
+/// The result of a call: a response body or an error message.
 type Answered = Result<Vec<u8>, String>;
 
-/// Answers the calls of clients and other servers.
+/// Handles calls from client agents and other servers.
 #[derive(Clone)]
 pub struct Dispatcher {
     pub server: Server,
@@ -30,7 +30,7 @@ pub struct Dispatcher {
 }
 
 impl Dispatcher {
-    /// Answers one call.
+    /// Handles one call.
     pub async fn answer(&self, name: &str, args: Bytes) -> Answered {
         let options = options_of(&args);
         let method = self.methods.find(name)?;
@@ -57,7 +57,7 @@ impl Dispatcher {
             };
             match answered {
                 Ok(body) => return Ok(body),
-                // Nothing was done: once more, when somebody leads.
+                // The call was not executed, so retry it once there is a leader.
                 Err(Error::NoLeader | Error::Unreachable(_)) if !self.server.has_left() && hold.pause().await => {}
                 Err(Error::Unreachable(_)) => return Err(Error::NoLeader.to_string()),
                 Err(Error::Remote(text)) => return Err(text),
@@ -77,13 +77,13 @@ impl Dispatcher {
         }
     }
 
-    /// Hands a call on to a server of another datacenter.
+    /// Forwards a call to a server in another datacenter.
     async fn relay(&self, method: &Method, datacenter: &str, args: Bytes, options: &Options) -> Answered {
         let token = self.server.token_abroad(&options.token);
         let args = if options.datacenter == datacenter && token == options.token {
             args.to_vec()
         } else {
-            // In the place of what stands there.
+            // Overwrite the caller's values.
             let fields = Fields::of("Datacenter", datacenter)
                 .and_then(|fields| Ok(fields.and(Fields::of("Token", token.expose())?)))
                 .and_then(|fields| with_fields(&args, fields));
@@ -111,7 +111,8 @@ impl Dispatcher {
     }
 }
 
-/// Whoever asks from another datacenter is equally far from all nodes of this one, whatever their names are.
+/// Drops the source of a query from another datacenter. That caller is equally far from all local nodes, even one with
+/// the same name.
 fn without_foreign_source(args: Bytes, options: &Options, own: &str) -> Bytes {
     let is_foreign = |source: &Origin| !source.datacenter.is_empty() && source.datacenter != own;
     if !is_foreign(&options.source) && !is_foreign(&options.agent) {
@@ -121,12 +122,12 @@ fn without_foreign_source(args: Bytes, options: &Options, own: &str) -> Bytes {
     nowhere.and_then(|fields| with_fields(&args, fields)).map_or(args, Bytes::from)
 }
 
-/// Nothing came of it, so that it may be asked again whatever it does.
+/// Whether the request was certainly not executed, so that even a write can be retried.
 fn was_not_heard(error: &Error) -> bool {
     matches!(error, Error::NoLeader | Error::Unreachable(_))
 }
 
-/// For what changes nothing.
+/// Whether a read-only request can be retried.
 fn may_be_asked_again(error: &Error) -> bool {
     was_not_heard(error) || matches!(error, Error::Interrupted(_))
 }
@@ -150,7 +151,7 @@ impl Handler for Dispatcher {
         let server = self.server.clone();
         Box::pin(async move {
             if let Err(error) = server.receive_raft(stream).await {
-                tracing::debug!(target: "agent.server.raft", %peer, %error, "a connection of raft ended");
+                tracing::debug!(target: "agent.server.raft", %peer, %error, "raft connection closed");
             }
         })
     }
@@ -168,7 +169,7 @@ impl Handler for Dispatcher {
         let dispatcher = self.clone();
         Box::pin(async move {
             if let Err(error) = dispatcher.answer_grpc(stream).await {
-                tracing::debug!(target: "agent.server", %peer, error, "a connection of gRPC ended");
+                tracing::debug!(target: "agent.server", %peer, error, "gRPC connection closed");
             }
         })
     }

@@ -1,5 +1,5 @@
-//! Arguments and answers as maps: what is asked beside the options that all reads share, what is answered beside its
-//! facts (protocols.md A4).
+//! Encodes RPC requests and responses as flat maps: a request holds the query and the common read options, and a
+//! response holds the result and its metadata.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::{Answer, QueryMeta, ReadMode, ReadOptions};
 pub struct Fields(BTreeMap<String, RawValue>);
 
 impl Fields {
-    /// One field.
+    /// Creates a map with one field.
     pub fn of<T: Serialize + ?Sized>(name: &str, value: &T) -> Result<Self, msgpack::Error> {
         Ok(Fields(BTreeMap::from([(name.to_owned(), RawValue::encode(value)?)])))
     }
@@ -30,24 +30,24 @@ impl Fields {
         Ok(Fields(msgpack::from_slice(&msgpack::to_vec(value)?)?))
     }
 
-    /// Those of both.
+    /// Merges two sets of fields.
     #[must_use]
     pub fn and(mut self, other: Fields) -> Self {
         self.0.extend(other.0);
         self
     }
 
-    /// A field; the zero value when it is not there.
+    /// Decodes a field, or returns the default value if it is missing.
     pub fn get<T: DeserializeOwned + Default>(&self, name: &str) -> Result<T, msgpack::Error> {
         self.0.get(name).map_or_else(|| Ok(T::default()), RawValue::decode)
     }
 
-    /// Takes the fields for those of a struct.
+    /// Decodes the fields as a struct.
     pub fn read<T: DeserializeOwned>(&self) -> Result<T, msgpack::Error> {
         msgpack::from_slice(&self.encode()?)
     }
 
-    /// The same, and the field is there no more.
+    /// Like `get`, but also removes the field.
     pub fn take<T: DeserializeOwned + Default>(&mut self, name: &str) -> Result<T, msgpack::Error> {
         self.0.remove(name).map_or_else(|| Ok(T::default()), |value| value.decode())
     }
@@ -61,18 +61,18 @@ impl Fields {
     }
 }
 
-/// A query that travels: its answer as fields, and back.
+/// Encodes and decodes a query's response for RPC.
 pub trait RpcQuery: Query {
-    /// The answer without its facts.
+    /// Encodes the result, without metadata.
     fn pack(&self, answer: Self::Answer) -> Result<Fields, msgpack::Error>;
     fn unpack(&self, fields: &Fields) -> Result<Self::Answer, msgpack::Error>;
 
-    /// Adds the datacenter to the answer, where it is told.
+    /// Adds the datacenter to responses that include it.
     fn place(&self, fields: Fields, _datacenter: &str) -> Result<Fields, msgpack::Error> {
         Ok(fields)
     }
 
-    /// The body that the fields of the answer and of its facts stand in. For most methods it is their map.
+    /// Encodes the result and metadata fields as the response body. For most methods this is a plain map.
     fn seal(&self, fields: Fields) -> Result<Vec<u8>, msgpack::Error> {
         fields.encode()
     }
@@ -80,21 +80,21 @@ pub trait RpcQuery: Query {
         Fields::decode(body)
     }
 
-    /// Why this answer is an error where it travels, though it is none here.
+    /// Fails for results that are valid locally but are reported as errors over RPC.
     fn refuse(&self, _answer: &Self::Answer) -> Result<(), Error> {
         Ok(())
     }
 
-    /// Gives the nodes and services of another datacenter the addresses at which they are reached from here.
+    /// Translates the node and service addresses of another datacenter to their WAN addresses.
     fn translate(&self, _answer: &mut Self::Answer, _to: WanAddress) {}
 
-    /// Keeps the rows that a `?filter=` expression lets through, where this method has such rows.
+    /// Applies a `?filter=` expression to the rows, if this method supports filtering.
     fn filter(&self, _answer: &mut Self::Answer, _expression: &str) -> Result<(), Error> {
         Ok(())
     }
 }
 
-/// What every call says besides (`structs.QueryOptions`, `WriteRequest`, the datacenter).
+/// The fields common to all calls (`structs.QueryOptions`, `WriteRequest` and the datacenter).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct Options {
@@ -113,14 +113,14 @@ pub(crate) struct Options {
     pub stale_if_error: i64,
     pub filter: String,
     pub allow_not_modified_response: bool,
-    /// Only read: what is asked says it itself.
+    /// Only decoded. When encoding, the query supplies this field.
     #[serde(skip_serializing)]
     pub source: Origin,
     #[serde(skip_serializing)]
     pub agent: Origin,
 }
 
-/// Where somebody asks from, as far as it matters between datacenters (`structs.QuerySource`).
+/// The part of `structs.QuerySource` that matters for cross-datacenter requests.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct Origin {
@@ -155,7 +155,7 @@ impl Options {
     }
 }
 
-/// The facts of an answer (`structs.QueryMeta`).
+/// Response metadata (`structs.QueryMeta`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct Meta {
@@ -194,12 +194,12 @@ impl Meta {
     }
 }
 
-/// A call's arguments.
+/// Encodes a query as RPC arguments.
 pub(crate) fn pack_query<Q: Query>(query: &Q, options: Options) -> Result<Vec<u8>, msgpack::Error> {
     Fields::all(query)?.and(Fields::all(&options)?).encode()
 }
 
-/// An answer as its method's body.
+/// Encodes a query result as a response body.
 pub(crate) fn pack_answer<Q: RpcQuery>(
     query: &Q,
     answer: Answer<Q::Answer>,
@@ -209,7 +209,7 @@ pub(crate) fn pack_answer<Q: RpcQuery>(
     query.seal(fields.and(Fields::all(&Meta::from(answer.meta))?))
 }
 
-/// A method's body as an answer.
+/// Decodes a response body into a query result.
 pub(crate) fn unpack_answer<Q: RpcQuery>(
     query: &Q,
     body: &Bytes,

@@ -91,7 +91,7 @@ fn options(metadata: &HeaderMap) -> Options {
     }
 }
 
-/// An answer's metadata as headers.
+/// A response's metadata as headers.
 fn facts(meta: &Meta) -> HeaderMap {
     let last_contact = HeaderValue::try_from(GoDuration(meta.last_contact).to_string());
     let known_leader = HeaderValue::from_static(if meta.known_leader { "true" } else { "false" });
@@ -170,7 +170,7 @@ impl Service for Dispatcher {
 }
 
 impl RpcClient {
-    /// Has the leader hand leadership over, to the server with this node id or to the most advanced one.
+    /// Asks the leader to transfer leadership to the server with this node id, or to the most up-to-date one.
     pub async fn transfer_leadership(
         &self,
         server: SocketAddr,

@@ -22,7 +22,7 @@ type Answering = Pin<Box<dyn Future<Output = Result<Vec<u8>, Error>> + Send>>;
 pub enum By {
     Leader,
     AnyServer,
-    /// The leader, unless the caller allows stale answers: this is for queries.
+    /// The leader, unless the caller allows stale responses: this is for queries.
     AnyServerIfStale,
 }
 
@@ -59,7 +59,7 @@ pub struct Method {
 }
 
 impl Method {
-    /// A method whose answer is one value.
+    /// A method whose response is one value.
     pub fn new<A, F>(name: &'static str, by: By, answer: impl Fn(Call) -> F + Send + Sync + 'static) -> Self
     where
         A: Serialize,
@@ -71,7 +71,7 @@ impl Method {
         })
     }
 
-    /// A method whose answer is encoded already.
+    /// A method whose response is encoded already.
     pub(super) fn packed<F>(name: &'static str, by: By, answer: impl Fn(Call) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Result<Vec<u8>, Error>> + Send + 'static,
@@ -97,7 +97,7 @@ impl Method {
 pub struct Methods(Arc<BTreeMap<&'static str, Method>>);
 
 impl Methods {
-    /// The methods about the state, and `others`, which are about the agent.
+    /// Combines the state methods with the agent's methods in `others`.
     #[must_use]
     pub fn new(others: Vec<Method>) -> Self {
         let mut by_name = BTreeMap::new();
@@ -118,7 +118,7 @@ impl Methods {
         self.0.get(name).ok_or_else(|| self.unknown(name))
     }
 
-    /// Compat: the reference tells whether the service is unknown or only the method.
+    /// Compat: Consul's error distinguishes an unknown service from an unknown method.
     fn unknown(&self, name: &str) -> String {
         let Some((service, _)) = name.rsplit_once('.') else {
             return format!("rpc: service/method request ill-formed: {name}");

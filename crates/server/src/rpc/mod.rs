@@ -1,10 +1,9 @@
-//! What is said on the servers' RPC port: every query and command as the reference's method carries it, both ways
-//! (protocols.md A3–A5).
+//! The protocol of the server RPC port: encodes and decodes every query and command as the matching Consul RPC method.
 //!
-//! Always true: a query has one form on the wire, which both sides share ([`RpcQuery`]); whoever does not lead hands what
-//! only the leader may answer on as it came, without reading it.
+//! Invariants: client and server share one wire encoding per query ([`RpcQuery`]); followers forward leader-only
+//! requests unchanged, without decoding them.
 //!
-//! Not here: connections (`net::rpc`); methods that are about the agent rather than the state ([`Methods::new`] takes them).
+//! Not here: connections (`net::rpc`) and the agent's methods, which are passed to [`Methods::new`].
 
 mod archive_stream;
 mod ask;

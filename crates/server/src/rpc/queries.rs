@@ -1,4 +1,4 @@
-//! The form of each query's answer (types.tsv: `Indexed…`, `…Response`).
+//! The wire format of each query's response (Consul's `Indexed…` and `…Response` structs).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -57,7 +57,7 @@ fn retain_shared<T: Record>(rows: &mut Vec<Arc<T>>, expression: &str, shape: &'s
     Ok(())
 }
 
-/// A query whose answer is one field.
+/// A query whose response is one field.
 macro_rules! one_field {
     ($query:ty, $name:literal) => {
         one_field!($query, $name, |_answer, _expression| Ok(()));
@@ -126,7 +126,7 @@ one_field!(BindingRuleRead, "BindingRule");
 one_field!(BindingRuleList, "BindingRules");
 one_field!(AuthMethodRead, "AuthMethod");
 
-// Agents compare both of these with what they have.
+// Agents compare the results of these two queries with their local state.
 
 impl RpcQuery for CatalogNodeServiceList {
     fn pack(&self, mut answer: Self::Answer) -> Result<Fields, msgpack::Error> {
@@ -174,7 +174,7 @@ impl RpcQuery for CatalogNodeServices {
     }
 }
 
-/// Names with their tags. On the way back each name is one row that has all of them.
+/// Service names with their tags. Decoding yields one row per name, with all of its tags.
 impl RpcQuery for CatalogListServices {
     fn pack(&self, answer: Self::Answer) -> Result<Fields, msgpack::Error> {
         Fields::of("Services", &tags_by_name(&answer))
@@ -228,7 +228,7 @@ impl RpcQuery for KvGet {
     }
 }
 
-/// The keys as they are shown. On the way back each is an entry without a value; cutting them again changes nothing.
+/// Key names, truncated at the separator. Decoding yields entries without values; truncating them again has no effect.
 impl RpcQuery for KvKeys {
     fn pack(&self, answer: Self::Answer) -> Result<Fields, msgpack::Error> {
         Fields::of("Keys", &self.0.cut(&answer))
@@ -240,7 +240,7 @@ impl RpcQuery for KvKeys {
     }
 }
 
-/// Lists that leave out what is large (rules, configurations): what comes back lacks it.
+/// Listings that omit large fields (rules, configurations). The decoded rows lack those fields.
 macro_rules! stubs {
     ($query:ty, $name:literal, $noun:ty) => {
         impl RpcQuery for $query {
@@ -301,7 +301,7 @@ fn pack_execution(mut answer: Executed, limit: i64) -> Result<Fields, msgpack::E
     })
 }
 
-/// Compat: what came of a peer is of no datacenter.
+/// Compat: results from a cluster peer have no datacenter.
 fn place_execution(fields: Fields, datacenter: &str) -> Result<Fields, msgpack::Error> {
     let (peer, found_in): (String, String) = (fields.get("PeerName")?, fields.get("Datacenter")?);
     let is_own = peer.is_empty() && found_in.is_empty();
@@ -312,12 +312,12 @@ fn unpack_execution(fields: &Fields) -> Result<Executed, msgpack::Error> {
     let found: Execution = fields.read()?;
     let service = ServiceQuery { service: found.service, peer: found.peer_name, ..ServiceQuery::default() };
     let query = PreparedQuery { service, dns: found.dns, ..PreparedQuery::default() };
-    // Whoever executed it has sorted or shuffled.
+    // The executing server has already sorted or shuffled the nodes.
     let Execution { nodes, datacenter, failovers, .. } = found;
     Ok(Executed { query, nodes, is_sorted: true, datacenter, failovers })
 }
 
-/// `structs.PreparedQueryExecuteResponse`, as far as it says what was found.
+/// The result fields of `structs.PreparedQueryExecuteResponse`.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct Execution {
@@ -398,7 +398,7 @@ impl RpcQuery for OperatorUsage {
     }
 }
 
-/// The counts themselves.
+/// The response is the bare counts.
 impl RpcQuery for InternalCatalogOverview {
     fn pack(&self, answer: Self::Answer) -> Result<Fields, msgpack::Error> {
         Fields::all(&answer)
@@ -409,7 +409,7 @@ impl RpcQuery for InternalCatalogOverview {
     }
 }
 
-/// The configuration itself, without facts.
+/// The response is the bare configuration, without metadata.
 impl RpcQuery for AutopilotGet {
     fn pack(&self, answer: Self::Answer) -> Result<Fields, msgpack::Error> {
         Fields::all(&answer.unwrap_or_default())
@@ -428,7 +428,7 @@ mod tests {
     use state::prepared_query::{Executed, PreparedQueryExecute};
     use state::usage::{OperatorUsage, ServiceUsage};
 
-    use crate::Answer;
+    use crate::QueryResult;
     use crate::rpc::Fields;
     use crate::rpc::envelope::pack_answer;
     use crate::rpc::tests::{meta, there_and_back};
@@ -438,14 +438,14 @@ mod tests {
         let query = OperatorUsage(NodesQuery::default());
         let usage = ServiceUsage { nodes: 3, ..ServiceUsage::default() };
         assert_eq!(there_and_back(&query, usage.clone()).answer, usage);
-        let packed = pack_answer(&query, Answer { answer: usage, meta: meta() }, "dc1").unwrap();
+        let packed = pack_answer(&query, QueryResult { answer: usage, meta: meta() }, "dc1").unwrap();
         let usage: BTreeMap<String, ServiceUsage> = Fields::decode(&packed).unwrap().get("Usage").unwrap();
         assert_eq!(usage.keys().collect::<Vec<_>>(), ["dc1"]);
         let found = |limit, nodes| {
             let query = PreparedQueryExecute { limit, ..PreparedQueryExecute::default() };
             let nodes = vec![CheckServiceNode::default(); nodes];
             let answer = Executed { nodes, is_sorted: true, ..Executed::default() };
-            let packed = pack_answer(&query, Answer { answer, meta: meta() }, "dc1").unwrap();
+            let packed = pack_answer(&query, QueryResult { answer, meta: meta() }, "dc1").unwrap();
             let fields = Fields::decode(&packed).unwrap();
             (fields.get::<String>("Datacenter").unwrap(), fields.get::<Vec<CheckServiceNode>>("Nodes").unwrap().len())
         };

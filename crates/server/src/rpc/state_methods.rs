@@ -1,6 +1,6 @@
-//! The methods that are about the state, one line each: what is not in this list cannot be called.
+//! The table of RPC methods that read or write the state. Only listed methods can be called.
 //!
-//! Not here: methods that are about the agent and its pools, which the agent adds to these.
+//! Not here: methods for the agent and its gossip pools, which the agent registers itself.
 
 use std::sync::Arc;
 
@@ -160,7 +160,7 @@ fn query<Q: RpcQuery + DeserializeOwned>() -> Method {
     })
 }
 
-/// Executes a prepared query, and looks elsewhere if the query says so and nothing is healthy here.
+/// Executes a prepared query, failing over if it is configured to and no local instance is healthy.
 async fn execute(call: Call) -> Result<Vec<u8>, Error> {
     let query: PreparedQueryExecute = call.read()?;
     let (may, options) = (call.may()?, call.options.read_options());
@@ -169,7 +169,7 @@ async fn execute(call: Call) -> Result<Vec<u8>, Error> {
     pack_answer(&query, answer, &call.datacenter).map_err(|error| unreadable(&error))
 }
 
-/// Does what has an endpoint of its own.
+/// Runs an [`Endpoint`].
 fn run<E: Endpoint>() -> Method {
     run_as::<E>(E::METHOD)
 }
@@ -181,7 +181,7 @@ fn run_as<E: Endpoint>(name: &'static str) -> Method {
     })
 }
 
-/// Who logs in has no token that could be looked up.
+/// Login skips token resolution, because the caller has no token yet.
 fn login() -> Method {
     Method::new(Login::METHOD, By::Leader, |call| async move {
         let may: Arc<dyn Authorizer> = Arc::new(ForwardedToken::refusing(call.options.token.clone()));

@@ -1,7 +1,7 @@
-//! A service of another datacenter: its editions are the answers of a blocking query there.
+//! Follows a service in another datacenter. Each result of a remote blocking query becomes a revision.
 //!
-//! Always true: what the token may see is decided there; when no server there answers, the editions end, and with them the
-//! subscription, so that its owner asks again.
+//! Invariants: the remote datacenter enforces ACLs. If none of its servers responds, the subscription ends so that the
+//! client resubscribes.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::feed::{Edition, Subject};
 use crate::{Error, ReadMode, ReadOptions, Server};
 
-/// What is followed, and where.
+/// The service and datacenter to follow.
 pub(super) struct Elsewhere {
     pub datacenter: String,
     pub token: Secret,
@@ -21,7 +21,7 @@ pub(super) struct Elsewhere {
 }
 
 impl Elsewhere {
-    /// The present edition, and those that come as long as the handle lives.
+    /// Returns a receiver for the current and future revisions. Updates stop when the handle is dropped.
     pub async fn follow(self, server: Server) -> Result<(watch::Receiver<Arc<Edition>>, AbortOnDropHandle<()>), Error> {
         let (sender, editions) = watch::channel(Arc::new(self.after(&server, &Edition::default()).await?));
         let following = tokio::spawn(async move {
@@ -36,7 +36,7 @@ impl Elsewhere {
         Ok((editions, AbortOnDropHandle::new(following)))
     }
 
-    /// Waits until there is something newer.
+    /// Waits for the revision after `before`.
     async fn after(&self, server: &Server, before: &Edition) -> Result<Edition, Error> {
         let datacenters = server.datacenters()?;
         let (far, query) = (&datacenters.far(&self.datacenter), &self.subject.query());
@@ -45,7 +45,7 @@ impl Elsewhere {
         let again = |error: &Error| matches!(error, Error::NoLeader | Error::Unreachable(_) | Error::Interrupted(_));
         let ask = |server| async move { far.read(server, query, options, may).await };
         let found = datacenters.ask(&self.datacenter, again, ask).await?;
-        // Compat: zero would tell clients that there is no answer yet.
+        // Compat: zero would tell clients that there is no response yet.
         Ok(Edition::after(before, Index(found.meta.index.0.max(1)), found.answer, 1))
     }
 }

@@ -1,7 +1,7 @@
-//! The instances of a service as editions: one evaluation for all who follow it.
+//! Publishes successive revisions of a service's instance list. All subscribers share one query evaluation.
 //!
-//! Always true: an edition is what the query for the service answers in some published state, and editions come in the
-//! order of states; what did not change from one to the next is shared; a feed that nobody follows is gone.
+//! Invariants: each revision is the query's result for some published state, and revisions are in state order.
+//! Unchanged instances are shared between revisions. A feed without subscribers is dropped.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Weak};
@@ -19,12 +19,12 @@ use tokio_util::task::AbortOnDropHandle;
 use super::message;
 use crate::{Error, Registration, Server};
 
-/// What is followed.
+/// The service that a feed follows.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Subject {
     pub service: String,
     pub peer: String,
-    /// What makes the service reachable through the mesh, instead of its own instances.
+    /// Follows the service's mesh endpoints instead of its own instances.
     pub connect: bool,
 }
 
@@ -35,7 +35,7 @@ impl Subject {
     }
 }
 
-/// An instance with its node and checks, encoded for whoever wants it.
+/// An instance with its node and checks, encoded once for all subscribers.
 #[derive(Debug)]
 pub(super) struct Instance {
     row: CheckServiceNode,
@@ -47,7 +47,8 @@ impl Instance {
         Instance { encoded: message::CheckServiceNode::from(&row).encode_to_vec().into(), row }
     }
 
-    /// Whether it is made of the same parts: they are shared while they do not change, if they are of this datacenter.
+    /// Whether `row` has the same node, service and checks. In the local datacenter, unchanged ones are shared
+    /// pointers.
     fn is(&self, row: &CheckServiceNode) -> bool {
         fn same<T: PartialEq>(ours: &Arc<T>, theirs: &Arc<T>) -> bool {
             Arc::ptr_eq(ours, theirs) || ours == theirs
@@ -66,23 +67,23 @@ impl Instance {
     }
 }
 
-/// Node name and service id, which is what clients tell instances apart by.
+/// The node name and service id, which identify an instance for clients.
 pub(super) type Key = (String, String);
 
 /// All instances at one moment.
 #[derive(Debug, Default)]
 pub(super) struct Edition {
-    /// Counts editions, from one on.
+    /// The revision number, starting at 1.
     number: u64,
-    /// Counts restores: what is known of an earlier life says nothing about this one.
+    /// The generation, incremented by each restore. Revisions of different generations cannot be compared.
     pub life: u64,
     pub index: Index,
     pub instances: BTreeMap<Key, Arc<Instance>>,
-    /// From the edition before to this one.
+    /// The changes since the previous revision.
     changes: Vec<Change>,
 }
 
-/// What became of an instance.
+/// A change to one instance.
 #[derive(Debug, Clone)]
 pub(super) enum Change {
     Put(Arc<Instance>),
@@ -110,12 +111,12 @@ impl Edition {
         Edition { number: before.number + 1, life, index, instances, changes }
     }
 
-    /// What changed since an earlier edition of the same life.
+    /// The changes since an earlier revision of the same generation.
     pub fn since(&self, seen: &Edition) -> Vec<Change> {
         match self.number - seen.number {
             0 => Vec::new(),
             1 => self.changes.clone(),
-            // Who was slow catches up in one step.
+            // A slow subscriber catches up in one step.
             _ => changes(&seen.instances, &self.instances),
         }
     }
@@ -129,13 +130,13 @@ fn changes(before: &BTreeMap<Key, Arc<Instance>>, now: &BTreeMap<Key, Arc<Instan
 
 type Table = Arc<Mutex<HashMap<Subject, Weak<Feed>>>>;
 
-/// The feeds that are followed, by subject.
+/// The active feeds, by subject.
 ///
 /// A mutex, since subscriptions come and go rarely and each holds it for a look-up.
 #[derive(Debug, Default)]
 pub(crate) struct Feeds(Table);
 
-/// One subject's editions, kept up while anybody holds this.
+/// The revisions of one subject. Updated until the feed is dropped.
 #[derive(Debug)]
 pub(super) struct Feed {
     subject: Subject,
@@ -145,7 +146,7 @@ pub(super) struct Feed {
 }
 
 impl Feed {
-    /// The present edition, and those that come.
+    /// Returns a receiver for the current and future revisions.
     pub fn editions(&self) -> watch::Receiver<Arc<Edition>> {
         self.editions.clone()
     }
@@ -154,7 +155,7 @@ impl Feed {
 impl Drop for Feed {
     fn drop(&mut self) {
         let mut table = self.table.lock();
-        // Another one may have taken the place meanwhile.
+        // A new feed may have replaced this one in the meantime.
         if table.get(&self.subject).is_some_and(|feed| feed.strong_count() == 0) {
             table.remove(&self.subject);
         }
@@ -162,12 +163,12 @@ impl Drop for Feed {
 }
 
 impl Feeds {
-    /// The feed of a subject, begun if nobody follows it yet.
+    /// Returns the feed for a subject, starting it if necessary.
     pub(super) fn follow(&self, server: &Server, subject: &Subject) -> Result<Arc<Feed>, Error> {
         if let Some(feed) = self.0.lock().get(subject).and_then(Weak::upgrade) {
             return Ok(feed);
         }
-        // Two who begin at once each have a feed of their own; the later one is kept for others.
+        // Concurrent first subscribers each start a feed; later subscribers share the last one.
         let (edition, registration) = look(server, subject, &Edition::default(), 1)?;
         let (sender, editions) = watch::channel(Arc::new(edition));
         let following = tokio::spawn(keep_up(server.clone(), subject.clone(), registration, sender));
@@ -182,11 +183,11 @@ impl Feeds {
     }
 }
 
-/// Evaluates, and registers for the next change.
+/// Evaluates the query and registers for the next change.
 fn look(server: &Server, subject: &Subject, before: &Edition, life: u64) -> Result<(Edition, Registration), Error> {
     let (state, mut seen) = (server.state(), Seen::default());
     let found = execute(&subject.query(), &state, &mut seen, &AllowAll)?;
-    // Compat: zero would tell clients that there is no answer yet.
+    // Compat: zero would tell clients that there is no response yet.
     let index = Index(found.index.0.max(1));
     Ok((Edition::after(before, index, found.answer, life), server.watch(&seen, &state)))
 }
@@ -201,7 +202,7 @@ async fn keep_up(
         registration.touched().await;
         let before = Arc::clone(&editions.borrow());
         let life = before.life + u64::from(registration.signal().is_replaced());
-        // It was evaluated before, and a state refuses nothing that another one did not.
+        // The query succeeded before, and its errors do not depend on the state.
         let Ok((edition, next)) = look(&server, &subject, &before, life) else { return };
         registration = next;
         editions.send_replace(Arc::new(edition));

@@ -4,7 +4,7 @@
 //! Always true: an instance is encoded once for all subscribers. An embedded message has the same bytes as a `bytes`
 //! field, so encoded instances are embedded as such.
 //!
-//! Not here: namespaces and partitions, which this edition does not have: clients take them for the default ones.
+//! Not here: namespaces and partitions, which are not supported. Clients assume the defaults.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use state::catalog;
 use state::health;
 use wire::duration::GoDuration;
 
-/// `subscribe.Topic`, as far as it is served.
+/// The supported values of `subscribe.Topic`.
 pub(super) const SERVICE_HEALTH: i32 = 1;
 pub(super) const SERVICE_HEALTH_CONNECT: i32 = 2;
 /// `subscribe.CatalogOp`.
@@ -225,7 +225,7 @@ pub(super) struct ServicePort {
     pub is_default: bool,
 }
 
-/// Ports and weights have 32 bits on the wire, as they have in use.
+/// Ports and weights are 32-bit on the wire, which is enough for real values.
 fn narrow(number: i64) -> i32 {
     i32::try_from(number).unwrap_or(if number < 0 { i32::MIN } else { i32::MAX })
 }

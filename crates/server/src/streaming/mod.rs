@@ -1,16 +1,16 @@
-//! Health by subscription: what the reference's client agents answer blocking reads of health from
-//! (`subscribe.StateChangeSubscription`, protocols.md D).
+//! Health subscriptions (`subscribe.StateChangeSubscription`), which Consul's client agents use to serve blocking
+//! health queries.
 //!
-//! A subscriber is sent all instances of a service, then what changes of them. Each update has the index that the
-//! same query has on this server, so that clients may go from one way of asking to the other.
+//! A subscriber receives all instances of a service, followed by updates. Each update has the index that the equivalent
+//! query has on this server, so clients can switch between streaming and blocking queries.
 //!
 //! Always true:
-//! - A subscriber sees what its token may see; when the token may do something else, the subscription ends, and is begun
-//!   anew.
-//! - Who takes its messages slowly skips editions, and costs no memory.
-//! - An index is told with the last message of its changes, never before.
+//! - Events are filtered by the subscriber's token. If its permissions change, the subscription ends and the client
+//!   resubscribes.
+//! - A slow subscriber skips revisions and uses no extra memory.
+//! - A new index is sent only with the last message of its changes.
 //!
-//! Not here: topics about config entries, which only proxies ask for; how messages get onto the connection (`net::grpc`).
+//! Not here: config entry topics, which only proxies use, and the transport (`net::grpc`).
 
 mod elsewhere;
 mod feed;
@@ -37,12 +37,12 @@ use self::feed::{Change, Edition, Feed, Key, Subject};
 use self::message::{Event, EventBatch, Payload, ServiceHealthUpdate, SubscribeRequest};
 use crate::{Error, Registration, Server};
 
-/// The method that subscribes.
+/// The gRPC path of the subscribe method.
 pub(crate) const SUBSCRIBE: &str = "/subscribe.StateChangeSubscription/Subscribe";
-/// Instances go out together up to this many bytes, far below what clients take in one message (8 MiB).
+/// The maximum size of a batch of instances, well below the clients' message limit (8 MiB).
 const BATCH_BYTES: usize = 256 << 10;
 
-/// Answers a subscription.
+/// Serves a subscription.
 pub(crate) fn subscribe(server: &Server, datacenter: &str, request: &Bytes) -> Messages {
     let (server, datacenter, request) = (server.clone(), datacenter.to_owned(), request.clone());
     let begun = async move { Subscription::begin(&server, &datacenter, &request).await };
@@ -60,29 +60,29 @@ struct Subscription {
     server: Server,
     token: String,
     may: Arc<dyn Authorizer>,
-    /// Touched when the token may do something else.
+    /// Fires when the token's permissions change.
     rights: Registration,
     editions: watch::Receiver<Arc<Edition>>,
-    /// What the subscriber has, or is being sent.
+    /// The revision that the subscriber has or is receiving.
     seen: Arc<Edition>,
-    /// The index that it was told.
+    /// The last index sent to the subscriber.
     told: u64,
     stage: Stage,
     ready: VecDeque<Event>,
-    /// Kept up as long as this lives.
+    /// Keeps the feed running.
     _feed: Kept,
 }
 
-/// What brings new editions as long as it lives.
+/// Produces new revisions until dropped.
 enum Kept {
     Here(#[expect(dead_code, reason = "is dropped")] Arc<Feed>),
     There(#[expect(dead_code, reason = "is dropped")] AbortOnDropHandle<()>),
 }
 
 enum Stage {
-    /// What the subscriber has of an earlier subscription is to be forgotten.
+    /// The subscriber must discard its state from an earlier subscription.
     Anew,
-    /// All up to this instance was sent.
+    /// The snapshot has been sent up to this instance.
     Snapshot(Option<Key>),
     Updates,
 }
@@ -131,7 +131,7 @@ impl Subscription {
         } else {
             let there = Elsewhere { datacenter: asked, token: Secret::new(std::mem::take(&mut token)), subject };
             let (editions, following) = there.follow(server.clone()).await?;
-            // What the token may see is decided there.
+            // The remote datacenter enforces ACLs.
             let (_, rights) = rights(server, "")?;
             (editions, Kept::There(following), (Arc::new(AllowAll) as Arc<dyn Authorizer>, rights))
         };
@@ -140,7 +140,7 @@ impl Subscription {
         Ok(Subscription { server, token, may, rights, editions, seen, told: 0, stage, ready, _feed: feed })
     }
 
-    /// The next event; waits for it.
+    /// Waits for the next event.
     async fn next(&mut self) -> Result<Event, Status> {
         loop {
             if self.rights.signal().is_touched() {
@@ -160,7 +160,7 @@ impl Subscription {
         }
     }
 
-    /// Some more of the snapshot, or its end.
+    /// The next batch of the snapshot, or the end-of-snapshot event.
     fn snapshot(&mut self, sent: Option<Key>) -> Event {
         let index = self.seen.index.0;
         let rest = self.seen.instances.range((sent.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
@@ -183,7 +183,7 @@ impl Subscription {
         together(index, events)
     }
 
-    /// Waits for an edition, and makes its changes ready.
+    /// Waits for a new revision and queues its changes.
     async fn wait(&mut self) -> Result<(), Status> {
         tokio::select! {
             changed = self.editions.changed() => changed.map_err(|_| reset())?,
@@ -204,7 +204,7 @@ impl Subscription {
                 bytes += change.instance().encoded.len();
                 some.push(change);
             }
-            // Who is told an index asks for what comes after it: it must have everything by then.
+            // Clients resume from the last index they received, so send it only with the final change.
             if changes.peek().is_none() {
                 self.told = self.seen.index.0;
             }
@@ -223,14 +223,14 @@ impl Subscription {
     }
 }
 
-/// What a token may do, and a registration for when that changes.
+/// Resolves a token and watches for changes to its permissions.
 fn rights(server: &Server, token: &str) -> Result<(Arc<dyn Authorizer>, Registration), Error> {
     let (state, mut seen) = (server.state(), Seen::default());
     let may = server.shared.tokens.watched(&state, token, &mut seen)?;
     Ok((may, server.watch(&seen, &state)))
 }
 
-/// Compat: on this status clients forget what they have, and ask again at once without failing those who wait.
+/// Compat: this status makes clients discard their state and resubscribe immediately, without failing pending queries.
 fn reset() -> Status {
     Status::new(Code::Aborted, "subscription closed by server, client must reset state and resubscribe")
 }
@@ -241,7 +241,7 @@ fn event(index: u64, change: &Change) -> Event {
     Event { index, payload: Some(Payload::ServiceHealth(update)) }
 }
 
-/// Several events as one; one stands for itself.
+/// Combines events into a batch. A single event is not wrapped.
 fn together(index: u64, mut events: Vec<Event>) -> Event {
     match (events.pop(), events.is_empty()) {
         (Some(event), true) => event,

@@ -20,7 +20,7 @@ use super::{message, subscribe};
 use crate::tests::config;
 use crate::{Config, ReadMode, Server};
 
-/// No test waits longer for anything.
+/// The timeout for every wait in these tests.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 fn server(acls: Option<DefaultPolicy>) -> Server {

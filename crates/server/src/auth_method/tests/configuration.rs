@@ -1,4 +1,4 @@
-//! Configurations of auth methods, right and wrong, and the binding rules that they allow.
+//! Valid and invalid auth method configurations, and the binding rules that they allow.
 
 use serde_json::{Value, json};
 use state::acl::{AclCommand, AuthMethodBatchSet, BindingRule};
@@ -7,7 +7,7 @@ use state::{Command, Index, Outcome, State};
 use super::super::binding_rule;
 use super::{ED, P256, P521, RSA, Verifier, log_in, merged, method, seconds};
 
-/// The text of the refusal, or nothing.
+/// The error message, or an empty string on success.
 async fn told(kind: &str, config: &Value) -> String {
     let checked = Verifier::default().check(&method(kind, config.clone())).await;
     checked.err().map(|error| error.to_string()).unwrap_or_default()
@@ -83,7 +83,7 @@ async fn what_cannot_be_read_is_told_together() {
     check_jwt(json!({ "ExpirationLeeway": "30s" }), &several(1, text)).await;
 }
 
-/// The reference accepts such keys, which can be broken, and with them any token that they have signed.
+/// Consul accepts such keys, although they can be cracked and used to forge tokens.
 #[tokio::test]
 async fn small_keys_are_refused() {
     // The crypto library refuses to create such a key, so this one was made with another tool.

@@ -1,4 +1,4 @@
-//! Logins with tokens made here, and with simulated issuers. Error texts are those of Consul 1.22, unless noted
+//! Logins with tokens made here, and with simulated issuers. Error messages are those of Consul 1.22, unless noted
 //! otherwise.
 
 mod configuration;

@@ -1,4 +1,4 @@
-//! An HTTP server with prepared answers, with or without TLS.
+//! An HTTP server with prepared responses, with or without TLS.
 
 use std::collections::BTreeMap;
 
@@ -81,7 +81,7 @@ impl StandIn {
         self.answer(path, 200, body.to_string());
     }
 
-    /// The requests since this was asked last.
+    /// The requests received since the last call.
     pub fn asked(&self) -> Vec<String> {
         std::mem::take(&mut self.shared.asked.lock())
     }

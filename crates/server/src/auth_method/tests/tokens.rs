@@ -34,7 +34,7 @@ async fn verify(method: &AuthMethod, token: &str) -> Result<Identity, String> {
     log_in(&Verifier::default(), method, token).await
 }
 
-/// Logs in with a good token that claims something more.
+/// Logs in with a valid token that has additional claims.
 async fn claim(more: Value) -> Result<Identity, String> {
     verify(&method("jwt", config()), &RSA.token("RS256", &merged(&good(), &more))).await
 }
@@ -72,7 +72,7 @@ async fn who_has_no_signature_is_not_let_in() {
         let token = format!("{}.", unsigned(&json!({ "alg": algorithm }), &good()));
         check_refused(verify(&method, &token).await, UNSIGNED);
     }
-    // The public key taken for a secret.
+    // The public key used as an HMAC secret.
     for secret in [RSA.pem().into_bytes(), net::tls::public_key(&RSA.pem()).unwrap()] {
         let message = unsigned(&json!({ "alg": "HS256" }), &good());
         let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &secret), message.as_bytes());
