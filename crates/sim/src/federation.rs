@@ -1,10 +1,10 @@
-//! Two datacenters: one owns access control, the other copies it, while links break, leaders change in the middle of a copy
-//! and lists come from servers that lag behind.
+//! Simulates ACL replication between two datacenters while links fail, leaders change during a sync, and listings come
+//! from lagging servers.
 //!
-//! What is simulated are the shipped rules (`state::acl::replication`) on shipped states; what asks and waits is ours.
+//! The replication rules (`state::acl::replication`) and the states are production code; only the driver is simulated.
 //!
-//! Promises: what was acknowledged in the primary datacenter stays; the copy becomes the same once the links are back, and
-//! then nothing more is written; local tokens are never touched.
+//! Invariants: acknowledged writes in the primary are never lost; once the links are back, the secondary converges and
+//! then writes nothing more; local tokens are never touched.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -23,10 +23,10 @@ use state::{Command, Index, Outcome, State};
 const STEPS: usize = 400;
 /// Older states of the primary datacenter that its servers may still answer from.
 const LAG: usize = 5;
-/// Rounds after which the copy must be the same when nothing goes wrong any more.
+/// The number of fault-free rounds in which the secondary must converge.
 const ROUNDS: usize = 4;
 
-/// What a run has come to.
+/// The event counts of a run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Figures {
     pub acknowledged: usize,
@@ -46,7 +46,7 @@ impl Datacenter {
         !matches!(self.state.apply(Index(self.index), command).outcome, Outcome::Failed(_))
     }
 
-    /// As the leader does that copies: what is refused as a whole is tried in pieces.
+    /// Applies a command as the replicating leader does: a rejected batch is retried one object at a time.
     fn copy(&mut self, command: Command) {
         let pieces = singles(&command);
         if !self.apply(command) {
@@ -61,18 +61,18 @@ struct World {
     dice: StdRng,
     primary: Datacenter,
     copy: Datacenter,
-    /// What servers of the primary may answer from, the newest first.
+    /// The states that the primary's servers may respond from, newest first.
     seen: VecDeque<State>,
     /// Names of policies and secrets of tokens that were acknowledged and not deleted since.
     policies: BTreeMap<String, String>,
     tokens: BTreeMap<String, String>,
     local: BTreeMap<String, String>,
-    /// What an earlier leader had under way: it may still be applied.
+    /// In-flight commands of an earlier leader, which may still be applied.
     late: Vec<Command>,
     figures: Figures,
 }
 
-/// Runs one seed; the error names the broken promise.
+/// Runs one seed; the error names the violated invariant.
 pub fn run(seed: u64) -> Result<Figures, String> {
     let mut world = World {
         dice: StdRng::seed_from_u64(seed),
@@ -105,7 +105,7 @@ impl World {
             3..=5 => self.change_token(),
             6 => self.change_local_token(),
             7 => {
-                // A command of a leader that is gone comes late.
+                // A former leader's command arrives late.
                 if let Some(command) = self.late.pop() {
                     self.copy.copy(command);
                 }
@@ -129,7 +129,7 @@ impl World {
         let rules = format!("key \"{}\" {{ policy = \"read\" }}", self.dice.random_range(0..9_u32));
         let mut policy = Policy { id: id.clone(), name: name.clone(), rules, ..Policy::default() };
         policy.set_hash();
-        // A name that another policy has is refused: then nothing was acknowledged.
+        // A duplicate name is rejected, so nothing is acknowledged.
         if self.primary.apply(Command::Acl(AclCommand::PolicySet(PolicyBatchSet { policies: vec![policy] }))) {
             self.policies.insert(id.clone(), name);
             self.figures.acknowledged += 1;
@@ -176,10 +176,10 @@ impl World {
         }
     }
 
-    /// One table is copied, from servers that may lag, by a leader that may not get to the end.
+    /// Syncs one table. The source may be stale, and the leader may fail partway through.
     fn copy_some(&mut self) {
         let tables = Table::copied(true, true);
-        let table = *tables.choose(&mut self.dice).expect("there are some");
+        let table = *tables.choose(&mut self.dice).expect("the list of tables is not empty");
         let (listed, fetched) =
             (self.dice.random_range(0..self.seen.len()), self.dice.random_range(0..self.seen.len()));
         let commands = changes(table, &self.copy.state, &self.seen[listed], &self.seen[fetched]);
@@ -205,7 +205,7 @@ impl World {
         Ok(())
     }
 
-    /// The links are back: everything becomes the same, and stays so.
+    /// Restores the links and checks that the tables converge and stay in sync.
     fn settle(&mut self) -> Result<(), String> {
         for _ in 0..ROUNDS {
             for table in Table::copied(true, true) {
@@ -256,13 +256,13 @@ fn token(accessor: &str, secret: &str, policy: Option<Link>, local: bool, about:
     token
 }
 
-/// What the leader of the copy writes when it is told of these two states.
+/// The commands that the secondary's leader issues after listing from one state and fetching from another.
 fn changes(table: Table, here: &State, listed: &State, fetched: &State) -> Vec<Command> {
     let difference = table.rows(here).difference(&table.rows(listed));
     let objects = difference.wanted.iter().filter_map(|id| match table {
         Table::Policies => fetched.acl_policy(id).map(Object::Policy),
         Table::Roles => fetched.acl_role(id).map(Object::Role),
-        // A token that is local there is not given out.
+        // The primary does not return its local tokens.
         Table::Tokens => fetched.acl_token(id).filter(|token| !token.local).map(Object::Token),
         Table::AuthMethods | Table::BindingRules | Table::ConfigEntries => None,
     });

@@ -1,9 +1,9 @@
-//! Whole clusters in one thread, in their own time, from one seed.
+//! Deterministic simulation of whole clusters in one thread, with virtual time and a single seed.
 //!
-//! What is simulated is the shipped code: the machines are those of the pure crates, and only clock, network and dice
-//! are ours. A run that goes wrong is repeated by its seed.
+//! The simulations run the production state machines; only the clock, network and randomness are simulated. A failing
+//! run can be reproduced from its seed.
 //!
-//! Invariants stand in `tests/`, one per file; experiments that measure are in `main`.
+//! The invariants are in `tests/`, one per file. Measurements are in `main`.
 
 pub mod cluster;
 pub mod federation;

@@ -35,7 +35,7 @@ fn main() -> ExitCode {
 }
 
 fn run(arguments: &[String]) -> Result<()> {
-    let [experiment, flags @ ..] = arguments else { bail!("no experiment is named") };
+    let [experiment, flags @ ..] = arguments else { bail!("no experiment given") };
     if experiment == "cluster" {
         return cluster(flags);
     }
@@ -117,7 +117,7 @@ fn number<T: FromStr<Err: std::error::Error + Send + Sync + 'static>>(name: &str
     value.parse().with_context(|| format!("{name} {value}"))
 }
 
-/// About as many crashes for each size.
+/// The number of seeds that gives each pool size roughly the same number of crashes.
 fn seeds_for(members: usize) -> u64 {
     match members {
         0..20 => 60,

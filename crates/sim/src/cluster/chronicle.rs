@@ -25,7 +25,7 @@ pub struct Event {
     pub before: State,
 }
 
-/// The committed log and what it comes to.
+/// The committed log and the resulting states.
 #[derive(Debug, Default)]
 pub struct Chronicle {
     pub state: State,
@@ -62,7 +62,7 @@ impl Chronicle {
         if index <= self.last() {
             let known = usize::try_from(index).ok().and_then(|index| self.entries.get(index.checked_sub(1)?));
             let is_same = known == Some(&fingerprint(entry));
-            return if is_same { Ok(None) } else { Err(format!("the committed entry {index} is another one")) };
+            return if is_same { Ok(None) } else { Err(format!("the committed entry {index} has changed")) };
         }
         if index > self.last() + 1 {
             return Err(format!("entry {index} is applied, and {} never was", self.last() + 1));
@@ -103,7 +103,7 @@ impl Chronicle {
             return Ok(event);
         }
         let command =
-            codec::decode(&entry.data).map_err(|error| format!("entry {} is no command: {error}", entry.index))?;
+            codec::decode(&entry.data).map_err(|error| format!("entry {} is not a command: {error}", entry.index))?;
         let Some(command) = command else {
             self.state.advance(index);
             return Ok(event);

@@ -1,7 +1,7 @@
 //! A simulated disk that survives its server: it keeps synced data and fails on demand.
 //!
-//! Not here: the bytes of real files. `disk` cuts a torn append off at the next start and names any other damage, which
-//! its own tests hold at every byte; to a replica, a crash in the middle of an append has left all of it or nothing.
+//! Not here: real file contents. `disk` truncates a torn append on startup and reports any other corruption, which its
+//! own tests check at every byte. To a replica, an append interrupted by a crash is therefore all or nothing.
 
 use std::collections::VecDeque;
 use std::io::{Cursor, Read};
@@ -15,11 +15,11 @@ use replica::{Configuration, LogStore, Recovered, SnapshotMeta, StoreError};
 pub enum Trouble {
     #[default]
     None,
-    /// There is no room.
+    /// The disk is full.
     Full,
     /// The server dies during the write: the torn entry is removed at the next start.
     Torn,
-    /// The server dies after the write, before it can tell anybody.
+    /// The server dies after the write, before sending any message.
     Untold,
 }
 
@@ -55,7 +55,7 @@ struct Inner {
     appends: u64,
     trouble: Trouble,
     lie: SilentFault,
-    /// The server is dead since an append.
+    /// The server died during an append.
     died: bool,
 }
 
@@ -80,7 +80,7 @@ impl Disk {
         self.inner().trouble = trouble;
     }
 
-    /// For a server that starts, which looks for its newest snapshot.
+    /// Opens the disk for a starting server, which sees its newest snapshot.
     #[must_use]
     pub fn open(&self) -> Box<dyn LogStore> {
         let mut inner = self.inner();

@@ -1,16 +1,16 @@
-//! What was tried in runs: it is easy to keep promises where nothing happens.
+//! Counts the events in runs, to show that the invariants were tested under real activity.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-/// Something that is counted.
+/// A counted event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Tried {
-    /// Operations of clients that were answered.
+    /// Client operations that got a response.
     Answered,
-    /// Operations of which nobody knows what came.
+    /// Operations with an unknown outcome.
     Lost,
     Refused,
     /// Log entries that were committed.
@@ -24,7 +24,7 @@ pub enum Tried {
     CutLinks,
     LeaseTraps,
     Pauses,
-    /// Machines whose clock began anew, somewhere else.
+    /// Reboots that reset a machine's clock to a different value.
     ClocksBegunAnew,
     SlowDisks,
     StalledDisks,
@@ -46,9 +46,9 @@ pub enum Tried {
     Reinstallations,
     /// Machines that were replaced by others.
     Replacements,
-    /// Live members that gossip took for failed.
+    /// Live members that gossip marked as failed.
     FalseAlarms,
-    /// Machines that heard nobody's gossip for a while.
+    /// Periods in which a machine received no gossip.
     Deafness,
 }
 
@@ -81,18 +81,18 @@ impl fmt::Display for Figures {
     }
 }
 
-/// What became of one seed.
+/// The result of one seed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Outcome {
-    /// Rules that were broken, in words that name where.
+    /// Descriptions of the violated invariants.
     pub breaches: Vec<String>,
     pub figures: Figures,
     /// A hash of everything that happened, to compare runs by.
     pub trace: u64,
 }
 
-/// Runs seeds `first..first + count` on all cores; gives those that broke a rule, each with its first breach, and what was
-/// tried.
+/// Runs seeds `first..first + count` on all cores. Returns the failing seeds with their first violations, and the event
+/// counts.
 pub fn run_seeds(first: u64, count: u64, run: impl Fn(u64) -> Outcome + Sync) -> (Vec<(u64, String)>, Figures) {
     let next = AtomicU64::new(first);
     let found = Mutex::new((Vec::new(), Figures::default()));

@@ -23,7 +23,7 @@ use crate::cluster::world::{MILLISECOND, SECOND};
 
 /// The world's time advances in steps of this.
 const STEP: u64 = 5 * MILLISECOND;
-/// How long a server waits for an answer. The request may still arrive later.
+/// How long a server waits for a response. The request may still arrive later.
 const PATIENCE: u64 = 2 * SECOND;
 /// How often a server without a cluster looks for one.
 const LOOK: u64 = 100 * MILLISECOND;
@@ -31,7 +31,7 @@ const LOOK: u64 = 100 * MILLISECOND;
 const RELEASES: usize = 20;
 /// How long faults go on.
 const FAULTS: u64 = 20 * SECOND;
-/// Faults end this long after a cluster was founded, at the latest: all delayed messages have arrived by then.
+/// Faults end this long after a cluster was formed, at the latest: all delayed messages have arrived by then.
 const LATE: u64 = 7 * SECOND;
 /// After this, all servers must belong to one cluster.
 const SETTLED: u64 = 60 * SECOND;
@@ -81,7 +81,7 @@ struct World {
     is_split: bool,
     /// No more faults.
     quiet: bool,
-    /// When a cluster was founded first.
+    /// When the first cluster was formed.
     founded_at: Option<u64>,
     one_cluster: OneCluster,
     breaches: Vec<String>,
@@ -89,13 +89,13 @@ struct World {
     trace: u64,
 }
 
-/// Whether two of five servers see each other where gossip is split: both sides could found a cluster, and both need
-/// server 2.
+/// Whether two of five servers see each other in a split gossip pool. Either side could bootstrap a cluster, but both
+/// need server 2.
 fn meet(one: usize, other: usize) -> bool {
     [one, other].contains(&2) || one % 2 == other % 2 && one.max(other) > 2
 }
 
-/// Runs a seed; gives what happened.
+/// Runs one seed and returns its outcome.
 #[must_use]
 pub fn run(seed: u64, planted: Planted) -> Outcome {
     let mut dice = StdRng::seed_from_u64(seed);
@@ -307,12 +307,12 @@ impl World {
         }
     }
 
-    /// Fulfils a request if possible, and returns the server's standing afterwards.
+    /// Grants a request if possible, and returns the server's resulting status.
     fn grant(&mut self, at: usize, wish: Wish) -> Standing {
         let Standing { cluster, attempt, .. } = self.standing(at);
         let own = Promise { cluster, attempt };
         let Some(replica) = &mut self.servers[at].replica else { return Standing::default() };
-        // If the request was refused, the standing shows it.
+        // If the request was refused, the status shows it.
         let _ = match wish {
             Wish::Standing => Ok(()),
             Wish::Promise(promise) => {
@@ -420,7 +420,7 @@ impl World {
             let id = self.servers[at].id.clone();
             let Some(replica) = &mut self.servers[leader].replica else { return };
             let known = replica.configuration().peer(&id).map(|peer| peer.voter);
-            // It votes when it has something of the log.
+            // Promote it once it has part of the log.
             let is_ready = known.is_none() || replica.progress(&id, now).is_some_and(|(matched, _)| matched > 0);
             if is_free && is_ready && known != Some(true) {
                 let peer = Peer { id: id.clone(), address: id, voter: known.is_some() };

@@ -1,87 +1,87 @@
-//! What a run tries: how many servers and clients, which faults how often, which rule is broken on purpose.
+//! The parameters of a run: the numbers of servers and clients, the fault rates, and the planted bug.
 
 use crate::cluster::disk::SilentFault;
 
-/// A rule that is broken on purpose, to see that the invariants notice.
+/// A deliberately planted bug, used to check that the invariants detect it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Planted {
     #[default]
     Nothing,
     // ---- disks ----
-    /// Appends are said to be stable before they are.
+    /// Appends are reported as durable before they are.
     Unsynced,
     /// A flipped bit in an entry of the log is not noticed.
     BitRot,
-    /// Snapshots hold an older state than they say.
+    /// Snapshots contain an older state than they claim.
     SnapshotsLie,
     // ---- clocks and leases ----
-    /// The clock of whoever comes to lead runs five times too slowly.
+    /// The leader's clock runs five times too slowly.
     WildClocks,
     /// The clock stands still while the machine sleeps.
     ClockSleeps,
-    /// A server gives its vote as soon as it has begun, whatever it told a leader before.
+    /// A restarted server votes immediately, ignoring any lease that it supported before.
     VotesAtOnce,
     // ---- answers ----
-    /// `default` reads are answered by whoever once led, without a look at the lease.
+    /// Former leaders serve `default` reads without checking the lease.
     ReadsWithoutLease,
-    /// `consistent` reads are answered without asking.
+    /// `consistent` reads are served without confirming leadership.
     ConfirmsUnasked,
     /// `default` reads are answered by followers.
     ReadsFromFollowers,
-    /// Writes are answered before anybody has stored them.
+    /// Writes are acknowledged before they are stored.
     AcknowledgesEarly,
     /// Writes are answered before the state that has them is published.
     AnswersBeforeState,
-    /// A `stale` answer says that a leader was heard of just now.
+    /// `stale` responses always claim recent contact with the leader.
     ContactMadeUp,
     /// Some changes wake no watcher.
     WakesNobody,
     // ---- sessions and locks ----
     /// Renewals are confirmed and forgotten.
     RenewalsForgotten,
-    /// Locks are given whatever the lock-delay.
+    /// Locks are granted despite the lock-delay.
     DelaysIgnored,
-    /// Locks do not say as of when they were asked for.
+    /// Lock requests omit the index at which they were made.
     LocksOvertake,
-    /// Snapshots say nothing of lock-delays.
+    /// Snapshots omit lock-delays.
     DelaysNotInSnapshots,
-    // ---- the beginning of a cluster ----
+    // ---- bootstrap ----
     /// A promise does not survive a crash.
     PromisesForgotten,
-    /// A server promises itself to everybody who asks.
+    /// A server makes a promise to every founder that asks.
     PromisesTwice,
     /// A server that does not answer counts as promised.
     SilenceIsConsent,
     /// A release that comes late ends a newer promise.
     ReleasesAnything,
-    /// A promise is kept for ever, whatever became of the founder.
+    /// A promise is never released, even if the founder gave up.
     PromisesForEver,
     // ---- the leader's tasks ----
     /// A server that fails loses its vote at once.
     FailedLoseVotes,
     /// A server that returns to the cluster waits for its vote like a new one.
     ReturnedWait,
-    /// A server that was installed again is not recognized, and its old entry keeps its vote.
+    /// A reinstalled server is not recognized, so its old entry remains a voter.
     ReinstalledAreStrangers,
     /// The leader does not hear of new addresses.
     MovesGoUnnoticed,
-    /// Gossip says of live servers that they have left.
+    /// Gossip reports live servers as left.
     LivingAreForcedOut,
 }
 
-/// In which kind of run a broken rule shows.
+/// The kind of run that exposes a planted bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shows {
     /// While clients use a cluster ([`crate::cluster::world`]).
     InLife,
-    /// While a cluster begins ([`crate::cluster::founding`]).
+    /// While a cluster bootstraps ([`crate::cluster::founding`]).
     AtFounding,
     /// While servers fail and return ([`crate::cluster::upkeep`]).
     InUpkeep,
 }
 
 impl Planted {
-    /// All that must be noticed.
+    /// All bugs that must be detected.
     pub const ALL: [Planted; 27] = [
         Planted::Unsynced,
         Planted::BitRot,
@@ -131,17 +131,17 @@ impl Planted {
     }
 }
 
-/// How often something happens to some server, in times a second.
+/// Cluster-wide fault rates, per second.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Rates {
     pub crashes: f64,
-    /// Crashes in the middle of an append, which is then there as a whole or not at all.
+    /// Crashes during an append, which is then either complete or absent.
     pub torn_appends: f64,
     /// All servers crash at once.
     pub power_cuts: f64,
     pub partitions: f64,
-    /// A server restarts right after it followed a leader, which is cut off at that moment, while another one has long
-    /// waited for votes: there would be two leases if a server that has just begun gave its vote.
+    /// A follower restarts just as its leader is partitioned, while another server is campaigning. If the restarted
+    /// server voted immediately, there would be two leases.
     pub lease_traps: f64,
     pub pauses: f64,
     pub slow_disks: f64,
@@ -150,7 +150,7 @@ pub struct Rates {
     pub full_disks: f64,
     pub snapshots: f64,
     pub hand_overs: f64,
-    /// Servers are taken out, taken in, or given their vote.
+    /// Servers are removed, added or promoted.
     pub changes: f64,
     /// An archive is restored.
     pub restores: f64,
@@ -174,7 +174,7 @@ impl Rates {
         restores: 0.0,
     };
 
-    /// Something of everything, and a leader most of the time.
+    /// A mix of all faults, mild enough that there is usually a leader.
     const USUAL: Rates = Rates {
         crashes: 0.12,
         torn_appends: 0.1,
@@ -198,10 +198,10 @@ pub struct Plan {
     pub seed: u64,
     pub servers: usize,
     pub clients: usize,
-    /// Seconds with faults; a quiet time follows, in which everything has to come right.
+    /// The duration of the fault phase. A quiet phase follows, in which the cluster must recover.
     pub seconds: u64,
     pub rates: Rates,
-    /// Servers are down for so many milliseconds at most.
+    /// The maximum downtime of a server, in milliseconds.
     pub down_ms: u64,
     pub planted: Planted,
 }
@@ -214,7 +214,7 @@ impl Plan {
         Plan { seed, servers, clients: 8, seconds: 40, rates, down_ms: 3000, planted: Planted::Nothing }
     }
 
-    /// With a broken rule, and the faults that bring it to light.
+    /// A plan with a planted bug and the faults that expose it.
     #[must_use]
     pub fn of_planted(planted: Planted, seed: u64) -> Self {
         let calm = Rates::CALM;
@@ -231,7 +231,7 @@ impl Plan {
             Planted::DelaysNotInSnapshots => Rates { snapshots: 2.0, crashes: 0.3, ..calm },
             _ => calm,
         };
-        // A stale answer shows when many ask.
+        // More clients make a stale read more likely to be observed.
         let clients = if rates.pauses > 0.0 { 20 } else { 8 };
         Plan { planted, rates, servers: 3, clients, seconds: 15, ..Plan::of_seed(seed) }
     }

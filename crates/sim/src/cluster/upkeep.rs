@@ -1,8 +1,8 @@
-//! How a cluster is kept together, from one seed: servers are killed, leave, move, are replaced and installed again, one after
-//! the other, while the leader's tasks decide who belongs to the cluster and who votes.
+//! Simulates cluster maintenance from one seed. One after another, servers are killed, leave, move, or are replaced or
+//! reinstalled, while the leader's tasks manage membership and voters.
 //!
-//! Gossip is a model here ([`rumour`]). In nearly all runs at most one server is down at a time, so that one of them should
-//! lead nearly always.
+//! Gossip is only modelled ([`rumour`]). In most runs at most one server is down at a time, so there should almost
+//! always be a leader.
 
 mod fate;
 mod rumour;
@@ -29,28 +29,28 @@ use crate::cluster::world::{MILLISECOND, SECOND};
 use fate::{End, Fate, LEAVING, SHORT_PATIENCE};
 use rumour::{Belief, Errors, Fact, Rumours};
 
-/// The world goes in steps of this.
+/// The simulation's time step.
 const STEP: u64 = 5 * MILLISECOND;
-/// Gossip tells the replicas what it believes this often.
+/// How often gossip updates the replicas' member lists.
 const TELL: u64 = 50 * MILLISECOND;
 /// Servers begin to fail when the cluster has settled.
 const BEGIN: u64 = 5 * SECOND;
-/// Every server has its turn so many times.
+/// How many times each server fails.
 const ROUNDS: usize = 2;
-/// A new server waits so long for its vote: longer than anybody can be spared.
+/// How long a new server waits for promotion. Deliberately longer than the cluster can do without a voter.
 const STABILIZATION: u64 = 20 * SECOND;
-/// Everything is as it should be after this.
+/// The time allowed for the cluster to recover.
 const SETTLED: u64 = 30 * SECOND;
-/// The same where machines were replaced: a new leader may know the old one from the catalog only. It gives it a minute, and
-/// looks once a minute.
+/// The recovery time if machines were replaced. A new leader may know an old machine only from the catalog; it waits a
+/// minute for it, and checks once a minute.
 const FORGOTTEN: u64 = 150 * SECOND;
-/// The next server waits for so long at most until all vote.
+/// The maximum time to wait for all servers to become voters before the next failure.
 const VOTES: u64 = 120 * SECOND;
-/// Gossip is wrong for so long at most.
+/// The maximum duration of a gossip error.
 const ERROR: u64 = 15 * SECOND;
-/// The same where a server has no vote until the leader has heard of its return.
+/// The shorter maximum for runs in which a server cannot vote until the leader learns of its return.
 const SHORT_ERROR: u64 = SECOND;
-/// Who has run for so long takes part.
+/// The uptime after which a server counts as participating.
 const TAKES_PART: u64 = 2 * SECOND;
 
 struct Post(Arc<Mutex<Vec<Outgoing>>>);
@@ -61,7 +61,7 @@ impl Outbox for Post {
     }
 }
 
-/// A machine with a name. What runs on it may have another id after it was installed again.
+/// A named machine. Its node id may change when it is reinstalled.
 struct Machine {
     name: String,
     id: String,
@@ -70,7 +70,7 @@ struct Machine {
     replica: Option<Replica>,
     said: Arc<Mutex<Vec<Outgoing>>>,
     rumours: Rumours,
-    /// It has told the others that it leaves; when it ends, and how long it is gone then.
+    /// Set once it has announced a leave: when it stops, and how long it then stays down.
     leaves: Option<(u64, u64)>,
     /// It was made to leave while it was down.
     is_forced_out: bool,
@@ -109,15 +109,15 @@ struct World {
     now: u64,
     dice: StdRng,
     machines: Vec<Machine>,
-    /// Those that are to make up the cluster; others were replaced.
+    /// The machines that should form the cluster. The others were replaced.
     in_service: Vec<usize>,
-    /// Nothing goes wrong any more.
+    /// Whether the faults have ended.
     is_calm: bool,
     due: BinaryHeap<Reverse<(u64, u64)>>,
     letters: BTreeMap<u64, (usize, Box<Outgoing>)>,
     next_letter: u64,
     next_id: u64,
-    /// Whose turn it is, and when.
+    /// Which server fails next, and when.
     turn: usize,
     turn_at: u64,
     /// The newest configuration of a leader.
@@ -128,7 +128,7 @@ struct World {
     trace: u64,
 }
 
-/// Runs a seed; gives what happened.
+/// Runs one seed and returns its outcome.
 #[must_use]
 pub fn run(seed: u64, planted: Planted) -> Outcome {
     let mut dice = StdRng::seed_from_u64(seed);
@@ -171,7 +171,7 @@ impl World {
     }
 
     fn leader(&self) -> Option<usize> {
-        // One that is cut off may not know yet that another one leads.
+        // A partitioned leader may not know yet that it was replaced.
         let leads = |at: &usize| self.machines[*at].replica.as_ref().is_some_and(Replica::is_leader);
         let term = |at: &usize| self.machines[*at].replica.as_ref().map_or(0, |replica| replica.stats().term);
         (0..self.machines.len()).filter(leads).max_by_key(term)
@@ -182,7 +182,7 @@ impl World {
         if self.now < self.turn_at {
             return;
         }
-        // As each of them knows it: raft-rs applies a change later on followers.
+        // Check each server's own view: raft-rs applies a change later on followers.
         let know_all = |replica: &Replica| {
             let configuration = replica.configuration();
             let votes = |at: &usize| configuration.votes(number_of(&self.machines[*at].id));
@@ -205,7 +205,7 @@ impl World {
         if let Some(replica) = replica
             && let Some(heir) = replica.heir().map(|peer| peer.id.clone())
         {
-            // Without anybody who could take over it ends all the same.
+            // It stops even if no other server can take over.
             let _ = replica.hand_over(&heir);
         }
         self.machines[at].leaves = Some((self.now + LEAVING, down));
@@ -292,7 +292,7 @@ impl World {
         self.breaches.extend(recovery::started(at, opened.as_ref().copied()).err());
     }
 
-    /// What a server believes follows the truth, and its replica hears of it.
+    /// Updates a server's gossip view and passes it to its replica.
     fn gossip(&mut self, at: usize, facts: &[Fact]) {
         if self.machines[at].replica.is_none() {
             return;
@@ -315,7 +315,7 @@ impl World {
         }
     }
 
-    /// The beliefs of a server, as its agent tells them.
+    /// A server's gossip view, as its agent would report it.
     fn members(&self, at: usize) -> Vec<Member> {
         let configuration = self.machines[at].replica.as_ref().map(Replica::configuration);
         let member = |of: usize| {
@@ -334,7 +334,7 @@ impl World {
             };
             let is_strange = self.planted == Planted::ReinstalledAreStrangers;
             let shown = if self.planted == Planted::MovesGoUnnoticed { of as u8 + 1 } else { number };
-            // Under another name and address nobody can know that the machine is the same.
+            // With a different name and address, the machine cannot be recognized.
             let (name, shown) = if is_strange { (id.clone(), number_of(&id) as u8) } else { (name, shown) };
             let address = address(shown).parse().ok()?;
             let server = ServerMember { address, read_replica: false, bootstrap: false, admission };
@@ -363,7 +363,7 @@ impl World {
                 self.due.push(Reverse((self.now + delay, self.next_letter)));
             }
         }
-        // A member that is alive objects.
+        // A live member would refute the leave.
         let is_gone = |machine: &&mut Machine| machine.replica.is_none() && forced_out.contains(&machine.name);
         self.machines.iter_mut().filter(is_gone).for_each(|machine| machine.is_forced_out = true);
     }
@@ -394,7 +394,7 @@ impl World {
         }
         let Some(replica) = leader.and_then(|leader| self.machines[leader].replica.as_ref()) else { return };
         if replica.configuration().index > self.configuration.index || self.configuration.peers.is_empty() {
-            // One that leaves is going to be gone.
+            // A leaving server does not count, since it is about to stop.
             let stays = |machine: &Machine| machine.replica.is_some() && machine.leaves.is_none();
             let takes_part = |machine: &&Machine| stays(machine) && machine.up_since + TAKES_PART < self.now;
             let running: BTreeSet<u64> =
@@ -406,7 +406,7 @@ impl World {
         }
     }
 
-    /// Nobody fails any more. All servers vote in the end, at their present addresses, and the catalog shows them.
+    /// Ends the faults and checks that all servers become voters at their current addresses and appear in the catalog.
     fn come_right(&mut self) {
         self.is_calm = true;
         let end = self.now + if self.fate == Fate::Replaced { FORGOTTEN } else { SETTLED };
@@ -417,7 +417,7 @@ impl World {
             return;
         }
         let Some(replica) = self.leader().and_then(|leader| self.machines[leader].replica.as_ref()) else {
-            self.breaches.push("nobody leads in the end".to_owned());
+            self.breaches.push("no leader at the end".to_owned());
             return;
         };
         let (configuration, state) = (replica.configuration(), replica.state());
@@ -449,7 +449,7 @@ fn address(number: u8) -> String {
     format!("10.0.0.{number}:8300")
 }
 
-/// The catalog takes no other ids.
+/// The catalog accepts only UUIDs as node ids.
 fn uuid(text: &str) -> String {
     format!("00000000-0000-4000-8000-{:012x}", number_of(text) & 0xffff_ffff_ffff)
 }

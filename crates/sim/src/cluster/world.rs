@@ -33,7 +33,7 @@ use crate::cluster::plan::{Plan, Planted};
 
 pub(crate) const MILLISECOND: u64 = 1_000_000;
 pub(crate) const SECOND: u64 = 1000 * MILLISECOND;
-/// The shortest and the longest time that a client waits for an answer.
+/// The shortest and the longest time that a client waits for a response.
 const PATIENCE: std::ops::Range<u64> = 200 * MILLISECOND..3 * SECOND;
 /// After the last fault, the cluster must recover within this time.
 const QUIET: u64 = 10 * SECOND;
@@ -57,7 +57,7 @@ struct Post {
     disk: Disk,
 }
 
-/// Identifies a client's request. If the client no longer waits for it, the answer is dropped.
+/// Identifies a client's request. If the client no longer waits for it, the response is dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Ticket {
     client: usize,
@@ -130,12 +130,12 @@ struct Server {
     /// The last entry that was compared with the chronicle, and how often the state has not been compared since.
     looked: u64,
     unseen_states: u32,
-    /// Nanoseconds of its clock for one of the world's.
+    /// The speed of its clock relative to the simulation's.
     rate: f64,
     leapt: f64,
     down_until: u64,
     paused_until: u64,
-    /// What an append takes.
+    /// The duration of an append.
     append_ns: u64,
     slow_until: u64,
     full_until: u64,
@@ -262,7 +262,7 @@ struct World {
     trace: u64,
 }
 
-/// Runs a plan; gives what happened.
+/// Runs a plan and returns its outcome.
 #[must_use]
 pub fn run(plan: Plan) -> Outcome {
     let mut world = World::new(plan);

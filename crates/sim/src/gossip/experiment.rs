@@ -25,7 +25,7 @@ const QUIET: Duration = Duration::from_secs(60);
 const QUIET_EACH: Duration = Duration::from_millis(400);
 /// How long packets are counted when nothing happens.
 const REST: Duration = Duration::from_secs(10);
-/// How fine times are measured.
+/// The resolution of time measurements.
 const GRAIN: Duration = Duration::from_millis(10);
 /// One in this many members crashes, one after the other.
 const CRASHES_SHARE: usize = 10;
@@ -53,7 +53,7 @@ pub struct Detection {
     /// Packets and bytes a member sends in a second, at rest.
     pub packets: f64,
     pub bytes: f64,
-    /// How often a member that ran was declared dead.
+    /// How often a running member was declared dead.
     pub mistakes: usize,
 }
 
@@ -146,7 +146,7 @@ pub fn stumble(seeds: u64, members: usize, anomalies: &[Anomaly], configure: fn(
         for (anomaly, count) in anomalies.iter().zip(&mut counts) {
             *count += stumble_once(&mut world, &mut rng, *anomaly);
             // All members must recover before the next anomaly.
-            assert!(world.run_until(LONGEST, World::all_agree), "seed {seed}: {anomaly:?} is not got over");
+            assert!(world.run_until(LONGEST, World::all_agree), "seed {seed}: no recovery from {anomaly:?}");
             world.run_for(QUIET);
         }
     }

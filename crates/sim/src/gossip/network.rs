@@ -17,7 +17,7 @@ pub struct Network {
     /// The probability that a packet is lost, and that it is duplicated.
     pub loss: f64,
     pub duplication: f64,
-    /// Each packet takes a time between these. That they differ makes packets overtake each other.
+    /// The range of packet delays. The variation reorders packets.
     pub delay: (Duration, Duration),
     /// The probability of a much longer delay, and its maximum.
     pub straggling: f64,
@@ -47,13 +47,13 @@ impl Default for Network {
 }
 
 impl Network {
-    /// One that loses packets, and is good otherwise.
+    /// A network that only loses packets.
     #[must_use]
     pub fn losing(loss: f64) -> Network {
         Network { loss, ..Network::default() }
     }
 
-    /// One that loses, doubles and delays.
+    /// A network that loses, duplicates and delays packets.
     #[must_use]
     pub fn bad(loss: f64) -> Network {
         Network {

@@ -177,7 +177,7 @@ impl SerfMember {
     }
 }
 
-/// As many as a client agent has, about.
+/// Roughly as many tags as a client agent has.
 fn tags() -> Tags {
     let tags = [("role", "node"), ("dc", "dc1"), ("id", "5c3a1b8e-3c59-4d3b-9f0e-8a1f2b7c6d5e"), ("vsn", "2")];
     tags.into_iter().map(|(tag, value)| (tag.to_owned(), value.to_owned())).collect()

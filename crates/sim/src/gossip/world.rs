@@ -158,7 +158,7 @@ impl World<SerfMember> {
         world
     }
 
-    /// That member fires a user event.
+    /// Makes a member fire a user event.
     pub fn fire(&mut self, place: Place, event: &str) {
         self.act(place, |process, now, outputs| process.fire(now, event, outputs));
     }
@@ -317,7 +317,7 @@ impl<P: Process> World<P> {
         self.now = end;
     }
 
-    /// Runs until `done`, or for `most`. Whether it is done.
+    /// Runs until `done` is true, for at most `most`. Returns whether it became true.
     pub fn run_until(&mut self, most: Duration, done: impl Fn(&World<P>) -> bool) -> bool {
         self.run_until_by(Duration::from_millis(100), most, done)
     }

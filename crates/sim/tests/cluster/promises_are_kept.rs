@@ -1,5 +1,5 @@
-//! Under crashes, partitions, pauses, drifting clocks, bad disks, changes of the configuration and restores, every promise
-//! of `docs/guarantees.md` is kept.
+//! Every guarantee in `docs/guarantees.md` holds under crashes, partitions, pauses, clock drift, disk faults,
+//! configuration changes and restores.
 
 use sim::cluster::figures::{Tried, run_seeds};
 use sim::cluster::plan::{Plan, Planted};
@@ -9,7 +9,7 @@ use sim::cluster::{founding, upkeep, world};
 fn no_seed_breaks_a_promise() {
     let (wrong, figures) = run_seeds(1, 4, |seed| world::run(Plan { seconds: 15, ..Plan::of_seed(seed) }));
     assert_eq!(wrong, [], "{figures}");
-    // It would be easy to keep promises where nothing happens.
+    // Make sure that the runs actually exercised these events.
     for what in
         [Tried::Elections, Tried::Crashes, Tried::Partitions, Tried::Pauses, Tried::SnapshotsTaken, Tried::LocksGiven]
     {

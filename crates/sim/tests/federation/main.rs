@@ -1,4 +1,4 @@
-//! What is always true of two datacenters of which one owns access control.
+//! Invariants of ACL replication between two datacenters.
 
 use sim::federation::{Figures, run};
 
@@ -12,7 +12,7 @@ fn the_copy_becomes_the_same_and_keeps_its_own() {
         sum.broken_off += figures.broken_off;
         sum.local_tokens += figures.local_tokens;
     }
-    // It would be easy to keep promises where nothing happens.
+    // Make sure that the runs actually exercised these events.
     assert!(sum.acknowledged > 1000 && sum.copies > 1000 && sum.broken_off > 50 && sum.local_tokens > 50, "{sum:?}");
 }
 

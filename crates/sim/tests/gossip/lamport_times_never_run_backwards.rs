@@ -47,7 +47,7 @@ fn while_members_come_go_and_speak() {
             world.run_for(Duration::from_secs(15));
         }
         check(seed, &world);
-        // A leave and two events, maybe of one time, in each round.
+        // Each round has a leave and two events, which may share a Lamport time.
         let [intents, events, _] = clocks(&world, 0);
         assert!(intents > 4 && events > 4, "seed {seed}: only {intents} and {events}");
     }

@@ -18,7 +18,7 @@ fn of_some() {
         for place in [4, 5, 6] {
             world.leave(place);
         }
-        // As Serf does: it stays until the news is around.
+        // As in Serf, the member stays until the leave has propagated.
         world.run_for(Duration::from_secs(3));
         for place in [4, 5, 6] {
             world.crash(place);

@@ -17,5 +17,5 @@ mod who_says_so_has_left;
 
 use gossip::memberlist::Config;
 
-/// As shipped.
+/// The default LAN configuration.
 fn lan(_config: &mut Config) {}

@@ -19,7 +19,7 @@ pub(crate) fn bytes_of(state: &State) -> Vec<u8> {
 pub fn look(chronicle: &Chronicle, server: usize, index: u64, state: &State) -> Verdict {
     match chronicle.state_at(index) {
         Some(known) if known.applied() != state.applied() || bytes_of(known) != bytes_of(state) => {
-            Err(format!("server {server} has another state after entry {index}"))
+            Err(format!("server {server} has a different state after entry {index}"))
         }
         _ => Ok(()),
     }

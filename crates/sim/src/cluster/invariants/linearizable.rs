@@ -1,15 +1,15 @@
 //! `default` and `consistent` reads and all writes are linearizable, for each key: there is an order of the operations
-//! that explains every answer, in which an operation comes before all that began after it had ended.
+//! that explains every response, in which an operation comes before all that began after it had ended.
 //!
 //! The checker is that of Wing and Gong ("Testing and Verifying Concurrent Objects", 1993), with Lowe's memory of
-//! configurations that were tried ("Testing for linearizability", 2017). An operation whose answer was lost may have
+//! configurations that were tried ("Testing for linearizability", 2017). An operation whose response was lost may have
 //! happened at any time after it began, or never.
 
 use std::collections::{BTreeMap, HashSet};
 
 use super::Verdict;
 
-/// What a client did to a key, and the answer.
+/// What a client did to a key, and the response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
     /// It read this value; `None` for an absent key.
@@ -24,7 +24,7 @@ pub enum Action {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operation {
     pub began: u64,
-    /// `None`: the answer was lost.
+    /// `None`: the response was lost.
     pub ended: Option<u64>,
     pub action: Action,
 }
@@ -48,7 +48,7 @@ impl Linearizable {
     }
 
     pub fn add(&mut self, key: &str, operation: Operation) {
-        // A read without an answer tells nothing.
+        // A read without a response tells nothing.
         if operation.ended.is_some() || !matches!(operation.action, Action::Read(_)) {
             self.by_key.entry(key.to_owned()).or_default().push(operation);
         }
@@ -74,7 +74,7 @@ impl Linearizable {
 }
 
 /// The value of the key after an operation; `None` if the operation is impossible at this point. A replacement whose
-/// answer was lost succeeds if the value matches.
+/// response was lost succeeds if the value matches.
 fn step(value: Option<u64>, operation: &Operation) -> Option<Option<u64>> {
     let known = operation.ended.is_some();
     match &operation.action {
@@ -88,7 +88,7 @@ fn step(value: Option<u64>, operation: &Operation) -> Option<Option<u64>> {
     }
 }
 
-/// Whether there is an order of the operations that explains every answer. The key is absent at first.
+/// Whether there is an order of the operations that explains every response. The key is absent at first.
 ///
 /// # Panics
 /// For a history longer than [`LENGTH_MAX`].

@@ -24,7 +24,7 @@ impl Locks {
     /// Returns how many locks changed hands.
     pub fn applied(&mut self, event: &Event, after: &State) -> Result<u64, String> {
         if event.is_restored {
-            // An archive knows of no delays.
+            // Archives contain no lock-delays.
             self.ended.clear();
         }
         for effect in &event.effects {

@@ -15,7 +15,7 @@ pub struct MajorityLeads {
 }
 
 impl MajorityLeads {
-    /// `up_since` says of each server that belongs to the cluster since when it is up and connected; `None` if it is not.
+    /// `up_since` holds the time since which each cluster member has been up and connected, or `None` if it is not.
     pub fn look(&mut self, now: u64, up_since: &[Option<u64>], somebody_leads: bool) -> Verdict {
         if somebody_leads {
             self.leaderless_since = None;
@@ -29,7 +29,7 @@ impl MajorityLeads {
         if leaderless.min(now - majority_since) > ELECTION_NS {
             let up = up.len();
             return Err(format!(
-                "{up} of {} servers are up, and nobody leads for {} ms",
+                "{up} of {} servers are up, but there was no leader for {} ms",
                 up_since.len(),
                 leaderless / 1_000_000
             ));

@@ -13,7 +13,7 @@ pub mod stale;
 pub mod tolerance;
 pub mod watches;
 
-/// `Err` names where a promise was broken.
+/// `Err` describes the violated guarantee.
 pub type Verdict = Result<(), String>;
 
 /// The shortest duration that a server with a fast clock may measure as this span: clocks may differ by a tenth.

@@ -18,7 +18,7 @@ pub fn fenced(server: usize, error: &replica::Error) -> Verdict {
 /// Checks the end of a run, long after the last fault. `servers` are the states of the cluster's members, `committed`
 /// is the state with all committed entries.
 pub fn settled(leader: Option<usize>, committed: &State, servers: &[(usize, State)]) -> Verdict {
-    let Some(leader) = leader else { return Err("nobody leads after the faults are over".to_owned()) };
+    let Some(leader) = leader else { return Err("no leader after the faults are over".to_owned()) };
     let behind: Vec<_> = servers.iter().filter(|(_, state)| state.applied() < committed.applied()).collect();
     if behind.is_empty() {
         return Ok(());

@@ -22,7 +22,7 @@ impl Sessions {
         Sessions { ttl_ns, ..Sessions::default() }
     }
 
-    /// A client was told that its session lives; it had asked at `began`.
+    /// Records a successful creation or renewal that the client sent at `began`.
     pub fn confirmed(&mut self, id: &str, began: u64) {
         let known = self.renewed.entry(id.to_owned()).or_default();
         *known = began.max(*known);
@@ -60,7 +60,7 @@ impl Sessions {
     /// The faults have been over for longer than twice the TTL, and no session was renewed.
     pub fn settled(&self, state: &State) -> Verdict {
         let left: Vec<_> = state.sessions().map(|session| session.id.clone()).collect();
-        if left.is_empty() { Ok(()) } else { Err(format!("sessions {left:?} outstay their time")) }
+        if left.is_empty() { Ok(()) } else { Err(format!("sessions {left:?} outlived their TTL")) }
     }
 }
 

@@ -14,12 +14,12 @@ const STEP_NS: u64 = 2_000_000;
 
 #[derive(Debug, Default)]
 pub struct Stale {
-    /// The index of each server's last answer.
+    /// The index of each server's last response.
     answered: BTreeMap<usize, Index>,
 }
 
 impl Stale {
-    /// Checks an answer from the state at `index`. The server reports that it had contact with a leader `told_ns` ago;
+    /// Checks a response from the state at `index`. The server reports that it had contact with a leader `told_ns` ago;
     /// in fact it was `heard_ns` ago.
     pub fn answered(&mut self, server: usize, index: Index, told_ns: u64, heard_ns: u64) -> Verdict {
         let before = self.answered.insert(server, index).unwrap_or_default();

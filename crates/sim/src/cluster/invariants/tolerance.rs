@@ -6,7 +6,7 @@ use replica::Configuration;
 
 use super::Verdict;
 
-/// How many of the voters that run may fail before a majority is gone; below zero it is gone already.
+/// How many running voters can fail without losing the quorum; negative if it is already lost.
 fn tolerance(configuration: &Configuration, running: &BTreeSet<u64>) -> i64 {
     let quorum = configuration.voters() / 2 + 1;
     let voters = running.iter().filter(|number| configuration.votes(**number)).count();

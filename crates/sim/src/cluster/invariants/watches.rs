@@ -1,4 +1,4 @@
-//! Watchers miss no change: when an answer changes, a topic that its query has read is touched, and the new index is
+//! Watchers miss no change: when a response changes, a topic that its query has read is touched, and the new index is
 //! higher than the watcher's. An index goes back only when an archive is restored.
 
 use std::collections::BTreeMap;
@@ -37,7 +37,7 @@ fn ask(question: &Question, state: &State) -> Result<Told, String> {
     Ok(Told { answer: found.answer, index: found.index, seen })
 }
 
-/// The watchers of one server, with their last answers.
+/// The watchers of one server, with their last responses.
 #[derive(Debug, Default)]
 pub struct Watches(BTreeMap<Question, Told>);
 
@@ -60,11 +60,11 @@ impl Watches {
             let wakes = touched.topics().any(|topic| told.seen.concerns(topic));
             let now = ask(question, state)?;
             if now.answer != told.answer && !wakes {
-                return Err(format!("who watches {question:?} sleeps through a change at {}", now.index));
+                return Err(format!("the watcher of {question:?} missed a change at {}", now.index));
             }
             let (before, after) = (told.index, now.index);
             if !is_replaced && (after < before || (after == before && now.answer != told.answer)) {
-                return Err(format!("who watches {question:?} is told {after} after {before}"));
+                return Err(format!("the watcher of {question:?} saw {after} after {before}"));
             }
             if wakes {
                 woken += 1;

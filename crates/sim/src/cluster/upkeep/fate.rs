@@ -1,4 +1,4 @@
-//! What happens to the servers of a run, one after the other.
+//! The failure scenarios that a run applies to each server in turn.
 
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -6,16 +6,16 @@ use rand::rngs::StdRng;
 use crate::cluster::plan::Planted;
 use crate::cluster::world::SECOND;
 
-/// Between two servers that take over from each other; longer than an election.
+/// The interval between back-to-back failures; longer than an election.
 const RELAY: u64 = 8 * SECOND;
-/// The same where they leave: longer than an election and than it takes to leave.
+/// The interval between back-to-back leaves; longer than both an election and a leave.
 const LEAVING_RELAY: u64 = 12 * SECOND;
 /// A server that leaves runs on for this long, as agents do, so that the others can remove it.
 pub(super) const LEAVING: u64 = 5 * SECOND;
-/// After this a failed server loses its vote where runs wait for that.
+/// How long a failed server remains a voter, in runs that wait for its removal.
 pub(super) const SHORT_PATIENCE: u64 = 10 * SECOND;
 
-/// What happens in turn.
+/// A failure scenario.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fate {
     /// `kill -9`, and started again; the next one follows after the pause.
@@ -28,11 +28,11 @@ pub(super) enum Fate {
     LeavesWhileOneIsDown,
     /// Killed, and comes back at another address.
     Moves,
-    /// Killed, and comes back with an empty disk. The next one waits until all vote.
+    /// Killed, and comes back with an empty disk. The next one waits until all are voters.
     Reinstalled,
-    /// Killed for good; another machine takes its place. The next one waits until all vote.
+    /// Killed for good; another machine takes its place. The next one waits until all are voters.
     Replaced,
-    /// Killed, and comes back after it has lost its vote. The next one waits until all vote.
+    /// Killed, and comes back after it has lost its vote. The next one waits until all are voters.
     Expelled,
 }
 
@@ -49,9 +49,9 @@ pub(super) enum End {
 /// What happens to one server.
 pub(super) struct Turn {
     pub end: End,
-    /// For how long its process is gone.
+    /// How long its process is down.
     pub down: u64,
-    /// When the next one follows.
+    /// The delay before the next server fails.
     pub pause: u64,
 }
 
@@ -102,7 +102,7 @@ impl Fate {
         Turn { end, down, pause }
     }
 
-    /// Whether the next server waits until all vote.
+    /// Whether the next failure waits until all servers are voters.
     pub fn waits_for_votes(self) -> bool {
         matches!(self, Fate::Reinstalled | Fate::Replaced | Fate::Expelled)
     }

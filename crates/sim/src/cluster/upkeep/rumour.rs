@@ -1,4 +1,4 @@
-//! A model of gossip: what a machine believes of the others follows the truth after a while, and is wrong every now and then.
+//! A model of gossip: each machine's view of the others lags behind reality and is occasionally wrong.
 
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -7,12 +7,12 @@ use replica::leader::Status;
 use crate::cluster::figures::Tried;
 use crate::cluster::world::{MILLISECOND, SECOND};
 
-/// Somebody takes a live member for failed: the chance of it in each step of the world.
+/// The probability per step that a live member is marked as failed.
 const FALSE_ALARM: f64 = 0.00002;
-/// A machine hears nobody for a while: the chance of it in each step.
+/// The probability per step that a machine stops receiving gossip for a while.
 const DEAFNESS: f64 = 0.00005;
 
-/// What is said of a member.
+/// The gossiped state of a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Belief {
     pub name: String,
@@ -21,9 +21,9 @@ pub(super) struct Belief {
     pub status: Status,
 }
 
-/// A machine as it is.
+/// The actual state of a machine.
 pub(super) struct Fact {
-    /// What it says of itself while it runs and stays.
+    /// What it advertises while it is running and not leaving.
     pub alive: Option<Belief>,
     /// It has said that it leaves, or was made to leave.
     pub has_left: bool,
@@ -32,13 +32,13 @@ pub(super) struct Fact {
 /// How wrong gossip may be.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Errors {
-    /// For how long at most; zero for never.
+    /// The maximum duration of an error; zero disables errors.
     pub span_max: u64,
-    /// What live members are taken for.
+    /// The status wrongly assigned to live members.
     pub taken_for: Status,
 }
 
-/// What one machine believes, of each machine, and when that is to follow the truth.
+/// One machine's view of every machine, and when each entry will be updated.
 #[derive(Debug, Default)]
 pub(super) struct Rumours {
     beliefs: Vec<(Option<Belief>, Option<u64>)>,
@@ -50,7 +50,7 @@ impl Rumours {
         self.beliefs.get(machine)?.0.as_ref()
     }
 
-    /// Lets a step pass for the machine `own`; gives what went wrong.
+    /// Advances the view of machine `own` by one step, and returns the errors injected.
     pub fn follow(&mut self, own: usize, facts: &[Fact], now: u64, errors: Errors, dice: &mut StdRng) -> Option<Tried> {
         self.beliefs.resize(facts.len(), (None, None));
         let mut tried = None;

@@ -1,4 +1,4 @@
-//! The requests of simulated clients, and their answers.
+//! The requests of simulated clients, and their responses.
 
 use rand::Rng;
 use replica::{Error, Moment, ProposalId, codec};
@@ -28,7 +28,7 @@ pub(super) fn look_up(state: &State, key: &str) -> (Option<u64>, u64) {
 }
 
 impl World {
-    /// The replica's thread takes a request in.
+    /// Handles a request as the replica thread would.
     pub(super) fn take(&mut self, at: usize, asked: Asked, local: Moment) {
         let planted = self.plan.planted;
         let server = &mut self.servers[at];
@@ -123,7 +123,7 @@ impl World {
         }
     }
 
-    /// The client got no answer, so the request may have succeeded or not.
+    /// The client got no response, so the request may have succeeded or not.
     pub(super) fn lost(&mut self, ticket: Ticket) {
         let (client, Some(pending)) = (ticket.client, self.redeem(ticket)) else { return };
         self.figures.count(Tried::Lost);
@@ -171,7 +171,7 @@ impl World {
         let ticket = Ticket { client, number };
         let gives_up = self.now + self.dice.random_range(PATIENCE);
         self.clients[client].pending = Some(Pending { number, began: self.now, gives_up, what });
-        // One that is down refuses; one that sleeps takes it in when it wakes.
+        // A stopped server refuses the request; a paused one handles it when it resumes.
         if self.servers[server].replica.is_some() {
             self.servers[server].asked.push_back(Asked { ticket, request });
         } else {
@@ -179,7 +179,7 @@ impl World {
         }
     }
 
-    /// A `stale` read is answered on the spot, and watches from then on.
+    /// Serves a `stale` read immediately, and starts watching its query.
     fn read_stale(&mut self, at: usize) {
         let index = self.servers[at].published.applied();
         // With a planted clock bug, only the leases are checked.

@@ -275,8 +275,8 @@ impl World {
         }
     }
 
-    /// A restored archive counts as a write to every key. Its end is open, since each server applies it at another
-    /// time.
+    /// A restored archive counts as a write to every key. It has no end time, since each server applies it at a
+    /// different moment.
     fn restored(&mut self) {
         self.note(Tried::Restores, [0; 2]);
         let values: Vec<_> = self.linearizable.keys().map(|key| (key.clone(), self.value(key).0)).collect();
