@@ -89,7 +89,7 @@ impl AutopilotSetConfigRequest {
     }
 }
 
-/// Answers [`Outcome::Decided`].
+/// Returns [`Outcome::Decided`].
 pub(crate) fn apply(state: &mut State, apply: &mut Apply, request: AutopilotSetConfigRequest) -> Outcome {
     let existing = state.autopilot.get();
     if request.cas {

@@ -1,7 +1,7 @@
-//! Writes as values.
+//! Commands, which describe writes, and their results.
 //!
-//! A [`Command`] is what the replicated log carries: each variant is one of the reference's log message
-//! types (protocols.md C1), its payload the request struct of that type. `replica` maps it to bytes.
+//! The replicated log consists of [`Command`]s. Each variant corresponds to one of Consul's log message types and holds
+//! that type's request struct. `replica` encodes them.
 
 use ::acl::Authorizer;
 
@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// A change of state, ready to be replicated.
-#[expect(clippy::large_enum_variant, reason = "commands move few times; payloads stay plain values to match on")]
+#[expect(clippy::large_enum_variant, reason = "commands are rarely moved, and unboxed payloads are easier to match")]
 #[derive(Debug, Clone, PartialEq)]
 pub enum Command {
     Register(catalog::RegisterRequest),
@@ -32,14 +32,14 @@ pub enum Command {
     FeatureGate(feature_gate::FeatureGateUpdate),
 }
 
-/// What a command came to. Each command documents which one it answers.
+/// The result of a command. Each command documents which variant it returns.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Outcome {
-    /// It happened; nothing to say.
+    /// Success, with no return value.
     Done,
-    /// It happened (`true`), or an ordinary "no" such as a failed check-and-set (`false`).
+    /// Success (`true`), or an expected failure such as a check-and-set mismatch (`false`).
     Decided(bool),
-    /// The id of what was created.
+    /// The id of the created object.
     Created(String),
     /// Results or errors of a transaction.
     Txn(txn::TxnResponse),
@@ -47,20 +47,20 @@ pub enum Outcome {
     Failed(Error),
 }
 
-/// What only the outside can do as a consequence of a command.
+/// A side effect of a command that the caller must carry out.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// A session with a TTL now exists or was replaced: its expiry timer starts.
     SessionCreated { id: String, ttl_ns: i64 },
     /// A session is gone: its timer stops.
     SessionDestroyed { id: String },
-    /// A lock was lost with its session: nobody may take `key` for this long.
+    /// A lock's session ended, so `key` cannot be locked for `delay_ns`.
     LockDelayed { key: kv::Key, delay_ns: i64 },
     /// Tombstones were made at the applied index: they may be reaped after the tombstone TTL.
     TombstonesMade,
 }
 
-/// Everything that applying one command gave.
+/// The full result of applying a command.
 #[derive(Debug)]
 pub struct Applied {
     pub index: Index,
@@ -69,7 +69,7 @@ pub struct Applied {
     pub effects: Vec<Effect>,
 }
 
-/// The running application of one command: its index, and what it has changed so far.
+/// The context of the command being applied: its index and its changes so far.
 #[derive(Debug)]
 pub struct Apply {
     pub(crate) index: Index,
@@ -90,14 +90,14 @@ impl Apply {
         self.effects.push(effect);
     }
 
-    /// Takes over what a part of this application changed.
+    /// Merges the changes of a sub-operation.
     pub(crate) fn absorb(&mut self, part: Apply) {
         self.touched.extend(part.touched);
         self.effects.extend(part.effects);
     }
 
     pub(crate) fn finish(self, outcome: Outcome) -> Applied {
-        // A refused command changed nothing; whatever it noted on the way does not count.
+        // A failed command changes nothing, so discard what it recorded.
         if matches!(outcome, Outcome::Failed(_)) {
             return Applied { index: self.index, outcome, touched: Touched::default(), effects: Vec::new() };
         }
@@ -129,8 +129,8 @@ impl Command {
         }
     }
 
-    /// What the reference's endpoint checks and fills in before it proposes: required fields, defaults
-    /// (a service id from its name), limits of names and metadata. Pure; `apply` stays total without it.
+    /// Validates the command and fills in defaults, as Consul's endpoints do before proposing: required fields, a
+    /// service id derived from its name, limits on names and metadata. Pure; `apply` also handles unprepared commands.
     pub fn prepare(&mut self, state: &State) -> Result<(), Error> {
         match self {
             Command::Register(request) => request.prepare(state),
@@ -144,13 +144,12 @@ impl Command {
             Command::Autopilot(request) => request.prepare(state),
             Command::ConfigEntry(request) => request.prepare(state),
             Command::ManualIps(request) => request.prepare(),
-            // Their endpoints need the time and new ids: see the functions beside the nouns.
+            // These need the time and new ids, so their endpoints prepare them (see `acl::admit`).
             Command::Acl(_) | Command::Intention(_) | Command::Ca(_) | Command::SystemMetadata(_) => Ok(()),
         }
     }
 
-    /// The keys that this command would lock: refused while their lock-delay runs, which only the outside
-    /// can know.
+    /// The keys that this command would lock. The caller tracks lock-delays and must reject the command during one.
     #[must_use]
     pub fn locks(&self) -> Vec<&kv::Key> {
         match self {

@@ -2,7 +2,7 @@
 //!
 //! Always true: only nodes that exist have coordinates, one for each network segment.
 //!
-//! Not here: collecting updates into batches, which is a matter of time, and coordinates of datacenters.
+//! Not here: batching updates, which needs a clock, and datacenter coordinates.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -38,17 +38,17 @@ pub struct Coord {
 }
 
 impl Default for Coord {
-    /// Where a node starts that has measured nothing yet.
+    /// The initial coordinate of a node without measurements.
     fn default() -> Self {
         Coord { vec: vec![0.0; DIMENSIONS], error: 1.5, adjustment: 0.0, height: 1e-5 }
     }
 }
 
-/// Dimensions that this network's coordinates have besides the height.
+/// The number of dimensions, excluding the height.
 const DIMENSIONS: usize = 8;
 
 impl Coord {
-    /// Whether all parts are numbers that one can compute with.
+    /// Whether all components are finite.
     #[must_use]
     pub fn valid(&self) -> bool {
         self.vec.iter().chain([&self.error, &self.adjustment, &self.height]).all(|part| part.is_finite())
@@ -69,8 +69,8 @@ impl Coord {
     }
 }
 
-/// From where an answer is sorted by distance (`structs.QuerySource`). The executor clears `node` when the
-/// query runs in another datacenter than `datacenter`: coordinates do not compare across them.
+/// The origin for sorting by distance (`structs.QuerySource`). The executor clears `node` if the query runs outside
+/// `datacenter`, because coordinates of different datacenters are not comparable.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Source {
@@ -99,7 +99,7 @@ impl Table {
         self.by_place.values().map(|coordinate| &**coordinate)
     }
 
-    /// Takes one record in, after the nodes. `at` is the index of the archive: coordinates have none.
+    /// Restores one record, after the nodes. Coordinates have no index, so they use the archive's index `at`.
     pub(crate) fn restore(&mut self, coordinate: Coordinate, at: crate::Index, indexes: &mut Indexes) {
         if coordinate.coord.as_ref().is_some_and(Coord::valid) && !coordinate.node.is_empty() {
             indexes.raise(TABLE, at);
@@ -139,7 +139,7 @@ impl Coordinate {
     }
 }
 
-/// Stores new coordinates of existing nodes. Others are dropped, since nodes send updates regularly. Answers
+/// Stores new coordinates of existing nodes. Others are dropped, since nodes send updates regularly. Returns
 /// [`Outcome::Done`].
 pub(crate) fn apply(state: &mut State, apply: &mut Apply, batch: Vec<Coordinate>) -> Outcome {
     for coordinate in batch {
@@ -157,7 +157,7 @@ pub(crate) fn apply(state: &mut State, apply: &mut Apply, batch: Vec<Coordinate>
     Outcome::Done
 }
 
-/// Removes the coordinates of a deleted node, which is given as a key.
+/// Removes the coordinates of a deleted node. Takes a case-folded name.
 pub(crate) fn node_gone(state: &mut State, apply: &mut Apply, node: &Arc<str>) {
     let doomed: Vec<_> = state.coordinate.of_node(node).map(|coordinate| place(coordinate)).collect();
     for place in doomed {
@@ -203,8 +203,8 @@ pub(crate) fn sort_by_distance<T>(
     }
 }
 
-/// Distance between two nodes. Each has a coordinate for each segment that it is in: clients are in one,
-/// servers in all, so that a node with a single one decides which is compared.
+/// The distance between two nodes. A node has one coordinate per segment. Clients are in one segment and servers in
+/// all, so a node with a single coordinate determines the segment to compare.
 fn distance_ns(from: &[&Arc<Coordinate>], to: &[&Arc<Coordinate>]) -> Option<i64> {
     let segment = match (from, to) {
         (_, [only]) | ([only], _) => &*only.segment,

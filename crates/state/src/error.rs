@@ -6,23 +6,23 @@ use std::fmt;
 /// An error. The kind determines the HTTP status; clients parse the text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Error {
-    /// The request makes no sense (400).
+    /// The request is invalid (400).
     Invalid(Cow<'static, str>),
-    /// The request makes sense but cannot be done now or to this object (500, as the reference answers).
+    /// The request is valid but cannot be executed (500, as in Consul).
     Failed(Cow<'static, str>),
     /// The object asked for does not exist (404).
     NotFound(Cow<'static, str>),
-    /// The token does not grant it (403).
+    /// The token lacks the required permission (403).
     Denied(acl::Denied),
 }
 
 impl Error {
-    /// A request that makes no sense (400).
+    /// An invalid request (400).
     pub fn invalid(text: impl Into<Cow<'static, str>>) -> Self {
         Error::Invalid(text.into())
     }
 
-    /// A request that cannot be done (500).
+    /// A request that cannot be executed (500).
     pub fn failed(text: impl Into<Cow<'static, str>>) -> Self {
         Error::Failed(text.into())
     }

@@ -70,8 +70,8 @@ impl UserEvent {
         })
     }
 
-    /// The index that `/v1/event/list` gives for a list that ends with this event: both halves of its id
-    /// xor-ed. Not monotonic.
+    /// The index that `/v1/event/list` reports if this is the last event: the XOR of the two halves of its id. Not
+    /// monotonic.
     #[must_use]
     pub fn index(&self) -> Index {
         let hex: String = self.id.chars().filter(|character| *character != '-').collect();
@@ -90,7 +90,7 @@ pub struct Ring {
 }
 
 impl Ring {
-    /// Remembers an event, forgetting the oldest when full.
+    /// Adds an event, evicting the oldest if the buffer is full.
     pub fn push(&mut self, event: UserEvent) {
         if self.events.len() == RING_SIZE {
             self.events.pop_front();
@@ -104,7 +104,7 @@ impl Ring {
         self.events.back().map_or(1, |last| last.lamport_time + 1)
     }
 
-    /// The remembered events of a name (`""`: all) that the token may see, oldest first, and their index.
+    /// The buffered events with this name (all if empty) that the token may read, oldest first, and their index.
     #[must_use]
     pub fn list(&self, name: &str, may: &dyn Authorizer) -> Found<Vec<UserEvent>> {
         let named = || self.events.iter().filter(|event| name.is_empty() || event.name == name);

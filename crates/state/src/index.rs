@@ -41,13 +41,13 @@ impl Indexes {
         self.by_name.get(name).copied().unwrap_or_default()
     }
 
-    /// The highest of several names.
+    /// The highest index among these names.
     #[must_use]
     pub fn max(&self, names: &[&str]) -> Index {
         names.iter().map(|name| self.get(name)).max().unwrap_or_default()
     }
 
-    /// Whether `name` was ever written and not forgotten since.
+    /// Whether `name` has an index.
     #[must_use]
     pub fn contains(&self, name: &str) -> bool {
         self.by_name.contains_key(name)

@@ -1,18 +1,17 @@
-//! The replicated state: what every concept means.
+//! The replicated state machine: the data model, its commands and its queries.
 //!
-//! A [`State`] is a value. One writer turns it into the next one by applying [`Command`]s in log order;
-//! readers hold an old value for as long as they like and are never disturbed. A [`Query`] is evaluated on
-//! one state, writes down in [`Seen`] what it looked at, and is evaluated again only when something of that
-//! was [`Touched`].
+//! A [`State`] is an immutable value. A single writer produces the next one by applying [`Command`]s in log order,
+//! while readers can keep an old one indefinitely. A [`Query`] runs against one state and records the topics it read in
+//! [`Seen`]. It only needs to run again when one of them is [`Touched`].
 //!
 //! Always true:
-//! - `apply` is total and deterministic: ids and times travel inside commands, a committed command never
-//!   panics, equal states and equal commands give equal states.
-//! - Equal state means no write: applying what is already there moves no index and touches nothing.
+//! - `apply` is total and deterministic: commands carry their ids and timestamps, a committed command never panics, and
+//!   the same command on the same state always has the same result.
+//! - Writing unchanged data advances no index and touches no topic.
 //! - A table is written only by the module that owns it; cascades call one way: catalog → session → kv, and
 //!   session → prepared query.
 //!
-//! Not here: time, randomness, files, sockets, who asks (an [`::acl::Authorizer`] is handed in).
+//! Not here: time, randomness, files, sockets and authentication (the caller passes an [`::acl::Authorizer`]).
 
 pub mod acl;
 pub mod autopilot;
@@ -55,7 +54,7 @@ pub use topic::{Seen, Topic, Touched};
 pub struct State {
     /// Index of the last applied log entry.
     applied: Index,
-    /// Where an archive's state took the place of another one; zero when that never happened.
+    /// The index of the last restore from an archive; zero if there was none.
     restored: Index,
     /// The reference's `index` table: highest index per table and per service.
     pub(crate) indexes: Indexes,
@@ -73,10 +72,9 @@ pub struct State {
     pub(crate) system_metadata: system_metadata::Table,
     pub(crate) feature_gate: feature_gate::Table,
     pub(crate) virtual_ip: virtual_ip::Table,
-    /// Limits that `prepare` holds requests to.
+    /// The limits that `prepare` enforces.
     pub limits: Limits,
-    /// Records of a restored archive whose concepts are not built yet, kept verbatim so that an archive
-    /// written again loses nothing.
+    /// Restored records of unimplemented features, kept verbatim so that saving a new archive loses nothing.
     pub(crate) foreign: imbl::Vector<snapshot::Foreign>,
 }
 
@@ -122,7 +120,7 @@ impl State {
         }
     }
 
-    /// Applies one committed command. `index` is its place in the log and must grow from call to call.
+    /// Applies one committed command. `index` is its log index and must increase with each call.
     pub fn apply(&mut self, index: Index, command: Command) -> Applied {
         let mut apply = Apply::new(index);
         let outcome = command::dispatch(self, &mut apply, command);
@@ -130,15 +128,16 @@ impl State {
         apply.finish(outcome)
     }
 
-    /// Notes that this state, an archive's, takes the place of another one at `index`, which is above all indexes of both.
+    /// Marks this state as restored from an archive at `index`, which must exceed all indexes of the old and new
+    /// states.
     ///
-    /// No answer has a lower index from now on. Whoever still knows an index of the old state hears of the change.
+    /// From now on no query reports a lower index, so clients blocking on an old index see the change.
     pub fn restored_at(&mut self, index: Index) {
         self.advance(index);
         self.restored = index;
     }
 
-    /// Notes that the log has moved on to `index` with an entry that changes nothing here.
+    /// Advances to `index` for a log entry that does not change the state.
     pub fn advance(&mut self, index: Index) {
         self.applied = self.applied.max(index);
     }

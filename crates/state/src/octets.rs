@@ -48,7 +48,7 @@ impl<'de> Deserialize<'de> for Octets {
                 let decoded = STANDARD.decode(text).map_err(|error| {
                     let at = match error {
                         base64::DecodeError::InvalidByte(at, _) | base64::DecodeError::InvalidLastSymbol(at, _) => at,
-                        // Compat: Go names the start of the group that is not whole.
+                        // Compat: Go reports the offset of the incomplete group.
                         _ => text.len() - text.len() % 4,
                     };
                     E::custom(format_args!("illegal base64 data at input byte {at}"))

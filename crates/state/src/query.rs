@@ -6,10 +6,10 @@ use serde::de::DeserializeOwned;
 
 use crate::{Error, Index, Seen, State};
 
-/// An answer with the index at which it last changed.
+/// A response with the index at which it last changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found<A> {
-    /// `X-Consul-Index` of the answer, as the reference computes it for this kind of query.
+    /// `X-Consul-Index` of the response, as Consul computes it for this kind of query.
     pub index: Index,
     pub answer: A,
     /// Rows were left out because the token may not see them.
@@ -36,7 +36,7 @@ pub trait Query: Clone + Send + Sync + Serialize + DeserializeOwned + 'static {
     /// Checks the permissions for the whole query. Returns `Ok(())` if `redact` filters the rows instead.
     fn authorize(&self, state: &State, may: &dyn Authorizer) -> Result<(), Error>;
 
-    /// Evaluates on one state. Everything that the answer depends on is noted in `seen`.
+    /// Evaluates on one state. Everything that the response depends on is noted in `seen`.
     fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error>;
 
     /// The token to use instead of the client's, if the state has one for this query.
@@ -44,7 +44,7 @@ pub trait Query: Clone + Send + Sync + Serialize + DeserializeOwned + 'static {
         None
     }
 
-    /// Drops what the token may not see; says whether anything was dropped.
+    /// Drops what the token may not see; returns whether anything was dropped.
     fn redact(&self, answer: &mut Self::Answer, may: &dyn Authorizer) -> bool;
 }
 

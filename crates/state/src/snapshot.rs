@@ -1,10 +1,9 @@
-//! The whole state as a stream of records, and back (protocols.md C3).
+//! Converts the whole state to and from a stream of snapshot records.
 //!
-//! `replica` maps a record to its type byte and msgpack body; which records there are, and in which order,
-//! is decided here.
+//! This module defines the records and their order. `replica` encodes each as a type byte and a msgpack body.
 //!
-//! Always true: `restore(records(state))` equals `state`, indexes and tombstones included. Records of
-//! concepts that are not built yet survive the way through.
+//! Invariants: `restore(records(state))` equals `state`, including indexes and tombstones. Records of unimplemented
+//! features survive the round trip.
 
 use bytes::Bytes;
 
@@ -60,7 +59,7 @@ pub enum Record {
     FeatureGates(feature_gate::Table),
     /// A key whose last holder's session ended. Only our own snapshots have it.
     LockDelay(session::LockDelay),
-    /// Where the state took the place of another one. Only our own snapshots have it.
+    /// The index of the last restore. Only in Curule's own snapshots.
     Restored(Index),
     /// Type 16: one row of the index table.
     Index { name: String, value: Index },
@@ -68,28 +67,28 @@ pub enum Record {
     Foreign(Foreign),
 }
 
-/// A record whose concept is not built yet, kept verbatim.
+/// A record of an unimplemented feature, kept verbatim.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Foreign {
     /// The message type byte.
     pub kind: u8,
-    /// The msgpack body as it came.
+    /// The original msgpack body.
     pub body: Bytes,
 }
 
 impl State {
-    /// Where lock-delays began that may not be over.
+    /// The lock-delays that may still be running.
     pub fn lock_delays(&self) -> impl Iterator<Item = &session::LockDelay> {
         self.session.lock_delays.iter()
     }
 
-    /// What only our own snapshots carry, besides [`State::records`].
+    /// The records that Curule's own snapshots contain in addition to [`State::records`].
     pub fn own_records(&self) -> impl Iterator<Item = Record> + '_ {
         let restored = (!self.restored.is_zero()).then_some(Record::Restored(self.restored));
         self.lock_delays().cloned().map(Record::LockDelay).chain(restored)
     }
 
-    /// Every record that the reference knows, in its order of writing.
+    /// All records that Consul supports, in the order in which it writes them.
     pub fn records(&self) -> impl Iterator<Item = Record> + '_ {
         let catalog = catalog::records(self).map(|request| Record::Register(Box::new(request)));
         let coordinates = self.coordinate.records().map(|coordinate| Record::Coordinates(vec![coordinate.clone()]));
@@ -124,11 +123,11 @@ impl State {
     }
 }
 
-/// A state in the making from the records of a snapshot.
+/// Builds a state from snapshot records.
 #[derive(Debug, Default)]
 pub struct Restore {
     state: State,
-    /// The archive's index, for objects that did not keep theirs.
+    /// The archive's index, used for objects that have none of their own.
     at: Index,
     legacy_intentions: Vec<intention::Intention>,
 }
@@ -140,7 +139,7 @@ impl Restore {
         Restore { state: State { limits, ..State::default() }, at, legacy_intentions: Vec::new() }
     }
 
-    /// Puts one record back.
+    /// Restores one record.
     pub fn add(&mut self, record: Record) {
         let state = &mut self.state;
         match record {

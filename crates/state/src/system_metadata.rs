@@ -1,7 +1,6 @@
-//! Facts that servers keep for themselves, as names with values: how far a copy has come, and what the reference's archives
-//! bring along.
+//! Internal key/value metadata of the servers, such as replication progress and entries from Consul's archives.
 //!
-//! Always true: setting what is already there changes nothing; nobody is shown these facts.
+//! Invariants: setting an unchanged value has no effect; the entries are never exposed to clients.
 
 use std::sync::Arc;
 
@@ -11,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Apply, Error, Index, Indexes, Outcome, State, virtual_ip};
 
-/// A fact (`structs.SystemMetadataEntry`).
+/// A metadata entry (`structs.SystemMetadataEntry`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Fact {
@@ -32,7 +31,7 @@ pub struct SystemMetadataRequest {
     pub entry: Fact,
 }
 
-/// The words of [`SystemMetadataRequest::op`].
+/// A value of [`SystemMetadataRequest::op`].
 pub const UPSERT: &str = "upsert";
 /// See [`UPSERT`].
 pub const DELETE: &str = "delete";
@@ -55,7 +54,7 @@ impl Table {
 }
 
 impl SystemMetadataRequest {
-    /// Sets a fact.
+    /// A request that sets an entry.
     #[must_use]
     pub fn set(key: &str, value: String) -> Self {
         let entry = Fact { key: key.to_owned(), value, ..Fact::default() };
@@ -67,7 +66,7 @@ impl SystemMetadataRequest {
     }
 }
 
-/// Answers [`Outcome::Done`].
+/// Returns [`Outcome::Done`].
 pub(crate) fn apply(state: &mut State, apply: &mut Apply, request: SystemMetadataRequest) -> Outcome {
     let SystemMetadataRequest { op, entry, .. } = request;
     let existing = state.system_metadata.facts.get(&entry.key).cloned();
@@ -94,7 +93,7 @@ pub(crate) fn apply(state: &mut State, apply: &mut Apply, request: SystemMetadat
 }
 
 impl State {
-    /// The value of a fact.
+    /// The value of a metadata entry.
     #[must_use]
     pub fn system_metadata(&self, key: &str) -> Option<&str> {
         self.system_metadata.facts.get(key).map(|fact| fact.value.as_str())

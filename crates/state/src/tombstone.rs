@@ -77,12 +77,12 @@ pub(crate) fn bury(state: &mut State, apply: &mut Apply, key: &Key) {
     apply.effect(Effect::TombstonesMade);
 }
 
-/// Answers [`Outcome::Done`].
+/// Returns [`Outcome::Done`].
 pub(crate) fn apply(state: &mut State, _apply: &mut Apply, request: &TombstoneRequest) -> Outcome {
     if request.op != "reap" {
         return Outcome::Failed(Error::failed(format!("Invalid Tombstone operation '{}'", request.op)));
     }
-    // No watchers are woken: removing a tombstone changes no answer, only the source of its index.
+    // No watchers are woken: removing a tombstone changes no response, only the source of its index.
     state.tombstone.by_key = std::mem::take(&mut state.tombstone.by_key)
         .into_iter()
         .filter(|(_, index)| *index > request.reap_index)

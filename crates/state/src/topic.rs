@@ -4,9 +4,9 @@
 //! A topic is as narrow as the reference's indexes allow: a watcher of one key is not woken by writes to other keys,
 //! and a watcher of one service is not woken by writes to other services.
 //!
-//! Always true: if an answer could differ between two states, some topic that its query noted in the first
-//! is touched by a command in between. A registry matches `Key` against `KeyPrefix` ("touched key starts
-//! with watched prefix"); all other topics match when equal.
+//! Always true: if a response could differ between two states, some topic that its query noted in the first is touched
+//! by a command in between. A registry matches `Key` against `KeyPrefix` ("touched key starts with watched prefix");
+//! all other topics match when equal.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,10 +26,9 @@ pub enum Topic {
     Node(Arc<str>),
     /// The set of service names and tags.
     Services,
-    /// Every instance of one service: the nodes, service fields and checks that its answers show.
-    /// Lower-cased name.
+    /// Every instance of one service: the nodes, service fields and checks that its responses show. Lower-cased name.
     Service(Arc<str>),
-    /// Every instance of mesh proxies and natives in front of one service. Lower-cased name.
+    /// The mesh proxies and Connect-native instances of one service. Lower-cased name.
     Connect(Arc<str>),
     /// The set of all checks.
     Checks,
@@ -92,7 +91,7 @@ pub struct Seen {
 }
 
 impl Seen {
-    /// Notes that the answer depends on `topic`.
+    /// Notes that the response depends on `topic`.
     pub fn note(&mut self, topic: Topic) {
         self.topics.insert(topic);
     }
@@ -102,7 +101,7 @@ impl Seen {
         self.topics.iter()
     }
 
-    /// Whether a change of `touched` can change the answer.
+    /// Whether a change of `touched` can change the response.
     #[must_use]
     pub fn concerns(&self, touched: &Topic) -> bool {
         match touched {

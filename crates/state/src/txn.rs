@@ -1,7 +1,7 @@
 //! Transactions: several operations on keys, nodes, services, checks and sessions, all or none (`/v1/txn`).
 //!
 //! Always true: if an operation fails while the transaction is applied, all changes and touched topics are dropped, and
-//! the answer lists every operation that failed. Since the state is a value, the old one is simply kept.
+//! the response lists every operation that failed. Since the state is a value, the old one is simply kept.
 
 use std::sync::Arc;
 
@@ -148,7 +148,7 @@ impl TxnRequest {
         Ok(())
     }
 
-    /// Transactions refuse operation by operation: see [`TxnRequest::refusals`].
+    /// Transactions are authorized per operation: see [`TxnRequest::refusals`].
     #[allow(clippy::unused_self, clippy::unnecessary_wraps, reason = "the shape that all commands share")]
     pub(crate) fn authorize(&self, _state: &State, _may: &dyn Authorizer) -> Result<(), Error> {
         Ok(())
@@ -197,7 +197,7 @@ fn default_id(service: &mut NodeService) {
 }
 
 impl Verb {
-    /// The verb of this word; `Unknown` when there is none.
+    /// Parses a verb. Returns `Unknown` if it is not recognized.
     #[must_use]
     pub fn parse(word: &str) -> Self {
         match word {
@@ -212,7 +212,7 @@ impl Verb {
 }
 
 impl Verb {
-    /// Whether there is a record afterwards.
+    /// Whether the operation stores a record.
     fn stores(self) -> bool {
         matches!(self, Verb::Set | Verb::Cas)
     }
@@ -306,7 +306,7 @@ impl Op {
     }
 }
 
-/// Answers [`Outcome::Txn`].
+/// Returns [`Outcome::Txn`].
 pub(crate) fn apply(state: &mut State, apply: &mut Apply, request: TxnRequest) -> Outcome {
     let before = state.clone();
     let mut inner = Apply::new(apply.index);
@@ -422,7 +422,7 @@ fn read_kv(state: &State, verb: kv::Op, asked: &kv::Entry) -> Result<Vec<TxnResu
 enum Show {
     /// With its value.
     Whole,
-    /// Writes and checks answer without the value.
+    /// Without the value, as returned by writes and checks.
     Head,
 }
 
@@ -537,7 +537,7 @@ fn run_check(state: &mut State, apply: &mut Apply, op: CheckOp) -> Result<Vec<Tx
     Ok(vec![TxnResult { check: Some(check), ..TxnResult::default() }])
 }
 
-/// A transaction of reads only, evaluated without the log.
+/// A read-only transaction, evaluated without a log entry.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TxnRead {
@@ -549,9 +549,9 @@ impl Query for TxnRead {
     type Answer = TxnResponse;
 
     fn authorize(&self, _state: &State, _may: &dyn Authorizer) -> Result<(), Error> {
-        // Permissions are refused operation by operation, as in a write: see `TxnRequest::refusals`.
+        // Permissions are checked per operation, as for writes: see `TxnRequest::refusals`.
         match self.ops.iter().find(|op| !op.is_read() && **op != Op::default()) {
-            Some(_) => Err(Error::failed("a transaction of reads cannot write")),
+            Some(_) => Err(Error::failed("a read-only transaction cannot write")),
             None => Ok(()),
         }
     }
@@ -580,7 +580,7 @@ impl Query for TxnRead {
 }
 
 impl TxnResponse {
-    /// Drops the results that the token may not see; says whether any was dropped.
+    /// Drops the results that the token may not see; returns whether any was dropped.
     pub fn redact(&mut self, may: &dyn Authorizer) -> bool {
         let Some(results) = &mut self.results else { return false };
         let before = results.len();

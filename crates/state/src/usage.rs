@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::catalog::{NodesQuery, index};
 use crate::{Error, Found, Query, Seen, State, Topic};
 
-/// What one datacenter holds (`structs.ServiceUsage`).
+/// The object counts of one datacenter (`structs.ServiceUsage`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ServiceUsage {
@@ -17,7 +17,7 @@ pub struct ServiceUsage {
     pub service_instances: usize,
     /// By kind of proxy or gateway, and `connect-native`; kinds without instances are zero.
     pub connect_service_instances: BTreeMap<String, usize>,
-    /// Instances that are no proxies and not the servers' own `consul`.
+    /// Instances other than proxies and the servers' own `consul` service.
     pub billable_service_instances: usize,
     pub nodes: usize,
 }
@@ -77,7 +77,7 @@ impl Query for OperatorUsage {
     fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
         seen.note(Topic::Nodes);
         seen.note(Topic::Services);
-        // Compat: the index of services only, so that a node alone ends no wait.
+        // Compat: uses only the services index, so a node change alone does not end a blocking query.
         Ok(Found::new(state.indexes.get(index::SERVICES), services(state)))
     }
 

@@ -113,7 +113,7 @@ impl AuthMethod {
         self.token_locality == "global"
     }
 
-    /// Without its configuration.
+    /// The list form, without the configuration.
     #[must_use]
     pub fn stub(&self) -> AuthMethodStub<'_> {
         AuthMethodStub {

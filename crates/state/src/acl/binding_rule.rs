@@ -1,4 +1,4 @@
-//! Binding rules: what the tokens of an auth method's logins grant.
+//! Binding rules, which determine the permissions of tokens created by an auth method.
 //!
 //! Always true: a rule's auth method existed when the rule was written, and a rule is deleted together with its auth
 //! method.
@@ -11,7 +11,7 @@ use super::BINDING_RULES;
 use super::identity::Variables;
 use crate::{Apply, Error, Index, Indexes, State, Topic};
 
-/// What a login gives (`structs.ACLBindingRule`).
+/// A rule that grants permissions at login (`structs.ACLBindingRule`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename = "ACLBindingRule", rename_all = "PascalCase")]
 pub struct BindingRule {

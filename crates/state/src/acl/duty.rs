@@ -1,7 +1,7 @@
-//! What a leader owes the tables: the built-in policies, the first tokens, the end of tokens whose life is over.
+//! The leader's ACL tasks: creating the built-in policies and initial tokens, and deleting expired tokens.
 //!
-//! Always true: asked again after the answer was applied, each function comes to an end; where nothing is owed nothing
-//! is proposed.
+//! Invariants: repeatedly calling a function and applying its command terminates; if there is nothing to do, nothing is
+//! proposed.
 
 use acl::Secret;
 use wire::time::GoTime;
@@ -11,18 +11,18 @@ use super::policy::{Policy, PolicyBatchSet, builtin};
 use super::token::{ANONYMOUS_SECRET, Token, TokenBatchDelete, TokenBatchSet, TokenBootstrap, anonymous};
 use crate::{Index, State};
 
-/// Tokens that one command deletes at most: a batch is one log entry.
+/// The maximum number of tokens deleted in one log entry.
 const EXPIRED_BATCH_MAX: usize = 4096;
 
-/// The next command that the leader of any datacenter owes: built-in policies are those of its own version.
+/// The command that updates the built-in policies to this version's, if needed. Runs in every datacenter.
 #[must_use]
 pub fn builtin_policies(state: &State) -> Option<AclCommand> {
     let policies: Vec<Policy> = builtin().into_iter().filter_map(|policy| outdated(state, policy)).collect();
     (!policies.is_empty()).then_some(AclCommand::PolicySet(PolicyBatchSet { policies }))
 }
 
-/// The next command that the leader of the primary datacenter owes. `initial_management` is the configured token, if
-/// any; `fresh_accessor` names it if it has to be made.
+/// The next command for the leader of the primary datacenter. `initial_management` is the configured token, if any; it
+/// gets `fresh_accessor` as its accessor id if it has to be created.
 #[must_use]
 pub fn owed(state: &State, initial_management: &Secret, fresh_accessor: &str, now: GoTime) -> Option<AclCommand> {
     if let Some(command) = builtin_policies(state) {
@@ -44,7 +44,7 @@ fn set(token: Token) -> AclCommand {
     AclCommand::TokenSet(TokenBatchSet { tokens: vec![token], ..TokenBatchSet::default() })
 }
 
-/// The built-in policy if it is not stored with these rules. Names and descriptions are the users' to change.
+/// Returns the built-in policy if it is missing or its stored rules differ. Users may change its name and description.
 fn outdated(state: &State, policy: Policy) -> Option<Policy> {
     let Some(stored) = state.acl.policy(&policy.id) else { return Some(policy) };
     if stored.rules == policy.rules {
@@ -55,7 +55,7 @@ fn outdated(state: &State, policy: Policy) -> Option<Policy> {
     Some(policy)
 }
 
-/// Deletes tokens whose life is over. Global tokens are the primary datacenter's to delete, local ones everybody's own.
+/// Deletes expired tokens. The primary datacenter deletes global tokens; each datacenter deletes its own local ones.
 #[must_use]
 pub fn expired(state: &State, local: bool, now: GoTime) -> Option<AclCommand> {
     let due = state.acl_tokens_due(local, now, EXPIRED_BATCH_MAX);

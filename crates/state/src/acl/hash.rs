@@ -1,6 +1,6 @@
 //! The hash that tokens, policies and roles carry: BLAKE2b with 256 bits (RFC 7693), without a key.
 //!
-//! Replication compares these hashes with those of the reference, so they must be the same. They protect nothing.
+//! Replication compares these hashes with Consul's, so they must match exactly. They are not a security measure.
 
 use bytes::Bytes;
 
@@ -42,7 +42,7 @@ const QUARTERS: [[usize; 4]; 8] = [
     [3, 4, 9, 14],
 ];
 
-/// Collects several texts to be hashed as one.
+/// Concatenates strings for hashing.
 #[derive(Debug, Default)]
 pub(crate) struct Content(Vec<u8>);
 

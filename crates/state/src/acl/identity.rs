@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use super::Policy;
 use super::hash::Content;
 
-/// A link to a policy or role. The id counts; the name is for people and may be stale.
+/// A link to a policy or role. The id is authoritative; the name is for display and may be stale.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename = "ACLLink", rename_all = "PascalCase")]
 pub struct Link {
@@ -17,17 +17,17 @@ pub struct Link {
     pub name: String,
 }
 
-/// All that one needs to be a service (`structs.ACLServiceIdentity`).
+/// Grants the permissions that a service needs (`structs.ACLServiceIdentity`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename = "ACLServiceIdentity", rename_all = "PascalCase")]
 pub struct ServiceIdentity {
     pub service_name: String,
-    /// Where it holds; everywhere when empty.
+    /// The datacenters in which it applies; empty means all.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub datacenters: Vec<String>,
 }
 
-/// All that one needs to be a node (`structs.ACLNodeIdentity`).
+/// Grants the permissions that a node needs (`structs.ACLNodeIdentity`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename = "ACLNodeIdentity", rename_all = "PascalCase")]
 pub struct NodeIdentity {
@@ -49,7 +49,7 @@ pub struct TemplatedPolicy {
     pub datacenters: Vec<String>,
 }
 
-/// What a template is filled with (`structs.ACLTemplatedPolicyVariables`).
+/// The values of a template's variables (`structs.ACLTemplatedPolicyVariables`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename = "ACLTemplatedPolicyVariables")]
 pub struct Variables {
@@ -175,8 +175,7 @@ fn of_template(name: &str, template_variables: Option<Variables>, datacenters: V
 }
 
 impl TemplatedPolicy {
-    /// The policy that the filled template gives; `None` for an unknown template, and for one that lacks the
-    /// variables it needs.
+    /// Renders the template as a policy. Returns `None` if the template is unknown or required variables are missing.
     #[must_use]
     pub fn policy(&self) -> Option<Policy> {
         let template = template(&self.template_name)?;
@@ -185,7 +184,7 @@ impl TemplatedPolicy {
             None if template.schema.is_empty() => template.rules.to_owned(),
             None => return None,
         };
-        // Compat: this is meant to be a hash, but the reference appends the hash of nothing to the text itself.
+        // Compat: this is meant to be a hash, but Consul appends the hash of the empty string to the text itself.
         const NOTHING_HASHED: &str = "6c62272e07bb014262b821756295c58d";
         let id: String = rules.bytes().map(|byte| format!("{byte:02x}")).chain([NOTHING_HASHED.to_owned()]).collect();
         let mut policy = Policy {
@@ -211,9 +210,9 @@ impl TemplatedPolicy {
     }
 }
 
-/// Identities of one service become one, valid in the datacenters of all of them.
+/// Merges identities for the same service, combining their datacenters.
 ///
-/// Compat: "everywhere" (no datacenters) and a list become the list.
+/// Compat: merging an empty list (all datacenters) with a non-empty list yields the non-empty one.
 #[must_use]
 pub fn distinct_services(identities: impl IntoIterator<Item = ServiceIdentity>) -> Vec<ServiceIdentity> {
     let mut distinct: Vec<ServiceIdentity> = Vec::new();

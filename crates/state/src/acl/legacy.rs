@@ -42,7 +42,7 @@ pub struct LegacyRequest {
     pub accessor_id: String,
 }
 
-/// The words of [`LegacyRequest::op`].
+/// A value of [`LegacyRequest::op`].
 pub const SET: &str = "set";
 /// See [`SET`].
 pub const DELETE: &str = "delete";
@@ -52,7 +52,7 @@ pub const CLIENT: &str = "client";
 pub const MANAGEMENT: &str = "management";
 
 impl Token {
-    /// As the legacy endpoints show it: legacy tokens, the anonymous one, and current ones that may do everything.
+    /// Converts the token for the legacy endpoints, which show only legacy, anonymous and management tokens.
     #[must_use]
     pub fn as_legacy(&self) -> Option<LegacyToken> {
         let manages = self.policies.iter().any(|link| link.id == policy::MANAGEMENT_ID);

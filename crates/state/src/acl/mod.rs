@@ -1,10 +1,10 @@
 //! Access control as stored: tokens, policies, roles, auth methods, binding rules (`/v1/acl`).
 //!
 //! Always true:
-//! - A token's links may point at what is gone: they are put right when it is read, not when the policy goes.
-//! - Names are unique per kind whatever their case, ids whatever the case of their digits.
-//! - The rules of a policy are read once, when it is stored; a policy whose rules cannot be read gives nothing, and
-//!   a token that has it is refused.
+//! - A token may link to deleted objects. Links are cleaned up when the token is read, not when the object is deleted.
+//! - Names and ids are unique per kind, ignoring case.
+//! - A policy's rules are parsed once, when it is stored. A policy with invalid rules grants nothing, and tokens linked
+//!   to it are rejected.
 //! - Secrets are looked up by digest and compared in constant time.
 //!
 //! Not here: the rule language and what rules allow (crate `acl`), which token a request came with, caches of
@@ -63,14 +63,14 @@ const ROLES: &str = "acl-roles";
 const AUTH_METHODS: &str = "acl-auth-methods";
 const BINDING_RULES: &str = "acl-binding-rules";
 
-/// All five tables; keys are folded.
+/// The five ACL tables. Keys are case-folded.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Table {
     tokens: OrdMap<Arc<str>, Arc<Token>>,
     /// Digest of the secret → accessor.
     by_secret: OrdMap<hash::Digest, Arc<str>>,
     by_method: OrdMap<Arc<str>, OrdSet<Arc<str>>>,
-    /// Local or not, end, accessor.
+    /// Expiring tokens as (is local, expiration time, accessor id).
     expiring: OrdSet<(bool, GoTime, Arc<str>)>,
     policies: OrdMap<Arc<str>, policy::Stored>,
     policy_ids: OrdMap<Arc<str>, Arc<str>>,
@@ -80,12 +80,12 @@ pub(crate) struct Table {
     binding_rules: OrdMap<Arc<str>, Arc<BindingRule>>,
 }
 
-/// Names and ids are the same whatever their case.
+/// Case-folds a name or id.
 fn fold(name: &str) -> Arc<str> {
     crate::catalog::fold(name)
 }
 
-/// A hash in requests: Compat: there the reference takes the text as it is, and computes its own later.
+/// Deserializes a hash. Compat: in requests Consul accepts any string, and recomputes the hash later.
 fn bytes_or_text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Octets, D::Error> {
     if deserializer.is_human_readable() {
         let text = Option::<String>::deserialize(deserializer)?.unwrap_or_default();
@@ -94,7 +94,7 @@ fn bytes_or_text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Octets, D
     Octets::deserialize(deserializer)
 }
 
-/// Gives links to policies the names of today; says how many point at something.
+/// Updates the names in policy links, and returns the number of links that resolve.
 fn policy_links(state: &State, links: &mut [Link], of: &str, allow_missing: bool) -> Result<usize, Error> {
     let mut valid = 0;
     for link in links {
@@ -116,7 +116,7 @@ fn policy_links(state: &State, links: &mut [Link], of: &str, allow_missing: bool
     Ok(valid)
 }
 
-/// The links that still point at something, with the names of today; `None` when these are as stored.
+/// The links that still resolve, with current names; `None` if nothing changed.
 fn relinked<'a>(links: &[Link], name_of: impl Fn(&str) -> Option<&'a str>) -> Option<Vec<Link>> {
     if links.iter().all(|link| name_of(&link.id) == Some(&link.name)) {
         return None;
@@ -135,13 +135,13 @@ impl Table {
         self.tokens.get(accessor).filter(|token| token.secret_id.matches(secret))
     }
 
-    /// The token of whoever came with this secret. A text that is shown instead of secrets is nobody's, even if a token
-    /// was stored with it.
+    /// Looks up the token that a client presented. Placeholders for hidden secrets never match, even if a token was
+    /// stored with one.
     fn token_of_bearer(&self, secret: &str) -> Option<&Arc<Token>> {
         if ::acl::secret::is_placeholder(secret) { None } else { self.stored_token_by_secret(secret) }
     }
 
-    /// A stored token with its links put right.
+    /// A stored token with its links refreshed.
     fn linked_token(&self, token: &Arc<Token>) -> Arc<Token> {
         let policies = relinked(&token.policies, |id| self.policy(id).map(|policy| policy.name.as_str()));
         let roles = relinked(&token.roles, |id| self.stored_role(id).map(|role| role.name.as_str()));
@@ -166,7 +166,7 @@ impl Table {
         accessors.filter_map(|accessor| self.tokens.get(accessor))
     }
 
-    /// Tokens that end, those that end first first.
+    /// Tokens that have an expiration time, soonest first.
     fn expiring(&self, local: bool) -> impl Iterator<Item = (GoTime, Arc<str>)> {
         let of_kind = self.expiring.iter().filter(move |(kind, ..)| *kind == local);
         of_kind.map(|(_, end, accessor)| (*end, Arc::clone(accessor)))
@@ -214,7 +214,7 @@ impl Table {
         self.policy_ids.get(&fold(name)).and_then(|id| self.policy(id))
     }
 
-    /// In the order of their names.
+    /// All policies, sorted by name.
     fn policies(&self) -> impl Iterator<Item = &Arc<Policy>> {
         self.policy_ids.values().filter_map(|id| self.policy(id))
     }
@@ -240,7 +240,7 @@ impl Table {
         self.role_ids.get(&fold(name)).and_then(|id| self.roles.get(id))
     }
 
-    /// A stored role with its links put right.
+    /// A stored role with its links refreshed.
     fn linked_role(&self, role: &Arc<Role>) -> Arc<Role> {
         match relinked(&role.policies, |id| self.policy(id).map(|policy| policy.name.as_str())) {
             None => Arc::clone(role),
@@ -248,7 +248,7 @@ impl Table {
         }
     }
 
-    /// In the order of their names.
+    /// All roles, sorted by name.
     fn roles(&self) -> impl Iterator<Item = &Arc<Role>> {
         self.role_ids.values().filter_map(|id| self.roles.get(id))
     }
@@ -296,7 +296,7 @@ impl Table {
     }
 }
 
-/// A change of access control: one log message type each.
+/// An ACL change. Each variant has its own log message type.
 #[derive(Debug, Clone, PartialEq)]
 pub enum AclCommand {
     /// Type 4.
@@ -326,7 +326,7 @@ pub enum AclCommand {
 }
 
 impl AclCommand {
-    /// Everything but the first step, which nobody can have a token for, needs `acl:write`.
+    /// All commands need `acl:write` except the bootstrap, which runs before any token exists.
     pub(crate) fn authorize(&self, may: &dyn Authorizer) -> Result<(), Error> {
         match self {
             AclCommand::Bootstrap(_) => Ok(()),
@@ -334,7 +334,7 @@ impl AclCommand {
         }
     }
 
-    /// Compat: what the reference says in front of what its store refuses.
+    /// Compat: the prefix that Consul adds to errors from its state store.
     fn complaint(&self) -> &'static str {
         match self {
             AclCommand::Legacy(_) => "Failed to apply ACL: ",
@@ -353,7 +353,7 @@ impl AclCommand {
     }
 }
 
-/// Answers [`Outcome::Done`]. A batch happens as a whole or not at all.
+/// Returns [`Outcome::Done`]. Batches are atomic.
 pub(crate) fn apply(state: &mut State, apply: &mut Apply, command: AclCommand) -> Outcome {
     let before = state.clone();
     let complaint = command.complaint();
@@ -418,7 +418,7 @@ fn run(state: &mut State, apply: &mut Apply, command: AclCommand) -> Result<(), 
     Ok(())
 }
 
-/// Every record, in the reference's order of writing.
+/// All snapshot records, in the order in which Consul writes them.
 pub(crate) fn records(state: &State) -> impl Iterator<Item = Record> + '_ {
     let table = &state.acl;
     let tokens = table.tokens.values().map(|token| Record::AclToken(Box::new(Token::clone(token))));
@@ -451,8 +451,8 @@ pub(crate) fn restore_binding_rule(state: &mut State, rule: BindingRule) {
     binding_rule::restore(&mut state.acl, rule, &mut state.indexes);
 }
 
-/// What tokens resolve by in one state: while it is another state's too, they resolve to the same there. This is what
-/// caches of resolved tokens are kept by; an index would not do, since a restore can bring the same one with other rules.
+/// Identifies a version of the tables that token resolution depends on, for validating caches of resolved tokens. An
+/// index is not enough, because a restore can produce the same index with different rules.
 #[derive(Clone, Default)]
 pub struct Rights {
     tokens: OrdMap<Arc<str>, Arc<Token>>,
@@ -461,7 +461,7 @@ pub struct Rights {
 }
 
 impl Rights {
-    /// Whether they are those of this state too. Costs three comparisons of pointers.
+    /// Whether `state` has this version of the tables. Costs three pointer comparisons.
     #[must_use]
     pub fn are_of(&self, state: &State) -> bool {
         self.tokens.ptr_eq(&state.acl.tokens)

@@ -13,7 +13,7 @@ use super::{POLICIES, bytes_or_text, fold};
 use crate::octets::Octets;
 use crate::{Apply, Error, Index, Indexes, State, Topic};
 
-/// A named text of rules (`structs.ACLPolicy`).
+/// A named set of rules (`structs.ACLPolicy`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename = "ACLPolicy|Alias|struct { Hash string; *structs.Alias }", rename_all = "PascalCase")]
 pub struct Policy {
@@ -22,7 +22,7 @@ pub struct Policy {
     pub name: String,
     pub description: String,
     pub rules: String,
-    /// Where it holds; everywhere when empty.
+    /// The datacenters in which it applies; empty means all.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub datacenters: Vec<String>,
     #[serde(deserialize_with = "bytes_or_text")]
@@ -61,9 +61,9 @@ pub struct PolicyBatchDelete {
     pub policy_ids: Vec<String>,
 }
 
-/// The policy that may do everything.
+/// The id of the policy that grants full access.
 pub const MANAGEMENT_ID: &str = "00000000-0000-0000-0000-000000000001";
-/// The policy that may read everything.
+/// The id of the policy that grants read access to everything.
 pub const READ_ONLY_ID: &str = "00000000-0000-0000-0000-000000000002";
 
 /// The policies that every cluster has.
@@ -86,7 +86,8 @@ pub fn builtin() -> [Policy; 2] {
     ]
 }
 
-/// One level on every resource. Compat: the text is seen by users, compared with on every update, and hashed.
+/// Rules that grant `level` on every resource. Compat: the exact text is shown to users, compared on updates and
+/// hashed.
 fn everything(level: &str) -> String {
     let prefix = |word: &str| format!("{word} \"\" {{\n\tpolicy = \"{level}\"\n}}\n");
     let single = |word: &str| format!("{word} = \"{level}\"\n");
@@ -118,7 +119,7 @@ impl State {
 }
 
 impl Policy {
-    /// Computes the hash of what users set.
+    /// Computes the hash of the user-settable fields.
     pub fn set_hash(&mut self) {
         let mut content = Content::default();
         content.add(&self.name).add(&self.description).add(&self.rules);
@@ -128,7 +129,7 @@ impl Policy {
         self.hash = content.hash();
     }
 
-    /// Without its rules.
+    /// The list form, without the rules.
     #[must_use]
     pub fn stub(&self) -> PolicyStub<'_> {
         PolicyStub {
@@ -142,7 +143,7 @@ impl Policy {
         }
     }
 
-    /// Whether it holds in this datacenter.
+    /// Whether it applies in this datacenter.
     #[must_use]
     pub fn holds_in(&self, datacenter: &str) -> bool {
         self.datacenters.is_empty() || self.datacenters.iter().any(|known| known == datacenter)
@@ -172,7 +173,7 @@ pub(super) fn set(state: &mut State, apply: &mut Apply, mut policy: Policy) -> R
     }
     let existing = state.acl.policy(&policy.id);
     if let Some(name) = builtin_name(&policy.id).filter(|_| existing.is_some()) {
-        // Compared with what this version calls the rules, so that an upgrade can change them.
+        // Compare with this version's built-in rules rather than the stored ones, so that an upgrade can change them.
         if builtin().iter().all(|builtin| builtin.id != policy.id || builtin.rules != policy.rules) {
             return Err(Error::failed(format!("Changing the Rules for the builtin {name} policy is not permitted")));
         }

@@ -1,6 +1,6 @@
-//! Reads of access control.
+//! ACL queries.
 //!
-//! Compat: the index of every answer is that of its whole table. Lists and lookups include expired tokens: the caller
+//! Compat: the index of every response is that of its whole table. Lists and lookups include expired tokens: the caller
 //! knows the time, and skips them (see [`Token::is_expired`]).
 
 use std::sync::Arc;
@@ -40,7 +40,7 @@ fn hide_settings<'a>(methods: impl IntoIterator<Item = &'a mut Arc<AuthMethod>>,
     }
 }
 
-/// A token with the current names of its policies and roles. The answer then depends on these, too.
+/// A token with the current names of its policies and roles. The response then depends on these, too.
 fn linked(state: &State, token: &Arc<Token>, seen: &mut Seen) -> Arc<Token> {
     for link in &token.policies {
         seen.note(Topic::AclPolicy(fold(&link.id)));
@@ -143,9 +143,9 @@ pub struct TokenList {
     /// All are listed when this and `include_global` are equal.
     pub include_local: bool,
     pub include_global: bool,
-    /// An id.
+    /// A policy id.
     pub policy: String,
-    /// An id.
+    /// A role id.
     pub role: String,
     pub auth_method: String,
     pub service_name: String,
@@ -224,7 +224,7 @@ impl Query for TokenBatchRead {
     }
 }
 
-/// All rows or none: there is one permission to read access control.
+/// Keeps all rows or none, since a single permission covers all ACL reads.
 fn keep_readable<T>(rows: &mut Vec<T>, may: &dyn Authorizer) -> bool {
     if rows.is_empty() || may.allows(Need::read(Resource::Acl)) {
         return false;
@@ -239,7 +239,7 @@ fn keep_readable<T>(rows: &mut Vec<T>, may: &dyn Authorizer) -> bool {
 pub struct PolicyRead {
     #[serde(rename = "PolicyID")]
     pub policy_id: String,
-    /// Counts when there is no id.
+    /// Used if the id is empty.
     pub policy_name: String,
 }
 
@@ -327,7 +327,7 @@ impl Query for PolicyBatchRead {
 pub struct RoleRead {
     #[serde(rename = "RoleID")]
     pub role_id: String,
-    /// Counts when there is no id.
+    /// Used if the id is empty.
     pub role_name: String,
 }
 
@@ -361,7 +361,7 @@ impl Query for RoleRead {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RoleList {
-    /// An id.
+    /// A policy id.
     pub policy: String,
 }
 

@@ -31,9 +31,9 @@ pub struct Resolved {
 pub enum Refused {
     /// The token does not exist or has expired.
     NotFound,
-    /// The same, but ACLs are not bootstrapped yet, which is probably the reason.
+    /// Like `NotFound`, but probably because ACLs have not been bootstrapped.
     NotBootstrapped,
-    /// A word that older versions reserved.
+    /// The secret is a root policy name reserved by older versions.
     Root,
     /// One of its policies cannot be read.
     BadPolicy(String),
@@ -65,7 +65,7 @@ impl From<Refused> for Error {
 }
 
 impl Resolved {
-    /// Resolves a token from another server's answer, for agents without a state.
+    /// Resolves a token from another server's response, for agents without a state.
     pub fn told(answer: TokenAnswer, datacenter: &str, now: GoTime) -> Result<Resolved, Refused> {
         let token = answer.token.filter(|token| !token.is_expired(now)).ok_or(Refused::NotFound)?;
         let mut policies = Vec::new();
@@ -90,7 +90,7 @@ impl Resolved {
 }
 
 /// Resolves a secret in this datacenter at this time; an empty one means the anonymous token. Everything that the
-/// answer depends on, except the time, is noted in `seen`.
+/// response depends on, except the time, is noted in `seen`.
 pub fn resolve(
     state: &State,
     secret: &str,

@@ -1,6 +1,6 @@
 //! Roles: policies and identities under one name.
 //!
-//! Always true: no two roles share a name (case does not count).
+//! Always true: no two roles share a name (ignoring case).
 
 use std::sync::Arc;
 
@@ -60,7 +60,7 @@ impl State {
 }
 
 impl Role {
-    /// Computes the hash of what users set.
+    /// Computes the hash of the user-settable fields.
     pub fn set_hash(&mut self) {
         let mut content = Content::default();
         content.add(&self.name).add(&self.description);

@@ -46,9 +46,9 @@ pub struct Token {
     pub node_identities: Vec<NodeIdentity>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub templated_policies: Vec<TemplatedPolicy>,
-    /// Holds in its own datacenter only.
+    /// Valid only in its own datacenter.
     pub local: bool,
-    /// The auth method that made it at a login.
+    /// The auth method that created it, for login tokens.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub auth_method: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -99,7 +99,7 @@ pub struct TokenStub<'a> {
     pub hash: &'a Octets,
     pub create_index: Index,
     pub modify_index: Index,
-    /// Compat: of 1.7; left out for all but legacy tokens.
+    /// Compat: a Consul 1.7 field, present only for legacy tokens.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub legacy: bool,
 }
@@ -113,7 +113,7 @@ fn exposed<S: serde::Serializer>(secret: &Secret, to: S) -> Result<S::Ok, S::Err
 #[serde(default, rename_all = "PascalCase")]
 pub struct TokenBatchSet {
     pub tokens: Vec<Token>,
-    /// Only if the stored token has the `modify_index` of the given one; zero for "none is stored".
+    /// Write only if `modify_index` matches the stored token's. Zero means that the token must not exist.
     #[serde(rename = "CAS")]
     pub cas: bool,
     /// Store links even if the policies or roles do not exist (logins, replication).
@@ -137,7 +137,7 @@ pub struct TokenBatchDelete {
 #[serde(default, rename_all = "PascalCase")]
 pub struct TokenBootstrap {
     pub token: Token,
-    /// The index at which the cluster was bootstrapped, to do it again.
+    /// The index of the previous bootstrap, required to bootstrap again.
     pub reset_index: Index,
 }
 
@@ -165,7 +165,7 @@ pub fn anonymous(create_time: GoTime) -> Token {
 }
 
 impl Token {
-    /// A token that may do everything (bootstrapping, tokens of the configuration).
+    /// A management token, as created by the bootstrap or from the configuration.
     #[must_use]
     pub fn management(accessor_id: &str, secret_id: Secret, description: &str, create_time: GoTime) -> Token {
         let mut token = Token {
@@ -180,7 +180,7 @@ impl Token {
         token
     }
 
-    /// Computes the hash of what users set.
+    /// Computes the hash of the user-settable fields.
     pub fn set_hash(&mut self) {
         let mut content = Content::default();
         content.add(&self.description).add(if self.local { "local" } else { "global" });
@@ -193,7 +193,7 @@ impl Token {
         self.hash = content.hash();
     }
 
-    /// When it ends, if it does.
+    /// The expiration time, if any.
     #[must_use]
     pub fn expires(&self) -> Option<GoTime> {
         self.expiration_time.filter(|time| !time.is_zero())
@@ -205,7 +205,7 @@ impl Token {
         self.expires().is_some_and(|end| end < now)
     }
 
-    /// Whether it is one of Consul 1.3 and before.
+    /// Whether this is a legacy token (Consul 1.3 and earlier).
     #[must_use]
     pub fn is_legacy(&self) -> bool {
         !self.r#type.is_empty()
@@ -221,13 +221,13 @@ impl Token {
             && self.templated_policies.is_empty()
     }
 
-    /// Whether it is the token for requests without one.
+    /// Whether this is the anonymous token.
     #[must_use]
     pub fn is_anonymous(&self) -> bool {
         self.accessor_id == ANONYMOUS_ID
     }
 
-    /// As lists show it.
+    /// The list form of the token.
     #[must_use]
     pub fn stub(&self) -> TokenStub<'_> {
         TokenStub {
@@ -404,7 +404,7 @@ pub(super) fn invented_accessor(state: &State, index: Index) -> String {
         if state.acl.stored_token(&accessor).is_none() {
             return accessor;
         }
-        // Ends: only as many are taken as there are tokens.
+        // This terminates, because only finitely many accessors are in use.
         attempt += 1;
     }
 }
@@ -436,7 +436,7 @@ impl State {
         self.acl.expiring(local).take_while(|(end, _)| *end < now).take(most).map(|(_, accessor)| accessor).collect()
     }
 
-    /// When the next token ends.
+    /// When the next token expires.
     #[must_use]
     pub fn acl_tokens_next_due(&self, local: bool) -> Option<GoTime> {
         self.acl.expiring(local).next().map(|(end, _)| end)

@@ -123,14 +123,14 @@ impl Query for InternalNodeDump {
     }
 }
 
-/// The fields of `structs.ServiceDumpRequest` that say what is asked.
+/// The query fields of `structs.ServiceDumpRequest`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DumpQuery {
     pub service_kind: String,
     pub use_service_kind: bool,
     pub peer_name: String,
-    /// Carried only: there are no gateways to leave out.
+    /// Accepted but unused: the result has no gateways to omit.
     pub nodes_only: bool,
 }
 

@@ -1,7 +1,7 @@
 //! What `?filter=` may select in rows of the catalog.
 //!
-//! The names are those of the reference's structs where they differ from JSON's. Opaque configuration, indexes,
-//! localities and nested sidecar definitions cannot be selected; community edition's partitions can, and are empty.
+//! Selectors use the field names of Consul's structs, even where the JSON names differ. Opaque configuration, indexes,
+//! localities and nested sidecar definitions cannot be selected. Partitions can, but are always empty.
 
 use filter::Shape::{Bool, Int, List, Map, String, Struct};
 use filter::{Record, Shape, Value};
@@ -263,7 +263,7 @@ impl Record for Proxy {
     }
 }
 
-/// An extension as it was registered: JSON in which what is missing is zero.
+/// An extension as registered, in JSON. Missing fields have their zero value.
 struct EnvoyExtension<'a>(&'a serde_json::Value);
 
 impl Record for EnvoyExtension<'_> {

@@ -1,6 +1,6 @@
 //! Which services are behind which gateways, according to the config entries.
 //!
-//! Always true: this is computed for each answer, so it cannot be outdated; everything that was read is noted.
+//! Invariants: the mapping is computed for each query, so it is never stale; every read is recorded for watchers.
 //! Not here: the entries themselves (`config_entry`).
 
 use std::collections::{BTreeMap, BTreeSet};

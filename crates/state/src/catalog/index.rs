@@ -1,7 +1,7 @@
 //! Updates indexes and topics when the catalog changes.
 //!
-//! The names are the reference's: most exist twice, over all peers and for the local cluster, because its
-//! archives carry both and its queries read the local one.
+//! The index names are Consul's. Most exist twice, for all peers and for the local cluster, because Consul's archives
+//! contain both and its queries read the local one.
 
 use std::sync::Arc;
 
@@ -39,7 +39,7 @@ fn kind_word(kind: &str) -> &str {
     if kind.is_empty() { "typical" } else { kind }
 }
 
-/// The index for an answer about one service. If the service does not exist, this is when a service last disappeared,
+/// The index for a response about one service. If the service does not exist, this is when a service last disappeared,
 /// so that a watcher of its last instance is woken.
 pub(crate) fn reported_for_service(indexes: &Indexes, service: &str, exists: bool, with_checks: bool) -> Index {
     if !exists && indexes.contains(SERVICE_EXTINCTION) {
@@ -83,8 +83,8 @@ pub(crate) fn raise_instance(indexes: &mut Indexes, instance: &Instance, index: 
     }
 }
 
-/// An instance was removed, or has other names now. With a service's last instance, the service's own index is deleted,
-/// because answers about a missing service report when one last disappeared.
+/// Records that an instance was removed or renamed. Removing a service's last instance deletes the service's index,
+/// because queries for a missing service report when any service last disappeared.
 pub(crate) fn instance_left(state: &mut State, apply: &mut Apply, instance: &Instance) {
     touch_instance(apply, instance);
     raise_instance(&mut state.indexes, instance, apply.index);
@@ -100,13 +100,13 @@ pub(crate) fn instance_left(state: &mut State, apply: &mut Apply, instance: &Ins
     }
 }
 
-/// Records a change that is visible in answers about this instance.
+/// Records a change that is visible in responses about this instance.
 pub(crate) fn instance_changed(state: &mut State, apply: &mut Apply, instance: &Instance) {
     raise_instance(&mut state.indexes, instance, apply.index);
     touch_instance(apply, instance);
 }
 
-/// Records a change that is visible in answers about any instance on this node.
+/// Records a change that is visible in responses about any instance on this node.
 pub(crate) fn instances_changed(state: &mut State, apply: &mut Apply, node: &Arc<str>) {
     let State { catalog, indexes, .. } = state;
     for instance in catalog.instances_on(node) {

@@ -1,10 +1,10 @@
 //! The catalog: nodes and the services on them (`/v1/catalog`).
 //!
 //! Always true:
-//! - Names and ids of nodes, services and checks are found in any case and shown as they were written.
-//! - What is on a node goes with it; what a service has goes with the service; a name belongs to one node id.
-//! - Registering what is already there moves no index and wakes nobody.
-//! - A write touches the services whose answers show it and no others.
+//! - Names and ids of nodes, services and checks are case-insensitive but case-preserving.
+//! - Deleting a node or service also deletes everything attached to it. A node name belongs to one node id.
+//! - Registering unchanged data advances no index and wakes no watcher.
+//! - A write touches only the services whose query results it affects.
 //!
 //! Not here: virtual IPs (`virtual_ip`); services of peers; lists of datacenters; the `consul` service, which the
 //! leader registers like any other.
@@ -64,25 +64,25 @@ pub use self::write::{SERF_HEALTH, refuse_bad_meta};
 pub(crate) use self::write::{as_expected, missing_node, put_node, put_service, remove_node, remove_service};
 
 impl State {
-    /// The node of this name, for duties that compare before they write.
+    /// Looks up a node by name. Used by tasks that compare before writing, like the lookups below.
     #[must_use]
     pub fn node_by_name(&self, name: &str) -> Option<&Arc<Node>> {
         self.catalog.node(name)
     }
 
-    /// A service of a node, for duties that compare before they write.
+    /// Looks up a service on a node.
     #[must_use]
     pub fn service_on(&self, node: &str, id: &str) -> Option<&Arc<NodeService>> {
         self.catalog.instance(node, id).map(|instance| &instance.service)
     }
 
-    /// The names of the nodes whose gossip membership is watched, for duties that compare before they write.
+    /// The names of the nodes whose gossip membership is tracked.
     pub fn members_registered(&self) -> impl Iterator<Item = &str> {
         let watched = |name: &&Arc<str>| self.health.check(name, SERF_HEALTH).is_some();
         self.catalog.nodes().map(|(name, _)| name).filter(watched).map(|name| &**name)
     }
 
-    /// A check of a node, for duties that compare before they write.
+    /// Looks up a check on a node.
     #[must_use]
     pub fn check_on(&self, node: &str, id: &str) -> Option<&Arc<HealthCheck>> {
         self.health.check(node, id)

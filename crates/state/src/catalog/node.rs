@@ -1,4 +1,4 @@
-//! A node of the catalog, as it is stored, sent and shown; names and metadata as they are compared.
+//! The catalog's node type, and the comparison of names and metadata.
 //!
 //! One type serves log records, RPC and JSON: field names are Go's, fields that JSON leaves out when empty are left out
 //! everywhere (the reference's decoder takes a missing field as its zero value).
@@ -43,7 +43,7 @@ pub struct Locality {
 }
 
 impl Node {
-    /// Whether registering `other` over this would change nothing but indexes. Names differ by case only.
+    /// Whether registering `other` would change only indexes. Assumes that the names differ at most in case.
     #[must_use]
     pub fn same_content(&self, other: &Node) -> bool {
         self.id == other.id
@@ -56,7 +56,7 @@ impl Node {
     }
 }
 
-/// Names and ids are looked up in this form: like in the reference, lookups ignore case, and answers keep it.
+/// Case-folds a name or id for lookups. As in Consul, lookups ignore case and responses preserve it.
 pub(crate) fn fold(name: &str) -> Arc<str> {
     if name.bytes().any(|byte| byte.is_ascii_uppercase() || !byte.is_ascii()) {
         name.to_lowercase().into()

@@ -42,13 +42,13 @@ impl HealthSummary {
 #[serde(default, rename_all = "PascalCase")]
 pub struct CatalogSummary {
     pub nodes: Vec<HealthSummary>,
-    /// By name of the service.
+    /// By service name.
     pub services: Vec<HealthSummary>,
-    /// By name of the check.
+    /// By check name.
     pub checks: Vec<HealthSummary>,
 }
 
-/// The worst of some checks.
+/// The worst status among these checks.
 fn worst<'a>(checks: impl Iterator<Item = &'a Arc<HealthCheck>>) -> &'static str {
     checks.fold(PASSING, |worst, check| match &*check.status {
         CRITICAL => CRITICAL,
@@ -67,7 +67,7 @@ fn by_name<'a>(rows: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<HealthSumm
     summaries.into_values().collect()
 }
 
-/// How many nodes, services and checks are in which state.
+/// Counts nodes, services and checks by status.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct InternalCatalogOverview {}

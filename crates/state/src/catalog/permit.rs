@@ -1,6 +1,6 @@
 //! Permissions for changing nodes, services and checks.
 //!
-//! All registrations, deregistrations and transactions are checked here, and also what is registered with an agent.
+//! All registrations, deregistrations and transactions are checked here, including registrations with an agent.
 //!
 //! Always true: a write needs permission for the data that it stores, and for each record that it replaces or removes.
 //! The owner of a record is looked up; the request's own claim counts only if there is no record yet.
@@ -22,13 +22,13 @@ const SERVERS: &str = "consul";
 
 /// The records that a write can replace: the catalog's, or those of one agent.
 pub trait Records {
-    /// The services of a node that have this id, in any case. An agent can have several.
+    /// The services of a node that have this id, ignoring case. An agent can have several.
     fn services(&self, node: &str, id: &str) -> Vec<Arc<NodeService>>;
 
-    /// The checks of a node that have this id, in any case. An agent can have several.
+    /// The checks of a node that have this id, ignoring case. An agent can have several.
     fn checks(&self, node: &str, id: &str) -> Vec<Arc<HealthCheck>>;
 
-    /// The node of this name, in any case.
+    /// The node of this name, ignoring case.
     fn node(&self, _name: &str) -> Option<Arc<Node>> {
         None
     }
@@ -81,7 +81,7 @@ impl Records for State {
 /// Checks changes of one node and its services and checks.
 pub struct Permit<'a> {
     pub records: &'a dyn Records,
-    /// The node's name as the request has it.
+    /// The node name as spelled in the request.
     pub node: &'a str,
     pub may: &'a dyn Authorizer,
 }
@@ -108,7 +108,7 @@ impl Permit<'_> {
         }
     }
 
-    /// Storing a service. A proxy speaks for its destination, which needs the permission for both.
+    /// Storing a service. A proxy acts for its destination, so it needs permission for both services.
     pub fn put_service(&self, service: &NodeService) -> Result<(), Denied> {
         let replaced = self.records.services(self.node, effective_id(service));
         let is_known = replaced.iter().any(|replaced| replaced.service == service.service);
@@ -151,14 +151,14 @@ impl Permit<'_> {
         if stored.service_id.is_empty() {
             return self.change_node();
         }
-        // The service may have another name than when the check was written.
+        // The service may have been renamed since the check was written.
         let services = self.records.services(self.node, &stored.service_id);
         let owner = services.iter().find(|service| service.id == stored.service_id).or(services.first());
         self.write_service(owner.map_or(&stored.service_name, |owner| &owner.service))
     }
 
-    /// Some check ids have a meaning of their own, on any service: they say whether a node is alive, and what is in
-    /// maintenance mode. They need permission for the node or service concerned.
+    /// Some check ids are special on any service: they mark node liveness or maintenance mode. Writing them needs
+    /// permission for the affected node or service.
     fn speak_for(&self, check_id: &str) -> Result<(), Denied> {
         if *check_id == *fold(SERF_HEALTH) || check_id == NODE_MAINTENANCE {
             return self.change_node();

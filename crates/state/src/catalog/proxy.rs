@@ -44,7 +44,7 @@ pub struct Proxy {
     pub expose: Expose,
 }
 
-/// One thing that a proxy forwards to (`structs.Upstream`).
+/// A destination that a proxy forwards traffic to (`structs.Upstream`).
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Upstream {
@@ -189,7 +189,7 @@ pub fn faults(service: &NodeService, for_agent: bool) -> Vec<String> {
     faults
 }
 
-/// Several faults as one text: the layout is that of a Go library which clients see verbatim.
+/// Joins several errors in the format of Go's multierror library, which clients see verbatim.
 #[must_use]
 pub fn faults_text(faults: &[String]) -> String {
     let head =

@@ -1,4 +1,4 @@
-//! Reads of the catalog.
+//! Catalog queries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::{Error, Found, Index, Query, Seen, State, Topic};
 pub struct NodesQuery {
     /// Pairs that the metadata of a node must all have.
     pub node_meta_filters: StringMap,
-    /// Sorts the answer by distance from here.
+    /// Sorts the response by distance from here.
     pub source: Source,
     pub peer_name: String,
 }
@@ -33,7 +33,7 @@ pub struct NodesQuery {
 pub struct NodeQuery {
     pub node: String,
     pub peer_name: String,
-    /// Shows proxies and gateways as central defaults complete them.
+    /// Merges central defaults into proxies and gateways.
     pub merge_central_config: bool,
 }
 
@@ -56,12 +56,12 @@ pub struct ServiceQuery {
     /// Finds the proxies, native instances and gateways through which the mesh reaches the service.
     pub connect: bool,
     pub ingress: bool,
-    /// Shows proxies and gateways as central defaults complete them.
+    /// Merges central defaults into proxies and gateways.
     pub merge_central_config: bool,
 }
 
 impl ServiceQuery {
-    /// Whether the instance has every tag asked for, in any case.
+    /// Whether the instance has every tag asked for, ignoring case.
     pub(crate) fn wants_tags_of(&self, service: &NodeService) -> bool {
         let has = |wanted: &str| {
             let wanted = wanted.to_lowercase();
@@ -95,7 +95,7 @@ impl ServiceQuery {
     }
 }
 
-/// Nothing is imported from peers, so that nothing is found there.
+/// Queries for a peer return nothing, because no services are imported.
 pub(crate) fn no_peer(peer: &str) -> Result<(), ()> {
     if peer.is_empty() { Ok(()) } else { Err(()) }
 }
@@ -150,7 +150,7 @@ impl Query for CatalogListServices {
             return Err(Error::failed("listing service names imported from a peer is not supported"));
         }
         seen.note(Topic::Services);
-        // The rows show their nodes to filters.
+        // Filters can select on node fields.
         seen.note(Topic::Nodes);
         let wanted = &self.0.node_meta_filters;
         let mut rows = join(state, state.catalog.instances());
@@ -164,7 +164,7 @@ impl Query for CatalogListServices {
     }
 }
 
-/// The names in `rows` with all their tags, each once.
+/// The distinct service names in `rows`, each with all of its tags.
 #[must_use]
 pub fn tags_by_name(rows: &[ServiceNode]) -> BTreeMap<&str, BTreeSet<&str>> {
     let mut tags: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
@@ -223,7 +223,7 @@ impl Query for CatalogServiceNodes {
             let instances = query.instances(state, seen);
             (self.reported(state, &instances), join(state, instances))
         } else {
-            // Compat: asked by address, the answer has no index of its own.
+            // Compat: a lookup by address has no index of its own.
             (Index::default(), at_address(state, seen, query))
         };
         if query.merge_central_config {
@@ -237,7 +237,7 @@ impl Query for CatalogServiceNodes {
     }
 
     fn redact(&self, answer: &mut Self::Answer, may: &dyn Authorizer) -> bool {
-        // Compat: without permission to read the service, the answer is empty, but does not say that rows were left
+        // Compat: without permission to read the service, the response is empty, but does not say that rows were left
         // out.
         if self.0.connect && !may.allows(Need::read(Resource::Service(&self.0.service_name))) {
             answer.clear();
@@ -367,12 +367,12 @@ impl Query for CatalogNodeServiceList {
 
 type NodeWithInstances<'a> = (&'a Arc<Node>, Vec<&'a Arc<Instance>>);
 
-/// Shortest text that is tried as the beginning of a node id.
+/// The minimum length of a node id prefix.
 const MIN_ID_PREFIX_BYTES: usize = 2;
 /// Length of a UUID as text.
 const MAX_ID_PREFIX_BYTES: usize = 36;
 
-/// A node by its name, else by the beginning of its id.
+/// Looks up a node by name, falling back to an id prefix.
 fn node_with_services<'a>(
     state: &'a State,
     seen: &mut Seen,
@@ -406,7 +406,7 @@ fn node_with_services<'a>(
     Ok((at, Some((node, instances))))
 }
 
-/// The digits of a beginning of a UUID.
+/// The hex digits of a UUID prefix.
 ///
 /// Compat: whole bytes only. The text is first cut to an even length and must then, without dashes, have an
 /// even number of digits.

@@ -32,7 +32,7 @@ pub struct RegisterRequest {
     pub skip_node_update: bool,
     pub peer_name: String,
     pub locality: Option<Locality>,
-    /// Indexes of the node; zero but in snapshot archives.
+    /// The node's indexes. Zero except in snapshot archives.
     pub create_index: Index,
     pub modify_index: Index,
 }
@@ -58,7 +58,7 @@ pub struct DeregisterRequest {
     /// Compat: accepted and ignored.
     #[serde(skip_serializing)]
     pub address: String,
-    /// Wins over `check_id`; when both are empty the node itself goes.
+    /// Takes precedence over `check_id`. If both are empty, the node itself is removed.
     #[serde(rename = "ServiceID")]
     pub service_id: String,
     #[serde(rename = "CheckID")]
@@ -160,7 +160,7 @@ impl RegisterRequest {
         self.authorize_checks(&permit)
     }
 
-    /// Whether the service and the checks of this request may be stored among `records`, whatever becomes of the node.
+    /// Authorizes the request's service and checks against `records`, ignoring the node.
     pub fn authorize_contents(&self, records: &dyn Records, may: &dyn Authorizer) -> Result<(), Error> {
         let permit = Permit { records, node: &self.node, may };
         self.service.as_ref().map_or(Ok(()), |service| permit.put_service(service))?;
@@ -246,7 +246,7 @@ fn names_node(node: &str) -> Result<(), Error> {
     if node.is_empty() { Err(Error::failed("Must provide node")) } else { Ok(()) }
 }
 
-/// Upserts a node, a service on it and checks, all or nothing. Answers [`Outcome::Done`].
+/// Upserts a node, a service on it and checks, all or nothing. Returns [`Outcome::Done`].
 pub(crate) fn register(state: &mut State, apply: &mut Apply, request: RegisterRequest) -> Outcome {
     let before = state.clone();
     match try_register(state, apply, request) {
@@ -288,7 +288,7 @@ impl DeregisterRequest {
     pub(crate) fn authorize(&self, state: &State, may: &dyn Authorizer) -> Result<(), Error> {
         names_node(&self.node)?;
         let permit = Permit { records: state, node: &self.node, may };
-        // The right to a node is enough for everything on it: an agent may have lost the token of a service.
+        // Write access to a node covers everything on it, because an agent may have lost a service's token.
         let Err(denied) = permit.change_node() else { return Ok(()) };
         // In the order in which `deregister` reads the fields.
         if !self.service_id.is_empty() {
@@ -307,8 +307,7 @@ impl DeregisterRequest {
     }
 }
 
-/// Removes a service, a check or a whole node; what does not exist is already gone. Answers
-/// [`Outcome::Done`].
+/// Removes a service, a check or a whole node; a missing one is not an error. Returns [`Outcome::Done`].
 pub(crate) fn deregister(state: &mut State, apply: &mut Apply, request: &DeregisterRequest) -> Outcome {
     // Imported services do not exist here, so there is nothing to remove.
     if request.peer_name.is_empty() {

@@ -1,4 +1,4 @@
-//! The rows of answers about the catalog. They share the stored objects, so joining is cheap.
+//! The rows that catalog queries return. They share the stored objects, so joins are cheap.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -24,8 +24,8 @@ pub struct ServiceAddress {
     pub port: i64,
 }
 
-/// DNS weights of an instance by its health (`structs.Weights`). A field that is missing from input is zero,
-/// while an instance without weights has one of each.
+/// An instance's DNS weights by health status (`structs.Weights`). A missing field is zero, but an instance with no
+/// weights at all gets 1 for both.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Weights {
@@ -83,7 +83,7 @@ fn none_when_empty<'de, D: Deserializer<'de>>(
 }
 
 impl NodeService {
-    /// The service with an empty map instead of `None`, as the reference's agents have it, so that they see no
+    /// The service with an empty map instead of `None`, matching what Consul's agents hold, so that they see no
     /// difference.
     #[must_use]
     pub fn as_agents_have_it(self: &Arc<Self>) -> Arc<Self> {
@@ -107,7 +107,7 @@ impl NodeService {
 }
 
 impl NodeService {
-    /// The service that this instance makes reachable through the mesh: a proxy's destination, a native's own.
+    /// The service that this instance exposes to the mesh: a proxy's destination, or a Connect-native service itself.
     #[must_use]
     pub fn mesh_destination(&self) -> Option<&str> {
         if self.kind == CONNECT_PROXY {
@@ -147,7 +147,7 @@ impl NodeService {
 }
 
 impl Weights {
-    /// Whether the reference takes these weights; others are replaced by the default.
+    /// Whether the reference accepts these weights; others are replaced by the default.
     #[must_use]
     pub fn valid(&self) -> bool {
         const MAX: i64 = 65535;

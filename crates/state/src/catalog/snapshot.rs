@@ -1,4 +1,4 @@
-//! The catalog and its checks as records of a snapshot archive, and back.
+//! Converts the catalog and its checks to and from snapshot records.
 //!
 //! Each record is a registration: first the node alone, then the node with one service, then with one check.
 

@@ -13,7 +13,7 @@ use imbl::OrdMap;
 use super::node::{Node, fold};
 use super::service::NodeService;
 
-/// Two or three folded names; the order of such keys is the order of answers.
+/// A key of two or three case-folded names. Key order determines result order.
 pub(crate) type Pair = (Arc<str>, Arc<str>);
 pub(crate) type Triple = (Arc<str>, Arc<str>, Arc<str>);
 
@@ -25,7 +25,7 @@ pub struct Instance {
     pub(crate) name_key: Arc<str>,
     /// The service that it makes reachable through the mesh, if any.
     pub(crate) mesh_key: Option<Arc<str>>,
-    /// The node's name as it was written when this instance was.
+    /// The node name as spelled when this instance was registered.
     pub(crate) node: Arc<str>,
     pub(crate) service: Arc<NodeService>,
 }
@@ -55,7 +55,7 @@ impl Instance {
 pub(crate) struct Table {
     /// By name.
     nodes: OrdMap<Arc<str>, Arc<Node>>,
-    /// Digits of the id to name.
+    /// Maps the hex digits of a node id to the node name.
     node_ids: OrdMap<Arc<str>, Arc<str>>,
     /// By node and id.
     instances: OrdMap<Pair, Arc<Instance>>,
@@ -66,7 +66,7 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    /// A node by its name in any case.
+    /// A node by its name, ignoring case.
     pub(crate) fn node(&self, name: &str) -> Option<&Arc<Node>> {
         self.nodes.get(&*fold(name))
     }
@@ -99,7 +99,7 @@ impl Table {
         self.nodes.len()
     }
 
-    /// An instance by the names of its node and of itself in any case.
+    /// Looks up an instance by node name and service id, ignoring case.
     pub(crate) fn instance(&self, node: &str, id: &str) -> Option<&Arc<Instance>> {
         self.instances.get(&(fold(node), fold(id)))
     }
@@ -109,7 +109,7 @@ impl Table {
         self.instances.values()
     }
 
-    /// The instances on a node, which is given as a key.
+    /// The instances on a node. Takes a case-folded name.
     pub(crate) fn instances_on(&self, node: &Arc<str>) -> impl Iterator<Item = &Arc<Instance>> {
         let node = Arc::clone(node);
         self.instances
@@ -118,12 +118,12 @@ impl Table {
             .map(|(_, instance)| instance)
     }
 
-    /// The instances of a service, which is given as a key.
+    /// The instances of a service. Takes a case-folded name.
     pub(crate) fn instances_of(&self, name: &Arc<str>) -> impl Iterator<Item = &Arc<Instance>> {
         under(&self.by_name, name)
     }
 
-    /// The proxies and natives in front of a service, which is given as a key.
+    /// The proxies and Connect-native instances of a service. Takes a case-folded name.
     pub(crate) fn mesh_instances_of(&self, destination: &Arc<str>) -> impl Iterator<Item = &Arc<Instance>> {
         under(&self.by_destination, destination)
     }
@@ -191,7 +191,7 @@ pub(crate) fn under<'a, V: Clone>(map: &'a OrdMap<Triple, V>, name: &Arc<str>) -
         .map(|(_, row)| row)
 }
 
-/// The hexadecimal digits of a node id, under which it is found in any case and punctuation.
+/// The hex digits of a node id, so that lookups ignore case and punctuation.
 pub(crate) fn id_digits(id: &str) -> Arc<str> {
     id.chars().filter(|c| *c != '-').map(|c| c.to_ascii_lowercase()).collect::<String>().into()
 }

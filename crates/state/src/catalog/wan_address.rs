@@ -1,15 +1,15 @@
-//! Addresses as other datacenters reach them (`translate_wan_addrs`): those that nodes and services are tagged with for it.
+//! Translates node and service addresses to their tagged WAN addresses for other datacenters (`translate_wan_addrs`).
 
 use std::sync::Arc;
 
 use super::{CheckServiceNode, Node, NodeService, ServiceNode};
 
-/// What an answer from another datacenter is for.
+/// How the translated result will be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WanAddress {
-    /// To be shown: the address changes, and the tags stay as they are.
+    /// For display: only the main address changes.
     Shown,
-    /// To be chosen from by address family, as DNS does: the tags change too.
+    /// For selection by address family, as in DNS: the tagged addresses change too.
     Chosen,
 }
 
@@ -25,7 +25,7 @@ impl WanAddress {
                 tagged.insert(lan.to_owned(), wan);
             }
         }
-        // Compat: an address of a family wins over the general one, and IPv6 over IPv4.
+        // Compat: a family-specific address takes precedence over the generic one, and IPv6 over IPv4.
         if let (WanAddress::Shown, Some(first)) = (self, FAMILIES.iter().find_map(|(lan, _)| tagged.get(*lan))) {
             address.clone_from(first);
         }

@@ -59,7 +59,7 @@ pub(crate) fn put_node(state: &mut State, apply: &mut Apply, mut node: Node) -> 
     state.catalog.put_node(Arc::new(node));
     index::raise_nodes(&mut state.indexes, &key, apply.index);
     apply.touch(Topic::Nodes);
-    // Answers about services show their nodes.
+    // Responses about services show their nodes.
     index::instances_changed(state, apply, &key);
     apply.touch(Topic::Node(key));
     Ok(())
@@ -167,7 +167,7 @@ fn remove_instance(state: &mut State, apply: &mut Apply, instance: &Instance) {
 }
 
 fn node_services_changed(state: &mut State, apply: &mut Apply, node: &Arc<str>) {
-    // Compat: the indexes of nodes move with their services, though no list of nodes shows them.
+    // Compat: node indexes advance when services change, although node lists do not include services.
     index::raise_nodes(&mut state.indexes, node, apply.index);
     apply.touch(Topic::Services);
     apply.touch(Topic::Node(Arc::clone(node)));

@@ -57,7 +57,7 @@ pub const KINDS: &[&str] = &[
     "terminating-gateway",
 ];
 
-/// Kinds of the reference that are not built.
+/// Consul's kinds that are not implemented.
 const UNSUPPORTED_KINDS: &[&str] = &["control-plane-request-limit"];
 
 /// The error for a kind that is not in [`KINDS`].
@@ -101,7 +101,7 @@ impl Body {
         }))
     }
 
-    /// The word of the kind.
+    /// The name of the kind.
     #[must_use]
     pub fn kind(&self) -> &'static str {
         match self {

@@ -37,7 +37,7 @@ pub(crate) fn merged(state: &State, seen: &mut Seen, service: &NodeService) -> O
     Some((Arc::new(merged), state.indexes.get(INDEX)))
 }
 
-/// Whether central defaults concern an instance.
+/// Whether central defaults apply to an instance.
 #[must_use]
 pub fn is_completed(service: &NodeService) -> bool {
     service.kind == CONNECT_PROXY || service.is_gateway()
@@ -138,7 +138,7 @@ pub struct ServiceConfig {
     extensions: Vec<EnvoyExtension>,
 }
 
-/// Upstreams are sent as a list, since Go's maps have no such keys.
+/// Upstreams are encoded as a list, because Consul cannot encode maps with composite keys.
 mod upstream_list {
     use std::collections::BTreeMap;
 
@@ -450,7 +450,7 @@ fn fill_logs(own: &mut AccessLogs, defaults: AccessLogs) {
     }
 }
 
-/// Compat: the versions that an extension is meant for are not handed on.
+/// Compat: an extension's version constraints are omitted.
 fn shown(extension: &EnvoyExtension) -> Value {
     let (consul_version, envoy_version) = (String::new(), String::new());
     serde_json::to_value(EnvoyExtension { consul_version, envoy_version, ..extension.clone() }).unwrap_or_default()

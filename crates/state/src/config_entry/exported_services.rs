@@ -70,7 +70,7 @@ impl Rules for ExportedServices {
         for (at, service) in self.services.iter().enumerate() {
             for (of, consumer) in service.consumers.iter().enumerate() {
                 let place = format!("Services[{at}].Consumers[{of}]");
-                // Compat: any partition counts as the only one.
+                // Compat: every partition is treated as the default one.
                 if !consumer.sameness_group.is_empty() {
                     return Err(format!("{place}: sameness-groups are an enterprise-only feature"));
                 }
@@ -145,7 +145,7 @@ impl Query for ConfigEntryResolvedExports {
     }
 }
 
-/// The names of services that are no proxies or gateways.
+/// The names of services that are neither proxies nor gateways.
 fn typical<'a>(state: &'a State, seen: &mut Seen) -> BTreeSet<&'a str> {
     seen.note(Topic::Services);
     let instances = state.catalog.instances_by_name().map(|(_, instance)| &instance.service);

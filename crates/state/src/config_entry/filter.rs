@@ -114,7 +114,7 @@ impl Record for Selectable {
     }
 }
 
-/// A struct somewhere inside.
+/// A nested struct.
 #[derive(Clone, Copy)]
 struct Part<'a> {
     shape: &'static Shape,

@@ -25,7 +25,7 @@ pub struct IngressGateway {
     pub defaults: Option<IngressLimits>,
 }
 
-// The reference knows one spelling of these three.
+// Consul accepts only one spelling of these three fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename = "IngressServiceConfig!", rename_all = "PascalCase")]
 pub struct IngressLimits {

@@ -12,7 +12,7 @@ use go::quote;
 use super::{Body, Entry, ExportedServices, Key, ServiceResolver, Table, is_http, key, several};
 use crate::discovery_chain::{Chain, Entries, Scope, Target, compile};
 
-/// The entries as they would be.
+/// The entries as they would be after the write.
 pub(super) struct Proposed<'a> {
     table: &'a Table,
     at: Key,

@@ -32,7 +32,7 @@ pub struct JwtProvider {
     pub cache_config: Option<Cache>,
 }
 
-/// Exactly one of them.
+/// Exactly one field must be set.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct KeySet {
@@ -140,7 +140,7 @@ fn as_written<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Octets, D::E
     }
 }
 
-/// Where a request carries the token: exactly one of them.
+/// Where a request carries the token. Exactly one field must be set.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Location {
@@ -242,7 +242,7 @@ impl LocalKeys {
         if self.jwks.is_empty() == self.filename.is_empty() {
             return Err("must specify exactly one of String or filename for local keyset".into());
         }
-        // Compat: Go's reader passes over line ends.
+        // Compat: Go's base64 decoder skips line breaks.
         let jwks: String = self.jwks.chars().filter(|c| !matches!(c, '\r' | '\n')).collect();
         STANDARD.decode(jwks).map(|_| ()).map_err(|_| "JWKS must be valid base64 encoded string".into())
     }

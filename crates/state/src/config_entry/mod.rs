@@ -107,7 +107,7 @@ struct Common {
 #[serde(default, rename_all = "PascalCase")]
 struct Written {
     meta: Meta,
-    /// Accepted, but computed again.
+    /// Accepted but recomputed.
     #[serde(rename = "Hash")]
     _hash: u64,
 }
@@ -119,7 +119,7 @@ pub(crate) trait Rules {
     fn read_needs(&self) -> Vec<Need<'_>>;
     /// Permissions for writing: all of these are needed.
     fn write_needs(&self) -> Vec<Need<'_>>;
-    /// The other services that it leads to.
+    /// The other services that the entry refers to.
     fn related(&self) -> Vec<&str> {
         Vec::new()
     }
@@ -143,7 +143,7 @@ impl Entry {
         Body::named(kind, name).map(Entry::new).ok_or_else(unknown)
     }
 
-    /// Reads what a person wrote, in HCL or JSON.
+    /// Decodes user input in HCL or JSON.
     pub fn from_tree(tree: &Value) -> Result<Self, String> {
         let kind = tree.get("Kind").or_else(|| tree.get("kind"));
         let kind = kind.ok_or("Payload does not contain a kind/Kind key at the top level")?;
@@ -291,7 +291,7 @@ fn fnv(bytes: &[u8]) -> u64 {
 pub struct ConfigEntryRequest {
     pub op: Op,
     pub datacenter: String,
-    /// With a check-and-set its `modify_index` is what is checked.
+    /// A check-and-set compares this entry's `modify_index`.
     pub entry: Box<Entry>,
 }
 
@@ -324,14 +324,14 @@ pub enum Op {
 }
 
 impl Op {
-    /// Whether it takes an entry away.
+    /// Whether the operation deletes an entry.
     #[must_use]
     pub fn deletes(self) -> bool {
         matches!(self, Op::Delete | Op::DeleteCas)
     }
 }
 
-/// Kind, and name without case.
+/// The kind and the case-folded name.
 type Key = (&'static str, String);
 
 fn key(kind: &'static str, name: &str) -> Key {
@@ -340,7 +340,7 @@ fn key(kind: &'static str, name: &str) -> Key {
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Table {
-    /// In order of kind, so that a kind is a range.
+    /// Sorted by kind first, so that each kind is a contiguous range.
     by_key: OrdMap<Key, Arc<Entry>>,
 }
 
@@ -391,8 +391,8 @@ impl ConfigEntryRequest {
         }
         let (needs, own) = (self.entry.body.rules().write_needs(), self.entry.name());
         needs.iter().try_for_each(|need| may.require(*need))?;
-        // Lookups ignore case, so permissions are also needed for other spellings of the name, of services and of a
-        // stored entry.
+        // Lookups ignore case, so also require permission for the spellings used by existing services and the stored
+        // entry.
         let mut names = state.other_spellings(own);
         names.extend(state.config_entry.by_key.get(&self.entry.key()).map(|stored| stored.name().to_owned()));
         names.remove(own);
@@ -408,7 +408,7 @@ impl ConfigEntryRequest {
     }
 }
 
-/// Answers [`Outcome::Decided`].
+/// Returns [`Outcome::Decided`].
 pub(crate) fn apply(state: &mut State, apply: &mut Apply, request: ConfigEntryRequest) -> Outcome {
     let ConfigEntryRequest { op, entry, .. } = request;
     let existing = state.config_entry.by_key.get(&entry.key()).cloned();

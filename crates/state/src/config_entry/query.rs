@@ -1,4 +1,4 @@
-//! Reads of config entries.
+//! Config entry queries.
 
 use std::sync::Arc;
 
@@ -79,7 +79,7 @@ impl Query for ConfigEntryList {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ConfigEntryListAll {
-    /// If this is empty, the kinds of Consul 1.8 are meant.
+    /// If empty, defaults to the kinds of Consul 1.8.
     pub kinds: Vec<String>,
 }
 

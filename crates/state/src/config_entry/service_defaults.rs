@@ -114,7 +114,7 @@ pub struct Destination {
     pub port: i64,
 }
 
-/// Known only to be refused: this edition has no rate limits.
+/// Parsed only so that it can be rejected: rate limits are an enterprise feature.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RateLimits {
@@ -299,7 +299,7 @@ fn is_endpoint(address: &str) -> bool {
     address.parse::<IpAddr>().is_ok() || (!address.contains('*') && is_domain_name(address))
 }
 
-/// Whether a name fits into DNS: its labels, not its letters.
+/// Whether a name has a valid DNS label structure. Its characters are not checked.
 pub(super) fn is_domain_name(name: &str) -> bool {
     let name = name.strip_suffix('.').unwrap_or(name);
     (1..=253).contains(&name.len()) && name.split('.').all(|label| (1..=63).contains(&label.len()))

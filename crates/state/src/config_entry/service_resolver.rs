@@ -1,4 +1,4 @@
-//! Which instances of a service are meant by its name (`service-resolver`).
+//! Selects the instances that a service name resolves to (`service-resolver`).
 
 use std::collections::BTreeMap;
 

@@ -21,7 +21,7 @@ pub struct ServiceSplitter {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Split {
-    /// Per cent, in steps of a hundredth.
+    /// A percentage, with a resolution of 0.01.
     pub weight: f32,
     #[serde(skip_serializing_if = "unset")]
     pub service: String,
@@ -39,7 +39,7 @@ pub struct Split {
 
 const WHOLE: i64 = 100 * 100;
 
-#[allow(clippy::cast_possible_truncation, reason = "a weight out of bounds is out of bounds when cut too")]
+#[allow(clippy::cast_possible_truncation, reason = "an out-of-range weight stays out of range")]
 fn scaled(weight: f32) -> i64 {
     f64::from(weight * 100.0).round() as i64
 }

@@ -64,7 +64,7 @@ fn unpack(bytes: &[u8]) -> Result<ConfigEntryRequest, String> {
 }
 
 impl Entry {
-    /// This entry as encoded in a request or an answer.
+    /// This entry as encoded in a request or a response.
     pub fn packed(&self) -> Result<RawValue, msgpack::Error> {
         let packed = RawValue::encode(self)?;
         if is_wrapped_twice(self.kind()) { RawValue::encode(&Raw(packed.as_bytes())) } else { Ok(packed) }
@@ -149,7 +149,7 @@ mod tests {
     #[test]
     fn the_kind_stands_before_the_request_in_one_string() {
         let bytes = wire::msgpack::to_vec(&request(r#"{"Kind":"mesh"}"#)).unwrap();
-        // The dialect has no strings with 8-bit lengths, so this one has 16 bits.
+        // Consul's msgpack dialect has no 8-bit string lengths, so this length has 16 bits.
         assert_eq!(bytes[0], 0xda);
         assert_eq!(&bytes[3..8], b"\xa4mesh");
     }

@@ -5,7 +5,7 @@
 use super::{HealthCheck, NODE_MAINTENANCE, is_maintenance};
 use crate::catalog::{CheckServiceNode, ServiceQuery, meta_matches};
 
-/// The reasons for which `query` leaves this instance out; none if it returns it.
+/// The reasons why `query` excludes this instance; empty if it is included.
 #[must_use]
 pub fn reasons_against(query: &ServiceQuery, row: &CheckServiceNode) -> Vec<String> {
     let mut reasons = Vec::new();

@@ -1,4 +1,4 @@
-//! What `?filter=` may select in health checks. Their definitions and indexes cannot be.
+//! The health check fields that `?filter=` can select. Definitions and indexes are excluded.
 
 use filter::Shape::{Int, List, String, Struct};
 use filter::{Record, Shape, Value};

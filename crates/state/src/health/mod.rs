@@ -3,7 +3,7 @@
 //! Always true:
 //! - A check is on a node that exists; a check of a service is on an instance that exists.
 //! - `ServiceName` and `ServiceTags` are those of the instance when the check was last written.
-//! - A check that turns critical, or goes away, takes with it the sessions that are bound to it.
+//! - When a check becomes critical or is deleted, the sessions bound to it are destroyed.
 //! - Writing what is already stored changes no index and wakes no watcher.
 //!
 //! Not here: running checks, which is the agents' work.
@@ -39,7 +39,7 @@ pub const CRITICAL: &str = "critical";
 
 /// The check that puts a node into maintenance mode.
 pub const NODE_MAINTENANCE: &str = "_node_maintenance";
-/// The beginning of the checks that take one instance out of service; its id follows.
+/// The id prefix of service maintenance checks. The service id follows.
 pub const SERVICE_MAINTENANCE: &str = "_service_maintenance:";
 
 /// Whether a check stands for maintenance mode.
@@ -56,7 +56,7 @@ pub struct HealthCheck {
     #[serde(rename = "CheckID")]
     pub check_id: String,
     pub name: String,
-    /// `passing`, `warning`, `critical`; kept as sent, since the reference does not refuse other words.
+    /// `passing`, `warning` or `critical`. Stored as sent, since Consul accepts other values too.
     pub status: String,
     pub notes: String,
     pub output: String,

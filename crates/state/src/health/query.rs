@@ -1,4 +1,4 @@
-//! Reads of health.
+//! Health queries.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ pub enum HealthFilter {
 }
 
 impl HealthFilter {
-    /// Whether a check in this state keeps its instance in the answer.
+    /// Whether a check in this state keeps its instance in the response.
     #[must_use]
     pub fn keeps(self, status: &str) -> bool {
         match self {

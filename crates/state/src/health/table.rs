@@ -23,7 +23,7 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    /// A check by the names of its node and of itself in any case.
+    /// Looks up a check by node name and check id, ignoring case.
     pub(crate) fn check(&self, node: &str, id: &str) -> Option<&Arc<HealthCheck>> {
         self.checks.get(&(fold(node), fold(id)))
     }
@@ -33,7 +33,7 @@ impl Table {
         self.checks.values()
     }
 
-    /// The checks on a node and of its services; the node is given as a key.
+    /// The checks of a node and its services. Takes a case-folded name.
     pub(crate) fn on_node(&self, node: &Arc<str>) -> impl Iterator<Item = &Arc<HealthCheck>> {
         let node = Arc::clone(node);
         self.checks
@@ -42,7 +42,7 @@ impl Table {
             .map(|(_, check)| check)
     }
 
-    /// The checks of one instance, or with an empty id those of the node itself; given as keys.
+    /// The checks of one instance, or of the node itself if the id is empty. Takes case-folded names.
     pub(crate) fn of_instance<'a>(
         &'a self,
         node: &'a Arc<str>,
@@ -56,12 +56,12 @@ impl Table {
             .map(|(_, check)| check)
     }
 
-    /// The checks in a state, which is given as a key.
+    /// The checks with this status, which must be case-folded.
     pub(crate) fn in_state(&self, state: &Arc<str>) -> impl Iterator<Item = &Arc<HealthCheck>> {
         self.named(&self.states, state)
     }
 
-    /// The checks of a service, whose name is given as a key.
+    /// The checks of a service. Takes a case-folded name.
     pub(crate) fn of_service(&self, service: &Arc<str>) -> impl Iterator<Item = &Arc<HealthCheck>> {
         self.named(&self.services, service)
     }

@@ -24,10 +24,10 @@ pub(crate) fn prepare_check(check: &mut HealthCheck) {
     }
 }
 
-/// Creates or replaces a check on a node, and on a service if it names one, that exist.
+/// Creates or replaces a check. Its node must exist, and so must its service if it has one.
 pub(crate) fn put_check(state: &mut State, apply: &mut Apply, mut check: HealthCheck) -> Result<(), Error> {
     if check.node.is_empty() || check.check_id.is_empty() {
-        // Compat: the reference's words for a check that has neither id nor name.
+        // Compat: Consul's wording for a check that has neither id nor name.
         return Err(Error::failed("failed health check lookup: index error: object is missing a value for this index"));
     }
     let existing = state.health.check(&check.node, &check.check_id).cloned();
@@ -51,8 +51,8 @@ pub(crate) fn put_check(state: &mut State, apply: &mut Apply, mut check: HealthC
         let check = Arc::new(check.clone());
         state.health.put(Arc::clone(&check));
         index::raise_checks(&mut state.indexes, apply.index);
-        // If a check moves to another service, or between node and service, answers about both change. The reference
-        // wakes only watchers of the new one.
+        // If a check moves to another service, or between node and service, responses about both change. Consul wakes
+        // only watchers of the new one.
         if let Some(existing) = existing {
             if !existing.service_name.is_empty() {
                 apply.touch(Topic::ServiceChecks(fold(&existing.service_name)));
@@ -63,7 +63,7 @@ pub(crate) fn put_check(state: &mut State, apply: &mut Apply, mut check: HealthC
         }
         check_changed(state, apply, &check);
     }
-    // Also when nothing changed: a session may have been bound to the check since.
+    // Do this even if nothing changed: a session may have been bound to the check in the meantime.
     if check.status == CRITICAL {
         session::check_lost(state, apply, &check.node, &check.check_id);
     }
@@ -77,7 +77,7 @@ pub(crate) fn remove_check(state: &mut State, apply: &mut Apply, node: &str, id:
     }
 }
 
-/// Removes the checks of an instance, given as keys.
+/// Removes the checks of an instance. Takes case-folded names.
 pub(crate) fn remove_checks_of(state: &mut State, apply: &mut Apply, node: &Arc<str>, service: &Arc<str>) {
     let doomed: Vec<_> = state.health.of_instance(node, service).cloned().collect();
     for check in doomed {
@@ -85,7 +85,7 @@ pub(crate) fn remove_checks_of(state: &mut State, apply: &mut Apply, node: &Arc<
     }
 }
 
-/// Removes all checks on a node, given as a key.
+/// Removes all checks on a node. Takes a case-folded name.
 pub(crate) fn remove_checks_on(state: &mut State, apply: &mut Apply, node: &Arc<str>) {
     let doomed: Vec<_> = state.health.on_node(node).cloned().collect();
     for check in doomed {
@@ -97,14 +97,14 @@ fn remove(state: &mut State, apply: &mut Apply, check: &HealthCheck) {
     state.health.remove(check);
     index::raise_checks(&mut state.indexes, apply.index);
     if check.service_id.is_empty() {
-        // Compat: removing a check of a node moves the index of services, though no list of them changes.
+        // Compat: removing a node check advances the services index, although no service list changes.
         index::raise_services(&mut state.indexes, apply.index);
     }
     check_changed(state, apply, check);
     session::check_lost(state, apply, &check.node, &check.check_id);
 }
 
-/// Records a change of this check: in answers about it, and in those about the instances that it affects.
+/// Records a change of this check: in responses about it, and in those about the instances that it affects.
 fn check_changed(state: &mut State, apply: &mut Apply, check: &HealthCheck) {
     let node = fold(&check.node);
     apply.touch(Topic::Checks);

@@ -1,4 +1,4 @@
-//! Names of keys: bytes, as the reference has them.
+//! KV keys, which are byte strings as in Consul.
 //!
 //! Always true: keys are ordered and compared byte by byte, so `caf\xe8` and `caf\xe9` are two keys. Only JSON and
 //! messages show them as text, in which bytes that are not UTF-8 become U+FFFD or are escaped.
@@ -12,7 +12,7 @@ use serde::de::{self, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use wire::json::GoString;
 
-/// The name of a key, or a prefix of such names. Cheap to clone.
+/// A key or key prefix. Cheap to clone.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key(Arc<[u8]>);
 

@@ -90,7 +90,7 @@ fn whoever_watches_a_prefix_misses_nothing() {
                 assert!(after.index >= before.index, "the index ran backwards: {context}");
                 if after.entries != before.entries {
                     let concerns = applied.touched.topics().any(|topic| before.seen.concerns(topic));
-                    assert!(concerns, "nobody is woken: {context}");
+                    assert!(concerns, "the watcher is not woken: {context}");
                     assert!(after.index > before.index, "a change does not show in the index: {context}");
                 }
             }

@@ -6,8 +6,8 @@
 //! - Writing what is already stored changes no index and wakes no watcher.
 //! - The index of a prefix covers its deletions (see [`crate::tombstone`]).
 //!
-//! Not here: how long a lock-delay lasts, which is a matter of time and belongs to the leader (see
-//! [`crate::Effect::LockDelayed`] and [`crate::Command::locks`]).
+//! Not here: timing lock-delays, which the leader does (see [`crate::Effect::LockDelayed`] and
+//! [`crate::Command::locks`]).
 
 mod key;
 #[cfg(test)]
@@ -54,7 +54,7 @@ impl Entry {
     }
 }
 
-/// What to do with a key. The words are those of `/v1/txn` and of `KVS.Apply`.
+/// An operation on a key. The names are those used by `/v1/txn` and `KVS.Apply`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Op {
@@ -78,7 +78,7 @@ pub enum Op {
 }
 
 impl Op {
-    /// The operation of this word; `Unknown` when there is none.
+    /// Parses an operation name. Returns `Unknown` if it is not recognized.
     #[must_use]
     pub fn parse(word: &str) -> Self {
         match word {
@@ -191,7 +191,7 @@ impl Table {
         if node.is_empty() {
             return node;
         }
-        // The first key behind those that start with the node's part.
+        // The first key after all keys with the node's prefix.
         let mut end = node.to_vec();
         while end.pop_if(|last| *last == u8::MAX).is_some() {}
         let next = end.last_mut().map(|last| *last += 1).and_then(|()| above(&end));
@@ -209,7 +209,7 @@ impl Table {
     }
 }
 
-/// Answers [`Outcome::Done`] for `Set`, `Delete` and `DeleteTree`, else [`Outcome::Decided`].
+/// Returns [`Outcome::Done`] for `Set`, `Delete` and `DeleteTree`, else [`Outcome::Decided`].
 pub(crate) fn apply(state: &mut State, apply: &mut Apply, request: KvsRequest) -> Outcome {
     let entry = request.dir_ent;
     match request.op {
@@ -319,7 +319,7 @@ pub(crate) fn lock(state: &mut State, apply: &mut Apply, mut entry: Entry) -> Re
     Ok(Some(set(state, apply, entry, Holder::Replace)))
 }
 
-/// Gives the lock back if `entry.session` holds it. The value is overwritten too.
+/// Releases the lock if `entry.session` holds it. The value is overwritten too.
 pub(crate) fn unlock(state: &mut State, apply: &mut Apply, mut entry: Entry) -> Result<Option<Arc<Entry>>, Error> {
     if entry.session.is_empty() {
         return Err(Error::failed("missing session"));

@@ -1,4 +1,4 @@
-//! Reads of the key/value store.
+//! Key/value queries.
 
 use std::sync::Arc;
 
@@ -76,7 +76,7 @@ impl Query for KvList {
     }
 }
 
-/// The keys below a prefix, cut after the first separator past it.
+/// The keys below a prefix, each truncated after the first separator that follows the prefix.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct KvKeys(pub KeyList);
@@ -104,7 +104,7 @@ impl Query for KvKeys {
 }
 
 impl KeyList {
-    /// The keys to show: each cut after the first separator past the prefix, each cut key once.
+    /// The distinct keys to return, each truncated after the first separator that follows the prefix.
     #[must_use]
     pub fn cut(&self, entries: &[Arc<Entry>]) -> Vec<Key> {
         let mut keys: Vec<Key> = Vec::new();
@@ -115,7 +115,7 @@ impl KeyList {
                 keys.push(key.clone());
                 continue;
             };
-            // Keys come in order, so equal cuts are neighbours.
+            // Keys are sorted, so duplicates after truncation are adjacent.
             let cut = &key[..self.prefix.len() + at + self.separator.len()];
             if keys.last().is_none_or(|last| **last != *cut) {
                 keys.push(cut.into());
@@ -138,8 +138,8 @@ fn list(state: &State, seen: &mut Seen, prefix: &Key) -> (Index, Vec<Arc<Entry>>
         seen.note(Topic::KeyPrefix(prefix.clone()));
         return (below, entries);
     }
-    // Compat: if the prefix is empty and has no tombstones, the answer has the index of the whole store, and writes to
-    // nearby keys wake the watcher. Clients that watch several folders in turn rely on this: while they wait for a
+    // Compat: if the prefix is empty and has no tombstones, the response has the index of the whole store, and writes
+    // to nearby keys wake the watcher. Clients that watch several folders in turn rely on this: while they wait for a
     // missing folder, they would not see changes in the next one.
     seen.note(Topic::KeyPrefix(state.kv.nearby(prefix).into()));
     (table_index(state), entries)

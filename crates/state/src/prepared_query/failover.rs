@@ -1,10 +1,10 @@
-//! Where a query looks when nothing is healthy here.
+//! The failover targets of a prepared query that has no healthy local instances.
 
 use super::{Failover, FailoverTarget};
 
 impl Failover {
-    /// Whom to ask, in this order. `nearest` are the other datacenters, the nearest first; those that nobody knows are
-    /// passed over.
+    /// The targets to try, in order. `nearest` lists the other datacenters by distance. Unknown datacenters are
+    /// skipped.
     #[must_use]
     pub fn targets_among(&self, nearest: &[String]) -> Vec<FailoverTarget> {
         let of = |datacenter: &String| FailoverTarget { datacenter: datacenter.clone(), ..FailoverTarget::default() };
@@ -24,7 +24,7 @@ impl Failover {
         targets
     }
 
-    /// Whether there may be anybody to ask.
+    /// Whether no failover is configured.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.nearest_n <= 0

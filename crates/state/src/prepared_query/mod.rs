@@ -1,7 +1,7 @@
 //! Prepared queries: named, stored lookups of healthy instances (`/v1/query`).
 //!
-//! Always true: no two queries share a name, none has another's id as its name; a query bound to a session
-//! goes away with it.
+//! Invariants: query names are unique and never equal another query's id; a query bound to a session is deleted with
+//! it.
 //!
 //! Not here: asking other datacenters and shuffling, which need other agents and randomness.
 
@@ -30,9 +30,9 @@ pub struct PreparedQuery {
     #[serde(rename = "ID")]
     pub id: String,
     pub name: String,
-    /// Goes away with this session.
+    /// The query is deleted when this session ends.
     pub session: String,
-    /// Captured token that execution uses instead of the asker's.
+    /// A captured token, used for execution instead of the caller's.
     pub token: String,
     pub template: Template,
     pub service: ServiceQuery,
@@ -42,7 +42,7 @@ pub struct PreparedQuery {
     pub modify_index: Index,
 }
 
-/// Makes a query answer for every name with its prefix (`structs.QueryTemplateOptions`).
+/// Makes a query match every name that starts with its own (`structs.QueryTemplateOptions`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename = "QueryTemplateOptions", rename_all = "PascalCase")]
 pub struct Template {
@@ -63,7 +63,7 @@ pub struct ServiceQuery {
     #[serde(rename = "IgnoreCheckIDs")]
     pub ignore_check_ids: Option<Vec<String>>,
     pub near: String,
-    /// `!tag` excludes.
+    /// `!tag` excludes instances with that tag.
     pub tags: Option<Vec<String>>,
     pub node_meta: Option<BTreeMap<String, String>>,
     pub service_meta: Option<BTreeMap<String, String>>,
@@ -71,7 +71,7 @@ pub struct ServiceQuery {
     pub peer: String,
 }
 
-/// Where to look when nothing is healthy here.
+/// The targets to try if no local instance is healthy.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename = "QueryFailoverOptions", rename_all = "PascalCase")]
 pub struct Failover {
@@ -88,7 +88,7 @@ pub struct FailoverTarget {
     pub datacenter: String,
 }
 
-/// How DNS answers for the query.
+/// DNS settings for the query.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename = "QueryDNSOptions", rename_all = "PascalCase")]
 pub struct DnsOptions {
@@ -96,7 +96,7 @@ pub struct DnsOptions {
     pub ttl: String,
 }
 
-/// Log message type 7. The id of a new query is chosen by whoever proposes it.
+/// Log message type 7. The proposer chooses the id of a new query.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct PreparedQueryRequest {
@@ -106,13 +106,13 @@ pub struct PreparedQueryRequest {
     pub query: PreparedQuery,
 }
 
-/// The words of [`PreparedQueryRequest::op`].
+/// A value of [`PreparedQueryRequest::op`].
 pub const CREATE: &str = "create";
 /// See [`CREATE`].
 pub const UPDATE: &str = "update";
 /// See [`CREATE`].
 pub const DELETE: &str = "delete";
-/// Stands for a captured token that the asker may not see.
+/// The placeholder for a captured token that the caller may not see.
 pub const HIDDEN_TOKEN: &str = acl::secret::HIDDEN;
 const NAME_PREFIX_MATCH: &str = "name_prefix_match";
 
@@ -121,7 +121,7 @@ impl PreparedQuery {
         !self.template.r#type.is_empty()
     }
 
-    /// The name that query permissions are about; unnamed queries are guarded by their id alone.
+    /// The name that ACL rules apply to. Unnamed queries are protected only by their unguessable id.
     #[must_use]
     pub fn guarded_name(&self) -> Option<&str> {
         (!self.name.is_empty() || self.is_template()).then_some(self.name.as_str())
@@ -155,7 +155,7 @@ fn holds(meta: Option<&BTreeMap<String, String>>, asked: Option<&BTreeMap<String
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Table {
     by_id: OrdMap<Arc<str>, Arc<PreparedQuery>>,
-    /// Lower-cased name → id: names are matched without case.
+    /// Lower-cased name → id: names are matched case-insensitively.
     by_name: OrdMap<Arc<str>, Arc<str>>,
     by_session: OrdMap<Arc<str>, OrdSet<Arc<str>>>,
 }
@@ -176,7 +176,7 @@ impl Table {
     fn insert(&mut self, query: Arc<PreparedQuery>) {
         let id: Arc<str> = query.id.as_str().into();
         self.remove(&id);
-        // The empty name is that of a template which answers for everything.
+        // A catch-all template is indexed under the empty name.
         if query.guarded_name().is_some() {
             self.by_name.insert(query.name.to_lowercase().into(), Arc::clone(&id));
         }
@@ -206,7 +206,7 @@ impl Table {
         self.insert(Arc::new(query));
     }
 
-    /// The query that answers for a name or id; templates are rendered for it.
+    /// Looks up a query by name or id, rendering it if it is a template.
     pub(crate) fn resolve(&self, id_or_name: &str) -> Result<Option<PreparedQuery>, Error> {
         if id_or_name.is_empty() {
             return Err(Error::failed("Missing Query ID"));
@@ -254,7 +254,7 @@ impl PreparedQueryRequest {
         if let Some(name) = self.query.guarded_name() {
             may.require(Need::write(Resource::PreparedQuery(name)))?;
         }
-        // A new query may bring the id of another one, which it would replace.
+        // A new query may reuse the id of an existing one, which it would replace.
         if let Some(existing) = state.prepared_query.get(&self.query.id)
             && let Some(name) = existing.guarded_name()
         {
@@ -298,7 +298,7 @@ fn check(query: &PreparedQuery) -> Result<(), String> {
     Ok(())
 }
 
-/// Answers [`Outcome::Done`].
+/// Returns [`Outcome::Done`].
 pub(crate) fn apply(state: &mut State, apply: &mut Apply, request: PreparedQueryRequest) -> Outcome {
     let result = match request.op.as_str() {
         CREATE | UPDATE => set(state, apply, request.query),
@@ -327,7 +327,7 @@ fn set(state: &mut State, apply: &mut Apply, mut query: PreparedQuery) -> Result
             return Ok(());
         }
     }
-    // Two ways to one name would let one query steal another's callers.
+    // An ambiguous name would let one query hijack another's callers.
     if let Some(other) = state.prepared_query.named(&query.name)
         && query.guarded_name().is_some()
         && other.id != query.id
@@ -362,7 +362,7 @@ fn touched(state: &mut State, apply: &mut Apply) {
     apply.touch(Topic::PreparedQueries);
 }
 
-/// A session ended: the prepared queries bound to it go away.
+/// Deletes the prepared queries bound to a session that has ended.
 pub(crate) fn session_gone(state: &mut State, apply: &mut Apply, session: &str) {
     let ids: Vec<_> = state.prepared_query.by_session.get(session).into_iter().flatten().cloned().collect();
     for id in ids {
@@ -407,13 +407,13 @@ impl Query for PreparedQueryGet {
     }
 }
 
-/// Compat: refused without a word on what is missing.
+/// Compat: the error does not name the missing permission.
 fn may_see(name: &str, may: &dyn Authorizer) -> Result<(), Error> {
     let may = may.allows(Need::read(Resource::PreparedQuery(name))) || may.allows(Need::write(Resource::Acl));
     if may { Ok(()) } else { Err(Denied::because("").into()) }
 }
 
-/// Captured tokens are management's to see.
+/// Hides captured tokens unless the caller has management permissions.
 fn hide_tokens(queries: &mut [PreparedQuery], may: &dyn Authorizer) {
     if may.allows(Need::write(Resource::Acl)) {
         return;
@@ -458,17 +458,17 @@ fn redact(queries: &mut Vec<PreparedQuery>, may: &dyn Authorizer) -> bool {
     queries.len() != before
 }
 
-/// What a query finds, before sorting and limits.
+/// The result of a query, before sorting and limits.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Executed {
     /// The query as executed, templates rendered.
     pub query: PreparedQuery,
     pub nodes: Vec<CheckServiceNode>,
-    /// The order means something: do not shuffle.
+    /// The order is significant, so the nodes must not be shuffled.
     pub is_sorted: bool,
-    /// Where it was found; empty for here.
+    /// The datacenter of the result; empty for the local one.
     pub datacenter: String,
-    /// How many other datacenters and peers were asked because nothing was healthy here.
+    /// The number of failover targets that were tried.
     pub failovers: i64,
 }
 
@@ -478,13 +478,13 @@ pub struct Executed {
 pub struct PreparedQueryExecute {
     #[serde(rename = "QueryIDOrName")]
     pub query_id_or_name: String,
-    /// So many instances at most; zero for all.
+    /// The maximum number of instances; zero means unlimited.
     pub limit: i64,
-    /// Looks for mesh-capable instances whatever the query says.
+    /// Selects mesh-capable instances, overriding the query's setting.
     pub connect: bool,
     /// Sorts by distance from here; wins over the query's own `Near`.
     pub source: Source,
-    /// The agent that executes: what `_agent` means.
+    /// The executing agent, which `_agent` refers to.
     pub agent: Source,
 }
 
@@ -527,7 +527,7 @@ fn select(
     seen: &mut Seen,
 ) -> Result<Found<Vec<CheckServiceNode>>, Error> {
     if query.service.service.is_empty() {
-        // A template may come to no service at all, which nobody offers.
+        // A template may render to an empty service name, which has no instances.
         return Ok(Found::new(Index::default(), Vec::new()));
     }
     let lookup = HealthServiceNodes(InstanceQuery {
@@ -550,7 +550,7 @@ fn keep_readable(executed: &mut Executed, may: &dyn Authorizer) -> bool {
     executed.nodes.len() != before
 }
 
-/// The asked-for node itself is searched among this many nearest and put first.
+/// If the source node is among this many nearest results, it is moved to the front.
 const SELF_SEARCH_MAX: usize = 10;
 
 fn put_first(nodes: &mut [CheckServiceNode], node: &str) {
@@ -561,7 +561,7 @@ fn put_first(nodes: &mut [CheckServiceNode], node: &str) {
 }
 
 impl PreparedQueryExecute {
-    /// From where to sort: what the client says, else what the query says; `_agent` and `_ip` resolved.
+    /// The origin for sorting: from the request, or else from the query, with `_agent` and `_ip` resolved.
     fn source(&self, state: &State, query: &PreparedQuery) -> Source {
         let mut source = self.source.clone();
         if source.node.is_empty() {
@@ -613,7 +613,7 @@ impl Query for PreparedQueryExplain {
     }
 }
 
-/// Why a text is no UUID, in the reference's words.
+/// Validates a UUID, with Consul's error messages.
 pub(crate) fn check_uuid(id: &str) -> Result<(), String> {
     if id.len() != 36 {
         return Err("UUID must be 36 characters".to_owned());

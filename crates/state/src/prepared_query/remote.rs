@@ -1,4 +1,4 @@
-//! Executing a query that another datacenter has: it sends the query along, since it is not stored here.
+//! Executes a prepared query for another datacenter. The request includes the query, since it is not stored locally.
 
 use acl::{Authorizer, Secret};
 use serde::{Deserialize, Serialize};
@@ -6,14 +6,14 @@ use serde::{Deserialize, Serialize};
 use super::{Executed, PreparedQuery, keep_readable, select};
 use crate::{Error, Found, Query, Seen, State};
 
-/// The fields of `structs.PreparedQueryExecuteRemoteRequest` that say what is asked.
+/// The query fields of `structs.PreparedQueryExecuteRemoteRequest`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct PreparedQueryExecuteRemote {
     pub query: PreparedQuery,
-    /// So many instances at most; zero for all.
+    /// The maximum number of instances; zero means unlimited.
     pub limit: i64,
-    /// Looks for mesh-capable instances whatever the query says.
+    /// Selects mesh-capable instances, overriding the query's setting.
     pub connect: bool,
 }
 
@@ -22,13 +22,13 @@ impl Query for PreparedQueryExecuteRemote {
     type Answer = Executed;
 
     fn authorize(&self, _state: &State, _may: &dyn Authorizer) -> Result<(), Error> {
-        // As for a stored one: the instances are redacted.
+        // As with stored queries, the results are filtered instead.
         Ok(())
     }
 
     fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
         let Found { index, answer: nodes, .. } = select(&self.query, self.connect, state, seen)?;
-        // From another datacenter all are equally far.
+        // No sorting: all nodes are equally far from another datacenter.
         Ok(Found::new(index, Executed { query: self.query.clone(), nodes, ..Executed::default() }))
     }
 

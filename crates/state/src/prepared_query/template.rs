@@ -1,15 +1,15 @@
 //! Templates of prepared queries: `${name.full}`, `${name.prefix}`, `${name.suffix}`, `${match(N)}`,
-//! `${agent.segment}` in every text of the service part (Consul documentation, "Prepared Query Templates").
+//! `${agent.segment}` in every string of the service part (Consul documentation, "Prepared Query Templates").
 //!
-//! The interpolation language is the part of the reference's that a query can make use of: variables,
-//! `match` with a number, quoted texts, and `$${` for a literal `${`.
+//! Supports the subset of Consul's interpolation language that is useful in queries: variables, `match` with a number,
+//! quoted strings, and `$${` for a literal `${`.
 
 use regex::{Regex, RegexBuilder};
 
 use super::{NAME_PREFIX_MATCH, PreparedQuery, ServiceQuery};
 use crate::Error;
 
-/// A regular expression of a template may not compile to more than this.
+/// The maximum compiled size of a template's regular expression.
 const REGEX_SIZE_MAX: usize = 1 << 20;
 
 /// Checks that a template can be rendered.
@@ -59,7 +59,7 @@ fn compile_regex(text: &str) -> Result<Option<Regex>, Error> {
     built.map(Some).map_err(too_large)
 }
 
-/// Every text of the service part, with its place.
+/// Every string in the service part, with its field path.
 fn texts(service: &mut ServiceQuery) -> Vec<(String, &mut String)> {
     let mut found = vec![(".Service".to_owned(), &mut service.service), (".Near".to_owned(), &mut service.near)];
     let lists = [
@@ -87,7 +87,7 @@ struct Scope<'a> {
     group: &'a dyn Fn(usize) -> String,
 }
 
-/// Why a text cannot be rendered, with the reference's error texts.
+/// Why a string cannot be rendered, with Consul's error messages.
 enum Fault {
     /// A syntax error.
     Format(String),
@@ -208,7 +208,7 @@ impl<'t> Reader<'t, '_> {
         self.rest = self.rest.trim_start();
     }
 
-    /// What comes next: a name, a number, a quoted text with its quotes, or one character.
+    /// The next token: a name, a number, a string including its quotes, or a single character.
     fn token(&self) -> &'t str {
         let is_word = |c: char| c.is_alphanumeric() || matches!(c, '_' | '.' | '-' | '*');
         let end = match self.rest.chars().next() {
@@ -220,7 +220,7 @@ impl<'t> Reader<'t, '_> {
         &self.rest[..end]
     }
 
-    /// Line and column of what comes next, both from one.
+    /// The line and column of the next token, both 1-based.
     fn place(&self) -> String {
         let read = &self.whole[..self.whole.len() - self.rest.len()];
         let line = read.matches('\n').count() + 1;

@@ -14,7 +14,7 @@ use crate::{Command, State};
 const UNREACHABLE: &str = "Agent not live or unreachable";
 
 impl Session {
-    /// Whether only its TTL ends it.
+    /// Whether the session depends only on its TTL.
     fn lasts(&self) -> bool {
         self.ttl_ns() > 0 && self.check_ids().next().is_none()
     }
@@ -39,7 +39,7 @@ impl State {
         let own = self.health.on_node(&key).filter(|check| check.service_id.is_empty());
         let (gossip, others): (Vec<_>, Vec<_>) = own.partition(|check| check.check_id == SERF_HEALTH);
         let others = others.into_iter().map(|check| remove("", &check.check_id));
-        // Sessions that depend on the node end with this.
+        // This ends the sessions that depend on the node's health.
         let failed = gossip.into_iter().filter(|check| check.status != "critical").map(|check| {
             let (status, output) = ("critical".to_owned(), UNREACHABLE.to_owned());
             Command::Register(RegisterRequest {
@@ -98,7 +98,7 @@ mod tests {
             assert!(!matches!(outcome, Outcome::Failed(_) | Outcome::Decided(false)), "{outcome:?}");
         }
 
-        /// A session that holds the key of its name.
+        /// Creates a session that locks the key of the same name.
         fn session(&mut self, id: &str, ttl: &str, checks: &[&str]) {
             let node_checks = Some(checks.iter().map(|check| (*check).to_owned()).collect());
             let (id, node, ttl) = (id.to_owned(), "N".to_owned(), ttl.to_owned());

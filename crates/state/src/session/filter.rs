@@ -7,7 +7,7 @@ use filter::{Record, Shape, Value};
 
 use super::{ServiceCheck, Session};
 
-/// Sessions.
+/// The selectable fields of a session.
 #[must_use]
 pub fn session_shape() -> &'static Shape {
     &SESSION

@@ -3,8 +3,8 @@
 //! Always true:
 //! - A session is bound to a node that exists and to checks that exist; it ends when one of them goes away
 //!   or a check turns critical (Consul documentation, "Sessions", "Session design").
-//! - Each lock is known here and in the KV entry alike; destroying the session releases or deletes the keys
-//!   it holds and starts their lock-delay, and removes the prepared queries bound to it.
+//! - Each lock is recorded both here and in its KV entry. Destroying a session releases or deletes its keys, starts
+//!   their lock-delay, and removes the prepared queries bound to it.
 //!
 //! Not here: TTL timers, which the leader has. Renewing a session only resets its timer, without a command.
 
@@ -49,7 +49,7 @@ pub struct Session {
     pub ttl: String,
     pub node_checks: Option<Vec<String>>,
     pub service_checks: Option<Vec<ServiceCheck>>,
-    /// The form of 1.1 to 1.6 requests.
+    /// The field used by requests from Consul 1.1 to 1.6.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub checks: Vec<String>,
     pub create_index: Index,
@@ -90,7 +90,7 @@ pub struct SessionRequest {
     pub session: Session,
 }
 
-/// The words of [`SessionRequest::op`].
+/// A value of [`SessionRequest::op`].
 pub const CREATE: &str = "create";
 /// See [`CREATE`].
 pub const DESTROY: &str = "destroy";
@@ -243,7 +243,7 @@ fn check_bindings(state: &State, session: &Session) -> Result<(), Error> {
     Ok(())
 }
 
-/// Answers [`Outcome::Created`] for `create` and [`Outcome::Done`] for `destroy`.
+/// Returns [`Outcome::Created`] for `create` and [`Outcome::Done`] for `destroy`.
 pub(crate) fn apply(state: &mut State, apply: &mut Apply, request: SessionRequest) -> Outcome {
     match request.op.as_str() {
         CREATE => match create(state, apply, request.session) {
@@ -351,13 +351,13 @@ fn touched(state: &mut State, apply: &mut Apply, session: &Session) {
 }
 
 impl State {
-    /// The session of this id. The leader's timers ask.
+    /// Looks up a session by id, for the leader's timers.
     #[must_use]
     pub fn session_by_id(&self, id: &str) -> Option<&Arc<Session>> {
         self.session.get(id)
     }
 
-    /// Every session. The leader's timers ask.
+    /// All sessions, for the leader's timers.
     pub fn sessions(&self) -> impl Iterator<Item = &Arc<Session>> {
         self.session.iter()
     }

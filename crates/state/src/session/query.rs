@@ -1,4 +1,4 @@
-//! Reads of sessions.
+//! Session queries.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::Session;
 use crate::{Error, Found, Query, Seen, State, Topic};
 
-/// One session; unknown gives an empty list.
+/// One session, or an empty list if it does not exist.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct SessionGet {

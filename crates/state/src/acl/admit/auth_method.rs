@@ -4,7 +4,7 @@ use super::{Lifetimes, POLICY_NAME_MAX, is_plain_name, refuse};
 use crate::acl::auth_method::AuthMethod;
 use crate::{Error, State};
 
-/// The types of auth methods, in the order in which refusals list them.
+/// The auth method types, in the order used in error messages.
 pub const AUTH_METHOD_TYPES: [&str; 3] = ["aws-iam", "jwt", "kubernetes"];
 
 /// An auth method as it will be stored, its configuration unchecked. `primary`: this is the primary datacenter.
@@ -22,7 +22,7 @@ pub fn auth_method(
     }
     let existing = state.acl.auth_method(&method.name);
     if let Err(setting) = method.restore_secrets(existing.map(|existing| &**existing)) {
-        return refuse(format!("Invalid Auth Method: Config.{setting} is what is shown instead of a secret"));
+        return refuse(format!("Invalid Auth Method: Config.{setting} is the placeholder for hidden secrets"));
     }
     if let Some(existing) = existing {
         if method.r#type.is_empty() {

@@ -9,9 +9,9 @@ use crate::acl::binding_rule::BindingRule;
 use crate::acl::identity::{TemplatedPolicy, Variables, template};
 use crate::{Error, State};
 
-/// Returns the binding rule as it will be stored: a new one with `fresh_id` if it has no id, else a change of the one
-/// with its id. `variables` are the names that `${…}` may use, and `selects` checks a selector. Both depend on the auth
-/// method, so they are used after it was found.
+/// Returns the binding rule as it will be stored. A rule without an id is created with `fresh_id`; otherwise the
+/// existing rule is updated. `variables` are the names that `${…}` may use, and `selects` validates a selector. Both
+/// depend on the auth method, so they are only used if it exists.
 pub fn binding_rule(
     state: &State,
     mut rule: BindingRule,
@@ -67,8 +67,8 @@ pub fn binding_rule(
 
 const BIND_TYPES: [&str; 5] = ["service", "node", "role", "policy", "templated-policy"];
 
-/// What a rule binds at a login with these values: the name with its variables replaced, and for a template the
-/// variables to fill it with. `is_policy` checks the name of a policy.
+/// Interpolates `values` into a rule. Returns the bind name and, for a templated policy, its variables. `is_policy`
+/// validates a policy name.
 pub(super) fn bound(
     rule: &BindingRule,
     values: &BTreeMap<String, String>,

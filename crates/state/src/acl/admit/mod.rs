@@ -1,7 +1,7 @@
 //! Validates ACL requests before they are proposed, and fills in defaults.
 //!
-//! Always true: `apply` accepts a request that was admitted here, unless the state changes in between; error texts are
-//! those of Consul 1.22. The time, new ids and limits are arguments.
+//! Always true: `apply` accepts a request that was admitted here, unless the state changes in between; error messages
+//! are those of Consul 1.22. The time, new ids and limits are arguments.
 //!
 //! Not here: permissions, and the configuration of auth methods, which the code that verifies logins checks.
 
@@ -43,7 +43,7 @@ impl Default for Lifetimes {
     }
 }
 
-/// Ids with this prefix are for what is built in.
+/// The id prefix reserved for built-in objects.
 const RESERVED_PREFIX: &str = "00000000-0000-0000-0000-0000000000";
 /// Longest name of a service or node identity, and of a role.
 const IDENTITY_NAME_MAX: usize = 256;
@@ -59,7 +59,7 @@ fn not_found(what: &str) -> Error {
     Error::not_found(format!("{what} does not exist: ACL not found"))
 }
 
-/// Checks that a text is a UUID: 36 characters, with hyphens in the right places and hexadecimal digits elsewhere.
+/// Checks that a string is a UUID: 36 characters, with hyphens in the right places and hexadecimal digits elsewhere.
 pub fn uuid(text: &str) -> Result<(), Error> {
     if text.len() != 36 {
         return refuse("uuid string is wrong length");
@@ -106,7 +106,7 @@ pub fn is_policy_name(name: &str) -> bool {
     policy::check_name(name).is_ok()
 }
 
-/// Resolves links by name into links by id and drops repetitions. The name is not stored: it may change.
+/// Resolves links by name into links by id and drops duplicates. The name is not stored: it may change.
 fn by_id(
     links: &[Link],
     what: &str,

@@ -26,8 +26,8 @@ pub(super) fn check_name(name: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns the policy as it will be stored: a new one with `fresh_id` if it has no id, else a change of the one with
-/// its id.
+/// Returns the policy as it will be stored. A policy without an id is created with `fresh_id`; otherwise the existing
+/// policy is updated.
 pub fn policy(state: &State, mut policy: Policy, fresh_id: &str) -> Result<Policy, Error> {
     if policy.name.is_empty() {
         return refuse("Invalid Policy: no Name is set");
@@ -63,7 +63,7 @@ pub fn policy(state: &State, mut policy: Policy, fresh_id: &str) -> Result<Polic
     Ok(policy)
 }
 
-/// Whether the policy of this id can be removed.
+/// Checks that the policy with this id can be deleted.
 pub fn deletable_policy(state: &State, id: &str) -> Result<(), Error> {
     check_uuid(id).map_err(|reason| Error::failed(format!("failed acl policy lookup: index error: {reason}")))?;
     let policy = state.acl.policy(id).ok_or_else(|| not_found("policy"))?;

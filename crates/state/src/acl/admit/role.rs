@@ -10,8 +10,8 @@ use crate::acl::role::Role;
 use crate::prepared_query::check_uuid;
 use crate::{Error, State};
 
-/// Returns the role as it will be stored: a new one with `fresh_id` if it has no id, else a change of the one with its
-/// id.
+/// Returns the role as it will be stored. A role without an id is created with `fresh_id`; otherwise the existing role
+/// is updated.
 pub fn role(state: &State, mut role: Role, fresh_id: &str) -> Result<Role, Error> {
     if role.name.is_empty() {
         return refuse("Invalid Role: no Name is set");
@@ -36,7 +36,7 @@ pub fn role(state: &State, mut role: Role, fresh_id: &str) -> Result<Role, Error
             return refuse(format!("Invalid Role: A role with name {} already exists", quote(&role.name)));
         }
     }
-    // Compat: that policies linked by id exist is found out when the role is stored.
+    // Compat: links by id are only checked when the role is stored.
     role.policies = by_id(&role.policies, "policy", |name| policy_id(state, name), None)?;
     for identity in &role.service_identities {
         check_service_name(&identity.service_name, "role")?;
@@ -65,7 +65,7 @@ pub fn role(state: &State, mut role: Role, fresh_id: &str) -> Result<Role, Error
     Ok(role)
 }
 
-/// Whether the role of this id can be removed.
+/// Checks that the role with this id can be deleted.
 pub fn deletable_role(state: &State, id: &str) -> Result<(), Error> {
     check_uuid(id).map_err(|reason| Error::failed(format!("failed acl role lookup: index error: {reason}")))?;
     state.acl.stored_role(id).map(|_| ()).ok_or_else(|| not_found("role"))

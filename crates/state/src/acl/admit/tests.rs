@@ -1,4 +1,4 @@
-//! Requests, and the exact answers of Consul 1.22.
+//! Requests, and the exact responses of Consul 1.22.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,7 @@ fn now() -> GoTime {
     GoTime::parse("2026-11-23T12:00:00Z").unwrap()
 }
 
-/// A policy `p2`, a role `r1`, a token that ends, an auth method `j`.
+/// A policy `p2`, a role `r1`, an expiring token, an auth method `j`.
 fn state() -> State {
     let mut state = State::default();
     let mut policies = builtin().to_vec();

@@ -15,7 +15,7 @@ use crate::acl::identity::{distinct_nodes, distinct_services, distinct_templated
 use crate::acl::token::Token;
 use crate::{Error, State};
 
-/// Ids for a new token that brings none of its own.
+/// Generated ids for a new token that does not specify its own.
 #[derive(Debug, Clone)]
 pub struct Fresh {
     pub accessor_id: String,
@@ -27,7 +27,7 @@ pub struct Fresh {
 pub enum Origin {
     /// Created by a request.
     Request,
-    /// An auth method made it at a login.
+    /// Created by a login through an auth method.
     Login,
 }
 
@@ -101,7 +101,7 @@ fn set_end(token: &mut Token, lifetimes: Lifetimes) -> Result<(), Error> {
     Ok(())
 }
 
-/// A change of the token that it names, as it will be stored.
+/// Validates an update to an existing token and returns the token as it will be stored.
 pub fn changed_token(state: &State, mut token: Token, now: GoTime) -> Result<Token, Error> {
     let accessor = token.accessor_id.clone();
     if uuid(&accessor).is_err() {

@@ -1,9 +1,9 @@
-//! Tables that are copied from the primary datacenter: what of them has to change here, and whether they are the same.
+//! Compares replicated tables with those of the primary datacenter and computes the differences.
 //!
-//! Always true: two tables are the same when their digests are; where they are, nothing is to be written. Indexes count for
-//! nothing, since each datacenter has its own.
+//! Invariants: two tables are equal if their digests are, and then nothing is written. Raft indexes are ignored, since
+//! each datacenter has its own.
 //!
-//! Not here: local tokens and what only makes those, which stay where they are.
+//! Not here: local tokens and the auth methods and binding rules that create them, which are not replicated.
 
 mod table;
 
@@ -21,23 +21,23 @@ use crate::config_entry::Entry;
 use crate::system_metadata::SystemMetadataRequest;
 use crate::{Command, Index, State};
 
-/// What rows say, by what identifies them.
+/// The content hashes of a table's rows, by id.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Rows(BTreeMap<String, Row>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Row {
-    /// As people call it.
+    /// The display name.
     name: String,
     content: Bytes,
 }
 
-/// What makes one table like another.
+/// The changes that make one table equal to another.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Difference {
     /// Rows that the other table does not have.
     pub surplus: Vec<String>,
-    /// Rows that are missing, or say something else.
+    /// Rows that are missing or differ.
     pub wanted: Vec<String>,
 }
 
@@ -50,7 +50,7 @@ impl Rows {
         Rows(rows.collect())
     }
 
-    /// Built-in policies are those of each server's own version.
+    /// Built-in policies are not replicated; each server uses those of its own version.
     #[must_use]
     pub fn of_policies<'r>(policies: impl IntoIterator<Item = &'r Arc<Policy>>) -> Rows {
         let mut rows =
@@ -86,7 +86,7 @@ impl Rows {
         })
     }
 
-    /// Only those of these methods, which are given without case.
+    /// Includes only the rules of the given auth methods, whose names must be case-folded.
     #[must_use]
     pub fn of_binding_rules<'r>(
         rules: impl IntoIterator<Item = &'r Arc<BindingRule>>,
@@ -99,7 +99,7 @@ impl Rows {
         })
     }
 
-    /// Compat: what is exported to partners is said in the primary datacenter only.
+    /// Compat: exported services are not replicated from the primary datacenter.
     #[must_use]
     pub fn of_config_entries<'r>(entries: impl IntoIterator<Item = &'r Arc<Entry>>) -> Rows {
         let entries =
@@ -110,7 +110,7 @@ impl Rows {
         })
     }
 
-    /// What has to change so that these rows are as those.
+    /// The changes that make these rows equal to `those`.
     #[must_use]
     pub fn difference(&self, those: &Rows) -> Difference {
         let surplus = self.0.keys().filter(|id| !those.0.contains_key(*id)).cloned().collect();
@@ -118,7 +118,7 @@ impl Rows {
         Difference { surplus, wanted: wanted.map(|(id, _)| id.clone()).collect() }
     }
 
-    /// The same for the same rows, in hexadecimal digits.
+    /// A hex digest of the rows.
     #[must_use]
     pub fn digest(&self) -> String {
         let mut text = Vec::new();
@@ -128,7 +128,7 @@ impl Rows {
             text.extend_from_slice(&blake2b_256(&row.content));
         }
         blake2b_256(&text).iter().fold(String::new(), |mut hex, byte| {
-            // Writing to a text cannot fail.
+            // Writing to a `String` cannot fail.
             let _ = write!(hex, "{byte:02x}");
             hex
         })
@@ -150,7 +150,7 @@ impl Rows {
         self.0.keys().cloned().collect()
     }
 
-    /// How people call a row.
+    /// A row's display name.
     #[must_use]
     pub fn name<'r>(&'r self, id: &'r str) -> &'r str {
         self.0.get(id).map_or(id, |row| &row.name)
@@ -158,21 +158,21 @@ impl Rows {
 }
 
 fn digest_of<T: serde::Serialize>(value: &T) -> Bytes {
-    // What could not be written is always another value.
+    // A value that fails to encode gets a different hash from any that encodes.
     Bytes::copy_from_slice(&blake2b_256(&wire::msgpack::to_vec(value).unwrap_or_default()))
 }
 
-/// The fact that says whose tables are copied here.
+/// The system metadata key that names the datacenter we replicate from.
 const FOLLOWS: &str = "acl-replicated-from";
 
-/// Notes whose tables are copied here from now on.
+/// The command that records `primary` as the replication source.
 #[must_use]
 pub fn follow(primary: &str) -> Command {
     Command::SystemMetadata(SystemMetadataRequest::set(FOLLOWS, primary.to_owned()))
 }
 
 impl State {
-    /// The datacenter whose tables are copied here, once that has begun.
+    /// The replication source, once replication has started.
     #[must_use]
     pub fn acl_follows(&self) -> Option<&str> {
         self.system_metadata(FOLLOWS)

@@ -1,4 +1,4 @@
-//! The tables that are copied: what deletes and writes their objects here.
+//! The replicated tables, and the commands that write and delete their objects locally.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use crate::acl::{
 use crate::config_entry::{ConfigEntryRequest, Entry, Op};
 use crate::{Command, State};
 
-/// Objects that are fetched and written together: one log entry each time.
+/// The number of objects fetched together and written in one log entry.
 pub const BATCH: usize = 500;
 
-/// One of the tables that the primary datacenter owns. In the order in which they refer to each other.
+/// A table owned by the primary datacenter. The variants are in dependency order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Table {
     Policies,
@@ -27,7 +27,7 @@ pub enum Table {
     ConfigEntries,
 }
 
-/// A whole object of one of them.
+/// A full object from one of the tables.
 #[derive(Debug, Clone)]
 pub enum Object {
     Policy(Arc<Policy>),
@@ -39,7 +39,7 @@ pub enum Object {
 }
 
 impl Object {
-    /// What identifies it in the rows of its table.
+    /// The object's id within its table.
     #[must_use]
     pub fn id(&self) -> String {
         match self {
@@ -54,7 +54,7 @@ impl Object {
 }
 
 impl Table {
-    /// Those that are copied: `acls` says whether access control is on, `tokens` whether its tokens are copied too.
+    /// The tables to replicate, given whether ACLs and token replication are enabled.
     #[must_use]
     pub fn copied(acls: bool, tokens: bool) -> Vec<Table> {
         let mut tables = Vec::new();
@@ -68,7 +68,7 @@ impl Table {
         tables
     }
 
-    /// As metrics and the API call it.
+    /// The table's name in metrics and the API.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -81,7 +81,7 @@ impl Table {
         }
     }
 
-    /// As people call what is in it.
+    /// The plural noun for the table's objects, used in messages.
     #[must_use]
     pub fn plural(self) -> &'static str {
         match self {
@@ -94,7 +94,7 @@ impl Table {
         }
     }
 
-    /// The rows of a datacenter.
+    /// The table's rows in this state.
     #[must_use]
     pub fn rows(self, state: &State) -> Rows {
         match self {
@@ -107,7 +107,7 @@ impl Table {
         }
     }
 
-    /// What makes the table here the same: `surplus` goes, `objects` come.
+    /// The commands that sync the local table by deleting `surplus` and writing `objects`.
     #[must_use]
     pub fn changes(self, here: &State, mut surplus: Vec<String>, mut objects: Vec<Object>) -> Vec<Command> {
         surplus.extend(objects.iter().filter_map(|object| in_the_way(here, object)));
@@ -122,7 +122,7 @@ impl Table {
         commands
     }
 
-    /// What deletes these rows.
+    /// The commands that delete these rows.
     fn deletions(self, ids: &[String]) -> Vec<Command> {
         if self == Table::ConfigEntries {
             let entries = ids.iter().filter_map(|id| id.split_once('/'));
@@ -147,8 +147,8 @@ fn config_entry(op: Op, entry: Entry) -> Command {
     Command::ConfigEntry(ConfigEntryRequest::new(op, entry))
 }
 
-/// The row that would have this object refused: one whose name has gone over to it, or a token of the same accessor that was
-/// made anew with another secret. It comes back if it is still wanted. Local tokens are in nobody's way.
+/// The local row that conflicts with this object: one that still has its name, or a token that was recreated with the
+/// same accessor and a new secret. The row is written again if it is still needed. Local tokens are never returned.
 fn in_the_way(here: &State, object: &Object) -> Option<String> {
     let (found, own) = match object {
         Object::Policy(policy) => (here.acl.policy_named(&policy.name)?.id.as_str(), &policy.id),
@@ -157,7 +157,7 @@ fn in_the_way(here: &State, object: &Object) -> Option<String> {
             let same = here.acl.stored_token(&token.accessor_id).filter(|known| known.secret_id != token.secret_id);
             let other = || here.acl.stored_token_by_secret(token.secret_id.expose());
             let other = same.or_else(other).filter(|known| !known.local)?;
-            // With the same secret, too, it is the one that is written.
+            // If the secret matches too, it is the same token.
             let is_itself = other.secret_id == token.secret_id && fold(&other.accessor_id) == fold(&token.accessor_id);
             return (!is_itself).then(|| fold(&other.accessor_id).to_string());
         }
@@ -166,7 +166,7 @@ fn in_the_way(here: &State, object: &Object) -> Option<String> {
     (fold(found) != fold(own)).then(|| fold(found).to_string())
 }
 
-/// The same as one command for each object, for a command that was refused as a whole. Empty if there is no more than one.
+/// Splits a rejected batch into one command per object. Returns nothing if the batch has at most one.
 #[must_use]
 pub fn singles(command: &Command) -> Vec<Command> {
     fn each<T: Clone>(objects: &[T], object: fn(Arc<T>) -> Object) -> Vec<Command> {
@@ -183,7 +183,7 @@ pub fn singles(command: &Command) -> Vec<Command> {
     }
 }
 
-/// What writes these objects: one command for each kind, and one for each config entry.
+/// The commands that write these objects: one per kind, and one per config entry.
 fn writes(objects: impl IntoIterator<Item = Object>) -> Vec<Command> {
     let (mut policies, mut roles, mut auth_methods, mut binding_rules, mut tokens) =
         (Vec::new(), Vec::new(), Vec::new(), Vec::new(), Vec::new());

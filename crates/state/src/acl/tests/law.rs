@@ -58,7 +58,7 @@ fn command() -> impl Strategy<Value = AclCommand> {
     ]
 }
 
-/// Runs many queries on a state: for each, the answer as text, its index, and the topics that it depends on.
+/// Runs many queries on a state: for each, the response as text, its index, and the topics that it depends on.
 fn asked(state: &State) -> Vec<(String, Index, Seen)> {
     fn ask<Q: Query>(state: &State, query: &Q, show: impl Fn(&Q::Answer) -> String) -> (String, Index, Seen) {
         let mut seen = Seen::default();

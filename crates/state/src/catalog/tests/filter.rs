@@ -1,4 +1,4 @@
-//! `?filter=` on rows of the catalog, with the answers of Consul 1.22 to the same registration.
+//! `?filter=` on rows of the catalog, with the responses of Consul 1.22 to the same registration.
 
 use filter::{Filter, Record, Shape, Value};
 

@@ -91,7 +91,7 @@ fn deregistrations() -> impl Strategy<Value = Command> {
     )
 }
 
-/// An answer as text, with what it depends on.
+/// A response as text, with what it depends on.
 struct Watched {
     name: String,
     index: Index,
@@ -110,7 +110,7 @@ where
 }
 
 fn watch_all(state: &State) -> Vec<Watched> {
-    // The rows show more, to filters, than the names and tags that the index is about.
+    // The rows expose extra fields to filters, but the index covers only names and tags.
     let (_, rows) = run(state, &CatalogListServices(NodesQuery::default()));
     let services = watch(state, &CatalogListServices(NodesQuery::default()));
     let mut all = vec![

@@ -61,7 +61,7 @@ fn all_checks() -> StateQuery {
     StateQuery { state: "any".into(), ..StateQuery::default() }
 }
 
-/// Indexes that the answers report, by the paths that show them.
+/// Indexes that the responses report, by the paths that show them.
 fn reported(state: &State, paths: &[&str]) -> Vec<u64> {
     let at = |path: &str| -> Index {
         let (area, name) = path.split_once('/').unwrap_or((path, ""));

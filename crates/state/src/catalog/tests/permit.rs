@@ -110,7 +110,7 @@ fn names_that_find_the_same_service_need_the_same_permission() {
     let loud: Granted = &[("service", "DB", Write)];
     let request = r#"{"Node":"n","SkipNodeUpdate":true,"Service":{"ID":"new","Service":"DB"}}"#;
     assert_eq!(lacking(state, request, loud), "service:write on db");
-    // One that is there already is only written again.
+    // An existing instance is only rewritten.
     try_register(state, 9, request).unwrap();
     let again = r#"{"Node":"n","SkipNodeUpdate":true,"Service":{"ID":"new","Service":"DB","Port":1}}"#;
     assert_eq!(lacking(state, again, loud), "");
@@ -151,7 +151,7 @@ fn a_transaction_is_held_to_the_stored_records() {
 #[test]
 fn an_operation_is_judged_on_what_the_earlier_ones_leave() {
     let state = &world();
-    // The check is the new service's, which comes just before it.
+    // The check belongs to the service created by the previous operation.
     let with_check = r#"{"Service":{"Verb":"set","Node":"n","Service":{"ID":"w2","Service":"web"}}},
         {"Check":{"Verb":"set","Check":{"Node":"n","CheckID":"x","ServiceID":"w2"}}}"#;
     assert_eq!(lacking_in_txn(state, with_check, WEB), [""; 0]);

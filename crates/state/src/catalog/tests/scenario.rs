@@ -50,7 +50,7 @@ fn answers_report_the_indexes_of_the_reference() {
     expect(state, [72, 72, 73, 72, 73, 73, 73, 73, 73, 70, 72, 0, 73, 73]);
     register(state, 74, r#"{"Node":"n1","Address":"1.1.1.9"}"#);
     expect(state, [74, 72, 74, 74, 74, 74, 73, 73, 73, 74, 72, 0, 74, 74]);
-    // The reference stays at 74 for what shows `ia`, which has lost an instance to `ib`.
+    // Consul stays at 74 for queries about `ia`, although it lost an instance to `ib`.
     register(state, 75, r#"{"Node":"n1","Address":"1.1.1.9","Service":{"ID":"ia","Service":"ib"}}"#);
     expect(state, [75, 75, 75, 75, 75, 75, 73, 73, 73, 75, 72, 0, 75, 75]);
     deregister(state, 76, r#"{"Node":"n1","CheckID":"nc"}"#);
@@ -116,7 +116,7 @@ fn a_node_is_found_by_the_beginning_of_its_id() {
     };
     assert_eq!(found("aabbcc01"), (5, Some("a".into())));
     assert_eq!(found("aabbcc01-"), (5, Some("a".into()))); // Cut to an even length.
-    assert_eq!(found("aabbcc01-0"), (0, None)); // Nine digits are no whole bytes.
+    assert_eq!(found("aabbcc01-0"), (0, None)); // Nine digits are not whole bytes.
     assert_eq!(found("aabbcc02"), (6, Some("b".into())));
     assert_eq!(found("aabbcc"), (0, None));
     assert_eq!(found("a"), (5, Some("a".into()))); // By its name.

@@ -1,4 +1,4 @@
-//! Extensions of Envoy that services and proxies may name.
+//! Envoy extensions for services and proxies.
 //!
 //! The arguments of the built-in extensions are validated here. Not here: applying them to a proxy.
 
@@ -109,7 +109,7 @@ impl EnvoyExtension {
     }
 }
 
-/// The part of a version constraint (`>= 1.2, < 2`) that makes no sense.
+/// The malformed part of a version constraint (such as `>= 1.2, < 2`), if any.
 fn malformed(constraint: &str) -> Option<&str> {
     constraint.split(',').filter(|_| !constraint.is_empty()).find(|part| {
         let version = part.trim().trim_start_matches(['=', '!', '<', '>', '~']).trim_start();
