@@ -1,6 +1,6 @@
 //! Compresses the files of `web/` into the program, under a name that changes with their content.
 //!
-//! Needs no tools and no network: what the browser gets is what is written there, with all modules in one file.
+//! Needs no tools and no network: the browser gets the sources unchanged, with all modules bundled in one file.
 
 mod bundle;
 

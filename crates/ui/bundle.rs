@@ -6,7 +6,7 @@
 use std::fs;
 use std::path::{Component, Path, PathBuf};
 
-/// What can be exported, as it is written before the name.
+/// The declaration keywords that may follow `export`.
 const EXPORTS: [&str; 4] = ["const ", "function ", "async function ", "class "];
 
 /// The text of `entry`, a module below `root`, and of everything that it imports.
@@ -25,12 +25,12 @@ struct Bundle<'a> {
 }
 
 impl Bundle<'_> {
-    /// Adds a module after its imports, unless it is there; gives its number.
+    /// Adds a module after its imports, unless it was already added. Returns its index.
     fn add(&mut self, module: &Path) -> usize {
         if let Some(number) = self.done.iter().position(|done| done == module) {
             return number;
         }
-        assert!(!self.open.iter().any(|open| open == module), "{} imports itself by others", module.display());
+        assert!(!self.open.iter().any(|open| open == module), "{} has an import cycle", module.display());
         self.open.push(module.to_owned());
         let text = fs::read_to_string(self.root.join(module))
             .unwrap_or_else(|error| panic!("{} can't be read: {error}", module.display()));
@@ -47,7 +47,7 @@ impl Bundle<'_> {
                 exports.push(name_of(declared).unwrap_or_else(|| panic!("{}: {line}", module.display())));
                 body += declared;
             } else {
-                // Files beside the modules are named from where the bundle lies.
+                // Dynamic imports are relative to the bundle's location.
                 body += &line.replace("import(\"../", "import(\"./");
             }
             body.push('\n');
@@ -59,7 +59,7 @@ impl Bundle<'_> {
         number
     }
 
-    /// An import as what it means in the bundle.
+    /// Rewrites an import statement for the bundle.
     fn import(&mut self, from: &Path, statement: &str) -> String {
         let parts: Vec<&str> = statement.split('"').collect();
         let [names, target, ";"] = parts[..] else { panic!("{}: {statement}", from.display()) };
@@ -71,14 +71,14 @@ impl Bundle<'_> {
     }
 }
 
-/// The name that a declaration gives.
+/// The name in a declaration.
 fn name_of(declared: &str) -> Option<String> {
     let rest = EXPORTS.iter().find_map(|kind| declared.strip_prefix(kind))?;
     let name: String = rest.chars().take_while(|c| c.is_alphanumeric() || *c == '_' || *c == '$').collect();
     (!name.is_empty()).then_some(name)
 }
 
-/// The module that `from` calls `target`.
+/// Resolves the import path `target` relative to `from`.
 fn beside(from: &Path, target: &str) -> PathBuf {
     let mut path = from.parent().map(Path::to_owned).unwrap_or_default();
     for part in Path::new(target).components() {

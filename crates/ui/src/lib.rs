@@ -1,7 +1,7 @@
 //! The web UI: static files, compressed into the program.
 //!
-//! The files use only the public HTTP API. Their addresses contain a hash of their content, so that browsers may keep them
-//! for ever and still see a new version at once. This crate holds the files; `api` serves them.
+//! The files use only the public HTTP API. Their URLs contain a hash of their content, so that browsers may cache them
+//! forever and still see a new version at once. This crate holds the files; `api` serves them.
 
 include!(concat!(env!("OUT_DIR"), "/files.rs"));
 
@@ -14,38 +14,38 @@ pub struct File {
     pub gzip: &'static [u8],
 }
 
-/// The file at `assets/<version>/<name>` below the UI's address; `None` if the version or the file is another one.
+/// The file at `assets/<version>/<name>` below the UI's URL; `None` for an unknown version or file.
 #[must_use]
 pub fn asset(path: &str) -> Option<File> {
     let name = path.strip_prefix("assets/")?.strip_prefix(VERSION)?.strip_prefix('/')?;
     FILES.iter().find(|file| file.name == name).copied()
 }
 
-/// What the page is told of the agent that serves it.
+/// The agent's settings that are embedded in the page.
 #[derive(Debug, Clone, Copy)]
 pub struct Place<'a> {
-    /// The UI's address, for example `/ui/`; it has been validated as plain.
+    /// The UI's base path, such as `/ui/`. Validated to need no escaping.
     pub base: &'a str,
-    /// Whether there is something to log in to.
+    /// Whether ACLs are enabled.
     pub acls: bool,
-    /// The agent's own one; a plain name.
+    /// The agent's datacenter. Needs no escaping.
     pub datacenter: &'a str,
-    /// The agent's node: what runs there can be changed through this agent.
+    /// The agent's node name. Services on this node can be changed through this agent.
     pub node: &'a str,
 }
 
-/// The page that starts every view.
+/// The index page, which is served for every view.
 #[must_use]
 pub fn page(place: Place<'_>) -> String {
     filled(PAGE, place, &format!("assets/{VERSION}"))
 }
 
-/// The text of a page with what only the agent knows.
+/// Fills in the placeholders of a page.
 #[must_use]
 pub fn filled(page: &str, Place { base, acls, datacenter, node }: Place<'_>, assets: &str) -> String {
     let acls = if acls { "on" } else { "off" };
     let page = page.replace("{base}", base).replace("{acls}", acls).replace("{datacenter}", datacenter);
-    // Last, so that nothing in a name is filled in.
+    // Last, so that placeholders in the node name are not expanded.
     page.replace("{assets}", assets).replace("{node}", &escaped(node))
 }
 
@@ -59,7 +59,7 @@ mod tests {
 
     const PLACE: Place<'_> = Place { base: "/ui/", acls: true, datacenter: "dc1", node: "a\"<b>" };
 
-    /// The page, and what it loads at once.
+    /// The size limit for the page and the files that it loads initially.
     const FIRST_VISIT_MAX: usize = 300 * 1024;
 
     #[test]

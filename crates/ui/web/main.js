@@ -1,4 +1,4 @@
-/** The frame around all views: navigation, login, keys, and the view that belongs to the address. */
+/** The application shell: navigation, login, keyboard shortcuts and routing. */
 
 import { ApiError, base, call, hasAcls, ownDatacenter, path, token, useDatacenter } from "./lib/api.js";
 import { ask, attempt, report } from "./lib/ask.js";
@@ -56,7 +56,7 @@ const GROUPS = [
 ];
 const SECTIONS = GROUPS.flatMap(([, sections]) => sections);
 
-/** The element that shows a place. @param {Place} place */
+/** The view element for a route. @param {Place} place */
 function viewOf(place) {
   const one = place.parts[0];
   switch (place.section) {
@@ -78,7 +78,7 @@ const shell = /** @type {HTMLElement} */ (document.getElementById("shell"));
 const DATACENTERS_EVERY_MS = 60_000;
 let datacenters = [ownDatacenter];
 let isMenuOpen = false;
-/** Who is logged in: a name, nobody, or nobody needs to be, since access control is off. @type {string | null | "off"} */
+/** The logged-in user's name; `null` if logged out, "off" if ACLs are disabled. @type {string | null | "off"} */
 let user = hasAcls ? null : "off";
 
 /** @param {{ isFirst?: boolean }} [how] */
@@ -93,7 +93,7 @@ function show({ isFirst = false } = {}) {
   const view = /** @type {View} */ (document.createElement(viewOf(place)));
   view.place = place;
   main.replaceChildren(view);
-  // Screen readers go on from here, and not from a link that is gone.
+  // Move the focus, so that screen readers do not stay on a removed link.
   if (!isFirst) main.focus({ preventScroll: true });
   frame();
 }
@@ -250,7 +250,7 @@ function pressed(event) {
   event.preventDefault();
 }
 
-/** Searches the list that the present view belongs to, or the services where it belongs to none. */
+/** Opens the search in the current view's parent list, or in the services list if it has none. */
 function searchAbove() {
   const place = here();
   const isInList = ["nodes", "acls"].includes(place.section);
@@ -284,14 +284,14 @@ async function copy(text) {
     await navigator.clipboard.writeText(text);
     report("Copied.");
   } catch {
-    // Browsers allow it only on HTTPS and on this machine.
+    // Browsers allow clipboard access only on HTTPS and localhost.
     await ask({ title: "Copy", body: html`<pre class="whole" tabindex="0">${text}</pre>`, action: "Close", isNotice: true });
   }
 }
 
 start(show);
 void identify();
-// There may be others, or more of them later.
+// Poll for other datacenters, which may be added later.
 new Live(
   path("catalog", "datacenters"),
   ({ data }) => {

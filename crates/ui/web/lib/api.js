@@ -1,12 +1,12 @@
 /** Requests to the agent's public HTTP API, and what their failures mean. */
 
-/** The page's own address: everything the UI serves lies below it. */
+/** The base URL of the UI. */
 export const base = new URL(document.baseURI);
 
-/** What the agent that serves the page says of itself. @param {string} name */
+/** Reads a setting that the agent embedded in the page. @param {string} name */
 const told = (name) => document.querySelector(`meta[name="${name}"]`)?.getAttribute("content") ?? "";
 
-/** Whether there is access control. */
+/** Whether ACLs are enabled. */
 export const hasAcls = told("acls") !== "off";
 const ownNode = told("node");
 export const ownDatacenter = told("datacenter");
@@ -28,7 +28,7 @@ export class ApiError extends Error {
     super(message);
     this.status = status;
     this.headers = headers;
-    /** The missing permission, for example "service:read on web"; empty if the cause is another one. */
+    /** The missing permission, for example "service:read on web"; empty for other errors. */
     this.permission = permissionIn(message);
   }
 
@@ -44,7 +44,7 @@ export class ApiError extends Error {
 }
 
 /**
- * The permission that a refusal names.
+ * Extracts the missing permission from an error message.
  * @param {string} message
  */
 export function permissionIn(message) {
@@ -85,11 +85,11 @@ export function useDatacenter(name) {
   datacenter = name;
 }
 
-/** Whose answers these are: another token or datacenter gets other ones. */
+/** A cache key for the current datacenter and token. */
 export const asker = () => `${datacenter}\n${token.value}`;
 
 /**
- * An address of the API. Each part of the path is escaped as a whole, slashes included.
+ * Builds an API URL. Each path segment is fully escaped, including slashes.
  * @param {string[]} parts
  */
 export const path = (...parts) => "/v1/" + parts.map(encodeURIComponent).join("/");
@@ -106,7 +106,7 @@ export async function call(address, { method = "GET", params = {}, body, signal,
   for (const [name, value] of Object.entries(all)) {
     if (value !== undefined && value !== null && value !== false) query.set(name, value === true ? "" : String(value));
   }
-  // What the address has already stays as it is: it may hold escaped bytes that are no text.
+  // Keep the existing query string as is: it may contain escaped bytes that are not UTF-8.
   url.search = [url.search.slice(1), String(query)].filter(Boolean).join("&");
   /** @type {Record<string, string>} */
   const headers = {};
@@ -144,8 +144,8 @@ const replied = (data, headers, size = 0) => ({
 });
 
 /**
- * Whether ACLs left something out. The agent tells it only to requests with a token; without one, an empty list where
- * everything is denied by default means the same.
+ * Whether ACLs filtered the response. The agent reports this only to requests with a token. Without one, an empty list
+ * under a default-deny policy is treated the same way.
  * @param {Headers} headers
  * @param {unknown} data
  */
@@ -177,16 +177,19 @@ export async function find(address, options) {
   }
 }
 
-/** Whether the agent that serves the page runs on this node: it can change its services and its maintenance mode. @param {string} node */
+/**
+ * Whether the serving agent runs on this node, and so can change its services and maintenance mode.
+ * @param {string} node
+ */
 export const isOwnNode = (node) => node === ownNode && datacenter === "";
 
-/** Fails if requests reach another agent than the one that served the page, as a load balancer may have it. */
+/** Fails if requests reach a different agent than the one that served the page, as behind a load balancer. */
 export async function assertOwnNode() {
   let node = ownNode;
   try {
     node = (await call(path("agent", "self"), { params: { dc: null } })).data.Config.NodeName;
   } catch (error) {
-    // Who may not ask for the name may still be allowed to change things.
+    // A token that cannot read the node name may still have write permission.
     if (!(error instanceof ApiError && error.isForbidden)) throw error;
   }
   if (node !== ownNode) throw new Error(`Nothing is changed: requests now reach the agent on ${node}, not the one on ${ownNode}.`);

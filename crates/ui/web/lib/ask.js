@@ -1,17 +1,17 @@
-/** Questions to the user, and reports of what was done. */
+/** Dialogs and notifications. */
 
 import { ApiError } from "./api.js";
 import { html, render } from "./html.js";
 import { forget } from "./live.js";
 
-/** How long a report of success stays. */
+/** How long a success notification is shown. */
 const REPORT_MS = 6000;
 
 /** @param {string} id */
 const place = (id) => /** @type {HTMLElement} */ (document.getElementById(id));
 
 /**
- * Shows a dialog; gives the names and values of its form, or `null` if it was cancelled.
+ * Shows a dialog; returns the names and values of its form, or `null` if it was cancelled.
  * @param {{ title: string, body?: unknown, action: string, isDangerous?: boolean, isNotice?: boolean }} question
  *   `isNotice`: there is nothing to decide
  * @returns {Promise<FormData | null>}
@@ -48,7 +48,7 @@ export function ask({ title, body = null, action, isDangerous = false, isNotice 
 }
 
 /**
- * Asks once, does it, and reports the result.
+ * Asks for confirmation, runs the action and reports the result.
  * @param {{ title: string, body?: unknown, action: string, isDangerous?: boolean, done: string }} question
  * @param {(form: FormData) => Promise<unknown>} act
  * @returns {Promise<boolean>} whether it was done
@@ -59,7 +59,7 @@ export async function confirmed({ done, ...question }, act) {
 }
 
 /**
- * Does something and reports the result.
+ * Runs an action and reports the result.
  * @param {string} done
  * @param {() => Promise<unknown>} act
  */

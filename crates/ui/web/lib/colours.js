@@ -1,11 +1,11 @@
-/** JSON and YAML in colours. What is not recognized stays as it is; nothing is ever left out. */
+/** Syntax highlighting for JSON and YAML. Unrecognized text is shown unchanged, never dropped. */
 
 import { html } from "./html.js";
 
-/** Longer texts are shown plain: colours are a help, and not worth a slow page. */
+/** Longer texts are not highlighted, to keep the page fast. */
 const COLOURED_MAX = 30_000;
 
-/** @typedef {{ pattern: RegExp, kinds: string[] }} Grammar each group of the pattern is of the kind in the same place */
+/** @typedef {{ pattern: RegExp, kinds: string[] }} Grammar one kind per capture group */
 
 /** @type {Record<string, Grammar>} */
 const GRAMMARS = {

@@ -1,4 +1,4 @@
-/** A view whose rows are narrowed down by words and by health. The filter is part of the address. */
+/** A view whose rows can be filtered by text and health. The filter is stored in the URL. */
 
 import { counted } from "./format.js";
 import { html } from "./html.js";
@@ -18,9 +18,9 @@ export class Filtered extends View {
     super();
     this.text = "";
     this.status = "";
-    /** How many rows the filter has left. */
+    /** The number of rows that match the filter. */
     this.left = 0;
-    /** @type {WeakMap<object, string>} what typing finds, by row */
+    /** @type {WeakMap<object, string>} searchable text, by row */
     this.texts = new WeakMap();
   }
 
@@ -44,7 +44,7 @@ export class Filtered extends View {
   }
 
   /**
-   * The rows that hold all words and have the chosen status.
+   * The rows that contain all words and have the chosen status.
    * @template {object} T
    * @param {T[]} rows
    * @param {(row: T) => unknown[]} texts everything that typing should find
@@ -76,7 +76,11 @@ export class Filtered extends View {
     </div>`;
   }
 
-  /** The choices that lead to something, with their counts. @param {string[]} statuses @returns {[string, string, number][]} */
+  /**
+   * The filter choices that have matches, with their counts.
+   * @param {string[]} statuses
+   * @returns {[string, string, number][]}
+   */
   tally(statuses) {
     const counts = new Map();
     for (const status of statuses) counts.set(status, (counts.get(status) ?? 0) + 1);
@@ -85,5 +89,5 @@ export class Filtered extends View {
   }
 }
 
-/** Metadata as typing finds it: `name=value`. @param {Record<string, unknown> | null | undefined} meta */
+/** Metadata as searchable `name=value` strings. @param {Record<string, unknown> | null | undefined} meta */
 export const pairs = (meta) => Object.entries(meta ?? {}).map(([name, value]) => `${name}=${value}`);

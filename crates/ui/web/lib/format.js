@@ -1,4 +1,4 @@
-/** How values are shown. */
+/** Formats values for display. */
 
 const UNITS = /** @type {const} */ ([
   ["day", 86_400],
@@ -49,7 +49,7 @@ export function duration(nanoseconds) {
     .join("");
 }
 
-/** A duration as Go writes it, without digits that nobody reads: "7.3s" for "7.337658837s". @param {string} text */
+/** Shortens a Go duration: "7.3s" for "7.337658837s". @param {string} text */
 export const brief = (text) => text.replace(/(\.\d)\d+/, "$1");
 
 /** @param {string | null | undefined} encoded */
@@ -68,7 +68,7 @@ export function toBase64(bytes) {
 }
 
 /**
- * The text that these bytes are, or `null` if they are something else.
+ * Decodes bytes as text; `null` for binary data.
  * @param {Uint8Array} bytes
  */
 export function textOf(bytes) {

@@ -5,7 +5,7 @@
  * properties or listeners of the parsed elements. Rendering again into the same place changes only what differs, so
  * focus, selection and scroll positions stay.
  *
- * In markup, a value may stand:
+ * In markup, a value may appear:
  *   - between tags: text, a template, a node, or an array of these; `null`, `undefined` and `false` show nothing;
  *   - in an attribute: `class="row ${kind}"`; a single `null`, `undefined` or `false` removes the attribute;
  *   - as a listener: `@click=${listener}`; as a property: `.value=${text}` (names in lower case).
@@ -13,7 +13,7 @@
 
 /** @typedef {{ strings: TemplateStringsArray, values: unknown[] }} Template */
 
-/** Attributes that hold an address; one that would run a script is dropped. */
+/** Attributes that contain a URL. URLs that would run a script are dropped. */
 const ADDRESSES = new Set(["href", "src", "action", "formaction"]);
 const MARK = "\u2063";
 
@@ -64,7 +64,7 @@ function parse(strings) {
 }
 
 /**
- * Whether a value that follows this text stands inside a tag.
+ * Whether a value that follows this text is inside a tag.
  * @param {string} text
  * @param {boolean} before
  */
@@ -122,7 +122,7 @@ class Part {
     }
     const own = values.slice(first, first + texts.length - 1);
     if (own.length === this.last.length && own.every((value, at) => value === this.last[at])) {
-      // Users change these properties themselves, so the last value set is not what stands there.
+      // Users can change these properties, so the current value may differ from the last one set.
       if (name !== ".value" && name !== ".checked") return;
     }
     const before = this.last[0];
@@ -168,7 +168,7 @@ function setAttribute(element, name, texts, values, before) {
 const text_of = (value) => (value === null || value === undefined || value === false ? "" : String(value));
 
 /**
- * Whether a link to this address only leads to a page.
+ * Whether this URL is safe to link to.
  * @param {string} address
  */
 export function isSafeAddress(address) {
@@ -181,7 +181,7 @@ export function isSafeAddress(address) {
 
 /** Everything between a value's marker and the nodes that it shows. */
 class Region {
-  /** @param {Node} marker the nodes stand before it */
+  /** @param {Node} marker the nodes are inserted before it */
   constructor(marker) {
     this.marker = marker;
     /** @type {Instance | null} */
@@ -276,7 +276,7 @@ class Instance {
     const { element, slots } = parse(strings);
     this.strings = strings;
     this.fragment = document.importNode(element.content, true);
-    // All places are found before any is filled: filling moves the nodes behind it.
+    // Find all slots before filling any, because filling one shifts the nodes after it.
     const nodes = slots.map(({ path }) => {
       /** @type {Node} */
       let node = this.fragment;

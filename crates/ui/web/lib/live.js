@@ -9,14 +9,14 @@ import { ApiError, asker, call, find } from "./api.js";
 
 /** How long the agent may hold a query before it answers without a change. */
 const WAIT = "55s";
-/** An answer that takes longer than this means that the connection is dead. */
+/** After this timeout, the connection is considered dead. */
 const PATIENCE_MS = 65_000;
 const RETRY_MS = [500, 1000, 2000, 4000, 8000, 15_000];
 /** Changes may come in quick succession; the page shows them at most this often. */
 const PAUSE_MS = 100;
-/** Long answers cost the agent and the browser more, so they are asked for less often: so many characters in a millisecond. */
+/** Large responses are expensive, so they are fetched less often: at most this many characters per millisecond. */
 const PACE = 2000;
-/** Answers that are kept, so that the way back to a view is immediate. */
+/** The number of cached responses. They make returning to a view instant. */
 const KEPT_MAX = 24;
 
 /**
@@ -24,13 +24,16 @@ const KEPT_MAX = 24;
  * @typedef {{ data: any, filtered: boolean, headers: Headers }} Fresh
  */
 
-/** The last answers, the oldest first; each is shown only until there is a newer one. @type {Map<string, { fresh: Fresh, at: number }>} */
+/**
+ * The latest responses, oldest first. Each is shown only until a newer one arrives.
+ * @type {Map<string, { fresh: Fresh, at: number }>}
+ */
 const kept = new Map();
 
-/** Drops the kept answers: after a change of one's own they would show the state before. */
+/** Clears the cache, which would be stale after a write by the user. */
 export const forget = () => kept.clear();
 
-/** One query that is asked again and again. */
+/** A query that is repeated continuously. */
 export class Live {
   /**
    * @param {string} address
@@ -49,11 +52,11 @@ export class Live {
     this.failures = 0;
     /** @type {ApiError | null} */
     this.error = null;
-    /** When the last answer came; 0 before the first. */
+    /** The time of the last response; 0 before the first. */
     this.updated = 0;
-    /** Whether an answer came to this query, not to an earlier one. */
+    /** Whether this query has had a response, rather than only cached data. */
     this.isAnswered = false;
-    /** The length of the last answer. */
+    /** The length of the last response. */
     this.size = 0;
     this.stopped = new AbortController();
     /** @type {AbortController | null} */
@@ -68,7 +71,7 @@ export class Live {
     void this.run();
   }
 
-  /** Keeps an answer for whoever comes back. @param {Fresh} fresh */
+  /** Caches a response for the next visit. @param {Fresh} fresh */
   keep(fresh) {
     kept.delete(this.name);
     kept.set(this.name, { fresh, at: this.updated });
@@ -83,7 +86,7 @@ export class Live {
     document.removeEventListener("visibilitychange", this.seen);
   }
 
-  /** Asks again now, for example after a change of one's own. */
+  /** Refetches immediately, for example after a write. */
   refresh() {
     this.index = 0;
     this.request?.abort();
@@ -123,7 +126,7 @@ export class Live {
     return this.everyMs || Math.max(PAUSE_MS, this.size / PACE);
   }
 
-  /** Asks once. `false` if the request was ended on purpose, by `refresh` or by hiding the tab. @returns {Promise<boolean>} */
+  /** Sends one request. `false` if it was aborted by `refresh` or by hiding the tab. @returns {Promise<boolean>} */
   async once() {
     const request = (this.request = new AbortController());
     let isLate = false;

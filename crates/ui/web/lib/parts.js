@@ -8,7 +8,7 @@ import { glyphs } from "./icons.js";
 /** @typedef {{ passing: number, warning: number, critical: number, maintenance?: number }} Counts */
 
 const MAINTENANCE = /^_(node|service)_maintenance/;
-/** What needs attention comes first. */
+/** Statuses, most urgent first. */
 const URGENCY = ["critical", "warning", "maintenance", "unknown", "passing"];
 
 /** @param {keyof typeof glyphs} name */
@@ -26,11 +26,11 @@ export const mark = (status) =>
 const known = (status) =>
   status === "passing" || status === "warning" || status === "critical" || status === "maintenance" ? status : "unknown";
 
-/** Sorts what needs attention to the front. @param {string} one @param {string} other */
+/** Compares statuses, most urgent first. @param {string} one @param {string} other */
 export const urgency = (one, other) => URGENCY.indexOf(known(one)) - URGENCY.indexOf(known(other));
 
 /**
- * The worst status of some checks; maintenance goes before critical, since it is meant to be so.
+ * The worst status of these checks. Maintenance takes precedence over critical, since it is intentional.
  * @param {{ Status: string, CheckID: string }[]} checks
  * @returns {Status}
  */
@@ -42,7 +42,7 @@ export function worst(checks) {
 }
 
 /**
- * How many are in which state, as a bar and in words.
+ * The counts per status, as a bar and as text.
  * @param {Counts} counts
  */
 export function health({ passing, warning, critical, maintenance = 0 }) {
@@ -91,7 +91,7 @@ export function facts(map) {
   </dl>`;
 }
 
-/** A time in the past, exact when pointed at. @param {number} time milliseconds */
+/** A relative time, with the exact time on hover. @param {number} time milliseconds */
 export const when = (time) =>
   html`<time datetime=${new Date(time).toISOString()} title=${new Date(time).toLocaleString()}>${ago(time)}</time>`;
 
@@ -99,7 +99,7 @@ export const when = (time) =>
 export const copyable = (text, shown = text) =>
   html`<button type="button" class="copy" data-copy=${text} title="Copy"><code>${shown}</code></button>`;
 
-/** An id, of which the beginning is enough to recognize it. @param {string} id */
+/** An abbreviated id. @param {string} id */
 export const shortId = (id) => copyable(id, id.slice(0, 8));
 
 /** The heading of a view with its actions. @param {unknown} title @param {unknown} [actions] @param {unknown} [above] */
@@ -114,7 +114,7 @@ export const header = (title, actions = null, above = null) => html`
 `;
 
 /**
- * The field that filters a list while one types.
+ * The input that filters a list as the user types.
  * @param {string} value
  * @param {(text: string) => void} onInput
  * @param {string} label
@@ -135,7 +135,7 @@ export const search = (value, onInput, label) => html`
 `;
 
 /**
- * A choice of few.
+ * A selector for a few options.
  * @param {string} label
  * @param {string} value
  * @param {[string, string, (number | undefined)?][]} options id, text, and how many there are

@@ -27,17 +27,17 @@ function decoded(text) {
 }
 
 /**
- * The address of a view in the present datacenter.
+ * The URL of a view in the current datacenter.
  * @param {string[]} parts the section first
  */
 export const to = (...parts) =>
   base.pathname + [here().datacenter || "-", ...parts].map((part) => encodeURIComponent(part)).join("/");
 
-/** Notes in the history how far the present view is scrolled. */
+/** Saves the scroll position in the history entry. */
 const noteScroll = () => history.replaceState({ top: scrollY }, "");
 
 /**
- * Goes to an address without loading the page again.
+ * Navigates to a URL without reloading the page.
  * @param {string} address
  * @param {{ replace?: boolean }} [options] `replace`: the back button skips the present view
  */
@@ -48,7 +48,7 @@ export function go(address, { replace = false } = {}) {
 }
 
 /**
- * Keeps a view's filter in its address.
+ * Stores a view's filter in the URL.
  * @param {string} name
  * @param {string} value
  */
@@ -59,7 +59,7 @@ export function remember(name, value) {
   history.replaceState(history.state, "", url);
 }
 
-/** Scrolls to where the view was left, as soon as it is long enough. */
+/** Restores the scroll position as soon as the view is tall enough. */
 function restoreScroll() {
   const top = Number(history.state?.top ?? 0);
   scrollTo(0, top);

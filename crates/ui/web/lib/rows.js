@@ -1,7 +1,7 @@
 /**
- * A list that stays smooth with any number of rows: only those in sight are in the page.
+ * A list that stays smooth with any number of rows: only visible rows are in the DOM.
  *
- * Rows have one height. The arrow keys move between them; Home and End go to the first and the last.
+ * All rows are equally tall. The arrow keys move between them; Home and End go to the first and the last.
  */
 
 import { html, render } from "./html.js";

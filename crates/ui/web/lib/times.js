@@ -4,16 +4,16 @@ import { call, path } from "./api.js";
 import { html } from "./html.js";
 import { when } from "./parts.js";
 
-/** Changes that the agent tells the time of in one request. */
+/** Maximum number of indexes per request. */
 const ASKED_MAX = 200;
-/** A page that stays open for days forgets what it knew. */
+/** The cache size limit, for pages that stay open for days. */
 const KNOWN_MAX = 10_000;
 
-/** Times by index; `null` while asked, and where the agent does not know. @type {Map<number, number | null>} */
+/** Times by index; `null` if pending or unknown to the agent. @type {Map<number, number | null>} */
 const times = new Map();
 
 /**
- * Asks for the times of these changes; calls `done` if something new is known.
+ * Fetches the times of these changes; calls `done` if any were new.
  * @param {number[]} indexes
  * @param {() => void} done
  */
@@ -28,7 +28,7 @@ export async function date(indexes, done) {
     for (const [index, time] of Object.entries(data)) times.set(Number(index), Date.parse(time));
     done();
   } catch {
-    // The time is a help, and not worth an error: it is asked for with the next change.
+    // Times are optional, so show no error. Retry on the next change.
     for (const index of asked) times.delete(index);
   }
 }

@@ -18,11 +18,11 @@ export class View extends HTMLElement {
     this.lives = [];
     /** @type {Record<string, any>} what was loaded, by name */
     this.data = {};
-    /** @type {Set<string>} names whose answers left something out */
+    /** @type {Set<string>} names whose responses were filtered by ACLs */
     this.filtered = new Set();
     this.place = /** @type {import("./router.js").Place} */ ({});
     this.isScheduled = false;
-    /** Whether the field that asks for it has had the focus; after that the user decides. */
+    /** Whether the autofocus field has been focused. This happens only once. */
     this.isFocused = false;
   }
 
@@ -44,7 +44,7 @@ export class View extends HTMLElement {
     return "";
   }
 
-  /** What the view lies in, as links. @returns {unknown} */
+  /** Breadcrumb links. @returns {unknown} */
   get above() {
     return null;
   }
@@ -76,7 +76,7 @@ export class View extends HTMLElement {
     return live;
   }
 
-  /** Called with each new answer, before it is shown. @param {string} _name */
+  /** Called with each new response, before it is shown. @param {string} _name */
   loaded(_name) {}
 
   /** Reads once, without watching. @param {string} name @param {string} address @param {import("./api.js").Options} [options] */
@@ -85,7 +85,7 @@ export class View extends HTMLElement {
     this.update();
   }
 
-  /** Shows the present data soon; many calls in a row cost one rendering. */
+  /** Schedules a render; consecutive calls are coalesced. */
   update() {
     if (this.isScheduled) return;
     this.isScheduled = true;
@@ -112,13 +112,13 @@ export class View extends HTMLElement {
     return html`${stale ? staleNote(stale) : null}${this.content()}`;
   }
 
-  /** Asks again for everything that this view shows. */
+  /** Refetches all data of this view. */
   refresh() {
     for (const live of this.lives) live.refresh();
   }
 }
 
-/** Appears only after a moment: most answers are faster. */
+/** Appears only after a moment: most responses are faster. */
 const loading = () => html`<p class="state late" role="status"><span class="spinner"></span> Loading…</p>`;
 
 /** @param {Live} live */
@@ -132,7 +132,7 @@ const staleNote = (live) => html`
   </p>
 `;
 
-/** Why there is nothing to see. @param {ApiError} error */
+/** Renders an error in place of the content. @param {ApiError} error */
 export function problem(error) {
   if (error.isForbidden) return forbidden(error.permission, error.message);
   if (error.isWithoutAcls) return withoutAcls();
@@ -168,7 +168,7 @@ export const forbidden = (permission, detail = "") => html`
   </div>
 `;
 
-/** Access control is off: nothing is missing, and nothing is protected. */
+/** The notice that ACLs are disabled. */
 const withoutAcls = () => html`
   <div class="state" data-state="off">
     ${icon("acls")}

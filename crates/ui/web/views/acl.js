@@ -18,7 +18,7 @@ import { KINDS, identities, nameOf } from "./acls.js";
 /** Fields that the server sets. */
 const SERVERS = ["CreateIndex", "ModifyIndex", "CreateTime", "Hash"];
 const RESOURCES = ["key", "service", "node", "agent", "session", "event", "query", "acl", "operator", "keyring", "intention", "mesh"];
-/** What a new auth method or binding rule starts from. @type {Record<string, Row>} */
+/** Initial values for a new auth method or binding rule. @type {Record<string, Row>} */
 const STARTS = {
   "auth-methods": { Name: "", Type: "jwt", Description: "", Config: { JWTValidationPubKeys: [], BoundAudiences: [] } },
   "binding-rules": { AuthMethod: "", BindType: "service", BindName: "", Selector: "", Description: "" },
@@ -29,7 +29,7 @@ class Acl extends View {
     super();
     /** @type {Row} what is being edited */
     this.row = {};
-    /** @type {unknown} what the tried rules say */
+    /** @type {unknown} the result of testing the rules */
     this.tried = null;
     this.isReady = false;
     this.isRevealed = false;
@@ -92,7 +92,7 @@ class Acl extends View {
     else this.refresh();
   }
 
-  /** The object as the form has it. @param {FormData} form @returns {Row} */
+  /** Builds the object from the form. @param {FormData} form @returns {Row} */
   filled(form) {
     const text = (/** @type {string} */ name) => String(form.get(name) ?? "");
     const json = form.get("json");
@@ -195,7 +195,7 @@ class Acl extends View {
     `;
   }
 
-  /** A text that the user changes; what is typed stays when the view is drawn again. @param {string} name @param {string} start */
+  /** A text area that keeps the user's input across renders. @param {string} name @param {string} start */
   area(name, start) {
     const typed = (/** @type {Event} */ event) =>
       (this.typed[name] = /** @type {HTMLTextAreaElement} */ (event.target).value);

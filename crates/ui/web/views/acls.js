@@ -11,7 +11,7 @@ import { nothing, partly } from "../lib/view.js";
 /** @typedef {Record<string, any>} Row */
 
 /**
- * The kinds of ACL objects: how each is called, listed and identified.
+ * The kinds of ACL objects: how each is named, listed and identified.
  * @type {Record<string, { title: string, one: string, list: string[], item: string, id: string, hint: string, about: (row: Row) => unknown }>}
  */
 export const KINDS = {
@@ -71,14 +71,14 @@ const links = (row) => [
   ...identities(row),
 ];
 
-/** Permissions of a token or role that stand in no policy. @param {Row} row @returns {string[]} */
+/** The permissions of a token or role that do not come from a linked policy. @param {Row} row @returns {string[]} */
 export const identities = (row) => [
   ...(row["ServiceIdentities"] ?? []).map((/** @type {Row} */ link) => `service ${link["ServiceName"]}`),
   ...(row["NodeIdentities"] ?? []).map((/** @type {Row} */ link) => `node ${link["NodeName"]}`),
   ...(row["TemplatedPolicies"] ?? []).map((/** @type {Row} */ link) => link["TemplateName"]),
 ];
 
-/** The name that people know an object by. @param {Row} row */
+/** An object's display name. @param {Row} row */
 export const nameOf = (row) => row["Name"] || row["Description"] || row["ID"] || row["AccessorID"] || "";
 
 /** Links to the other lists. @param {string} now */

@@ -15,19 +15,19 @@ import { keyOf, toKey, trail } from "./keys.js";
 /** @typedef {"text" | "json" | "yaml"} Format */
 /** @typedef {{ text: string, before: string, format: Format, fault: string, index: number }} Draft */
 
-/** Longer values are shown in part, and edited in whole. */
+/** Longer values are truncated for display, but not for editing. */
 const SHOWN_MAX = 200_000;
-/** Keys of the same folder that are listed beside. */
+/** Maximum number of sibling keys in the sidebar. */
 const BESIDE_MAX = 200;
 
-/** What was typed and not saved, by key: leaving a view loses nothing. @type {Map<string, Draft>} */
+/** Unsaved drafts by key, so that they survive navigation. @type {Map<string, Draft>} */
 const drafts = new Map();
 
 addEventListener("beforeunload", (event) => {
   if ([...drafts.values()].some((draft) => draft.text !== draft.before)) event.preventDefault();
 });
 
-/** What a text probably is. @param {string} key @param {string} text @returns {Format} */
+/** Guesses the format of a value. @param {string} key @param {string} text @returns {Format} */
 export function guessed(key, text) {
   if (/\.ya?ml$/i.test(key)) return "yaml";
   if (/\.json$/i.test(key)) return "json";
@@ -102,7 +102,7 @@ class Key extends View {
     if (entry?.Session) void this.load("holder", path("session", "info", entry.Session)).catch(() => {});
   }
 
-  /** Begins to edit what is there now. */
+  /** Starts editing the current value. */
   begin() {
     const text = textOf(fromBase64(this.entry?.Value)) ?? "";
     drafts.set(this.key, { text, before: text, format: guessed(this.key, text), fault: "", index: this.entry?.ModifyIndex ?? 0 });
@@ -113,7 +113,7 @@ class Key extends View {
     go(`${address}${address.includes("?") ? "&" : "?"}edit=1`);
   }
 
-  /** Goes back to reading; what was typed is gone. */
+  /** Stops editing and discards the draft. */
   leave() {
     drafts.delete(this.key);
     go(toKey(this.key), { replace: true });
@@ -314,7 +314,7 @@ class Key extends View {
 /** Whether JavaScript can write this JSON again without changing a number. @param {string} text */
 const isExact = (text) => text.trim() !== "" && !/\d{16}/.test(text);
 
-/** A value as it is easiest to read. @param {string} key @param {string} text */
+/** Formats a value for reading. @param {string} key @param {string} text */
 function pretty(key, text) {
   if (text.length > SHOWN_MAX) return `${text.slice(0, SHOWN_MAX)}\n… (download the value to see all of it)`;
   const format = guessed(key, text);

@@ -9,7 +9,7 @@ import { go, remember, to } from "../lib/router.js";
 import { rows } from "../lib/rows.js";
 import { View, nothing, partly, problem } from "../lib/view.js";
 
-/** Names that are read at first; a folder may hold far more. */
+/** The page size; a folder may contain far more keys. */
 const PAGE = 2000;
 const MATCHES_MAX = 200;
 /** The search begins when the user has stopped typing for this long. */
@@ -20,7 +20,7 @@ export const keyOf = (place) => place.query.get("key") ?? place.parts.join("/");
 
 /**
  * The address of a key, or of a folder if it ends in a slash. Browsers drop empty parts and dots from paths, so keys with
- * such parts stand in the query.
+ * such parts go in the query.
  * @param {string} key
  */
 export function toKey(key) {
@@ -92,7 +92,7 @@ class Keys extends View {
     this.timer = setTimeout(() => void this.search(), TYPING_MS);
   }
 
-  /** @param {string} [after] goes on after this key, which is escaped already */
+  /** @param {string} [after] resumes after this key, which is escaped already */
   async search(after = "") {
     const text = this.text;
     this.failure = null;

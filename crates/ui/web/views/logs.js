@@ -1,4 +1,4 @@
-/** The log of the agent that serves this page, as it is written. Its end stays in sight unless the user scrolls up. */
+/** The live log of the serving agent. Scrolls to the end unless the user has scrolled up. */
 
 import { ApiError, base, token } from "../lib/api.js";
 import { html } from "../lib/html.js";
@@ -8,7 +8,7 @@ import { View, problem } from "../lib/view.js";
 
 /** Older lines are dropped. */
 const LINES_MAX = 5000;
-/** So many are in the page; the filter finds older ones. */
+/** Maximum number of rendered lines; the filter also searches older ones. */
 const SHOWN_MAX = 1000;
 const RETRY_MS = 3000;
 const LEVELS = /** @type {[string, string][]} */ ([

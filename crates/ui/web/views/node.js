@@ -77,7 +77,7 @@ class Node extends View {
       ${nothing({
         what: "such node",
         permission: `node:read on ${this.heading}`,
-        // Without a token, only the empty list of checks tells it.
+        // Without a token, only an empty list of checks reveals ACL filtering.
         isFiltered: this.filtered.has("node") || this.filtered.has("checks"),
         hint: "It isn't in the catalog.",
       })}`;

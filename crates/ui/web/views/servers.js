@@ -1,4 +1,4 @@
-/** The servers: who leads, who votes, how far each is behind, and what autopilot thinks of them. */
+/** The servers: leader, voters, replication lag and autopilot health. */
 
 import { call, path } from "../lib/api.js";
 import { confirmed } from "../lib/ask.js";
@@ -24,7 +24,7 @@ class Servers extends View {
 
   start() {
     this.watch("raft", path("operator", "raft", "configuration"), { everyMs: EVERY_MS });
-    // Its status is 429 while a server is not healthy, so the state is read instead.
+    // The health route returns 429 while a server is unhealthy, so use the state route.
     this.watch("autopilot", path("operator", "autopilot", "state"), { everyMs: EVERY_MS });
     this.watch("datacenters", path("catalog", "datacenters"), { everyMs: 30_000 });
   }

@@ -22,7 +22,7 @@ import { checks, dated } from "./checks.js";
 
 /** Instances that are shown at first; more follow on demand. */
 const SHOWN = 50;
-/** So many failing instances show their checks at once. */
+/** Maximum number of failing instances that start expanded. */
 const OPEN_MAX = 5;
 
 class Service extends Filtered {
@@ -51,7 +51,7 @@ class Service extends Filtered {
     void dated(instances.slice(0, SHOWN).flatMap((instance) => instance.Checks), () => this.update());
   }
 
-  /** The agent's own services are changed through the agent: it would register them again. @param {Instance} instance */
+  /** Local services must be changed through the agent, or it would register them again. @param {Instance} instance */
   isHere({ Node }) {
     return isOwnNode(Node.Node);
   }

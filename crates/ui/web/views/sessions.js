@@ -17,9 +17,9 @@ import { toKey } from "./keys.js";
  * @typedef {{ Key: string, Session: string }} Lock
  */
 
-/** Locked keys that a row names. */
+/** The number of locked keys listed per row. */
 const NAMED = 2;
-/** Every write of a key would wake this query, so it is asked from time to time instead. */
+/** Every write of a key would wake this query, so it is polled instead. */
 const LOCKS_EVERY_MS = 5000;
 
 class Sessions extends Filtered {
