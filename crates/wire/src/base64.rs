@@ -1,4 +1,4 @@
-//! Byte fields in JSON: standard base64 with Go's decoding rules and error text.
+//! Byte fields in JSON: standard base64 with Go's decoding rules and error message.
 //!
 //! Invariant: accepts exactly what Go's `base64.StdEncoding` accepts (padding required, line breaks skipped, stray low
 //! bits tolerated) and names the same input byte when it refuses.
@@ -11,7 +11,7 @@ use bytes::Bytes;
 use serde::de::{self, Deserializer};
 use serde::ser::Serializer;
 
-/// Text that is not base64; displays Go's error text.
+/// Text that is not base64; displays Go's error message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CorruptInput {
     /// Offset of the offending byte.
@@ -43,7 +43,7 @@ pub fn decode(text: &[u8]) -> Result<Vec<u8>, CorruptInput> {
     Ok(out)
 }
 
-/// Reads four characters from `at` on into up to three bytes; answers whether more may follow.
+/// Reads four characters from `at` on into up to three bytes; returns whether more may follow.
 fn read_group(text: &[u8], at: &mut usize, out: &mut Vec<u8>) -> Result<bool, CorruptInput> {
     let mut digits = [0u8; 4];
     let mut count = 0;

@@ -30,12 +30,12 @@ impl GoDuration {
         GoDuration(nanos)
     }
 
-    /// Saturates at about 292 years, which is where Go's type ends.
+    /// Saturates at about 292 years, the limit of Go's type.
     pub const fn from_secs(seconds: i64) -> GoDuration {
         GoDuration(seconds.saturating_mul(SECOND))
     }
 
-    /// Saturates at about 292 years, which is where Go's type ends.
+    /// Saturates at about 292 years, the limit of Go's type.
     pub const fn from_millis(millis: i64) -> GoDuration {
         GoDuration(millis.saturating_mul(MILLISECOND))
     }
@@ -48,7 +48,7 @@ impl GoDuration {
         self.0 == 0
     }
 
-    /// The span as an unsigned one; anything negative is zero.
+    /// Converts to an unsigned duration. Negative values become zero.
     pub fn to_std(self) -> Duration {
         Duration::from_nanos(u64::try_from(self.0).unwrap_or(0))
     }
@@ -60,7 +60,7 @@ impl GoDuration {
 }
 
 impl From<Duration> for GoDuration {
-    /// Saturates at about 292 years, which is where Go's type ends.
+    /// Saturates at about 292 years, the limit of Go's type.
     fn from(span: Duration) -> GoDuration {
         GoDuration(i64::try_from(span.as_nanos()).unwrap_or(i64::MAX))
     }

@@ -3,8 +3,8 @@
 //! Encodes and decodes everything that Consul sends or stores as bytes: Go-flavoured JSON, the old msgpack dialect, Go
 //! durations and times, net/rpc frames, raft log records, `state.bin` and the snapshot archive around it.
 //!
-//! Always true: no clock, no files, no sockets, no global state; decoders never panic on any input, never allocate
-//! what an untrusted length promises, and bound their recursion.
+//! Invariants: no clock, files, sockets or global state. Decoders never panic, never allocate based on an untrusted
+//! length, and limit their recursion.
 //! Not here: what the values mean (`state`), and when they are sent (`net`, `server`).
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "a test that cannot go on should stop"))]

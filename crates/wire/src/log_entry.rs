@@ -143,7 +143,7 @@ impl fmt::Display for MessageType {
     }
 }
 
-/// A record taken apart.
+/// A record split into its type and body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Record<'b> {
     pub kind: MessageType,
@@ -152,13 +152,13 @@ pub struct Record<'b> {
     pub body: &'b [u8],
 }
 
-/// Takes a record apart; `None` for no bytes at all.
+/// Splits a record. Returns `None` if it is empty.
 pub fn split(record: &[u8]) -> Option<Record<'_>> {
     let (first, body) = record.split_first()?;
     Some(Record { kind: MessageType(first & !IGNORABLE), ignorable: first & IGNORABLE != 0, body })
 }
 
-/// Puts a record together from a body that is encoded already.
+/// Builds a record from an encoded body.
 pub fn join(kind: MessageType, body: &[u8]) -> Vec<u8> {
     let mut record = Vec::with_capacity(1 + body.len());
     record.push(kind.0);
@@ -166,7 +166,7 @@ pub fn join(kind: MessageType, body: &[u8]) -> Vec<u8> {
     record
 }
 
-/// Puts a record together, encoding its body.
+/// Builds a record, encoding its body.
 pub fn encode<T: Serialize + ?Sized>(kind: MessageType, body: &T) -> Result<Vec<u8>, msgpack::Error> {
     let mut record = vec![kind.0];
     msgpack::write_to(&mut record, body)?;

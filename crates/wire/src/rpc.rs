@@ -20,7 +20,7 @@ pub struct RequestHeader {
     pub seq: u64,
 }
 
-/// Goes before the answer to a call.
+/// Goes before the response to a call.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ResponseHeader {
@@ -40,7 +40,7 @@ pub fn write_request<T: Serialize + ?Sized>(out: &mut Vec<u8>, header: &RequestH
     msgpack::write_to(out, body)
 }
 
-/// Appends the answer to a call to `out`.
+/// Appends the response to a call to `out`.
 pub fn write_response<T: Serialize + ?Sized>(
     out: &mut Vec<u8>,
     header: &ResponseHeader,

@@ -43,7 +43,7 @@ impl fmt::Display for Error {
             Error::Io(error) => error.fmt(f),
             Error::Decode(error) => error.fmt(f),
             Error::TooLarge => write!(f, "snapshot record is larger than {MAX_RECORD} bytes"),
-            // Compat: the reference's words.
+            // Compat: Consul's wording.
             Error::UnknownType(number) => write!(f, "Unrecognized msg type {number}"),
         }
     }

@@ -25,7 +25,7 @@ const OFFSET_UTC: i16 = -1;
 
 /// An instant to the nanosecond, with the offset it is shown in.
 ///
-/// Equality and order are those of the instant; the offset is only for showing.
+/// Equality and order are those of the instant; the offset is only for display.
 #[derive(Clone, Copy, Debug)]
 pub struct GoTime {
     /// Seconds since the Unix epoch.
@@ -187,7 +187,7 @@ impl Ord for GoTime {
     }
 }
 
-/// A text that is not an RFC 3339 time. Displays an error like Go's, except that Go also names the part at fault.
+/// A string that is not an RFC 3339 time. Displays an error like Go's, except that Go also names the part at fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ParseTimeError {
     text: String,
@@ -202,7 +202,7 @@ impl fmt::Display for ParseTimeError {
 
 impl std::error::Error for ParseTimeError {}
 
-/// Bytes that are not a binary time; displays Go's error text.
+/// Bytes that are not a binary time; displays Go's error message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BinaryTimeError {
     UnsupportedVersion,

@@ -1,11 +1,11 @@
 //! Decodes untyped trees into structs, like Go's `mapstructure` with weakly typed input and Consul's hooks.
 //!
-//! Config entries are written by people, in HCL or JSON. So the reference accepts a number for a text, a single value
-//! for a list, a list of one for a single value, and keys with or without underscores. All other mismatches are
+//! Config entries are written by hand, in HCL or JSON. Consul therefore accepts a number for a string, a single value
+//! for a list, a one-element list for a single value, and keys with or without underscores. All other mismatches are
 //! collected and reported together.
 //!
 //! In a struct whose serde name ends in `!`, keys with underscores do not match. [`decode_plain`] works without the
-//! hooks: it refuses a list of one for a single value, and a text for a duration.
+//! hooks: it refuses a one-element list for a single value, and a string for a duration.
 //!
 //! Always true: a mismatch never stops the decoding. The field keeps its zero value, and the error is noted.
 //! Not here: what the values mean. Recursion is bounded by the depth of the tree, which its parser bounds.
@@ -24,7 +24,7 @@ use serde_json::Value;
 use crate::duration::GoDuration;
 use crate::json;
 
-/// The name by which the decoder recognises a duration, which may be written as a text.
+/// The name by which the decoder recognises a duration, which may be written as a string.
 const DURATION: &str = "time.Duration";
 
 /// Decodes a tree. Also returns the paths of all keys that matched no field, sorted.
@@ -160,7 +160,7 @@ impl<'a> Weak<'a> {
         self.fault(format!("'{}' expected a map, got '{}'", self.path, kind(self.value)));
     }
 
-    /// Replaces a list of one by its item, where no list is expected.
+    /// Replaces a one-element list by its item, where no list is expected.
     fn single(mut self) -> Self {
         if let Value::Array(items) = self.value
             && let [item] = items.as_slice()
@@ -318,7 +318,7 @@ fn member<'m>(
         .or_else(|| members.iter().find(|(key, _)| aliases && plain(key) == plain(field)))
 }
 
-/// For fields of any type: replaces a list of one, such as an HCL block, by its item, and does the same inside the
+/// For fields of any type: replaces a one-element list, such as an HCL block, by its item, and does the same inside the
 /// item.
 fn unsliced(value: &Value) -> Value {
     fn inside(value: &Value) -> Value {
@@ -596,7 +596,7 @@ impl<'de> MapAccess<'de> for Fields<'_> {
     }
 }
 
-/// A duration that may be written as a text, and is a text in JSON.
+/// A duration that may be written as a string, and is a string in JSON.
 pub mod span_text {
     use serde::{Deserializer, Serializer};
 
@@ -611,7 +611,7 @@ pub mod span_text {
     }
 }
 
-/// A duration that may be written as a text, and is a number of nanoseconds in JSON.
+/// A duration that may be written as a string, and is a number of nanoseconds in JSON.
 pub mod span {
     use serde::de::Visitor;
     use serde::{Deserialize, Deserializer, Serialize, Serializer};

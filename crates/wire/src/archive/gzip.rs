@@ -1,4 +1,4 @@
-//! Gzip decompression with the reference's error texts.
+//! Gzip decompression with Consul's error messages.
 //!
 //! Not here: the offset at which a deflate stream is corrupt. The reference prints it, but `flate2` does not report it.
 
@@ -8,7 +8,7 @@ use flate2::read::MultiGzDecoder;
 
 use super::Error;
 
-/// Ten bytes begin every gzip member.
+/// The size of a gzip member's fixed header.
 const HEADER: usize = 10;
 
 /// At most this many unread bytes are counted.
@@ -45,7 +45,7 @@ impl<R: Read> Read for Gzip<R> {
 fn in_go_words(error: io::Error) -> io::Error {
     let text = match error.kind() {
         io::ErrorKind::UnexpectedEof => "unexpected EOF",
-        // flate2 has one kind for everything that is wrong with the bytes.
+        // flate2 does not have separate error kinds for the different forms of corruption.
         io::ErrorKind::InvalidInput | io::ErrorKind::InvalidData => match error.to_string() {
             text if text.contains("checksum") => "gzip: invalid checksum",
             text if text.contains("header") => "gzip: invalid header",

@@ -60,7 +60,7 @@ impl SnapshotMeta {
         }
     }
 
-    /// The same, with the number of bytes of state filled in.
+    /// Sets the size of the state in bytes.
     #[must_use]
     pub fn with_size(self, size: u64) -> Self {
         SnapshotMeta { size: i64::try_from(size).unwrap_or(i64::MAX), ..self }

@@ -27,7 +27,7 @@ const META: &str = "meta.json";
 const STATE: &str = "state.bin";
 const SUMS: &str = "SHA256SUMS";
 
-/// The largest `meta.json` and `SHA256SUMS`: a configuration of thousands of servers is still far below.
+/// The size limit for `meta.json` and `SHA256SUMS`, ample even for thousands of servers.
 const MAX_SMALL_FILE: u64 = 1 << 20;
 
 /// Why an archive could not be read or written. Displays as the reference words it.

@@ -202,7 +202,7 @@ impl<R: Read> Files<R> {
     }
 }
 
-/// Reads until the buffer is full or the input ends; answers how much was read.
+/// Reads until the buffer is full or the input ends; returns how much was read.
 fn fill<R: Read>(input: &mut R, buffer: &mut [u8]) -> io::Result<usize> {
     let mut filled = 0;
     while filled < buffer.len() {
@@ -271,12 +271,12 @@ fn text(field: &[u8]) -> String {
     String::from_utf8_lossy(&field[..len]).into_owned()
 }
 
-/// A number in octal digits, or in bytes if the first bit says so (GNU tar's form of large sizes).
+/// Parses an octal number, or a binary one if the top bit is set (GNU tar's format for large sizes).
 fn number(field: &[u8]) -> Option<u64> {
     let Some((first, rest)) = field.split_first().filter(|(first, _)| **first & 0x80 != 0) else {
         return octal(field);
     };
-    // A second bit means a negative number.
+    // The second bit marks a negative number.
     let first = u64::from(first & 0x7f);
     let too_large = |value: u64| value >= 1 << 55;
     let whole = rest.iter().try_fold(first, |value, byte| (!too_large(value)).then(|| value << 8 | u64::from(*byte)));

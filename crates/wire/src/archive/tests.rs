@@ -1,4 +1,4 @@
-//! Refusals are those that Consul 1.22 answers to the same archives on PUT /v1/snapshot.
+//! The expected errors are those that Consul 1.22 returns for the same archives on PUT /v1/snapshot.
 
 use std::io::{Read, Write};
 
@@ -88,7 +88,7 @@ fn meta_json_is_that_of_the_reference() {
     assert_eq!(SnapshotMeta::parse(golden.as_bytes()), Ok(meta()));
 }
 
-/// `golden.snap` was answered by Consul 1.22 to GET /v1/snapshot.
+/// `golden.snap` was saved from Consul 1.22 with GET /v1/snapshot.
 #[test]
 fn an_archive_of_the_reference_is_read_and_its_records_are_kept() {
     #[derive(Debug, Default, PartialEq, serde::Deserialize)]
@@ -123,7 +123,7 @@ fn an_archive_of_the_reference_is_read_and_its_records_are_kept() {
     assert_eq!(writer.into_inner(), state);
 }
 
-/// Checksums, modes and field layout as in the archive that the reference answered.
+/// Checksums, modes and field layout match Consul's archive.
 #[test]
 fn the_tar_is_plain_ustar_without_padding() {
     let tar = gunzip(&archive());

@@ -1,4 +1,4 @@
-//! The encoder: `serde_json`'s serializer with Go's spelling.
+//! The encoder: `serde_json`'s serializer with Go's formatting.
 
 use std::fmt;
 use std::io::{self, Write};

@@ -1,4 +1,4 @@
-//! Why a JSON text could not be read, in Go's words.
+//! Why a JSON text could not be read, in Go's wording.
 //!
 //! Invariant: a mismatch collects its path on the way out, one struct field at a time. The result is the path that Go's
 //! decoder reports.
@@ -17,7 +17,7 @@ pub struct Error(Box<Kind>);
 enum Kind {
     /// Nothing but white space.
     Eof,
-    /// A text that is printed as it is.
+    /// A string that is printed as it is.
     Message(String),
     /// A value of one kind where another was expected.
     Mismatch { value: String, go_type: String, place: Option<Place> },
@@ -62,7 +62,7 @@ impl Error {
         }
     }
 
-    /// Says that the failure lies within field `field` of the struct with serde name `structure`.
+    /// Records that the error occurred in `field` of the struct with the serde name `structure`.
     pub(super) fn within(mut self, structure: &str, field: &str) -> Error {
         let Kind::Mismatch { place, .. } = &mut *self.0 else {
             return self;

@@ -1,14 +1,14 @@
 //! JSON as Go's `encoding/json` writes and reads it, through serde.
 //!
 //! Written: compact or indented by four spaces, `<`, `>`, `&`, U+2028 and U+2029 escaped, floats as Go prints them,
-//! bytes as base64. Read: into any serde type, with Go's rules and error texts:
+//! bytes as base64. Read: into any serde type, with Go's rules and error messages:
 //! - struct fields match by name, then without regard to case (with [`Options::aliases`] also without underscores);
 //! - null leaves a field at its default; the last of duplicate keys wins;
 //! - unknown fields, mismatches and syntax errors are worded as Go words them;
 //! - byte fields (`bytes::Bytes`) are base64.
 //!
 //! Types use `#[serde(default, rename_all = "PascalCase")]`, never `flatten`. The serde name of a type
-//! (`#[serde(rename = "...")]`) says how Go's error texts print it:
+//! (`#[serde(rename = "...")]`) says how Go's error messages print it:
 //! - `Node` is printed as the type `structs.Node`, another package as `api.Node`; a newtype prints its own name only
 //!   when that has a package (`types.NodeID`);
 //! - `ServiceDefinition|Alias` is a struct that the reference decodes through a wrapper embedding it as `Alias`, which

@@ -46,8 +46,8 @@ pub(super) fn go_type(serde_name: &str) -> String {
     }
 }
 
-/// The name of a struct in the path of an error, without its package. A struct that is decoded through a wrapper has an
-/// empty name, and the second value says as what the wrapper embeds it.
+/// A struct's name in an error path, without its package. A struct decoded through a wrapper has an empty name, and the
+/// second value is the name under which the wrapper embeds it.
 pub(super) fn context(serde_name: &str) -> (&str, Option<&str>) {
     let mut parts = serde_name.splitn(3, '|');
     let name = parts.next().unwrap_or_default();

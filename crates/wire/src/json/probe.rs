@@ -1,4 +1,4 @@
-//! Finds out the Go name of a list's or map's element type, for error texts.
+//! Finds out the Go name of a list's or map's element type, for error messages.
 //!
 //! Serde does not tell a deserializer what the elements of a list are. So the list's visitor is given a fake list. To
 //! read the first element, it asks `Probe` for a value of the element type, and `Probe` fails with that type's name. No
@@ -188,6 +188,6 @@ impl<'de> Deserializer<'de> for Probe {
     }
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, _visitor: V) -> Result<V::Value, Error> {
-        Err(de::Error::custom("nothing is wanted"))
+        Err(de::Error::custom("no type was requested"))
     }
 }

@@ -180,7 +180,7 @@ impl<'a> Scanner<'a> {
             }
             self.some_digits("in exponent of numeric literal")?;
         }
-        // Only ASCII was passed over.
+        // Only ASCII was consumed.
         Ok(std::str::from_utf8(&self.input[start..self.at]).unwrap_or("0"))
     }
 
@@ -241,7 +241,7 @@ impl<'a> Scanner<'a> {
         Err(self.cut_short())
     }
 
-    /// What follows a backslash.
+    /// Parses the escape after a backslash.
     fn escape(&mut self) -> Result<char, Error> {
         let c = match self.peek() {
             Some(b'b') => '\u{8}',

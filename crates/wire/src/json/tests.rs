@@ -1,5 +1,5 @@
-//! `go_texts.tsv` was printed by Go 1.26: an input (as a JSON string), what a strict `json.Decoder` answers, what
-//! `json.Unmarshal` answers. The types here mirror the Go types it was decoded into.
+//! `go_texts.tsv` was generated with Go 1.26. Its columns are the input (as a JSON string), the result of a strict
+//! `json.Decoder` and the result of `json.Unmarshal`. The types here mirror the Go types used.
 
 use std::collections::BTreeMap;
 

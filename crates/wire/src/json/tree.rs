@@ -14,7 +14,7 @@ use super::{Mode, Options, names, scan};
 pub enum Value<'a> {
     Null,
     Bool(bool),
-    /// As it is spelled.
+    /// The number's original text.
     Number(&'a str),
     String(Cow<'a, str>),
     Array(Vec<Value<'a>>),
@@ -23,7 +23,7 @@ pub enum Value<'a> {
 }
 
 impl<'a> Value<'a> {
-    /// Parses a text, checking only its syntax.
+    /// Parses a string, checking only its syntax.
     pub fn parse(input: &'a [u8], mode: Mode) -> Result<Value<'a>, Error> {
         scan::parse(input, mode)
     }

@@ -1,6 +1,6 @@
 //! The decoder: a serde deserializer over a byte slice.
 //!
-//! Invariant: the position only moves forward. After a value was read, it is right behind that value.
+//! Invariant: the position only moves forward. After a value was read, it is just past that value.
 
 use std::borrow::Cow;
 
@@ -55,7 +55,7 @@ impl<'de> Decoder<'de> {
         self.position
     }
 
-    /// What was not read yet.
+    /// The unread input.
     pub fn rest(&self) -> &'de [u8] {
         &self.input[self.position..]
     }

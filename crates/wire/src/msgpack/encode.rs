@@ -1,7 +1,7 @@
 //! The encoder: a serde serializer into a growing buffer.
 //!
-//! Invariant: struct fields leave in bytewise order of their names, whatever order the type declares, because the
-//! reference sorts them and equal records must be equal bytes.
+//! Invariant: struct fields are written sorted by name, regardless of declaration order, because Consul sorts them and
+//! equal records must have equal bytes.
 
 use serde::ser::{self, Serialize};
 
@@ -349,7 +349,7 @@ impl<'a, 'o> Open<'a, 'o> {
         self.encoder.out.truncate(self.head_at);
         (self.put_head)(self.encoder, self.count)?;
         self.encoder.out.extend_from_slice(&body);
-        // Field positions of open structs lie before this container, so they stay true.
+        // Field positions of open structs lie before this container, so they remain valid.
         Ok(())
     }
 }
@@ -465,7 +465,7 @@ impl Fields<'_, '_> {
             return Ok(());
         };
         if encoder.fields.len() - first != declared {
-            return Err(Error::Message("msgpack: struct with another number of fields than announced".to_owned()));
+            return Err(Error::Message("msgpack: struct field count differs from the declared one".to_owned()));
         }
         encoder.sort_fields(first);
         Ok(())
@@ -480,7 +480,7 @@ impl Encoder<'_> {
         } else if let Ok(value) = text.parse::<i64>() {
             self.put_signed(value);
         } else {
-            let value: f64 = text.parse().map_err(|_| Error::Message(format!("msgpack: {text:?} is no number")))?;
+            let value: f64 = text.parse().map_err(|_| Error::Message(format!("msgpack: {text:?} is not a number")))?;
             self.out.push(FLOAT64);
             self.out.extend_from_slice(&value.to_be_bytes());
         }

@@ -12,20 +12,20 @@ pub enum Error {
     Trailing { at: usize },
     /// Nested deeper than [`super::MAX_DEPTH`].
     TooDeep,
-    /// The first byte of the value belongs to another type than the one wanted.
+    /// The value has a different type than expected.
     Unexpected { marker: u8, wanted: &'static str },
     /// An integer outside the range of the field.
     OutOfRange { wanted: &'static str },
     /// Too large for a 32-bit length.
     TooLong,
-    /// A value that the format cannot hold, or a refusal of the type that is read or written.
+    /// A value that the format cannot represent, or a custom error from the type being read or written.
     Message(String),
 }
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            // Compat: the old Go codec answers with the reader's EOF.
+            // Compat: the old Go codec returns the reader's EOF.
             Error::Truncated => f.write_str("EOF"),
             Error::Trailing { at } => write!(f, "msgpack: bytes after the value at offset {at}"),
             Error::TooDeep => f.write_str("msgpack: nested too deep"),

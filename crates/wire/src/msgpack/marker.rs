@@ -1,4 +1,4 @@
-//! What the first byte of a msgpack value says, and reading the fixed-size part that follows it.
+//! Decodes the marker byte of a msgpack value and the fixed-size data that follows it.
 //!
 //! Invariant: `read_head` consumes the whole head (marker, length, scalar) and nothing of a body.
 
@@ -43,7 +43,7 @@ pub(super) enum Head {
     Ext(usize),
 }
 
-/// Reads the head at the front of `input`; answers it and its length in bytes.
+/// Reads the head at the front of `input`; returns it and its length in bytes.
 pub(super) fn read_head(input: &[u8]) -> Result<(Head, usize), Error> {
     let marker = *input.first().ok_or(Error::Truncated)?;
     let head = match marker {

@@ -11,7 +11,7 @@
 //!
 //! Always true: decoding recurses at most [`MAX_DEPTH`] deep and allocates in proportion to the input, never to a
 //! length that the input claims; `is_human_readable()` is false in both directions.
-//! Not here: extension types beyond reading over them, canonical order of map entries (callers use ordered maps).
+//! Not here: extension types beyond skipping them, canonical order of map entries (callers use ordered maps).
 
 mod decode;
 mod encode;

@@ -1,4 +1,4 @@
-//! One value kept as its bytes: carried, not interpreted.
+//! A msgpack value kept in its encoded form.
 
 use std::fmt;
 

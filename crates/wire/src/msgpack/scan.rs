@@ -8,7 +8,7 @@ use super::marker::{Head, read_head};
 /// Finds the end of one value in bytes that arrive piecemeal, without looking at any byte twice.
 ///
 /// Call [`ValueScanner::advance`] with the whole buffer so far (always beginning with the value's first byte) each time
-/// it has grown; it answers the value's length once it is all there.
+/// it has grown; it returns the value's length once it is all there.
 #[derive(Clone, Debug)]
 pub struct ValueScanner {
     /// Where the next head or body byte will be read; may lie past the buffer inside a long raw.
