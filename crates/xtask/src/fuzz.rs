@@ -17,7 +17,7 @@ pub fn run(arguments: &[&str]) -> Result<()> {
         [] => (known, SECONDS_DEFAULT),
         [target] => (vec![target.to_owned()], SECONDS_DEFAULT),
         [target, seconds] => {
-            let seconds = seconds.parse().with_context(|| format!("{seconds:?} is no number of seconds"))?;
+            let seconds = seconds.parse().with_context(|| format!("{seconds:?} is not a number of seconds"))?;
             (vec![target.to_owned()], seconds)
         }
         _ => bail!("fuzz takes a target and seconds"),

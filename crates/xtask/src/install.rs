@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 
 use crate::step::{output, run, succeeds};
 
-/// Programs that some tests start: how to see that one is there, and Debian's package that holds it.
+/// Programs that some tests run: a command that detects each one, and its Debian package.
 const PROGRAMS: [(&[&str], &str); 4] = [
     (&["unshare", "--version"], "util-linux"),
     (&["ip", "-V"], "iproute2"),
@@ -14,8 +14,7 @@ const PROGRAMS: [(&[&str], &str); 4] = [
     (&["serf", "version"], "serf"),
 ];
 
-/// Installs the missing programs that tests can do without. What can't be installed is reported here, and the tests
-/// that need it are listed as skipped.
+/// Installs the missing optional programs. Failures are reported here, and the affected tests are listed as skipped.
 pub fn programs_for_tests() {
     if let Err(error) = prometheus() {
         eprintln!("==> {error:#}");

@@ -1,8 +1,7 @@
 //! Developer commands: `cargo xtask <command>`.
 //!
-//! `test` is the one command that says whether the tree is good; it changes nothing that git tracks. `fix` is the one
-//! that edits. What they need besides Rust (components of the toolchain, Python environments) they fetch, or say what
-//! is missing.
+//! `test` runs all checks and changes no tracked files. `fix` applies automatic fixes. Both install their other
+//! requirements (toolchain components, Python environments) or report what is missing.
 
 mod cargo_install;
 mod fuzz;

@@ -29,10 +29,10 @@ pub fn order() -> Result<()> {
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .spawn()
-        .context("valgrind does not start")?;
+        .context("failed to start valgrind")?;
     std::thread::sleep(REST);
     run(Command::new("kill").args(["-INT", &agent.id().to_string()]))?;
-    agent.wait().context("valgrind does not end")?;
+    agent.wait().context("failed to wait for valgrind")?;
     let called = called(&fs::read_to_string(&profile).context("callgrind has left no profile")?);
     ensure!(called.len() > 1000, "only {} functions were called: did the agent start?", called.len());
     fs::write(ORDER, called.into_iter().map(|name| name + "\n").collect::<String>())?;

@@ -1,4 +1,4 @@
-//! `sim`: simulates clusters by seed. From seed 1 on, it also breaks rules on purpose, which must be noticed.
+//! `sim`: simulates clusters by seed. A run that starts at seed 1 also injects bugs, which must be detected.
 //!
 //! An ordinary test runs a few seeds. This command runs more of them, or one seed again.
 
@@ -9,7 +9,7 @@ use crate::step::{Steps, cargo};
 const SEEDS_DEFAULT: u64 = 100;
 
 pub fn run(arguments: &[&str]) -> Result<()> {
-    let number = |text: &str| text.parse::<u64>().with_context(|| format!("{text:?} is no number"));
+    let number = |text: &str| text.parse::<u64>().with_context(|| format!("{text:?} is not a number"));
     let (seeds, first) = match *arguments {
         [] => (SEEDS_DEFAULT, 1),
         [seeds] => (number(seeds)?, 1),

@@ -1,4 +1,4 @@
-//! One step after the other, each announced with the time since the start; the first that fails ends the run.
+//! Runs steps in sequence, printing each with the elapsed time. The first failure ends the run.
 
 use std::ffi::OsStr;
 use std::process::Command;
@@ -18,7 +18,7 @@ impl Steps {
         Self { started: Instant::now(), count, next: 1 }
     }
 
-    /// Says what happens now.
+    /// Prints the name of the next step.
     pub fn announce(&mut self, what: &str) {
         eprintln!("\n==> [{}/{}, {}] {what}", self.next, self.count, clock(self.started.elapsed()));
         self.next += 1;

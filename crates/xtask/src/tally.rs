@@ -11,9 +11,9 @@ use anyhow::{Context as _, Result, bail};
 
 use crate::step::line;
 
-/// How a test says that it could not run.
+/// The prefix of the line that a skipped test prints.
 const SKIPPED: &str = "SKIPPED ";
-/// How the test runner of Rust begins the summary of one program.
+/// The prefix of the Rust test runner's summary line.
 const SUMMARY: &str = "test result: ";
 
 /// Tests counted so far.
@@ -104,7 +104,7 @@ impl Tally {
     }
 
     fn count(&mut self, line: &str) {
-        // The runner's progress dots may stand before it.
+        // The runner's progress dots may precede it.
         if let Some((_, skipped)) = line.split_once(SKIPPED) {
             self.skipped.push(skipped.to_owned());
         }

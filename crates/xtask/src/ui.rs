@@ -1,4 +1,4 @@
-//! The web UI: types and lints of its scripts, then a browser that uses it against real agents.
+//! Type-checks and lints the web UI, then tests it in a browser against real agents.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use crate::tally::Tally;
 pub const STEPS: usize = 3;
 
 const WEB: &str = "crates/ui/web";
-/// What checks the scripts; the UI itself is built without any of them.
+/// The tools that check the scripts. Building the UI does not need them.
 const TOOLS: [&str; 2] = ["typescript@5.9.3", "eslint@9.39.1"];
 const BROWSER: &str = "/usr/bin/chromium";
 const PACKAGES: [&str; 5] =
@@ -23,7 +23,7 @@ const PACKAGES: [&str; 5] =
 const MODULES: &str = "playwright, axe_playwright_python, mypy, PIL, jwt, cryptography";
 const TESTS: &str = "tests/ui";
 
-/// Checks the UI. What can't be installed here is noted as skipped.
+/// Checks the UI. Checks whose tools cannot be installed are reported as skipped.
 pub fn check(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
     steps.announce("types and lints of the web UI");
     match tools() {
@@ -47,7 +47,7 @@ pub fn check(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
     in_browser(&python, "target/debug/curule", &["-m", "unittest", "discover", "-s", TESTS])
 }
 
-/// Takes the screenshots of the manual anew.
+/// Regenerates the screenshots in the docs.
 pub fn screenshots() -> Result<()> {
     let python = environment("ui", &PACKAGES, MODULES)?;
     browser()?;

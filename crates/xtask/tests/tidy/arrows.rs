@@ -17,13 +17,13 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("gossip", &["wire"]),
     ("replica", &["acl", "state", "wire"]),
     ("xds", &["go", "acl", "ca", "filter", "state", "wire"]),
-    // Shell.
+    // I/O.
     ("disk", &["replica"]),
     ("net", &["go", "gossip", "wire"]),
     ("discover", &["net", "wire"]),
     ("server", &["go", "acl", "ca", "discover", "disk", "filter", "net", "replica", "state", "wire"]),
     ("agent", &["go", "acl", "ca", "discover", "filter", "gossip", "net", "server", "state", "wire"]),
-    // Face.
+    // Interfaces.
     ("ui", &[]),
     ("api", &["go", "acl", "ca", "agent", "discover", "filter", "hcl", "net", "server", "state", "ui", "wire", "xds"]),
     ("dns", &["acl", "agent", "net", "server", "state", "wire"]),
