@@ -44,7 +44,7 @@ pub const COMMANDS: &[Command] = &[
         path: "catalog datacenters",
         synopsis: "Lists all known datacenters",
         shape: "[options]",
-        about: "Prints the datacenters that the agent knows, one a line.",
+        about: "Prints the datacenters that the agent knows, one per line.",
         flags: &[CLIENT, SERVER],
         run: Some(datacenters),
     },

@@ -8,7 +8,7 @@ use crate::cli::{Command, Exit, Invocation, ToValidate};
 
 const FLAGS: &[Flag] = &[
     Flag::new("config-format", Kind::Text, "Read every file as this format, whatever its extension: 'hcl' or 'json'."),
-    Flag::new("quiet", Kind::Bool, "Say nothing when the configuration is valid."),
+    Flag::new("quiet", Kind::Bool, "Print nothing when the configuration is valid."),
 ];
 
 pub const COMMANDS: &[Command] = &[Command {

@@ -30,13 +30,13 @@ const GET: &[Flag] = &[
         .or("/"),
 ];
 
-const IMPORT: &[Flag] = &[Flag::new("prefix", Kind::Text, "Put before the key of every imported entry.")];
+const IMPORT: &[Flag] = &[Flag::new("prefix", Kind::Text, "Prefix for the key of every imported entry.")];
 
 const PUT: &[Flag] = &[
     CAS,
     MODIFY_INDEX,
     Flag::new("flags", Kind::Uint, "A number to keep with the entry; it means nothing to the store."),
-    Flag::new("base64", Kind::Bool, "The data is base64 of what is to be written."),
+    Flag::new("base64", Kind::Bool, "The data is base64-encoded."),
     Flag::new("session", Kind::Text, "The session that -acquire and -release act for."),
     Flag::new("acquire", Kind::Bool, "Lock the key for -session, creating it if need be."),
     Flag::new("release", Kind::Bool, "Give up the lock that -session holds on the key."),

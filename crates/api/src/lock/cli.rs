@@ -19,8 +19,8 @@ use crate::cli::{Command, Exit, Invocation, Io, child};
 use crate::kv::cli::joined;
 
 const FLAGS: &[Flag] = &[
-    Flag::new("child-exit-code", Kind::Bool, "Exit with 2 if the program fails; otherwise its failure does not show."),
-    Flag::new("n", Kind::Int, "How many may hold it at a time; more than 1 makes a semaphore.").or("1"),
+    Flag::new("child-exit-code", Kind::Bool, "Exit with 2 if the program fails; otherwise its failure is ignored."),
+    Flag::new("n", Kind::Int, "Maximum number of holders; more than 1 makes a semaphore.").or("1"),
     Flag::new(
         "monitor-retry",
         Kind::Int,
@@ -36,7 +36,7 @@ const FLAGS: &[Flag] = &[
         Kind::Duration,
         "Give up if the lock is not acquired within this time, such as 10s; 0 is never.",
     ),
-    Flag::new("verbose", Kind::Bool, "Tell what is being done."),
+    Flag::new("verbose", Kind::Bool, "Print progress messages."),
     Flag::new("try", Kind::Duration, "Former name of -timeout."),
     Flag::new("bound-to", Kind::Uint, "For our own use: become the program, and end with this process.").hidden(),
 ];

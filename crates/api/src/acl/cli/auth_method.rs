@@ -16,10 +16,10 @@ pub const COMMANDS: &[Command] = &[GROUP, CREATE, READ, UPDATE, DELETE, LIST];
 const NAME: Flag = Flag::new("name", Kind::Text, "Name of the auth method.");
 const CONTENT: &[Flag] = &[
     NAME,
-    Flag::new("display-name", Kind::Text, "What user interfaces call the auth method."),
+    Flag::new("display-name", Kind::Text, "Display name of the auth method."),
     Flag::new("description", Kind::Text, "What the auth method is for."),
-    Flag::new("max-token-ttl", Kind::Duration, "How long tokens of the auth method live."),
-    Flag::new("token-locality", Kind::Text, "Where its tokens hold: local or global."),
+    Flag::new("max-token-ttl", Kind::Duration, "Lifetime of tokens created by the auth method."),
+    Flag::new("token-locality", Kind::Text, "Scope of its tokens: local or global."),
     Flag::new(
         "token-name-format",
         Kind::Text,
@@ -28,11 +28,11 @@ const CONTENT: &[Flag] = &[
     Flag::new(
         "config",
         Kind::Text,
-        "The configuration, in JSON: as it is, in a file (@path), or on standard input (-).",
+        "The configuration, in JSON: inline, in a file (@path), or on standard input (-).",
     ),
     Flag::new("kubernetes-host", Kind::Text, "Address of the Kubernetes API server."),
-    Flag::new("kubernetes-ca-cert", Kind::Text, "Certificate of its authority, in PEM; @path for a file."),
-    Flag::new("kubernetes-service-account-jwt", Kind::Text, "The service account's JWT with which to ask it."),
+    Flag::new("kubernetes-ca-cert", Kind::Text, "Its CA certificate, in PEM; @path for a file."),
+    Flag::new("kubernetes-service-account-jwt", Kind::Text, "Service account JWT for the Kubernetes API."),
     META,
     FORMAT,
 ];

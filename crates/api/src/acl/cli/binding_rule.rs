@@ -12,13 +12,13 @@ use crate::cli::{Command, Complaint, Exit, Invocation};
 
 pub const COMMANDS: &[Command] = &[GROUP, CREATE, READ, UPDATE, DELETE, LIST];
 
-const ID: Flag = Flag::new("id", Kind::Text, "ID of the binding rule, or a unique beginning of it.");
+const ID: Flag = Flag::new("id", Kind::Text, "ID of the binding rule, or a unique prefix of it.");
 const CONTENT: &[Flag] = &[
     Flag::new("description", Kind::Text, "What the binding rule is for."),
-    Flag::new("selector", Kind::Text, "An expression over what is known of who logs in; otherwise all are meant."),
-    Flag::new("bind-type", Kind::Text, "What a login gives: service, node, role, policy or templated-policy.")
+    Flag::new("selector", Kind::Text, "An expression over the login's identity attributes. Default: match all."),
+    Flag::new("bind-type", Kind::Text, "What a login grants: service, node, role, policy or templated-policy.")
         .or("service"),
-    Flag::new("bind-name", Kind::Text, "The name of it, in which ${...} stands for what is known of who logs in."),
+    Flag::new("bind-name", Kind::Text, "The name to bind to; ${...} inserts an identity attribute."),
     Flag::new(
         "bind-vars",
         Kind::Map,

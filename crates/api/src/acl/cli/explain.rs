@@ -21,7 +21,7 @@ pub const EXPLAIN: Command = Command {
             Flag::new(
                 "accessor-id",
                 Kind::Text,
-                "Accessor ID of the token, or a unique beginning of it; otherwise the token that asks.",
+                "Accessor ID of the token, or a unique prefix of it. Default: the request's token.",
             ),
             FORMAT,
         ],
@@ -81,9 +81,9 @@ fn explain(invocation: &mut Invocation<'_>) -> Exit {
     let (need, segment) = match invocation.parsed.arguments.as_slice() {
         [need] => (need.clone(), String::new()),
         [need, segment] => (need.clone(), segment.clone()),
-        _ => return Err("Must say what is asked for: RESOURCE:ACCESS, and mostly the NAME of something".into()),
+        _ => return Err("Must specify RESOURCE:ACCESS and, for most resources, a NAME".into()),
     };
-    let (resource, access) = need.split_once(':').ok_or("Must say which access is asked for, such as key:write")?;
+    let (resource, access) = need.split_once(':').ok_or("Must specify the access level, such as key:write")?;
     let mut request =
         Request::get("/v1/acl/explain").with("resource", resource).with("access", access).with("segment", &segment);
     let accessor = invocation.parsed.text("accessor-id").to_owned();

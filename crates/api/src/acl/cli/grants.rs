@@ -15,16 +15,16 @@ use crate::acl::cli::ids::{self, Named};
 use crate::cli::{Complaint, Invocation};
 
 pub const POLICY_ID: Flag =
-    Flag::new("policy-id", Kind::List, "ID of a policy to link, or a unique beginning. May be given several times.");
+    Flag::new("policy-id", Kind::List, "ID of a policy to link, or a unique prefix. May be given several times.");
 pub const POLICY_NAME: Flag =
     Flag::new("policy-name", Kind::List, "Name of a policy to link. May be given several times.");
 pub const SERVICE_IDENTITY: Flag = Flag::new(
     "service-identity",
     Kind::List,
-    "A service to be, written SERVICE or SERVICE:DATACENTER1,DATACENTER2. May be given several times.",
+    "A service identity, written SERVICE or SERVICE:DATACENTER1,DATACENTER2. May be given several times.",
 );
 pub const NODE_IDENTITY: Flag =
-    Flag::new("node-identity", Kind::List, "A node to be, written NODE:DATACENTER. May be given several times.");
+    Flag::new("node-identity", Kind::List, "A node identity, written NODE:DATACENTER. May be given several times.");
 pub const VAR: Flag =
     Flag::new("var", Kind::List, "A variable of the templated policy, written NAME:VALUE. May be given several times.");
 pub const TEMPLATED: &[Flag] = &[
@@ -35,7 +35,7 @@ pub const TEMPLATED: &[Flag] = &[
 pub const TEMPLATED_CHANGES: &[Flag] = &[
     VAR,
     Flag::new("append-templated-policy", Kind::Text, "Name of a templated policy to add; -var fills it."),
-    Flag::new("replace-templated-policy", Kind::Text, "As -append-templated-policy, in place of those there are."),
+    Flag::new("replace-templated-policy", Kind::Text, "As -append-templated-policy, but replaces existing ones."),
     Flag::new(
         "append-templated-policy-file",
         Kind::Text,

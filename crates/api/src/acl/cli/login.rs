@@ -30,7 +30,7 @@ const LOGIN: Command = Command {
         &[
             Flag::new("method", Kind::Text, "Name of the auth method."),
             Flag::new("type", Kind::Text, "Type of the auth method; may be left out."),
-            Flag::new("bearer-token-file", Kind::Text, "The file with what the auth method is shown."),
+            Flag::new("bearer-token-file", Kind::Text, "The file with the bearer token to log in with."),
             Flag::new("token-sink-file", Kind::Text, "The file that the secret of the new token is written to."),
             Flag::new("meta", Kind::Map, "Metadata of the token, written key=value. May be given several times."),
         ],

@@ -11,7 +11,7 @@ use crate::cli::{Command, Complaint, Exit, Invocation};
 
 pub const COMMANDS: &[Command] = &[GROUP, CREATE, READ, UPDATE, DELETE, LIST];
 
-const ID: Flag = Flag::new("id", Kind::Text, "ID of the policy, or a unique beginning of it.");
+const ID: Flag = Flag::new("id", Kind::Text, "ID of the policy, or a unique prefix of it.");
 const NAME: Flag = Flag::new("name", Kind::Text, "Name of the policy.");
 const CONTENT: &[Flag] = &[
     NAME,
@@ -19,9 +19,9 @@ const CONTENT: &[Flag] = &[
     Flag::new(
         "valid-datacenter",
         Kind::List,
-        "A datacenter in which the policy holds; otherwise it holds in all. May be given several times.",
+        "A datacenter in which the policy is valid (default: all). May be given several times.",
     ),
-    Flag::new("rules", Kind::Text, "The rules: as they are, in a file (@path), or on standard input (-)."),
+    Flag::new("rules", Kind::Text, "The rules: inline, in a file (@path), or on standard input (-)."),
     META,
     FORMAT,
 ];
@@ -74,7 +74,7 @@ const DELETE: Command = Command {
     path: "acl policy delete",
     synopsis: "Delete an ACL policy",
     shape: "[options] -id POLICY",
-    about: "Deletes a policy. Whoever had it loses what it allowed.\n\n    $ {name} acl policy delete -name reader",
+    about: "Deletes a policy. Linked tokens lose its permissions.\n\n    $ {name} acl policy delete -name reader",
     flags: &[&[ID, NAME], CLIENT, SERVER, NAMESPACE, PARTITION],
     run: Some(delete),
 };

@@ -13,7 +13,7 @@ use crate::cli::{Command, Complaint, Exit, Invocation};
 
 pub const COMMANDS: &[Command] = &[GROUP, CREATE, READ, UPDATE, DELETE, LIST];
 
-const ID: Flag = Flag::new("id", Kind::Text, "ID of the role, or a unique beginning of it.");
+const ID: Flag = Flag::new("id", Kind::Text, "ID of the role, or a unique prefix of it.");
 const NAME: Flag = Flag::new("name", Kind::Text, "Name of the role.");
 const CONTENT: &[Flag] = &[
     NAME,
@@ -75,7 +75,7 @@ const DELETE: Command = Command {
     path: "acl role delete",
     synopsis: "Delete an ACL role",
     shape: "[options] -id ROLE",
-    about: "Deletes a role. Whoever had it loses what it allowed.\n\n    $ {name} acl role delete -name web",
+    about: "Deletes a role. Linked tokens lose its permissions.\n\n    $ {name} acl role delete -name web",
     flags: &[&[ID, NAME], CLIENT, SERVER, NAMESPACE, PARTITION],
     run: Some(delete),
 };

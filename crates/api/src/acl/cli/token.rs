@@ -17,11 +17,11 @@ use crate::cli::{Command, Complaint, Exit, Invocation};
 pub const COMMANDS: &[Command] = &[GROUP, CREATE, READ, UPDATE, CLONE, DELETE, LIST];
 
 const ACCESSOR: Flag =
-    Flag::new("accessor-id", Kind::Text, "Accessor ID of the token, or a unique beginning of it; or \"anonymous\".");
+    Flag::new("accessor-id", Kind::Text, "Accessor ID of the token, or a unique prefix of it; or \"anonymous\".");
 const ID: Flag = Flag::new("id", Kind::Text, "DEPRECATED. The same as -accessor-id.").hidden();
 const DESCRIPTION: Flag = Flag::new("description", Kind::Text, "What the token is for.");
 const ROLE_ID: Flag =
-    Flag::new("role-id", Kind::List, "ID of a role to link, or a unique beginning. May be given several times.");
+    Flag::new("role-id", Kind::List, "ID of a role to link, or a unique prefix. May be given several times.");
 const ROLE_NAME: Flag = Flag::new("role-name", Kind::List, "Name of a role to link. May be given several times.");
 
 const GROUP: Command = Command::group(
@@ -41,10 +41,10 @@ const CREATE: Command = Command {
             create -templated-policy builtin/service -var name:web",
     flags: &[
         &[
-            Flag::new("accessor", Kind::Text, "The accessor ID, a UUID; otherwise one is made."),
-            Flag::new("secret", Kind::Text, "The secret, a UUID; otherwise one is made."),
-            Flag::new("local", Kind::Bool, "Hold in this datacenter only."),
-            Flag::new("expires-ttl", Kind::Duration, "How long the token lives."),
+            Flag::new("accessor", Kind::Text, "The accessor ID, a UUID; otherwise one is generated."),
+            Flag::new("secret", Kind::Text, "The secret, a UUID; otherwise one is generated."),
+            Flag::new("local", Kind::Bool, "Make the token valid in this datacenter only."),
+            Flag::new("expires-ttl", Kind::Duration, "Lifetime of the token."),
             DESCRIPTION,
             POLICY_ID,
             POLICY_NAME,
@@ -100,17 +100,17 @@ const UPDATE: Command = Command {
             ID,
             DESCRIPTION,
             POLICY_ID,
-            Flag::new("append-policy-id", Kind::List, "As -policy-id, beside the policies there are."),
+            Flag::new("append-policy-id", Kind::List, "As -policy-id, but keeps existing policies."),
             POLICY_NAME,
-            Flag::new("append-policy-name", Kind::List, "As -policy-name, beside the policies there are."),
+            Flag::new("append-policy-name", Kind::List, "As -policy-name, but keeps existing policies."),
             ROLE_ID,
-            Flag::new("append-role-id", Kind::List, "As -role-id, beside the roles there are."),
+            Flag::new("append-role-id", Kind::List, "As -role-id, but keeps existing roles."),
             ROLE_NAME,
-            Flag::new("append-role-name", Kind::List, "As -role-name, beside the roles there are."),
+            Flag::new("append-role-name", Kind::List, "As -role-name, but keeps existing roles."),
             SERVICE_IDENTITY,
-            Flag::new("append-service-identity", Kind::List, "As -service-identity, beside the services there are."),
+            Flag::new("append-service-identity", Kind::List, "As -service-identity, but keeps existing identities."),
             NODE_IDENTITY,
-            Flag::new("append-node-identity", Kind::List, "As -node-identity, beside the nodes there are."),
+            Flag::new("append-node-identity", Kind::List, "As -node-identity, but keeps existing identities."),
             Flag::new("merge-policies", Kind::Bool, "DEPRECATED. Use the -append-policy- flags.").hidden(),
             Flag::new("merge-roles", Kind::Bool, "DEPRECATED. Use the -append-role- flags.").hidden(),
             Flag::new("merge-service-identities", Kind::Bool, "DEPRECATED. Use -append-service-identity.").hidden(),

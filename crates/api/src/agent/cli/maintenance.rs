@@ -11,8 +11,8 @@ use crate::cli::{Command, Exit, Invocation};
 const FLAGS: &[Flag] = &[
     Flag::new("enable", Kind::Bool, "Begin maintenance."),
     Flag::new("disable", Kind::Bool, "End maintenance."),
-    Flag::new("reason", Kind::Text, "Why, for those who look at the check; with -enable."),
-    Flag::new("service", Kind::Text, "ID of the service that is meant; otherwise the whole node."),
+    Flag::new("reason", Kind::Text, "The reason to show in the check; with -enable."),
+    Flag::new("service", Kind::Text, "ID of the service; otherwise the whole node."),
 ];
 
 pub const MAINT: Command = Command {

@@ -8,7 +8,7 @@ use crate::cli::client::{CLIENT, Request};
 use crate::cli::{Command, Exit, Invocation, Io, child};
 
 const FLAGS: &[Flag] = &[
-    Flag::new("log-level", Kind::Text, "The least level to print.").or("INFO"),
+    Flag::new("log-level", Kind::Text, "The lowest level to print.").or("INFO"),
     Flag::new("log-json", Kind::Bool, "Print lines as JSON."),
 ];
 

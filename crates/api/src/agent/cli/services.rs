@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use crate::cli::client::{CLIENT, NAMESPACE, PARTITION, Path, Request, SERVER};
 use crate::cli::{Command, Complaint, Exit, Invocation};
 
-const DEREGISTER_FLAGS: &[Flag] = &[Flag::new("id", Kind::Text, "ID of the service to take back; instead of files.")];
+const DEREGISTER_FLAGS: &[Flag] = &[Flag::new("id", Kind::Text, "ID of the service to deregister; instead of files.")];
 
 const REGISTER_FLAGS: &[Flag] = &[
     Flag::new("id", Kind::Text, "ID of the service; otherwise its name."),

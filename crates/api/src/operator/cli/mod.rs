@@ -13,7 +13,7 @@ pub const COMMANDS: &[Command] = &[
     Command::group_of_options(
         "operator",
         "Provides cluster-level tools for operators",
-        "Tools for the health and size of the cluster. Some change how it runs: know what you do.",
+        "Tools for the health and size of the cluster. Some change how it runs: use them with care.",
     ),
     Command::group_of_options(
         "operator autopilot",
@@ -26,7 +26,7 @@ pub const COMMANDS: &[Command] = &[
     Command::group_of_options(
         "operator raft",
         "Provides cluster-level tools for operators",
-        "Looks at the consensus of the servers.",
+        "Shows and changes the Raft configuration.",
     ),
     raft::LIST_PEERS,
     raft::REMOVE_PEER,

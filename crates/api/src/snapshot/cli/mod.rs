@@ -32,7 +32,7 @@ const PIECE_BYTES: usize = 64 << 10;
 const SAVE: &[Flag] = &[Flag::new(
     "append-filename",
     Kind::MaybeText,
-    "Put facts into the file's name, before its extension: version, dc, or both with a comma between.",
+    "Append values to the file name, before its extension: version, dc, or both with a comma between.",
 )];
 
 pub const COMMANDS: &[Command] = &[
