@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn words_of_the_authorize_endpoint() {
+    fn authorize_endpoint_names_are_parsed() {
         assert_eq!(Need::parse("key", "a", "LIST"), Ok(Need::list(Resource::Key(b"a"))));
         assert_eq!(Need::parse("key", "a/", "write-prefix"), Ok(Need::write(Resource::KeyPrefix(b"a/"))));
         assert_eq!(Need::parse("acl", "x", "read"), Ok(Need::read(Resource::Acl)));

@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_shown_instead_of_secrets_is_told_apart() {
+    fn placeholders_are_recognized() {
         for shown in ["<hidden>", "hidden", "<HIDDEN>", " <hidden>\n"] {
             assert!(Secret::new(shown).is_placeholder(), "{shown:?}");
         }

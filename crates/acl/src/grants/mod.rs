@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use go::{quote, quote_bytes};
 
-use crate::rules::{Kind, Level, Rules, Single, Written};
+use crate::rules::{Kind, Level, Rules, Single, ParsedLevel};
 use crate::{Access, Authorizer, Need, Resource, Secret};
 
 /// The decision when no rule applies (`acl.default_policy`).
@@ -64,7 +64,7 @@ struct Grant {
 /// The highest level found so far for one resource, and the policy that it came from.
 #[derive(Debug, Clone, Copy)]
 struct Ranked {
-    written: Written,
+    written: ParsedLevel,
     policy: u32,
 }
 

@@ -320,7 +320,7 @@ proptest! {
     }
 
     #[test]
-    fn who_may_do_everything_may_do_anything(rules in prop::collection::vec(spoken(), 0..3), asked in asked()) {
+    fn allows_everything_implies_every_permission(rules in prop::collection::vec(spoken(), 0..3), asked in asked()) {
         let mut all: Vec<Spoken> = WORDS.iter().map(|&word| Spoken { word, prefix: true, name: String::new(), level: "write", intentions: "write" }).collect();
         all.extend(SINGLES.iter().map(|&word| Spoken { word, prefix: false, name: String::new(), level: "write", intentions: "" }));
         all.extend(rules);

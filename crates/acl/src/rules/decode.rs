@@ -7,7 +7,7 @@
 use go::quote;
 use hcl::{Entry, Kind as Shape, Object, Position, Value};
 
-use super::{BadRules, Kind, Rule, Rules, Single, Syntax, Written};
+use super::{BadRules, Kind, Rule, Rules, Single, Syntax, ParsedLevel};
 
 /// A rule as written, its levels unchecked.
 struct Raw<'a> {
@@ -81,8 +81,8 @@ fn check_named(raw: &Raw<'_>, legacy: bool) -> Result<Rule, BadRules> {
     Ok(Rule { kind: raw.kind, name: raw.name.into(), exact: raw.exact, level, intentions })
 }
 
-fn known_level(word: &str, list: bool) -> Option<Written> {
-    Written::parse(word).filter(|written| list || written.level != super::Level::List)
+fn known_level(word: &str, list: bool) -> Option<ParsedLevel> {
+    ParsedLevel::parse(word).filter(|written| list || written.level != super::Level::List)
 }
 
 /// Whether the text is JSON. For JSON, Consul's errors have no positions, and a list of objects reads like the objects

@@ -39,19 +39,19 @@ impl Level {
 
 /// A level as written in a policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Written {
+pub struct ParsedLevel {
     pub level: Level,
     /// Written in lower case.
     plain: bool,
 }
 
-impl Written {
+impl ParsedLevel {
     pub(crate) const fn new(level: Level) -> Self {
-        Written { level, plain: true }
+        ParsedLevel { level, plain: true }
     }
 
     /// Parses a level, ignoring case.
-    fn parse(word: &str) -> Option<Written> {
+    fn parse(word: &str) -> Option<ParsedLevel> {
         let level = match word.to_lowercase().as_str() {
             "deny" => Level::Deny,
             "read" => Level::Read,
@@ -59,7 +59,7 @@ impl Written {
             "write" => Level::Write,
             _ => return None,
         };
-        Some(Written { level, plain: word == level.word() })
+        Some(ParsedLevel { level, plain: word == level.word() })
     }
 
     /// Decides between two policies that name the same resource. The highest rank wins: deny, write, list, read.
@@ -77,11 +77,11 @@ impl Written {
     }
 
     /// The level for intentions, for a service rule that does not set one.
-    pub(crate) const fn intentions(self) -> Written {
+    pub(crate) const fn intentions(self) -> ParsedLevel {
         match self.level {
             // Compat: only lower-case levels count here.
-            Level::Read | Level::Write if self.plain => Written::new(Level::Read),
-            _ => Written::new(Level::Deny),
+            Level::Read | Level::Write if self.plain => ParsedLevel::new(Level::Read),
+            _ => ParsedLevel::new(Level::Deny),
         }
     }
 }
@@ -181,15 +181,15 @@ pub struct Rule {
     pub name: Box<[u8]>,
     /// Applies to exactly this name, not to every name that starts with it.
     pub exact: bool,
-    pub level: Written,
+    pub level: ParsedLevel,
     /// Services only.
-    pub intentions: Option<Written>,
+    pub intentions: Option<ParsedLevel>,
 }
 
 /// The rules of one policy, parsed and checked.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Rules {
-    pub(crate) single: [Option<Written>; Single::ALL.len()],
+    pub(crate) single: [Option<ParsedLevel>; Single::ALL.len()],
     pub(crate) named: Vec<Rule>,
 }
 
@@ -225,7 +225,7 @@ impl Rules {
         self.named.is_empty() && self.single.iter().all(Option::is_none)
     }
 
-    pub(crate) fn single(&self, single: Single) -> Option<Written> {
+    pub(crate) fn single(&self, single: Single) -> Option<ParsedLevel> {
         self.single[single as usize]
     }
 }

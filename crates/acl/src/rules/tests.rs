@@ -87,7 +87,7 @@ fn unknown_levels_are_refused() {
 }
 
 #[test]
-fn the_order_of_complaints() {
+fn errors_are_reported_in_consul_order() {
     refused("operator = \"x\" service \"a\" { policy = \"y\" } acl = \"z\"", "Invalid acl policy: \"z\"");
     refused(
         "operator = \"x\" keyring = true",
@@ -156,7 +156,7 @@ fn wrong_shapes_are_refused() {
 }
 
 #[test]
-fn what_is_read() {
+fn accepted_rules() {
     read("", "");
     read(" # nothing", "");
     read("namespace \"a\" { acl = \"read\" } partition \"x\" {} foo = 3", "");
