@@ -15,14 +15,14 @@ use crate::routing::{RemoteServer, Routing, servers_among};
 /// Timeout for the ping that a server must answer before it becomes the preferred server.
 const PING_WAIT: Duration = Duration::from_secs(5);
 /// The member list is read this often, even without a change notification.
-const LOOK: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The servers of this datacenter. Clones share the same list.
 #[derive(Debug, Clone)]
-pub struct Servers(Arc<Known>);
+pub struct Servers(Arc<ServerList>);
 
 #[derive(Debug)]
-struct Known {
+struct ServerList {
     /// A mutex, since each access is a look-up or a short change.
     routing: Mutex<Routing>,
     /// The addresses of all known servers.
@@ -32,7 +32,7 @@ struct Known {
 impl Default for Servers {
     fn default() -> Self {
         let routing = Mutex::new(Routing::new(Instant::now()));
-        Servers(Arc::new(Known { routing, addresses: watch::Sender::default() }))
+        Servers(Arc::new(ServerList { routing, addresses: watch::Sender::default() }))
     }
 }
 
@@ -95,7 +95,7 @@ impl Agent {
                 self.rebalance(&servers, members.len()).await;
                 continue;
             }
-            let pause = LOOK.min(rebalance_at.saturating_duration_since(Instant::now()));
+            let pause = POLL_INTERVAL.min(rebalance_at.saturating_duration_since(Instant::now()));
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
                 () = self.shared.servers_changed.notified() => {}

@@ -30,7 +30,7 @@ use state::{Command, Index, Outcome, Seen, State, Topic};
 use tokio::time::Instant;
 use wire::rpc::Empty;
 
-use crate::cache::{CacheControl, Cached, Question, ReadCache};
+use crate::cache::{CacheControl, Cached, CacheRead, ReadCache};
 use crate::client::Servers;
 use crate::coordinates::{CoordinateBatches, Coordinates};
 use crate::retry::{Attempts, Next};
@@ -46,7 +46,7 @@ pub enum Cluster {
     /// This agent is a client. There is no cache for requests to another datacenter.
     Remote { far: RpcClient, servers: Servers, lookups: TokenCache, cache: Option<ReadCache> },
     /// This agent is a server and forwards requests to another datacenter.
-    Abroad { far: RpcClient, datacenters: Datacenters },
+    OtherDatacenter { far: RpcClient, datacenters: Datacenters },
 }
 
 impl Cluster {
@@ -76,10 +76,10 @@ impl Cluster {
             Cluster::Local { server, far, .. } => {
                 let known = server.federation().map(|federation| federation.datacenters.clone());
                 let datacenters = known.unwrap_or_else(|| Datacenters::new(far.clone()));
-                Cluster::Abroad { far: datacenters.far(datacenter), datacenters }
+                Cluster::OtherDatacenter { far: datacenters.far(datacenter), datacenters }
             }
-            Cluster::Abroad { datacenters, .. } => {
-                Cluster::Abroad { far: datacenters.far(datacenter), datacenters: datacenters.clone() }
+            Cluster::OtherDatacenter { datacenters, .. } => {
+                Cluster::OtherDatacenter { far: datacenters.far(datacenter), datacenters: datacenters.clone() }
             }
         }
     }
@@ -96,7 +96,7 @@ impl Cluster {
     pub fn server(&self) -> Option<&Server> {
         match self {
             Cluster::Local { server, .. } => Some(server),
-            Cluster::Remote { .. } | Cluster::Abroad { .. } => None,
+            Cluster::Remote { .. } | Cluster::OtherDatacenter { .. } => None,
         }
     }
 
@@ -109,7 +109,7 @@ impl Cluster {
                 known => known,
             },
             Cluster::Remote { lookups, .. } => Ok(lookups.carrier(token)),
-            Cluster::Abroad { .. } => Ok(Arc::new(ForwardedToken::granting(token.clone()))),
+            Cluster::OtherDatacenter { .. } => Ok(Arc::new(ForwardedToken::granting(token.clone()))),
         }
     }
 
@@ -118,7 +118,7 @@ impl Cluster {
         match self {
             Cluster::Local { server, .. } => server.authorizer(token.expose()),
             Cluster::Remote { lookups, .. } => lookups.authorizer(self, token).await,
-            Cluster::Abroad { .. } => self.on_behalf_of(token),
+            Cluster::OtherDatacenter { .. } => self.on_behalf_of(token),
         }
     }
 
@@ -135,7 +135,7 @@ impl Cluster {
         match self {
             Cluster::Local { server, .. } => server.acls_enabled(),
             Cluster::Remote { lookups, .. } => lookups.enabled(),
-            Cluster::Abroad { .. } => false,
+            Cluster::OtherDatacenter { .. } => false,
         }
     }
 
@@ -145,13 +145,13 @@ impl Cluster {
         match self {
             Cluster::Local { server, .. } => server.raft_configuration().len(),
             Cluster::Remote { servers, .. } => servers.len(),
-            Cluster::Abroad { .. } => 0,
+            Cluster::OtherDatacenter { .. } => 0,
         }
     }
 
     pub(crate) fn far(&self) -> &RpcClient {
         match self {
-            Cluster::Local { far, .. } | Cluster::Remote { far, .. } | Cluster::Abroad { far, .. } => far,
+            Cluster::Local { far, .. } | Cluster::Remote { far, .. } | Cluster::OtherDatacenter { far, .. } => far,
         }
     }
 
@@ -170,7 +170,7 @@ impl Cluster {
         match self {
             Cluster::Local { server, .. } => server.target(needs_leader),
             Cluster::Remote { servers, .. } => servers.pick().map(Target::There),
-            Cluster::Abroad { .. } => None,
+            Cluster::OtherDatacenter { .. } => None,
         }
     }
 
@@ -199,7 +199,7 @@ impl Cluster {
         F: Future<Output = Result<T, Error>>,
     {
         REQUESTS.increment(1);
-        if let Cluster::Abroad { far, datacenters } = self {
+        if let Cluster::OtherDatacenter { far, datacenters } = self {
             return datacenters.ask(&far.datacenter, again, |server| attempt(Target::There(server))).await;
         }
         let limit = self.far().hold;
@@ -228,7 +228,7 @@ impl Cluster {
                 Cluster::Remote { .. } if is_overloaded => Next::Pause,
                 _ if !again(&failed) => Next::GiveUp,
                 // A server always waits for a leader, whatever the error.
-                Cluster::Local { .. } | Cluster::Abroad { .. } => Next::Pause,
+                Cluster::Local { .. } | Cluster::OtherDatacenter { .. } => Next::Pause,
                 Cluster::Remote { servers, .. } => attempts.failed(&failed, servers.len(), limit, Instant::now()),
             };
             if let (Cluster::Remote { servers, .. }, Some(server), true) =
@@ -297,16 +297,16 @@ impl Cluster {
                 }
             } else if !server.has_peers() {
                 // No other server can take over, so the command is not kept for another attempt.
-                let known = looked_up(server, may)?;
+                let known = resolve_if_unknown(server, may)?;
                 REQUESTS.increment(1);
                 return server.write(command, known.as_deref().unwrap_or(may)).await;
             }
         }
         let (far, command) = (self.far(), &command);
-        self.ask(true, was_not_heard, |target| async move {
+        self.ask(true, had_no_effect, |target| async move {
             match target {
                 Target::Here(server) => {
-                    let known = looked_up(&server, may)?;
+                    let known = resolve_if_unknown(&server, may)?;
                     server.write(command.clone(), known.as_deref().unwrap_or(may)).await
                 }
                 Target::There(address) => far.write(address, command, may).await,
@@ -367,12 +367,12 @@ impl Cluster {
         key: Option<&str>,
     ) -> Result<SharedAnswer<Q::Answer>, Error> {
         let (far, asked_at) = (self.far(), Instant::now());
-        self.ask_blocking(options.mode != ReadMode::Stale, options.blocks(), may_be_asked_again, |target| {
+        self.ask_blocking(options.mode != ReadMode::Stale, options.blocks(), is_retryable_read_error, |target| {
             let options = options.after(asked_at.elapsed());
             async move {
                 match target {
                     Target::Here(server) => {
-                        let known = looked_up(&server, &**may)?;
+                        let known = resolve_if_unknown(&server, &**may)?;
                         server.read_shared(query, &options, known.as_ref().unwrap_or(may), key).await
                     }
                     Target::There(address) => {
@@ -401,7 +401,7 @@ impl Cluster {
             return Ok(Cached { answer: self.read(query, &options, may).await?, age: None });
         };
         let rights = lookups.rights(self, may.secret()).await?;
-        let cached = cache.read(self, &Question { query, options, may, rights, filter, control }).await?;
+        let cached = cache.read(self, &CacheRead { query, options, may, rights, filter, control }).await?;
         match options.max_stale {
             Some(max) if options.mode == ReadMode::Stale && cached.answer.meta.last_contact > max => {
                 Ok(Cached { answer: self.read(query, options, may).await?, age: None })
@@ -433,9 +433,9 @@ impl Cluster {
     ) -> Result<Bytes, Error> {
         self.admit(Q::METHOD)?;
         let (far, asked_at) = (self.far(), Instant::now());
-        self.ask_blocking(options.mode != ReadMode::Stale, options.blocks(), may_be_asked_again, |target| {
+        self.ask_blocking(options.mode != ReadMode::Stale, options.blocks(), is_retryable_read_error, |target| {
             let options = options.after(asked_at.elapsed());
-            async move { far.read_packed(elsewhere(target)?, query, &options, &**may).await }
+            async move { far.read_packed(remote_address(target)?, query, &options, &**may).await }
         })
         .await
     }
@@ -467,10 +467,10 @@ impl Cluster {
     pub async fn run<E: Endpoint>(&self, request: &E, may: &Arc<dyn Authorizer>) -> Result<E::Answer, Error> {
         self.admit(E::METHOD)?;
         let far = self.far();
-        self.ask(E::BY_LEADER, was_not_heard, |target| async move {
+        self.ask(E::BY_LEADER, had_no_effect, |target| async move {
             match target {
                 Target::Here(server) => {
-                    let known = looked_up(&server, &**may)?;
+                    let known = resolve_if_unknown(&server, &**may)?;
                     server.run(request.clone(), known.as_ref().unwrap_or(may)).await
                 }
                 Target::There(address) => far.ask(address, E::METHOD, request, &**may).await,
@@ -512,7 +512,7 @@ impl Cluster {
     pub async fn leader_address(&self) -> Result<String, Error> {
         match self {
             Cluster::Local { server, .. } => Ok(server.leader_address().unwrap_or_default()),
-            Cluster::Remote { .. } | Cluster::Abroad { .. } => self.call_any("Status.Leader").await,
+            Cluster::Remote { .. } | Cluster::OtherDatacenter { .. } => self.call_any("Status.Leader").await,
         }
     }
 
@@ -522,7 +522,7 @@ impl Cluster {
             Cluster::Local { server, .. } => {
                 Ok(server.raft_configuration().into_iter().map(|peer| peer.address).collect())
             }
-            Cluster::Remote { .. } | Cluster::Abroad { .. } => self.call_any("Status.Peers").await,
+            Cluster::Remote { .. } | Cluster::OtherDatacenter { .. } => self.call_any("Status.Peers").await,
         }
     }
 
@@ -530,8 +530,8 @@ impl Cluster {
     pub(crate) async fn call_any<R: DeserializeOwned>(&self, method: &str) -> Result<R, Error> {
         self.far().limiter.admit()?;
         let far = self.far();
-        self.ask(false, may_be_asked_again, |target| async move {
-            far.ask(elsewhere(target)?, method, &Empty {}, &AllowAll).await
+        self.ask(false, is_retryable_read_error, |target| async move {
+            far.ask(remote_address(target)?, method, &Empty {}, &AllowAll).await
         })
         .await
     }
@@ -539,7 +539,7 @@ impl Cluster {
     /// Checks a permission on the local server. Forwarded requests are checked by the server that receives them.
     pub(crate) fn permit(&self, need: Need<'_>, may: &dyn Authorizer) -> Result<(), Error> {
         let Some(server) = self.server() else { return Ok(()) };
-        let known = looked_up(server, may)?;
+        let known = resolve_if_unknown(server, may)?;
         known.as_deref().unwrap_or(may).require(need).map_err(|denied| state::Error::from(denied).into())
     }
 
@@ -547,10 +547,10 @@ impl Cluster {
     pub async fn renew_session(&self, id: &str, may: &dyn Authorizer) -> Result<Option<Arc<Session>>, Error> {
         self.admit("Session.Renew")?;
         let far = self.far();
-        self.ask(true, may_be_asked_again, |target| async move {
+        self.ask(true, is_retryable_read_error, |target| async move {
             match target {
                 Target::Here(server) => {
-                    let known = looked_up(&server, may)?;
+                    let known = resolve_if_unknown(&server, may)?;
                     server.renew_session(id, known.as_deref().unwrap_or(may)).await
                 }
                 Target::There(address) => far.renew(address, id, may).await,
@@ -562,15 +562,15 @@ impl Cluster {
     /// Queues a coordinate for the leader's next batch.
     pub async fn update_coordinate(&self, coordinate: Coordinate, may: &dyn Authorizer) -> Result<(), Error> {
         let coordinate = &coordinate;
-        self.ask(true, was_not_heard, |target| async move {
+        self.ask(true, had_no_effect, |target| async move {
             match (target, self) {
                 (Target::Here(server), Cluster::Local { coordinates, .. }) => {
-                    let known = looked_up(&server, may)?;
+                    let known = resolve_if_unknown(&server, may)?;
                     coordinate.authorize(&server.state(), known.as_deref().unwrap_or(may))?;
                     coordinates.update(coordinate.clone())
                 }
                 (target, _) => {
-                    let address = elsewhere(target)?;
+                    let address = remote_address(target)?;
                     self.far().ask(address, "Coordinate.Update", coordinate, may).await.map(|Empty {}| ())
                 }
             }
@@ -582,7 +582,7 @@ impl Cluster {
     pub async fn save_snapshot(&self, mode: ReadMode, may: &dyn Authorizer) -> Result<(Bytes, QueryMeta), Error> {
         self.far().limiter.admit()?;
         let far = self.far();
-        self.ask(mode != ReadMode::Stale, may_be_asked_again, |target| async move {
+        self.ask(mode != ReadMode::Stale, is_retryable_read_error, |target| async move {
             match target {
                 Target::Here(server) => {
                     let (archive, index) = server.save_snapshot(mode).await?;
@@ -598,7 +598,7 @@ impl Cluster {
     pub async fn restore_snapshot(&self, archive: Bytes, may: &dyn Authorizer) -> Result<(), Error> {
         self.far().limiter.admit()?;
         let (far, archive) = (self.far(), &archive);
-        self.ask(true, was_not_heard, |target| async move {
+        self.ask(true, had_no_effect, |target| async move {
             match target {
                 Target::Here(server) => server.restore_snapshot(archive.clone()).await,
                 Target::There(address) => far.restore(address, archive, may).await,
@@ -626,13 +626,13 @@ impl Source for Cluster {
 }
 
 /// Resolves the token again if it was unknown when the request arrived; `None` if it was already resolved.
-fn looked_up(server: &Server, may: &dyn Authorizer) -> Result<Option<Arc<dyn Authorizer>>, Error> {
+fn resolve_if_unknown(server: &Server, may: &dyn Authorizer) -> Result<Option<Arc<dyn Authorizer>>, Error> {
     let secret = may.secret().filter(|_| may.is_undecided());
     secret.map(|secret| server.authorizer(secret.expose())).transpose()
 }
 
 /// The address of a remote target. Fails if this server has become the target since the request arrived.
-pub(crate) fn elsewhere(target: Target) -> Result<SocketAddr, Error> {
+pub(crate) fn remote_address(target: Target) -> Result<SocketAddr, Error> {
     match target {
         Target::There(address) => Ok(address),
         Target::Here(_) => Err(Error::NoLeader),
@@ -644,11 +644,11 @@ fn is_unreachable(error: &Error) -> bool {
 }
 
 /// Whether the request had no effect, so that even a write can be retried.
-pub(crate) fn was_not_heard(error: &Error) -> bool {
+pub(crate) fn had_no_effect(error: &Error) -> bool {
     matches!(error, Error::NoLeader | Error::Unreachable(_))
 }
 
 /// Whether a read-only request can be retried after this error.
-fn may_be_asked_again(error: &Error) -> bool {
-    was_not_heard(error) || matches!(error, Error::Interrupted(_))
+fn is_retryable_read_error(error: &Error) -> bool {
+    had_no_effect(error) || matches!(error, Error::Interrupted(_))
 }

@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
 use wire::rpc::Empty;
 
-use crate::cluster::{elsewhere, was_not_heard};
+use crate::cluster::{remote_address, had_no_effect};
 use crate::rpc_methods::EventFire;
 use crate::{Agent, Cluster, exec};
 
@@ -57,8 +57,8 @@ impl Cluster {
     pub async fn fire_event(&self, event: &UserEvent, may: &dyn Authorizer) -> Result<(), Error> {
         fits(event).map_err(|error| Error::Refused(state::Error::failed(error)))?;
         let asked = &EventFire { name: event.name.clone(), payload: Octets(encoded(event)) };
-        self.ask(false, was_not_heard, |target| async move {
-            let fired = self.far().ask(elsewhere(target)?, "Internal.EventFire", asked, may).await;
+        self.ask(false, had_no_effect, |target| async move {
+            let fired = self.far().ask(remote_address(target)?, "Internal.EventFire", asked, may).await;
             fired.map(|Empty {}| ())
         })
         .await

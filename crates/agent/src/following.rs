@@ -11,7 +11,7 @@ use server::ReplicationSettings;
 use crate::Agent;
 
 /// How often this agent looks up the permissions of its own tokens. Answers are cached for `acl.token_ttl`.
-const LEARN: Duration = Duration::from_secs(10);
+const TOKEN_REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Settings for replication from the primary datacenter.
 #[derive(Debug, Clone, Copy)]
@@ -64,7 +64,7 @@ impl Agent {
             for token in registered.into_iter().chain(own).chain([String::new()]).collect::<BTreeSet<_>>() {
                 self.cluster().learn(&Secret::new(token)).await;
             }
-            tokio::time::sleep(LEARN).await;
+            tokio::time::sleep(TOKEN_REFRESH_INTERVAL).await;
         }
     }
 }

@@ -38,12 +38,12 @@ pub struct Host {
     /// Nanoseconds since the epoch.
     pub collection_time: i64,
     /// Null if there were no errors.
-    pub errors: Option<Vec<Unprinted>>,
+    pub errors: Option<Vec<OpaqueError>>,
 }
 
 /// Compat: Go prints an error without exported fields as an empty object, so this is all that clients see.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub struct Unprinted {}
+pub struct OpaqueError {}
 
 impl Host {
     /// Describes this machine.
@@ -56,7 +56,7 @@ impl Host {
         let mut errors = Vec::new();
         let mut note = |part: &str, error: io::Error| {
             tracing::debug!(part, %error, "failed to read host information");
-            errors.push(Unprinted {});
+            errors.push(OpaqueError {});
         };
         // Errors are listed in the reference's order, so the parts are read in that order.
         let host = Platform::read(root, now).map_err(|error| note("host", error)).ok();

@@ -147,7 +147,7 @@ impl Agent {
             settings,
         };
         let agent = Agent { shared: Arc::new(shared) };
-        agent.introduce_recovery();
+        agent.share_recovery_token();
         agent.load_persisted();
         if agent.settings().central_service_config {
             tokio::spawn(central::run(agent.clone()));

@@ -575,7 +575,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_to_say_means_no_steps() {
+    fn no_differences_means_no_steps() {
         let mut local = Local::default();
         local.put_service(service("web"), String::new(), Source::Api, false);
         local.put_check(check("c", "web", "passing"), String::new(), Source::Api, Instant::now());
@@ -586,7 +586,7 @@ mod tests {
     }
 
     #[test]
-    fn the_catalog_is_made_like_the_agent() {
+    fn the_catalog_is_synced_to_local_state() {
         let mut local = Local::default();
         local.put_service(service("web"), String::new(), Source::Api, false);
         settle_all(&mut local);
@@ -607,7 +607,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_service_has_goes_before_ours_comes() {
+    fn conflicting_entries_are_removed_before_registering() {
         let (mut local, now) = (Local::default(), Instant::now());
         local.put_service(service("web"), String::new(), Source::Api, false);
         local.put_check(check("c", "web", "passing"), String::new(), Source::Api, now);
@@ -620,7 +620,7 @@ mod tests {
     }
 
     #[test]
-    fn what_changes_its_service_is_removed_first() {
+    fn an_entry_whose_service_changes_is_removed_first() {
         let (mut local, now) = (Local::default(), Instant::now());
         local.put_service(service("web"), String::new(), Source::Config, false);
         local.put_check(check("c", "web", "passing"), String::new(), Source::Config, now);

@@ -12,7 +12,7 @@ use server::leader::Report;
 use server::rpc::Call;
 use server::{Error, RaftServer, Target};
 
-use crate::cluster::{elsewhere, was_not_heard};
+use crate::cluster::{remote_address, had_no_effect};
 use crate::pool::{KeyringOperation, KeyringResponse};
 use crate::{Agent, Cluster};
 
@@ -37,7 +37,7 @@ impl Cluster {
     /// Transfers leadership to the server `id`, or by default to the most up-to-date server.
     pub async fn transfer_leadership(&self, id: Option<&str>, may: &Arc<dyn Authorizer>) -> Result<(), Error> {
         self.permit(Need::write(Resource::Operator), &**may)?;
-        self.ask(true, was_not_heard, |target| async move {
+        self.ask(true, had_no_effect, |target| async move {
             match target {
                 Target::Here(server) => {
                     let asked = TransferLeader { id: id.unwrap_or_default().to_owned() };
@@ -95,19 +95,19 @@ impl Agent {
         let asked =
             KeyringRequest { operation: operation.to_owned(), key, relay_factor, local_only, forwarded: is_server };
         if is_server {
-            return Ok(self.keyring_abroad(own, &asked, may).await);
+            return Ok(self.keyring_in_other_datacenters(own, &asked, may).await);
         }
         let asked = &asked;
         let ask = |target| async move {
-            cluster.far().ask(elsewhere(target)?, "Internal.KeyringOperation", asked, may).await
+            cluster.far().ask(remote_address(target)?, "Internal.KeyringOperation", asked, may).await
         };
-        let answered: KeyringResponses = cluster.ask(true, was_not_heard, ask).await?;
+        let answered: KeyringResponses = cluster.ask(true, had_no_effect, ask).await?;
         Ok(answered.responses)
     }
 
     /// Runs the operation on the LAN pool of every other datacenter and appends the results. An unreachable datacenter
     /// is listed with an error, so that it is not mistaken for a success.
-    async fn keyring_abroad(
+    async fn keyring_in_other_datacenters(
         &self,
         mut responses: Vec<KeyringResponse>,
         asked: &KeyringRequest,
@@ -117,9 +117,9 @@ impl Agent {
         for datacenter in federation.map(|federation| federation.datacenters.names()).unwrap_or_default() {
             let there = &self.cluster().of_datacenter(&datacenter);
             let ask = |target| async move {
-                there.far().ask(elsewhere(target)?, "Internal.KeyringOperation", asked, may).await
+                there.far().ask(remote_address(target)?, "Internal.KeyringOperation", asked, may).await
             };
-            match there.ask(false, was_not_heard, ask).await {
+            match there.ask(false, had_no_effect, ask).await {
                 Ok(KeyringResponses { responses: answers }) => responses.extend(answers),
                 Err(error) => {
                     responses.push(KeyringResponse { datacenter, error: error.to_string(), ..Default::default() });

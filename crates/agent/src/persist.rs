@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_state_counts_for_nothing() {
+    fn expired_state_is_ignored() {
         let dir = tempfile::tempdir().unwrap();
         let persist = Persist::new(Some(dir.path().to_owned()));
         let kept =

@@ -75,7 +75,7 @@ impl Agent {
         let replace = replace_checks;
         let mut kept = self.add_service(Addition { service, checks, token, source, replace, is_sidecar: false })?;
         if let Some(mut sidecar) = sidecar {
-            self.with_local(|local| sidecar.settle(local, &self.settings().sidecar_ports))?;
+            self.with_local(|local| sidecar.apply_defaults(local, &self.settings().sidecar_ports))?;
             let Sidecar { service, checks, token: own } = sidecar;
             let token = if own.is_empty() { token } else { &own };
             kept.extend(self.add_service(Addition { service, checks, token, source, replace, is_sidecar: true })?);

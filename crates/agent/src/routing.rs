@@ -73,7 +73,7 @@ impl Routing {
 
     /// Updates the list. Known servers keep their position. New ones are added at the end in random order, so that not
     /// all agents turn to a new server at once.
-    pub fn follow(&mut self, mut now_known: Vec<RemoteServer>, dice: &mut impl Rng) {
+    pub fn follow(&mut self, mut now_known: Vec<RemoteServer>, rng: &mut impl Rng) {
         let mut seen = HashSet::new();
         now_known.retain(|server| seen.insert(server.name.clone()));
         self.servers.retain_mut(|server| {
@@ -82,7 +82,7 @@ impl Routing {
             *server = now_known.swap_remove(place);
             true
         });
-        now_known.shuffle(dice);
+        now_known.shuffle(rng);
         self.servers.append(&mut now_known);
     }
 
@@ -103,10 +103,10 @@ impl Routing {
     /// Proposes a new order. The caller tries its servers in turn, and passes the first one that answers to
     /// [`settle`](Routing::settle). If none does, the order stays as it is. `nodes` is the number of members in the
     /// pool.
-    pub fn propose(&mut self, now: Instant, nodes: usize, dice: &mut impl Rng) -> Vec<RemoteServer> {
-        self.rebalance_at = now + self.pause(nodes, dice);
+    pub fn propose(&mut self, now: Instant, nodes: usize, rng: &mut impl Rng) -> Vec<RemoteServer> {
+        self.rebalance_at = now + self.pause(nodes, rng);
         let mut order = self.servers.clone();
-        order.shuffle(dice);
+        order.shuffle(rng);
         order
     }
 
@@ -124,8 +124,8 @@ impl Routing {
         true
     }
 
-    fn pause(&self, nodes: usize, dice: &mut impl Rng) -> Duration {
-        let least = REBALANCE_MIN + dice.random_range(Duration::ZERO..REBALANCE_JITTER);
+    fn pause(&self, nodes: usize, rng: &mut impl Rng) -> Duration {
+        let least = REBALANCE_MIN + rng.random_range(Duration::ZERO..REBALANCE_JITTER);
         let nodes = u32::try_from(nodes).unwrap_or(u32::MAX);
         match u32::try_from(self.servers.len()) {
             Ok(servers @ 1..) => (REBALANCE_PER_NODE.saturating_mul(nodes) / servers).max(least),
@@ -162,10 +162,10 @@ mod tests {
     }
 
     fn knowing(known: &str, seed: u64) -> (Routing, StdRng) {
-        let mut dice = StdRng::seed_from_u64(seed);
+        let mut rng = StdRng::seed_from_u64(seed);
         let mut routing = Routing::new(Instant::now());
-        routing.follow(servers(known), &mut dice);
-        (routing, dice)
+        routing.follow(servers(known), &mut rng);
+        (routing, rng)
     }
 
     #[test]
@@ -180,19 +180,19 @@ mod tests {
     }
 
     #[test]
-    fn what_is_known_keeps_its_place_and_what_is_new_comes_last() {
-        let (mut routing, mut dice) = knowing("abcd", 1);
+    fn known_servers_keep_their_order_and_new_ones_are_appended() {
+        let (mut routing, mut rng) = knowing("abcd", 1);
         let before = names(routing.servers());
-        routing.follow(servers("zdcxa"), &mut dice);
+        routing.follow(servers("zdcxa"), &mut rng);
         let after = names(routing.servers());
         assert_eq!(after[..3], before.replace('b', ""));
         assert!(matches!(&after[3..], "zx" | "xz"), "{after}");
         // A changed address is adopted, and a name that occurs twice counts once.
         let mut moved = servers("aa");
         moved[0].address.set_port(1);
-        routing.follow(moved.clone(), &mut dice);
+        routing.follow(moved.clone(), &mut rng);
         assert_eq!(routing.servers(), &moved[..1]);
-        routing.follow(Vec::new(), &mut dice);
+        routing.follow(Vec::new(), &mut rng);
         assert_eq!(routing.first(), None);
     }
 
@@ -211,26 +211,26 @@ mod tests {
     }
 
     #[test]
-    fn a_new_order_begins_with_who_answered() {
-        let (mut routing, mut dice) = knowing("abcde", 1);
+    fn a_new_order_starts_with_the_responding_server() {
+        let (mut routing, mut rng) = knowing("abcde", 1);
         let before = names(routing.servers());
-        let order = routing.propose(Instant::now(), 5, &mut dice);
+        let order = routing.propose(Instant::now(), 5, &mut rng);
         assert_eq!(names(routing.servers()), before, "nothing moves before somebody answered");
         let proposed = names(&order);
         assert_ne!(proposed, before);
         // Meanwhile, one of the proposed servers is removed and another is added.
         let gone = &proposed[4..];
-        routing.follow(servers(&"abcdef".replace(gone, "")), &mut dice);
+        routing.follow(servers(&"abcdef".replace(gone, "")), &mut rng);
         assert!(routing.settle(order, 2));
         assert_eq!(names(routing.servers()), format!("{}{}f", &proposed[2..4], &proposed[..2]));
     }
 
     #[test]
     fn a_new_order_whose_first_is_gone_is_not_taken() {
-        let (mut routing, mut dice) = knowing("abc", 1);
-        let order = routing.propose(Instant::now(), 3, &mut dice);
+        let (mut routing, mut rng) = knowing("abc", 1);
+        let order = routing.propose(Instant::now(), 3, &mut rng);
         let left = "abc".replace(&order[0].name, "");
-        routing.follow(servers(&left), &mut dice);
+        routing.follow(servers(&left), &mut rng);
         let before = names(routing.servers());
         assert!(!routing.settle(order.clone(), 0));
         assert!(!routing.settle(order, 3), "nobody answered");
@@ -242,8 +242,8 @@ mod tests {
         let now = Instant::now();
         let check = |known: &str, nodes: usize, least: u64, most: u64| {
             for seed in 0..50 {
-                let (mut routing, mut dice) = knowing(known, seed);
-                routing.propose(now, nodes, &mut dice);
+                let (mut routing, mut rng) = knowing(known, seed);
+                routing.propose(now, nodes, &mut rng);
                 let pause = routing.rebalance_at() - now;
                 let range = Duration::from_secs(least)..=Duration::from_secs(most);
                 assert!(range.contains(&pause), "{known} {nodes}: {pause:?}");

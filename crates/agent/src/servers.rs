@@ -17,16 +17,16 @@ use crate::Agent;
 use crate::membership::Reporter;
 
 /// How often the member list is checked, even without a change.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Compat: how long a leaving server waits to be removed from the raft configuration.
 const REMOVAL_MAX: Duration = Duration::from_secs(5);
 /// The interval between bootstrap attempts, with 50% jitter.
-const FOUNDING: Duration = Duration::from_millis(500);
+const BOOTSTRAP_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Agent {
     /// Bootstraps the cluster or waits to be added, and reports members to the leader's tasks. Runs until the agent
     /// stops. `expect` is the number of servers needed to bootstrap; zero means wait to be added.
-    pub async fn keep_servers_together(self, server: Server, expect: usize) {
+    pub async fn maintain_server_membership(self, server: Server, expect: usize) {
         let (mut position, mut force_leaves) = (server.position(), server.force_leaves());
         let (mut reporter, mut told, mut up, mut led) = (Reporter::default(), String::new(), BTreeSet::new(), false);
         loop {
@@ -46,10 +46,10 @@ impl Agent {
             led = current.leads;
             let is_member = !current.configuration.peers.is_empty();
             let pause = if is_member || expect == 0 {
-                LOOK
+                POLL_INTERVAL
             } else {
-                self.found(&server, expect, &mut told).await;
-                FOUNDING.mul_f64(rand::rng().random_range(0.5..1.5))
+                self.try_bootstrap(&server, expect, &mut told).await;
+                BOOTSTRAP_INTERVAL.mul_f64(rand::rng().random_range(0.5..1.5))
             };
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
@@ -86,7 +86,7 @@ impl Agent {
     }
 
     /// Once all expected servers are present, bootstraps the cluster or leaves that to another server.
-    async fn found(&self, server: &Server, expect: usize, told: &mut String) {
+    async fn try_bootstrap(&self, server: &Server, expect: usize, told: &mut String) {
         let mut tell = |text: String| {
             if *told != text {
                 tracing::info!(target: "agent.server", "{text}");
@@ -153,7 +153,7 @@ impl Agent {
                     // Another leaving server may have transferred leadership to this one. A failed transfer is retried.
                     let _ = server.transfer_leadership(None).await;
                 }
-                let _ = tokio::time::timeout(LOOK, position.changed()).await;
+                let _ = tokio::time::timeout(POLL_INTERVAL, position.changed()).await;
             }
         };
         if tokio::time::timeout(REMOVAL_MAX, is_out).await.is_err() {

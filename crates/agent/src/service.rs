@@ -171,12 +171,12 @@ impl ServiceDefinition {
 }
 
 fn check_weights(weights: &Weights) -> Result<(), &'static str> {
-    const MOST: i64 = 65_535;
+    const WEIGHT_MAX: i64 = 65_535;
     if weights.passing < 1 {
         Err("Passing must be greater than 0")
     } else if weights.warning < 0 {
         Err("Warning must be greater or equal than 0")
-    } else if weights.passing > MOST || weights.warning > MOST {
+    } else if weights.passing > WEIGHT_MAX || weights.warning > WEIGHT_MAX {
         Err("DNS Weight must be between 0 and 65535")
     } else {
         Ok(())

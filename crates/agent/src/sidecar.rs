@@ -90,7 +90,7 @@ fn fill(field: &mut String, default: &str) {
 
 impl Sidecar {
     /// Fills in the default port and checks where none were given.
-    pub(crate) fn settle(&mut self, local: &Local, ports: &RangeInclusive<i64>) -> Result<(), Error> {
+    pub(crate) fn apply_defaults(&mut self, local: &Local, ports: &RangeInclusive<i64>) -> Result<(), Error> {
         if self.service.port < 1 {
             self.service.port = free_port(local, &self.service.id, ports)?;
         }
@@ -169,12 +169,12 @@ mod tests {
 
     fn settled(sidecar: ServiceDefinition, local: &Local) -> Sidecar {
         let mut sidecar = parent(sidecar).sidecar().unwrap().unwrap();
-        sidecar.settle(local, &(21000..=21001)).unwrap();
+        sidecar.apply_defaults(local, &(21000..=21001)).unwrap();
         sidecar
     }
 
     #[test]
-    fn a_sidecar_takes_over_what_it_does_not_say() {
+    fn a_sidecar_inherits_unset_fields() {
         let sidecar = settled(ServiceDefinition::default(), &Local::default());
         let (service, proxy) = (&sidecar.service, &sidecar.service.proxy);
         assert_eq!((service.id.as_str(), service.service.as_str()), ("w1-sidecar-proxy", "web-sidecar-proxy"));

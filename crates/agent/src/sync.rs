@@ -31,7 +31,7 @@ const STALE_MAX: Duration = Duration::from_secs(2);
 /// How often a write is tried while other clients keep changing the catalog.
 const CONFLICTS_MAX: usize = 4;
 /// Larger clusters compare more rarely: each doubling beyond this adds one interval.
-const MEMBERS_AT_PACE: usize = 128;
+const SCALE_THRESHOLD: usize = 128;
 
 /// Runs until the agent stops.
 pub(crate) async fn run(agent: Agent) {
@@ -42,11 +42,11 @@ pub(crate) async fn run(agent: Agent) {
     }
     let mut full_at = Instant::now();
     let mut restore = agent.cluster().watch_restore();
-    let mut compared = Compared::Failed;
+    let mut compared = CompareResult::Failed;
     loop {
-        if compared != Compared::Done || Instant::now() >= full_at {
+        if compared != CompareResult::Done || Instant::now() >= full_at {
             compared = compare(&agent).await;
-            let pause = if compared == Compared::Done { interval * scale(&agent) } else { RETRY };
+            let pause = if compared == CompareResult::Done { interval * scale(&agent) } else { RETRY };
             full_at = Instant::now() + stagger(pause);
         }
         if !push(&agent, compared).await {
@@ -89,7 +89,7 @@ fn scale(agent: &Agent) -> u32 {
 }
 
 fn scale_of(members: usize) -> u32 {
-    members.div_ceil(MEMBERS_AT_PACE).max(1).next_power_of_two().ilog2() + 1
+    members.div_ceil(SCALE_THRESHOLD).max(1).next_power_of_two().ilog2() + 1
 }
 
 fn stagger(span: Duration) -> Duration {
@@ -98,7 +98,7 @@ fn stagger(span: Duration) -> Duration {
 
 /// The result of comparing with the catalog.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Compared {
+enum CompareResult {
     Done,
     /// The agent's token may not read the catalog. Entries with their own token are still written; the rest would be
     /// denied, marked as settled and skipped next time.
@@ -108,10 +108,10 @@ enum Compared {
 }
 
 /// Marks what differs from the catalog.
-async fn compare(agent: &Agent) -> Compared {
-    let Err(error) = find_differences(agent).await else { return Compared::Done };
+async fn compare(agent: &Agent) -> CompareResult {
+    let Err(error) = find_differences(agent).await else { return CompareResult::Done };
     tracing::warn!(%error, "failed to compare local state with the catalog");
-    if matches!(error, Error::Refused(_)) { Compared::Denied } else { Compared::Failed }
+    if matches!(error, Error::Refused(_)) { CompareResult::Denied } else { CompareResult::Failed }
 }
 
 async fn find_differences(agent: &Agent) -> Result<(), Error> {
@@ -138,18 +138,18 @@ async fn find_differences(agent: &Agent) -> Result<(), Error> {
 }
 
 /// Writes the pending changes; returns whether all of them succeeded.
-async fn push(agent: &Agent, mut compared: Compared) -> bool {
+async fn push(agent: &Agent, mut compared: CompareResult) -> bool {
     for attempt in 1..=CONFLICTS_MAX {
-        if compared == Compared::Done && agent.with_local(|local| local.needs_comparison()) {
+        if compared == CompareResult::Done && agent.with_local(|local| local.needs_comparison()) {
             compared = compare(agent).await;
         }
-        if compared == Compared::Failed {
+        if compared == CompareResult::Failed {
             return false;
         }
         match write_steps(agent, compared, attempt == CONFLICTS_MAX).await {
-            Pushed::All => return compared == Compared::Done,
-            Pushed::Some => return false,
-            Pushed::Conflict => {}
+            PushResult::All => return compared == CompareResult::Done,
+            PushResult::Some => return false,
+            PushResult::Conflict => {}
         }
     }
     false
@@ -157,7 +157,7 @@ async fn push(agent: &Agent, mut compared: Compared) -> bool {
 
 /// The result of the writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Pushed {
+enum PushResult {
     All,
     /// The catalog had changed since it was compared.
     Conflict,
@@ -165,11 +165,11 @@ enum Pushed {
 }
 
 /// Writes each step with its own token. A step that fails does not stop the others.
-async fn write_steps(agent: &Agent, compared: Compared, is_last: bool) -> Pushed {
+async fn write_steps(agent: &Agent, compared: CompareResult, is_last: bool) -> PushResult {
     let identity = agent.identity();
     let steps = agent.with_local(|local| local.steps(&identity));
-    let mut pushed = Pushed::All;
-    for step in steps.into_iter().filter(|step| compared == Compared::Done || step.has_own_token()) {
+    let mut pushed = PushResult::All;
+    for step in steps.into_iter().filter(|step| compared == CompareResult::Done || step.has_own_token()) {
         let written = match may_write(agent, &step) {
             Ok(may) => write(agent, &step, &*may).await,
             Err(error) => Err(error),
@@ -179,7 +179,7 @@ async fn write_steps(agent: &Agent, compared: Compared, is_last: bool) -> Pushed
                 tracing::info!(step = %step.name(), "synced");
                 agent.settle(&step);
             }
-            Ok(false) if !is_last => pushed = pushed.max(Pushed::Conflict),
+            Ok(false) if !is_last => pushed = pushed.max(PushResult::Conflict),
             Ok(false) => {
                 // Also skipped until the next comparison.
                 tracing::warn!(step = %step.name(), "refused by the catalog");
@@ -193,7 +193,7 @@ async fn write_steps(agent: &Agent, compared: Compared, is_last: bool) -> Pushed
             }
             Err(error) => {
                 tracing::warn!(step = %step.name(), %error, "could not be synced");
-                pushed = Pushed::Some;
+                pushed = PushResult::Some;
                 if matches!(step, Step::Node(_)) {
                     // The node name may belong to another live machine, whose services we must not replace.
                     return pushed;

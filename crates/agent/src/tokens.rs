@@ -124,11 +124,11 @@ pub(crate) struct Tokens {
     /// `None` if tokens are not stored.
     file: Option<PathBuf>,
     /// A lock, since they may be changed while the agent runs.
-    now: RwLock<Now>,
+    now: RwLock<TokenSets>,
 }
 
 #[derive(Default)]
-struct Now {
+struct TokenSets {
     configured: OwnTokens,
     /// Set over the API.
     given: OwnTokens,
@@ -136,8 +136,8 @@ struct Now {
     valid: OwnTokens,
 }
 
-impl Now {
-    fn settle(&mut self) {
+impl TokenSets {
+    fn recompute(&mut self) {
         self.valid = self.given.clone().or(self.configured.clone());
     }
 
@@ -183,8 +183,8 @@ impl Tokens {
             tracing::warn!(target: "agent", error, "unable to load persisted tokens");
             OwnTokens::default()
         });
-        let mut now = Now { configured, given, valid: OwnTokens::default() };
-        now.settle();
+        let mut now = TokenSets { configured, given, valid: OwnTokens::default() };
+        now.recompute();
         now.warn_of_overridden();
         Tokens { file, now: RwLock::new(now) }
     }
@@ -194,7 +194,7 @@ impl Tokens {
         // Compat: a token set over the API, even an empty one, replaces the configured one until the next start.
         *now.configured.slot(which) = Secret::default();
         *now.given.slot(which) = token;
-        now.settle();
+        now.recompute();
         let Some(file) = &self.file else { return Ok(()) };
         let bytes = wire::json::to_vec(&now.given).map_err(|error| error.to_string())?;
         write_private(file, &bytes).map_err(|error| format!("Failed to persist tokens - {error}"))
@@ -223,7 +223,7 @@ impl Agent {
             return Err("Invalid token: this is the placeholder for a redacted secret".to_owned());
         }
         self.shared.tokens.set(which, token)?;
-        self.introduce_recovery();
+        self.share_recovery_token();
         // Writes that were denied may be allowed now.
         self.compare_soon();
         Ok(())
@@ -234,14 +234,14 @@ impl Agent {
         {
             let mut now = self.shared.tokens.now.write();
             now.configured = configured;
-            now.settle();
+            now.recompute();
             now.warn_of_overridden();
         }
-        self.introduce_recovery();
+        self.share_recovery_token();
     }
 
     /// Passes the recovery token to the server in this process, which then accepts it too.
-    pub(crate) fn introduce_recovery(&self) {
+    pub(crate) fn share_recovery_token(&self) {
         let Some(server) = self.cluster().server() else { return };
         let secret = self.with_own_tokens(|own| own.agent_recovery.clone());
         let is_one = !secret.is_empty() && !secret.is_placeholder();
@@ -260,7 +260,7 @@ impl Agent {
 
     /// The permissions for DNS queries. Compat: if the token is unknown, those of the anonymous token.
     #[must_use]
-    pub fn may_tell_dns(&self) -> Arc<dyn Authorizer> {
+    pub fn dns_authorizer(&self) -> Arc<dyn Authorizer> {
         let token = self.with_own_tokens(|own| own.for_dns().clone());
         let may = self.cluster().on_behalf_of(&token).or_else(|_| self.cluster().on_behalf_of(&Secret::default()));
         may.unwrap_or_else(|_| Arc::new(ForwardedToken::refusing(Secret::default())))
@@ -288,7 +288,7 @@ mod tests {
     use super::{OwnToken, OwnTokens, Tokens};
 
     #[test]
-    fn the_default_token_stands_in() {
+    fn the_default_token_is_the_fallback() {
         let mut own = OwnTokens { default: Secret::new("default"), ..OwnTokens::default() };
         assert_eq!((own.for_agent().expose(), own.for_dns().expose()), ("default", "default"));
         own.agent = Secret::new("agent");
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_set_over_the_api_lasts_and_is_private() {
+    fn api_tokens_are_persisted_in_a_private_file() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("acl-tokens.json");
         let configured = OwnTokens { default: Secret::new("written"), agent: Secret::new("a"), ..OwnTokens::default() };

@@ -279,7 +279,7 @@ impl Running {
             let drain_time = self.runtime.lock().performance.leave_drain_time;
             agent.drain(drain_time.to_std()).await;
         } else {
-            agent.abandon_pools();
+            agent.stop_gossip();
         }
         if let Some(left) = left {
             let _ = left.send(Ok(()));

@@ -76,7 +76,7 @@ impl Listeners {
         let sources = dns::Sources {
             state: role.state(),
             cluster: Some(agent.cluster().clone()),
-            authorizer: Arc::new(move || agent.may_tell_dns()),
+            authorizer: Arc::new(move || agent.dns_authorizer()),
             settings: Arc::clone(&self.dns_settings),
         };
         for listen in &runtime.addresses.dns {

@@ -56,9 +56,9 @@ impl Role {
             streaming: runtime.merged.bool("rpc.enable_streaming").unwrap_or(true),
         };
         let listening = listen(dispatcher, runtime, tls, stop.clone())?;
-        agent.enter_pools(settings::gossip(runtime, node_id)).await?;
+        agent.start_gossip(settings::gossip(runtime, node_id)).await?;
         let expect = usize::try_from(runtime.bootstrap_expect).unwrap_or(0);
-        tokio::spawn(agent.clone().keep_servers_together(server.clone(), expect));
+        tokio::spawn(agent.clone().maintain_server_membership(server.clone(), expect));
         tokio::spawn(agent.clone().keep_following(settings::replication(runtime)));
         tokio::spawn(agent.clone().keep_mirroring());
         Ok(Role::Server { agent, server, listening, stop })
@@ -70,7 +70,7 @@ impl Role {
         let cluster = Cluster::remote(settings::far(runtime, tls), servers.clone(), settings::lookups(runtime)?);
         rate_limits::apply(runtime, &cluster);
         let agent = Agent::start(settings::agent(runtime, node_id), settings::reloadable(runtime), cluster);
-        agent.enter_pools(settings::gossip(runtime, node_id)).await?;
+        agent.start_gossip(settings::gossip(runtime, node_id)).await?;
         tokio::spawn(agent.clone().keep_servers_known(servers));
         Ok(Role::Client { agent })
     }

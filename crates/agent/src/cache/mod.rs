@@ -25,7 +25,7 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-use self::shelf::{BoundedEntries, Kept, Key};
+use self::shelf::{BoundedEntries, CachedResponse, Key};
 use crate::Cluster;
 
 /// Each entry may keep a blocking query open, and a server accepts a limited number of them.
@@ -63,13 +63,13 @@ pub struct Cached<A> {
 
 /// The background task of an entry, and the channel that announces its changes.
 #[derive(Debug)]
-struct Attached {
-    news: watch::Sender<News>,
+struct EntryTask {
+    news: watch::Sender<EntryUpdate>,
     /// Refreshes the answer; ends with the entry.
     refreshing: Option<AbortHandle>,
 }
 
-impl Drop for Attached {
+impl Drop for EntryTask {
     fn drop(&mut self) {
         if let Some(refreshing) = &self.refreshing {
             refreshing.abort();
@@ -79,7 +79,7 @@ impl Drop for Attached {
 
 /// Sent to readers that wait for an entry.
 #[derive(Debug, Clone, Default)]
-enum News {
+enum EntryUpdate {
     #[default]
     Stored,
     /// The entry was evicted: its response is too large, or the cache was full.
@@ -92,7 +92,7 @@ enum News {
 #[derive(Debug, Clone)]
 pub struct ReadCache {
     /// A mutex, since each access is a look-up or a short change.
-    shelf: Arc<Mutex<BoundedEntries<Attached>>>,
+    shelf: Arc<Mutex<BoundedEntries<EntryTask>>>,
     /// Starts the task that drops old entries.
     sweeper: Arc<Once>,
 }
@@ -107,7 +107,7 @@ impl Default for ReadCache {
 }
 
 /// One read through the cache.
-pub(crate) struct Question<'a, Q> {
+pub(crate) struct CacheRead<'a, Q> {
     pub query: &'a Q,
     pub options: &'a ReadOptions,
     pub may: &'a Arc<dyn Authorizer>,
@@ -118,7 +118,7 @@ pub(crate) struct Question<'a, Q> {
     pub control: &'a CacheControl,
 }
 
-impl<Q: RpcQuery> Question<'_, Q> {
+impl<Q: RpcQuery> CacheRead<'_, Q> {
     fn key(&self, datacenter: &str) -> Result<Key, Error> {
         let query = wire::msgpack::to_vec(self.query).map_err(|error| Error::Remote(error.to_string()))?;
         let token = self.may.secret().map_or("", Secret::expose);
@@ -127,7 +127,7 @@ impl<Q: RpcQuery> Question<'_, Q> {
         Ok(Key::of(&parts, self.rights))
     }
 
-    fn open(&self, kept: &Kept, age: Option<Duration>) -> Result<Cached<Q::Answer>, Error> {
+    fn open(&self, kept: &CachedResponse, age: Option<Duration>) -> Result<Cached<Q::Answer>, Error> {
         Ok(Cached { answer: unpack(self.query, &kept.body, self.options.mode)?, age })
     }
 }
@@ -137,7 +137,7 @@ impl ReadCache {
     pub(crate) async fn read<Q: RpcQuery>(
         &self,
         cluster: &Cluster,
-        question: &Question<'_, Q>,
+        question: &CacheRead<'_, Q>,
     ) -> Result<Cached<Q::Answer>, Error> {
         let key = question.key(&cluster.far().datacenter)?;
         if Q::METHOD == "PreparedQuery.Execute" {
@@ -151,11 +151,11 @@ impl ReadCache {
     async fn refreshed<Q: RpcQuery>(
         &self,
         cluster: &Cluster,
-        question: &Question<'_, Q>,
+        question: &CacheRead<'_, Q>,
         key: Key,
     ) -> Result<Cached<Q::Answer>, Error> {
-        let (min_index, asked_at) = (question.options.min_index, Instant::now());
-        let deadline = asked_at + question.options.wait;
+        let (min_index, last_read) = (question.options.min_index, Instant::now());
+        let deadline = last_read + question.options.wait;
         let mut first_restores = None;
         let mut has_waited = false;
         loop {
@@ -171,20 +171,20 @@ impl ReadCache {
                 }
             }
             has_waited = true;
-            let changed = async { if news.changed().await.is_err() { News::Dropped } else { news.borrow().clone() } };
+            let changed = async { if news.changed().await.is_err() { EntryUpdate::Dropped } else { news.borrow().clone() } };
             // Without a cached answer, wait for the first attempt, which has its own time limit.
             let changed = match &kept {
                 Some(_) => tokio::time::timeout_at(deadline, changed).await.unwrap_or_default(),
                 None => changed.await,
             };
             match changed {
-                News::Stored => {}
-                News::Dropped => {
-                    let options = question.options.after(asked_at.elapsed());
+                EntryUpdate::Stored => {}
+                EntryUpdate::Dropped => {
+                    let options = question.options.after(last_read.elapsed());
                     let answer = cluster.read(question.query, &options, question.may).await?;
                     return Ok(Cached { answer, age: None });
                 }
-                News::Failed(error) => return Err(error),
+                EntryUpdate::Failed(error) => return Err(error),
             }
         }
     }
@@ -193,16 +193,16 @@ impl ReadCache {
     fn follow<Q: RpcQuery>(
         &self,
         cluster: &Cluster,
-        question: &Question<'_, Q>,
+        question: &CacheRead<'_, Q>,
         key: Key,
-    ) -> (Option<Kept>, watch::Receiver<News>) {
+    ) -> (Option<CachedResponse>, watch::Receiver<EntryUpdate>) {
         let (mut shelf, now) = (self.shelf.lock(), Instant::now());
         if let Some((kept, attached)) = shelf.ask(&key, now) {
             return (kept, attached.news.subscribe());
         }
         let refreshing =
             tokio::spawn(refresh(self.clone(), cluster.clone(), question.query.clone(), Arc::clone(question.may), key));
-        let attached = Attached { news: watch::Sender::default(), refreshing: Some(refreshing.abort_handle()) };
+        let attached = EntryTask { news: watch::Sender::default(), refreshing: Some(refreshing.abort_handle()) };
         let news = shelf.begin(&key, attached, now).news.subscribe();
         drop(shelf);
         self.sweep();
@@ -213,7 +213,7 @@ impl ReadCache {
     async fn fetched<Q: RpcQuery>(
         &self,
         cluster: &Cluster,
-        question: &Question<'_, Q>,
+        question: &CacheRead<'_, Q>,
         key: Key,
     ) -> Result<Cached<Q::Answer>, Error> {
         let control = question.control;
@@ -233,7 +233,7 @@ impl ReadCache {
                 let answer = unpack(question.query, &body, question.options.mode)?;
                 let (mut shelf, now) = (self.shelf.lock(), Instant::now());
                 if shelf.ask(&key, now).is_none() {
-                    let attached = Attached { news: watch::Sender::default(), refreshing: None };
+                    let attached = EntryTask { news: watch::Sender::default(), refreshing: None };
                     shelf.begin(&key, attached, now);
                 }
                 shelf.store(&key, body, answer.meta.index, now);
@@ -255,7 +255,7 @@ impl ReadCache {
     }
 
     /// Drops an entry and tells its waiting readers why.
-    fn give_up(&self, key: &Key, why: News) {
+    fn give_up(&self, key: &Key, why: EntryUpdate) {
         if let Some(attached) = self.shelf.lock().remove(key) {
             attached.news.send_replace(why);
         }
@@ -291,28 +291,28 @@ async fn refresh<Q: RpcQuery>(cache: ReadCache, cluster: Cluster, query: Q, may:
             continue;
         }
         let options = ReadOptions { min_index: index, wait: REFRESH_WAIT, mode: ReadMode::Stale, max_stale: None };
-        let asked_at = Instant::now();
+        let last_read = Instant::now();
         let read = cluster.read_packed(&query, &options, &may).await;
         let read = read.and_then(|body| Ok((unpack(&query, &body, ReadMode::Stale)?.meta.index, body)));
         count_fetch(&read);
         match read {
             Ok((new_index, body)) => {
-                let is_news = !has_answer || new_index != index || asked_at.elapsed() > TOO_SOON;
+                let is_news = !has_answer || new_index != index || last_read.elapsed() > TOO_SOON;
                 failures = if is_news { 0 } else { failures + 1 };
                 (index, has_answer) = (new_index, true);
                 let is_kept = match cache.shelf.lock().store(&key, body, index, Instant::now()) {
                     Some(attached) => {
-                        attached.news.send_replace(News::Stored);
+                        attached.news.send_replace(EntryUpdate::Stored);
                         true
                     }
                     None => false,
                 };
                 if !is_kept {
-                    return cache.give_up(&key, News::Dropped);
+                    return cache.give_up(&key, EntryUpdate::Dropped);
                 }
             }
             Err(error) if !has_answer || matches!(error, Error::Refused(_)) => {
-                return cache.give_up(&key, News::Failed(error));
+                return cache.give_up(&key, EntryUpdate::Failed(error));
             }
             Err(error) => {
                 tracing::debug!(target: "agent.cache", method = Q::METHOD, %error, "cannot refresh a cached answer");
@@ -337,9 +337,9 @@ fn count_fetch<T>(result: &Result<T, Error>) {
 }
 
 /// The pause after this many failures in a row. Random, so that agents do not all retry at the same moment.
-fn pause(failures: u32, dice: &mut impl Rng) -> Duration {
+fn pause(failures: u32, rng: &mut impl Rng) -> Duration {
     let pause = RETRY_MIN.saturating_mul(1 << (failures - 1).min(16)).min(RETRY_MAX);
-    pause.mul_f64(dice.random_range(0.5..=1.0))
+    pause.mul_f64(rng.random_range(0.5..=1.0))
 }
 
 #[cfg(test)]
@@ -350,11 +350,11 @@ mod tests {
     use super::{RETRY_MAX, RETRY_MIN, pause};
 
     #[test]
-    fn pauses_grow_are_random_and_have_an_end() {
-        let mut dice = StdRng::seed_from_u64(1);
-        let first: Vec<_> = (0..100).map(|_| pause(1, &mut dice)).collect();
+    fn backoff_grows_with_jitter_up_to_a_limit() {
+        let mut rng = StdRng::seed_from_u64(1);
+        let first: Vec<_> = (0..100).map(|_| pause(1, &mut rng)).collect();
         assert!(first.iter().all(|pause| (RETRY_MIN / 2..=RETRY_MIN).contains(pause)));
         assert!(first.iter().any(|pause| *pause != first[0]));
-        assert!((6..200).all(|failures| (RETRY_MAX / 2..=RETRY_MAX).contains(&pause(failures, &mut dice))));
+        assert!((6..200).all(|failures| (RETRY_MAX / 2..=RETRY_MAX).contains(&pause(failures, &mut rng))));
     }
 }

@@ -40,7 +40,7 @@ impl Key {
 
 /// A cached response.
 #[derive(Debug, Clone)]
-pub(super) struct Kept {
+pub(super) struct CachedResponse {
     /// As the server sent it.
     pub body: Bytes,
     pub index: Index,
@@ -51,7 +51,7 @@ pub(super) struct Kept {
     pub restores: u64,
 }
 
-impl Kept {
+impl CachedResponse {
     /// For how long this may have been out of date, if it is refreshed in the background.
     pub fn lost_for(&self, now: Instant) -> Duration {
         self.lost_at.map_or(Duration::ZERO, |lost_at| now.saturating_duration_since(lost_at))
@@ -65,8 +65,8 @@ impl Kept {
 
 #[derive(Debug)]
 struct Entry<T> {
-    kept: Option<Kept>,
-    asked_at: Instant,
+    kept: Option<CachedResponse>,
+    last_read: Instant,
     rights: Option<u64>,
     attached: T,
 }
@@ -92,13 +92,13 @@ impl<T> BoundedEntries<T> {
     }
 
     /// Looks up an entry for a reader. An entry made with other permissions is dropped.
-    pub fn ask(&mut self, key: &Key, now: Instant) -> Option<(Option<Kept>, &T)> {
+    pub fn ask(&mut self, key: &Key, now: Instant) -> Option<(Option<CachedResponse>, &T)> {
         if self.entries.get(&key.question)?.rights != key.rights {
             self.drop_entry(&key.question);
             return None;
         }
         let entry = self.entry(key)?;
-        entry.asked_at = now;
+        entry.last_read = now;
         Some((entry.kept.clone(), &entry.attached))
     }
 
@@ -107,7 +107,7 @@ impl<T> BoundedEntries<T> {
         self.drop_entry(&key.question);
         self.make_room(1, ENTRY_BYTES);
         self.bytes += ENTRY_BYTES;
-        let entry = Entry { kept: None, asked_at: now, rights: key.rights, attached };
+        let entry = Entry { kept: None, last_read: now, rights: key.rights, attached };
         report_size(self.entries.len() + 1);
         &self.entries.entry(key.question).or_insert(entry).attached
     }
@@ -116,14 +116,14 @@ impl<T> BoundedEntries<T> {
     pub fn store(&mut self, key: &Key, body: Bytes, index: Index, now: Instant) -> Option<&T> {
         let is_small = body.len() <= self.bytes_max / 8;
         let entry = self.entry(key).filter(|_| is_small)?;
-        let (before, asked_at) = (entry.bytes(), entry.asked_at);
+        let (before, last_read) = (entry.bytes(), entry.last_read);
         let restores = entry.kept.as_ref().map_or(0, |kept| kept.restores + u64::from(index < kept.index));
         // Counts as just read, so that `make_room` does not drop this entry.
-        entry.asked_at = now;
+        entry.last_read = now;
         self.make_room(0, (ENTRY_BYTES + body.len()).saturating_sub(before));
         let entry = self.entry(key)?;
-        entry.asked_at = asked_at;
-        entry.kept = Some(Kept { body, index, fetched_at: now, lost_at: None, restores });
+        entry.last_read = last_read;
+        entry.kept = Some(CachedResponse { body, index, fetched_at: now, lost_at: None, restores });
         let after = entry.bytes();
         self.bytes = self.bytes - before + after;
         self.entries.get(&key.question).map(|entry| &entry.attached)
@@ -157,7 +157,7 @@ impl<T> BoundedEntries<T> {
     /// Drops entries that were not read for [`TTL`].
     pub fn expire(&mut self, now: Instant) {
         let before = self.entries.len();
-        self.entries.retain(|_, entry| entry.asked_at + TTL > now);
+        self.entries.retain(|_, entry| entry.last_read + TTL > now);
         metrics::counter!("consul.cache.evict_expired").increment((before - self.entries.len()) as u64);
         report_size(self.entries.len());
         self.bytes = self.entries.values().map(Entry::bytes).sum();
@@ -167,7 +167,7 @@ impl<T> BoundedEntries<T> {
     fn make_room(&mut self, entries: usize, bytes: usize) {
         while self.entries.len() + entries > self.entries_max || self.bytes + bytes > self.bytes_max {
             let Some(oldest) =
-                self.entries.iter().min_by_key(|(_, entry)| entry.asked_at).map(|(question, _)| *question)
+                self.entries.iter().min_by_key(|(_, entry)| entry.last_read).map(|(question, _)| *question)
             else {
                 return;
             };
@@ -188,7 +188,7 @@ mod tests {
     use state::Index;
     use tokio::time::Instant;
 
-    use super::{BoundedEntries, ENTRY_BYTES, Kept, Key, TTL};
+    use super::{BoundedEntries, ENTRY_BYTES, CachedResponse, Key, TTL};
 
     fn key(name: &str) -> Key {
         Key::of(&[name.as_bytes()], None)
@@ -199,7 +199,7 @@ mod tests {
         shelf.store(&key(name), Bytes::from(vec![0; size]), Index(index), now);
     }
 
-    fn get(shelf: &mut BoundedEntries<()>, name: &str, now: Instant) -> Option<Kept> {
+    fn get(shelf: &mut BoundedEntries<()>, name: &str, now: Instant) -> Option<CachedResponse> {
         shelf.ask(&key(name), now).and_then(|(kept, ())| kept)
     }
 
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_asks_for_is_dropped() {
+    fn unused_entries_expire() {
         let (mut shelf, start) = (BoundedEntries::new(10, 1 << 20), Instant::now());
         put(&mut shelf, "a", 10, 1, start);
         put(&mut shelf, "b", 10, 1, start);
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bounds_hold_and_the_least_recently_asked_goes_first() {
+    fn least_recently_used_entries_are_evicted_at_the_limits() {
         let (mut shelf, start) = (BoundedEntries::new(4, 8 * ENTRY_BYTES), Instant::now());
         for at in 0..50_u32 {
             let now = start + Duration::from_secs(u64::from(at));
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn other_rights_mean_another_answer() {
+    fn changed_permissions_invalidate_an_entry() {
         let (mut shelf, now) = (BoundedEntries::new(4, 1 << 20), Instant::now());
         let [before, after] = [1, 2].map(|rights| Key::of(&[b"a"], Some(rights)));
         shelf.begin(&before, (), now);

@@ -26,7 +26,7 @@ pub struct Alias {
 
 /// The fields of a check on the target's node that an alias needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Seen {
+pub struct TargetCheck {
     pub node: String,
     /// Empty for a check of the node itself.
     pub service_id: String,
@@ -37,11 +37,11 @@ pub struct Seen {
 
 impl Alias {
     /// Whether the target has checks. If it has none, its health depends on whether it exists.
-    pub fn has_target(&self, checks: &[Seen]) -> bool {
+    pub fn has_target(&self, checks: &[TargetCheck]) -> bool {
         checks.iter().any(|check| self.is_on_node(check) && check.service_id == self.service_id)
     }
 
-    pub fn judge(&self, checks: &[Seen], service_exists: bool) -> Verdict {
+    pub fn judge(&self, checks: &[TargetCheck], service_exists: bool) -> Verdict {
         if !service_exists && !self.has_target(checks) {
             return Verdict::critical(format!("Service {} could not be found on node {}", self.service_id, self.node));
         }
@@ -66,7 +66,7 @@ impl Alias {
         verdict
     }
 
-    fn is_on_node(&self, check: &Seen) -> bool {
+    fn is_on_node(&self, check: &TargetCheck) -> bool {
         self.node.is_empty() || self.node.to_lowercase() == check.node.to_lowercase()
     }
 }
@@ -91,7 +91,7 @@ pub async fn follow_local(
     alias: Alias,
     check_id: String,
     changed: &Notify,
-    look: impl Fn() -> Option<(Vec<Seen>, bool)>,
+    look: impl Fn() -> Option<(Vec<TargetCheck>, bool)>,
     reports: mpsc::Sender<Report>,
 ) {
     loop {
@@ -116,7 +116,7 @@ pub async fn follow_remote<Q, E>(
     mut service_exists: impl FnMut() -> E,
     reports: mpsc::Sender<Report>,
 ) where
-    Q: Future<Output = Result<(u64, Vec<Seen>), String>>,
+    Q: Future<Output = Result<(u64, Vec<TargetCheck>), String>>,
     E: Future<Output = Result<bool, String>>,
 {
     let mut index = 0;
@@ -152,14 +152,14 @@ async fn report(reports: &mpsc::Sender<Report>, check_id: &str, verdict: Verdict
 
 #[cfg(test)]
 mod tests {
-    use super::{Alias, Seen, follow_local, follow_remote, retry_delay};
+    use super::{Alias, TargetCheck, follow_local, follow_remote, retry_delay};
     use crate::check::Status;
     use std::sync::Mutex;
     use std::time::Duration;
     use tokio::sync::{Notify, mpsc};
 
-    fn seen(service_id: &str, name: &str, status: Status) -> Seen {
-        Seen {
+    fn seen(service_id: &str, name: &str, status: Status) -> TargetCheck {
+        TargetCheck {
             node: "N".to_owned(),
             service_id: service_id.to_owned(),
             name: name.to_owned(),
@@ -174,7 +174,7 @@ mod tests {
 
     #[test]
     fn the_worst_status_is_copied() {
-        fn check(checks: &[Seen], exists: bool, expect: &str) {
+        fn check(checks: &[TargetCheck], exists: bool, expect: &str) {
             let verdict = alias("n").judge(checks, exists);
             assert_eq!(format!("{}|{}", verdict.status, verdict.output), expect);
         }

@@ -13,7 +13,7 @@ use wire::duration::GoDuration;
 /// What to check and how often. It decodes from JSON as the reference reads it: `Args` and `ScriptArgs` are synonyms,
 /// and a check over `H2PING` uses TLS by default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", from = "Written")]
+#[serde(rename_all = "PascalCase", from = "RawCheck")]
 pub struct CheckType {
     #[serde(rename = "CheckID")]
     pub check_id: String,
@@ -73,7 +73,7 @@ pub struct CheckType {
 
 /// A standalone check: the request body of `/v1/agent/check/register`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(from = "WrittenDefinition")]
+#[serde(from = "RawCheckDefinition")]
 pub struct CheckDefinition {
     pub id: String,
     pub service_id: String,
@@ -216,7 +216,7 @@ fn null_when_no_header<S: Serializer>(
 /// The keys of a check inside a service.
 #[derive(Deserialize, Default)]
 #[serde(default, rename = "CheckType|Alias", rename_all = "PascalCase")]
-struct Written {
+struct RawCheck {
     #[serde(rename = "CheckID")]
     check_id: String,
     name: String,
@@ -278,8 +278,8 @@ struct Written {
     service_id: String,
 }
 
-impl From<Written> for CheckType {
-    fn from(written: Written) -> CheckType {
+impl From<RawCheck> for CheckType {
+    fn from(written: RawCheck) -> CheckType {
         CheckType {
             script_args: either(written.script_args, written.args),
             h2ping_use_tls: written.h2ping_use_tls.unwrap_or(!written.h2ping.is_empty()),
@@ -323,11 +323,11 @@ fn either(first: Vec<String>, second: Vec<String>) -> Vec<String> {
     if first.is_empty() { second } else { first }
 }
 
-/// The keys of a standalone check. The keys of [`Written`] are repeated because `#[serde(flatten)]` does not work with
+/// The keys of a standalone check. The keys of [`RawCheck`] are repeated because `#[serde(flatten)]` does not work with
 /// the decoder for Go's rules.
 #[derive(Deserialize, Default)]
 #[serde(default, rename = "CheckDefinition|Alias", rename_all = "PascalCase")]
-struct WrittenDefinition {
+struct RawCheckDefinition {
     #[serde(rename = "ID")]
     id: String,
     name: String,
@@ -386,8 +386,8 @@ struct WrittenDefinition {
     partition: String,
 }
 
-impl From<WrittenDefinition> for CheckDefinition {
-    fn from(written: WrittenDefinition) -> CheckDefinition {
+impl From<RawCheckDefinition> for CheckDefinition {
+    fn from(written: RawCheckDefinition) -> CheckDefinition {
         let check = CheckType {
             check_id: written.id.clone(),
             name: written.name,
@@ -447,7 +447,7 @@ mod tests {
 
     /// The expected errors are Consul's responses to the same bodies.
     #[test]
-    fn what_cannot_run_is_refused() {
+    fn invalid_definitions_are_rejected() {
         fn check(body: &str, expect: &str) {
             let got = read(body).check.validate().err().unwrap_or_default();
             assert_eq!(got, expect, "validating {body}");

@@ -91,7 +91,7 @@ struct Inspected {
 }
 
 /// A response from the engine.
-struct Answer {
+struct EngineResponse {
     code: u16,
     body: Tail,
     /// Set if the connection failed before the end of the body.
@@ -129,7 +129,7 @@ impl Docker {
         let answer = self
             .call(Method::POST, &path, json_body(&body)?, deadline)
             .await
-            .and_then(Answer::whole)
+            .and_then(EngineResponse::whole)
             .map_err(|error| format!("create exec failed for container {container}: {error}"))?;
         match answer.code {
             201 => serde_json::from_slice::<Created>(&answer.body.bytes())
@@ -171,7 +171,7 @@ impl Docker {
         let answer = self
             .call(Method::GET, &format!("/exec/{id}/json"), Bytes::new(), deadline)
             .await
-            .and_then(Answer::whole)
+            .and_then(EngineResponse::whole)
             .map_err(|error| format!("inspect exec failed for container {container}: {error}"))?;
         match answer.code {
             200 => serde_json::from_slice::<Inspected>(&answer.body.bytes())
@@ -184,7 +184,7 @@ impl Docker {
         }
     }
 
-    async fn call(&self, method: Method, path: &str, body: Bytes, deadline: Instant) -> Result<Answer, HttpError> {
+    async fn call(&self, method: Method, path: &str, body: Bytes, deadline: Instant) -> Result<EngineResponse, HttpError> {
         let left = deadline.saturating_duration_since(Instant::now());
         let mut request = Request::new(method, self.engine.url(path)?);
         if let Engine::Unix(_) = self.engine {
@@ -206,12 +206,12 @@ impl Docker {
                 break None;
             }
         };
-        Ok(Answer { code: response.status.as_u16(), body, broken })
+        Ok(EngineResponse { code: response.status.as_u16(), body, broken })
     }
 }
 
-impl Answer {
-    fn whole(self) -> Result<Answer, HttpError> {
+impl EngineResponse {
+    fn whole(self) -> Result<EngineResponse, HttpError> {
         match self.broken {
             Some(error) => Err(error),
             None => Ok(self),
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_engine_is_asked_as_the_reference_asks_it() {
+    async fn engine_requests_match_consul() {
         let (_, log) = run([CREATED, "200 OK|", "200 OK|{\"ExitCode\":0}"]).await;
         for part in [
             "POST /containers/abc%2Fd+e/exec HTTP/1.1\r\n",
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn refusals_are_told() {
+    async fn engine_errors_are_reported() {
         check(["404 Not Found|", "", ""], "critical|create exec failed for unknown container abc/d e").await;
         check(["409 Conflict|", "", ""], "critical|create exec failed since container abc/d e is paused or stopped")
             .await;

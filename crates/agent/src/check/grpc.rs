@@ -10,7 +10,7 @@ use http::{HeaderMap, Request, StatusCode};
 use prost::Message;
 use tokio::time::Instant;
 
-use super::h2_link::{Link, Seen};
+use super::h2_link::{Link, ReceivedPrefix};
 use super::{Verdict, tcp};
 
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
@@ -45,7 +45,7 @@ pub(super) struct HealthCheckResponse {
 }
 
 /// The response to a call.
-struct Answer {
+struct GrpcResponse {
     http_status: StatusCode,
     headers: HeaderMap,
     trailers: Option<HeaderMap>,
@@ -77,7 +77,7 @@ impl Grpc {
             };
             connection_text(&format!("{stage}: {}", error.text))
         })?;
-        let seen = Seen::default();
+        let seen = ReceivedPrefix::default();
         let authority = self.authority.as_deref().unwrap_or(server);
         let call = async {
             let link = Link::open(stream, &seen).await?;
@@ -111,7 +111,7 @@ async fn call(
     encrypted: bool,
     authority: &str,
     service: &str,
-) -> Result<Answer, h2::Error> {
+) -> Result<GrpcResponse, h2::Error> {
     let scheme = if encrypted { "https" } else { "http" };
     let request = Request::builder()
         .method("POST")
@@ -125,7 +125,7 @@ async fn call(
     let (response, mut body) = sender.send_request(request, false)?;
     body.send_data(framed(&message), true)?;
     let (head, mut body) = response.await?.into_parts();
-    let mut answer = Answer { http_status: head.status, headers: head.headers, trailers: None, body: BytesMut::new() };
+    let mut answer = GrpcResponse { http_status: head.status, headers: head.headers, trailers: None, body: BytesMut::new() };
     while let Some(piece) = body.data().await {
         let piece = piece?;
         body.flow_control().release_capacity(piece.len())?;
@@ -148,7 +148,7 @@ pub(super) fn framed(message: &impl Message) -> Bytes {
     frame.freeze()
 }
 
-impl Answer {
+impl GrpcResponse {
     fn status(&self) -> Result<i32, String> {
         let said = |name: &str| {
             let trailers = self.trailers.as_ref().and_then(|trailers| trailers.get(name));
@@ -274,7 +274,7 @@ mod tests {
 
     /// The expected outputs were recorded from Consul checking equivalent servers.
     #[tokio::test]
-    async fn connections_fail_in_grpcs_words() {
+    async fn connection_errors_match_grpc_go() {
         check(
             1,
             "/foo",

@@ -29,7 +29,7 @@ pub(super) struct Link {
 pub(super) struct Driver(Connection<Tapped>);
 
 impl Link {
-    pub(super) async fn open(stream: Stream, seen: &Seen) -> Result<Link, h2::Error> {
+    pub(super) async fn open(stream: Stream, seen: &ReceivedPrefix) -> Result<Link, h2::Error> {
         let seen = seen.clone();
         let (sender, mut connection) = h2::client::handshake(Tapped { stream, seen }).await?;
         // `ping_pong` returns a handle once per connection, and this is the only call.
@@ -61,9 +61,9 @@ impl Driver {
 
 /// The first bytes that the peer sent.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Seen(Arc<Mutex<Vec<u8>>>);
+pub(super) struct ReceivedPrefix(Arc<Mutex<Vec<u8>>>);
 
-impl Seen {
+impl ReceivedPrefix {
     /// Whether the peer sent any data.
     pub(super) fn anything(&self) -> bool {
         !self.0.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
@@ -96,7 +96,7 @@ impl Seen {
 
 pub(super) struct Tapped {
     stream: Stream,
-    seen: Seen,
+    seen: ReceivedPrefix,
 }
 
 impl AsyncRead for Tapped {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use h2::Ping;
 use tokio::time::Instant;
 
-use super::h2_link::{Link, Seen};
+use super::h2_link::{Link, ReceivedPrefix};
 use super::{Verdict, tcp};
 
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
@@ -30,7 +30,7 @@ impl H2Ping {
                 return Verdict::critical(text);
             }
         };
-        let seen = Seen::default();
+        let seen = ReceivedPrefix::default();
         let ping = async {
             let mut link = Link::open(stream, &seen).await?;
             let _sender = link.sender;

@@ -122,7 +122,7 @@ mod tests {
 
     /// The expected outputs were recorded from Consul checking servers with the same responses.
     #[tokio::test]
-    async fn the_status_decides_and_the_output_tells() {
+    async fn status_code_determines_status_and_output() {
         check(
             "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nhi",
             "passing|HTTP GET http://127.0.0.1:PORT: 200 OK Output: hi",
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_cannot_be_reached_is_named() {
+    async fn unreachable_targets_are_reported() {
         for (url, method, expect) in [
             (
                 "http://127.0.0.1:1/p",
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_timeout_ends_silence_and_trickles() {
+    async fn silent_and_slow_servers_time_out() {
         let quick = |port| Http { timeout: Duration::from_millis(200), ..http(port) };
         let port = stand_in::answering("{hang}").await;
         assert_eq!(

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_text_are_replaced_one_by_one() {
+    fn invalid_utf8_is_replaced_byte_by_byte() {
         assert_eq!(as_text(b"a\xe2\x82b\xff"), "a\u{fffd}\u{fffd}b\u{fffd}");
     }
 

@@ -98,10 +98,10 @@ pub enum Probe {
 
 impl Probe {
     /// `None` for TTL and alias checks, which do not run at intervals. On an error the registration is refused.
-    pub fn new(check: &CheckType, surroundings: &ProbeContext) -> Result<Option<Probe>, String> {
+    pub fn new(check: &CheckType, context: &ProbeContext) -> Result<Option<Probe>, String> {
         let kind = check.kind().ok_or_else(|| "Check type is not valid".to_owned())?;
-        let output_bytes_max = output::bytes_max(surroundings.output_bytes_max, check.output_max_size);
-        let trust = &surroundings.trust;
+        let output_bytes_max = output::bytes_max(context.output_bytes_max, check.output_max_size);
+        let trust = &context.trust;
         let either = |proxy: &String, direct: &String| if proxy.is_empty() { direct } else { proxy }.clone();
         let probe = match kind {
             Kind::Ttl | Kind::Alias => return Ok(None),
@@ -110,11 +110,11 @@ impl Probe {
                 method: check.method.clone(),
                 header: check.header.clone(),
                 body: check.body.clone(),
-                disable_redirects: check.disable_redirects || surroundings.disable_redirects,
+                disable_redirects: check.disable_redirects || context.disable_redirects,
                 timeout: check.timeout_or(http::TIMEOUT_DEFAULT),
                 output_bytes_max,
                 tls: trust.config(check),
-                proxies: surroundings.proxies.clone(),
+                proxies: context.proxies.clone(),
             }),
             Kind::Tcp => Probe::Tcp(Tcp {
                 address: check.tcp.clone(),
@@ -137,7 +137,7 @@ impl Probe {
                 timeout: check.timeout_or(h2ping::TIMEOUT_DEFAULT),
             }),
             Kind::Docker => Probe::Docker(Docker {
-                engine: Engine::parse(&surroundings.docker_host)?,
+                engine: Engine::parse(&context.docker_host)?,
                 container: check.docker_container_id.clone(),
                 args: check.script_args.clone(),
                 timeout: check.timeout_or(docker::TIMEOUT_DEFAULT),
@@ -146,7 +146,7 @@ impl Probe {
             Kind::OsService => Probe::OsService(OsService {
                 unit: check.os_service.clone(),
                 timeout: check.timeout_or(os_service::TIMEOUT_DEFAULT),
-                manager: surroundings.service_manager.clone(),
+                manager: context.service_manager.clone(),
             }),
             Kind::Script => Probe::Script(Script {
                 args: check.script_args.clone(),
@@ -186,8 +186,8 @@ mod tests {
         let check: CheckType = wire::json::from_slice(body.as_bytes(), wire::json::Options::STRICT_ALIASES).unwrap();
         let trust = Trust::new(net::tls::Settings::default());
         let docker_host = Some("nonsense".to_owned());
-        let surroundings = ProbeContext::new(4096, disable_redirects, trust, Default::default(), docker_host);
-        Probe::new(&check, &surroundings)
+        let context = ProbeContext::new(4096, disable_redirects, trust, Default::default(), docker_host);
+        Probe::new(&check, &context)
     }
 
     #[test]
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_check_is_refused() {
+    fn invalid_check_types_are_rejected() {
         assert_eq!(probe(r#"{"Name":"n"}"#).unwrap_err(), "Check type is not valid");
         assert_eq!(
             probe(r#"{"Interval":"1s","Args":["a"],"DockerContainerID":"c"}"#).unwrap_err(),

@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_missed_ttl_is_reported_once_and_an_update_starts_it_anew() {
+    async fn a_missed_ttl_is_reported_once_and_an_update_restarts_it() {
         let (sender, mut reports) = mpsc::channel(8);
         let span = Duration::from_millis(50);
         let ttl = Ttl::new(span, 100, Instant::now());

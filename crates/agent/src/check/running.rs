@@ -11,7 +11,7 @@ use state::catalog::{CatalogNodeServices, NodeQuery};
 use state::health::{HealthCheck, HealthNodeChecks};
 use tokio::sync::{Notify, Semaphore, mpsc};
 
-use crate::check::alias::{self, Alias, Seen};
+use crate::check::alias::{self, Alias, TargetCheck};
 use crate::check::definition::{CheckType, Kind};
 use crate::check::probe::{Probe, ProbeContext, Trust};
 use crate::check::runner::{Runner, Schedule, StartQueue, TtlRunner, turns};
@@ -42,7 +42,7 @@ pub(crate) struct Runners {
     reports: mpsc::Sender<Report>,
     turns: Arc<Semaphore>,
     starts: StartQueue,
-    surroundings: ProbeContext,
+    context: ProbeContext,
     /// Notified when a local check changes, so that alias checks are re-evaluated.
     pub changed: Arc<Notify>,
 }
@@ -63,7 +63,7 @@ impl Runners {
             reports,
             turns: turns(),
             starts: StartQueue::default(),
-            surroundings: ProbeContext::new(
+            context: ProbeContext::new(
                 settings.check_output_max,
                 settings.disable_check_redirects,
                 Trust::new(settings.check_tls.clone()),
@@ -77,7 +77,7 @@ impl Runners {
 
     /// Reads the certificates of checks again.
     pub fn reload_certificates(&self) {
-        self.surroundings.trust.reload();
+        self.context.trust.reload();
     }
 
     /// Starts a check, replacing the one that ran under its id. Fails if the definition needs something that this
@@ -92,7 +92,7 @@ impl Runners {
             }
             Some(Kind::Alias) => Running::Probe { _runner: self.follow(agent, check_id, check) },
             Some(_) => {
-                let Some(probe) = Probe::new(check, &self.surroundings)? else { return Ok(()) };
+                let Some(probe) = Probe::new(check, &self.context)? else { return Ok(()) };
                 let thresholds = Thresholds::new(
                     check.success_before_passing,
                     check.failures_before_warning,
@@ -177,11 +177,11 @@ impl Runners {
     }
 }
 
-fn seen(check: &HealthCheck) -> Option<Seen> {
+fn seen(check: &HealthCheck) -> Option<TargetCheck> {
     // An alias of an alias copies its status, not its output: the outputs of two that follow each other would grow
     // forever.
     let is_alias = check.r#type == ALIAS;
-    Some(Seen {
+    Some(TargetCheck {
         node: check.node.clone(),
         service_id: check.service_id.clone(),
         name: check.name.clone(),
@@ -195,7 +195,7 @@ impl Agent {
     /// `None` while one of these checks has not run yet.
     ///
     /// Compat: an alias check of the node counts as one of the node's checks.
-    fn seen_locally(&self, service_id: &str) -> Option<(Vec<Seen>, bool)> {
+    fn seen_locally(&self, service_id: &str) -> Option<(Vec<TargetCheck>, bool)> {
         self.with_local(|local| {
             let concerns = |check: &HealthCheck| check.service_id.is_empty() || check.service_id == service_id;
             // Do not wait for aliases: two may refer to each other.
@@ -209,7 +209,7 @@ impl Agent {
     }
 }
 
-async fn seen_remotely(agent: Agent, node: String, token: String, index: u64) -> Result<(u64, Vec<Seen>), String> {
+async fn seen_remotely(agent: Agent, node: String, token: String, index: u64) -> Result<(u64, Vec<TargetCheck>), String> {
     let may = agent.acting_with(&token).map_err(|error| error.to_string())?;
     let options = ReadOptions::blocking(state::Index(index), None, ReadMode::Stale, &mut rand::rng());
     let query = HealthNodeChecks(NodeQuery { node, ..NodeQuery::default() });

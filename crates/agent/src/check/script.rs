@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_does_not_start_is_named() {
+    async fn spawn_errors_are_reported() {
         for (program, expect) in [
             ("/no/such", "critical|fork/exec /no/such: no such file or directory"),
             ("nosuchcmd", "critical|exec: \"nosuchcmd\": executable file not found in $PATH"),
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn permission_depends_on_who_asks() {
+    fn permission_depends_on_the_origin() {
         let allow = |local, remote| Allowed { local, remote };
         assert!(permission(Origin::Local, allow(true, false)).is_ok());
         assert!(permission(Origin::Remote, allow(true, true)).is_ok());

@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn persisted_state_is_the_references() {
+    fn persisted_state_matches_consul() {
         let state = PersistedState {
             check_id: "c".to_owned(),
             output: "o".to_owned(),

@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn values_of_several_lines_stand_behind_a_bar() {
+    fn multiline_values_are_prefixed_with_a_bar() {
         let fields = [("k", json!("one\n\ttwo\n")), ("l", json!(1))];
         check(Level::Debug, "m", &fields, "[DEBUG] agent.router.manager: m:\n  k=\n  | one\n  | \\ttwo\n   l=1");
     }

@@ -107,7 +107,7 @@ fn watchers_have_levels_and_forms_of_their_own() {
 }
 
 #[test]
-fn a_slow_watcher_loses_lines_and_is_told_of() {
+fn dropped_lines_of_a_slow_watcher_are_reported() {
     with(Config { level: Level::Warn, ..Config::default() }, |logbook, terminal| {
         let mut slow = logbook.subscribe(Level::Info, false);
         for number in 0..WAITING_LINES + 3 {

@@ -15,7 +15,7 @@ use crate::Agent;
 const LOOKUP_MAX: Duration = Duration::from_secs(10);
 
 /// How often to check for other members in the LAN pool.
-const NEIGHBOURS_LOOK: Duration = Duration::from_millis(500);
+const MEMBER_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The retry interval varies randomly by up to this fraction.
 const JITTER: f64 = 0.2;
@@ -92,7 +92,7 @@ impl Pool {
             let pause = settings.interval.mul_f64(rand::random_range(1.0 - JITTER..1.0 + JITTER));
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
-                () = agent.finds_neighbours(), if self.kind() == PoolKind::Wan => {}
+                () = agent.wait_for_lan_members(), if self.kind() == PoolKind::Wan => {}
                 () = self.stop_token().cancelled() => return,
             }
         }
@@ -102,11 +102,11 @@ impl Pool {
 impl Agent {
     /// Returns when the LAN pool has other members. The WAN pool may reject a server that knows no other member of its
     /// datacenter.
-    async fn finds_neighbours(&self) {
+    async fn wait_for_lan_members(&self) {
         let count = || self.pool(false).map_or(0, |lan| lan.view().len());
         let before = count();
         while count() <= before {
-            tokio::time::sleep(NEIGHBOURS_LOOK).await;
+            tokio::time::sleep(MEMBER_POLL_INTERVAL).await;
         }
     }
 }

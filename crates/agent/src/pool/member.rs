@@ -40,13 +40,13 @@ struct Shared {
     handle: Handle<Serf>,
     view: ArcSwap<Vec<Member>>,
     changed: Arc<Notify>,
-    waiting: Arc<Mutex<Waiting>>,
+    waiting: Arc<Mutex<PendingRequests>>,
     stop: CancellationToken,
 }
 
 /// Response channels of pending requests.
 #[derive(Default)]
-struct Waiting {
+struct PendingRequests {
     joins: BTreeMap<JoinId, oneshot::Sender<Joined>>,
     broadcasts: BTreeMap<BroadcastId, oneshot::Sender<bool>>,
     keys: BTreeMap<QueryId, oneshot::Sender<KeyAnswer>>,
@@ -105,7 +105,7 @@ impl Pool {
         };
         let machine = Serf::new(setup, clock.now(), &mut outputs)?;
         let view = machine.members().cloned().collect();
-        let (changed, waiting) = (Arc::new(Notify::new()), Arc::new(Mutex::new(Waiting::default())));
+        let (changed, waiting) = (Arc::new(Notify::new()), Arc::new(Mutex::new(PendingRequests::default())));
         let stop = CancellationToken::new();
         let (record, keyrings) = (record.keep(), Arc::new(keyrings));
         let (kept, mut changes) = mpsc::channel(16);

@@ -139,7 +139,7 @@ impl Agent {
     }
 
     /// Starts gossip. Returns once the sockets are open; joining continues in the background.
-    pub async fn enter_pools(&self, settings: GossipSettings) -> Result<(), String> {
+    pub async fn start_gossip(&self, settings: GossipSettings) -> Result<(), String> {
         let (told, events) = mpsc::channel(EVENTS_MAX);
         let lan = Pool::enter(&settings, &settings.lan, told.clone(), None).await?;
         let wan = match &settings.wan {
@@ -151,7 +151,7 @@ impl Agent {
             return Err("gossip has already been started".to_owned());
         }
         let flood = Arc::new(Notify::new());
-        tokio::spawn(self.clone().hear(events, Arc::clone(&flood)));
+        tokio::spawn(self.clone().handle_pool_events(events, Arc::clone(&flood)));
         tokio::spawn(self.clone().keep_flooding(flood));
         tokio::spawn(self.clone().report_coordinates());
         for (pool, settings) in [(Some(&pools.lan), Some(&settings.lan)), (pools.wan.as_ref(), settings.wan.as_ref())] {
@@ -235,7 +235,7 @@ impl Agent {
     }
 
     /// Stops gossip without notifying the other members.
-    pub fn abandon_pools(&self) {
+    pub fn stop_gossip(&self) {
         let Some(pools) = self.shared.pools.get() else { return };
         for pool in pools.wan.iter().chain([&pools.lan]) {
             pool.stop();
@@ -288,7 +288,7 @@ impl Agent {
         pool.user_event(name, payload).await
     }
 
-    async fn hear(self, mut events: mpsc::Receiver<PoolEvent>, flood: Arc<Notify>) {
+    async fn handle_pool_events(self, mut events: mpsc::Receiver<PoolEvent>, flood: Arc<Notify>) {
         loop {
             tokio::select! {
                 told = events.recv() => match told {

@@ -47,8 +47,8 @@ impl Record {
         self.replayed.clone()
     }
 
-    /// Starts the task that writes lines to the file. It ends when the [`Keeper`] is dropped.
-    pub(super) fn keep(self) -> Keeper {
+    /// Starts the task that writes lines to the file. It ends when the [`SnapshotWriter`] is dropped.
+    pub(super) fn keep(self) -> SnapshotWriter {
         let (lines, mut waiting) = mpsc::channel::<SnapshotWrite>(WAITING_MAX);
         if let Some(path) = self.path {
             tokio::spawn(async move {
@@ -62,7 +62,7 @@ impl Record {
                 }
             });
         }
-        Keeper { lines }
+        SnapshotWriter { lines }
     }
 }
 
@@ -92,11 +92,11 @@ fn put(path: &Path, write: &SnapshotWrite) -> io::Result<()> {
 }
 
 /// Queues lines for the task that writes them.
-pub(super) struct Keeper {
+pub(super) struct SnapshotWriter {
     lines: mpsc::Sender<SnapshotWrite>,
 }
 
-impl Keeper {
+impl SnapshotWriter {
     pub(super) fn take(&self, write: SnapshotWrite) {
         if self.lines.try_send(write).is_err() && !self.lines.is_closed() {
             tracing::warn!("dropping a gossip snapshot line: the queue is full");

@@ -19,7 +19,7 @@ const QUEUE_MAX: usize = 4096;
 /// A packet of this size is not fragmented on common networks.
 const PACKET_BYTES_MAX: usize = 1400;
 /// How long a line waits for others to share its packet.
-const COMPANY_WAIT: Duration = Duration::from_millis(100);
+const BATCH_DELAY: Duration = Duration::from_millis(100);
 /// A receiver that could not be reached is tried again after this.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// The prefix of DogStatsD's address if it is a Unix socket.
@@ -219,13 +219,13 @@ impl Pusher {
         Ok(SinkTransport::Udp(socket))
     }
 
-    /// Collects lines until the packet is full or [`COMPANY_WAIT`] is over.
+    /// Collects lines until the packet is full or [`BATCH_DELAY`] is over.
     async fn packet(&mut self) -> Option<String> {
         let mut packet = match self.left.take() {
             Some(line) => line,
             None => self.lines.recv().await?,
         };
-        let mut leaving = std::pin::pin!(tokio::time::sleep(COMPANY_WAIT));
+        let mut leaving = std::pin::pin!(tokio::time::sleep(BATCH_DELAY));
         loop {
             tokio::select! {
                 line = self.lines.recv() => match line {
@@ -285,7 +285,7 @@ mod tests {
 
     /// The lines that each receiver gets for the same three values.
     #[tokio::test]
-    async fn each_receiver_hears_its_own_dialect() {
+    async fn each_receiver_gets_its_own_format() {
         let (statsd, dogstatsd) =
             (UdpSocket::bind("127.0.0.1:0").await.unwrap(), UdpSocket::bind("127.0.0.1:0").await.unwrap());
         let statsite = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -43,7 +43,7 @@ struct Stripe(Mutex<Collected>);
 
 /// Totals over all intervals.
 #[derive(Debug, Default)]
-struct Settled {
+struct Cumulative {
     /// Sum over all drained intervals; counters and summaries of the Prometheus text only ever grow.
     total_count: u64,
     total_sum: f64,
@@ -61,7 +61,7 @@ pub(super) struct Sampled {
     kept: AtomicBool,
     quantiles: bool,
     stripes: [Stripe; STRIPES],
-    settled: Mutex<Settled>,
+    settled: Mutex<Cumulative>,
     /// The last value of a counter that is set rather than increased.
     absolute: AtomicU64,
     outlets: Box<[MetricSink]>,
@@ -152,7 +152,7 @@ impl Sampled {
     /// Resets the totals of a series that has left the Prometheus text because it was not used.
     pub(super) fn forget_totals(&self) {
         let mut settled = self.settled.lock();
-        *settled = Settled::default();
+        *settled = Cumulative::default();
     }
 }
 

@@ -162,7 +162,7 @@ fn threads_lose_nothing() {
 }
 
 #[tokio::test]
-async fn the_stream_tells_each_interval_once() {
+async fn the_stream_yields_each_interval_once() {
     let telemetry = telemetry(Config::default());
     let mut stream = telemetry.interval_stream();
     for seconds in [4, 10, 11, 20] {
