@@ -42,7 +42,7 @@ use ::agent::telemetry::Telemetry;
 use ::agent::{Agent, Cluster};
 use net::connections::Connections;
 
-use crate::http::{Asker, Decides, Failure, Route, Routes};
+use crate::http::{Caller, Decides, Failure, Route, Routes};
 pub use crate::settings::{GrpcPorts, Settings};
 
 /// Everything that handlers need.
@@ -118,7 +118,7 @@ impl Api {
     }
 
     /// Resolves the caller of a request from its token.
-    pub async fn resolve(&self, token: &str, decides: Decides) -> Result<Asker, Failure> {
+    pub async fn resolve(&self, token: &str, decides: Decides) -> Result<Caller, Failure> {
         let secret = self.secret(token);
         self.cluster.learn(&secret).await;
         let may = match decides {
@@ -126,14 +126,14 @@ impl Api {
             Decides::Nobody if self.settings.acls => Arc::new(ForwardedToken::refusing(secret)),
             Decides::There | Decides::Nobody => self.cluster.on_behalf_of(&secret)?,
         };
-        Ok(Asker { token: token.to_owned(), may, elsewhere: None })
+        Ok(Caller { token: token.to_owned(), may, elsewhere: None })
     }
 
     /// The same for a request to another datacenter, whose servers decide what the token may do.
     #[must_use]
-    pub fn resolve_for(&self, datacenter: &str, token: &str) -> Asker {
+    pub fn resolve_for(&self, datacenter: &str, token: &str) -> Caller {
         let (cluster, may) = self.cluster.abroad(datacenter, &self.secret(token));
-        Asker { token: token.to_owned(), may, elsewhere: Some(Box::new(cluster)) }
+        Caller { token: token.to_owned(), may, elsewhere: Some(Box::new(cluster)) }
     }
 
     /// Compat: a request without a token uses the agent's default token, if it has one.

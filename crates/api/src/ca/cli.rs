@@ -48,18 +48,18 @@ pub const COMMANDS: &[Command] = &[
 ];
 
 fn get_config(invocation: &mut Invocation<'_>) -> Exit {
-    const WORDS: &str = "Error querying CA configuration";
-    invocation.connect_saying("Error initializing client")?;
-    let answer = invocation.ask(Request::get(PATH).with_if(invocation.stale(), "stale"), WORDS)?;
-    let config: Config = answer.json().map_err(|failure| format!("{WORDS}: {failure}"))?;
-    let compact = wire::json::to_vec(&config).map_err(|error| format!("{WORDS}: {error}"))?;
+    const ERROR_PREFIX: &str = "Error querying CA configuration";
+    invocation.connect_with_prefix("Error initializing client")?;
+    let answer = invocation.ask(Request::get(PATH).with_if(invocation.stale(), "stale"), ERROR_PREFIX)?;
+    let config: Config = answer.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
+    let compact = wire::json::to_vec(&config).map_err(|error| format!("{ERROR_PREFIX}: {error}"))?;
     invocation.io.say(indented(&String::from_utf8_lossy(&compact), "\t"));
     Ok(0)
 }
 
 fn set_config(invocation: &mut Invocation<'_>) -> Exit {
-    const WORDS: &str = "Error setting CA configuration";
-    invocation.connect_saying("Error initializing client")?;
+    const ERROR_PREFIX: &str = "Error setting CA configuration";
+    invocation.connect_with_prefix("Error initializing client")?;
     let path = invocation.parsed.given("config-file").filter(|path| !path.is_empty());
     let path = path.ok_or("The -config-file flag is required")?;
     let text = std::fs::read(path)
@@ -67,8 +67,8 @@ fn set_config(invocation: &mut Invocation<'_>) -> Exit {
     let mut config: Config = decode::lenient(&text).map_err(|error| format!("Error parsing config file: {error}"))?;
     // Only the flag counts: the output of `get-config` still has the value of the last change.
     config.force_without_cross_signing = invocation.parsed.bool(FORCE);
-    let request = Request::put(PATH).json(&config).map_err(|failure| format!("{WORDS}: {failure}"))?;
-    invocation.ask(request, WORDS)?;
+    let request = Request::put(PATH).json(&config).map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
+    invocation.ask(request, ERROR_PREFIX)?;
     invocation.io.say("Configuration updated!");
     Ok(0)
 }

@@ -11,7 +11,7 @@ use state::ca::{CaRoots, Config};
 
 use crate::Api;
 use crate::http::{
-    Answered, Asker, Failure, Guard, Reply, Request, Route, decode, read_options, serve_query, set_cache,
+    Rendered, Caller, Failure, Guard, Reply, Request, Route, decode, read_options, serve_query, set_cache,
 };
 
 const LEAF: &str = "/v1/agent/connect/ca/leaf/";
@@ -31,7 +31,7 @@ pub fn routes() -> Vec<Route> {
             pattern: "/v1/connect/ca/configuration",
             methods: &["GET", "PUT"],
             guard: Guard::Executed,
-            handler: |api, req, asker| Box::pin(configuration(api, req, asker)),
+            handler: |api, req, caller| Box::pin(configuration(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/connect/ca/roots",
@@ -43,50 +43,50 @@ pub fn routes() -> Vec<Route> {
             pattern: LEAF,
             methods: &["GET"],
             guard: Guard::Handler("service:write"),
-            handler: |api, req, asker| Box::pin(leaf(api, req, asker)),
+            handler: |api, req, caller| Box::pin(leaf(api, req, caller)),
         },
     ]
 }
 
 /// The same request without its token, which a blocking query would look up again when it wakes.
-fn without_token(api: &Api, req: &Request) -> Asker {
+fn without_token(api: &Api, req: &Request) -> Caller {
     let elsewhere = req.filled("dc").filter(|name| *name != api.agent.settings().datacenter);
     let elsewhere = elsewhere.map(|datacenter| Box::new(api.cluster.of_datacenter(datacenter)));
-    Asker { token: String::new(), may: Arc::new(acl::AllowAll), elsewhere }
+    Caller { token: String::new(), may: Arc::new(acl::AllowAll), elsewhere }
 }
 
 async fn roots(api: &Api, req: &mut Request) -> Result<Reply, Failure> {
-    let (options, asker) = (read_options(api, req)?, without_token(api, req));
+    let (options, caller) = (read_options(api, req)?, without_token(api, req));
     let as_pem = req.filled("pem").map_or(Ok(false), go::parse_bool);
     let as_pem = as_pem.map_err(|_| Failure::bad_request("The 'pem' query parameter must be a boolean value"))?;
-    asker.cluster(api).await_ca().await?;
-    serve_query(api, req, &asker, &options, &CaRoots {}, None, |roots| {
+    caller.cluster(api).await_ca().await?;
+    serve_query(api, req, &caller, &options, &CaRoots {}, None, |roots| {
         if !as_pem {
-            return Ok(Answered::json(&roots));
+            return Ok(Rendered::json(&roots));
         }
         let pem: String =
             roots.roots.into_iter().flat_map(|root| [root.root_cert, root.intermediate_certs.concat()]).collect();
-        Ok(Answered::Reply(Box::new(Reply::bytes("application/pem-certificate-chain", pem.into()))))
+        Ok(Rendered::Reply(Box::new(Reply::bytes("application/pem-certificate-chain", pem.into()))))
     })
     .await
 }
 
 async fn cached_roots(api: &Api, req: &mut Request) -> Result<Reply, Failure> {
-    let (mut options, asker) = (read_options(api, req)?, without_token(api, req));
+    let (mut options, caller) = (read_options(api, req)?, without_token(api, req));
     options.cached.get_or_insert_default();
-    asker.cluster(api).await_ca().await?;
-    serve_query(api, req, &asker, &options, &CaRoots {}, Some(&req.path), |roots| Ok(Answered::json(&roots))).await
+    caller.cluster(api).await_ca().await?;
+    serve_query(api, req, &caller, &options, &CaRoots {}, Some(&req.path), |roots| Ok(Rendered::json(&roots))).await
 }
 
-async fn configuration(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn configuration(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     if req.method == http::Method::GET {
         read_options(api, req)?;
-        let config = asker.cluster(api).run(&ConfigurationGet {}, &asker.may).await?;
+        let config = caller.cluster(api).run(&ConfigurationGet {}, &caller.may).await?;
         return Ok(Reply::json(&Config { cluster_id: String::new(), ..config }));
     }
     let config = decode::strict(&decode::whole(req).await?);
     let config = config.map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))?;
-    match asker.cluster(api).run(&ConfigurationSet { config }, &asker.may).await {
+    match caller.cluster(api).run(&ConfigurationSet { config }, &caller.may).await {
         Ok(()) => Ok(Reply::empty()),
         // It arrives as text if another server is the leader.
         Err(error) if error.to_string().ends_with(STATE_IS_READ_ONLY) => Err(Failure::bad_request(
@@ -96,14 +96,14 @@ async fn configuration(api: &Api, req: &mut Request, asker: &Asker) -> Result<Re
     }
 }
 
-async fn leaf(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
-    let (options, service, token) = (read_options(api, req)?, req.rest(LEAF), api.secret(&asker.token));
+async fn leaf(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
+    let (options, service, token) = (read_options(api, req)?, req.rest(LEAF), api.secret(&caller.token));
     if service.is_empty() {
         return Err(Failure::internal("URI must be either service, agent, server, or kind"));
     }
     // The servers check the token only when they sign. A cached key must not outlive the permission.
     let need = Need::write(Resource::Service(service));
-    asker.may.require(need)?;
+    caller.may.require(need)?;
     let datacenter = req.filled("dc").unwrap_or(&api.agent.settings().datacenter);
     let (leaf, is_cached) =
         api.agent.leaf(datacenter, LeafRequest::service(service, token.clone()), &options.read).await?;

@@ -69,9 +69,9 @@ pub const COMMANDS: &[Command] = &[
 
 fn datacenters(invocation: &mut Invocation<'_>) -> Exit {
     invocation.at_most(0)?;
-    const WORDS: &str = "Error listing datacenters";
-    let answer = invocation.ask(Request::get("/v1/catalog/datacenters"), WORDS)?;
-    let names: Vec<String> = answer.json().map_err(|failure| format!("{WORDS}: {failure}"))?;
+    const ERROR_PREFIX: &str = "Error listing datacenters";
+    let answer = invocation.ask(Request::get("/v1/catalog/datacenters"), ERROR_PREFIX)?;
+    let names: Vec<String> = answer.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
     for name in names {
         invocation.io.say(name);
     }
@@ -159,14 +159,14 @@ fn services(invocation: &mut Invocation<'_>) -> Exit {
     let meta = invocation.parsed.map("node-meta");
     let mut services: BTreeMap<String, Vec<String>> = BTreeMap::new();
     if node.is_empty() {
-        const WORDS: &str = "Error listing services";
-        let answer = invocation.ask(Request::get("/v1/catalog/services").with_node_meta(&meta), WORDS)?;
-        services = answer.json().map_err(|failure| format!("{WORDS}: {failure}"))?;
+        const ERROR_PREFIX: &str = "Error listing services";
+        let answer = invocation.ask(Request::get("/v1/catalog/services").with_node_meta(&meta), ERROR_PREFIX)?;
+        services = answer.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
     } else {
-        const WORDS: &str = "Error listing services for node";
+        const ERROR_PREFIX: &str = "Error listing services for node";
         let request = Request::get(Path::to("/v1/catalog/node/", &node)).with_node_meta(&meta);
         let found: Option<NodeServices> =
-            invocation.ask(request, WORDS)?.json().map_err(|failure| format!("{WORDS}: {failure}"))?;
+            invocation.ask(request, ERROR_PREFIX)?.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
         for instance in found.unwrap_or_default().services.into_values() {
             services.entry(instance.service).or_default().extend(instance.tags);
         }

@@ -9,7 +9,7 @@ use state::catalog::{
 
 use crate::Api;
 use crate::http::{
-    Answered, Asker, Failure, Filtering, Guard, Reply, Request, Route, answer_key, decode, node_meta, read_options,
+    Rendered, Caller, Failure, Filtering, Guard, Reply, Request, Route, answer_key, decode, node_meta, read_options,
     serve_query, source,
 };
 
@@ -22,80 +22,80 @@ pub fn routes() -> Vec<Route> {
             pattern: "/v1/catalog/register",
             methods: &["PUT"],
             guard,
-            handler: |api, req, asker| Box::pin(register(api, req, asker)),
+            handler: |api, req, caller| Box::pin(register(api, req, caller)),
         },
         Route {
             pattern: "/v1/catalog/deregister",
             methods: &["PUT"],
             guard,
-            handler: |api, req, asker| Box::pin(deregister(api, req, asker)),
+            handler: |api, req, caller| Box::pin(deregister(api, req, caller)),
         },
         Route {
             pattern: "/v1/catalog/datacenters",
             methods: &["GET"],
             guard: Guard::Open("the list of datacenters is public in Consul"),
-            handler: |api, req, asker| Box::pin(datacenters(api, req, asker)),
+            handler: |api, req, caller| Box::pin(datacenters(api, req, caller)),
         },
         Route {
             pattern: "/v1/catalog/nodes",
             methods: &["GET"],
             guard,
-            handler: |api, req, asker| Box::pin(nodes(api, req, asker)),
+            handler: |api, req, caller| Box::pin(nodes(api, req, caller)),
         },
         Route {
             pattern: "/v1/catalog/services",
             methods: &["GET"],
             guard,
-            handler: |api, req, asker| Box::pin(services(api, req, asker)),
+            handler: |api, req, caller| Box::pin(services(api, req, caller)),
         },
         Route {
             pattern: "/v1/catalog/service/",
             methods: &["GET"],
             guard,
-            handler: |api, req, asker| Box::pin(service(api, req, asker, "/v1/catalog/service/", false)),
+            handler: |api, req, caller| Box::pin(service(api, req, caller, "/v1/catalog/service/", false)),
         },
         Route {
             pattern: "/v1/catalog/connect/",
             methods: &["GET"],
             guard,
-            handler: |api, req, asker| Box::pin(service(api, req, asker, "/v1/catalog/connect/", true)),
+            handler: |api, req, caller| Box::pin(service(api, req, caller, "/v1/catalog/connect/", true)),
         },
         Route {
             pattern: "/v1/catalog/gateway-services/",
             methods: &["GET"],
             guard,
-            handler: |api, req, asker| Box::pin(gateway_services(api, req, asker)),
+            handler: |api, req, caller| Box::pin(gateway_services(api, req, caller)),
         },
         Route {
             pattern: "/v1/catalog/node/",
             methods: &["GET"],
             guard,
-            handler: |api, req, asker| Box::pin(node(api, req, asker)),
+            handler: |api, req, caller| Box::pin(node(api, req, caller)),
         },
         Route {
             pattern: "/v1/catalog/node-services/",
             methods: &["GET"],
             guard,
-            handler: |api, req, asker| Box::pin(node_services(api, req, asker)),
+            handler: |api, req, caller| Box::pin(node_services(api, req, caller)),
         },
     ]
 }
 
-async fn register(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn register(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let body = decode::whole(req).await?;
     let mut request: RegisterRequest = decode::strict(&body).map_err(|error| undecoded(&error))?;
-    let there = of_body(api, asker, &mut request.datacenter);
-    let asker = there.as_ref().unwrap_or(asker);
-    asker.cluster(api).write(Command::Register(request), &*asker.may).await?;
+    let there = of_body(api, caller, &mut request.datacenter);
+    let caller = there.as_ref().unwrap_or(caller);
+    caller.cluster(api).write(Command::Register(request), &*caller.may).await?;
     Ok(Reply::encoded(Bytes::from_static(b"true")))
 }
 
-async fn deregister(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn deregister(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let body = decode::whole(req).await?;
     let mut request: DeregisterRequest = decode::strict(&body).map_err(|error| undecoded(&error))?;
-    let there = of_body(api, asker, &mut request.datacenter);
-    let asker = there.as_ref().unwrap_or(asker);
-    asker.cluster(api).write(Command::Deregister(request), &*asker.may).await?;
+    let there = of_body(api, caller, &mut request.datacenter);
+    let caller = there.as_ref().unwrap_or(caller);
+    caller.cluster(api).write(Command::Deregister(request), &*caller.may).await?;
     Ok(Reply::encoded(Bytes::from_static(b"true")))
 }
 
@@ -107,14 +107,14 @@ fn undecoded(error: &str) -> Failure {
 }
 
 /// Compat: register and deregister take the datacenter from the body. Returns a new caller if it is another datacenter.
-fn of_body(api: &Api, asker: &Asker, datacenter: &mut String) -> Option<Asker> {
+fn of_body(api: &Api, caller: &Caller, datacenter: &mut String) -> Option<Caller> {
     if datacenter.is_empty() {
         datacenter.clone_from(&api.settings.datacenter);
     }
-    (*datacenter != api.settings.datacenter).then(|| api.resolve_for(datacenter, &asker.token))
+    (*datacenter != api.settings.datacenter).then(|| api.resolve_for(datacenter, &caller.token))
 }
 
-async fn datacenters(api: &Api, req: &mut Request, _asker: &Asker) -> Result<Reply, Failure> {
+async fn datacenters(api: &Api, req: &mut Request, _asker: &Caller) -> Result<Reply, Failure> {
     // Compat: all other read options are ignored.
     if req.has("consistent") && (req.has("stale") || req.has("cached") && api.settings.use_cache) {
         read_options(api, req)?;
@@ -127,7 +127,7 @@ async fn datacenters(api: &Api, req: &mut Request, _asker: &Asker) -> Result<Rep
     })
 }
 
-async fn nodes(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn nodes(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
     let query = CatalogListNodes(NodesQuery {
         node_meta_filters: node_meta(req),
@@ -136,21 +136,21 @@ async fn nodes(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Fai
     });
     let filter = Filtering::of(req, state::catalog::node_shape())?;
     let key = answer_key(req, "nodes");
-    serve_query(api, req, asker, &options, &query, key.as_deref(), |mut nodes| {
+    serve_query(api, req, caller, &options, &query, key.as_deref(), |mut nodes| {
         filter.retain_arcs(&mut nodes);
-        Ok(Answered::json(&nodes))
+        Ok(Rendered::json(&nodes))
     })
     .await
 }
 
-async fn services(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn services(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
     let query = CatalogListServices(NodesQuery { node_meta_filters: node_meta(req), ..NodesQuery::default() });
     let filter = Filtering::of(req, state::catalog::service_node_shape())?;
     let key = answer_key(req, "services");
-    serve_query(api, req, asker, &options, &query, key.as_deref(), |mut rows| {
+    serve_query(api, req, caller, &options, &query, key.as_deref(), |mut rows| {
         filter.retain(&mut rows);
-        Ok(Answered::json(&tags_by_name(&rows)))
+        Ok(Rendered::json(&tags_by_name(&rows)))
     })
     .await
 }
@@ -158,7 +158,7 @@ async fn services(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, 
 async fn service(
     api: &Api,
     req: &mut Request,
-    asker: &Asker,
+    caller: &Caller,
     prefix: &'static str,
     connect: bool,
 ) -> Result<Reply, Failure> {
@@ -181,24 +181,24 @@ async fn service(
     });
     let filter = Filtering::of(req, state::catalog::service_node_shape())?;
     let key = answer_key(req, "service");
-    serve_query(api, req, asker, &options, &query, key.as_deref(), |mut rows| {
+    serve_query(api, req, caller, &options, &query, key.as_deref(), |mut rows| {
         filter.retain(&mut rows);
-        Ok(Answered::json(&rows))
+        Ok(Rendered::json(&rows))
     })
     .await
 }
 
-async fn gateway_services(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn gateway_services(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
     let gateway = req.rest("/v1/catalog/gateway-services/").to_owned();
     if gateway.is_empty() {
         return Err(Failure::bad_request("Missing gateway name"));
     }
     let query = CatalogGatewayServices(ServiceQuery { service_name: gateway, ..ServiceQuery::default() });
-    serve_query(api, req, asker, &options, &query, None, |services| Ok(Answered::json(&services))).await
+    serve_query(api, req, caller, &options, &query, None, |services| Ok(Rendered::json(&services))).await
 }
 
-async fn node(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn node(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
     let node = req.rest("/v1/catalog/node/").to_owned();
     if node.is_empty() {
@@ -207,16 +207,16 @@ async fn node(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Fail
     let query = CatalogNodeServices(NodeQuery { node, ..NodeQuery::default() });
     let filter = Filtering::of(req, state::catalog::node_service_shape())?;
     let key = answer_key(req, "node");
-    serve_query(api, req, asker, &options, &query, key.as_deref(), |mut found| {
+    serve_query(api, req, caller, &options, &query, key.as_deref(), |mut found| {
         if let Some(found) = &mut found {
             found.services.retain(|_, service| filter.keeps(&**service));
         }
-        Ok(Answered::json(&found))
+        Ok(Rendered::json(&found))
     })
     .await
 }
 
-async fn node_services(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn node_services(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
     let node = req.rest("/v1/catalog/node-services/").to_owned();
     if node.is_empty() {
@@ -226,9 +226,9 @@ async fn node_services(api: &Api, req: &mut Request, asker: &Asker) -> Result<Re
     let query = CatalogNodeServiceList(NodeQuery { node, merge_central_config, ..NodeQuery::default() });
     let filter = Filtering::of(req, state::catalog::node_service_shape())?;
     let key = answer_key(req, "node-services");
-    serve_query(api, req, asker, &options, &query, key.as_deref(), |mut found| {
+    serve_query(api, req, caller, &options, &query, key.as_deref(), |mut found| {
         filter.retain_arcs(&mut found.services);
-        Ok(Answered::json(&found))
+        Ok(Rendered::json(&found))
     })
     .await
 }

@@ -397,7 +397,7 @@ impl Request {
     }
 
     /// Accepts 429 as a response: that is how autopilot reports that the cluster is not healthy.
-    pub fn or_unwell(mut self) -> Request {
+    pub fn or_unhealthy(mut self) -> Request {
         self.unwell_is_fine = true;
         self
     }

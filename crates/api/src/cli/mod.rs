@@ -167,11 +167,11 @@ impl Command {
 }
 
 /// The exit code; `Err` carries the line that explains it.
-pub type Exit = Result<i32, Complaint>;
+pub type Exit = Result<i32, CommandError>;
 
 /// An error message, printed to stderr before exiting with `code`.
 #[derive(Clone, Debug)]
-pub struct Complaint {
+pub struct CommandError {
     pub text: String,
     pub code: i32,
     pub help: Help,
@@ -186,19 +186,19 @@ pub enum Help {
     Apart,
 }
 
-impl<T: Into<String>> From<T> for Complaint {
-    fn from(text: T) -> Complaint {
-        Complaint { text: text.into(), code: 1, help: Help::No }
+impl<T: Into<String>> From<T> for CommandError {
+    fn from(text: T) -> CommandError {
+        CommandError { text: text.into(), code: 1, help: Help::No }
     }
 }
 
-impl Complaint {
-    pub fn with_help(text: impl Into<String>) -> Complaint {
-        Complaint { help: Help::Apart, ..Complaint::from(text.into()) }
+impl CommandError {
+    pub fn with_help(text: impl Into<String>) -> CommandError {
+        CommandError { help: Help::Apart, ..CommandError::from(text.into()) }
     }
 
-    pub fn above_help(text: impl Into<String>) -> Complaint {
-        Complaint { help: Help::Below, ..Complaint::from(text.into()) }
+    pub fn above_help(text: impl Into<String>) -> CommandError {
+        CommandError { help: Help::Below, ..CommandError::from(text.into()) }
     }
 }
 
@@ -228,7 +228,7 @@ impl Invocation<'_> {
     }
 
     /// Refuses more than `expected` arguments.
-    pub fn at_most(&self, expected: usize) -> Result<(), Complaint> {
+    pub fn at_most(&self, expected: usize) -> Result<(), CommandError> {
         match self.parsed.arguments.len() {
             given if given > expected => Err(format!("Too many arguments (expected {expected}, got {given})").into()),
             _ => Ok(()),
@@ -236,15 +236,15 @@ impl Invocation<'_> {
     }
 
     /// Creates the client from flags and environment. Requests do that themselves; commands call this to fail early.
-    pub fn connect(&mut self) -> Result<&Client, Complaint> {
-        self.connect_saying("Error connecting to Consul agent")
+    pub fn connect(&mut self) -> Result<&Client, CommandError> {
+        self.connect_with_prefix("Error connecting to Consul agent")
     }
 
-    pub fn connect_saying(&mut self, words: &str) -> Result<&Client, Complaint> {
+    pub fn connect_with_prefix(&mut self, words: &str) -> Result<&Client, CommandError> {
         self.ready(words).map(|(client, _)| client)
     }
 
-    fn ready(&mut self, words: &str) -> Result<&(Client, tokio::runtime::Runtime), Complaint> {
+    fn ready(&mut self, words: &str) -> Result<&(Client, tokio::runtime::Runtime), CommandError> {
         if self.client.is_none() {
             let settings =
                 Settings::of(&self.parsed, &self.io.environment).map_err(|error| format!("{words}: {error}"))?;
@@ -271,18 +271,18 @@ impl Invocation<'_> {
     }
 
     /// Sends a request to the agent. Error messages start with `words`.
-    pub fn ask(&mut self, request: Request, words: &str) -> Result<Answer, Complaint> {
+    pub fn ask(&mut self, request: Request, words: &str) -> Result<Answer, CommandError> {
         self.attempt(request)?.map_err(|failure| format!("{words}: {failure}").into())
     }
 
     /// Sends a request to the agent, and leaves error handling to the command.
-    pub fn attempt(&mut self, request: Request) -> Result<Result<Answer, Failure>, Complaint> {
+    pub fn attempt(&mut self, request: Request) -> Result<Result<Answer, Failure>, CommandError> {
         let (client, runtime) = self.ready("Error connecting to Consul agent")?;
         Ok(runtime.block_on(client.ask(request)))
     }
 
     /// Runs `work` on the runtime, for commands that do several things at a time.
-    pub fn block_on<W: Future>(&mut self, work: impl FnOnce(Client) -> W) -> Result<W::Output, Complaint> {
+    pub fn block_on<W: Future>(&mut self, work: impl FnOnce(Client) -> W) -> Result<W::Output, CommandError> {
         let (client, runtime) = self.ready("Error connecting to Consul agent")?;
         let client = client.clone();
         Ok(runtime.block_on(async { work(client).await }))
@@ -292,7 +292,7 @@ impl Invocation<'_> {
     pub fn block_on_with_io<'s, W: Future>(
         &'s mut self,
         work: impl FnOnce(Client, &'s mut Io) -> W,
-    ) -> Result<W::Output, Complaint> {
+    ) -> Result<W::Output, CommandError> {
         self.ready("Error connecting to Consul agent")?;
         let Some((client, runtime)) = &self.client else { return Err("no client".into()) };
         let work = work(client.clone(), self.io);
@@ -348,7 +348,7 @@ const DATA_BYTES_MAX: u64 = 1 << 30;
 
 /// The command line, split as the reference does it.
 #[derive(Debug, Default)]
-struct Asked {
+struct CommandLine {
     help: bool,
     version: bool,
     /// A flag comes before the subcommand.
@@ -357,9 +357,9 @@ struct Asked {
     rest: Vec<String>,
 }
 
-impl Asked {
-    fn read(arguments: &[String]) -> Asked {
-        let mut asked = Asked::default();
+impl CommandLine {
+    fn read(arguments: &[String]) -> CommandLine {
+        let mut asked = CommandLine::default();
         let mut position = 0;
         while let Some(argument) = arguments.get(position) {
             let here = position;
@@ -395,7 +395,7 @@ impl Asked {
 /// Runs a command line (without the program's name) and returns the exit code.
 pub fn run(program: &Program, given: &[OsString], io: &mut Io) -> i32 {
     let arguments: Vec<String> = given.iter().map(|argument| argument.to_string_lossy().into_owned()).collect();
-    let asked = Asked::read(&arguments);
+    let asked = CommandLine::read(&arguments);
     if asked.version {
         return run_command(program, commands::VERSION, &[], &[], io);
     }

@@ -68,14 +68,14 @@ impl Reply {
 
 type Script = dyn Fn(&Asked) -> Reply + Send + Sync;
 
-pub struct StandIn {
+pub struct FakeAgent {
     pub address: SocketAddr,
     asked: Arc<Mutex<Vec<Asked>>>,
     closed: Arc<AtomicBool>,
 }
 
-impl StandIn {
-    pub fn new(script: impl Fn(&Asked) -> Reply + Send + Sync + 'static) -> StandIn {
+impl FakeAgent {
+    pub fn new(script: impl Fn(&Asked) -> Reply + Send + Sync + 'static) -> FakeAgent {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let (asked, closed) = (Arc::new(Mutex::new(Vec::new())), Arc::new(AtomicBool::new(false)));
@@ -90,7 +90,7 @@ impl StandIn {
                 std::thread::spawn(move || serve(connection.unwrap(), &*script, &log));
             }
         });
-        StandIn { address, asked, closed }
+        FakeAgent { address, asked, closed }
     }
 
     /// All requests so far.
@@ -113,7 +113,7 @@ impl StandIn {
     }
 }
 
-impl Drop for StandIn {
+impl Drop for FakeAgent {
     fn drop(&mut self) {
         self.closed.store(true, Ordering::SeqCst);
         let _ = TcpStream::connect(self.address);

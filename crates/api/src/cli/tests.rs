@@ -1,7 +1,7 @@
 //! The command line as a whole: commands, flags, help, failures, exit codes.
 
 use crate::cli::client::{Failure, Path};
-use crate::cli::stand_in::{Outcome, Reply, StandIn, run_in};
+use crate::cli::stand_in::{Outcome, Reply, FakeAgent, run_in};
 use crate::cli::{Environment, commands};
 
 fn offline(arguments: &[&str]) -> Outcome {
@@ -42,7 +42,7 @@ fn flag_names_are_unique_within_a_command_and_defaults_are_valid() {
 }
 
 #[test]
-fn what_is_no_command_prints_the_usage_and_exits_127() {
+fn an_unknown_command_prints_the_usage_and_exits_127() {
     for line in [&[][..], &["zork"], &["-zork"], &["help"], &["kv get", "x"], &["forceleave", "x"]] {
         let outcome = offline(line);
         assert_eq!((outcome.code, outcome.out.as_str()), (127, ""), "{line:?}");
@@ -106,7 +106,7 @@ fn flag_errors_list_the_flags() {
 }
 
 #[test]
-fn the_version_is_told_as_the_reference_tells_it() {
+fn version_output_matches_consul() {
     let text = "Consul v1.22.0-dev\nBuild Date 1970-01-01T00:00:01Z\nProtocol 2 spoken by default, understands 2 to 3 \
                 (agent will automatically use protocol >2 when speaking to compatible agents)\n\n";
     for line in [&["version"][..], &["--version"], &["-v"], &["-v", "kv"]] {
@@ -121,7 +121,7 @@ fn the_version_is_told_as_the_reference_tells_it() {
 }
 
 #[test]
-fn validation_says_yes_or_why_not() {
+fn validate_reports_success_or_the_error() {
     let good = offline(&["validate", "good"]);
     assert_eq!((good.code, good.out.as_str(), good.err.as_str()), (0, "Configuration is valid!\n", "take care\n"));
     assert_eq!(offline(&["validate", "-quiet", "good"]), Outcome { code: 0, out: String::new(), err: String::new() });
@@ -138,7 +138,7 @@ fn a_key_has_32_bytes() {
 }
 
 #[test]
-fn an_agent_that_cannot_be_reached_is_told_in_gos_words() {
+fn connection_errors_match_go() {
     let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let at = |pairs: &[(&str, &str)], line: &[&str]| run_in(environment(pairs), line, b"").err;
     let refused = format!("dial tcp {free}: connect: connection refused");
@@ -178,7 +178,7 @@ fn an_agent_that_cannot_be_reached_is_told_in_gos_words() {
 
 #[test]
 fn refusals_show_status_and_text() {
-    let agent = StandIn::new(|_| Reply::new(500, "No path to datacenter\n"));
+    let agent = FakeAgent::new(|_| Reply::new(500, "No path to datacenter\n"));
     let outcome = agent.run(&["kv", "get", "-datacenter=x", "a"]);
     let text = "Error querying Consul agent: Unexpected response code: 500 (No path to datacenter)\n";
     assert_eq!((outcome.code, outcome.err.as_str()), (1, text));
@@ -186,7 +186,7 @@ fn refusals_show_status_and_text() {
 
 #[test]
 fn tokens_and_passwords_travel_in_headers_and_nowhere_else() {
-    let agent = StandIn::new(|_| Reply::ok("[]"));
+    let agent = FakeAgent::new(|_| Reply::ok("[]"));
     let file = std::env::temp_dir().join(format!("curule-token-{}", std::process::id()));
     std::fs::write(&file, " from-file \n").unwrap();
     let file = file.to_str().unwrap();
@@ -213,7 +213,7 @@ fn tokens_and_passwords_travel_in_headers_and_nowhere_else() {
 
 #[test]
 fn redirections_are_followed_on_the_same_host_only() {
-    let agent = StandIn::new(|asked| match asked.path.as_str() {
+    let agent = FakeAgent::new(|asked| match asked.path.as_str() {
         "/v1/kv/a//b" => Reply::new(307, "").with("Location: /v1/kv/a/b"),
         "/v1/kv/round" => Reply::new(301, "").with("Location: /v1/kv/round"),
         "/v1/kv/away" => Reply::new(307, "gone").with("Location: http://127.0.0.1:1/v1/kv/a"),
@@ -231,14 +231,14 @@ fn redirections_are_followed_on_the_same_host_only() {
 
 #[test]
 fn the_path_of_a_reverse_proxy_is_kept() {
-    let agent = StandIn::new(|_| Reply::ok("true"));
+    let agent = FakeAgent::new(|_| Reply::ok("true"));
     let address = format!("http://{}/behind/it", agent.address);
     run_in(environment(&[("CONSUL_HTTP_ADDR", &address)]), &["kv", "delete", "a"], b"");
     assert_eq!(agent.lines(), ["DELETE /behind/it/v1/kv/a"]);
 }
 
 #[test]
-fn what_may_pass_is_told_from_what_will_not() {
+fn transient_and_permanent_errors_are_distinguished() {
     assert!(Failure::Transport("EOF".to_owned()).is_passing());
     assert!(Failure::Status { code: 500, body: String::new() }.is_passing());
     assert!(!Failure::Status { code: 403, body: String::new() }.is_passing());
@@ -247,7 +247,7 @@ fn what_may_pass_is_told_from_what_will_not() {
 
 #[test]
 fn events_are_fired_with_their_filters() {
-    let agent = StandIn::new(|_| Reply::ok(r#"{"ID":"88dd9416-1fa7-6af6-e729-59b6647cfe84"}"#));
+    let agent = FakeAgent::new(|_| Reply::ok(r#"{"ID":"88dd9416-1fa7-6af6-e729-59b6647cfe84"}"#));
     let outcome = agent.run(&["event", "-name=a b", "-node=^w", "-service", "x+", "-tag=t", "pay\nload"]);
     assert_eq!(outcome.out, "Event ID: 88dd9416-1fa7-6af6-e729-59b6647cfe84\n");
     let asked = agent.asked().pop().unwrap();
@@ -266,7 +266,7 @@ fn events_are_fired_with_their_filters() {
 fn the_catalog_is_listed_in_columns() {
     const NODES: &str = r#"[{"ID":"530c0da7-93b6","Node":"vm","Address":"127.0.0.1","Datacenter":"dc1",
         "TaggedAddresses":{"wan":"1.1.1.1","lan":"127.0.0.1"},"Meta":{"b":"","a":"1"},"CreateIndex":1,"ModifyIndex":2}]"#;
-    let agent = StandIn::new(|asked| match asked.path.as_str() {
+    let agent = FakeAgent::new(|asked| match asked.path.as_str() {
         "/v1/catalog/datacenters" => Reply::ok(r#"["dc1","dc2"]"#),
         "/v1/catalog/nodes" if asked.query.contains("near") => Reply::ok("[]"),
         "/v1/catalog/nodes" => Reply::ok(NODES),
@@ -303,7 +303,7 @@ fn the_catalog_is_listed_in_columns() {
 }
 
 #[test]
-fn a_name_in_a_path_leads_to_nothing_but_itself() {
+fn a_name_in_a_path_cannot_reach_another_route() {
     // Each name as a single part, and as a path whose slashes separate parts.
     for (name, one, parts) in [
         ("a b", "a%20b", "a%20b"),

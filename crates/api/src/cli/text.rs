@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn json_is_spread_and_texts_are_left_alone() {
+    fn json_is_indented_without_changing_strings() {
         assert_eq!(
             indented(r#"{"a":[1,{}],"b":"x:{\"y\\","c":[]}"#, "   "),
             "{\n   \"a\": [\n      1,\n      {}\n   ],\n   \"b\": \"x:{\\\"y\\\\\",\n   \"c\": []\n}"

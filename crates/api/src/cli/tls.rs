@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_be_no_use_is_not_made() {
+    fn unusable_certificates_are_not_created() {
         let narrow = authority(&["consul", "localhost"]);
         assert!(certificate("server.dc1.consul").make(&narrow).is_ok());
         assert!(certificate("server.dc1.other").make(&narrow).is_err());

@@ -18,7 +18,7 @@ pub const COMMANDS: &[Command] = &[Command {
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Shown<'a> {
+struct VersionOutput<'a> {
     version: &'a str,
     revision: &'a str,
     prerelease: &'a str,
@@ -60,7 +60,7 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
             out
         }
         "json" => {
-            let shown = Shown {
+            let shown = VersionOutput {
                 version: &version.version,
                 revision: &version.revision,
                 prerelease: &version.prerelease,

@@ -15,7 +15,7 @@ use wire::json::{Mode, Value as Document};
 
 use crate::cli::client::{CLIENT, NAMESPACE, PARTITION, Path, Request, SERVER};
 use crate::cli::text::{columns, indented};
-use crate::cli::{Command, Complaint, Exit, Invocation};
+use crate::cli::{Command, CommandError, Exit, Invocation};
 
 pub const COMMANDS: &[Command] = &[GROUP, DELETE, LIST, READ, WRITE, EXPORT, EXPORTED];
 
@@ -122,12 +122,12 @@ const EXPORTED: Command = Command {
 /// Files that define an entry are small.
 const FILE_BYTES_MAX: usize = 16 << 20;
 
-fn place(kind: &str, name: &str) -> Path {
+fn api_path(kind: &str, name: &str) -> Path {
     Path::to("/v1/config/", kind).then("/").with(name)
 }
 
 /// An entry from a file, or from standard input.
-fn load(invocation: &mut Invocation<'_>, path: &str) -> Result<Loaded, Complaint> {
+fn load(invocation: &mut Invocation<'_>, path: &str) -> Result<Loaded, CommandError> {
     let text = invocation.file(path).map_err(|error| format!("Failed to load data: {error}"))?;
     parse(&text).map_err(|error| format!("Failed to decode config entry input: {error}").into())
 }
@@ -210,7 +210,7 @@ fn delete(invocation: &mut Invocation<'_>) -> Exit {
         let Loaded { entry, .. } = load(invocation, &filename)?;
         (kind, name) = (entry.kind().to_owned(), entry.name().to_owned());
     }
-    let mut request = Request::delete(place(&kind, &name));
+    let mut request = Request::delete(api_path(&kind, &name));
     if cas {
         request = request.with("cas", index.to_string());
     }
@@ -252,9 +252,9 @@ fn read(invocation: &mut Invocation<'_>) -> Exit {
     }
     let words = format!("Error reading config entry {kind}/{name}");
     Entry::named(&kind, &name).map_err(|error| format!("{words}: {error}"))?;
-    let answer = invocation.ask(Request::get(place(&kind, &name)), &words)?;
+    let answer = invocation.ask(Request::get(api_path(&kind, &name)), &words)?;
     let document = Document::parse(&answer.body, Mode::Decoder).map_err(|error| format!("{words}: {error}"))?;
-    let shown = wire::json::to_string(&Shown(&reshaped(document))).map_err(|_| "Failed to encode output data")?;
+    let shown = wire::json::to_string(&OrderedJson(&reshaped(document))).map_err(|_| "Failed to encode output data")?;
     invocation.io.say(indented(&shown, "    "));
     Ok(0)
 }
@@ -326,9 +326,9 @@ fn always<'a>(object: &mut Document<'a>, field: &'static str, zero: Document<'a>
 }
 
 /// Serializes a document with its fields in their original order.
-struct Shown<'a>(&'a Document<'a>);
+struct OrderedJson<'a>(&'a Document<'a>);
 
-impl Serialize for Shown<'_> {
+impl Serialize for OrderedJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self.0 {
             Document::Null => serializer.serialize_unit(),
@@ -339,11 +339,11 @@ impl Serialize for Shown<'_> {
                 _ => serializer.serialize_f64(text.parse().unwrap_or_default()),
             },
             Document::String(text) => serializer.serialize_str(text),
-            Document::Array(items) => serializer.collect_seq(items.iter().map(Shown)),
+            Document::Array(items) => serializer.collect_seq(items.iter().map(OrderedJson)),
             Document::Object(members) => {
                 let mut map = serializer.serialize_map(Some(members.len()))?;
                 for (key, value) in members {
-                    map.serialize_entry(key, &Shown(value))?;
+                    map.serialize_entry(key, &OrderedJson(value))?;
                 }
                 map.end()
             }
@@ -378,7 +378,7 @@ fn put(
     tenancy: serde_json::Map<String, Value>,
     index: Option<u64>,
     words: &str,
-) -> Result<bool, Complaint> {
+) -> Result<bool, CommandError> {
     let mut request = Request::put("/v1/config");
     if let Some(index) = index {
         request = request.with("cas", index.to_string());
@@ -412,7 +412,7 @@ fn warning(body: &Body) -> Option<&'static str> {
 }
 
 /// Splits a comma-separated list of names.
-fn names(list: &str, what: &str) -> Result<Vec<String>, Complaint> {
+fn names(list: &str, what: &str) -> Result<Vec<String>, CommandError> {
     if list.is_empty() {
         return Ok(Vec::new());
     }
@@ -505,15 +505,15 @@ impl Record for Consumers {
 }
 
 fn list_exported(invocation: &mut Invocation<'_>) -> Exit {
-    const WORDS: &str = "Error reading exported services";
+    const ERROR_PREFIX: &str = "Error reading exported services";
     let (format, expression) =
         (invocation.parsed.text("format").to_owned(), invocation.parsed.text("filter").to_owned());
     if !matches!(format.as_str(), "pretty" | "json") {
         return Err("Invalid format, valid formats are {pretty|json}".into());
     }
-    invocation.connect_saying("Error connect to Consul agent")?;
-    let answer = invocation.ask(Request::get("/v1/exported-services"), WORDS)?;
-    let mut rows: Vec<Exported> = answer.json().map_err(|failure| format!("{WORDS}: {failure}"))?;
+    invocation.connect_with_prefix("Error connect to Consul agent")?;
+    let answer = invocation.ask(Request::get("/v1/exported-services"), ERROR_PREFIX)?;
+    let mut rows: Vec<Exported> = answer.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
     if !expression.is_empty() {
         let filter = Filter::parse(&expression, &EXPORTED_SHAPE).map_err(|error| {
             format!("Error while creating filter: Failed to create boolean expression evaluator: {error}")
@@ -534,16 +534,16 @@ fn list_exported(invocation: &mut Invocation<'_>) -> Exit {
 }
 
 /// The present `exported-services` entry and its index; an empty entry and 0 if there is none.
-fn exported(invocation: &mut Invocation<'_>, name: &str) -> Result<(Entry, u64), Complaint> {
-    const WORDS: &str = "Error reading config entry exported-services/default";
-    let answer = invocation.ask(Request::get(place("exported-services", name)).or_missing(), WORDS)?;
+fn exported(invocation: &mut Invocation<'_>, name: &str) -> Result<(Entry, u64), CommandError> {
+    const ERROR_PREFIX: &str = "Error reading config entry exported-services/default";
+    let answer = invocation.ask(Request::get(api_path("exported-services", name)).or_missing(), ERROR_PREFIX)?;
     if answer.missing {
         let body = ExportedServices { name: name.to_owned(), ..ExportedServices::default() };
         return Ok((Entry::new(Body::ExportedServices(body)), 0));
     }
-    let tree: Value = answer.json().map_err(|failure| format!("{WORDS}: {failure}"))?;
+    let tree: Value = answer.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
     let index = tree.get("ModifyIndex").and_then(Value::as_u64).unwrap_or_default();
-    let entry = Entry::from_tree(&tree).map_err(|error| format!("{WORDS}: {error}"))?;
+    let entry = Entry::from_tree(&tree).map_err(|error| format!("{ERROR_PREFIX}: {error}"))?;
     Ok((entry, index))
 }
 

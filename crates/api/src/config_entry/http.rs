@@ -14,7 +14,7 @@ use wire::json::{Mode, Value as Document};
 
 use crate::Api;
 use crate::http::{
-    Answered, Asker, Failure, Filtering, Guard, Reply, Request, Route, decode, read_options, serve_query,
+    Rendered, Caller, Failure, Filtering, Guard, Reply, Request, Route, decode, read_options, serve_query,
 };
 
 /// The routes of this module.
@@ -25,25 +25,25 @@ pub fn routes() -> Vec<Route> {
             pattern: "/v1/exported-services",
             methods: &["GET"],
             guard: Guard::Executed,
-            handler: |api, req, asker| Box::pin(exported(api, req, asker)),
+            handler: |api, req, caller| Box::pin(exported(api, req, caller)),
         },
         Route {
             pattern: "/v1/config",
             methods: &["PUT"],
             guard: Guard::Executed,
-            handler: |api, req, asker| Box::pin(put(api, req, asker)),
+            handler: |api, req, caller| Box::pin(put(api, req, caller)),
         },
         Route {
             pattern: "/v1/config/",
             methods: &["GET", "DELETE"],
             guard: Guard::Executed,
-            handler: |api, req, asker| {
+            handler: |api, req, caller| {
                 if req.method == Method::DELETE {
-                    return Box::pin(delete(api, req, asker));
+                    return Box::pin(delete(api, req, caller));
                 }
-                match place(req) {
-                    (kind, Some(name)) => Box::pin(get(api, req, asker, kind, name)),
-                    (kind, None) => Box::pin(list(api, req, asker, kind)),
+                match kind_and_name(req) {
+                    (kind, Some(name)) => Box::pin(get(api, req, caller, kind, name)),
+                    (kind, None) => Box::pin(list(api, req, caller, kind)),
                 }
             },
         },
@@ -51,38 +51,38 @@ pub fn routes() -> Vec<Route> {
 }
 
 /// Kind, and name if one is given.
-fn place(req: &Request) -> (String, Option<String>) {
+fn kind_and_name(req: &Request) -> (String, Option<String>) {
     match req.rest("/v1/config/").split_once('/') {
         Some((kind, name)) => (kind.to_owned(), Some(name.to_owned())),
         None => (req.rest("/v1/config/").to_owned(), None),
     }
 }
 
-async fn get(api: &Api, req: &Request, asker: &Asker, kind: String, name: String) -> Result<Reply, Failure> {
+async fn get(api: &Api, req: &Request, caller: &Caller, kind: String, name: String) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
     let missing = format!("Config entry not found for {} / {}", go::quote(&kind), go::quote(&name));
-    serve_query(api, req, asker, &options, &ConfigEntryGet { kind, name }, None, |entry| {
+    serve_query(api, req, caller, &options, &ConfigEntryGet { kind, name }, None, |entry| {
         Ok(match entry {
-            Some(entry) => Answered::json(&*entry),
+            Some(entry) => Rendered::json(&*entry),
             None => {
                 let reply = Reply::text(missing.clone()).with_status(StatusCode::NOT_FOUND);
-                Answered::Reply(Box::new(reply))
+                Rendered::Reply(Box::new(reply))
             }
         })
     })
     .await
 }
 
-async fn list(api: &Api, req: &Request, asker: &Asker, kind: String) -> Result<Reply, Failure> {
+async fn list(api: &Api, req: &Request, caller: &Caller, kind: String) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
     let is_known = kind.is_empty() || Entry::named(&kind, "").is_ok();
     if req.filled("filter").is_some() && is_known && kind != "service-defaults" {
         return Err(Failure::internal(format!("filtering not supported for config entry kind={kind}")));
     }
     let filtering = if is_known { Filtering::of(req, service_defaults_shape())? } else { Filtering::none() };
-    serve_query(api, req, asker, &options, &ConfigEntryList { kind }, None, |mut entries| {
+    serve_query(api, req, caller, &options, &ConfigEntryList { kind }, None, |mut entries| {
         entries.retain(|entry| filtering.keeps(&Selectable::new(entry)));
-        Ok(Answered::json(&entries))
+        Ok(Rendered::json(&entries))
     })
     .await
 }
@@ -102,17 +102,17 @@ struct Consumers {
     peers: BTreeSet<String>,
 }
 
-async fn exported(api: &Api, req: &Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn exported(api: &Api, req: &Request, caller: &Caller) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
-    serve_query(api, req, asker, &options, &ConfigEntryResolvedExports {}, None, |exports| {
+    serve_query(api, req, caller, &options, &ConfigEntryResolvedExports {}, None, |exports| {
         let exports = exports.into_iter();
         let rows = exports.map(|(service, peers)| Exported { service, consumers: Consumers { peers } });
-        Ok(Answered::json(&rows.collect::<Vec<_>>()))
+        Ok(Rendered::json(&rows.collect::<Vec<_>>()))
     })
     .await
 }
 
-async fn put(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn put(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let body = decode::whole(req).await?;
     let refused = |reason: String| Failure::bad_request(format!("Request decoding failed: {reason}"));
     let document = Document::parse(&body, Mode::Decoder).map_err(|error| refused(error.to_string()))?;
@@ -122,21 +122,21 @@ async fn put(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failu
         other => return Err(refused(format!("'' expected a map, got '{}'", wire::weak::kind(&other)))),
     };
     let entry = Entry::from_tree(&tree).map_err(refused)?;
-    write(api, req, asker, (Op::Upsert, Op::UpsertCas), entry).await
+    write(api, req, caller, (Op::Upsert, Op::UpsertCas), entry).await
 }
 
-async fn delete(api: &Api, req: &Request, asker: &Asker) -> Result<Reply, Failure> {
-    let (kind, Some(name)) = place(req) else {
+async fn delete(api: &Api, req: &Request, caller: &Caller) -> Result<Reply, Failure> {
+    let (kind, Some(name)) = kind_and_name(req) else {
         return Err(Failure::not_found("Must provide both a kind and name to delete"));
     };
     let entry = Entry::named(&kind, &name).map_err(|error| Failure::bad_request(error.to_string()))?;
-    let reply = write(api, req, asker, (Op::Delete, Op::DeleteCas), entry).await?;
+    let reply = write(api, req, caller, (Op::Delete, Op::DeleteCas), entry).await?;
     // Compat: only a check-and-set delete returns its result.
     Ok(if req.filled("cas").is_some() { reply } else { Reply::json(&serde_json::Map::new()) })
 }
 
 /// Writes an entry with the first of `ops`, or with the second for check-and-set.
-async fn write(api: &Api, req: &Request, asker: &Asker, ops: (Op, Op), mut entry: Entry) -> Result<Reply, Failure> {
+async fn write(api: &Api, req: &Request, caller: &Caller, ops: (Op, Op), mut entry: Entry) -> Result<Reply, Failure> {
     let op = match req.filled("cas") {
         None => ops.0,
         Some(text) => {
@@ -146,7 +146,7 @@ async fn write(api: &Api, req: &Request, asker: &Asker, ops: (Op, Op), mut entry
         }
     };
     let request = ConfigEntryRequest { op, datacenter: api.settings.datacenter.clone(), entry: Box::new(entry) };
-    match asker.cluster(api).write(Command::ConfigEntry(request), &*asker.may).await? {
+    match caller.cluster(api).write(Command::ConfigEntry(request), &*caller.may).await? {
         Outcome::Decided(done) => Ok(Reply::json(&done)),
         _ => Ok(Reply::json(&true)),
     }

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use state::coordinate::Coord;
 
 use crate::cli::client::{CLIENT, Request};
-use crate::cli::{Command, Complaint, Exit, Invocation};
+use crate::cli::{Command, CommandError, Exit, Invocation};
 
 pub const COMMANDS: &[Command] = &[Command {
     path: "rtt",
@@ -54,12 +54,12 @@ struct Config {
 }
 
 /// The coordinates of the two nodes; `None` for a node without one that can be compared.
-type Found = (Option<Coord>, Option<Coord>);
+type CoordinatePair = (Option<Coord>, Option<Coord>);
 
 fn run(invocation: &mut Invocation<'_>) -> Exit {
     let mut nodes = invocation.parsed.arguments.clone();
     if !(1..=2).contains(&nodes.len()) {
-        return Err(Complaint::with_help("One or two node names must be specified"));
+        return Err(CommandError::with_help("One or two node names must be specified"));
     }
     invocation.connect()?;
     let wan = invocation.parsed.bool("wan");
@@ -86,15 +86,15 @@ fn asked<T: DeserializeOwned>(
     invocation: &mut Invocation<'_>,
     path: &'static str,
     words: &str,
-) -> Result<T, Complaint> {
+) -> Result<T, CommandError> {
     let answer = invocation.ask(Request::get(path), words)?;
     answer.json().map_err(|failure| format!("{words}: {failure}").into())
 }
 
-const WORDS: &str = "Error getting coordinates";
+const ERROR_PREFIX: &str = "Error getting coordinates";
 
-fn between_nodes(invocation: &mut Invocation<'_>, one: &str, other: &str) -> Result<Found, Complaint> {
-    let places: Vec<Place> = asked(invocation, "/v1/coordinate/nodes", WORDS)?;
+fn between_nodes(invocation: &mut Invocation<'_>, one: &str, other: &str) -> Result<CoordinatePair, CommandError> {
+    let places: Vec<Place> = asked(invocation, "/v1/coordinate/nodes", ERROR_PREFIX)?;
     let of = |node: &str| -> BTreeMap<&str, &Coord> {
         let of_node = places.iter().filter(|place| is_same(&place.node, node));
         of_node.filter_map(|place| Some((place.segment.as_str(), place.coord.as_ref()?))).collect()
@@ -108,7 +108,7 @@ fn between_nodes(invocation: &mut Invocation<'_>, one: &str, other: &str) -> Res
 }
 
 /// Both coordinates or neither: only those of the same network area can be compared.
-fn between_servers(invocation: &mut Invocation<'_>, one: &str, other: &str) -> Result<Found, Complaint> {
+fn between_servers(invocation: &mut Invocation<'_>, one: &str, other: &str) -> Result<CoordinatePair, CommandError> {
     let parts = |name: &str| -> Option<(String, String)> {
         let (node, datacenter) = name.split_once('.')?;
         (!datacenter.contains('.')).then(|| (node.to_owned(), datacenter.to_owned()))
@@ -116,7 +116,7 @@ fn between_servers(invocation: &mut Invocation<'_>, one: &str, other: &str) -> R
     let (Some(one), Some(other)) = (parts(one), parts(other)) else {
         return Err("Node names must be specified as <node name>.<datacenter> with -wan".into());
     };
-    let datacenters: Vec<Datacenter> = asked(invocation, "/v1/coordinate/datacenters", WORDS)?;
+    let datacenters: Vec<Datacenter> = asked(invocation, "/v1/coordinate/datacenters", ERROR_PREFIX)?;
     let (mut from, mut to) = (None, None);
     for datacenter in &datacenters {
         for place in &datacenter.coordinates {
@@ -145,7 +145,7 @@ fn is_same(one: &str, other: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use crate::cli::stand_in::{Reply, StandIn};
+    use crate::cli::stand_in::{Reply, FakeAgent};
 
     const NODES: &str = r#"[
         {"Node":"A","Segment":"","Coord":{"Vec":[0,0,0,0,0,0,0,0],"Error":1.5,"Adjustment":0,"Height":1e-5}},
@@ -161,8 +161,8 @@ mod tests {
         {"Datacenter":"dc2","AreaID":"wan","Coordinates":[
         {"Node":"b","Segment":"","Coord":{"Vec":[0.5,0,0,0,0,0,0,0],"Error":1.5,"Adjustment":0,"Height":1e-5}}]}]"#;
 
-    fn agent() -> StandIn {
-        StandIn::new(|asked| match asked.path.as_str() {
+    fn agent() -> FakeAgent {
+        FakeAgent::new(|asked| match asked.path.as_str() {
             "/v1/agent/self" => Reply::ok(r#"{"Config":{"NodeName":"a","Datacenter":"dc1"},"DebugConfig":{"X":1}}"#),
             "/v1/coordinate/nodes" => Reply::ok(NODES),
             _ => Reply::ok(DATACENTERS),
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_measured_is_said() {
+    fn unmeasurable_distances_are_reported() {
         let agent = agent();
         for (line, err) in [
             ("rtt a zork", "Could not find a coordinate for node \"zork\"\n"),

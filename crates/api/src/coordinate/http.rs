@@ -6,7 +6,7 @@ use state::catalog::{NodeQuery, NodesQuery};
 use state::coordinate::{Coord, Coordinate, CoordinateListNodes, CoordinateNode};
 
 use crate::Api;
-use crate::http::{Answered, Asker, Failure, Guard, Reply, Request, Route, decode, read_options, serve_query};
+use crate::http::{Rendered, Caller, Failure, Guard, Reply, Request, Route, decode, read_options, serve_query};
 
 /// The routes of this module.
 #[must_use]
@@ -16,25 +16,25 @@ pub fn routes() -> Vec<Route> {
             pattern: "/v1/coordinate/datacenters",
             methods: &["GET"],
             guard: Guard::Open("server coordinates are public in Consul"),
-            handler: |api, req, asker| Box::pin(datacenters(api, req, asker)),
+            handler: |api, req, caller| Box::pin(datacenters(api, req, caller)),
         },
         Route {
             pattern: "/v1/coordinate/nodes",
             methods: &["GET"],
             guard: Guard::Executed,
-            handler: |api, req, asker| Box::pin(nodes(api, req, asker)),
+            handler: |api, req, caller| Box::pin(nodes(api, req, caller)),
         },
         Route {
             pattern: "/v1/coordinate/node/",
             methods: &["GET"],
             guard: Guard::Executed,
-            handler: |api, req, asker| Box::pin(node(api, req, asker)),
+            handler: |api, req, caller| Box::pin(node(api, req, caller)),
         },
         Route {
             pattern: "/v1/coordinate/update",
             methods: &["PUT"],
             guard: Guard::Executed,
-            handler: |api, req, asker| Box::pin(update(api, req, asker)),
+            handler: |api, req, caller| Box::pin(update(api, req, caller)),
         },
     ]
 }
@@ -46,23 +46,23 @@ fn enabled(api: &Api) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn datacenters(api: &Api, _req: &mut Request, _asker: &Asker) -> Result<Reply, Failure> {
+async fn datacenters(api: &Api, _req: &mut Request, _asker: &Caller) -> Result<Reply, Failure> {
     enabled(api)?;
     Ok(Reply::json(&api.agent.datacenter_maps().await?))
 }
 
-async fn nodes(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn nodes(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     enabled(api)?;
     let options = read_options(api, req)?;
     let segment = req.param("segment").map(str::to_owned);
-    serve_query(api, req, asker, &options, &CoordinateListNodes(NodesQuery::default()), None, |mut coordinates| {
+    serve_query(api, req, caller, &options, &CoordinateListNodes(NodesQuery::default()), None, |mut coordinates| {
         coordinates.retain(|coordinate| segment.as_ref().is_none_or(|segment| coordinate.segment == *segment));
-        Ok(Answered::json(&coordinates))
+        Ok(Rendered::json(&coordinates))
     })
     .await
 }
 
-async fn node(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn node(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     enabled(api)?;
     let options = read_options(api, req)?;
     let node = req.rest("/v1/coordinate/node/").to_owned();
@@ -70,13 +70,13 @@ async fn node(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Fail
     serve_query(
         api,
         req,
-        asker,
+        caller,
         &options,
         &CoordinateNode(NodeQuery { node, ..NodeQuery::default() }),
         None,
         |mut coordinates| {
             coordinates.retain(|coordinate| segment.as_ref().is_none_or(|segment| coordinate.segment == *segment));
-            Ok(if coordinates.is_empty() { Answered::Unknown } else { Answered::json(&coordinates) })
+            Ok(if coordinates.is_empty() { Rendered::Unknown } else { Rendered::json(&coordinates) })
         },
     )
     .await
@@ -92,12 +92,12 @@ struct Update {
     coord: Option<Coord>,
 }
 
-async fn update(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn update(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     enabled(api)?;
     let body = decode::whole(req).await?;
     let sent: Update =
         decode::strict(&body).map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))?;
     let coordinate = Coordinate { node: sent.node, segment: sent.segment, coord: sent.coord };
-    asker.cluster(api).update_coordinate(coordinate, &*asker.may).await?;
+    caller.cluster(api).update_coordinate(coordinate, &*caller.may).await?;
     Ok(Reply::empty())
 }

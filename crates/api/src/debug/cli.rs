@@ -74,7 +74,7 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
     if !invocation.parsed.text("since").is_empty() {
         return Err("==> -since is not supported yet; run hcdiag to collect past logs".into());
     }
-    invocation.connect_saying("==> Error connecting to Consul agent")?;
+    invocation.connect_with_prefix("==> Error connecting to Consul agent")?;
     let plan = &Plan::of(invocation).map_err(|error| format!("==> Capture validation failed: {error}"))?;
     invocation.block_on_with_io(async |client, io| Recording { plan, client, io: RefCell::new(io) }.run().await)?;
     plan.write_index().map_err(|error| format!("==> Error creating index document: {error}"))?;

@@ -7,7 +7,7 @@ use wire::json::{Mode, Value};
 
 use crate::Api;
 use crate::http::{
-    Answered, Asker, Failure, Guard, Reply, Request, Route, decode, elsewhere, read_options, serve_query,
+    Rendered, Caller, Failure, Guard, Reply, Request, Route, decode, elsewhere, read_options, serve_query,
 };
 
 const PATH: &str = "/v1/discovery-chain/";
@@ -19,7 +19,7 @@ pub fn routes() -> Vec<Route> {
         pattern: PATH,
         methods: &["GET", "POST"],
         guard: Guard::Executed,
-        handler: |api, req, asker| Box::pin(read(api, req, asker)),
+        handler: |api, req, caller| Box::pin(read(api, req, caller)),
     }]
 }
 
@@ -30,7 +30,7 @@ struct Response {
 }
 
 /// A POST is a read, too. Its body has the overrides.
-async fn read(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn read(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
     if req.rest(PATH).is_empty() {
         return Err(Failure::bad_request("Missing chain name"));
@@ -38,12 +38,12 @@ async fn read(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Fail
     let overrides =
         if req.method == Method::POST { overrides(&decode::whole(req).await?)? } else { Overrides::default() };
     // The server names in a chain contain the trust domain, which comes from the CA.
-    if let Some(server) = asker.cluster(api).server() {
+    if let Some(server) = caller.cluster(api).server() {
         server.await_ca().await?;
     }
     let datacenter = req.filled("compile-dc").or_else(|| elsewhere(api, req)).unwrap_or(&api.settings.datacenter);
     let query = DiscoveryChainGet::new(req.rest(PATH), datacenter, overrides);
-    serve_query(api, req, asker, &options, &query, None, |chain| Ok(Answered::json(&Response { chain }))).await
+    serve_query(api, req, caller, &options, &query, None, |chain| Ok(Rendered::json(&Response { chain }))).await
 }
 
 fn overrides(body: &[u8]) -> Result<Overrides, Failure> {

@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use crate::cli::client::{CLIENT, Client, Failure, Path, Request};
 use crate::cli::text::regex_refusal;
-use crate::cli::{Command, Complaint, Exit, Invocation};
+use crate::cli::{Command, CommandError, Exit, Invocation};
 
 const FLAGS: &[Flag] = &[
     // The reference's command reaches its own datacenter only.
@@ -45,13 +45,13 @@ struct Fired {
 fn run(invocation: &mut Invocation<'_>) -> Exit {
     let name = invocation.parsed.text("name").to_owned();
     if name.is_empty() {
-        return Err(Complaint::with_help("Event name must be specified"));
+        return Err(CommandError::with_help("Event name must be specified"));
     }
     let filters = Filters::of(&invocation.parsed)?;
     let payload = match invocation.parsed.arguments.as_slice() {
         [] => String::new(),
         [payload] => payload.clone(),
-        _ => return Err(Complaint::with_help("Too many command line arguments.")),
+        _ => return Err(CommandError::with_help("Too many command line arguments.")),
     };
     // Check the connection first, to tell an unreachable agent from a refused event.
     invocation.ask(Request::get("/v1/agent/self"), "Error querying Consul agent")?;
@@ -69,7 +69,7 @@ pub(crate) struct Filters {
 }
 
 impl Filters {
-    pub fn of(parsed: &Parsed) -> Result<Filters, Complaint> {
+    pub fn of(parsed: &Parsed) -> Result<Filters, CommandError> {
         let [node, service, tag] = ["node", "service", "tag"].map(|flag| parsed.text(flag).to_owned());
         for (what, expression) in [("node", &node), ("service", &service), ("tag", &tag)] {
             if let Err(error) = Regex::new(expression) {

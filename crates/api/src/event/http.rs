@@ -11,7 +11,7 @@ use state::{Found, Index};
 use wire::duration::GoDuration;
 
 use crate::Api;
-use crate::http::{Asker, Failure, Guard, Reply, Request, Route};
+use crate::http::{Caller, Failure, Guard, Reply, Request, Route};
 
 /// Larger payloads are rejected without being read; the event's own limit is far lower.
 const BODY_MAX: usize = 32 * 1024;
@@ -27,24 +27,24 @@ pub fn routes() -> Vec<Route> {
             pattern: "/v1/event/fire/",
             methods: &["PUT"],
             guard: Guard::Handler("event:write on the name"),
-            handler: |api, req, asker| Box::pin(fire(api, req, asker)),
+            handler: |api, req, caller| Box::pin(fire(api, req, caller)),
         },
         Route {
             pattern: "/v1/event/list",
             methods: &["GET"],
             guard: Guard::Handler("event:read on each name"),
-            handler: |api, req, asker| Box::pin(list(api, req, asker)),
+            handler: |api, req, caller| Box::pin(list(api, req, caller)),
         },
     ]
 }
 
-async fn fire(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn fire(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let name = req.rest("/v1/event/fire/").to_owned();
     if name.is_empty() {
         return Err(Failure::bad_request("Missing name"));
     }
     // Compat: the error does not name the missing permission.
-    if !asker.may.allows(Need::write(Resource::Event(&name))) {
+    if !caller.may.allows(Need::write(Resource::Event(&name))) {
         return Err(Denied::because("").into());
     }
     let param = |name: &str| req.param(name).unwrap_or("").to_owned();
@@ -60,8 +60,8 @@ async fn fire(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Fail
     let payload =
         req.body(BODY_MAX, |size| Failure::body_too_large(size, BODY_MAX, "the limit of user events")).await?;
     event.payload = Octets(payload);
-    match &asker.elsewhere {
-        Some(there) => there.fire_event(&event, &*asker.may).await?,
+    match &caller.elsewhere {
+        Some(there) => there.fire_event(&event, &*caller.may).await?,
         None => api.agent.fire_event(event.clone()).await.map_err(Failure::internal)?,
     }
     Ok(Reply::json(&event))
@@ -69,7 +69,7 @@ async fn fire(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Fail
 
 /// Compat: blocks while the index equals the given one, since event indexes are not monotonic; no jitter, no leader
 /// headers.
-async fn list(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn list(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let wait = match req.filled("wait") {
         None => WAIT_MAX,
         Some(text) => GoDuration::parse(text).map_err(|_| Failure::bad_request("Invalid wait time"))?.to_std(),
@@ -80,7 +80,7 @@ async fn list(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Fail
     };
     let name = req.param("name").unwrap_or("").to_owned();
     let deadline = tokio::time::Instant::now() + wait.min(WAIT_MAX);
-    let (mut may, mut is_over) = (Arc::clone(&asker.may), false);
+    let (mut may, mut is_over) = (Arc::clone(&caller.may), false);
     loop {
         let changed = api.agent.event_fired();
         let Found { index: current, answer: events, filtered } = api.agent.events(&name, &*may);
@@ -89,7 +89,7 @@ async fn list(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Fail
         }
         is_over = tokio::time::timeout_at(deadline, changed).await.is_err();
         // The token's permissions may have changed while blocking.
-        if let Some(secret) = asker.may.secret() {
+        if let Some(secret) = caller.may.secret() {
             may = api.agent.authorizer(secret).await?;
         }
     }

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use wire::duration::GoDuration;
 
 use crate::cli::client::{CLIENT, Client, Failure, Path, Request, SERVER};
-use crate::cli::{Command, Complaint, Exit, Invocation, Io, child};
+use crate::cli::{Command, CommandError, Exit, Invocation, Io, child};
 use crate::event::cli::{FILTERS, Filters};
 use crate::lock::Session;
 
@@ -62,7 +62,7 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
     invocation.block_on_with_io(async |client, io| Execution { plan, client, io }.run(&agent["Config"]).await)?
 }
 
-fn job(invocation: &mut Invocation<'_>) -> Result<Job, Complaint> {
+fn job(invocation: &mut Invocation<'_>) -> Result<Job, CommandError> {
     let mut job = Job { wait_ns: invocation.duration("wait").nanos(), ..Job::default() };
     match (invocation.parsed.arguments.join(" ").as_str(), invocation.parsed.bool("shell")) {
         ("-", false) => return Err("Cannot configure -shell=false when reading from stdin".into()),
@@ -71,7 +71,7 @@ fn job(invocation: &mut Invocation<'_>) -> Result<Job, Complaint> {
         (_, false) => job.args.clone_from(&invocation.parsed.arguments),
     }
     if job.command.is_empty() && job.args.is_empty() && job.script.0.is_empty() {
-        return Err(Complaint::with_help("Must specify a command to execute"));
+        return Err(CommandError::with_help("Must specify a command to execute"));
     }
     Ok(job)
 }
@@ -129,7 +129,7 @@ impl Execution<'_> {
     }
 
     /// Stores the job and tells the agents.
-    async fn announce(&mut self, notice: &Notice) -> Result<(), Complaint> {
+    async fn announce(&mut self, notice: &Notice) -> Result<(), CommandError> {
         let key = notice.directory() + JOB_KEY;
         let store = Request::put(Path::to_parts("/v1/kv/", &key)).with("acquire", &notice.session);
         let stored = async { self.client.ask(store.json(&self.plan.job)?).await }.await;

@@ -9,7 +9,7 @@ use state::feature_gate::{FeatureGate, UNINITIALIZED};
 use super::http::{ALL, ONE, UNINITIALIZED_HEADER};
 use crate::cli::client::{CLIENT, Path, Request, SERVER};
 use crate::cli::text::{columns, indented};
-use crate::cli::{Command, Complaint, Exit, Invocation};
+use crate::cli::{Command, CommandError, Exit, Invocation};
 
 pub const COMMANDS: &[Command] = &[
     Command::group_of_options(
@@ -53,25 +53,25 @@ const SET: Command = Command {
 };
 
 fn list(invocation: &mut Invocation<'_>) -> Exit {
-    const WORDS: &str = "Error listing feature gates";
+    const ERROR_PREFIX: &str = "Error listing feature gates";
     let [] = arguments(invocation, &LIST, "This command takes no arguments")?;
-    let answer = invocation.ask(Request::get(ALL).with_if(invocation.stale(), "stale"), WORDS)?;
+    let answer = invocation.ask(Request::get(ALL).with_if(invocation.stale(), "stale"), ERROR_PREFIX)?;
     if answer.headers.contains_key(UNINITIALIZED_HEADER) {
         invocation.io.complain(format_args!("Warning: {UNINITIALIZED}"));
     }
-    let gates: Vec<FeatureGate> = answer.json().map_err(|failure| format!("{WORDS}: {failure}"))?;
+    let gates: Vec<FeatureGate> = answer.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
     show(invocation, &gates)
 }
 
 fn get(invocation: &mut Invocation<'_>) -> Exit {
-    const WORDS: &str = "Error reading feature gate";
+    const ERROR_PREFIX: &str = "Error reading feature gate";
     let [name] = arguments(invocation, &GET, "Exactly one feature name is required")?;
-    let answer = invocation.ask(Request::get(Path::to(ONE, &name)).with_if(invocation.stale(), "stale"), WORDS)?;
-    show(invocation, &[answer.json().map_err(|failure| format!("{WORDS}: {failure}"))?])
+    let answer = invocation.ask(Request::get(Path::to(ONE, &name)).with_if(invocation.stale(), "stale"), ERROR_PREFIX)?;
+    show(invocation, &[answer.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?])
 }
 
 fn set(invocation: &mut Invocation<'_>) -> Exit {
-    const WORDS: &str = "Error updating feature gate";
+    const ERROR_PREFIX: &str = "Error updating feature gate";
     let [name, value] = arguments(invocation, &SET, "A feature name and enabled|disabled value are required")?;
     let enabled = match value.as_str() {
         "enabled" => true,
@@ -86,9 +86,9 @@ fn set(invocation: &mut Invocation<'_>) -> Exit {
         text => go::parse_decimal(text)
             .map_err(|_| format!("Invalid -cas value {}: expected a policy index integer", quote(text)))?,
     };
-    let failed = |failure| format!("{WORDS}: {failure}");
+    let failed = |failure| format!("{ERROR_PREFIX}: {failure}");
     let request = Request::put(Path::to(ONE, &name)).with("cas", cas.to_string()).json(&json!({ "Enabled": enabled }));
-    let change: FeatureGateChange = invocation.ask(request.map_err(failed)?, WORDS)?.json().map_err(failed)?;
+    let change: FeatureGateChange = invocation.ask(request.map_err(failed)?, ERROR_PREFIX)?.json().map_err(failed)?;
     if !change.applied {
         return Err(format!("Feature gate was not updated because policy index {cas} did not match").into());
     }
@@ -100,7 +100,7 @@ fn arguments<const N: usize>(
     invocation: &mut Invocation<'_>,
     command: &Command,
     usage: &str,
-) -> Result<[String; N], Complaint> {
+) -> Result<[String; N], CommandError> {
     let known = command.flags.iter().copied().flatten();
     let (mut arguments, mut rest) = (Vec::new(), invocation.parsed.arguments.clone());
     while let Some((first, others)) = rest.split_first() {

@@ -7,7 +7,7 @@ use state::Index;
 use state::feature_gate::{FeatureGateGet, UNINITIALIZED};
 
 use crate::Api;
-use crate::http::{Answered, Asker, Failure, Guard, Reply, Request, Route, decode, read_options, serve_query};
+use crate::http::{Rendered, Caller, Failure, Guard, Reply, Request, Route, decode, read_options, serve_query};
 
 pub(super) const ALL: &str = "/v1/operator/features";
 pub(super) const ONE: &str = "/v1/operator/feature/";
@@ -21,36 +21,36 @@ pub fn routes() -> Vec<Route> {
             pattern: ALL,
             methods: &["GET"],
             guard: Guard::Executed,
-            handler: |api, req, asker| Box::pin(list(api, req, asker)),
+            handler: |api, req, caller| Box::pin(list(api, req, caller)),
         },
         Route {
             pattern: ONE,
             methods: &["GET", "PUT"],
             guard: Guard::Executed,
-            handler: |api, req, asker| match req.method {
-                Method::PUT => Box::pin(set(api, req, asker)),
-                _ => Box::pin(get(api, req, asker)),
+            handler: |api, req, caller| match req.method {
+                Method::PUT => Box::pin(set(api, req, caller)),
+                _ => Box::pin(get(api, req, caller)),
             },
         },
     ]
 }
 
-async fn list(api: &Api, req: &Request, asker: &Asker) -> Result<Reply, Failure> {
-    read(api, req, asker, FeatureGateGet::default()).await
+async fn list(api: &Api, req: &Request, caller: &Caller) -> Result<Reply, Failure> {
+    read(api, req, caller, FeatureGateGet::default()).await
 }
 
-async fn get(api: &Api, req: &Request, asker: &Asker) -> Result<Reply, Failure> {
-    read(api, req, asker, FeatureGateGet { name: name(req)?, ..FeatureGateGet::default() }).await
+async fn get(api: &Api, req: &Request, caller: &Caller) -> Result<Reply, Failure> {
+    read(api, req, caller, FeatureGateGet { name: name(req)?, ..FeatureGateGet::default() }).await
 }
 
-async fn read(api: &Api, req: &Request, asker: &Asker, query: FeatureGateGet) -> Result<Reply, Failure> {
+async fn read(api: &Api, req: &Request, caller: &Caller, query: FeatureGateGet) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
-    serve_query(api, req, asker, &options, &query, None, |gates| {
+    serve_query(api, req, caller, &options, &query, None, |gates| {
         if !query.name.is_empty() {
-            return gates.features.first().map(Answered::json).ok_or_else(uninitialized);
+            return gates.features.first().map(Rendered::json).ok_or_else(uninitialized);
         }
         let reply = Reply::json(&gates.features);
-        Ok(Answered::Reply(Box::new(if gates.uninitialized {
+        Ok(Rendered::Reply(Box::new(if gates.uninitialized {
             reply.with_header(UNINITIALIZED_HEADER, "true")
         } else {
             reply
@@ -65,7 +65,7 @@ struct FeatureGateSetRequest {
     enabled: Option<bool>,
 }
 
-async fn set(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn set(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let name = name(req)?;
     let cas = go::parse_decimal(req.filled("cas").unwrap_or("0"))
         .map_err(|error| Failure::bad_request(format!("error parsing cas value: {error}")))?;
@@ -73,7 +73,7 @@ async fn set(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failu
         .map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))?;
     let enabled = body.enabled.ok_or_else(|| Failure::bad_request("Missing field Enabled"))?;
     let request = FeatureGateSet { name, enabled, expected_policy_index: Index(cas) };
-    match asker.cluster(api).run(&request, &asker.may).await {
+    match caller.cluster(api).run(&request, &caller.may).await {
         Ok(change) => Ok(Reply::json(&change)),
         // RPC carries errors as text.
         Err(error) if error.to_string().ends_with(UNINITIALIZED) => Err(uninitialized()),

@@ -65,7 +65,7 @@ struct Instance<'a> {
 }
 
 fn explain(invocation: &mut Invocation<'_>) -> Exit {
-    const WORDS: &str = "Error explaining the service";
+    const ERROR_PREFIX: &str = "Error explaining the service";
     let [service] = invocation.parsed.arguments.as_slice() else {
         return Err("Must name one SERVICE".into());
     };
@@ -83,7 +83,7 @@ fn explain(invocation: &mut Invocation<'_>) -> Exit {
         request = request.with("tag", tag);
     }
     let rows: Vec<Explained> =
-        invocation.ask(request, WORDS)?.json().map_err(|failure| format!("{WORDS}: {failure}"))?;
+        invocation.ask(request, ERROR_PREFIX)?.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
     if is_json {
         let shown = rows.iter().map(|Explained { node, service, returned, reasons }| Instance {
             id: &service.id,
@@ -91,7 +91,7 @@ fn explain(invocation: &mut Invocation<'_>) -> Exit {
             returned: *returned,
             reasons,
         });
-        let compact = wire::json::to_string(&shown.collect::<Vec<_>>()).map_err(|error| format!("{WORDS}: {error}"))?;
+        let compact = wire::json::to_string(&shown.collect::<Vec<_>>()).map_err(|error| format!("{ERROR_PREFIX}: {error}"))?;
         invocation.io.say(indented(&compact, "    "));
     } else if rows.is_empty() {
         invocation.io.complain("No instance of this service is registered, or the token may not see any.");
@@ -112,11 +112,11 @@ fn table(rows: &[Explained]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use crate::cli::stand_in::{Reply, StandIn};
+    use crate::cli::stand_in::{Reply, FakeAgent};
 
     #[test]
     fn each_instance_is_explained_and_the_exit_code_says_whether_clients_get_one() {
-        let agent = StandIn::new(|asked| match asked.parameter("tag") {
+        let agent = FakeAgent::new(|asked| match asked.parameter("tag") {
             Some("v2") => Reply::ok(
                 r#"[{"Node":{"Node":"n1"},"Service":{"ID":"web-1"},"Returned":true,"Reasons":["all its checks pass"]},
                 {"Node":{"Node":"n2"},"Service":{"ID":"web-2"},"Returned":false,"Reasons":["a","b"]}]"#,

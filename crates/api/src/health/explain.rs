@@ -7,7 +7,7 @@ use state::health::{HealthServiceNodes, reasons_against};
 
 use super::http::service_query;
 use crate::Api;
-use crate::http::{Answered, Asker, Failure, Filtering, Reply, Request, answer_key, read_options, serve_query};
+use crate::http::{Rendered, Caller, Failure, Filtering, Reply, Request, answer_key, read_options, serve_query};
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -31,7 +31,7 @@ fn explain<'a>(query: &ServiceQuery, filter: &Filtering, row: &'a CheckServiceNo
     Explained { row, returned, reasons }
 }
 
-pub(super) async fn explained(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+pub(super) async fn explained(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
     let query = service_query(api, req, "/v1/health/explain/")?;
     let filter = Filtering::of(req, state::catalog::check_service_node_shape())?;
@@ -43,8 +43,8 @@ pub(super) async fn explained(api: &Api, req: &mut Request, asker: &Asker) -> Re
         source: query.source.clone(),
         ..ServiceQuery::default()
     });
-    serve_query(api, req, asker, &options, &everything, key.as_deref(), |rows| {
-        Ok(Answered::json(&rows.iter().map(|row| explain(&query, &filter, row)).collect::<Vec<_>>()))
+    serve_query(api, req, caller, &options, &everything, key.as_deref(), |rows| {
+        Ok(Rendered::json(&rows.iter().map(|row| explain(&query, &filter, row)).collect::<Vec<_>>()))
     })
     .await
 }

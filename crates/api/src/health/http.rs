@@ -8,7 +8,7 @@ use state::health::{
 use super::{explain, summary};
 use crate::Api;
 use crate::http::{
-    Answered, Asker, Failure, Filtering, Guard, Reply, Request, Route, answer_key, node_meta, read_options,
+    Rendered, Caller, Failure, Filtering, Guard, Reply, Request, Route, answer_key, node_meta, read_options,
     serve_query, source,
 };
 
@@ -21,60 +21,60 @@ pub fn routes() -> Vec<Route> {
             pattern: "/v1/health/summary/services",
             methods: &["GET"],
             guard,
-            handler: |api, req, asker| Box::pin(summary::services(api, req, asker)),
+            handler: |api, req, caller| Box::pin(summary::services(api, req, caller)),
         },
         Route {
             pattern: "/v1/health/summary/nodes",
             methods: &["GET"],
             guard,
-            handler: |api, req, asker| Box::pin(summary::nodes(api, req, asker)),
+            handler: |api, req, caller| Box::pin(summary::nodes(api, req, caller)),
         },
         Route {
             pattern: "/v1/health/explain/",
             methods: &["GET"],
             guard,
-            handler: |api, req, asker| Box::pin(explain::explained(api, req, asker)),
+            handler: |api, req, caller| Box::pin(explain::explained(api, req, caller)),
         },
         Route {
             pattern: "/v1/health/node/",
             methods: &["GET"],
             guard,
-            handler: |api, req, asker| Box::pin(node(api, req, asker)),
+            handler: |api, req, caller| Box::pin(node(api, req, caller)),
         },
         Route {
             pattern: "/v1/health/checks/",
             methods: &["GET"],
             guard,
-            handler: |api, req, asker| Box::pin(checks(api, req, asker)),
+            handler: |api, req, caller| Box::pin(checks(api, req, caller)),
         },
         Route {
             pattern: "/v1/health/state/",
             methods: &["GET"],
             guard,
-            handler: |api, req, asker| Box::pin(in_state(api, req, asker)),
+            handler: |api, req, caller| Box::pin(in_state(api, req, caller)),
         },
         Route {
             pattern: "/v1/health/service/",
             methods: &["GET"],
             guard,
-            handler: |api, req, asker| Box::pin(service(api, req, asker, Kind::Service)),
+            handler: |api, req, caller| Box::pin(service(api, req, caller, Kind::Service)),
         },
         Route {
             pattern: "/v1/health/connect/",
             methods: &["GET"],
             guard,
-            handler: |api, req, asker| Box::pin(service(api, req, asker, Kind::Connect)),
+            handler: |api, req, caller| Box::pin(service(api, req, caller, Kind::Connect)),
         },
         Route {
             pattern: "/v1/health/ingress/",
             methods: &["GET"],
             guard,
-            handler: |api, req, asker| Box::pin(service(api, req, asker, Kind::Ingress)),
+            handler: |api, req, caller| Box::pin(service(api, req, caller, Kind::Ingress)),
         },
     ]
 }
 
-async fn node(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn node(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
     let node = req.rest("/v1/health/node/").to_owned();
     if node.is_empty() {
@@ -83,14 +83,14 @@ async fn node(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Fail
     let query = HealthNodeChecks(NodeQuery { node, ..NodeQuery::default() });
     let filter = Filtering::of(req, state::health::check_shape())?;
     let key = answer_key(req, "node-checks");
-    serve_query(api, req, asker, &options, &query, key.as_deref(), |mut checks| {
+    serve_query(api, req, caller, &options, &query, key.as_deref(), |mut checks| {
         filter.retain_arcs(&mut checks);
-        Ok(Answered::json(&checks))
+        Ok(Rendered::json(&checks))
     })
     .await
 }
 
-async fn checks(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn checks(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
     let name = req.rest("/v1/health/checks/").to_owned();
     if name.is_empty() {
@@ -104,14 +104,14 @@ async fn checks(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Fa
     });
     let filter = Filtering::of(req, state::health::check_shape())?;
     let key = answer_key(req, "service-checks");
-    serve_query(api, req, asker, &options, &query, key.as_deref(), |mut checks| {
+    serve_query(api, req, caller, &options, &query, key.as_deref(), |mut checks| {
         filter.retain_arcs(&mut checks);
-        Ok(Answered::json(&checks))
+        Ok(Rendered::json(&checks))
     })
     .await
 }
 
-async fn in_state(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn in_state(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
     let state = req.rest("/v1/health/state/").to_owned();
     if state.is_empty() {
@@ -125,9 +125,9 @@ async fn in_state(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, 
     });
     let filter = Filtering::of(req, state::health::check_shape())?;
     let key = answer_key(req, "checks-in-state");
-    serve_query(api, req, asker, &options, &query, key.as_deref(), |mut checks| {
+    serve_query(api, req, caller, &options, &query, key.as_deref(), |mut checks| {
         filter.retain_arcs(&mut checks);
-        Ok(Answered::json(&checks))
+        Ok(Rendered::json(&checks))
     })
     .await
 }
@@ -180,7 +180,7 @@ pub(super) fn service_query(api: &Api, req: &Request, prefix: &str) -> Result<Se
     })
 }
 
-async fn service(api: &Api, req: &mut Request, asker: &Asker, kind: Kind) -> Result<Reply, Failure> {
+async fn service(api: &Api, req: &mut Request, caller: &Caller, kind: Kind) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
     let query = HealthServiceNodes(ServiceQuery {
         connect: kind == Kind::Connect,
@@ -189,9 +189,9 @@ async fn service(api: &Api, req: &mut Request, asker: &Asker, kind: Kind) -> Res
     });
     let filter = Filtering::of(req, state::catalog::check_service_node_shape())?;
     let key = answer_key(req, kind.prefix());
-    serve_query(api, req, asker, &options, &query, key.as_deref(), |mut rows| {
+    serve_query(api, req, caller, &options, &query, key.as_deref(), |mut rows| {
         filter.retain(&mut rows);
-        Ok(Answered::json(&rows))
+        Ok(Rendered::json(&rows))
     })
     .await
 }

@@ -12,7 +12,7 @@ use state::catalog::{
 use state::health::{CRITICAL, HealthCheck, WARNING, is_maintenance};
 
 use crate::Api;
-use crate::http::{Answered, Asker, Failure, Filtering, Reply, Request, answer_key, read_options, serve_query};
+use crate::http::{Rendered, Caller, Failure, Filtering, Reply, Request, answer_key, read_options, serve_query};
 
 /// The most values that are listed for one metadata key; more do not help to find a service.
 const VALUES_MAX: usize = 16;
@@ -116,24 +116,24 @@ fn summarize_node(info: &NodeInfo) -> NodeSummary<'_> {
     }
 }
 
-pub(super) async fn services(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+pub(super) async fn services(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
     let filter = Filtering::of(req, state::catalog::check_service_node_shape())?;
     let key = answer_key(req, "service summary");
     let query = InternalServiceDump(DumpQuery::default());
-    serve_query(api, req, asker, &options, &query, key.as_deref(), |mut rows| {
+    serve_query(api, req, caller, &options, &query, key.as_deref(), |mut rows| {
         filter.retain(&mut rows);
-        Ok(Answered::json(&summarize(&rows)))
+        Ok(Rendered::json(&summarize(&rows)))
     })
     .await
 }
 
-pub(super) async fn nodes(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+pub(super) async fn nodes(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
     let key = answer_key(req, "node summary");
     let query = InternalNodeDump(NodesQuery::default());
-    serve_query(api, req, asker, &options, &query, key.as_deref(), |nodes| {
-        Ok(Answered::json(&nodes.iter().map(summarize_node).collect::<Vec<_>>()))
+    serve_query(api, req, caller, &options, &query, key.as_deref(), |nodes| {
+        Ok(Rendered::json(&nodes.iter().map(summarize_node).collect::<Vec<_>>()))
     })
     .await
 }

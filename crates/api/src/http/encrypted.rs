@@ -18,9 +18,9 @@ use tokio_rustls::server::TlsStream;
 
 use super::lenient::Lenient;
 use super::log::Origin;
-use super::pace::{PATIENCE, Paced};
+use super::pace::{STALL_TIMEOUT, Paced};
 use super::progress::Progress;
-use super::serve::{contents, may_wait, speech, stopped};
+use super::serve::{contents, may_wait, http1_builder, stopped};
 use super::socket::Socket;
 use super::{answer, farewell, http2};
 use crate::Api;
@@ -40,7 +40,7 @@ pub(super) async fn connection(
     acceptor: Acceptor,
     mut stop: watch::Receiver<bool>,
 ) {
-    let handshake = tokio::time::timeout(api.settings.https_handshake_timeout, shake(socket, &acceptor));
+    let handshake = tokio::time::timeout(api.settings.https_handshake_timeout, accept_tls(socket, &acceptor));
     let stream = tokio::select! {
         shaken = handshake => match shaken {
             Ok(Ok(Some(stream))) => stream,
@@ -65,8 +65,8 @@ pub(super) async fn connection(
         return;
     }
     let progress = Progress::default();
-    let stream = Lenient::new(Paced::new(stream, PATIENCE, api.settings.write_timeout), progress.clone());
-    let builder = speech(&api, progress.clone());
+    let stream = Lenient::new(Paced::new(stream, STALL_TIMEOUT, api.settings.write_timeout), progress.clone());
+    let builder = http1_builder(&api, progress.clone());
     let service = service_fn({
         let stop = stop.clone();
         move |request: http::Request<Incoming>| {
@@ -96,7 +96,7 @@ pub(super) async fn connection(
 }
 
 /// `None` if the client spoke plain HTTP; it was sent an explanation.
-async fn shake(socket: Socket, acceptor: &Acceptor) -> io::Result<Option<TlsStream<Socket>>> {
+async fn accept_tls(socket: Socket, acceptor: &Acceptor) -> io::Result<Option<TlsStream<Socket>>> {
     let mut first = [0; 5];
     let read = socket.peek(&mut first).await?;
     if read == first.len() && PLAIN_STARTS.contains(&&first) {

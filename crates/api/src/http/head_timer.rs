@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_head_that_has_begun_has_a_time_of_its_own() {
+    async fn a_partial_head_has_its_own_timeout() {
         let head_wait = Duration::from_millis(50);
         let progress = used();
         let timer = HeadTimer::new(progress.clone(), head_wait);

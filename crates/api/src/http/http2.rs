@@ -25,7 +25,7 @@ use tokio_rustls::server::TlsStream;
 
 use super::encode::Contents;
 use super::http2_fallback::Fallback;
-use super::pace::{PATIENCE, Pace, Paced};
+use super::pace::{STALL_TIMEOUT, Pace, Paced};
 use super::serve::{contents, may_wait, stopped};
 use super::socket::Socket;
 use super::upload::RequestBody;
@@ -57,7 +57,7 @@ pub(super) async fn connection(
         .initial_connection_window_size(WINDOW_BYTES)
         .max_send_buffer_size(SEND_BUFFER_BYTES)
         .max_header_list_size(u32::try_from(api.settings.max_header_bytes).unwrap_or(u32::MAX))
-        .handshake(Fallback::new(Paced::new(stream, PATIENCE, Duration::MAX)));
+        .handshake(Fallback::new(Paced::new(stream, STALL_TIMEOUT, Duration::MAX)));
     let mut connection =
         timeout(api.settings.read_header_timeout, handshake).await.map_err(|_| Reason::SETTINGS_TIMEOUT)??;
     // Dropping this stops all handlers.
@@ -130,7 +130,7 @@ fn split(wire: Wire) -> (Response<()>, Contents) {
 }
 
 async fn send_body(stream: &mut SendStream<Bytes>, mut body: Contents, timeout: Duration) -> Result<(), h2::Error> {
-    let mut pace = Pace::new(PATIENCE, timeout);
+    let mut pace = Pace::new(STALL_TIMEOUT, timeout);
     loop {
         let frame = tokio::select! {
             biased;

@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::progress::Progress;
 
 /// The position in the bytes that a client sends.
-enum Place {
+enum ParseState {
     /// In the first line of a request.
     FirstLine,
     /// In the rest of the head, after this many consecutive line ends. Two of them end it.
@@ -29,7 +29,7 @@ enum Place {
 
 pub(super) struct Lenient<S> {
     stream: S,
-    place: Place,
+    place: ParseState,
     progress: Progress,
     /// Bytes to read before those of `stream`, and how many of them were already read.
     pending: Vec<u8>,
@@ -39,7 +39,7 @@ pub(super) struct Lenient<S> {
 impl<S> Lenient<S> {
     pub(super) fn new(stream: S, progress: Progress) -> Self {
         progress.set_body_length(None);
-        Lenient { stream, place: Place::FirstLine, progress, pending: Vec::new(), taken: 0 }
+        Lenient { stream, place: ParseState::FirstLine, progress, pending: Vec::new(), taken: 0 }
     }
 
     /// Whether everything that has arrived was read.
@@ -55,13 +55,13 @@ impl<S> Lenient<S> {
 
     /// Updates the position for the bytes that were read. Returns them encoded if that was necessary.
     fn follow(&mut self, bytes: &[u8]) -> Option<Vec<u8>> {
-        if let Place::Body { seen } = self.place {
+        if let ParseState::Body { seen } = self.place {
             match self.progress.body_length() {
                 Some(length) if length == seen => {
                     self.progress.set_body_length(None);
-                    self.place = Place::FirstLine;
+                    self.place = ParseState::FirstLine;
                 }
-                None => self.place = Place::Lost,
+                None => self.place = ParseState::Lost,
                 _ => {}
             }
         }
@@ -69,18 +69,18 @@ impl<S> Lenient<S> {
         let mut at = 0;
         while at < bytes.len() {
             match &mut self.place {
-                Place::FirstLine => {
+                ParseState::FirstLine => {
                     let line =
                         bytes[at..].iter().position(|byte| *byte == b'\n').map_or(bytes.len(), |end| at + end + 1);
                     if bytes[at..line].iter().copied().any(is_refused) {
                         encoded = Some(encode(&bytes[..line], &bytes[line..]));
                     }
                     if bytes[line - 1] == b'\n' {
-                        self.place = Place::Head { newlines: 1 };
+                        self.place = ParseState::Head { newlines: 1 };
                     }
                     at = line;
                 }
-                Place::Head { newlines } => {
+                ParseState::Head { newlines } => {
                     match bytes[at] {
                         b'\n' => *newlines += 1,
                         b'\r' => {}
@@ -88,17 +88,17 @@ impl<S> Lenient<S> {
                     }
                     at += 1;
                     if *newlines == 2 {
-                        self.place = Place::Body { seen: 0 };
+                        self.place = ParseState::Body { seen: 0 };
                     }
                 }
-                Place::Body { seen } => {
+                ParseState::Body { seen } => {
                     *seen += (bytes.len() - at) as u64;
                     if self.progress.body_length().is_some_and(|length| *seen > length) {
-                        self.place = Place::Lost;
+                        self.place = ParseState::Lost;
                     }
                     break;
                 }
-                Place::Lost => break,
+                ParseState::Lost => break,
             }
         }
         encoded
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_told_apart_passes() {
+    fn data_with_unknown_framing_is_unchanged() {
         let head = "GET /\" HTTP/1.1\r\n\r\n";
         let chunked = "PUT / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n";
         assert_eq!(through(&[(chunked, Some(None)), (head, None)]), format!("{chunked}{head}"));

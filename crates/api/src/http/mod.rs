@@ -39,10 +39,10 @@ pub use self::failure::Failure;
 use self::log::Logged;
 pub use self::options::{Options, elsewhere, read_options, token};
 pub use self::path::{cleaned, is_printable};
-pub use self::read::{Answered, BodyMeta, FILTERED, X_CACHE, failed, serve_query, set_cache, set_meta, set_txn_meta};
+pub use self::read::{Rendered, BodyMeta, FILTERED, X_CACHE, failed, serve_query, set_cache, set_meta, set_txn_meta};
 pub use self::reply::{Body, JSON, PLAIN, Reply};
 pub use self::request::{Incoming, Request};
-pub use self::route::{Answer, Asker, Decides, Guard, Handler, Route, Routes};
+pub use self::route::{Answer, Caller, Decides, Guard, Handler, Route, Routes};
 pub use self::row_params::{Filtering, answer_key, node_meta, source};
 pub use self::serve::{Listener, SocketOwner, serve};
 use crate::Api;
@@ -205,14 +205,14 @@ async fn dispatch(api: &Api, route: &Route, req: &mut Request) -> Result<Reply, 
     }
     if let Some(datacenter) = elsewhere(api, req) {
         // The other datacenter authorizes the token.
-        let asker = api.resolve_for(datacenter, token(req));
-        return (route.handler)(api, req, &asker).await;
+        let caller = api.resolve_for(datacenter, token(req));
+        return (route.handler)(api, req, &caller).await;
     }
-    let asker = api.resolve(token(req), route.guard.decides()).await;
+    let caller = api.resolve(token(req), route.guard.decides()).await;
     // Compat: a token error on a read gets the same headers as any other failed read.
-    let asker = asker.map_err(|failure| if req.method == Method::GET { failed(req, failure) } else { failure })?;
-    route.guard.check(&*asker.may, &api.settings.node_name)?;
-    (route.handler)(api, req, &asker).await
+    let caller = caller.map_err(|failure| if req.method == Method::GET { failed(req, failure) } else { failure })?;
+    route.guard.check(&*caller.may, &api.settings.node_name)?;
+    (route.handler)(api, req, &caller).await
 }
 
 /// 405 with the `Allow` header; `options` says whether OPTIONS is listed (it is not below `/v1/query/`).

@@ -1,6 +1,6 @@
 //! Timeouts for clients that send a request body or read a response too slowly.
 //!
-//! Always true: a client that transfers nothing is dropped after [`PATIENCE`]. One that is slower than
+//! Always true: a client that transfers nothing is dropped after [`STALL_TIMEOUT`]. One that is slower than
 //! [`BYTES_PER_SECOND`] uses up that time bit by bit, so that no client can hold a connection forever by sending a byte
 //! now and then. At any speed, a transfer fails after `http_config.read_timeout` or `write_timeout`, counted from the
 //! first time that we wait for the client.
@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep_until};
 
 /// How long a client may transfer nothing.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The average rate that a slow client must reach.
 const BYTES_PER_SECOND: u64 = 4096;
 
@@ -143,7 +143,7 @@ mod tests {
 
     use super::{BYTES_PER_SECOND, Paced};
 
-    const PATIENCE: Duration = Duration::from_millis(500);
+    const STALL_TIMEOUT: Duration = Duration::from_millis(500);
 
     /// Writes a response of this size to a client that reads one chunk after each pause.
     async fn write(bytes: usize, part: usize, pause: Duration) -> io::Result<()> {
@@ -157,19 +157,19 @@ mod tests {
                 }
             }
         });
-        let written = Paced::new(server, PATIENCE, Duration::MAX).write_all(&vec![0; bytes]).await;
+        let written = Paced::new(server, STALL_TIMEOUT, Duration::MAX).write_all(&vec![0; bytes]).await;
         reading.abort();
         written
     }
 
     #[tokio::test]
-    async fn a_client_that_takes_too_little_is_given_up() {
+    async fn a_client_that_reads_too_slowly_times_out() {
         let start = Instant::now();
         // Nothing at all.
-        assert_eq!(write(100, 10, PATIENCE * 1000).await.unwrap_err().kind(), io::ErrorKind::TimedOut);
-        assert!(start.elapsed() >= PATIENCE);
+        assert_eq!(write(100, 10, STALL_TIMEOUT * 1000).await.unwrap_err().kind(), io::ErrorKind::TimedOut);
+        assert!(start.elapsed() >= STALL_TIMEOUT);
         // The client reads small chunks and would need a long time for the whole response.
-        assert_eq!(write(1_000_000, 10, PATIENCE / 10).await.unwrap_err().kind(), io::ErrorKind::TimedOut);
+        assert_eq!(write(1_000_000, 10, STALL_TIMEOUT / 10).await.unwrap_err().kind(), io::ErrorKind::TimedOut);
     }
 
     #[tokio::test]
@@ -177,7 +177,7 @@ mod tests {
         // Each chunk earns more time than it takes to read, and the total exceeds the stall timeout.
         let part = usize::try_from(BYTES_PER_SECOND).unwrap() * 100;
         let start = Instant::now();
-        write(part * 20, part, PATIENCE / 10).await.unwrap();
-        assert!(start.elapsed() > PATIENCE);
+        write(part * 20, part, STALL_TIMEOUT / 10).await.unwrap();
+        assert!(start.elapsed() > STALL_TIMEOUT);
     }
 }

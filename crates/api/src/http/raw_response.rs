@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn it_is_what_the_library_writes() {
+    async fn output_matches_hyper() {
         let cases: &[(&[_], _)] = &[
             (&[], ""),
             (&[("content-type", "application/json"), ("x-consul-index", "17")], "[{\"a\": 1}]"),
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_framed_otherwise_is_left_to_the_library() {
+    fn special_framing_is_left_to_hyper() {
         for name in ["connection", "content-length", "date", "trailer", "transfer-encoding"] {
             assert!(written(&wire(&[(name, "1")], "")).is_none());
         }

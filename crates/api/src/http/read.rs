@@ -11,11 +11,11 @@ use server::rpc::RpcQuery;
 use server::{Answer, Encoded, QueryMeta, ReadMode, ReadOptions, SharedAnswer};
 use state::catalog::WanAddress;
 
-use super::{Asker, Failure, Options, Reply, Request};
+use super::{Caller, Failure, Options, Reply, Request};
 use crate::Api;
 
 /// A rendered query result.
-pub enum Answered {
+pub enum Rendered {
     Json(Bytes),
     /// 404 without a body, with the index headers.
     Missing,
@@ -25,10 +25,10 @@ pub enum Answered {
     Reply(Box<Reply>),
 }
 
-impl Answered {
+impl Rendered {
     /// A value as Go would encode it.
     pub fn json<T: Serialize + ?Sized>(value: &T) -> Self {
-        Answered::Json(wire::json::to_vec(value).expect("responses are serializable").into())
+        Rendered::Json(wire::json::to_vec(value).expect("responses are serializable").into())
     }
 }
 
@@ -38,37 +38,37 @@ impl Answered {
 pub async fn serve_query<Q: RpcQuery>(
     api: &Api,
     req: &Request,
-    asker: &Asker,
+    caller: &Caller,
     options: &Options,
     query: &Q,
     key: Option<&str>,
-    render: impl Fn(Q::Answer) -> Result<Answered, Failure>,
+    render: impl Fn(Q::Answer) -> Result<Rendered, Failure>,
 ) -> Result<Reply, Failure> {
     let control = options.cached.as_ref().filter(|_| is_cached(&req.path));
     // Cached responses are shared between tokens with the same permissions.
     let own;
-    let key = match (key, asker.may.number()) {
-        (Some(key), _) if asker.may.allows_everything() => Some(key),
+    let key = match (key, caller.may.number()) {
+        (Some(key), _) if caller.may.allows_everything() => Some(key),
         (Some(key), Some(number)) => {
             own = format!("{number} {key}");
             Some(own.as_str())
         }
         _ => None,
     };
-    let (answer, seen_in, age) = if let Some(control) = control.filter(|_| asker.cluster(api).server().is_none()) {
+    let (answer, seen_in, age) = if let Some(control) = control.filter(|_| caller.cluster(api).server().is_none()) {
         let filter = req.filled("filter").unwrap_or_default();
-        let read = asker.cluster(api).read_cached(query, &options.read, &asker.may, filter, control).await;
+        let read = caller.cluster(api).read_cached(query, &options.read, &caller.may, filter, control).await;
         let Cached { answer, age } = read.map_err(|error| failed(req, error.into()))?;
         (answer, None, age)
     } else {
         // Our own state is newer than any cache, and needs no leader.
         let mode = if control.is_some() { ReadMode::Stale } else { options.read.mode };
         let read_options = ReadOptions { mode, ..options.read.clone() };
-        let read = asker.cluster(api).read_shared(query, &read_options, &asker.may, key).await;
+        let read = caller.cluster(api).read_shared(query, &read_options, &caller.may, key).await;
         match read.map_err(|error| failed(req, error.into()))? {
             SharedAnswer::Kept(encoded) => {
                 let mut reply = Reply::encoded(encoded.body);
-                let meta = asker.cluster(api).meta(encoded.index, options.read.mode);
+                let meta = caller.cluster(api).meta(encoded.index, options.read.mode);
                 set_meta(&mut reply.headers, &meta, shows_mode(&req.path));
                 if control.is_some() {
                     set_cache(&mut reply.headers, Some(meta.last_contact));
@@ -80,16 +80,16 @@ pub async fn serve_query<Q: RpcQuery>(
         }
     };
     let Answer { mut answer, mut meta } = answer;
-    if asker.elsewhere.is_some() && api.settings.translate_wan_addrs {
+    if caller.elsewhere.is_some() && api.settings.translate_wan_addrs {
         query.translate(&mut answer, WanAddress::Shown);
     }
     if control.is_some() {
         meta.mode = options.read.mode;
     }
     let mut reply = match render(answer)? {
-        Answered::Json(body) => {
+        Rendered::Json(body) => {
             // Do not cache responses that ACLs filtered: the cache does not store the header that reports this.
-            if let (Some(key), Some((seen, state)), Some(answers)) = (key, &seen_in, asker.cluster(api).answers())
+            if let (Some(key), Some((seen, state)), Some(answers)) = (key, &seen_in, caller.cluster(api).answers())
                 && !meta.filtered
             {
                 let encoded = Encoded { body: body.clone(), index: meta.index };
@@ -97,9 +97,9 @@ pub async fn serve_query<Q: RpcQuery>(
             }
             Reply::encoded(body)
         }
-        Answered::Missing => Reply::status(http::StatusCode::NOT_FOUND),
-        Answered::Unknown => return Ok(Reply::status(http::StatusCode::NOT_FOUND)),
-        Answered::Reply(reply) => *reply,
+        Rendered::Missing => Reply::status(http::StatusCode::NOT_FOUND),
+        Rendered::Unknown => return Ok(Reply::status(http::StatusCode::NOT_FOUND)),
+        Rendered::Reply(reply) => *reply,
     };
     set_meta(&mut reply.headers, &meta, shows_mode(&req.path));
     if control.is_some() {
@@ -148,7 +148,7 @@ fn shows_mode(path: &str) -> bool {
 }
 
 /// Routes that set the leader headers even if the read failed.
-const TELLING: &[&str] = &[
+const ROUTES_WITH_ERROR_META: &[&str] = &[
     "/v1/acl/auth-method",
     "/v1/acl/binding-rule",
     "/v1/acl/info/",
@@ -175,7 +175,7 @@ const TELLING: &[&str] = &[
 /// checking that they are present.
 #[must_use]
 pub fn failed(req: &Request, failure: Failure) -> Failure {
-    if !TELLING.iter().any(|prefix| req.path.starts_with(prefix)) {
+    if !ROUTES_WITH_ERROR_META.iter().any(|prefix| req.path.starts_with(prefix)) {
         return failure;
     }
     let headers = [(INDEX, "1"), (KNOWN_LEADER, "false"), (LAST_CONTACT, "0"), (BACKEND, "blocking-query")];

@@ -16,7 +16,7 @@ use percent_encoding::percent_decode_str;
 use super::Failure;
 
 /// The request headers that routes use.
-const LOOKED_AT: &[&str] = &[
+const USED_HEADERS: &[&str] = &[
     "accept",
     "authorization",
     "cache-control",
@@ -64,7 +64,7 @@ impl Request {
         let method = head.method;
         let raw_query = head.uri.query().unwrap_or("").to_owned();
         let query = parse_query(&raw_query)?;
-        let known = |name: &HeaderName| LOOKED_AT.iter().find(|known| name == **known);
+        let known = |name: &HeaderName| USED_HEADERS.iter().find(|known| name == **known);
         let headers = head.headers.keys().filter_map(|name| {
             let known = known(name)?;
             Some((*known, head.headers.get(name)?.to_str().ok()?.into()))
@@ -110,10 +110,10 @@ impl Request {
         self.query.iter().map(|(key, value)| (key.as_str(), value.as_str()))
     }
 
-    /// The value of a header in `LOOKED_AT`, by its lowercase name; `None` if it is absent or not ASCII.
+    /// The value of a header in `USED_HEADERS`, by its lowercase name; `None` if it is absent or not ASCII.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
-        debug_assert!(LOOKED_AT.contains(&name), "{name} is not copied from the head");
+        debug_assert!(USED_HEADERS.contains(&name), "{name} is not copied from the head");
         self.headers.iter().find(|(own, _)| *own == name).map(|(_, value)| &**value)
     }
 

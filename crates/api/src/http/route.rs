@@ -49,10 +49,10 @@ pub enum Decides {
 pub type Answer<'a> = Pin<Box<dyn Future<Output = Result<Reply, Failure>> + Send + 'a>>;
 
 /// A handler: borrows the API and the request for as long as it runs.
-pub type Handler = for<'a> fn(&'a Api, &'a mut Request, &'a Asker) -> Answer<'a>;
+pub type Handler = for<'a> fn(&'a Api, &'a mut Request, &'a Caller) -> Answer<'a>;
 
 /// The caller's token, permissions and target datacenter.
-pub struct Asker {
+pub struct Caller {
     /// The token as sent; stored with registrations.
     pub token: String,
     pub may: std::sync::Arc<dyn Authorizer>,
@@ -60,7 +60,7 @@ pub struct Asker {
     pub elsewhere: Option<Box<Cluster>>,
 }
 
-impl Asker {
+impl Caller {
     /// The cluster that handles the request.
     #[must_use]
     pub fn cluster<'a>(&'a self, api: &'a Api) -> &'a Cluster {
@@ -109,13 +109,13 @@ struct Timings([OnceLock<Histogram>; METHODS.len()]);
 const METHODS: [Method; 4] = [Method::GET, Method::PUT, Method::DELETE, Method::POST];
 
 /// A route with its latency histograms.
-pub struct Measured {
+pub struct TimedRoute {
     pub route: Route,
     timings: Timings,
     results: OnceLock<Option<RouteMeter>>,
 }
 
-impl Measured {
+impl TimedRoute {
     /// Counts the result of a request, if the route has counters.
     pub fn count(&self, node: &str, succeeded: bool) {
         if let Some(meter) = self.results.get_or_init(|| RouteMeter::of(self.route.pattern, node)) {
@@ -142,9 +142,9 @@ fn label(pattern: &str) -> String {
 
 /// All routes, found by path: an exact pattern wins, else the longest prefix.
 pub struct Routes {
-    exact: HashMap<&'static str, Measured>,
+    exact: HashMap<&'static str, TimedRoute>,
     /// Keyed by pattern without the trailing slash.
-    prefixes: HashMap<&'static str, Measured>,
+    prefixes: HashMap<&'static str, TimedRoute>,
     /// The length of the longest prefix.
     prefix_bytes_max: usize,
 }
@@ -154,7 +154,7 @@ impl Routes {
     #[must_use]
     pub fn new(routes: Vec<Route>) -> Self {
         let measured =
-            routes.into_iter().map(|route| Measured { route, timings: Timings::default(), results: OnceLock::new() });
+            routes.into_iter().map(|route| TimedRoute { route, timings: Timings::default(), results: OnceLock::new() });
         let (mut exact, mut prefixes) = (HashMap::new(), HashMap::new());
         for known in measured {
             let pattern = known.route.pattern;
@@ -170,7 +170,7 @@ impl Routes {
 
     /// The route of a canonical path.
     #[must_use]
-    pub fn find(&self, path: &str) -> Option<&Measured> {
+    pub fn find(&self, path: &str) -> Option<&TimedRoute> {
         self.exact.get(path).or_else(|| {
             let slashes = path.bytes().enumerate().take(self.prefix_bytes_max + 1).filter(|(_, byte)| *byte == b'/');
             slashes.rev().find_map(|(at, _)| self.prefixes.get(&path[..at]))

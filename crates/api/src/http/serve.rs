@@ -29,7 +29,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 use super::head_timer::HeadTimer;
 use super::lenient::Lenient;
 use super::log::Origin;
-use super::pace::{PATIENCE, Paced};
+use super::pace::{STALL_TIMEOUT, Paced};
 use super::progress::Progress;
 use super::socket::Socket;
 use super::upload::{RequestBody, Upload};
@@ -206,11 +206,11 @@ async fn accept(listener: &Listener) -> io::Result<(Socket, Option<SocketAddr>)>
 }
 
 /// The future of a response.
-type Answering = Pin<Box<dyn Future<Output = Wire> + Send>>;
+type ResponseFuture = Pin<Box<dyn Future<Output = Wire> + Send>>;
 
 /// A blocking query that waits outside of the HTTP library.
 struct Parked {
-    answering: Answering,
+    answering: ResponseFuture,
     /// A request head that makes the library frame the response correctly.
     head: Vec<u8>,
     /// The response needs no special framing.
@@ -236,11 +236,11 @@ type Stream = Lenient<Paced<Socket>>;
 /// request.
 async fn connection(api: Arc<Api>, socket: Socket, remote: Option<SocketAddr>, mut stop: watch::Receiver<bool>) {
     let progress = Progress::default();
-    let mut stream = Lenient::new(Paced::new(socket.clone(), PATIENCE, api.settings.write_timeout), progress.clone());
+    let mut stream = Lenient::new(Paced::new(socket.clone(), STALL_TIMEOUT, api.settings.write_timeout), progress.clone());
     let client = Arc::new(Client { api, socket, remote, progress });
     let mut ready = None;
     // Boxed, so that a waiting connection does not keep the memory of this future.
-    while let Some((parked, back)) = Box::pin(speak(&client, stream, ready.take(), &mut stop)).await {
+    while let Some((parked, back)) = Box::pin(serve_until_parked(&client, stream, ready.take(), &mut stop)).await {
         let Parked { answering, mut head, is_plain, behind } = parked;
         let wire = tokio::select! {
             biased;
@@ -258,7 +258,7 @@ async fn connection(api: Arc<Api>, socket: Socket, remote: Option<SocketAddr>, m
                 return;
             }
             drop(wire);
-            if behind.is_empty() && stream.is_read() && !goes_on(&client, &mut stop).await {
+            if behind.is_empty() && stream.is_read() && !wait_for_data(&client, &mut stop).await {
                 return;
             }
             stream.rewind(behind);
@@ -282,10 +282,10 @@ async fn deliver(stream: &mut Stream, mut head: Vec<u8>, body: &[u8]) -> io::Res
 }
 
 /// Waits for the next request. `false` if the client disconnects or is idle for too long, or if we stop.
-async fn goes_on(client: &Client, stop: &mut watch::Receiver<bool>) -> bool {
+async fn wait_for_data(client: &Client, stop: &mut watch::Receiver<bool>) -> bool {
     let idle_timeout = client.api.settings.idle_timeout;
     tokio::select! {
-        goes_on = tokio::time::timeout(idle_timeout, client.socket.goes_on()) => goes_on.unwrap_or(false),
+        wait_for_data = tokio::time::timeout(idle_timeout, client.socket.wait_for_data()) => wait_for_data.unwrap_or(false),
         () = stopped(stop) => false,
     }
 }
@@ -298,7 +298,7 @@ struct ConnectionSignals {
 }
 
 /// Runs the HTTP library until the connection ends or a query blocks. `ready` is the response to the first request.
-async fn speak(
+async fn serve_until_parked(
     client: &Arc<Client>,
     stream: Stream,
     ready: Option<Wire>,
@@ -319,11 +319,11 @@ async fn speak(
                 if wire.size_hint().exact().is_none() {
                     talk.streaming.notify_one();
                 }
-                Ok::<_, Waits>(wire)
+                Ok::<_, RequestParked>(wire)
             }
         })
     };
-    let mut connection = speech(&client.api, client.progress.clone())
+    let mut connection = http1_builder(&client.api, client.progress.clone())
         // Otherwise the library would read ahead to notice a disconnect. `Socket::closed` does that where it matters.
         .half_close(true)
         .serve_connection(TokioIo::new(stream), service);
@@ -352,7 +352,7 @@ async fn speak(
 }
 
 /// The HTTP settings of all connections.
-pub(super) fn speech(api: &Api, progress: Progress) -> http1::Builder {
+pub(super) fn http1_builder(api: &Api, progress: Progress) -> http1::Builder {
     let mut builder = http1::Builder::new();
     builder
         .timer(HeadTimer::new(progress, api.settings.read_header_timeout))
@@ -365,21 +365,21 @@ pub(super) fn speech(api: &Api, progress: Progress) -> http1::Builder {
 
 /// Ends the library's work on a connection whose request was parked.
 #[derive(Debug)]
-struct Waits;
+struct RequestParked;
 
-impl std::fmt::Display for Waits {
+impl std::fmt::Display for RequestParked {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("the request waits")
     }
 }
 
-impl std::error::Error for Waits {}
+impl std::error::Error for RequestParked {}
 
 async fn respond(
     client: Arc<Client>,
     request: http::Request<hyper::body::Incoming>,
     parked: &Mutex<Option<Parked>>,
-) -> Result<Wire, Waits> {
+) -> Result<Wire, RequestParked> {
     let (head, body) = request.into_parts();
     let may_wait = body.is_end_stream() && may_wait(&head);
     let body = contents(&client.api, &head, body);
@@ -387,13 +387,13 @@ async fn respond(
         return Ok(answer(&client.api, head, body, client.remote).await);
     }
     let (again, is_plain) = (head_again(&head), raw_response::is_plain(&head));
-    let mut answering: Answering = Box::pin(async move { answer(&client.api, head, body, client.remote).await });
+    let mut answering: ResponseFuture = Box::pin(async move { answer(&client.api, head, body, client.remote).await });
     let first = std::future::poll_fn(|cx| Poll::Ready(answering.as_mut().poll(cx))).await;
     match first {
         Poll::Ready(wire) => Ok(wire),
         Poll::Pending => {
             *parked.lock() = Some(Parked { answering, head: again, is_plain, behind: Vec::new() });
-            Err(Waits)
+            Err(RequestParked)
         }
     }
 }

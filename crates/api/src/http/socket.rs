@@ -20,13 +20,13 @@ impl Socket {
     /// Returns when the client has closed its side. If data arrives first, it never returns: the client is still there,
     /// and the reader will notice when it disconnects.
     pub(super) async fn closed(&self) {
-        if self.goes_on().await {
+        if self.wait_for_data().await {
             std::future::pending().await
         }
     }
 
     /// Waits until the client sends data or closes its side, and returns whether it sent data. The data stays unread.
-    pub(super) async fn goes_on(&self) -> bool {
+    pub(super) async fn wait_for_data(&self) -> bool {
         loop {
             let looked = match self {
                 Socket::Tcp(stream) => match stream.ready(Interest::READABLE).await {

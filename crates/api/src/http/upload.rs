@@ -13,7 +13,7 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
 
-use super::pace::{PATIENCE, Pace};
+use super::pace::{STALL_TIMEOUT, Pace};
 
 /// How long the rest of a body is read and discarded.
 const DRAIN_TIME: Duration = Duration::from_secs(30);
@@ -40,7 +40,7 @@ pub(super) struct Upload<B: RequestBody> {
 impl<B: RequestBody> Upload<B> {
     pub(super) fn new(head: &http::request::Parts, body: B, timeout: Duration) -> Self {
         let is_held_back = head.headers.contains_key(http::header::EXPECT);
-        Upload { body: Some(body), pace: Pace::new(PATIENCE, timeout), is_held_back }
+        Upload { body: Some(body), pace: Pace::new(STALL_TIMEOUT, timeout), is_held_back }
     }
 }
 

@@ -11,7 +11,7 @@ use server::{ReadMode, ReadOptions};
 use state::intention::{Decision, IntentionMatch, is_default_tenant};
 
 use crate::Api;
-use crate::http::{Asker, Decides, Failure, Reply, Request, decode, set_cache};
+use crate::http::{Caller, Decides, Failure, Reply, Request, decode, set_cache};
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -31,16 +31,16 @@ struct Response {
     reason: String,
 }
 
-pub(super) async fn authorize(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+pub(super) async fn authorize(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let ConnectAuthorizeRequest { target, client_cert_uri, .. } = decode::strict(&decode::whole(req).await?)
         .map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))?;
     if target.is_empty() {
         return Err(Failure::bad_request("Target service must be specified"));
     }
     let (namespace, client) = client_service(&client_cert_uri)?;
-    asker.may.require(Need::write(Resource::Service(&target)))?;
+    caller.may.require(Need::write(Resource::Service(&target)))?;
 
-    let may = api.resolve(&asker.token, Decides::There).await?.may;
+    let may = api.resolve(&caller.token, Decides::There).await?.may;
     let (query, options) =
         (IntentionMatch::destination(&target), ReadOptions { mode: ReadMode::Stale, ..ReadOptions::default() });
     let Cached { answer, age } = api.cluster.read_cached(&query, &options, &may, "", &CacheControl::default()).await?;

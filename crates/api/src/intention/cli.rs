@@ -12,7 +12,7 @@ use super::http::{ALL, BY_ID, CHECK, EXACT, MATCH};
 use super::name::{ServiceName, intention_for};
 use crate::cli::client::{CLIENT, NAMESPACE, PARTITION, Path, Request, SERVER};
 use crate::cli::text::{columns, indented};
-use crate::cli::{Command, Complaint, Exit, Invocation};
+use crate::cli::{Command, CommandError, Exit, Invocation};
 
 const FLAGS: &[&[Flag]] = &[CLIENT, SERVER, NAMESPACE, PARTITION];
 
@@ -30,7 +30,7 @@ pub const COMMANDS: &[Command] = &[
         about: "Prints Allowed or Denied, and on standard error the intention that decided. The exit code is 0 if the \
                 connection is allowed, 1 if it is denied, and 2 after an error.",
         flags: FLAGS,
-        run: Some(|invocation| check(invocation).map_err(|complaint| Complaint { code: 2, ..complaint })),
+        run: Some(|invocation| check(invocation).map_err(|complaint| CommandError { code: 2, ..complaint })),
     },
     Command {
         path: "intention create",
@@ -167,7 +167,7 @@ fn from_file(invocation: &mut Invocation<'_>, path: &str) -> Result<Intention, S
 }
 
 /// Returns whether there was an intention to replace.
-fn replace(invocation: &mut Invocation<'_>, new: &Intention) -> Result<bool, Complaint> {
+fn replace(invocation: &mut Invocation<'_>, new: &Intention) -> Result<bool, CommandError> {
     let source = qualified(&new.source_ns, &new.source_name);
     let destination = qualified(&new.destination_ns, &new.destination_name);
     let names = format!("with source {} and destination {}", quote(&source), quote(&destination));
@@ -183,7 +183,7 @@ fn replace(invocation: &mut Invocation<'_>, new: &Intention) -> Result<bool, Com
 }
 
 /// A request for the intention that the arguments name, and their description.
-fn addressed(invocation: &Invocation<'_>, method: fn(Path) -> Request) -> Result<(Request, String), Complaint> {
+fn addressed(invocation: &Invocation<'_>, method: fn(Path) -> Request) -> Result<(Request, String), CommandError> {
     match &invocation.parsed.arguments[..] {
         [id] => Ok((method(Path::to(BY_ID, id)), format!("ID {}", quote(id)))),
         [source, destination] => Ok((
@@ -228,7 +228,7 @@ fn list(invocation: &mut Invocation<'_>) -> Exit {
     let intentions: Vec<Intention> =
         read(invocation, Request::get(ALL), "Failed to retrieve the intentions list")?.unwrap_or_default();
     if intentions.is_empty() {
-        return Err(Complaint { code: 2, .."There are no intentions.".into() });
+        return Err(CommandError { code: 2, .."There are no intentions.".into() });
     }
     let mut rows = vec![["ID", "Source", "Action", "Destination", "Precedence"].map(String::from).to_vec()];
     for one in intentions {
@@ -265,7 +265,7 @@ pub(super) fn read<T: DeserializeOwned>(
     invocation: &mut Invocation<'_>,
     request: Request,
     words: &str,
-) -> Result<Option<T>, Complaint> {
+) -> Result<Option<T>, CommandError> {
     let answer = invocation.ask(request, words)?;
     (!answer.missing).then(|| answer.json()).transpose().map_err(|failure| format!("{words}: {failure}").into())
 }
@@ -275,7 +275,7 @@ pub(super) fn send(
     request: Request,
     intention: &Intention,
     words: &str,
-) -> Result<(), Complaint> {
+) -> Result<(), CommandError> {
     let request = request.json(intention).map_err(|failure| format!("{words}: {failure}"))?;
     invocation.ask(request, words).map(drop)
 }

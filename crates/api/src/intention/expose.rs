@@ -11,7 +11,7 @@ use super::cli::{between, read, send};
 use super::http::EXACT;
 use super::name::ServiceName;
 use crate::cli::client::{CLIENT, Path, Request, SERVER};
-use crate::cli::{Command, Complaint, Exit, Invocation};
+use crate::cli::{Command, CommandError, Exit, Invocation};
 
 pub const COMMANDS: &[Command] = &[Command {
     path: "connect expose",
@@ -69,7 +69,7 @@ fn name(invocation: &Invocation<'_>, flag: &str, what: &str) -> Result<String, S
 }
 
 /// Changes the gateway's config entry with a check-and-set.
-fn update_gateway(invocation: &mut Invocation<'_>, gateway: &str, service: &str) -> Result<(), Complaint> {
+fn update_gateway(invocation: &mut Invocation<'_>, gateway: &str, service: &str) -> Result<(), CommandError> {
     let words = "Error fetching existing ingress gateway configuration";
     let lookup = Request::get(Path::to("/v1/config/ingress-gateway/", gateway)).or_missing();
     let stored: Value =

@@ -14,7 +14,7 @@ use super::authorize::authorize;
 use super::name::{ServiceName, intention_for};
 use crate::Api;
 use crate::http::{
-    Answered, Asker, Failure, Filtering, Guard, Handler, Reply, Request, Route, answer_key, decode, read_options,
+    Rendered, Caller, Failure, Filtering, Guard, Handler, Reply, Request, Route, answer_key, decode, read_options,
     serve_query,
 };
 
@@ -34,33 +34,33 @@ pub fn routes() -> Vec<Route> {
         handler,
     };
     vec![
-        route(ALL, &["GET", "POST"], |api, req, asker| match req.method {
-            Method::POST => Box::pin(create(api, req, asker)),
-            _ => Box::pin(list(api, req, asker)),
+        route(ALL, &["GET", "POST"], |api, req, caller| match req.method {
+            Method::POST => Box::pin(create(api, req, caller)),
+            _ => Box::pin(list(api, req, caller)),
         }),
-        route(BY_ID, &["GET", "PUT", "DELETE"], |api, req, asker| Box::pin(by_id(api, req, asker))),
-        route(EXACT, &["GET", "PUT", "DELETE"], |api, req, asker| Box::pin(by_names(api, req, asker))),
-        route(MATCH, &["GET"], |api, req, asker| Box::pin(matches(api, req, asker))),
-        route(CHECK, &["GET"], |api, req, asker| Box::pin(check(api, req, asker))),
+        route(BY_ID, &["GET", "PUT", "DELETE"], |api, req, caller| Box::pin(by_id(api, req, caller))),
+        route(EXACT, &["GET", "PUT", "DELETE"], |api, req, caller| Box::pin(by_names(api, req, caller))),
+        route(MATCH, &["GET"], |api, req, caller| Box::pin(matches(api, req, caller))),
+        route(CHECK, &["GET"], |api, req, caller| Box::pin(check(api, req, caller))),
         Route {
             pattern: "/v1/agent/connect/authorize",
             methods: &["POST"],
             guard: Guard::Handler("service:write on the target"),
-            handler: |api, req, asker| Box::pin(authorize(api, req, asker)),
+            handler: |api, req, caller| Box::pin(authorize(api, req, caller)),
         },
     ]
 }
 
-async fn list(api: &Api, req: &Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn list(api: &Api, req: &Request, caller: &Caller) -> Result<Reply, Failure> {
     let (options, filtering) = (read_options(api, req)?, Filtering::of(req, intention_shape())?);
-    serve_query(api, req, asker, &options, &IntentionList {}, answer_key(req, ALL).as_deref(), |mut intentions| {
+    serve_query(api, req, caller, &options, &IntentionList {}, answer_key(req, ALL).as_deref(), |mut intentions| {
         filtering.retain(&mut intentions);
-        Ok(Answered::json(&intentions))
+        Ok(Rendered::json(&intentions))
     })
     .await
 }
 
-async fn create(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn create(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let intention: Intention = decode::strict(&decode::whole(req).await?)
         .map_err(|error| Failure::internal(format!("Failed to decode request body: {error}")))?;
     for (field, namespace) in [("SourceNS", &intention.source_ns), ("DestinationNS", &intention.destination_ns)] {
@@ -69,24 +69,24 @@ async fn create(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Fa
             return Err(Failure::bad_request(text));
         }
     }
-    write(api, asker, Op::Create, intention).await
+    write(api, caller, Op::Create, intention).await
 }
 
-async fn by_id(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn by_id(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let id = req.rest(BY_ID).to_owned();
     match req.method {
-        Method::PUT => write(api, asker, Op::Update, Intention { id, ..body(req).await? }).await,
-        Method::DELETE => write(api, asker, Op::Delete, Intention { id, ..Intention::default() }).await,
-        _ => get(api, req, asker, IntentionGet { id, exact: None }).await,
+        Method::PUT => write(api, caller, Op::Update, Intention { id, ..body(req).await? }).await,
+        Method::DELETE => write(api, caller, Op::Delete, Intention { id, ..Intention::default() }).await,
+        _ => get(api, req, caller, IntentionGet { id, exact: None }).await,
     }
 }
 
-async fn by_names(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn by_names(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let names = connection(req, req.method == Method::GET)?;
     match req.method {
-        Method::PUT => write(api, asker, Op::Upsert, intention_for(names, body(req).await?)).await,
-        Method::DELETE => write(api, asker, Op::Delete, intention_for(names, Intention::default())).await,
-        _ => get(api, req, asker, IntentionGet { id: String::new(), exact: Some(names) }).await,
+        Method::PUT => write(api, caller, Op::Upsert, intention_for(names, body(req).await?)).await,
+        Method::DELETE => write(api, caller, Op::Delete, intention_for(names, Intention::default())).await,
+        _ => get(api, req, caller, IntentionGet { id: String::new(), exact: Some(names) }).await,
     }
 }
 
@@ -95,7 +95,7 @@ async fn body(req: &mut Request) -> Result<Intention, Failure> {
         .map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))
 }
 
-async fn write(api: &Api, asker: &Asker, op: Op, intention: Intention) -> Result<Reply, Failure> {
+async fn write(api: &Api, caller: &Caller, op: Op, intention: Intention) -> Result<Reply, Failure> {
     let returns_id = matches!(op, Op::Create | Op::Update);
     for (side, partition) in
         [("destination", &intention.destination_partition), ("source", &intention.source_partition)]
@@ -104,13 +104,13 @@ async fn write(api: &Api, asker: &Asker, op: Op, intention: Intention) -> Result
             return Err(Failure::bad_request(format!("Cannot specify a {side} partition with this endpoint")));
         }
     }
-    let id = asker.cluster(api).run(&IntentionApply { op, intention }, &asker.may).await?;
+    let id = caller.cluster(api).run(&IntentionApply { op, intention }, &caller.may).await?;
     Ok(if returns_id { Reply::json(&BTreeMap::from([("ID", id)])) } else { Reply::json(&true) })
 }
 
-async fn get(api: &Api, req: &Request, asker: &Asker, query: IntentionGet) -> Result<Reply, Failure> {
+async fn get(api: &Api, req: &Request, caller: &Caller, query: IntentionGet) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
-    let reply = serve_query(api, req, asker, &options, &query, None, |intention| Ok(Answered::json(&intention))).await;
+    let reply = serve_query(api, req, caller, &options, &query, None, |intention| Ok(Rendered::json(&intention))).await;
     // RPC carries only the text of an error.
     reply.map_err(|failure| match &failure.text {
         text if text.ends_with(NOT_FOUND) => Failure { status: StatusCode::NOT_FOUND, ..failure },
@@ -119,7 +119,7 @@ async fn get(api: &Api, req: &Request, asker: &Asker, query: IntentionGet) -> Re
     })
 }
 
-async fn matches(api: &Api, req: &Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn matches(api: &Api, req: &Request, caller: &Caller) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
     let side = match required(req, "by")? {
         "source" => MatchSide::Source,
@@ -134,22 +134,22 @@ async fn matches(api: &Api, req: &Request, asker: &Asker) -> Result<Reply, Failu
     if entries.is_empty() {
         return Err(not_set("name"));
     }
-    serve_query(api, req, asker, &options, &IntentionMatch::new(side, entries), None, |lists| {
+    serve_query(api, req, caller, &options, &IntentionMatch::new(side, entries), None, |lists| {
         // Compat: `null` for a name without intentions.
         let lists = lists.iter().map(|list| Some(list).filter(|list| !list.is_empty()));
-        Ok(Answered::json(&req.params("name").zip(lists).collect::<BTreeMap<_, _>>()))
+        Ok(Rendered::json(&req.params("name").zip(lists).collect::<BTreeMap<_, _>>()))
     })
     .await
 }
 
 /// With `?explain`, the response also names the intention that decided.
-async fn check(api: &Api, req: &Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn check(api: &Api, req: &Request, caller: &Caller) -> Result<Reply, Failure> {
     let options = server::ReadOptions { min_index: state::Index(0), ..read_options(api, req)?.read };
     let mut check = connection(req, false)?;
     if let Some(source_type) = req.param("source-type") {
         check.source_type = source_type.into();
     }
-    let decision = asker.cluster(api).read(&IntentionCheck { check }, &options, &asker.may).await?.answer;
+    let decision = caller.cluster(api).read(&IntentionCheck { check }, &options, &caller.may).await?.answer;
     let plain = Decision { allowed: decision.allowed, ..Decision::default() };
     Ok(Reply::json(if req.has("explain") { &decision } else { &plain }))
 }

@@ -191,7 +191,7 @@ pub fn joined(prefix: impl AsRef<[u8]>, rest: impl AsRef<[u8]>) -> Key {
 }
 
 /// The one optional key of a command, without a leading slash.
-fn key_argument(invocation: &Invocation<'_>) -> Result<Key, crate::cli::Complaint> {
+fn key_argument(invocation: &Invocation<'_>) -> Result<Key, crate::cli::CommandError> {
     invocation.at_most(1)?;
     let key = invocation.octets(0);
     Ok(key.strip_prefix(b"/").unwrap_or(key).into())
@@ -238,7 +238,7 @@ fn delete(invocation: &mut Invocation<'_>) -> Exit {
 
 const QUERYING: &str = "Error querying Consul agent";
 
-fn listed(invocation: &mut Invocation<'_>, prefix: &Key) -> Result<Vec<Entry>, crate::cli::Complaint> {
+fn listed(invocation: &mut Invocation<'_>, prefix: &Key) -> Result<Vec<Entry>, crate::cli::CommandError> {
     let request = list(prefix).with_if(invocation.stale(), "stale");
     let answer = invocation.ask(request, QUERYING)?;
     entries(&answer).map_err(|failure| format!("{QUERYING}: {failure}").into())

@@ -10,7 +10,7 @@ use state::{Command, Index, Outcome};
 use super::key_name;
 use super::search::Search;
 use crate::Api;
-use crate::http::{Answer, Answered, Asker, Body, Failure, Guard, Reply, Request, Route, read_options, serve_query};
+use crate::http::{Answer, Rendered, Caller, Body, Failure, Guard, Reply, Request, Route, read_options, serve_query};
 
 const LIMIT_PAGE: &str = "https://developer.hashicorp.com/docs/agent/config/config-files#kv_max_value_size";
 
@@ -24,28 +24,28 @@ pub fn routes() -> Vec<Route> {
     vec![Route { pattern: "/v1/kv/", methods: &["GET", "PUT", "DELETE"], guard: Guard::Executed, handler: serve }]
 }
 
-fn serve<'a>(api: &'a Api, req: &'a mut Request, asker: &'a Asker) -> Answer<'a> {
+fn serve<'a>(api: &'a Api, req: &'a mut Request, caller: &'a Caller) -> Answer<'a> {
     let key = Key::from(req.rest_octets("/v1/kv/"));
     match key_name::fault(&key) {
-        Some(fault) if !api.settings.validates_kv_keys => key_name::warn(fault, serve_key(api, req, asker, key)),
+        Some(fault) if !api.settings.validates_kv_keys => key_name::warn(fault, serve_key(api, req, caller, key)),
         Some(fault) if key_name::may_create(req) => key_name::refuse(fault),
-        _ => serve_key(api, req, asker, key),
+        _ => serve_key(api, req, caller, key),
     }
 }
 
 /// Each branch is boxed separately, so that a parked read is not as large as the largest of them.
-fn serve_key<'a>(api: &'a Api, req: &'a mut Request, asker: &'a Asker, key: Key) -> Answer<'a> {
+fn serve_key<'a>(api: &'a Api, req: &'a mut Request, caller: &'a Caller, key: Key) -> Answer<'a> {
     match req.method {
-        Method::PUT => Box::pin(put(api, req, asker, key)),
-        Method::DELETE => Box::pin(delete(api, req, asker, key)),
-        _ if req.filled("search").is_some() => Box::pin(search(api, req, asker, key)),
-        _ if req.has("keys") => Box::pin(keys(api, req, asker, key)),
-        _ if req.has("recurse") => Box::pin(list(api, req, asker, key)),
-        _ => Box::pin(get(api, req, asker, key)),
+        Method::PUT => Box::pin(put(api, req, caller, key)),
+        Method::DELETE => Box::pin(delete(api, req, caller, key)),
+        _ if req.filled("search").is_some() => Box::pin(search(api, req, caller, key)),
+        _ if req.has("keys") => Box::pin(keys(api, req, caller, key)),
+        _ if req.has("recurse") => Box::pin(list(api, req, caller, key)),
+        _ => Box::pin(get(api, req, caller, key)),
     }
 }
 
-async fn get(api: &Api, req: &Request, asker: &Asker, key: Key) -> Result<Reply, Failure> {
+async fn get(api: &Api, req: &Request, caller: &Caller, key: Key) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
     if key.is_empty() {
         return Err(Failure::bad_request("Missing key name"));
@@ -57,13 +57,13 @@ async fn get(api: &Api, req: &Request, asker: &Asker, key: Key) -> Result<Reply,
         Err(_) => format!("kv get-octets {key:?}"),
     };
     let is_wanted = !options.read.min_index.is_zero()
-        || asker.cluster(api).answers().is_some_and(|answers| answers.was_asked(&question));
+        || caller.cluster(api).answers().is_some_and(|answers| answers.was_asked(&question));
     let shared = (!raw && is_wanted).then_some(question);
-    serve_query(api, req, asker, &options, &KvGet(KeyQuery { key }), shared.as_deref(), |entry| {
+    serve_query(api, req, caller, &options, &KvGet(KeyQuery { key }), shared.as_deref(), |entry| {
         Ok(match entry {
-            None => Answered::Missing,
-            Some(entry) if raw => Answered::Reply(Box::new(raw_value(&entry))),
-            Some(entry) => Answered::json(&[entry]),
+            None => Rendered::Missing,
+            Some(entry) if raw => Rendered::Reply(Box::new(raw_value(&entry))),
+            Some(entry) => Rendered::json(&[entry]),
         })
     })
     .await
@@ -80,19 +80,19 @@ fn raw_value(entry: &Entry) -> Reply {
 }
 
 /// Lists entries. With `?locked` (a Curule extension), lists only keys that are locked by a session.
-async fn list(api: &Api, req: &Request, asker: &Asker, key: Key) -> Result<Reply, Failure> {
+async fn list(api: &Api, req: &Request, caller: &Caller, key: Key) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
     let locked = req.has("locked");
-    serve_query(api, req, asker, &options, &KvList(KeyQuery { key }), None, |mut entries| {
+    serve_query(api, req, caller, &options, &KvList(KeyQuery { key }), None, |mut entries| {
         if locked {
             entries.retain(|entry| !entry.session.is_empty());
         }
-        Ok(if entries.is_empty() { Answered::Missing } else { Answered::json(&entries) })
+        Ok(if entries.is_empty() { Rendered::Missing } else { Rendered::json(&entries) })
     })
     .await
 }
 
-async fn keys(api: &Api, req: &Request, asker: &Asker, prefix: Key) -> Result<Reply, Failure> {
+async fn keys(api: &Api, req: &Request, caller: &Caller, prefix: Key) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
     // Compat: the first releases misspelt the parameter and clients still do.
     let separator = req.param_octets("separator").or_else(|| req.param_octets("seperator")).unwrap_or_default().into();
@@ -101,7 +101,7 @@ async fn keys(api: &Api, req: &Request, asker: &Asker, prefix: Key) -> Result<Re
     let limit = limit(req)?;
     let after = req.param_octets("after").map(Key::from);
     let query = KeyList { prefix, separator, list_policy: api.settings.key_list_policy };
-    serve_query(api, req, asker, &options, &KvKeys(query.clone()), None, |entries| {
+    serve_query(api, req, caller, &options, &KvKeys(query.clone()), None, |entries| {
         let mut keys = query.cut(&entries);
         if let Some(after) = &after {
             keys.retain(|key| key > after);
@@ -110,9 +110,9 @@ async fn keys(api: &Api, req: &Request, asker: &Asker, prefix: Key) -> Result<Re
         keys.truncate(limit.unwrap_or(usize::MAX));
         // Compat: the root is never missing, only empty.
         Ok(match keys.last() {
-            None if !is_root => Answered::Missing,
-            Some(last) if is_cut => Answered::Reply(Box::new(Reply::json(&keys).with_header(NEXT, &escaped(last)))),
-            _ => Answered::json(&keys),
+            None if !is_root => Rendered::Missing,
+            Some(last) if is_cut => Rendered::Reply(Box::new(Reply::json(&keys).with_header(NEXT, &escaped(last)))),
+            _ => Rendered::json(&keys),
         })
     })
     .await
@@ -120,15 +120,15 @@ async fn keys(api: &Api, req: &Request, asker: &Asker, prefix: Key) -> Result<Re
 
 /// `?search=<text>&limit=<n>&after=<key>`: keys below the prefix whose name or value contains the text. A Curule
 /// extension.
-async fn search(api: &Api, req: &Request, asker: &Asker, prefix: Key) -> Result<Reply, Failure> {
+async fn search(api: &Api, req: &Request, caller: &Caller, prefix: Key) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
     let after = req.param_octets("after").map(Key::from);
     let search = Search::new(req.param("search").unwrap_or(""), limit(req)?)?;
-    serve_query(api, req, asker, &options, &KvList(KeyQuery { key: prefix.clone() }), None, |entries| {
+    serve_query(api, req, caller, &options, &KvList(KeyQuery { key: prefix.clone() }), None, |entries| {
         let start = after.as_ref().map_or(0, |after| entries.partition_point(|entry| entry.key <= *after));
         let (found, last) = search.run(&prefix, &entries[start..]);
         let reply = Reply::json(&found);
-        Ok(Answered::Reply(Box::new(match last {
+        Ok(Rendered::Reply(Box::new(match last {
             Some(last) => reply.with_header(NEXT, &escaped(last)),
             None => reply,
         })))
@@ -149,7 +149,7 @@ fn limit(req: &Request) -> Result<Option<usize>, Failure> {
     }
 }
 
-async fn put(api: &Api, req: &mut Request, asker: &Asker, key: Key) -> Result<Reply, Failure> {
+async fn put(api: &Api, req: &mut Request, caller: &Caller, key: Key) -> Result<Reply, Failure> {
     if key.is_empty() {
         return Err(Failure::bad_request("Missing key name"));
     }
@@ -174,10 +174,10 @@ async fn put(api: &Api, req: &mut Request, asker: &Asker, key: Key) -> Result<Re
     let limit = api.settings.kv_max_value_size;
     let value = req.body(limit, |size| Failure::body_too_large(size, limit, LIMIT_PAGE)).await?;
     entry.value = Octets(value);
-    write(api, asker, op, entry).await
+    write(api, caller, op, entry).await
 }
 
-async fn delete(api: &Api, req: &Request, asker: &Asker, key: Key) -> Result<Reply, Failure> {
+async fn delete(api: &Api, req: &Request, caller: &Caller, key: Key) -> Result<Reply, Failure> {
     conflicting(req, &["recurse", "cas"])?;
     let mut entry = Entry { key, ..Entry::default() };
     let mut op = Op::Delete;
@@ -190,12 +190,12 @@ async fn delete(api: &Api, req: &Request, asker: &Asker, key: Key) -> Result<Rep
         entry.modify_index = Index(number(text)?);
         op = Op::DeleteCas;
     }
-    write(api, asker, op, entry).await
+    write(api, caller, op, entry).await
 }
 
-async fn write(api: &Api, asker: &Asker, op: Op, dir_ent: Entry) -> Result<Reply, Failure> {
+async fn write(api: &Api, caller: &Caller, op: Op, dir_ent: Entry) -> Result<Reply, Failure> {
     let request = KvsRequest { datacenter: api.settings.datacenter.clone(), op, dir_ent };
-    let done = match asker.cluster(api).write(Command::Kvs(request), &*asker.may).await? {
+    let done = match caller.cluster(api).write(Command::Kvs(request), &*caller.may).await? {
         Outcome::Decided(done) => done,
         _ => true,
     };

@@ -33,7 +33,7 @@ struct Match<'a> {
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Found<'a> {
+pub(super) struct SearchResult<'a> {
     matches: Vec<Match<'a>>,
     /// Whether some keys have not been searched yet.
     more: bool,
@@ -54,7 +54,7 @@ impl Search {
     }
 
     /// Searches the key names after `prefix`, and the values. If it stops early, it also returns the last key searched.
-    pub(super) fn run<'a>(&self, prefix: &[u8], entries: &'a [Arc<Entry>]) -> (Found<'a>, Option<&'a Key>) {
+    pub(super) fn run<'a>(&self, prefix: &[u8], entries: &'a [Arc<Entry>]) -> (SearchResult<'a>, Option<&'a Key>) {
         let mut matches = Vec::new();
         let mut searched = 0;
         for (at, entry) in entries.iter().enumerate() {
@@ -66,10 +66,10 @@ impl Search {
                 matches.push(Match { key: &entry.key, r#in: "value", line: Some(line(&entry.value.0, found.start())) });
             }
             if at + 1 < entries.len() && (matches.len() == self.limit || searched > BYTES_MAX) {
-                return (Found { matches, more: true }, Some(&entry.key));
+                return (SearchResult { matches, more: true }, Some(&entry.key));
             }
         }
-        (Found { matches, more: false }, None)
+        (SearchResult { matches, more: false }, None)
     }
 }
 
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn signs_of_regular_expressions_are_ordinary_text() {
+    fn regex_metacharacters_match_literally() {
         let entries = [entry("k", "a.c"), entry("l", "abc")];
         assert_eq!(Search::new("a.c", None).unwrap().run(b"", &entries).0.matches.len(), 1);
     }

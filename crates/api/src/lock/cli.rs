@@ -13,7 +13,7 @@ use tokio::process::Child;
 use tokio::time::timeout;
 use wire::duration::GoDuration;
 
-use super::{KEY, Lock, Mutex, Semaphore, Session, Terms};
+use super::{KEY, Lock, Mutex, Semaphore, Session, LockOptions};
 use crate::cli::client::{CLIENT, Client, Request, SERVER};
 use crate::cli::{Command, Exit, Invocation, Io, child};
 use crate::kv::cli::joined;
@@ -78,12 +78,12 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
     }
     let monitor_retries =
         u32::try_from(parsed.int("monitor-retry")).map_err(|_| "Number for 'monitor-retry' must be >= 0")?;
-    let terms = Terms { timeout: Some(span.to_std()).filter(|span| !span.is_zero()), monitor_retries };
+    let terms = LockOptions { timeout: Some(span.to_std()).filter(|span| !span.is_zero()), monitor_retries };
     let name = match parsed.text("name") {
         "" => format!("Consul lock for '{}' at '{prefix}'", words.join(" ")),
         name => name.to_owned(),
     };
-    let errand = LockedProgram {
+    let locked = LockedProgram {
         words: words.to_vec(),
         shell: parsed.bool("shell"),
         pass_stdin: parsed.bool("pass-stdin"),
@@ -96,16 +96,16 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
     // Both use the same key, so that a lock and a semaphore at one prefix notice each other.
     let lock = if limit == 1 {
         let key = joined(&prefix, KEY);
-        errand.tell(invocation.io, format_args!("Setting up lock at path: {key}"));
+        locked.tell(invocation.io, format_args!("Setting up lock at path: {key}"));
         Lock::Mutex(Mutex { key, terms })
     } else {
-        errand.tell(invocation.io, format_args!("Setting up semaphore (limit {limit}) at prefix: {prefix}"));
+        locked.tell(invocation.io, format_args!("Setting up semaphore (limit {limit}) at prefix: {prefix}"));
         if prefix.is_empty() {
             return Err("Lock setup failed: missing prefix".into());
         }
         Lock::Semaphore(Semaphore { prefix, limit, terms })
     };
-    invocation.block_on_with_io(async |client, io| hold(&lock, &name, &errand, &client, io).await)?
+    invocation.block_on_with_io(async |client, io| hold(&lock, &name, &locked, &client, io).await)?
 }
 
 /// What to run, and how.
@@ -144,10 +144,10 @@ impl LockedProgram {
     }
 }
 
-async fn hold(lock: &Lock, name: &str, errand: &LockedProgram, client: &Client, io: &mut Io) -> Exit {
+async fn hold(lock: &Lock, name: &str, locked: &LockedProgram, client: &Client, io: &mut Io) -> Exit {
     // One listener for the whole time: a signal between two steps must not get lost.
     let mut interrupted = child::ended_by();
-    errand.tell(io, "Attempting lock acquisition");
+    locked.tell(io, "Attempting lock acquisition");
     let session = match Session::create(client, name, lock.deletes()).await {
         Ok(session) => session,
         Err(trouble) => return Err(format!("Lock acquisition failed: {trouble}").into()),
@@ -162,7 +162,7 @@ async fn hold(lock: &Lock, name: &str, errand: &LockedProgram, client: &Client, 
     };
     let outcome = match acquired {
         Ok(true) => {
-            let code = work(lock, &session, errand, client, &mut interrupted, io).await;
+            let code = work(lock, &session, locked, client, &mut interrupted, io).await;
             lock.release(client, &session.id)
                 .await
                 .map(|()| code)
@@ -174,46 +174,46 @@ async fn hold(lock: &Lock, name: &str, errand: &LockedProgram, client: &Client, 
     session.end().await;
     let code = outcome?;
     match lock.clean_up(client).await {
-        Ok(true) => errand.tell(io, "Cleanup succeeded"),
-        Ok(false) => errand.tell(io, "Cleanup aborted, lock in use"),
+        Ok(true) => locked.tell(io, "Cleanup succeeded"),
+        Ok(false) => locked.tell(io, "Cleanup aborted, lock in use"),
         Err(trouble) => return Err(format!("Lock cleanup failed: {trouble}").into()),
     }
-    Ok(if errand.tells_failure { code } else { 0 })
+    Ok(if locked.tells_failure { code } else { 0 })
 }
 
 /// Runs the program while the lock is held. Returns 2 if the program failed, otherwise 0.
 async fn work(
     lock: &Lock,
     session: &Session,
-    errand: &LockedProgram,
+    locked: &LockedProgram,
     client: &Client,
     interrupted: &mut (impl Future<Output = Signal> + Unpin),
     io: &mut Io,
 ) -> i32 {
-    let mut program = match errand.start(io) {
+    let mut program = match locked.start(io) {
         Ok(program) => program,
         Err(complaint) => {
             io.complain(complaint);
-            errand.tell(io, "Child terminated, releasing lock");
+            locked.tell(io, "Child terminated, releasing lock");
             return 2;
         }
     };
     let signal = tokio::select! {
         ended = program.wait() => {
             let failed = tell_ending(ended, io);
-            errand.tell(io, "Child terminated, releasing lock");
+            locked.tell(io, "Child terminated, releasing lock");
             return if failed { 2 } else { 0 };
         }
         () = lock.lost(client, &session.id) => {
-            errand.tell(io, "Lock lost, killing child");
+            locked.tell(io, "Lock lost, killing child");
             None
         }
         signal = interrupted => {
-            errand.tell(io, "Shutdown triggered, killing child");
+            locked.tell(io, "Shutdown triggered, killing child");
             Some(signal)
         }
     };
-    if let Err(complaint) = stop(&mut program, signal, errand, io).await {
+    if let Err(complaint) = stop(&mut program, signal, locked, io).await {
         io.complain(complaint);
     }
     0
@@ -231,21 +231,21 @@ fn tell_ending(ended: std::io::Result<std::process::ExitStatus>, io: &mut Io) ->
     ending.is_some()
 }
 
-async fn stop(program: &mut Child, signal: Option<Signal>, errand: &LockedProgram, io: &mut Io) -> Result<(), String> {
+async fn stop(program: &mut Child, signal: Option<Signal>, locked: &LockedProgram, io: &mut Io) -> Result<(), String> {
     let Some(pid) = program.id() else { return Ok(()) };
     // Compat: these two are forwarded to the program first.
     if let Some(signal @ (Signal::SIGINT | Signal::SIGTERM)) = signal {
         child::send(pid, signal).map_err(|error| format!("Failed to terminate {pid}: {error}"))?;
     }
-    errand.tell(io, format_args!("Terminating child pid {pid}"));
+    locked.tell(io, format_args!("Terminating child pid {pid}"));
     child::send(pid, Signal::SIGTERM).map_err(|error| format!("Failed to terminate {pid}: {error}"))?;
     if let Ok(ended) = timeout(GRACE, program.wait()).await {
         tell_ending(ended, io);
-        errand.tell(io, "Child terminated");
+        locked.tell(io, "Child terminated");
         return Ok(());
     }
-    errand.tell(io, "Child did not exit after grace period of 5s");
-    errand.tell(io, format_args!("Killing child pid {pid}"));
+    locked.tell(io, "Child did not exit after grace period of 5s");
+    locked.tell(io, format_args!("Killing child pid {pid}"));
     child::send(pid, Signal::SIGKILL).map_err(|error| format!("Failed to kill {pid}: {error}"))?;
     let ended = program.wait().await;
     tell_ending(ended, io);

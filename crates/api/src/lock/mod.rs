@@ -41,7 +41,7 @@ const RENEW_RETRY: Duration = Duration::from_secs(1);
 
 /// Timeout and retries.
 #[derive(Clone, Copy, Debug)]
-pub struct Terms {
+pub struct LockOptions {
     /// Give up after this; `None` is never.
     pub timeout: Option<Duration>,
     /// How many failed checks of a held lock in a row are tolerated before it counts as lost.
@@ -50,13 +50,13 @@ pub struct Terms {
 
 /// Keeps track of how long to wait, and when to give up.
 struct LockWaits {
-    terms: Terms,
+    terms: LockOptions,
     start: Instant,
     attempts: u32,
 }
 
 impl LockWaits {
-    fn new(terms: Terms) -> LockWaits {
+    fn new(terms: LockOptions) -> LockWaits {
         LockWaits { terms, start: Instant::now(), attempts: 0 }
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use state::kv::Key;
 
-use super::{LockError, LockWaits, MONITOR_RETRY, RETRY, Terms, doing, milliseconds};
+use super::{LockError, LockWaits, MONITOR_RETRY, RETRY, LockOptions, doing, milliseconds};
 use crate::cli::client::{Client, Failure, Request};
 use crate::kv::cli::{Entry, entries, path, read, write};
 
@@ -14,7 +14,7 @@ pub const FLAGS: u64 = 0x2ddc_cbc0_58a5_0c18;
 #[derive(Clone, Debug)]
 pub struct Mutex {
     pub key: Key,
-    pub terms: Terms,
+    pub terms: LockOptions,
 }
 
 impl Mutex {

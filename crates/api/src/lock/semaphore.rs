@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use state::kv::Key;
 
-use super::{KEY, LockError, LockWaits, MONITOR_RETRY, Terms, doing, milliseconds};
+use super::{KEY, LockError, LockWaits, MONITOR_RETRY, LockOptions, doing, milliseconds};
 use crate::cli::client::{Client, Failure, Request};
 use crate::kv::cli::{Entry, entries, joined, list, path, read, write};
 
@@ -17,7 +17,7 @@ pub const FLAGS: u64 = 0xe0f6_9a2b_aa41_4de0;
 pub struct Semaphore {
     pub prefix: Key,
     pub limit: i64,
-    pub terms: Terms,
+    pub terms: LockOptions,
 }
 
 /// The content of the main key.

@@ -5,8 +5,8 @@ use std::sync::{Arc, Condvar, Mutex as Guard};
 use std::time::Duration;
 
 use super::semaphore::Holders;
-use super::{LockWaits, Terms, milliseconds, mutex, semaphore};
-use crate::cli::stand_in::{Asked, Outcome, Reply, StandIn};
+use super::{LockWaits, LockOptions, milliseconds, mutex, semaphore};
+use crate::cli::stand_in::{Asked, Outcome, Reply, FakeAgent};
 use crate::kv::cli::Entry;
 
 /// A minimal key-value store with sessions.
@@ -165,9 +165,9 @@ impl Shared {
     }
 }
 
-fn agent(shared: &Shared) -> StandIn {
+fn agent(shared: &Shared) -> FakeAgent {
     let shared = shared.clone();
-    StandIn::new(move |asked| shared.answer(asked))
+    FakeAgent::new(move |asked| shared.answer(asked))
 }
 
 fn is_done(outcome: &Outcome, code: i32, out: &str, err: &str) {
@@ -291,7 +291,7 @@ fn a_lost_lock_ends_the_program() {
 }
 
 #[test]
-fn brief_trouble_while_holding_is_put_up_with() {
+fn transient_errors_while_holding_are_tolerated() {
     let shared = Shared::default();
     shared.with(|store| store.failing = 1);
     let agent = agent(&shared);
@@ -337,7 +337,7 @@ fn keys_of_another_use_are_left_alone() {
 }
 
 #[test]
-fn the_programs_end_is_told() {
+fn the_child_exit_status_is_reported() {
     let shared = Shared::default();
     let agent = agent(&shared);
     for (line, code, err) in [
@@ -370,13 +370,13 @@ fn holders_without_a_living_session_are_forgotten() {
 }
 
 #[test]
-fn patience_ends_with_the_timeout_but_not_before_the_first_attempt() {
-    let terms = Terms { timeout: Some(Duration::from_nanos(1)), monitor_retries: 0 };
+fn the_timeout_allows_at_least_one_attempt() {
+    let terms = LockOptions { timeout: Some(Duration::from_nanos(1)), monitor_retries: 0 };
     let mut patience = LockWaits::new(terms);
     assert_eq!(patience.next(), Some(Duration::from_nanos(1)));
     while patience.start.elapsed().is_zero() {}
     assert_eq!(patience.next(), None);
-    assert_eq!(LockWaits::new(Terms { timeout: None, ..terms }).next(), Some(super::WAIT));
+    assert_eq!(LockWaits::new(LockOptions { timeout: None, ..terms }).next(), Some(super::WAIT));
     assert_eq!(milliseconds(Duration::from_nanos(1)), "1ms");
     assert_eq!(milliseconds(Duration::from_secs(15)), "15000ms");
 }

@@ -19,7 +19,7 @@ use wire::duration::GoDuration;
 use wire::time::GoTime;
 
 use crate::Api;
-use crate::http::{Asker, BodyMeta, Failure, Guard, Reply, Request, Route, decode, failed, read_options, set_meta};
+use crate::http::{Caller, BodyMeta, Failure, Guard, Reply, Request, Route, decode, failed, read_options, set_meta};
 
 /// The routes of this module.
 #[must_use]
@@ -30,49 +30,49 @@ pub fn routes() -> Vec<Route> {
             pattern: "/v1/operator/raft/configuration",
             methods: &["GET"],
             guard: Guard::Executed,
-            handler: |api, req, asker| Box::pin(raft_configuration(api, req, asker)),
+            handler: |api, req, caller| Box::pin(raft_configuration(api, req, caller)),
         },
         Route {
             pattern: "/v1/operator/raft/peer",
             methods: &["DELETE"],
             guard: Guard::Handler("operator:write, checked after parsing"),
-            handler: |api, req, asker| Box::pin(remove_peer(api, req, asker)),
+            handler: |api, req, caller| Box::pin(remove_peer(api, req, caller)),
         },
         Route {
             pattern: "/v1/operator/raft/transfer-leader",
             methods: &["POST"],
             guard: Guard::Executed,
-            handler: |api, req, asker| Box::pin(transfer_leader(api, req, asker)),
+            handler: |api, req, caller| Box::pin(transfer_leader(api, req, caller)),
         },
         Route {
             pattern: "/v1/operator/autopilot/configuration",
             methods: &["GET", "PUT"],
             guard: Guard::Executed,
-            handler: |api, req, asker| Box::pin(autopilot_configuration(api, req, asker)),
+            handler: |api, req, caller| Box::pin(autopilot_configuration(api, req, caller)),
         },
         Route {
             pattern: "/v1/operator/autopilot/health",
             methods: &["GET"],
             guard: Guard::Executed,
-            handler: |api, req, asker| Box::pin(autopilot_health(api, req, asker)),
+            handler: |api, req, caller| Box::pin(autopilot_health(api, req, caller)),
         },
         Route {
             pattern: "/v1/operator/autopilot/state",
             methods: &["GET"],
             guard: Guard::Executed,
-            handler: |api, req, asker| Box::pin(autopilot_state(api, req, asker)),
+            handler: |api, req, caller| Box::pin(autopilot_state(api, req, caller)),
         },
         Route {
             pattern: "/v1/operator/kv-mirrors",
             methods: &["GET"],
             guard: Guard::Executed,
-            handler: |api, _req, asker| Box::pin(kv_mirrors(api, asker)),
+            handler: |api, _req, caller| Box::pin(kv_mirrors(api, caller)),
         },
         Route {
             pattern: "/v1/operator/usage",
             methods: &["GET"],
             guard: Guard::Executed,
-            handler: |api, req, asker| Box::pin(usage(api, req, asker)),
+            handler: |api, req, caller| Box::pin(usage(api, req, caller)),
         },
         Route {
             pattern: "/v1/operator/utilization",
@@ -97,17 +97,17 @@ async fn rpc_methods(api: &Api) -> Result<Reply, Failure> {
     Ok(Reply::json(&Methods::new(api.agent.rpc_methods()).names()))
 }
 
-async fn raft_configuration(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn raft_configuration(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
-    let own = asker.cluster(api).server().filter(|_| options.read.mode == ReadMode::Stale);
+    let own = caller.cluster(api).server().filter(|_| options.read.mode == ReadMode::Stale);
     let mut servers = match own {
         Some(server) => {
-            asker.may.require(Need::read(Resource::Operator))?;
+            caller.may.require(Need::read(Resource::Operator))?;
             server.raft_configuration()
         }
-        None => asker.cluster(api).raft_configuration(&asker.may).await?,
+        None => caller.cluster(api).raft_configuration(&caller.may).await?,
     };
-    if asker.elsewhere.is_none() {
+    if caller.elsewhere.is_none() {
         let names = api.agent.server_names();
         // Compat: Consul's placeholder name for a server that is not in the gossip pool.
         for server in &mut servers {
@@ -117,7 +117,7 @@ async fn raft_configuration(api: &Api, req: &mut Request, asker: &Asker) -> Resu
     Ok(Reply::json(&RaftConfiguration { servers, index: 0 }))
 }
 
-async fn remove_peer(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn remove_peer(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let id = match (req.param("id"), req.param("address")) {
         (None, None) => {
             return Err(Failure::bad_request(
@@ -128,8 +128,8 @@ async fn remove_peer(api: &Api, req: &mut Request, asker: &Asker) -> Result<Repl
         (Some(id), None) => Ok(id.to_owned()),
         (None, Some(address)) => Err(address.to_owned()),
     };
-    asker.may.require(Need::write(Resource::Operator))?;
-    let servers = asker.cluster(api).raft_configuration(&asker.may).await?;
+    caller.may.require(Need::write(Resource::Operator))?;
+    let servers = caller.cluster(api).raft_configuration(&caller.may).await?;
     let found = servers.iter().find(|server| match &id {
         Ok(id) => server.id == *id,
         Err(address) => server.address == *address,
@@ -141,28 +141,28 @@ async fn remove_peer(api: &Api, req: &mut Request, asker: &Asker) -> Result<Repl
         };
         return Err(Failure::internal(format!("{asked} was not found in the Raft configuration")));
     };
-    asker.cluster(api).remove_server(server.id.clone(), &asker.may).await?;
+    caller.cluster(api).remove_server(server.id.clone(), &caller.may).await?;
     Ok(Reply::empty())
 }
 
-async fn transfer_leader(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
-    asker.cluster(api).transfer_leadership(req.filled("id"), &asker.may).await?;
+async fn transfer_leader(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
+    caller.cluster(api).transfer_leadership(req.filled("id"), &caller.may).await?;
     Ok(Reply::json(&Transferred { success: true }))
 }
 
-async fn autopilot_configuration(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn autopilot_configuration(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     if req.method == http::Method::PUT {
-        return set_autopilot(api, req, asker).await;
+        return set_autopilot(api, req, caller).await;
     }
     let options = read_options(api, req)?;
-    let found = asker.cluster(api).read(&AutopilotGet {}, &options.read, &asker.may).await?;
+    let found = caller.cluster(api).read(&AutopilotGet {}, &options.read, &caller.may).await?;
     Ok(Reply::json(&found.answer.unwrap_or_default()))
 }
 
 /// `api.AutopilotConfiguration` as a client sends it: omitted fields get their defaults.
 #[derive(Debug, Deserialize)]
 #[serde(default, rename = "api.AutopilotConfiguration", rename_all = "PascalCase")]
-struct SentConfig {
+struct ApiAutopilotConfig {
     cleanup_dead_servers: bool,
     #[serde(deserialize_with = "readable")]
     last_contact_threshold: GoDuration,
@@ -187,10 +187,10 @@ fn readable<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<GoDurat
     GoDuration::deserialize(value).map_err(serde::de::Error::custom)
 }
 
-impl Default for SentConfig {
+impl Default for ApiAutopilotConfig {
     fn default() -> Self {
         let config = Config::default();
-        SentConfig {
+        ApiAutopilotConfig {
             cleanup_dead_servers: config.cleanup_dead_servers,
             last_contact_threshold: config.last_contact_threshold,
             max_trailing_logs: config.max_trailing_logs,
@@ -205,9 +205,9 @@ impl Default for SentConfig {
     }
 }
 
-async fn set_autopilot(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn set_autopilot(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let body = decode::whole(req).await?;
-    let sent: SentConfig = decode::strict(&body)
+    let sent: ApiAutopilotConfig = decode::strict(&body)
         .map_err(|error| Failure::bad_request(format!("Error parsing autopilot config: {error}")))?;
     let mut config = Config {
         cleanup_dead_servers: sent.cleanup_dead_servers,
@@ -228,7 +228,7 @@ async fn set_autopilot(api: &Api, req: &mut Request, asker: &Asker) -> Result<Re
         config.modify_index = Index(index);
     }
     let request = AutopilotSetConfigRequest { datacenter: api.settings.datacenter.clone(), config, cas: cas.is_some() };
-    match asker.cluster(api).write(Command::Autopilot(request), &*asker.may).await? {
+    match caller.cluster(api).write(Command::Autopilot(request), &*caller.may).await? {
         Outcome::Decided(done) => Ok(Reply::json(&done)),
         _ => Ok(Reply::json(&true)),
     }
@@ -269,9 +269,9 @@ fn since_epoch(nanos: i64) -> GoTime {
     GoTime::from_unix(nanos / 1_000_000_000, u32::try_from(nanos % 1_000_000_000).unwrap_or(0))
 }
 
-async fn autopilot_health(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn autopilot_health(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     read_options(api, req)?;
-    let report = asker.cluster(api).servers_report(&asker.may).await?;
+    let report = caller.cluster(api).servers_report(&caller.may).await?;
     let servers = report.servers.iter().map(|server| ServerHealth {
         id: server.id.clone(),
         name: server.name.clone(),
@@ -323,9 +323,9 @@ struct AutopilotState {
     voters: Vec<String>,
 }
 
-async fn autopilot_state(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn autopilot_state(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     read_options(api, req)?;
-    let report = asker.cluster(api).servers_report(&asker.may).await?;
+    let report = caller.cluster(api).servers_report(&caller.may).await?;
     let leader = report.servers.iter().find(|server| server.leader);
     let voters = report.servers.iter().filter(|server| server.voter).map(|server| server.id.clone()).collect();
     let servers = report.servers.iter().map(|server| {
@@ -359,8 +359,8 @@ async fn autopilot_state(api: &Api, req: &mut Request, asker: &Asker) -> Result<
 }
 
 /// The status of key replication from other datacenters. A Curule extension.
-async fn kv_mirrors(api: &Api, asker: &Asker) -> Result<Reply, Failure> {
-    Ok(Reply::json(&asker.cluster(api).run(&MirrorList {}, &asker.may).await?))
+async fn kv_mirrors(api: &Api, caller: &Caller) -> Result<Reply, Failure> {
+    Ok(Reply::json(&caller.cluster(api).run(&MirrorList {}, &caller.may).await?))
 }
 
 /// `structs.Usage`.
@@ -372,15 +372,15 @@ struct Usage {
     meta: BodyMeta,
 }
 
-async fn usage(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn usage(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     // Compat: the datacenter is ignored.
     let options = read_options(api, req)?;
-    let found = asker.cluster(api).read(&OperatorUsage(NodesQuery::default()), &options.read, &asker.may).await;
+    let found = caller.cluster(api).read(&OperatorUsage(NodesQuery::default()), &options.read, &caller.may).await;
     let found = found.map_err(|error| failed(req, error.into()))?;
     let mut usage = BTreeMap::from([(api.settings.datacenter.clone(), found.answer)]);
     if req.has("global") {
         for datacenter in api.agent.datacenters().await?.into_iter().filter(|name| *name != api.settings.datacenter) {
-            let there = api.resolve_for(&datacenter, &asker.token);
+            let there = api.resolve_for(&datacenter, &caller.token);
             let found = there.cluster(api).read(&OperatorUsage(NodesQuery::default()), &options.read, &there.may).await;
             usage.insert(datacenter, found.map_err(|error| failed(req, error.into()))?.answer);
         }

@@ -17,7 +17,7 @@ use state::{Command, Outcome};
 
 use crate::Api;
 use crate::http::{
-    Answered, Asker, BodyMeta, Failure, Guard, Reply, Request, Route, allow, decode, failed, method_not_allowed,
+    Rendered, Caller, BodyMeta, Failure, Guard, Reply, Request, Route, allow, decode, failed, method_not_allowed,
     read_options, serve_query, set_cache, set_meta,
 };
 
@@ -32,24 +32,24 @@ pub fn routes() -> Vec<Route> {
             pattern: "/v1/query",
             methods: &["GET", "POST"],
             guard: Guard::Executed,
-            handler: |api, req, asker| Box::pin(general(api, req, asker)),
+            handler: |api, req, caller| Box::pin(general(api, req, caller)),
         },
         Route {
             pattern: "/v1/query/",
             // The allowed methods depend on the rest of the path.
             methods: &[],
             guard: Guard::Executed,
-            handler: |api, req, asker| Box::pin(specific(api, req, asker)),
+            handler: |api, req, caller| Box::pin(specific(api, req, caller)),
         },
     ]
 }
 
-async fn general(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn general(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     if req.method == Method::POST {
-        return create(api, req, asker).await;
+        return create(api, req, caller).await;
     }
     let options = read_options(api, req)?;
-    serve_query(api, req, asker, &options, &PreparedQueryList {}, None, |queries| Ok(Answered::json(&queries))).await
+    serve_query(api, req, caller, &options, &PreparedQueryList {}, None, |queries| Ok(Rendered::json(&queries))).await
 }
 
 #[derive(Serialize)]
@@ -58,7 +58,7 @@ struct Created {
     id: String,
 }
 
-async fn create(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn create(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let mut query = body(req).await?;
     if !query.id.is_empty() {
         return Err(Failure::internal("ID must be empty when creating a new prepared query"));
@@ -66,7 +66,7 @@ async fn create(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Fa
     query.id = uuid::Uuid::new_v4().to_string();
     let id = query.id.clone();
     // If the request was forwarded, the other server assigns its own id.
-    let id = if let Outcome::Created(id) = write(api, asker, CREATE, query).await? { id } else { id };
+    let id = if let Outcome::Created(id) = write(api, caller, CREATE, query).await? { id } else { id };
     Ok(Reply::json(&Created { id }))
 }
 
@@ -79,12 +79,12 @@ async fn body(req: &mut Request) -> Result<PreparedQuery, Failure> {
     decode::strict(&body).map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))
 }
 
-async fn write(api: &Api, asker: &Asker, op: &str, query: PreparedQuery) -> Result<Outcome, Failure> {
+async fn write(api: &Api, caller: &Caller, op: &str, query: PreparedQuery) -> Result<Outcome, Failure> {
     let request = PreparedQueryRequest { datacenter: api.settings.datacenter.clone(), op: op.to_owned(), query };
-    Ok(asker.cluster(api).write(Command::PreparedQuery(request), &*asker.may).await?)
+    Ok(caller.cluster(api).write(Command::PreparedQuery(request), &*caller.may).await?)
 }
 
-async fn specific(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn specific(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let path = req.rest("/v1/query/").to_owned();
     // Compat: the slash before the suffix may be the last character of the route prefix.
     let execute = req.path.ends_with("/execute").then(|| path.strip_suffix("/execute").unwrap_or(&path));
@@ -99,25 +99,25 @@ async fn specific(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, 
         return Err(method_not_allowed(&req.method, methods, false));
     }
     if let Some(name) = execute {
-        return self::execute(api, req, asker, name).await;
+        return self::execute(api, req, caller, name).await;
     }
     if let Some(name) = explain {
-        return self::explain(api, req, asker, name).await;
+        return self::explain(api, req, caller, name).await;
     }
     match req.method {
         Method::PUT => {
             let query = PreparedQuery { id: path, ..body(req).await? };
-            write(api, asker, UPDATE, query).await?;
+            write(api, caller, UPDATE, query).await?;
             Ok(Reply::empty())
         }
         Method::DELETE => {
-            write(api, asker, DELETE, PreparedQuery { id: path, ..PreparedQuery::default() }).await?;
+            write(api, caller, DELETE, PreparedQuery { id: path, ..PreparedQuery::default() }).await?;
             Ok(Reply::empty())
         }
         _ => {
             let options = read_options(api, req)?;
             let query = PreparedQueryGet { query_id: path };
-            serve_query(api, req, asker, &options, &query, None, |queries| Ok(Answered::json(&queries))).await
+            serve_query(api, req, caller, &options, &query, None, |queries| Ok(Rendered::json(&queries))).await
         }
     }
 }
@@ -137,7 +137,7 @@ struct ExecuteResponse {
     meta: BodyMeta,
 }
 
-async fn execute(api: &Api, req: &Request, asker: &Asker, name: &str) -> Result<Reply, Failure> {
+async fn execute(api: &Api, req: &Request, caller: &Caller, name: &str) -> Result<Reply, Failure> {
     let mut options = read_options(api, req)?;
     // Executions do not block.
     options.read.min_index = state::Index(0);
@@ -162,15 +162,15 @@ async fn execute(api: &Api, req: &Request, asker: &Asker, name: &str) -> Result<
         source: Source { node: near, ip, ..Source::default() },
         agent: own,
     };
-    let cluster = asker.cluster(api);
+    let cluster = caller.cluster(api);
     let found = match &options.cached {
         Some(control) if cluster.server().is_none() => {
-            cluster.read_cached(&query, &options.read, &asker.may, "", control).await
+            cluster.read_cached(&query, &options.read, &caller.may, "", control).await
         }
         cached => {
             // A server's own state is newer than any cache, and needs no leader.
             let mode = if cached.is_some() { ReadMode::Stale } else { options.read.mode };
-            let answer = cluster.execute(&query, &ReadOptions { mode, ..options.read.clone() }, &asker.may).await;
+            let answer = cluster.execute(&query, &ReadOptions { mode, ..options.read.clone() }, &caller.may).await;
             answer.map(|answer| Cached { answer, age: None })
         }
     };
@@ -184,7 +184,7 @@ async fn execute(api: &Api, req: &Request, asker: &Asker, name: &str) -> Result<
         }
     })?;
     let own = ["", &api.settings.datacenter];
-    let is_far = asker.elsewhere.is_some() || !own.contains(&&*found.answer.datacenter);
+    let is_far = caller.elsewhere.is_some() || !own.contains(&&*found.answer.datacenter);
     if is_far && api.settings.translate_wan_addrs {
         query.translate(&mut found.answer, WanAddress::Shown);
     }
@@ -232,11 +232,11 @@ struct ExplainResponse {
     meta: BodyMeta,
 }
 
-async fn explain(api: &Api, req: &Request, asker: &Asker, name: &str) -> Result<Reply, Failure> {
+async fn explain(api: &Api, req: &Request, caller: &Caller, name: &str) -> Result<Reply, Failure> {
     let mut options = read_options(api, req)?;
     options.read.min_index = state::Index(0);
     let query = PreparedQueryExplain { query_id_or_name: name.to_owned() };
-    let found = asker.cluster(api).read(&query, &options.read, &asker.may).await;
+    let found = caller.cluster(api).read(&query, &options.read, &caller.may).await;
     let found = found.map_err(|error| failed(req, error.into()))?;
     let meta = BodyMeta { index: 1, ..BodyMeta::new(&found.meta) };
     let mut reply = Reply::json(&ExplainResponse { query: found.answer, meta });

@@ -9,7 +9,7 @@ use super::follow::Followed;
 use super::register::Registration;
 use super::settings::{Registered, Route, Settings, parse_address, parse_upstream};
 use crate::cli::client::{CLIENT, Client, Path, SERVER};
-use crate::cli::{Command, Complaint, Exit, Invocation, Io, child};
+use crate::cli::{Command, CommandError, Exit, Invocation, Io, child};
 
 const FLAGS: &[Flag] = &[
     Flag::new("listen", Kind::Text, "Address for connections from the mesh. Needs -service and -service-addr."),
@@ -62,7 +62,7 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
 }
 
 /// The registered proxy to run; `None` if flags describe the proxy.
-fn proxy_id(invocation: &mut Invocation<'_>) -> Result<Option<String>, Complaint> {
+fn proxy_id(invocation: &mut Invocation<'_>) -> Result<Option<String>, CommandError> {
     let setting = |flag: &str, variable: &str| {
         let given = invocation.parsed.given(flag).map(str::to_owned);
         given.or_else(|| invocation.io.environment.get(variable).cloned()).filter(|value| !value.is_empty())

@@ -8,7 +8,7 @@ use wire::duration::GoDuration;
 use wire::json;
 
 use crate::Api;
-use crate::http::{Answered, Asker, Failure, Guard, Reply, Request, Route, read_options, serve_query};
+use crate::http::{Rendered, Caller, Failure, Guard, Reply, Request, Route, read_options, serve_query};
 
 /// Bodies of session requests are small.
 const BODY_MAX: usize = 64 * 1024;
@@ -24,37 +24,37 @@ pub fn routes() -> Vec<Route> {
             pattern: "/v1/session/create",
             methods: &["PUT"],
             guard,
-            handler: |api, req, asker| Box::pin(create(api, req, asker)),
+            handler: |api, req, caller| Box::pin(create(api, req, caller)),
         },
         Route {
             pattern: "/v1/session/destroy/",
             methods: &["PUT"],
             guard,
-            handler: |api, req, asker| Box::pin(destroy(api, req, asker)),
+            handler: |api, req, caller| Box::pin(destroy(api, req, caller)),
         },
         Route {
             pattern: "/v1/session/renew/",
             methods: &["PUT"],
             guard,
-            handler: |api, req, asker| Box::pin(renew(api, req, asker)),
+            handler: |api, req, caller| Box::pin(renew(api, req, caller)),
         },
         Route {
             pattern: "/v1/session/info/",
             methods: &["GET"],
             guard,
-            handler: |api, req, asker| Box::pin(info(api, req, asker)),
+            handler: |api, req, caller| Box::pin(info(api, req, caller)),
         },
         Route {
             pattern: "/v1/session/node/",
             methods: &["GET"],
             guard,
-            handler: |api, req, asker| Box::pin(node(api, req, asker)),
+            handler: |api, req, caller| Box::pin(node(api, req, caller)),
         },
         Route {
             pattern: "/v1/session/list",
             methods: &["GET"],
             guard,
-            handler: |api, req, asker| Box::pin(list(api, req, asker)),
+            handler: |api, req, caller| Box::pin(list(api, req, caller)),
         },
     ]
 }
@@ -150,7 +150,7 @@ struct Created {
     id: String,
 }
 
-async fn create(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn create(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let body = req.body(BODY_MAX, |size| Failure::body_too_large(size, BODY_MAX, "session")).await?;
     let mut asked =
         Create::read(&body).map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))?;
@@ -167,50 +167,50 @@ async fn create(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Fa
         checks,
         ..Session::default()
     };
-    match write(api, asker, CREATE, session).await? {
+    match write(api, caller, CREATE, session).await? {
         Outcome::Created(id) => Ok(Reply::json(&Created { id })),
         _ => Err(Failure::internal("apply failed: unexpected outcome")),
     }
 }
 
-async fn destroy(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn destroy(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let id = session_id(req, "/v1/session/destroy/")?;
-    write(api, asker, DESTROY, Session { id, ..Session::default() }).await?;
+    write(api, caller, DESTROY, Session { id, ..Session::default() }).await?;
     Ok(Reply::json(&true))
 }
 
-async fn write(api: &Api, asker: &Asker, op: &str, session: Session) -> Result<Outcome, Failure> {
+async fn write(api: &Api, caller: &Caller, op: &str, session: Session) -> Result<Outcome, Failure> {
     let request = SessionRequest { datacenter: api.settings.datacenter.clone(), op: op.to_owned(), session };
-    Ok(asker.cluster(api).write(Command::Session(request), &*asker.may).await?)
+    Ok(caller.cluster(api).write(Command::Session(request), &*caller.may).await?)
 }
 
-async fn renew(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn renew(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let id = session_id(req, "/v1/session/renew/")?;
-    match asker.cluster(api).renew_session(&id, &*asker.may).await? {
+    match caller.cluster(api).renew_session(&id, &*caller.may).await? {
         Some(session) => Ok(Reply::json(&[session])),
         None => Err(Failure::new(StatusCode::NOT_FOUND, format!("Session id '{id}' not found"))),
     }
 }
 
-async fn info(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn info(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
     let session_id = session_id(req, "/v1/session/info/")?;
-    serve_query(api, req, asker, &options, &SessionGet { session_id }, None, |sessions| Ok(Answered::json(&sessions)))
+    serve_query(api, req, caller, &options, &SessionGet { session_id }, None, |sessions| Ok(Rendered::json(&sessions)))
         .await
 }
 
-async fn node(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn node(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
     let node = req.rest("/v1/session/node/").to_owned();
     if node.is_empty() {
         return Err(Failure::bad_request("Missing node name"));
     }
-    serve_query(api, req, asker, &options, &NodeSessions { node }, None, |sessions| Ok(Answered::json(&sessions))).await
+    serve_query(api, req, caller, &options, &NodeSessions { node }, None, |sessions| Ok(Rendered::json(&sessions))).await
 }
 
-async fn list(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn list(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
-    serve_query(api, req, asker, &options, &SessionList {}, None, |sessions| Ok(Answered::json(&sessions))).await
+    serve_query(api, req, caller, &options, &SessionList {}, None, |sessions| Ok(Rendered::json(&sessions))).await
 }
 
 fn session_id(req: &Request, prefix: &str) -> Result<String, Failure> {

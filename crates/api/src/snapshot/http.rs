@@ -5,7 +5,7 @@ use bytes::Bytes;
 use server::ReadMode;
 
 use crate::Api;
-use crate::http::{Asker, Body, Failure, Guard, Reply, Request, Route, set_meta};
+use crate::http::{Caller, Body, Failure, Guard, Reply, Request, Route, set_meta};
 
 /// Larger archives are rejected: their state would not fit in a server's memory.
 const ARCHIVE_MAX: usize = 4 << 30;
@@ -17,26 +17,26 @@ pub fn routes() -> Vec<Route> {
         pattern: "/v1/snapshot",
         methods: &["GET", "PUT"],
         guard: Guard::Handler("acl:write, as an archive holds every secret"),
-        handler: |api, req, asker| Box::pin(serve(api, req, asker)),
+        handler: |api, req, caller| Box::pin(serve(api, req, caller)),
     }]
 }
 
-async fn serve(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
-    asker.may.require(Need { resource: Resource::Acl, access: Access::Write })?;
-    if req.method == http::Method::PUT { restore(api, req, asker).await } else { save(api, req, asker).await }
+async fn serve(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
+    caller.may.require(Need { resource: Resource::Acl, access: Access::Write })?;
+    if req.method == http::Method::PUT { restore(api, req, caller).await } else { save(api, req, caller).await }
 }
 
-async fn save(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn save(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     // Compat: all other read options are ignored.
     let mode = if req.has("stale") { ReadMode::Stale } else { ReadMode::Default };
-    let (archive, meta) = asker.cluster(api).save_snapshot(mode, &*asker.may).await?;
+    let (archive, meta) = caller.cluster(api).save_snapshot(mode, &*caller.may).await?;
     let mut reply = Reply { body: Body::Full(archive), ..Reply::empty() };
     reply.headers.insert(http::header::CONTENT_TYPE, http::HeaderValue::from_static("application/x-gzip"));
     set_meta(&mut reply.headers, &meta, false);
     Ok(reply)
 }
 
-async fn restore(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn restore(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let archive: Bytes = req
         .body(ARCHIVE_MAX, |size| {
             Failure::new(
@@ -45,6 +45,6 @@ async fn restore(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, F
             )
         })
         .await?;
-    asker.cluster(api).restore_snapshot(archive, &*asker.may).await?;
+    caller.cluster(api).restore_snapshot(archive, &*caller.may).await?;
     Ok(Reply::empty())
 }

@@ -6,7 +6,7 @@ use server::ChangeTimesOf;
 use wire::time::GoTime;
 
 use crate::Api;
-use crate::http::{Asker, Failure, Guard, Reply, Request, Route, read_options};
+use crate::http::{Caller, Failure, Guard, Reply, Request, Route, read_options};
 
 /// Maximum number of indexes per request.
 const CHANGES_MAX: usize = 256;
@@ -20,40 +20,40 @@ pub fn routes() -> Vec<Route> {
             pattern: "/v1/status/leader",
             methods: &["GET"],
             guard,
-            handler: |api, req, asker| Box::pin(leader(api, req, asker)),
+            handler: |api, req, caller| Box::pin(leader(api, req, caller)),
         },
         Route {
             pattern: "/v1/status/peers",
             methods: &["GET"],
             guard,
-            handler: |api, req, asker| Box::pin(peers(api, req, asker)),
+            handler: |api, req, caller| Box::pin(peers(api, req, caller)),
         },
         Route {
             pattern: "/v1/status/changes",
             methods: &["GET"],
             guard: Guard::Open("an index says nothing about what was changed"),
-            handler: |api, req, asker| Box::pin(changes(api, req, asker)),
+            handler: |api, req, caller| Box::pin(changes(api, req, caller)),
         },
     ]
 }
 
-async fn leader(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn leader(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     read_options(api, req)?;
-    Ok(Reply::json(&asker.cluster(api).leader_address().await?))
+    Ok(Reply::json(&caller.cluster(api).leader_address().await?))
 }
 
 /// `?of=<index>`, repeatable: the time of the change at each index, if known. A Curule extension.
-async fn changes(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn changes(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let texts: Vec<&str> = req.params("of").take(CHANGES_MAX).collect();
     let indexes = texts.iter().map(|text| go::parse_decimal(text)).collect::<Result<Vec<u64>, _>>();
     let indexes = indexes.map_err(|_| Failure::bad_request("?of must be an index"))?;
-    let times = asker.cluster(api).run(&ChangeTimesOf { indexes: indexes.clone() }, &asker.may).await?;
+    let times = caller.cluster(api).run(&ChangeTimesOf { indexes: indexes.clone() }, &caller.may).await?;
     let known = indexes.into_iter().zip(times).filter(|(_, time)| *time > 0);
     let shown: BTreeMap<u64, GoTime> = known.map(|(index, time)| (index, GoTime::from_unix(time, 0))).collect();
     Ok(Reply::json(&shown))
 }
 
-async fn peers(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn peers(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     read_options(api, req)?;
-    Ok(Reply::json(&asker.cluster(api).peer_addresses().await?))
+    Ok(Reply::json(&caller.cluster(api).peer_addresses().await?))
 }

@@ -10,10 +10,10 @@ use state::kv::Entry;
 use state::txn::{CheckOp, KvOp, NodeOp, Op, ServiceOp, TxnError, TxnRead, TxnRequest, TxnResponse, Verb};
 use state::{Command, Index, Outcome};
 
-use super::request::{Sent, TxnOps};
-use super::response::Shown;
+use super::request::{ApiTxnOp, TxnOps};
+use super::response::TxnResponseJson;
 use crate::Api;
-use crate::http::{Asker, Failure, Guard, Reply, Request, Route, decode, read_options, set_txn_meta};
+use crate::http::{Caller, Failure, Guard, Reply, Request, Route, decode, read_options, set_txn_meta};
 
 /// A transaction may hold this many operations.
 const OPS_MAX: usize = 128;
@@ -26,11 +26,11 @@ pub fn routes() -> Vec<Route> {
         pattern: "/v1/txn",
         methods: &["PUT"],
         guard: Guard::Executed,
-        handler: |api, req, asker| Box::pin(serve(api, req, asker)),
+        handler: |api, req, caller| Box::pin(serve(api, req, caller)),
     }]
 }
 
-async fn serve(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn serve(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let limit = api.settings.txn_max_req_len.max(api.settings.kv_max_value_size);
     let body = req.body(limit, |size| Failure::body_too_large(size, limit, LIMIT_PAGE)).await?;
     let TxnOps(sent) =
@@ -45,7 +45,7 @@ async fn serve(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Fai
     let mut refusals = Vec::new();
     let mut is_write = false;
     // Skip empty operations.
-    for sent in sent.into_iter().filter(Sent::is_filled) {
+    for sent in sent.into_iter().filter(ApiTxnOp::is_filled) {
         // Compat: an unknown KV verb does not count as a write; other unknown verbs do.
         let is_kv = sent.kv.is_some();
         match operation(api, sent)? {
@@ -60,24 +60,24 @@ async fn serve(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Fai
     let request = TxnRequest { datacenter: api.settings.datacenter.clone(), ops };
     let unknown: Vec<usize> = refusals.iter().map(|refusal| refusal.op_index).collect();
     // Only the leader checks permissions here; other agents forward the request.
-    let leader = asker.cluster(api).server().filter(|server| server.is_leader() && !asker.may.is_undecided());
+    let leader = caller.cluster(api).server().filter(|server| server.is_leader() && !caller.may.is_undecided());
     let (state, may): (_, &dyn Authorizer) = match leader {
-        Some(server) => (server.state(), &*asker.may),
+        Some(server) => (server.state(), &*caller.may),
         None => (Arc::default(), &AllowAll),
     };
     let known = request.refusals(&state, may).into_iter().filter(|refusal| !unknown.contains(&refusal.op_index));
     refusals.extend(known);
     refusals.sort_by_key(|refusal| refusal.op_index);
     if !is_write && request.ops.iter().all(|op| op.is_read() || *op == Op::default()) {
-        return read(api, req, asker, request, refusals).await;
+        return read(api, req, caller, request, refusals).await;
     }
-    let response = if refusals.is_empty() { write(api, asker, request).await? } else { TxnResponse::failed(refusals) };
+    let response = if refusals.is_empty() { write(api, caller, request).await? } else { TxnResponse::failed(refusals) };
     let status = status(&response);
-    Ok(Reply::json(&Shown::new(&response)).with_status(status))
+    Ok(Reply::json(&TxnResponseJson::new(&response)).with_status(status))
 }
 
 /// Converts an operation from the request, or returns why it is invalid.
-fn operation(api: &Api, sent: Sent) -> Result<Result<Op, String>, Failure> {
+fn operation(api: &Api, sent: ApiTxnOp) -> Result<Result<Op, String>, Failure> {
     let mut op = Op::default();
     if let Some(kv) = sent.kv {
         let (size, limit) = (kv.value.0.len(), api.settings.kv_max_value_size);
@@ -127,9 +127,9 @@ fn operation(api: &Api, sent: Sent) -> Result<Result<Op, String>, Failure> {
     Ok(Ok(op))
 }
 
-async fn write(api: &Api, asker: &Asker, request: TxnRequest) -> Result<TxnResponse, Failure> {
+async fn write(api: &Api, caller: &Caller, request: TxnRequest) -> Result<TxnResponse, Failure> {
     let delayed = lock_refusals(&request);
-    match asker.cluster(api).write(Command::Txn(request), &*asker.may).await? {
+    match caller.cluster(api).write(Command::Txn(request), &*caller.may).await? {
         Outcome::Txn(response) => Ok(response),
         // A lock-delay is still active, so nothing was proposed.
         _ => Ok(TxnResponse::failed(delayed)),
@@ -150,7 +150,7 @@ fn lock_refusals(request: &TxnRequest) -> Vec<TxnError> {
 #[serde(rename_all = "PascalCase")]
 struct ReadResponse<'a> {
     #[serde(flatten)]
-    shown: Shown<'a>,
+    shown: TxnResponseJson<'a>,
     #[serde(flatten)]
     meta: crate::http::BodyMeta,
 }
@@ -158,7 +158,7 @@ struct ReadResponse<'a> {
 async fn read(
     api: &Api,
     req: &Request,
-    asker: &Asker,
+    caller: &Caller,
     request: TxnRequest,
     refusals: Vec<TxnError>,
 ) -> Result<Reply, Failure> {
@@ -169,15 +169,15 @@ async fn read(
         let meta = crate::http::BodyMeta::default();
         let refused = TxnResponse::failed(refusals);
         let mut reply =
-            Reply::json(&ReadResponse { shown: Shown::new(&refused), meta }).with_status(StatusCode::CONFLICT);
+            Reply::json(&ReadResponse { shown: TxnResponseJson::new(&refused), meta }).with_status(StatusCode::CONFLICT);
         set_txn_meta(&mut reply.headers, &server::QueryMeta::default());
         return Ok(reply);
     }
-    let answer = asker.cluster(api).read(&TxnRead { ops: request.ops }, &options.read, &asker.may).await?;
+    let answer = caller.cluster(api).read(&TxnRead { ops: request.ops }, &options.read, &caller.may).await?;
     let status = status(&answer.answer);
     // Compat: Consul does not set the index here, so it has the minimum value of 1.
     let meta = crate::http::BodyMeta { index: 1, consistency_level: "", ..crate::http::BodyMeta::new(&answer.meta) };
-    let mut reply = Reply::json(&ReadResponse { shown: Shown::new(&answer.answer), meta }).with_status(status);
+    let mut reply = Reply::json(&ReadResponse { shown: TxnResponseJson::new(&answer.answer), meta }).with_status(status);
     set_txn_meta(&mut reply.headers, &answer.meta);
     Ok(reply)
 }

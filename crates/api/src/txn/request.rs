@@ -12,14 +12,14 @@ use state::kv::Octets;
 /// The whole body.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename = "api.TxnOps")]
-pub(super) struct TxnOps(pub Vec<Sent>);
+pub(super) struct TxnOps(pub Vec<ApiTxnOp>);
 
 /// One operation (`api.TxnOp`).
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename = "api.TxnOp")]
-pub(super) struct Sent {
+pub(super) struct ApiTxnOp {
     #[serde(rename = "KV")]
-    pub kv: Option<SentKv>,
+    pub kv: Option<ApiKvOp>,
     #[serde(rename = "Node")]
     pub node: Option<NodeOp>,
     #[serde(rename = "Service")]
@@ -28,7 +28,7 @@ pub(super) struct Sent {
     pub check: Option<CheckOp>,
 }
 
-impl Sent {
+impl ApiTxnOp {
     pub fn is_filled(&self) -> bool {
         self.kv.is_some() || self.node.is_some() || self.service.is_some() || self.check.is_some()
     }
@@ -37,7 +37,7 @@ impl Sent {
 /// A KV operation (`api.KVTxnOp`).
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename = "api.KVTxnOp", rename_all = "PascalCase")]
-pub(super) struct SentKv {
+pub(super) struct ApiKvOp {
     pub verb: KvVerb,
     pub key: String,
     pub value: Octets,
@@ -72,7 +72,7 @@ pub(super) struct CheckVerb(pub String);
 #[serde(default, rename = "api.NodeTxnOp", rename_all = "PascalCase")]
 pub(super) struct NodeOp {
     pub verb: NodeVerb,
-    pub node: SentNode,
+    pub node: ApiNode,
 }
 
 /// A service operation (`api.ServiceTxnOp`).
@@ -81,7 +81,7 @@ pub(super) struct NodeOp {
 pub(super) struct ServiceOp {
     pub verb: ServiceVerb,
     pub node: String,
-    pub service: SentService,
+    pub service: ApiService,
 }
 
 /// A check operation (`api.CheckTxnOp`).
@@ -89,13 +89,13 @@ pub(super) struct ServiceOp {
 #[serde(default, rename = "api.CheckTxnOp", rename_all = "PascalCase")]
 pub(super) struct CheckOp {
     pub verb: CheckVerb,
-    pub check: SentCheck,
+    pub check: ApiCheck,
 }
 
 /// `api.Node`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename = "api.Node", rename_all = "PascalCase")]
-pub(super) struct SentNode {
+pub(super) struct ApiNode {
     #[serde(rename = "ID")]
     id: String,
     node: String,
@@ -112,8 +112,8 @@ pub(super) struct SentNode {
     locality: Option<Locality>,
 }
 
-impl From<SentNode> for Node {
-    fn from(sent: SentNode) -> Node {
+impl From<ApiNode> for Node {
+    fn from(sent: ApiNode) -> Node {
         Node {
             id: sent.id,
             node: sent.node,
@@ -132,7 +132,7 @@ impl From<SentNode> for Node {
 /// `api.AgentService`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename = "api.AgentService", rename_all = "PascalCase")]
-pub(super) struct SentService {
+pub(super) struct ApiService {
     kind: String,
     #[serde(rename = "ID")]
     id: String,
@@ -144,7 +144,7 @@ pub(super) struct SentService {
     address: String,
     socket_path: String,
     tagged_addresses: Option<BTreeMap<String, ServiceAddress>>,
-    weights: SentWeights,
+    weights: ApiWeights,
     enable_tag_override: bool,
     create_index: Index,
     modify_index: Index,
@@ -166,13 +166,13 @@ pub(super) struct SentService {
 /// `api.AgentWeights`. If both are 0, the defaults apply.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename = "api.AgentWeights", rename_all = "PascalCase")]
-struct SentWeights {
+struct ApiWeights {
     passing: i64,
     warning: i64,
 }
 
-impl From<SentService> for NodeService {
-    fn from(sent: SentService) -> NodeService {
+impl From<ApiService> for NodeService {
+    fn from(sent: ApiService) -> NodeService {
         let weights = Weights { passing: sent.weights.passing, warning: sent.weights.warning };
         // A client may send back what it has read, which shows the default port in `Port` too.
         let repeats_default = sent.ports.iter().any(|port| port.default && port.port == sent.port);
@@ -202,7 +202,7 @@ impl From<SentService> for NodeService {
 /// `api.HealthCheck`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename = "api.HealthCheck", rename_all = "PascalCase")]
-pub(super) struct SentCheck {
+pub(super) struct ApiCheck {
     node: String,
     #[serde(rename = "CheckID")]
     check_id: String,
@@ -226,8 +226,8 @@ pub(super) struct SentCheck {
     modify_index: Index,
 }
 
-impl From<SentCheck> for HealthCheck {
-    fn from(sent: SentCheck) -> HealthCheck {
+impl From<ApiCheck> for HealthCheck {
+    fn from(sent: ApiCheck) -> HealthCheck {
         HealthCheck {
             node: sent.node,
             check_id: sent.check_id,

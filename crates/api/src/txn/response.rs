@@ -5,20 +5,20 @@ use state::catalog::Node;
 use state::kv::Entry;
 use state::txn::{TxnError, TxnResponse, TxnResult};
 
-use super::rows::{KeptCheck, KeptService};
+use super::rows::{InternalCheck, InternalService};
 
 /// `structs.TxnResponse`.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Shown<'a> {
-    results: Option<Vec<ShownResult<'a>>>,
+pub(super) struct TxnResponseJson<'a> {
+    results: Option<Vec<TxnResultJson<'a>>>,
     errors: Option<&'a [TxnError]>,
 }
 
-impl<'a> Shown<'a> {
+impl<'a> TxnResponseJson<'a> {
     pub fn new(response: &'a TxnResponse) -> Self {
-        Shown {
-            results: response.results.as_ref().map(|results| results.iter().map(ShownResult::new).collect()),
+        TxnResponseJson {
+            results: response.results.as_ref().map(|results| results.iter().map(TxnResultJson::new).collect()),
             errors: response.errors.as_deref(),
         }
     }
@@ -26,24 +26,24 @@ impl<'a> Shown<'a> {
 
 /// `structs.TxnResult`.
 #[derive(Serialize)]
-struct ShownResult<'a> {
+struct TxnResultJson<'a> {
     #[serde(rename = "KV", skip_serializing_if = "Option::is_none")]
     kv: Option<&'a Entry>,
     #[serde(rename = "Node", skip_serializing_if = "Option::is_none")]
     node: Option<&'a Node>,
     #[serde(rename = "Service", skip_serializing_if = "Option::is_none")]
-    service: Option<KeptService<'a>>,
+    service: Option<InternalService<'a>>,
     #[serde(rename = "Check", skip_serializing_if = "Option::is_none")]
-    check: Option<KeptCheck<'a>>,
+    check: Option<InternalCheck<'a>>,
 }
 
-impl<'a> ShownResult<'a> {
+impl<'a> TxnResultJson<'a> {
     fn new(result: &'a TxnResult) -> Self {
-        ShownResult {
+        TxnResultJson {
             kv: result.kv.as_deref(),
             node: result.node.as_deref(),
-            service: result.service.as_deref().map(KeptService::new),
-            check: result.check.as_deref().map(KeptCheck::new),
+            service: result.service.as_deref().map(InternalService::new),
+            check: result.check.as_deref().map(InternalCheck::new),
         }
     }
 }

@@ -12,7 +12,7 @@ use state::health::{Definition, HealthCheck};
 /// `structs.NodeService`.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct KeptService<'a> {
+pub(super) struct InternalService<'a> {
     #[serde(skip_serializing_if = "str::is_empty")]
     kind: &'a str,
     #[serde(rename = "ID")]
@@ -40,9 +40,9 @@ pub(super) struct KeptService<'a> {
     modify_index: Index,
 }
 
-impl<'a> KeptService<'a> {
+impl<'a> InternalService<'a> {
     pub fn new(service: &'a NodeService) -> Self {
-        KeptService {
+        InternalService {
             kind: &service.kind,
             id: &service.id,
             service: &service.service,
@@ -68,7 +68,7 @@ impl<'a> KeptService<'a> {
 /// `structs.HealthCheck`.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct KeptCheck<'a> {
+pub(super) struct InternalCheck<'a> {
     node: &'a str,
     #[serde(rename = "CheckID")]
     check_id: &'a str,
@@ -91,9 +91,9 @@ pub(super) struct KeptCheck<'a> {
     modify_index: Index,
 }
 
-impl<'a> KeptCheck<'a> {
+impl<'a> InternalCheck<'a> {
     pub fn new(check: &'a HealthCheck) -> Self {
-        KeptCheck {
+        InternalCheck {
             node: &check.node,
             check_id: &check.check_id,
             name: &check.name,

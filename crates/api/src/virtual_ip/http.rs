@@ -3,7 +3,7 @@
 use state::virtual_ip::AssignManualIps;
 
 use crate::Api;
-use crate::http::{Asker, Failure, Guard, Reply, Request, Route, decode};
+use crate::http::{Caller, Failure, Guard, Reply, Request, Route, decode};
 
 /// The routes of this concept.
 #[must_use]
@@ -12,12 +12,12 @@ pub fn routes() -> Vec<Route> {
         pattern: "/v1/internal/service-virtual-ip",
         methods: &["PUT"],
         guard: Guard::Executed,
-        handler: |api, req, asker| Box::pin(assign(api, req, asker)),
+        handler: |api, req, caller| Box::pin(assign(api, req, caller)),
     }]
 }
 
-async fn assign(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn assign(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let request: AssignManualIps = decode::strict(&decode::whole(req).await?)
         .map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))?;
-    Ok(Reply::json(&asker.cluster(api).run(&request, &asker.may).await?))
+    Ok(Reply::json(&caller.cluster(api).run(&request, &caller.may).await?))
 }

@@ -12,8 +12,8 @@ use wire::duration::GoDuration;
 
 use crate::cli::client::{CLIENT, Client, Request, SERVER};
 use crate::cli::text::indented;
-use crate::cli::{Command, Complaint, Exit, Invocation, Io, child};
-use crate::watch::{Cursor, News, Parameters, Plan, Reply};
+use crate::cli::{Command, CommandError, Exit, Invocation, Io, child};
+use crate::watch::{Cursor, WatchUpdate, Parameters, Plan, Reply};
 
 const FLAGS: &[Flag] = &[
     Flag::new("type", Kind::Text, "What to watch: key, keyprefix, services, nodes, service, checks or event."),
@@ -43,7 +43,7 @@ pub const COMMANDS: &[Command] = &[Command {
     run: Some(run),
 }];
 
-fn parameters(invocation: &Invocation<'_>) -> Result<Parameters, Complaint> {
+fn parameters(invocation: &Invocation<'_>) -> Result<Parameters, CommandError> {
     let parsed = &invocation.parsed;
     let mut parameters = Parameters::new();
     for name in ["type", "datacenter", "key", "prefix", "service", "filter", "state", "name"] {
@@ -68,7 +68,7 @@ fn parameters(invocation: &Invocation<'_>) -> Result<Parameters, Complaint> {
 
 fn run(invocation: &mut Invocation<'_>) -> Exit {
     if invocation.parsed.text("type").is_empty() {
-        return Err(Complaint::with_help("Watch type must be specified"));
+        return Err(CommandError::with_help("Watch type must be specified"));
     }
     let plan = Plan::compile(parameters(invocation)?).map_err(|invalid| invalid.to_string())?;
     if plan.is_for_agents_only() {
@@ -104,12 +104,12 @@ async fn follow(
     loop {
         match ask(&mut plan, &client).await {
             Ok(None) => {}
-            Ok(Some(news)) if words.is_empty() => {
-                io.say(indented(&news.json, "    "));
+            Ok(Some(update)) if words.is_empty() => {
+                io.say(indented(&update.json, "    "));
                 return 0;
             }
-            Ok(Some(news)) => {
-                if let Err(complaint) = handle(&news, words, shell, running, io).await {
+            Ok(Some(update)) => {
+                if let Err(complaint) = handle(&update, words, shell, running, io).await {
                     io.complain(complaint);
                     return 1;
                 }
@@ -128,7 +128,7 @@ async fn follow(
     }
 }
 
-pub(super) async fn ask(plan: &mut Plan, client: &Client) -> Result<Option<News>, String> {
+pub(super) async fn ask(plan: &mut Plan, client: &Client) -> Result<Option<WatchUpdate>, String> {
     let question = plan.question();
     let mut request = Request::get(question.path);
     if plan.may_be_missing() {
@@ -143,7 +143,7 @@ pub(super) async fn ask(plan: &mut Plan, client: &Client) -> Result<Option<News>
 }
 
 async fn handle(
-    news: &News,
+    update: &WatchUpdate,
     words: &[String],
     shell: bool,
     running: &Cell<Option<u32>>,
@@ -151,7 +151,7 @@ async fn handle(
 ) -> Result<(), String> {
     let mut command =
         child::command(words, shell, &io.environment).map_err(|error| format!("Error executing handler: {error}"))?;
-    let index = match &news.cursor {
+    let index = match &update.cursor {
         Cursor::Index(index) => index.to_string(),
         Cursor::Hash(hash) => hash.clone(),
     };
@@ -163,7 +163,7 @@ async fn handle(
     let feed = async {
         if let Some(mut input) = input {
             // A handler need not read what it is given.
-            let _ = input.write_all(news.json.as_bytes()).await;
+            let _ = input.write_all(update.json.as_bytes()).await;
             let _ = input.write_all(b"\n").await;
         }
     };

@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_told_in_the_words_of_the_reference() {
+    fn watch_errors_match_consul() {
         let map = "Failed to parse watch (map[string]interface {}";
         let config = "Failed to parse 'http_handler_config'";
         for (parameters, text) in [

@@ -92,7 +92,7 @@ pub struct Plan {
 
 /// A request: a path and its query parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Question {
+pub struct WatchRequest {
     pub path: Path,
     pub parameters: Vec<(&'static str, String)>,
 }
@@ -110,7 +110,7 @@ pub struct Reply<'a> {
 
 /// A response for which the handler runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct News {
+pub struct WatchUpdate {
     pub cursor: Cursor,
     /// What a handler is given, as compact JSON.
     pub json: String,
@@ -132,7 +132,7 @@ impl Plan {
         matches!(self.subject, Subject::ConnectRoots | Subject::ConnectLeaf { .. } | Subject::AgentService { .. })
     }
 
-    pub fn question(&self) -> Question {
+    pub fn question(&self) -> WatchRequest {
         let mut parameters: Vec<(&'static str, String)> = Vec::new();
         let mut ask = |name: &'static str, value: &str| {
             if !value.is_empty() {
@@ -178,7 +178,7 @@ impl Plan {
         if self.stale {
             parameters.push(("stale", String::new()));
         }
-        Question { path, parameters }
+        WatchRequest { path, parameters }
     }
 
     /// Whether 404 is a valid response rather than a failure.
@@ -187,7 +187,7 @@ impl Plan {
     }
 
     /// Processes a response. If it is invalid, call [`Plan::failed`].
-    pub fn answered(&mut self, reply: &Reply<'_>) -> Result<Option<News>, String> {
+    pub fn answered(&mut self, reply: &Reply<'_>) -> Result<Option<WatchUpdate>, String> {
         let here = match &self.subject {
             Subject::AgentService { .. } => Cursor::Hash(reply.hash.to_owned()),
             _ => Cursor::Index(reply.index),
@@ -210,7 +210,7 @@ impl Plan {
             return Ok(None);
         }
         self.last = Some(result.compared);
-        Ok(Some(News { cursor: here, json: result.json }))
+        Ok(Some(WatchUpdate { cursor: here, json: result.json }))
     }
 
     /// Records a failure and returns the retry delay. The next request has no index.

@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use wire::duration::GoDuration;
 
 use super::configured::{Configured, Handler, HttpHandler};
-use super::{Cursor, News};
+use super::{Cursor, WatchUpdate};
 use crate::cli::client::{Client, Settings};
 use crate::cli::{Environment, child};
 
@@ -57,7 +57,7 @@ impl Configured {
             };
             match answered {
                 Ok(None) => {}
-                Ok(Some(news)) => handler.handle(&news, &environment).await,
+                Ok(Some(update)) => handler.handle(&update, &environment).await,
                 Err(error) => {
                     let wait = plan.failed();
                     let (kind, retry) = (&plan.kind, GoDuration::from(wait).to_string());
@@ -73,24 +73,24 @@ impl Configured {
 }
 
 /// The index for the handler. Compat: it is 0 for watches that have a hash instead.
-fn index(news: &News) -> u64 {
-    match news.cursor {
+fn index(update: &WatchUpdate) -> u64 {
+    match update.cursor {
         Cursor::Index(index) => index,
         Cursor::Hash(_) => 0,
     }
 }
 
 impl Handler {
-    async fn handle(&self, news: &News, environment: &Environment) {
+    async fn handle(&self, update: &WatchUpdate, environment: &Environment) {
         match self {
-            Handler::Script(line) => execute(std::slice::from_ref(line), true, news, environment).await,
-            Handler::Arguments(words) => execute(words, false, news, environment).await,
-            Handler::Http(http) => http.call(news).await,
+            Handler::Script(line) => execute(std::slice::from_ref(line), true, update, environment).await,
+            Handler::Arguments(words) => execute(words, false, update, environment).await,
+            Handler::Http(http) => http.call(update).await,
         }
     }
 }
 
-async fn execute(words: &[String], shell: bool, news: &News, environment: &Environment) {
+async fn execute(words: &[String], shell: bool, update: &WatchUpdate, environment: &Environment) {
     let handler = if shell { words.join(" ") } else { format!("[{}]", words.join(", ")) };
     let mut command = match child::command(words, shell, environment) {
         Ok(command) => command,
@@ -99,7 +99,7 @@ async fn execute(words: &[String], shell: bool, news: &News, environment: &Envir
             return;
         }
     };
-    command.env("CONSUL_INDEX", index(news).to_string());
+    command.env("CONSUL_INDEX", index(update).to_string());
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = match command.spawn() {
         Ok(child) => child,
@@ -113,7 +113,7 @@ async fn execute(words: &[String], shell: bool, news: &News, environment: &Envir
     let feed = async {
         if let Some(mut input) = input {
             // A handler need not read what it is given.
-            let _ = input.write_all(news.json.as_bytes()).await;
+            let _ = input.write_all(update.json.as_bytes()).await;
             let _ = input.write_all(b"\n").await;
         }
     };
@@ -139,9 +139,9 @@ async fn drain(stream: Option<impl AsyncRead + Unpin>, tail: &parking_lot::Mutex
 }
 
 impl HttpHandler {
-    async fn call(&self, news: &News) {
+    async fn call(&self, update: &WatchUpdate) {
         let watch = &self.path;
-        match self.exchange(news).await {
+        match self.exchange(update).await {
             Err(error) => tracing::error!(target: "agent", watch, error, "Failed to invoke http watch handler"),
             Ok((status, true, output)) => {
                 tracing::trace!(target: "agent", watch, status, output, "http watch handler output");
@@ -153,17 +153,17 @@ impl HttpHandler {
     }
 
     /// The status line, whether it means success, and the tail of the response body.
-    async fn exchange(&self, news: &News) -> Result<(String, bool, String), String> {
+    async fn exchange(&self, update: &WatchUpdate) -> Result<(String, bool, String), String> {
         let told = |error: http_client::HttpError| error.to_string();
         let mut request = http_client::Request::parse(&self.method, &self.path).map_err(told)?;
         request.header("Content-Type", "application/json").map_err(told)?;
-        request.header("X-Consul-Index", &index(news).to_string()).map_err(told)?;
+        request.header("X-Consul-Index", &index(update).to_string()).map_err(told)?;
         for (name, values) in &self.header {
             for value in values {
                 request.header(name, value).map_err(told)?;
             }
         }
-        request.body = Bytes::from(format!("{}\n", news.json));
+        request.body = Bytes::from(format!("{}\n", update.json));
         let tls = tls::Settings { skip_verify: self.tls_skip_verify, ..tls::Settings::default() };
         let client = http_client::Client {
             tls: Some(tls.when_needed()),

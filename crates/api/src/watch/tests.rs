@@ -6,8 +6,8 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::view::event_index;
-use super::{Cursor, News, Parameters, Plan, Reply};
-use crate::cli::stand_in::{Reply as Answer, StandIn};
+use super::{Cursor, WatchUpdate, Parameters, Plan, Reply};
+use crate::cli::stand_in::{Reply as Answer, FakeAgent};
 
 fn compiled(parameters: Value) -> Result<Plan, String> {
     let Value::Object(parameters) = parameters else { panic!("no parameters") };
@@ -27,11 +27,11 @@ fn asked(plan: &Plan) -> String {
 
 fn answer(plan: &mut Plan, index: u64, body: &str) -> Option<String> {
     let reply = Reply { missing: body.is_empty(), index, hash: "", body: body.as_bytes() };
-    plan.answered(&reply).unwrap().map(|news| news.json)
+    plan.answered(&reply).unwrap().map(|update| update.json)
 }
 
 #[test]
-fn every_type_asks_its_own_question() {
+fn each_type_builds_its_request() {
     for (parameters, question) in [
         (json!({"type": "key", "key": "a/b"}), "/v1/kv/a/b?"),
         (json!({"type": "keyprefix", "prefix": "a/", "stale": true}), "/v1/kv/a/?recurse=&stale="),
@@ -55,7 +55,7 @@ fn every_type_asks_its_own_question() {
 }
 
 #[test]
-fn what_makes_no_watch_is_refused() {
+fn invalid_watches_are_rejected() {
     for (parameters, text) in [
         (json!({}), "Watch type must be specified"),
         (json!({"type": "zork"}), "Unsupported watch type: zork"),
@@ -82,7 +82,7 @@ fn a_token_is_kept_and_not_shown() {
 }
 
 #[test]
-fn only_a_difference_is_news() {
+fn only_changes_produce_updates() {
     let mut plan = plan(json!({"type": "key", "key": "a"}));
     let bar = r#"[{"LockIndex":0,"Key":"a","Flags":0,"Value":"YmFy","CreateIndex":5,"ModifyIndex":5}]"#;
     let shown = r#"{"Key":"a","CreateIndex":5,"ModifyIndex":5,"LockIndex":0,"Flags":0,"Value":"YmFy","Session":""}"#;
@@ -127,17 +127,17 @@ fn only_new_events_are_shown() {
     let mut plan = plan(json!({"type": "event"}));
     let index = event_index(one).unwrap();
     assert!(answer(&mut plan, index, &format!("[{}]", event(one))).is_some());
-    let news = answer(&mut plan, 3, &format!("[{},{}]", event(one), event(two))).unwrap();
-    assert!(news.contains(two) && !news.contains(one), "{news}");
+    let update = answer(&mut plan, 3, &format!("[{},{}]", event(one), event(two))).unwrap();
+    assert!(update.contains(two) && !update.contains(one), "{update}");
     assert_eq!(asked(&plan), "/v1/event/list?index=3", "a smaller index is not one that ran backwards");
 }
 
 #[test]
-fn what_belongs_to_the_agent_is_followed_by_its_hash() {
+fn agent_local_data_is_watched_by_hash() {
     let mut plan = plan(json!({"type": "agent_service", "service_id": "w1"}));
     let reply = Reply { missing: false, index: 0, hash: "c0ffee", body: br#"{"ID":"w1"}"# };
-    let news = plan.answered(&reply).unwrap().unwrap();
-    assert_eq!(news, News { cursor: Cursor::Hash("c0ffee".to_owned()), json: r#"{"ID":"w1"}"#.to_owned() });
+    let update = plan.answered(&reply).unwrap().unwrap();
+    assert_eq!(update, WatchUpdate { cursor: Cursor::Hash("c0ffee".to_owned()), json: r#"{"ID":"w1"}"#.to_owned() });
     assert_eq!(asked(&plan), "/v1/agent/service/w1?hash=c0ffee");
     assert_eq!(plan.answered(&reply).unwrap(), None);
 }
@@ -170,7 +170,7 @@ fn instances_are_shown_as_gos_client_shows_them() {
 
 #[test]
 fn without_a_program_the_data_is_printed_once() {
-    let agent = StandIn::new(|asked| match asked.path.as_str() {
+    let agent = FakeAgent::new(|asked| match asked.path.as_str() {
         "/v1/status/leader" => Answer::ok("\"127.0.0.1:8300\""),
         "/v1/kv/nope" => Answer::new(404, "").indexed(3),
         _ => Answer::ok(r#"{"web":["a"]}"#).indexed(3),
@@ -197,7 +197,7 @@ fn a_program_runs_on_every_change_until_it_fails() {
     let file = std::env::temp_dir().join(format!("curule-watch-{}", std::process::id()));
     let _ = std::fs::remove_file(&file);
     let count = AtomicU64::new(0);
-    let agent = StandIn::new(move |asked| match asked.path.as_str() {
+    let agent = FakeAgent::new(move |asked| match asked.path.as_str() {
         "/v1/status/leader" => Answer::ok("\"\""),
         _ => {
             let index = count.fetch_add(1, Ordering::SeqCst) + 1;

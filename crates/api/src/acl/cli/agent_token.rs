@@ -36,7 +36,7 @@ const TYPES: [(&str, &[&str]); 6] = [
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Sent {
+struct AgentTokenBody {
     #[serde(with = "::acl::secret::exposed")]
     token: Secret,
 }
@@ -53,11 +53,11 @@ fn set(invocation: &mut Invocation<'_>) -> Exit {
         more => return Err(format!("Error! Too many arguments: expected 2 got {}", more.len()).into()),
     };
     let token = Secret::new(invocation.data(&token).map_err(|error| format!("Error! {error}"))?);
-    invocation.connect_saying("Error connecting to Consul Agent")?;
+    invocation.connect_with_prefix("Error connecting to Consul Agent")?;
     let (_, names) = TYPES.iter().find(|(known, _)| *known == purpose).ok_or("Unknown token type")?;
 
     let words = format!("Failed to set ACL token {}", quote(&purpose));
-    let sent = Sent { token };
+    let sent = AgentTokenBody { token };
     for (number, name) in names.iter().enumerate() {
         let request = Request::put(Path::to("/v1/agent/token/", name)).json(&sent);
         let request = request.map_err(|failure| format!("{words}: {failure}"))?;

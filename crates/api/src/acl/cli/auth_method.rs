@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use wire::duration::GoDuration;
 
-use crate::acl::cli::{FORMAT, META, Shown, fetch, find, loaded, named, require, show, store};
+use crate::acl::cli::{FORMAT, META, Printable, fetch, find, loaded, named, require, show, store};
 use crate::cli::client::{CLIENT, NAMESPACE, PARTITION, Path, Request, SERVER};
 use crate::cli::text::indented;
-use crate::cli::{Command, Complaint, Exit, Invocation};
+use crate::cli::{Command, CommandError, Exit, Invocation};
 
 pub const COMMANDS: &[Command] = &[GROUP, CREATE, READ, UPDATE, DELETE, LIST];
 
@@ -184,7 +184,7 @@ impl AuthMethod {
     }
 }
 
-impl Shown for AuthMethod {
+impl Printable for AuthMethod {
     fn pretty(&self, meta: bool) -> String {
         let config = wire::json::to_string(&self.config).unwrap_or_default();
         let head = format!("{:15}{}\n{:15}{}\n", "Name:", self.name, "Type:", self.r#type);
@@ -192,7 +192,7 @@ impl Shown for AuthMethod {
     }
 }
 
-impl Shown for Vec<AuthMethod> {
+impl Printable for Vec<AuthMethod> {
     fn pretty(&self, meta: bool) -> String {
         let row = |method: &AuthMethod| {
             let head = format!("{}:\n   {:14}{}\n", method.name, "Type:", method.r#type);
@@ -202,7 +202,7 @@ impl Shown for Vec<AuthMethod> {
     }
 }
 
-fn place(name: &str) -> Path {
+fn api_path(name: &str) -> Path {
     named("/v1/acl/auth-method/", name)
 }
 
@@ -214,7 +214,7 @@ const KUBERNETES: [(&str, &str); 3] = [
 ];
 
 /// The configuration given by `-config`, if any.
-fn config(invocation: &mut Invocation<'_>, wrong: &str) -> Result<Option<Map<String, Value>>, Complaint> {
+fn config(invocation: &mut Invocation<'_>, wrong: &str) -> Result<Option<Map<String, Value>>, CommandError> {
     if invocation.parsed.text("config").is_empty() {
         return Ok(None);
     }
@@ -228,7 +228,7 @@ fn config(invocation: &mut Invocation<'_>, wrong: &str) -> Result<Option<Map<Str
 }
 
 /// The configuration fields given by the Kubernetes flags.
-fn kubernetes(invocation: &mut Invocation<'_>) -> Result<Map<String, Value>, Complaint> {
+fn kubernetes(invocation: &mut Invocation<'_>) -> Result<Map<String, Value>, CommandError> {
     let mut config = Map::new();
     for (flag, field) in KUBERNETES {
         if invocation.parsed.text(flag).is_empty() {
@@ -249,7 +249,7 @@ fn kubernetes(invocation: &mut Invocation<'_>) -> Result<Map<String, Value>, Com
 }
 
 /// Like [`kubernetes`], but every flag is required.
-fn whole_kubernetes(invocation: &mut Invocation<'_>) -> Result<Map<String, Value>, Complaint> {
+fn whole_kubernetes(invocation: &mut Invocation<'_>) -> Result<Map<String, Value>, CommandError> {
     match KUBERNETES.iter().find(|(flag, _)| invocation.parsed.text(flag).is_empty()) {
         Some((flag, _)) => Err(format!("Missing required '-{flag}' flag").into()),
         None => kubernetes(invocation),
@@ -259,7 +259,7 @@ fn whole_kubernetes(invocation: &mut Invocation<'_>) -> Result<Map<String, Value
 const KUBERNETES_TYPE: &str = "kubernetes";
 
 /// The auth method described by the flags, without its configuration.
-fn described(invocation: &Invocation<'_>) -> AuthMethod {
+fn from_flags(invocation: &Invocation<'_>) -> AuthMethod {
     let text = |flag: &str| invocation.parsed.text(flag).to_owned();
     let ttl = GoDuration::parse(&text("max-token-ttl")).ok().filter(|ttl| ttl.nanos() > 0);
     AuthMethod {
@@ -277,7 +277,7 @@ fn create(invocation: &mut Invocation<'_>) -> Exit {
     require(&invocation.parsed, "type")?;
     require(&invocation.parsed, "name")?;
     invocation.connect()?;
-    let mut method = described(invocation);
+    let mut method = from_flags(invocation);
     invocation.parsed.text("type").clone_into(&mut method.r#type);
     method.config = config(invocation, "Error parsing JSON configuration file")?;
     if method.r#type == KUBERNETES_TYPE {
@@ -294,7 +294,7 @@ fn read(invocation: &mut Invocation<'_>) -> Exit {
         return Err("Must specify the -name parameter".into());
     }
     let words = format!("Error reading auth method {}", quote(&name));
-    let method: Option<AuthMethod> = find(invocation, Request::get(place(&name)), &words)?;
+    let method: Option<AuthMethod> = find(invocation, Request::get(api_path(&name)), &words)?;
     let method = method.ok_or(format!("Auth method not found with name {}", quote(&name)))?;
     show(invocation, &method)
 }
@@ -305,10 +305,10 @@ fn update(invocation: &mut Invocation<'_>) -> Exit {
         return Err("Cannot update an auth method without specifying the -name parameter".into());
     }
     let words = "Error when retrieving current auth method";
-    let present: Option<AuthMethod> = find(invocation, Request::get(place(&name)), words)?;
+    let present: Option<AuthMethod> = find(invocation, Request::get(api_path(&name)), words)?;
     let present = present.ok_or(format!("Auth method not found with name {}", quote(&name)))?;
     let is_kubernetes = present.r#type == KUBERNETES_TYPE;
-    let new = described(invocation);
+    let new = from_flags(invocation);
     let new_config = config(invocation, "Error parsing JSON for auth method config")?;
 
     let method = if invocation.parsed.bool("no-merge") {
@@ -331,7 +331,7 @@ fn update(invocation: &mut Invocation<'_>) -> Exit {
         }
     };
     let words = format!("Error updating auth method {}", quote(&name));
-    let updated: AuthMethod = store(invocation, Request::put(place(&method.name)), &method, &words)?;
+    let updated: AuthMethod = store(invocation, Request::put(api_path(&method.name)), &method, &words)?;
     show(invocation, &updated)
 }
 
@@ -340,7 +340,7 @@ fn delete(invocation: &mut Invocation<'_>) -> Exit {
     if name.is_empty() {
         return Err("Must specify the -name parameter".into());
     }
-    invocation.ask(Request::delete(place(&name)), &format!("Error deleting auth method {}", quote(&name)))?;
+    invocation.ask(Request::delete(api_path(&name)), &format!("Error deleting auth method {}", quote(&name)))?;
     invocation.io.say(format_args!("Auth method {} deleted successfully", quote(&name)));
     Ok(0)
 }

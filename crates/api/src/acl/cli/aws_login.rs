@@ -4,7 +4,7 @@ use discover::aws::Credentials;
 use discover::aws::login::Login;
 use go::flags::{Flag, Kind, Parsed};
 
-use crate::cli::{Complaint, Invocation};
+use crate::cli::{CommandError, Invocation};
 
 pub(super) const FLAGS: &[Flag] = &[
     Flag::new(
@@ -23,7 +23,7 @@ pub(super) const FLAGS: &[Flag] = &[
 ];
 
 /// The bearer token, if the flags ask for one.
-pub(super) fn bearer_token(invocation: &mut Invocation<'_>) -> Result<Option<String>, Complaint> {
+pub(super) fn bearer_token(invocation: &mut Invocation<'_>) -> Result<Option<String>, CommandError> {
     let Some(login) = read(&invocation.parsed)? else { return Ok(None) };
     let environment = invocation.io.environment.clone();
     let token = invocation.block_on(async |_| login.bearer_token(&|name| environment.get(name).cloned()).await)?;

@@ -5,10 +5,10 @@ use go::quote;
 use serde::{Deserialize, Serialize};
 
 use crate::acl::cli::grants::Variables;
-use crate::acl::cli::ids::{self, Named};
-use crate::acl::cli::{FORMAT, META, Shown, fetch, find, require, show, store};
+use crate::acl::cli::ids::{self, ObjectKind};
+use crate::acl::cli::{FORMAT, META, Printable, fetch, find, require, show, store};
 use crate::cli::client::{CLIENT, NAMESPACE, PARTITION, Path, Request, SERVER};
-use crate::cli::{Command, Complaint, Exit, Invocation};
+use crate::cli::{Command, CommandError, Exit, Invocation};
 
 pub const COMMANDS: &[Command] = &[GROUP, CREATE, READ, UPDATE, DELETE, LIST];
 
@@ -156,34 +156,34 @@ impl BindingRule {
     }
 }
 
-impl Shown for BindingRule {
+impl Printable for BindingRule {
     fn pretty(&self, meta: bool) -> String {
         format!("{:14}{}\n{}", "ID:", self.id, self.details("", meta))
     }
 }
 
-impl Shown for Vec<BindingRule> {
+impl Printable for Vec<BindingRule> {
     fn pretty(&self, meta: bool) -> String {
         self.iter().map(|rule| format!("{}:\n{}", rule.id, rule.details("   ", meta))).collect()
     }
 }
 
-fn place(id: &str) -> Path {
+fn api_path(id: &str) -> Path {
     Path::to("/v1/acl/binding-rule/", id)
 }
 
 /// The complete ID of the rule given by `-id`.
-fn id(invocation: &mut Invocation<'_>, missing: &'static str) -> Result<String, Complaint> {
+fn id(invocation: &mut Invocation<'_>, missing: &'static str) -> Result<String, CommandError> {
     let id = invocation.parsed.text("id").to_owned();
     if id.is_empty() {
         return Err(missing.into());
     }
     invocation.connect()?;
-    ids::complete(invocation, Named::BindingRule, &id, "Error determining binding rule ID")
+    ids::complete(invocation, ObjectKind::BindingRule, &id, "Error determining binding rule ID")
 }
 
 /// The rule described by the flags, without its auth method.
-fn described(invocation: &Invocation<'_>) -> BindingRule {
+fn from_flags(invocation: &Invocation<'_>) -> BindingRule {
     let text = |flag: &str| invocation.parsed.text(flag).to_owned();
     BindingRule {
         description: text("description"),
@@ -199,9 +199,9 @@ fn create(invocation: &mut Invocation<'_>) -> Exit {
     for flag in ["method", "bind-type", "bind-name"] {
         require(&invocation.parsed, flag)?;
     }
-    let rule = BindingRule { auth_method: invocation.parsed.text("method").to_owned(), ..described(invocation) };
+    let rule = BindingRule { auth_method: invocation.parsed.text("method").to_owned(), ..from_flags(invocation) };
     if rule.bind_type != TEMPLATED && rule.bind_vars.is_some() {
-        return Err(Complaint::above_help("Cannot specify -bind-vars when -bind-type is not templated-policy"));
+        return Err(CommandError::above_help("Cannot specify -bind-vars when -bind-type is not templated-policy"));
     }
     let request = Request::put("/v1/acl/binding-rule");
     let created: BindingRule = store(invocation, request, &rule, "Failed to create new binding rule")?;
@@ -211,7 +211,7 @@ fn create(invocation: &mut Invocation<'_>) -> Exit {
 fn read(invocation: &mut Invocation<'_>) -> Exit {
     let id = id(invocation, "Must specify the -id parameter.")?;
     let words = format!("Error reading binding rule {}", quote(&id));
-    let rule: Option<BindingRule> = find(invocation, Request::get(place(&id)), &words)?;
+    let rule: Option<BindingRule> = find(invocation, Request::get(api_path(&id)), &words)?;
     let rule = rule.ok_or(format!("Binding rule not found with ID {}", quote(&id)))?;
     show(invocation, &rule)
 }
@@ -219,16 +219,16 @@ fn read(invocation: &mut Invocation<'_>) -> Exit {
 fn update(invocation: &mut Invocation<'_>) -> Exit {
     let id = id(invocation, "Cannot update a binding rule without specifying the -id parameter")?;
     let words = "Error when retrieving current binding rule";
-    let present: Option<BindingRule> = find(invocation, Request::get(place(&id)), words)?;
+    let present: Option<BindingRule> = find(invocation, Request::get(api_path(&id)), words)?;
     let present = present.ok_or(format!("Binding rule not found with ID {}", quote(&id)))?;
-    let new = described(invocation);
+    let new = from_flags(invocation);
 
     let rule = if invocation.parsed.bool("no-merge") {
         for flag in ["bind-type", "bind-name"] {
             require(&invocation.parsed, flag)?;
         }
         if new.bind_type != TEMPLATED && new.bind_vars.is_some() {
-            return Err(Complaint::above_help(
+            return Err(CommandError::above_help(
                 "-bind-vars cannot be specified when -bind-type is not templated-policy",
             ));
         }
@@ -247,13 +247,13 @@ fn update(invocation: &mut Invocation<'_>) -> Exit {
         }
     };
     let words = format!("Error updating binding rule {}", quote(&id));
-    let updated: BindingRule = store(invocation, Request::put(place(&id)), &rule, &words)?;
+    let updated: BindingRule = store(invocation, Request::put(api_path(&id)), &rule, &words)?;
     show(invocation, &updated)
 }
 
 fn delete(invocation: &mut Invocation<'_>) -> Exit {
     let id = id(invocation, "Must specify the -id parameter")?;
-    invocation.ask(Request::delete(place(&id)), &format!("Error deleting binding rule {}", quote(&id)))?;
+    invocation.ask(Request::delete(api_path(&id)), &format!("Error deleting binding rule {}", quote(&id)))?;
     invocation.io.say(format_args!("Binding rule {} deleted successfully", quote(&id)));
     Ok(0)
 }

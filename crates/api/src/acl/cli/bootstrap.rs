@@ -20,13 +20,13 @@ pub const BOOTSTRAP: Command = Command {
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Sent {
+struct BootstrapBody {
     #[serde(with = "::acl::secret::exposed")]
     bootstrap_secret: Secret,
 }
 
 fn bootstrap(invocation: &mut Invocation<'_>) -> Exit {
-    const WORDS: &str = "Failed ACL bootstrapping";
+    const ERROR_PREFIX: &str = "Failed ACL bootstrapping";
     let secret = match invocation.parsed.arguments.as_slice() {
         [] => String::new(),
         [source] => {
@@ -38,9 +38,9 @@ fn bootstrap(invocation: &mut Invocation<'_>) -> Exit {
     let request = Request::put("/v1/acl/bootstrap");
     let token: Token = if secret.trim().is_empty() {
         Format::of(&invocation.parsed)?;
-        fetch(invocation, request, WORDS)?
+        fetch(invocation, request, ERROR_PREFIX)?
     } else {
-        store(invocation, request, &Sent { bootstrap_secret: Secret::new(secret.trim()) }, WORDS)?
+        store(invocation, request, &BootstrapBody { bootstrap_secret: Secret::new(secret.trim()) }, ERROR_PREFIX)?
     };
     show(invocation, &token)
 }

@@ -14,7 +14,7 @@ use crate::acl::cli::grants::{self, TemplatedPolicy};
 use crate::acl::cli::policy::Policy;
 use crate::acl::cli::role::Role;
 use crate::acl::cli::token::Token;
-use crate::acl::cli::{Shown, show};
+use crate::acl::cli::{Printable, show};
 use crate::cli::client::Request;
 use crate::cli::{Exit, Invocation};
 
@@ -51,7 +51,7 @@ pub fn read(invocation: &mut Invocation<'_>, request: Request, words: &str) -> E
     show(invocation, &expanded)
 }
 
-impl Shown for Expanded {
+impl Printable for Expanded {
     fn pretty(&self, meta: bool) -> String {
         let mut page = Page {
             policies: self.expansion.expanded_policies.as_deref().unwrap_or_default(),
@@ -86,7 +86,7 @@ impl Shown for Expanded {
 }
 
 /// Indents all lines of `text` but the first by `depth` tabs.
-fn inwards(text: &str, depth: usize) -> String {
+fn indent_continuation(text: &str, depth: usize) -> String {
     text.replace('\n', &format!("\n{}", "\t".repeat(depth)))
 }
 
@@ -115,7 +115,7 @@ impl Page<'_> {
         self.line(depth + 1, &format!("ID: {}", policy.id));
         self.line(depth + 1, &format!("Description: {}", policy.description));
         self.line(depth + 1, "Rules:");
-        let rules = inwards(policy.rules.as_deref().unwrap_or_default(), depth + 2);
+        let rules = indent_continuation(policy.rules.as_deref().unwrap_or_default(), depth + 2);
         self.line(depth + 2, &format!("{rules}\n"));
     }
 
@@ -124,7 +124,7 @@ impl Page<'_> {
     fn synthetic(&mut self, depth: usize, policy: Option<stored::Policy>) {
         let policy = policy.unwrap_or_default();
         self.line(depth + 1, &format!("Description: {}", policy.description));
-        let rules = inwards(&policy.rules, depth + 2);
+        let rules = indent_continuation(&policy.rules, depth + 2);
         self.line(depth + 1, &format!("Rules:{rules}\n"));
     }
 

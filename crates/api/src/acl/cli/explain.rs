@@ -3,8 +3,8 @@
 use go::flags::{Flag, Kind};
 use serde::{Deserialize, Serialize};
 
-use crate::acl::cli::ids::{self, Named};
-use crate::acl::cli::{FORMAT, Shown, fetch, show};
+use crate::acl::cli::ids::{self, ObjectKind};
+use crate::acl::cli::{FORMAT, Printable, fetch, show};
 use crate::cli::client::{CLIENT, Request, SERVER};
 use crate::cli::{Command, Exit, Invocation};
 
@@ -32,7 +32,7 @@ pub const EXPLAIN: Command = Command {
 };
 
 /// The exit code if the operation is denied.
-const MAY_NOT: i32 = 2;
+const EXIT_DENIED: i32 = 2;
 
 /// The agent's response.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -52,7 +52,7 @@ struct Explained {
     needed: Option<String>,
 }
 
-impl Shown for Explained {
+impl Printable for Explained {
     fn pretty(&self, _meta: bool) -> String {
         let mut lines = vec![
             ("Allowed", if self.allowed { "yes" } else { "no" }.to_owned()),
@@ -88,10 +88,10 @@ fn explain(invocation: &mut Invocation<'_>) -> Exit {
         Request::get("/v1/acl/explain").with("resource", resource).with("access", access).with("segment", &segment);
     let accessor = invocation.parsed.text("accessor-id").to_owned();
     if !accessor.is_empty() {
-        let accessor = ids::complete(invocation, Named::Token, &accessor, "Error determining token ID")?;
+        let accessor = ids::complete(invocation, ObjectKind::Token, &accessor, "Error determining token ID")?;
         request = request.with("accessor", accessor);
     }
     let explained: Explained = fetch(invocation, request, "Error explaining")?;
     show(invocation, &explained)?;
-    Ok(if explained.allowed { 0 } else { MAY_NOT })
+    Ok(if explained.allowed { 0 } else { EXIT_DENIED })
 }

@@ -11,8 +11,8 @@ use go::{quote, reason};
 use serde::{Deserialize, Serialize};
 use state::acl::{Link, NodeIdentity, ServiceIdentity};
 
-use crate::acl::cli::ids::{self, Named};
-use crate::cli::{Complaint, Invocation};
+use crate::acl::cli::ids::{self, ObjectKind};
+use crate::cli::{CommandError, Invocation};
 
 pub const POLICY_ID: Flag =
     Flag::new("policy-id", Kind::List, "ID of a policy to link, or a unique prefix. May be given several times.");
@@ -127,10 +127,10 @@ pub fn datacenters(names: &[String]) -> String {
 /// The links given by a name flag and an ID flag. The agent resolves names; partial IDs are completed here.
 pub fn links(
     invocation: &mut Invocation<'_>,
-    kind: Named,
+    kind: ObjectKind,
     names_flag: &str,
     ids_flag: &str,
-) -> Result<Vec<Link>, Complaint> {
+) -> Result<Vec<Link>, CommandError> {
     let names = invocation.parsed.list(names_flag);
     let mut links: Vec<Link> = names.into_iter().map(|name| Link { name, ..Link::default() }).collect();
     for beginning in invocation.parsed.list(ids_flag) {
@@ -152,7 +152,7 @@ pub fn add_links(links: &mut Vec<Link>, new: Vec<Link>) {
     }
 }
 
-pub fn services(given: &[String]) -> Result<Vec<ServiceIdentity>, Complaint> {
+pub fn services(given: &[String]) -> Result<Vec<ServiceIdentity>, CommandError> {
     let read = |text: &String| {
         let parts: Vec<&str> = text.split(':').collect();
         let (name, datacenters) = match parts.as_slice() {
@@ -175,7 +175,7 @@ pub fn add_services(services: &mut Vec<ServiceIdentity>, new: Vec<ServiceIdentit
     }
 }
 
-pub fn nodes(given: &[String]) -> Result<Vec<NodeIdentity>, Complaint> {
+pub fn nodes(given: &[String]) -> Result<Vec<NodeIdentity>, CommandError> {
     let read = |text: &String| match text.split(':').collect::<Vec<_>>().as_slice() {
         [name, datacenter] => Ok(NodeIdentity { node_name: (*name).to_owned(), datacenter: (*datacenter).to_owned() }),
         _ => Err(format!("Malformed -node-identity argument: {}", quote(text)).into()),
@@ -196,7 +196,7 @@ pub fn templated(
     invocation: &Invocation<'_>,
     name_flag: &str,
     file_flag: &str,
-) -> Result<Vec<TemplatedPolicy>, Complaint> {
+) -> Result<Vec<TemplatedPolicy>, CommandError> {
     let parsed = &invocation.parsed;
     let (name, file) = (parsed.text(name_flag), parsed.text(file_flag));
     let mut policies = Vec::new();
@@ -217,7 +217,7 @@ pub fn templated(
     Ok(policies)
 }
 
-fn variables(given: &[String]) -> Result<BTreeMap<String, String>, Complaint> {
+fn variables(given: &[String]) -> Result<BTreeMap<String, String>, CommandError> {
     let read = |text: &String| match text.split(':').collect::<Vec<_>>().as_slice() {
         [name, value] => Ok(((*name).to_owned(), (*value).to_owned())),
         _ => Err(format!("malformed -var argument: {}, expecting VariableName:Value", quote(text)).into()),
@@ -244,13 +244,13 @@ fn from_file(text: &str) -> Result<Vec<TemplatedPolicy>, hcl::Error> {
 }
 
 /// Compat: the reference's message gives more advice.
-pub fn clash(flags: &str, others: &str) -> Complaint {
+pub fn clash(flags: &str, others: &str) -> CommandError {
     format!("Cannot combine the use of {flags} with {others}. One adds to what is there, the other takes its place.")
         .into()
 }
 
 /// Refuses a templated policy from both flags and a file.
-pub fn one_source(parsed: &Parsed, of: &str) -> Result<(), Complaint> {
+pub fn one_source(parsed: &Parsed, of: &str) -> Result<(), CommandError> {
     if parsed.text("templated-policy").is_empty() || parsed.text("templated-policy-file").is_empty() {
         return Ok(());
     }
@@ -262,7 +262,7 @@ pub fn one_source(parsed: &Parsed, of: &str) -> Result<(), Complaint> {
 pub fn changed_templated(
     invocation: &Invocation<'_>,
     mut present: Vec<TemplatedPolicy>,
-) -> Result<Vec<TemplatedPolicy>, Complaint> {
+) -> Result<Vec<TemplatedPolicy>, CommandError> {
     let parsed = &invocation.parsed;
     let given = |flags: [&str; 2]| flags.iter().any(|flag| !parsed.text(flag).is_empty());
     const APPEND: [&str; 2] = ["append-templated-policy", "append-templated-policy-file"];

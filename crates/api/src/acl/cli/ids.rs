@@ -5,11 +5,11 @@ use state::acl::{ANONYMOUS_ID, builtin};
 
 use crate::acl::cli::fetch;
 use crate::cli::client::Request;
-use crate::cli::{Complaint, Invocation};
+use crate::cli::{CommandError, Invocation};
 
 /// Kinds of objects whose IDs can be abbreviated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Named {
+pub enum ObjectKind {
     Token,
     Policy,
     Role,
@@ -19,39 +19,39 @@ pub enum Named {
 /// The length of a complete ID.
 const UUID_LENGTH: usize = 36;
 
-impl Named {
+impl ObjectKind {
     /// The name in error messages.
     pub fn word(self) -> &'static str {
         match self {
-            Named::Token => "token",
-            Named::Policy => "policy",
-            Named::Role => "role",
-            Named::BindingRule => "rule",
+            ObjectKind::Token => "token",
+            ObjectKind::Policy => "policy",
+            ObjectKind::Role => "role",
+            ObjectKind::BindingRule => "rule",
         }
     }
 
     /// The path that lists all objects of this kind, and the field that holds their IDs.
     fn list(self) -> (&'static str, &'static str) {
         match self {
-            Named::Token => ("/v1/acl/tokens", "AccessorID"),
-            Named::Policy => ("/v1/acl/policies", "ID"),
-            Named::Role => ("/v1/acl/roles", "ID"),
-            Named::BindingRule => ("/v1/acl/binding-rules", "ID"),
+            ObjectKind::Token => ("/v1/acl/tokens", "AccessorID"),
+            ObjectKind::Policy => ("/v1/acl/policies", "ID"),
+            ObjectKind::Role => ("/v1/acl/roles", "ID"),
+            ObjectKind::BindingRule => ("/v1/acl/binding-rules", "ID"),
         }
     }
 
     /// The IDs of built-in objects, which are found by name without a request.
     fn known(self, given: &str) -> Option<String> {
         match self {
-            Named::Token if given == "anonymous" => Some(ANONYMOUS_ID.to_owned()),
-            Named::Policy => builtin().into_iter().find(|policy| policy.name == given).map(|policy| policy.id),
+            ObjectKind::Token if given == "anonymous" => Some(ANONYMOUS_ID.to_owned()),
+            ObjectKind::Policy => builtin().into_iter().find(|policy| policy.name == given).map(|policy| policy.id),
             _ => None,
         }
     }
 }
 
 /// Completes an ID. Error messages start with `words`.
-pub fn complete(invocation: &mut Invocation<'_>, kind: Named, given: &str, words: &str) -> Result<String, Complaint> {
+pub fn complete(invocation: &mut Invocation<'_>, kind: ObjectKind, given: &str, words: &str) -> Result<String, CommandError> {
     if let Some(id) = kind.known(given) {
         return Ok(id);
     }
@@ -66,7 +66,7 @@ pub fn complete(invocation: &mut Invocation<'_>, kind: Named, given: &str, words
     match (fitting.next(), fitting.next()) {
         (Some(id), None) => Ok(id.to_owned()),
         (Some(_), Some(_)) => Err(format!("{words}: Partial {word} ID is not unique").into()),
-        (None, _) if kind == Named::BindingRule => {
+        (None, _) if kind == ObjectKind::BindingRule => {
             Err(format!("{words}: no such rule ID with prefix: {given}: ACL not found").into())
         }
         (None, _) => Err(format!("{words}: No such {word} ID with prefix: {given}").into()),

@@ -59,7 +59,7 @@ const LOGOUT: Command = Command {
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Sent {
+struct LoginBody {
     auth_method: String,
     #[serde(with = "::acl::secret::exposed")]
     bearer_token: Secret,
@@ -84,7 +84,7 @@ fn login(invocation: &mut Invocation<'_>) -> Exit {
     };
     let parsed = &invocation.parsed;
     let sink = parsed.text("token-sink-file").to_owned();
-    let sent = Sent {
+    let sent = LoginBody {
         auth_method: parsed.text("method").to_owned(),
         bearer_token: Secret::new(bearer),
         meta: parsed.map("meta"),

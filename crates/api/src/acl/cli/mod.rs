@@ -29,7 +29,7 @@ use serde::de::DeserializeOwned;
 
 use crate::cli::client::{Path, Request, query_escape};
 use crate::cli::text::indented;
-use crate::cli::{Command, Complaint, Exit, Invocation};
+use crate::cli::{Command, CommandError, Exit, Invocation};
 
 pub const COMMANDS: &[&[Command]] = &[
     &[GROUP, bootstrap::BOOTSTRAP, agent_token::SET, translate::TRANSLATE, explain::EXPLAIN],
@@ -61,7 +61,7 @@ enum Format {
 }
 
 impl Format {
-    fn of(parsed: &Parsed) -> Result<Format, Complaint> {
+    fn of(parsed: &Parsed) -> Result<Format, CommandError> {
         match parsed.text("format") {
             "pretty" => Ok(Format::Pretty { meta: parsed.bool("meta") }),
             "json" => Ok(Format::Json),
@@ -71,12 +71,12 @@ impl Format {
 }
 
 /// Objects that commands print.
-trait Shown: Serialize {
+trait Printable: Serialize {
     /// Human-readable output; `meta` adds hashes and indexes.
     fn pretty(&self, meta: bool) -> String;
 }
 
-fn show(invocation: &mut Invocation<'_>, thing: &impl Shown) -> Exit {
+fn show(invocation: &mut Invocation<'_>, thing: &impl Printable) -> Exit {
     let text = match Format::of(&invocation.parsed)? {
         Format::Pretty { meta } => thing.pretty(meta),
         Format::Json => {
@@ -91,7 +91,7 @@ fn show(invocation: &mut Invocation<'_>, thing: &impl Shown) -> Exit {
 }
 
 /// Sends a request and decodes the response. Error messages start with `words`.
-fn fetch<T: DeserializeOwned>(invocation: &mut Invocation<'_>, request: Request, words: &str) -> Result<T, Complaint> {
+fn fetch<T: DeserializeOwned>(invocation: &mut Invocation<'_>, request: Request, words: &str) -> Result<T, CommandError> {
     invocation.ask(request, words)?.json().map_err(|failure| format!("{words}: {failure}").into())
 }
 
@@ -100,7 +100,7 @@ fn find<T: DeserializeOwned>(
     invocation: &mut Invocation<'_>,
     request: Request,
     words: &str,
-) -> Result<Option<T>, Complaint> {
+) -> Result<Option<T>, CommandError> {
     let answer = invocation.ask(request.or_missing(), words)?;
     if answer.missing {
         return Ok(None);
@@ -114,7 +114,7 @@ fn store<T: DeserializeOwned>(
     request: Request,
     body: &impl Serialize,
     words: &str,
-) -> Result<T, Complaint> {
+) -> Result<T, CommandError> {
     Format::of(&invocation.parsed)?;
     let request = request.json(body).map_err(|failure| format!("{words}: {failure}"))?;
     fetch(invocation, request, words)
@@ -133,15 +133,15 @@ fn named(path: &'static str, name: &str) -> Path {
 }
 
 /// Text from a flag: as given, from a file (`@path`), or from stdin (`-`).
-fn loaded(invocation: &mut Invocation<'_>, flag: &str, words: &str) -> Result<String, Complaint> {
+fn loaded(invocation: &mut Invocation<'_>, flag: &str, words: &str) -> Result<String, CommandError> {
     let given = invocation.parsed.text(flag).to_owned();
     invocation.data(&given).map_err(|error| format!("{words}: {error}").into())
 }
 
 /// Fails if a flag is missing. Compat: the command's whole help follows the message.
-fn require(parsed: &Parsed, flag: &str) -> Result<(), Complaint> {
+fn require(parsed: &Parsed, flag: &str) -> Result<(), CommandError> {
     if parsed.text(flag).is_empty() {
-        return Err(Complaint::above_help(format!("Missing required '-{flag}' flag")));
+        return Err(CommandError::above_help(format!("Missing required '-{flag}' flag")));
     }
     Ok(())
 }

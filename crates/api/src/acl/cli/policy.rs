@@ -4,10 +4,10 @@ use go::flags::{Flag, Kind};
 use go::quote;
 use serde::{Deserialize, Serialize};
 
-use crate::acl::cli::ids::{self, Named};
-use crate::acl::cli::{FORMAT, META, Shown, fetch, find, hex, loaded, named, require, show, store};
+use crate::acl::cli::ids::{self, ObjectKind};
+use crate::acl::cli::{FORMAT, META, Printable, fetch, find, hex, loaded, named, require, show, store};
 use crate::cli::client::{CLIENT, NAMESPACE, PARTITION, Path, Request, SERVER};
-use crate::cli::{Command, Complaint, Exit, Invocation};
+use crate::cli::{Command, CommandError, Exit, Invocation};
 
 pub const COMMANDS: &[Command] = &[GROUP, CREATE, READ, UPDATE, DELETE, LIST];
 
@@ -131,7 +131,7 @@ fn lines(indent: &str, lines: &[(&str, String)]) -> String {
     lines.iter().map(|(title, value)| format!("{indent}{title:14}{value}\n")).collect()
 }
 
-impl Shown for Policy {
+impl Printable for Policy {
     fn pretty(&self, meta: bool) -> String {
         let head = [("ID:", self.id.clone()), ("Name:", self.name.clone())];
         let rules = self.rules.as_deref().unwrap_or_default();
@@ -139,7 +139,7 @@ impl Shown for Policy {
     }
 }
 
-impl Shown for Vec<Policy> {
+impl Printable for Vec<Policy> {
     fn pretty(&self, meta: bool) -> String {
         let row = |policy: &Policy| {
             let id = [("ID:", policy.id.clone())];
@@ -149,29 +149,29 @@ impl Shown for Vec<Policy> {
     }
 }
 
-fn place(id: &str) -> Path {
+fn api_path(id: &str) -> Path {
     Path::to("/v1/acl/policy/", id)
 }
 
-fn find_named(invocation: &mut Invocation<'_>, name: &str, words: &str) -> Result<Option<Policy>, Complaint> {
+fn find_named(invocation: &mut Invocation<'_>, name: &str, words: &str) -> Result<Option<Policy>, CommandError> {
     let words = format!("{words}: Failed to find policy with name {name}");
     find(invocation, Request::get(named("/v1/acl/policy/name/", name)), &words)
 }
 
 /// The complete ID of the policy given by `-id` or `-name`.
-fn id(invocation: &mut Invocation<'_>) -> Result<String, Complaint> {
-    const WORDS: &str = "Error determining policy ID";
+fn id(invocation: &mut Invocation<'_>) -> Result<String, CommandError> {
+    const ERROR_PREFIX: &str = "Error determining policy ID";
     let (id, name) = id_or_name(invocation)?;
     if !id.is_empty() {
-        return ids::complete(invocation, Named::Policy, &id, WORDS);
+        return ids::complete(invocation, ObjectKind::Policy, &id, ERROR_PREFIX);
     }
-    match find_named(invocation, &name, WORDS)? {
+    match find_named(invocation, &name, ERROR_PREFIX)? {
         Some(policy) => Ok(policy.id),
-        None => Err(format!("{WORDS}: No such policy with name: {name}").into()),
+        None => Err(format!("{ERROR_PREFIX}: No such policy with name: {name}").into()),
     }
 }
 
-fn id_or_name(invocation: &Invocation<'_>) -> Result<(String, String), Complaint> {
+fn id_or_name(invocation: &Invocation<'_>) -> Result<(String, String), CommandError> {
     let (id, name) = (invocation.parsed.text("id"), invocation.parsed.text("name"));
     if id.is_empty() && name.is_empty() {
         return Err("Must specify either the -id or -name parameters".into());
@@ -180,7 +180,7 @@ fn id_or_name(invocation: &Invocation<'_>) -> Result<(String, String), Complaint
 }
 
 /// The policy that the flags describe.
-fn described(invocation: &mut Invocation<'_>, words: &str) -> Result<Policy, Complaint> {
+fn from_flags(invocation: &mut Invocation<'_>, words: &str) -> Result<Policy, CommandError> {
     let rules = loaded(invocation, "rules", words)?;
     let parsed = &invocation.parsed;
     Ok(Policy {
@@ -195,7 +195,7 @@ fn described(invocation: &mut Invocation<'_>, words: &str) -> Result<Policy, Com
 fn create(invocation: &mut Invocation<'_>) -> Exit {
     require(&invocation.parsed, "name")?;
     invocation.connect()?;
-    let policy = described(invocation, "Error loading rules")?;
+    let policy = from_flags(invocation, "Error loading rules")?;
     let created: Policy = store(invocation, Request::put("/v1/acl/policy"), &policy, "Failed to create new policy")?;
     show(invocation, &created)
 }
@@ -206,19 +206,19 @@ fn read(invocation: &mut Invocation<'_>) -> Exit {
         let words = format!("Error reading policy {}", quote(&format!("name:{name}")));
         find_named(invocation, &name, &words)?.ok_or(format!("Error policy not found: {name}"))?
     } else {
-        let id = ids::complete(invocation, Named::Policy, &id, "Error determining policy ID")?;
+        let id = ids::complete(invocation, ObjectKind::Policy, &id, "Error determining policy ID")?;
         let words = format!("Error reading policy {}", quote(&format!("id:{id}")));
-        fetch(invocation, Request::get(place(&id)), &words)?
+        fetch(invocation, Request::get(api_path(&id)), &words)?
     };
     show(invocation, &policy)
 }
 
 fn update(invocation: &mut Invocation<'_>) -> Exit {
     let id = id(invocation)?;
-    let mut policy = described(invocation, "Error loading data source")?;
+    let mut policy = from_flags(invocation, "Error loading data source")?;
     if !invocation.parsed.bool("no-merge") {
         let words = format!("Error reading policy {}", quote(&id));
-        let present: Policy = fetch(invocation, Request::get(place(&id)), &words)?;
+        let present: Policy = fetch(invocation, Request::get(api_path(&id)), &words)?;
         let keeps = |flag: &str| invocation.parsed.given(flag).is_none();
         policy = Policy {
             name: if keeps("name") { present.name } else { policy.name },
@@ -230,14 +230,14 @@ fn update(invocation: &mut Invocation<'_>) -> Exit {
     }
     policy.id.clone_from(&id);
     let words = format!("Error updating policy {}", quote(&id));
-    let updated: Policy = store(invocation, Request::put(place(&id)), &policy, &words)?;
+    let updated: Policy = store(invocation, Request::put(api_path(&id)), &policy, &words)?;
     show(invocation, &updated)
 }
 
 fn delete(invocation: &mut Invocation<'_>) -> Exit {
     let id = id(invocation)?;
     // The reference leaves out the reason for the failure.
-    invocation.ask(Request::delete(place(&id)), &format!("Error deleting policy {}", quote(&id)))?;
+    invocation.ask(Request::delete(api_path(&id)), &format!("Error deleting policy {}", quote(&id)))?;
     invocation.io.say(format_args!("Policy {} deleted successfully", quote(&id)));
     Ok(0)
 }

@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 use state::acl::{Link, NodeIdentity, ServiceIdentity};
 
 use crate::acl::cli::grants::{self, Grants, NODE_IDENTITY, POLICY_ID, POLICY_NAME, SERVICE_IDENTITY, TemplatedPolicy};
-use crate::acl::cli::ids::{self, Named};
-use crate::acl::cli::{FORMAT, META, Shown, fetch, find, hex, named, require, show, store};
+use crate::acl::cli::ids::{self, ObjectKind};
+use crate::acl::cli::{FORMAT, META, Printable, fetch, find, hex, named, require, show, store};
 use crate::cli::client::{CLIENT, NAMESPACE, PARTITION, Path, Request, SERVER};
-use crate::cli::{Command, Complaint, Exit, Invocation};
+use crate::cli::{Command, CommandError, Exit, Invocation};
 
 pub const COMMANDS: &[Command] = &[GROUP, CREATE, READ, UPDATE, DELETE, LIST];
 
@@ -141,25 +141,25 @@ impl Role {
     }
 }
 
-impl Shown for Role {
+impl Printable for Role {
     fn pretty(&self, meta: bool) -> String {
         format!("{:14}{}\n{:14}{}\n{}", "ID:", self.id, "Name:", self.name, self.details("", meta))
     }
 }
 
-impl Shown for Vec<Role> {
+impl Printable for Vec<Role> {
     fn pretty(&self, meta: bool) -> String {
         let row = |role: &Role| format!("{}:\n   {:14}{}\n{}", role.name, "ID:", role.id, role.details("   ", meta));
         self.iter().map(row).collect()
     }
 }
 
-fn place(id: &str) -> Path {
+fn api_path(id: &str) -> Path {
     Path::to("/v1/acl/role/", id)
 }
 
 /// The role described by the flags, without its templated policies.
-fn described(invocation: &mut Invocation<'_>) -> Result<Role, Complaint> {
+fn from_flags(invocation: &mut Invocation<'_>) -> Result<Role, CommandError> {
     let parsed = &invocation.parsed;
     let role = Role {
         name: parsed.text("name").to_owned(),
@@ -168,7 +168,7 @@ fn described(invocation: &mut Invocation<'_>) -> Result<Role, Complaint> {
         node_identities: grants::nodes(&parsed.list("node-identity"))?,
         ..Role::default()
     };
-    Ok(Role { policies: grants::links(invocation, Named::Policy, "policy-name", "policy-id")?, ..role })
+    Ok(Role { policies: grants::links(invocation, ObjectKind::Policy, "policy-name", "policy-id")?, ..role })
 }
 
 fn create(invocation: &mut Invocation<'_>) -> Exit {
@@ -182,7 +182,7 @@ fn create(invocation: &mut Invocation<'_>) -> Exit {
         return Err(format!("Cannot create a role without specifying {others} or {last} at least once").into());
     }
     grants::one_source(parsed, "role")?;
-    let mut role = described(invocation)?;
+    let mut role = from_flags(invocation)?;
     role.templated_policies = grants::templated(invocation, "templated-policy", "templated-policy-file")?;
     let created: Role = store(invocation, Request::put("/v1/acl/role"), &role, "Failed to create new role")?;
     show(invocation, &created)
@@ -197,9 +197,9 @@ fn read(invocation: &mut Invocation<'_>) -> Exit {
         let words = format!("Error reading role {}", quote(&name));
         find(invocation, Request::get(named("/v1/acl/role/name/", &name)), &words)?
     } else {
-        let id = ids::complete(invocation, Named::Role, &id, "Error determining role ID")?;
+        let id = ids::complete(invocation, ObjectKind::Role, &id, "Error determining role ID")?;
         let words = format!("Error reading role {}", quote(&id));
-        let role = find(invocation, Request::get(place(&id)), &words)?;
+        let role = find(invocation, Request::get(api_path(&id)), &words)?;
         role.ok_or(format!("Role not found with ID {}", quote(&id))).map(Some)?
     };
     let role = role.ok_or(format!("Role not found with name {}", quote(&name)))?;
@@ -211,11 +211,11 @@ fn update(invocation: &mut Invocation<'_>) -> Exit {
     if id.is_empty() {
         return Err("Cannot update a role without specifying the -id parameter".into());
     }
-    let id = ids::complete(invocation, Named::Role, &id, "Error determining role ID")?;
+    let id = ids::complete(invocation, ObjectKind::Role, &id, "Error determining role ID")?;
     // Read the role even if nothing is merged, to report one that does not exist.
-    let present: Option<Role> = find(invocation, Request::get(place(&id)), "Error when retrieving current role")?;
+    let present: Option<Role> = find(invocation, Request::get(api_path(&id)), "Error when retrieving current role")?;
     let mut present = present.ok_or(format!("Role not found with ID {}", quote(&id)))?;
-    let mut role = described(invocation)?;
+    let mut role = from_flags(invocation)?;
     if invocation.parsed.bool("no-merge") {
         role.id.clone_from(&id);
         role.templated_policies = grants::changed_templated(invocation, Vec::new())?;
@@ -232,24 +232,24 @@ fn update(invocation: &mut Invocation<'_>) -> Exit {
         role = present;
     }
     let words = format!("Error updating role {}", quote(&id));
-    let updated: Role = store(invocation, Request::put(place(&id)), &role, &words)?;
+    let updated: Role = store(invocation, Request::put(api_path(&id)), &role, &words)?;
     show(invocation, &updated)
 }
 
 fn delete(invocation: &mut Invocation<'_>) -> Exit {
-    const WORDS: &str = "Error determining role ID";
+    const ERROR_PREFIX: &str = "Error determining role ID";
     let (mut id, name) = (invocation.parsed.text("id").to_owned(), invocation.parsed.text("name").to_owned());
     if id.is_empty() && name.is_empty() {
         return Err("Must specify the -id or -name parameters".into());
     }
     if id.is_empty() {
-        let roles: Vec<Role> = fetch(invocation, Request::get("/v1/acl/roles"), WORDS)?;
+        let roles: Vec<Role> = fetch(invocation, Request::get("/v1/acl/roles"), ERROR_PREFIX)?;
         let role = roles.into_iter().find(|role| role.name == name);
-        id = role.ok_or(format!("{WORDS}: No such role with name {name}"))?.id;
+        id = role.ok_or(format!("{ERROR_PREFIX}: No such role with name {name}"))?.id;
     } else {
-        id = ids::complete(invocation, Named::Role, &id, WORDS)?;
+        id = ids::complete(invocation, ObjectKind::Role, &id, ERROR_PREFIX)?;
     }
-    invocation.ask(Request::delete(place(&id)), &format!("Error deleting role {}", quote(&id)))?;
+    invocation.ask(Request::delete(api_path(&id)), &format!("Error deleting role {}", quote(&id)))?;
     invocation.io.say(format_args!("Role {} deleted successfully", quote(&id)));
     Ok(0)
 }

@@ -9,9 +9,9 @@ use state::acl::template;
 
 use crate::acl::cli::grants::{self, VAR};
 use crate::acl::cli::policy::Policy;
-use crate::acl::cli::{FORMAT, Format, META, Shown, fetch, find, show, store};
+use crate::acl::cli::{FORMAT, Format, META, Printable, fetch, find, show, store};
 use crate::cli::client::{CLIENT, NAMESPACE, PARTITION, Path, Request, SERVER};
-use crate::cli::{Command, Complaint, Exit, Invocation};
+use crate::cli::{Command, CommandError, Exit, Invocation};
 
 pub const COMMANDS: &[Command] = &[GROUP, LIST, READ, PREVIEW];
 
@@ -83,7 +83,7 @@ struct Template {
     description: String,
 }
 
-impl Shown for Template {
+impl Printable for Template {
     fn pretty(&self, meta: bool) -> String {
         let name = &self.template_name;
         let mut out = format!("{:17}{name}\n{:17}{}\nInput variables:", "Name:", "Description:", self.description);
@@ -115,7 +115,7 @@ fn variable(template: &str) -> Option<(&'static str, &'static str)> {
     }
 }
 
-impl Shown for BTreeMap<String, Template> {
+impl Printable for BTreeMap<String, Template> {
     fn pretty(&self, _meta: bool) -> String {
         let mut names: Vec<&str> = self.values().map(|template| template.template_name.as_str()).collect();
         names.sort_unstable();
@@ -124,7 +124,7 @@ impl Shown for BTreeMap<String, Template> {
 }
 
 /// Checks `-format`. Compat: the two commands that call this word the error differently from all others.
-fn known_format(invocation: &Invocation<'_>) -> Result<(), Complaint> {
+fn known_format(invocation: &Invocation<'_>) -> Result<(), CommandError> {
     let unknown = |_| format!("unknown format: {}", quote(invocation.parsed.text("format"))).into();
     Format::of(&invocation.parsed).map(|_| ()).map_err(unknown)
 }

@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt as _;
 
 use serde_json::{Value, json};
 
-use crate::cli::stand_in::{Asked, Outcome, Reply, StandIn, run_in};
+use crate::cli::stand_in::{Asked, Outcome, Reply, FakeAgent, run_in};
 
 const TOKEN: &str = r#"{"AccessorID":"a1b2c3d4-0000-0000-0000-000000000001","SecretID":"s3cret","Description":"web",
     "Policies":[{"ID":"p1-id","Name":"reader"}],"Roles":[{"ID":"r1-id","Name":"api"}],
@@ -52,8 +52,8 @@ const RULE: &str = r#"{"ID":"b1b2c3d4-0000-0000-0000-000000000001","Description"
     "BindType":"templated-policy","BindName":"builtin/service","BindVars":{"Name":"web"},"CreateIndex":5,"ModifyIndex":6}"#;
 
 /// An agent with two tokens, two policies and so on, whose IDs start alike. It accepts all writes.
-fn agent() -> StandIn {
-    StandIn::new(|asked| {
+fn agent() -> FakeAgent {
+    FakeAgent::new(|asked| {
         let twins = |field: &str| {
             Reply::ok(format!(r#"[{{"{field}":"abc1","Name":"one"}},{{"{field}":"abc2","Name":"two"}}]"#))
         };
@@ -70,13 +70,13 @@ fn agent() -> StandIn {
     })
 }
 
-fn run(agent: &StandIn, line: &str) -> Outcome {
+fn run(agent: &FakeAgent, line: &str) -> Outcome {
     agent.run(&line.split(' ').collect::<Vec<_>>())
 }
 
 /// Runs a command that must succeed, and returns the body of its last request.
 #[track_caller]
-fn sent(agent: &StandIn, line: &str) -> Value {
+fn sent(agent: &FakeAgent, line: &str) -> Value {
     let outcome = run(agent, line);
     assert_eq!((outcome.code, outcome.err.as_str()), (0, ""), "{line}");
     serde_json::from_slice(&agent.asked().pop().unwrap().body).unwrap()
@@ -114,7 +114,7 @@ fn a_token_is_printed_for_people_and_for_programs() {
 }
 
 #[test]
-fn an_id_may_be_a_unique_beginning() {
+fn an_id_may_be_a_unique_prefix() {
     let agent = agent();
     run(&agent, "acl token delete -accessor-id abc1");
     assert_eq!(agent.lines(), ["GET /v1/acl/tokens", "DELETE /v1/acl/token/abc1"]);
@@ -146,7 +146,7 @@ fn an_id_may_be_a_unique_beginning() {
 }
 
 #[test]
-fn nothing_is_written_that_could_not_be_shown() {
+fn an_invalid_format_is_rejected_before_writing() {
     let agent = agent();
     for line in
         ["acl token create -policy-name a -format=x", "acl bootstrap -format=x", "acl policy create -name a -format=x"]
@@ -189,7 +189,7 @@ fn a_new_token_has_what_the_flags_name() {
 }
 
 #[test]
-fn templated_policies_may_stand_in_a_file() {
+fn templated_policies_can_be_read_from_a_file() {
     let agent = agent();
     let two =
         "TemplatedPolicy \"builtin/service\" { Name = \"web\" }\nTemplatedPolicy \"builtin/node\" { name = \"n\" }\n";
@@ -242,7 +242,7 @@ fn a_changed_token_keeps_its_links_and_loses_its_identities() {
 }
 
 #[test]
-fn a_policy_keeps_what_no_flag_names() {
+fn policy_updates_keep_unspecified_fields() {
     let agent = agent();
     let update = "acl policy update -id p1b2c3d4-0000-0000-0000-000000000001";
     let body = sent(&agent, &format!("{update} -description= -rules x"));
@@ -264,7 +264,7 @@ fn a_policy_keeps_what_no_flag_names() {
 }
 
 #[test]
-fn auth_methods_and_binding_rules_keep_what_no_flag_names() {
+fn auth_method_and_binding_rule_updates_keep_unspecified_fields() {
     let agent = agent();
     let body = sent(&agent, "acl auth-method update -name ci -description new");
     let mut expect: Value = serde_json::from_str(METHOD).unwrap();
@@ -285,8 +285,8 @@ fn auth_methods_and_binding_rules_keep_what_no_flag_names() {
 }
 
 #[test]
-fn the_rules_of_everything_that_a_token_has_are_spelled_out() {
-    let agent = StandIn::new(|_| {
+fn an_expanded_token_shows_all_rules() {
+    let agent = FakeAgent::new(|_| {
         Reply::ok(format!(
             r#"{{"ExpandedPolicies":[{{"ID":"p1-id","Name":"reader","Rules":"a\nb"}}],"ExpandedRoles":[{{"ID":"r1-id","Name":"api",
             "Policies":[{{"ID":"p1-id"}}]}}],"AgentACLDefaultPolicy":"deny","ResolvedByAgent":"vm",{}"#,
@@ -323,7 +323,7 @@ fn the_first_token_may_be_given_a_secret() {
 
 #[test]
 fn older_agents_are_asked_by_older_names() {
-    let agent = StandIn::new(|asked| match asked.path.as_str() {
+    let agent = FakeAgent::new(|asked| match asked.path.as_str() {
         "/v1/agent/token/agent_recovery" | "/v1/agent/token/dns" => Reply::new(404, "unknown"),
         "/v1/agent/token/default" => Reply::new(403, "Permission denied"),
         _ => Reply::ok(""),
@@ -342,7 +342,7 @@ fn older_agents_are_asked_by_older_names() {
 }
 
 #[test]
-fn a_login_is_nobodys_and_its_secret_is_for_the_owner_alone() {
+fn login_sends_no_token_and_writes_a_private_file() {
     let agent = agent();
     let (bearer, sink) = (temporary("bearer", " jwt\n"), temporary("sink", "old"));
     let address = agent.address.to_string();
@@ -376,7 +376,7 @@ fn old_rules_are_translated_without_an_agent() {
     assert!(offline(&translate, b"key").err.starts_with("Error translating rules: Failed to parse rules: At 1:"));
     assert_eq!(offline(&translate[..2], b"").err, "Error! Missing TRANSLATE argument\n");
 
-    let agent = StandIn::new(|asked: &Asked| {
+    let agent = FakeAgent::new(|asked: &Asked| {
         let rules = if asked.header("x-consul-token") == Some("old") { r#"operator=\"read\""# } else { "" };
         Reply::ok(format!(r#"{{"Rules":"{rules}"}}"#))
     });
@@ -387,7 +387,7 @@ fn old_rules_are_translated_without_an_agent() {
 
 #[test]
 fn an_explanation_is_also_an_exit_code() {
-    let agent = StandIn::new(|asked| match asked.parameter("access") {
+    let agent = FakeAgent::new(|asked| match asked.parameter("access") {
         Some("read") => Reply::ok(
             r#"{"Allowed":true,"AccessorID":"a1","Resource":"key","Segment":"app/x","Access":"read","Policy":"reader",
             "Rule":"key_prefix \"\" {\n  policy = \"read\"\n}","Default":false,"Needed":null}"#,

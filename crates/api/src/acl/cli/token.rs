@@ -9,10 +9,10 @@ use wire::duration::GoDuration;
 use wire::time::GoTime;
 
 use crate::acl::cli::grants::{self, Grants, NODE_IDENTITY, POLICY_ID, POLICY_NAME, SERVICE_IDENTITY, TemplatedPolicy};
-use crate::acl::cli::ids::{self, Named};
-use crate::acl::cli::{FORMAT, META, Shown, expanded, fetch, hex, show, store};
+use crate::acl::cli::ids::{self, ObjectKind};
+use crate::acl::cli::{FORMAT, META, Printable, expanded, fetch, hex, show, store};
 use crate::cli::client::{CLIENT, NAMESPACE, PARTITION, Path, Request, SERVER};
-use crate::cli::{Command, Complaint, Exit, Invocation};
+use crate::cli::{Command, CommandError, Exit, Invocation};
 
 pub const COMMANDS: &[Command] = &[GROUP, CREATE, READ, UPDATE, CLONE, DELETE, LIST];
 
@@ -238,7 +238,7 @@ impl Token {
     }
 }
 
-impl Shown for Token {
+impl Printable for Token {
     fn pretty(&self, meta: bool) -> String {
         let grants = Grants {
             policies: &self.policies,
@@ -251,13 +251,13 @@ impl Shown for Token {
     }
 }
 
-impl Shown for Vec<Token> {
+impl Printable for Vec<Token> {
     fn pretty(&self, meta: bool) -> String {
         self.iter().map(|token| token.pretty(meta)).collect::<Vec<_>>().join("\n")
     }
 }
 
-fn place(accessor: &str) -> Path {
+fn api_path(accessor: &str) -> Path {
     Path::to("/v1/acl/token/", accessor)
 }
 
@@ -291,14 +291,14 @@ fn create(invocation: &mut Invocation<'_>) -> Exit {
         templated_policies: grants::templated(invocation, "templated-policy", "templated-policy-file")?,
         ..Token::default()
     };
-    token.policies = grants::links(invocation, Named::Policy, "policy-name", "policy-id")?;
-    token.roles = grants::links(invocation, Named::Role, "role-name", "role-id")?;
+    token.policies = grants::links(invocation, ObjectKind::Policy, "policy-name", "policy-id")?;
+    token.roles = grants::links(invocation, ObjectKind::Role, "role-name", "role-id")?;
     let created: Token = store(invocation, Request::put("/v1/acl/token"), &token, "Failed to create new token")?;
     show(invocation, &created)
 }
 
 /// The complete accessor ID of the token given by the flags; `None` if there is no such flag.
-fn accessor(invocation: &mut Invocation<'_>, hint: &str, words: &str) -> Result<Option<String>, Complaint> {
+fn accessor(invocation: &mut Invocation<'_>, hint: &str, words: &str) -> Result<Option<String>, CommandError> {
     let mut given = invocation.parsed.text("accessor-id").to_owned();
     if given.is_empty() {
         given = invocation.parsed.text("id").to_owned();
@@ -308,7 +308,7 @@ fn accessor(invocation: &mut Invocation<'_>, hint: &str, words: &str) -> Result<
         invocation.io.complain(hint);
     }
     invocation.connect()?;
-    ids::complete(invocation, Named::Token, &given, words).map(Some)
+    ids::complete(invocation, ObjectKind::Token, &given, words).map(Some)
 }
 
 const USE_ACCESSOR: &str = "Use the -accessor-id parameter to specify token by Accessor ID";
@@ -321,23 +321,23 @@ fn read(invocation: &mut Invocation<'_>) -> Exit {
             let text = "Cannot use both -expanded and -self. Instead, use -expanded and -accessor-id=<accessor id>.";
             return Err(text.into());
         }
-        let token: Token = fetch(invocation, Request::get(place("self")), "Error reading token")?;
+        let token: Token = fetch(invocation, Request::get(api_path("self")), "Error reading token")?;
         return show(invocation, &token);
     }
     let accessor = accessor(invocation, USE_ACCESSOR, "Error determining token ID")?;
     let accessor = accessor.ok_or("Must specify the -accessor-id parameter")?;
     let words = format!("Error reading token {}", quote(&accessor));
     if in_full {
-        return expanded::read(invocation, Request::get(place(&accessor)).with("expanded", "true"), &words);
+        return expanded::read(invocation, Request::get(api_path(&accessor)).with("expanded", "true"), &words);
     }
-    let token: Token = fetch(invocation, Request::get(place(&accessor)), &words)?;
+    let token: Token = fetch(invocation, Request::get(api_path(&accessor)), &words)?;
     show(invocation, &token)
 }
 
 fn update(invocation: &mut Invocation<'_>) -> Exit {
     let accessor = accessor(invocation, USE_ACCESSOR, "Error determining token ID")?;
     let accessor = accessor.ok_or("Cannot update a token without specifying the -accessor-id parameter")?;
-    let mut token: Token = fetch(invocation, Request::get(place(&accessor)), "Error when retrieving current token")?;
+    let mut token: Token = fetch(invocation, Request::get(api_path(&accessor)), "Error when retrieving current token")?;
     if !invocation.parsed.text("description").is_empty() {
         token.description = invocation.parsed.text("description").to_owned();
     }
@@ -352,8 +352,8 @@ fn update(invocation: &mut Invocation<'_>) -> Exit {
 
     token.templated_policies = grants::changed_templated(invocation, token.templated_policies)?;
     for (kind, links, [name, id], merge) in [
-        (Named::Policy, &mut token.policies, ["policy-name", "policy-id"], "merge-policies"),
-        (Named::Role, &mut token.roles, ["role-name", "role-id"], "merge-roles"),
+        (ObjectKind::Policy, &mut token.policies, ["policy-name", "policy-id"], "merge-policies"),
+        (ObjectKind::Role, &mut token.roles, ["role-name", "role-id"], "merge-roles"),
     ] {
         let change = Change::of(invocation, &[id, name], merge)?;
         if invocation.parsed.bool(merge) {
@@ -368,7 +368,7 @@ fn update(invocation: &mut Invocation<'_>) -> Exit {
     }
 
     let words = format!("Failed to update token {accessor}");
-    let token: Token = store(invocation, Request::put(place(&token.accessor_id)), &token, &words)?;
+    let token: Token = store(invocation, Request::put(api_path(&token.accessor_id)), &token, &words)?;
     show(invocation, &token)
 }
 
@@ -380,7 +380,7 @@ struct Change {
 }
 
 impl Change {
-    fn of(invocation: &Invocation<'_>, flags: &[&str], merge_flag: &str) -> Result<Change, Complaint> {
+    fn of(invocation: &Invocation<'_>, flags: &[&str], merge_flag: &str) -> Result<Change, CommandError> {
         let given =
             |prefix: &str| flags.iter().any(|flag| !invocation.parsed.list(&format!("{prefix}{flag}")).is_empty());
         match (given(""), given("append-")) {
@@ -412,15 +412,15 @@ impl Change {
 fn clone(invocation: &mut Invocation<'_>) -> Exit {
     #[derive(Serialize)]
     #[serde(rename_all = "PascalCase")]
-    struct Sent {
+    struct CloneBody {
         description: String,
     }
     const HINT: &str = "The -id parameter is deprecated. Use the -accessor-id parameter instead.";
     let accessor = accessor(invocation, HINT, "Error determining token Accessor ID")?;
     // Compat: the reference says "update" here, too.
     let accessor = accessor.ok_or("Cannot update a token without specifying the -accessor-id parameter")?;
-    let sent = Sent { description: invocation.parsed.text("description").to_owned() };
-    let request = Request::put(place(&accessor).then("/clone"));
+    let sent = CloneBody { description: invocation.parsed.text("description").to_owned() };
+    let request = Request::put(api_path(&accessor).then("/clone"));
     let token: Token = store(invocation, request, &sent, "Error cloning token")?;
     show(invocation, &token)
 }
@@ -430,7 +430,7 @@ fn delete(invocation: &mut Invocation<'_>) -> Exit {
     let accessor = accessor(invocation, HINT, "Error determining token ID")?;
     let accessor = accessor.ok_or("Must specify the -accessor-id parameter")?;
     let shown = quote(&accessor);
-    invocation.ask(Request::delete(place(&accessor)), &format!("Error deleting token {shown}"))?;
+    invocation.ask(Request::delete(api_path(&accessor)), &format!("Error deleting token {shown}"))?;
     invocation.io.say(format_args!("Token {shown} deleted successfully"));
     Ok(0)
 }

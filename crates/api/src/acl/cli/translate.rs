@@ -5,7 +5,7 @@
 use go::flags::{Flag, Kind};
 
 use crate::acl::cli::fetch;
-use crate::acl::cli::ids::{self, Named};
+use crate::acl::cli::ids::{self, ObjectKind};
 use crate::acl::cli::token::Token;
 use crate::cli::client::{CLIENT, Path, Request, SERVER};
 use crate::cli::{Command, Exit, Invocation};
@@ -38,12 +38,12 @@ fn translate(invocation: &mut Invocation<'_>) -> Exit {
     let mut rules = invocation.data(&given).map_err(|error| format!("Error! {error}"))?;
     let (by_accessor, by_secret) = (invocation.parsed.bool("token-accessor"), invocation.parsed.bool("token-secret"));
     if by_accessor || by_secret {
-        invocation.connect_saying("Error connecting to Consul Agent")?;
+        invocation.connect_with_prefix("Error connecting to Consul Agent")?;
         let place = if by_secret {
             invocation.ask_as(rules.trim());
             Path::from("/v1/acl/token/self")
         } else {
-            let accessor = ids::complete(invocation, Named::Token, rules.trim(), "Error determining token ID")?;
+            let accessor = ids::complete(invocation, ObjectKind::Token, rules.trim(), "Error determining token ID")?;
             Path::to("/v1/acl/token/", &accessor)
         };
         let token: Token = fetch(invocation, Request::get(place), "Error reading token")?;

@@ -6,35 +6,35 @@ use state::acl::{AuthMethod, AuthMethodList, AuthMethodRead, BindingRule, Bindin
 
 use super::{decoded, delete, id_below, one, refuse, run};
 use crate::Api;
-use crate::http::{Answer, Answered, Asker, Failure, Reply, Request, read_options, serve_query};
+use crate::http::{Answer, Rendered, Caller, Failure, Reply, Request, read_options, serve_query};
 
-pub(super) async fn list(api: &Api, req: &Request, asker: &Asker) -> Result<Reply, Failure> {
+pub(super) async fn list(api: &Api, req: &Request, caller: &Caller) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
-    serve_query(api, req, asker, &options, &AuthMethodList {}, None, |methods| {
-        Ok(Answered::json(&methods.iter().map(|method| method.stub()).collect::<Vec<_>>()))
+    serve_query(api, req, caller, &options, &AuthMethodList {}, None, |methods| {
+        Ok(Rendered::json(&methods.iter().map(|method| method.stub()).collect::<Vec<_>>()))
     })
     .await
 }
 
-pub(super) fn serve<'a>(api: &'a Api, req: &'a mut Request, asker: &'a Asker) -> Answer<'a> {
+pub(super) fn serve<'a>(api: &'a Api, req: &'a mut Request, caller: &'a Caller) -> Answer<'a> {
     let name = match id_below(req, "/v1/acl/auth-method/", "Missing auth method name") {
         Ok(name) => name,
         Err(failure) => return refuse(failure),
     };
     match req.method {
-        Method::PUT => Box::pin(write(api, req, asker, name)),
+        Method::PUT => Box::pin(write(api, req, caller, name)),
         Method::DELETE => {
             let request = AuthMethodDelete { auth_method_name: name };
-            Box::pin(async move { delete(api, asker, &request, "auth method").await })
+            Box::pin(async move { delete(api, caller, &request, "auth method").await })
         }
         _ => {
             let query = AuthMethodRead { auth_method_name: name };
-            Box::pin(async move { one(api, req, asker, &query, "auth method").await })
+            Box::pin(async move { one(api, req, caller, &query, "auth method").await })
         }
     }
 }
 
-pub(super) async fn write(api: &Api, req: &mut Request, asker: &Asker, name: String) -> Result<Reply, Failure> {
+pub(super) async fn write(api: &Api, req: &mut Request, caller: &Caller, name: String) -> Result<Reply, Failure> {
     let mut auth_method: AuthMethod = decoded(req, "AuthMethod").await?;
     if !name.is_empty() {
         if !auth_method.name.is_empty() && auth_method.name != name {
@@ -42,38 +42,38 @@ pub(super) async fn write(api: &Api, req: &mut Request, asker: &Asker, name: Str
         }
         auth_method.name = name;
     }
-    Ok(Reply::json(&run(api, asker, &AuthMethodSet { auth_method }).await?))
+    Ok(Reply::json(&run(api, caller, &AuthMethodSet { auth_method }).await?))
 }
 
-pub(super) async fn list_rules(api: &Api, req: &Request, asker: &Asker) -> Result<Reply, Failure> {
+pub(super) async fn list_rules(api: &Api, req: &Request, caller: &Caller) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
     let query = BindingRuleList { auth_method: req.param("authmethod").unwrap_or("").to_owned() };
-    serve_query(api, req, asker, &options, &query, None, |rules| Ok(Answered::json(&rules))).await
+    serve_query(api, req, caller, &options, &query, None, |rules| Ok(Rendered::json(&rules))).await
 }
 
-pub(super) fn serve_rule<'a>(api: &'a Api, req: &'a mut Request, asker: &'a Asker) -> Answer<'a> {
+pub(super) fn serve_rule<'a>(api: &'a Api, req: &'a mut Request, caller: &'a Caller) -> Answer<'a> {
     let id = match id_below(req, "/v1/acl/binding-rule/", "Missing binding rule ID") {
         Ok(id) => id,
         Err(failure) => return refuse(failure),
     };
     match req.method {
-        Method::PUT => Box::pin(write_rule(api, req, asker, id)),
+        Method::PUT => Box::pin(write_rule(api, req, caller, id)),
         Method::DELETE => {
             let request = BindingRuleDelete { binding_rule_id: id };
-            Box::pin(async move { delete(api, asker, &request, "binding rule").await })
+            Box::pin(async move { delete(api, caller, &request, "binding rule").await })
         }
         _ => {
             let query = BindingRuleRead { binding_rule_id: id };
-            Box::pin(async move { one(api, req, asker, &query, "binding rule").await })
+            Box::pin(async move { one(api, req, caller, &query, "binding rule").await })
         }
     }
 }
 
-pub(super) async fn write_rule(api: &Api, req: &mut Request, asker: &Asker, id: String) -> Result<Reply, Failure> {
+pub(super) async fn write_rule(api: &Api, req: &mut Request, caller: &Caller, id: String) -> Result<Reply, Failure> {
     let mut binding_rule: BindingRule = decoded(req, "BindingRule").await?;
     if !binding_rule.id.is_empty() && binding_rule.id != id {
         return Err(Failure::bad_request("BindingRule ID in URL and payload do not match"));
     }
     binding_rule.id = id;
-    Ok(Reply::json(&run(api, asker, &BindingRuleSet { binding_rule }).await?))
+    Ok(Reply::json(&run(api, caller, &BindingRuleSet { binding_rule }).await?))
 }

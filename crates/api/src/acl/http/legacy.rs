@@ -10,7 +10,7 @@ use state::acl::{CLIENT, DELETE, LegacyToken, SET, TokenAnswer, TokenList, Token
 
 use super::run;
 use crate::Api;
-use crate::http::{Answered, Asker, Failure, Reply, Request, decode, failed, read_options, serve_query};
+use crate::http::{Rendered, Caller, Failure, Reply, Request, decode, failed, read_options, serve_query};
 
 #[derive(Serialize)]
 struct Created {
@@ -21,7 +21,7 @@ struct Created {
 /// `structs.ACL` as a request body: the type is optional.
 #[derive(Deserialize)]
 #[serde(default, rename = "ACL", rename_all = "PascalCase")]
-struct Sent {
+struct LegacyTokenBody {
     #[serde(rename = "ID", with = "acl::secret::exposed")]
     id: Secret,
     name: String,
@@ -29,29 +29,29 @@ struct Sent {
     rules: String,
 }
 
-impl Default for Sent {
+impl Default for LegacyTokenBody {
     fn default() -> Self {
         let (name, rules) = (String::new(), String::new());
-        Sent { id: Secret::default(), name, r#type: CLIENT.to_owned(), rules }
+        LegacyTokenBody { id: Secret::default(), name, r#type: CLIENT.to_owned(), rules }
     }
 }
 
-pub(super) async fn set(api: &Api, req: &mut Request, asker: &Asker, update: bool) -> Result<Reply, Failure> {
+pub(super) async fn set(api: &Api, req: &mut Request, caller: &Caller, update: bool) -> Result<Reply, Failure> {
     let body = decode::whole(req).await?;
-    let sent: Sent = if body.is_empty() {
-        Sent::default()
+    let sent: LegacyTokenBody = if body.is_empty() {
+        LegacyTokenBody::default()
     } else {
         decode::lenient(&body).map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))?
     };
     if update && sent.id.is_empty() {
         return Err(Failure::bad_request("ACL ID must be set"));
     }
-    let Sent { id, name, r#type, rules } = sent;
-    store(api, asker, LegacyToken { id, name, r#type, rules, ..LegacyToken::default() }).await
+    let LegacyTokenBody { id, name, r#type, rules } = sent;
+    store(api, caller, LegacyToken { id, name, r#type, rules, ..LegacyToken::default() }).await
 }
 
-async fn store(api: &Api, asker: &Asker, token: LegacyToken) -> Result<Reply, Failure> {
-    let id = run(api, asker, &LegacyApply { op: SET.to_owned(), acl: token }).await?;
+async fn store(api: &Api, caller: &Caller, token: LegacyToken) -> Result<Reply, Failure> {
+    let id = run(api, caller, &LegacyApply { op: SET.to_owned(), acl: token }).await?;
     Ok(Reply::json(&Created { id }))
 }
 
@@ -62,10 +62,10 @@ fn secret_of(req: &Request, prefix: &str) -> Result<String, Failure> {
     }
 }
 
-pub(super) async fn destroy(api: &Api, req: &Request, asker: &Asker) -> Result<Reply, Failure> {
+pub(super) async fn destroy(api: &Api, req: &Request, caller: &Caller) -> Result<Reply, Failure> {
     let id = Secret::new(secret_of(req, "/v1/acl/destroy/")?);
     let acl = LegacyToken { id, ..LegacyToken::default() };
-    run(api, asker, &LegacyApply { op: DELETE.to_owned(), acl }).await?;
+    run(api, caller, &LegacyApply { op: DELETE.to_owned(), acl }).await?;
     Ok(Reply::json(&true))
 }
 
@@ -78,53 +78,53 @@ fn as_legacy(answer: &TokenAnswer) -> Option<LegacyToken> {
 }
 
 /// Knowing a token's secret is enough to read the token.
-pub(super) async fn info(api: &Api, req: &Request, asker: &Asker) -> Result<Reply, Failure> {
+pub(super) async fn info(api: &Api, req: &Request, caller: &Caller) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
     let query = by_secret(secret_of(req, "/v1/acl/info/")?);
-    serve_query(api, req, asker, &options, &query, None, |answer| {
-        Ok(Answered::json(&as_legacy(&answer).into_iter().collect::<Vec<_>>()))
+    serve_query(api, req, caller, &options, &query, None, |answer| {
+        Ok(Rendered::json(&as_legacy(&answer).into_iter().collect::<Vec<_>>()))
     })
     .await
 }
 
-pub(super) async fn clone(api: &Api, req: &Request, asker: &Asker) -> Result<Reply, Failure> {
+pub(super) async fn clone(api: &Api, req: &Request, caller: &Caller) -> Result<Reply, Failure> {
     let query = by_secret(secret_of(req, "/v1/acl/clone/")?);
     let options = ReadOptions { mode: ReadMode::Default, ..ReadOptions::default() };
-    let found = asker.cluster(api).read(&query, &options, &asker.may).await?;
+    let found = caller.cluster(api).read(&query, &options, &caller.may).await?;
     let index = found.meta.index.0.to_string();
     // Compat: the error does not reveal whether the token exists.
     let Some(token) = as_legacy(&found.answer) else {
         return Err(Failure::from(Denied::because("")).with_header(INDEX, &index));
     };
     let copy = LegacyToken { id: Secret::default(), ..token };
-    Ok(store(api, asker, copy).await?.with_header(INDEX, &index))
+    Ok(store(api, caller, copy).await?.with_header(INDEX, &index))
 }
 
 const INDEX: HeaderName = HeaderName::from_static("x-consul-index");
 
-pub(super) async fn list(api: &Api, req: &Request, asker: &Asker) -> Result<Reply, Failure> {
+pub(super) async fn list(api: &Api, req: &Request, caller: &Caller) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
     let query = TokenList { include_global: true, ..TokenList::default() };
     // Legacy ids are secrets, so listing needs `acl:write`. On a client agent, the server has already redacted them.
-    if asker.cluster(api).server().is_some() {
-        asker.may.require(Need::write(Resource::Acl)).map_err(|denied| failed(req, denied.into()))?;
+    if caller.cluster(api).server().is_some() {
+        caller.may.require(Need::write(Resource::Acl)).map_err(|denied| failed(req, denied.into()))?;
     }
-    serve_query(api, req, asker, &options, &query, None, |tokens| {
+    serve_query(api, req, caller, &options, &query, None, |tokens| {
         let now = wall_clock();
         let legacy = tokens.iter().filter(|token| !token.is_expired(now)).filter_map(|token| token.as_legacy());
-        Ok(Answered::json(&legacy.collect::<Vec<_>>()))
+        Ok(Rendered::json(&legacy.collect::<Vec<_>>()))
     })
     .await
 }
 
-pub(super) async fn translate(_api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
-    asker.may.require(Need::read(Resource::Acl))?;
+pub(super) async fn translate(_api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
+    caller.may.require(Need::read(Resource::Acl))?;
     let body = decode::whole(req).await?;
     let text = acl::rules::translate(&String::from_utf8_lossy(&body));
     Ok(Reply::text(text.map_err(|error| Failure::bad_request(error.to_string()))?))
 }
 
-pub(super) async fn translate_token(api: &Api, req: &Request, asker: &Asker) -> Result<Reply, Failure> {
+pub(super) async fn translate_token(api: &Api, req: &Request, caller: &Caller) -> Result<Reply, Failure> {
     let token_id = req.rest("/v1/acl/rules/translate/").to_owned();
     if token_id.is_empty() {
         return Err(Failure::bad_request("Missing token ID"));
@@ -132,14 +132,14 @@ pub(super) async fn translate_token(api: &Api, req: &Request, asker: &Asker) -> 
     let mut options = read_options(api, req)?;
     options.read.min_index = state::Index(0);
     let query = TokenRead { token_id, token_id_type: "accessor".to_owned(), expanded: false };
-    serve_query(api, req, asker, &options, &query, None, |TokenAnswer { token, .. }| {
+    serve_query(api, req, caller, &options, &query, None, |TokenAnswer { token, .. }| {
         let Some(token) = token else { return Err(Failure::new(StatusCode::FORBIDDEN, "ACL not found")) };
         if token.rules.is_empty() {
             return Err(Failure::internal("The specified token does not have any rules set"));
         }
         let text = acl::rules::translate(&token.rules);
         let text = text.map_err(|error| Failure::internal(format!("Failed to parse legacy rules: {error}")))?;
-        Ok(Answered::Reply(Box::new(Reply::text(text))))
+        Ok(Rendered::Reply(Box::new(Reply::text(text))))
     })
     .await
 }

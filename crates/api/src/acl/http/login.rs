@@ -9,7 +9,7 @@ use server::endpoint::{BootstrapTokens, Login, LoginParams, Logout};
 use state::acl::Token;
 
 use crate::Api;
-use crate::http::{Asker, Failure, Reply, Request, decode};
+use crate::http::{Caller, Failure, Reply, Request, decode};
 
 /// The bootstrap token, with its secret repeated in `ID` for legacy clients.
 #[derive(Serialize)]
@@ -27,7 +27,7 @@ struct Bootstrap {
     bootstrap_secret: Secret,
 }
 
-pub(super) async fn bootstrap(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+pub(super) async fn bootstrap(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let body = decode::whole(req).await?;
     let asked: Bootstrap = if body.is_empty() {
         Bootstrap::default()
@@ -35,7 +35,7 @@ pub(super) async fn bootstrap(api: &Api, req: &mut Request, asker: &Asker) -> Re
         decode::strict(&body).map_err(|error| Failure::bad_request(format!("Request decoding failed: {error}")))?
     };
     let request = BootstrapTokens { bootstrap_secret: asked.bootstrap_secret };
-    let token = asker.cluster(api).run(&request, &asker.may).await.map_err(|error| {
+    let token = caller.cluster(api).run(&request, &caller.may).await.map_err(|error| {
         let text = error.to_string();
         // Compat: a second bootstrap is reported as a permission error.
         if text.contains("ACL bootstrap no longer allowed") {
@@ -46,20 +46,20 @@ pub(super) async fn bootstrap(api: &Api, req: &mut Request, asker: &Asker) -> Re
     Ok(Reply::json(&Bootstrapped { id: token.secret_id.clone(), token }))
 }
 
-pub(super) async fn login(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+pub(super) async fn login(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let body = decode::whole(req).await?;
     let params: LoginParams = decode::strict(&body)
         .map_err(|error| Failure::bad_request(format!("Failed to decode request body: {error}")))?;
     // Compat: a token in the request is ignored.
     let nobody: Arc<dyn Authorizer> = Arc::new(ForwardedToken::refusing(Secret::default()));
-    Ok(Reply::json(&asker.cluster(api).run(&Login { auth: Some(params) }, &nobody).await?))
+    Ok(Reply::json(&caller.cluster(api).run(&Login { auth: Some(params) }, &nobody).await?))
 }
 
-pub(super) async fn logout(api: &Api, asker: &Asker) -> Result<Reply, Failure> {
-    if asker.may.secret().is_none_or(Secret::is_empty) {
+pub(super) async fn logout(api: &Api, caller: &Caller) -> Result<Reply, Failure> {
+    if caller.may.secret().is_none_or(Secret::is_empty) {
         return Err(Failure::new(StatusCode::UNAUTHORIZED, "Supplied token does not exist"));
     }
-    asker.cluster(api).run(&Logout {}, &asker.may).await.map_err(|error| match error {
+    caller.cluster(api).run(&Logout {}, &caller.may).await.map_err(|error| match error {
         server::Error::Refused(state::Error::NotFound(text)) => Failure::new(StatusCode::FORBIDDEN, text),
         error => error.into(),
     })?;

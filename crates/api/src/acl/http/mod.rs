@@ -19,7 +19,7 @@ use server::rpc::RpcQuery;
 
 use crate::Api;
 use crate::http::{
-    Answer, Answered, Asker, Failure, Guard, Handler, Reply, Request, Route, decode, read_options, serve_query,
+    Answer, Rendered, Caller, Failure, Guard, Handler, Reply, Request, Route, decode, read_options, serve_query,
 };
 
 const GET: &[&str] = &["GET"];
@@ -38,53 +38,53 @@ const READER: Guard = Guard::Handler("acl:read");
 pub fn routes() -> Vec<Route> {
     // Pattern, methods, guard and handler.
     let routes: [(&'static str, &'static [&'static str], Guard, Handler); 36] = [
-        ("/v1/acl/bootstrap", PUT, BEARER, |api, req, asker| Box::pin(login::bootstrap(api, req, asker))),
-        ("/v1/acl/login", POST, BEARER, |api, req, asker| Box::pin(login::login(api, req, asker))),
-        ("/v1/acl/logout", POST, BEARER, |api, _req, asker| Box::pin(login::logout(api, asker))),
-        ("/v1/acl/replication", GET, BEARER, |api, req, asker| Box::pin(question::replication(api, req, asker))),
-        ("/v1/acl/policies", GET, EXECUTED, |api, req, asker| Box::pin(policy::list(api, req, asker))),
-        ("/v1/acl/policy", PUT, EXECUTED, |api, req, asker| Box::pin(policy::create(api, req, asker))),
+        ("/v1/acl/bootstrap", PUT, BEARER, |api, req, caller| Box::pin(login::bootstrap(api, req, caller))),
+        ("/v1/acl/login", POST, BEARER, |api, req, caller| Box::pin(login::login(api, req, caller))),
+        ("/v1/acl/logout", POST, BEARER, |api, _req, caller| Box::pin(login::logout(api, caller))),
+        ("/v1/acl/replication", GET, BEARER, |api, req, caller| Box::pin(question::replication(api, req, caller))),
+        ("/v1/acl/policies", GET, EXECUTED, |api, req, caller| Box::pin(policy::list(api, req, caller))),
+        ("/v1/acl/policy", PUT, EXECUTED, |api, req, caller| Box::pin(policy::create(api, req, caller))),
         ("/v1/acl/policy/", CRUD, EXECUTED, policy::serve),
-        ("/v1/acl/policy/name/", GET, EXECUTED, |api, req, asker| Box::pin(policy::named(api, req, asker))),
-        ("/v1/acl/roles", GET, EXECUTED, |api, req, asker| Box::pin(role::list(api, req, asker))),
-        ("/v1/acl/role", PUT, EXECUTED, |api, req, asker| Box::pin(role::write(api, req, asker, String::new()))),
+        ("/v1/acl/policy/name/", GET, EXECUTED, |api, req, caller| Box::pin(policy::named(api, req, caller))),
+        ("/v1/acl/roles", GET, EXECUTED, |api, req, caller| Box::pin(role::list(api, req, caller))),
+        ("/v1/acl/role", PUT, EXECUTED, |api, req, caller| Box::pin(role::write(api, req, caller, String::new()))),
         ("/v1/acl/role/", CRUD, EXECUTED, role::serve),
-        ("/v1/acl/role/name/", GET, EXECUTED, |api, req, asker| Box::pin(role::named(api, req, asker))),
-        ("/v1/acl/binding-rules", GET, EXECUTED, |api, req, asker| Box::pin(auth_method::list_rules(api, req, asker))),
-        ("/v1/acl/binding-rule", PUT, EXECUTED, |api, req, asker| {
-            Box::pin(auth_method::write_rule(api, req, asker, String::new()))
+        ("/v1/acl/role/name/", GET, EXECUTED, |api, req, caller| Box::pin(role::named(api, req, caller))),
+        ("/v1/acl/binding-rules", GET, EXECUTED, |api, req, caller| Box::pin(auth_method::list_rules(api, req, caller))),
+        ("/v1/acl/binding-rule", PUT, EXECUTED, |api, req, caller| {
+            Box::pin(auth_method::write_rule(api, req, caller, String::new()))
         }),
         ("/v1/acl/binding-rule/", CRUD, EXECUTED, auth_method::serve_rule),
-        ("/v1/acl/auth-methods", GET, EXECUTED, |api, req, asker| Box::pin(auth_method::list(api, req, asker))),
-        ("/v1/acl/auth-method", PUT, EXECUTED, |api, req, asker| {
-            Box::pin(auth_method::write(api, req, asker, String::new()))
+        ("/v1/acl/auth-methods", GET, EXECUTED, |api, req, caller| Box::pin(auth_method::list(api, req, caller))),
+        ("/v1/acl/auth-method", PUT, EXECUTED, |api, req, caller| {
+            Box::pin(auth_method::write(api, req, caller, String::new()))
         }),
         ("/v1/acl/auth-method/", CRUD, EXECUTED, auth_method::serve),
-        ("/v1/acl/tokens", GET, EXECUTED, |api, req, asker| Box::pin(token::list(api, req, asker))),
-        ("/v1/acl/token", PUT, EXECUTED, |api, req, asker| Box::pin(token::create(api, req, asker))),
+        ("/v1/acl/tokens", GET, EXECUTED, |api, req, caller| Box::pin(token::list(api, req, caller))),
+        ("/v1/acl/token", PUT, EXECUTED, |api, req, caller| Box::pin(token::create(api, req, caller))),
         ("/v1/acl/token/", CRUD, EXECUTED, token::serve),
-        ("/v1/acl/token/self", GET, BEARER, |api, req, asker| Box::pin(token::own(api, req, asker))),
-        ("/v1/acl/templated-policies", GET, READER, |api, req, asker| Box::pin(template::list(api, req, asker))),
-        ("/v1/acl/templated-policy/name/", GET, READER, |api, req, asker| Box::pin(template::read(api, req, asker))),
-        ("/v1/acl/templated-policy/preview/", POST, READER, |api, req, asker| {
-            Box::pin(template::preview(api, req, asker))
+        ("/v1/acl/token/self", GET, BEARER, |api, req, caller| Box::pin(token::own(api, req, caller))),
+        ("/v1/acl/templated-policies", GET, READER, |api, req, caller| Box::pin(template::list(api, req, caller))),
+        ("/v1/acl/templated-policy/name/", GET, READER, |api, req, caller| Box::pin(template::read(api, req, caller))),
+        ("/v1/acl/templated-policy/preview/", POST, READER, |api, req, caller| {
+            Box::pin(template::preview(api, req, caller))
         }),
-        ("/v1/acl/explain", &["GET", "PUT"], EXECUTED, |api, req, asker| Box::pin(question::explain(api, req, asker))),
-        ("/v1/agent/token/", PUT, Guard::Agent(acl::Access::Write), |api, req, asker| {
-            Box::pin(token::set_agents(api, req, asker))
+        ("/v1/acl/explain", &["GET", "PUT"], EXECUTED, |api, req, caller| Box::pin(question::explain(api, req, caller))),
+        ("/v1/agent/token/", PUT, Guard::Agent(acl::Access::Write), |api, req, caller| {
+            Box::pin(token::set_agent_token(api, req, caller))
         }),
-        ("/v1/internal/acl/authorize", POST, Guard::Handler("depends on the request"), |api, req, asker| {
-            Box::pin(question::authorize(api, req, asker))
+        ("/v1/internal/acl/authorize", POST, Guard::Handler("depends on the request"), |api, req, caller| {
+            Box::pin(question::authorize(api, req, caller))
         }),
-        ("/v1/acl/create", PUT, EXECUTED, |api, req, asker| Box::pin(legacy::set(api, req, asker, false))),
-        ("/v1/acl/update", PUT, EXECUTED, |api, req, asker| Box::pin(legacy::set(api, req, asker, true))),
-        ("/v1/acl/destroy/", PUT, EXECUTED, |api, req, asker| Box::pin(legacy::destroy(api, req, asker))),
-        ("/v1/acl/info/", GET, BEARER, |api, req, asker| Box::pin(legacy::info(api, req, asker))),
-        ("/v1/acl/clone/", PUT, EXECUTED, |api, req, asker| Box::pin(legacy::clone(api, req, asker))),
-        ("/v1/acl/list", GET, EXECUTED, |api, req, asker| Box::pin(legacy::list(api, req, asker))),
-        ("/v1/acl/rules/translate", POST, READER, |api, req, asker| Box::pin(legacy::translate(api, req, asker))),
-        ("/v1/acl/rules/translate/", GET, EXECUTED, |api, req, asker| {
-            Box::pin(legacy::translate_token(api, req, asker))
+        ("/v1/acl/create", PUT, EXECUTED, |api, req, caller| Box::pin(legacy::set(api, req, caller, false))),
+        ("/v1/acl/update", PUT, EXECUTED, |api, req, caller| Box::pin(legacy::set(api, req, caller, true))),
+        ("/v1/acl/destroy/", PUT, EXECUTED, |api, req, caller| Box::pin(legacy::destroy(api, req, caller))),
+        ("/v1/acl/info/", GET, BEARER, |api, req, caller| Box::pin(legacy::info(api, req, caller))),
+        ("/v1/acl/clone/", PUT, EXECUTED, |api, req, caller| Box::pin(legacy::clone(api, req, caller))),
+        ("/v1/acl/list", GET, EXECUTED, |api, req, caller| Box::pin(legacy::list(api, req, caller))),
+        ("/v1/acl/rules/translate", POST, READER, |api, req, caller| Box::pin(legacy::translate(api, req, caller))),
+        ("/v1/acl/rules/translate/", GET, EXECUTED, |api, req, caller| {
+            Box::pin(legacy::translate_token(api, req, caller))
         }),
     ];
     let route = |(pattern, methods, guard, handler)| Route { pattern, methods, guard, handler };
@@ -107,14 +107,14 @@ pub fn disabled() -> Failure {
 async fn one<Q: RpcQuery<Answer = Option<T>>, T: serde::Serialize>(
     api: &Api,
     req: &Request,
-    asker: &Asker,
+    caller: &Caller,
     query: &Q,
     what: &str,
 ) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
-    let reply = serve_query(api, req, asker, &options, query, None, |found| {
+    let reply = serve_query(api, req, caller, &options, query, None, |found| {
         let missing = || Failure::not_found(format!("Requested {what} does not exist: ACL not found"));
-        found.map(|found| Answered::json(&found)).ok_or_else(missing)
+        found.map(|found| Rendered::json(&found)).ok_or_else(missing)
     });
     reply.await
 }
@@ -131,18 +131,18 @@ async fn decoded<T: DeserializeOwned>(req: &mut Request, what: &str) -> Result<T
 }
 
 /// Runs a write endpoint.
-async fn run<E: Endpoint>(api: &Api, asker: &Asker, request: &E) -> Result<E::Answer, Failure> {
+async fn run<E: Endpoint>(api: &Api, caller: &Caller, request: &E) -> Result<E::Answer, Failure> {
     // Compat: on writes, a missing object is a 403, not a 404.
     let refused = |error| match error {
         server::Error::Refused(state::Error::NotFound(text)) => Failure::new(StatusCode::FORBIDDEN, text),
         error => error.into(),
     };
-    asker.cluster(api).run(request, &asker.may).await.map_err(refused)
+    caller.cluster(api).run(request, &caller.may).await.map_err(refused)
 }
 
 /// Deletes an object, or returns Consul's error if it does not exist.
-async fn delete<E: Endpoint>(api: &Api, asker: &Asker, request: &E, what: &str) -> Result<Reply, Failure> {
-    match asker.cluster(api).run(request, &asker.may).await {
+async fn delete<E: Endpoint>(api: &Api, caller: &Caller, request: &E, what: &str) -> Result<Reply, Failure> {
+    match caller.cluster(api).run(request, &caller.may).await {
         Ok(_) => Ok(Reply::json(&true)),
         Err(server::Error::Refused(state::Error::NotFound(_))) => {
             Err(Failure::not_found(format!("Cannot find {what} to delete")))

@@ -6,55 +6,55 @@ use state::acl::{Policy, PolicyList, PolicyRead};
 
 use super::{decoded, delete, id_below, one, refuse, run};
 use crate::Api;
-use crate::http::{Answer, Answered, Asker, Failure, Reply, Request, read_options, serve_query};
+use crate::http::{Answer, Rendered, Caller, Failure, Reply, Request, read_options, serve_query};
 
-pub(super) async fn list(api: &Api, req: &Request, asker: &Asker) -> Result<Reply, Failure> {
+pub(super) async fn list(api: &Api, req: &Request, caller: &Caller) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
-    serve_query(api, req, asker, &options, &PolicyList {}, None, |policies| {
-        Ok(Answered::json(&policies.iter().map(|policy| policy.stub()).collect::<Vec<_>>()))
+    serve_query(api, req, caller, &options, &PolicyList {}, None, |policies| {
+        Ok(Rendered::json(&policies.iter().map(|policy| policy.stub()).collect::<Vec<_>>()))
     })
     .await
 }
 
-pub(super) fn serve<'a>(api: &'a Api, req: &'a mut Request, asker: &'a Asker) -> Answer<'a> {
+pub(super) fn serve<'a>(api: &'a Api, req: &'a mut Request, caller: &'a Caller) -> Answer<'a> {
     let id = match id_below(req, "/v1/acl/policy/", "Missing policy ID") {
         Ok(id) => id,
         Err(failure) => return refuse(failure),
     };
     match req.method {
-        Method::PUT => Box::pin(write(api, req, asker, id)),
-        Method::DELETE => Box::pin(async move { delete(api, asker, &PolicyDelete { policy_id: id }, "policy").await }),
-        _ => Box::pin(read(api, req, asker, PolicyRead { policy_id: id, ..PolicyRead::default() })),
+        Method::PUT => Box::pin(write(api, req, caller, id)),
+        Method::DELETE => Box::pin(async move { delete(api, caller, &PolicyDelete { policy_id: id }, "policy").await }),
+        _ => Box::pin(read(api, req, caller, PolicyRead { policy_id: id, ..PolicyRead::default() })),
     }
 }
 
-async fn read(api: &Api, req: &Request, asker: &Asker, query: PolicyRead) -> Result<Reply, Failure> {
-    one(api, req, asker, &query, "policy").await
+async fn read(api: &Api, req: &Request, caller: &Caller, query: PolicyRead) -> Result<Reply, Failure> {
+    one(api, req, caller, &query, "policy").await
 }
 
-pub(super) async fn named(api: &Api, req: &Request, asker: &Asker) -> Result<Reply, Failure> {
+pub(super) async fn named(api: &Api, req: &Request, caller: &Caller) -> Result<Reply, Failure> {
     // Compat: decoded twice, since a name may hold a slash.
     let name = req.rest("/v1/acl/policy/name/").replace('+', " ");
     let name = percent_encoding::percent_decode_str(&name).decode_utf8_lossy().into_owned();
     if name.is_empty() {
         return Err(Failure::bad_request("Missing policy Name"));
     }
-    read(api, req, asker, PolicyRead { policy_name: name, ..PolicyRead::default() }).await
+    read(api, req, caller, PolicyRead { policy_name: name, ..PolicyRead::default() }).await
 }
 
-pub(super) async fn create(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+pub(super) async fn create(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let policy: Policy = decoded(req, "Policy").await?;
     if !policy.id.is_empty() {
         return Err(Failure::bad_request("Cannot specify the ID when creating a new policy"));
     }
-    Ok(Reply::json(&run(api, asker, &PolicySet { policy }).await?))
+    Ok(Reply::json(&run(api, caller, &PolicySet { policy }).await?))
 }
 
-async fn write(api: &Api, req: &mut Request, asker: &Asker, id: String) -> Result<Reply, Failure> {
+async fn write(api: &Api, req: &mut Request, caller: &Caller, id: String) -> Result<Reply, Failure> {
     let mut policy: Policy = decoded(req, "Policy").await?;
     if !policy.id.is_empty() && policy.id != id {
         return Err(Failure::bad_request("Policy ID in URL and payload do not match"));
     }
     policy.id = id;
-    Ok(Reply::json(&run(api, asker, &PolicySet { policy }).await?))
+    Ok(Reply::json(&run(api, caller, &PolicySet { policy }).await?))
 }

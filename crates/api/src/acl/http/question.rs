@@ -7,12 +7,12 @@ use http::{Method, StatusCode};
 use server::endpoint::{Authorize, Explain, Explained, ReplicationStatus, Wanted};
 
 use crate::Api;
-use crate::http::{Asker, Failure, Reply, Request, decode, read_options};
+use crate::http::{Caller, Failure, Reply, Request, decode, read_options};
 
 /// Maximum number of authorization checks per request.
 const REQUESTS_MAX: usize = 64;
 
-pub(super) async fn authorize(_api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+pub(super) async fn authorize(_api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let body = decode::whole(req).await?;
     let requests: Option<Vec<Wanted>> = decode::lenient(&body)
         .map_err(|error| Failure::bad_request(format!("Failed to decode request body: {error}")))?;
@@ -22,9 +22,9 @@ pub(super) async fn authorize(_api: &Api, req: &mut Request, asker: &Asker) -> R
         return Err(Failure::bad_request(text));
     }
     let request = Authorize { requests };
-    let answers = match &asker.elsewhere {
-        Some(there) => there.run(&request, &asker.may).await?,
-        None => request.decide(&*asker.may)?,
+    let answers = match &caller.elsewhere {
+        Some(there) => there.run(&request, &caller.may).await?,
+        None => request.decide(&*caller.may)?,
     };
     Ok(Reply::json(&answers))
 }
@@ -32,7 +32,7 @@ pub(super) async fn authorize(_api: &Api, req: &mut Request, asker: &Asker) -> R
 /// `GET /v1/acl/explain?resource=&segment=&access=&accessor=`: a Curule extension. With `PUT`, the body holds the rules
 /// of a policy, and the response is for a token that has only this policy. This allows testing rules before they are
 /// saved.
-pub(super) async fn explain(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+pub(super) async fn explain(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let param = |name: &str| req.param(name).unwrap_or("").to_owned();
     let wanted = Wanted { resource: param("resource"), segment: param("segment"), access: param("access") };
     if req.method == Method::PUT {
@@ -40,7 +40,7 @@ pub(super) async fn explain(api: &Api, req: &mut Request, asker: &Asker) -> Resu
         return Ok(Reply::json(&try_rules(wanted, &body, api.settings.default_policy)?));
     }
     let request = Explain { accessor_id: param("accessor"), wanted };
-    let explained = asker.cluster(api).run(&request, &asker.may).await.map_err(|error| match error {
+    let explained = caller.cluster(api).run(&request, &caller.may).await.map_err(|error| match error {
         server::Error::Refused(state::Error::NotFound(text)) => Failure::new(StatusCode::NOT_FOUND, text),
         error => error.into(),
     })?;
@@ -57,7 +57,7 @@ fn try_rules(wanted: Wanted, text: &[u8], default: &str) -> Result<Explained, Fa
     Ok(Explained::new(wanted, explanation, String::new()))
 }
 
-pub(super) async fn replication(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+pub(super) async fn replication(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     read_options(api, req)?;
-    Ok(Reply::json(&asker.cluster(api).run(&ReplicationStatus {}, &asker.may).await?))
+    Ok(Reply::json(&caller.cluster(api).run(&ReplicationStatus {}, &caller.may).await?))
 }

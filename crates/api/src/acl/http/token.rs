@@ -12,9 +12,9 @@ use state::acl::{Policy, Role, Token, TokenAnswer, TokenList, TokenRead};
 
 use super::{decoded, delete, id_below, refuse, run};
 use crate::Api;
-use crate::http::{Answer, Answered, Asker, Failure, Reply, Request, decode, failed, read_options, serve_query};
+use crate::http::{Answer, Rendered, Caller, Failure, Reply, Request, decode, failed, read_options, serve_query};
 
-pub(super) async fn list(api: &Api, req: &Request, asker: &Asker) -> Result<Reply, Failure> {
+pub(super) async fn list(api: &Api, req: &Request, caller: &Caller) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
     let param = |name: &str| req.param(name).unwrap_or("").to_owned();
     let query = TokenList {
@@ -25,26 +25,26 @@ pub(super) async fn list(api: &Api, req: &Request, asker: &Asker) -> Result<Repl
         auth_method: param("authmethod"),
         service_name: param("servicename"),
     };
-    serve_query(api, req, asker, &options, &query, None, |tokens| {
+    serve_query(api, req, caller, &options, &query, None, |tokens| {
         let now = wall_clock();
         let alive = tokens.iter().filter(|token| !token.is_expired(now));
-        Ok(Answered::json(&alive.map(|token| token.stub()).collect::<Vec<_>>()))
+        Ok(Rendered::json(&alive.map(|token| token.stub()).collect::<Vec<_>>()))
     })
     .await
 }
 
-pub(super) fn serve<'a>(api: &'a Api, req: &'a mut Request, asker: &'a Asker) -> Answer<'a> {
+pub(super) fn serve<'a>(api: &'a Api, req: &'a mut Request, caller: &'a Caller) -> Answer<'a> {
     let id = match id_below(req, "/v1/acl/token/", "Missing token AccessorID") {
         Ok(id) => id,
         Err(failure) => return refuse(failure),
     };
     match req.method {
         Method::PUT => match id.strip_suffix("/clone") {
-            Some(accessor) => Box::pin(clone(api, req, asker, accessor.to_owned())),
-            None => Box::pin(write(api, req, asker, id)),
+            Some(accessor) => Box::pin(clone(api, req, caller, accessor.to_owned())),
+            None => Box::pin(write(api, req, caller, id)),
         },
-        Method::DELETE => Box::pin(async move { delete(api, asker, &TokenDelete { token_id: id }, "token").await }),
-        _ => Box::pin(read(api, req, asker, id)),
+        Method::DELETE => Box::pin(async move { delete(api, caller, &TokenDelete { token_id: id }, "token").await }),
+        _ => Box::pin(read(api, req, caller, id)),
     }
 }
 
@@ -68,28 +68,28 @@ struct Expanded<'a> {
     resolved_by_agent: &'a str,
 }
 
-async fn read(api: &Api, req: &Request, asker: &Asker, accessor: String) -> Result<Reply, Failure> {
+async fn read(api: &Api, req: &Request, caller: &Caller, accessor: String) -> Result<Reply, Failure> {
     let expanded = req.has("expanded");
     let query = TokenRead { token_id: accessor, token_id_type: "accessor".to_owned(), expanded };
-    show(api, req, asker, query).await
+    show(api, req, caller, query).await
 }
 
-pub(super) async fn own(api: &Api, req: &Request, asker: &Asker) -> Result<Reply, Failure> {
-    let token_id = asker.may.secret().map_or("", Secret::expose).to_owned();
-    show(api, req, asker, TokenRead { token_id, token_id_type: "secret".to_owned(), expanded: false }).await
+pub(super) async fn own(api: &Api, req: &Request, caller: &Caller) -> Result<Reply, Failure> {
+    let token_id = caller.may.secret().map_or("", Secret::expose).to_owned();
+    show(api, req, caller, TokenRead { token_id, token_id_type: "secret".to_owned(), expanded: false }).await
 }
 
-async fn show(api: &Api, req: &Request, asker: &Asker, query: TokenRead) -> Result<Reply, Failure> {
+async fn show(api: &Api, req: &Request, caller: &Caller, query: TokenRead) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
     // Compat: a missing token is a 403.
     let refuse = |text: &'static str| Err(failed(req, Failure::new(StatusCode::FORBIDDEN, text)));
-    serve_query(api, req, asker, &options, &query, None, |TokenAnswer { token, expanded }| {
+    serve_query(api, req, caller, &options, &query, None, |TokenAnswer { token, expanded }| {
         let Some(token) = token else { return refuse("token does not exist: ACL not found") };
         if token.is_expired(wall_clock()) {
             return refuse("token has expired: ACL not found");
         }
-        let Some(expanded) = expanded else { return Ok(Answered::json(&token)) };
-        Ok(Answered::json(&Expanded {
+        let Some(expanded) = expanded else { return Ok(Rendered::json(&token)) };
+        Ok(Rendered::json(&Expanded {
             token: &token,
             expanded_policies: Some(&*expanded.policies).filter(|policies| !policies.is_empty()),
             expanded_roles: Some(&*expanded.roles).filter(|roles| !roles.is_empty()),
@@ -118,23 +118,23 @@ async fn sent(req: &mut Request) -> Result<Token, Failure> {
     }
 }
 
-pub(super) async fn create(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+pub(super) async fn create(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let acl_token: Token = sent(req).await?;
-    Ok(Reply::json(&run(api, asker, &TokenSet { acl_token, create: true }).await?))
+    Ok(Reply::json(&run(api, caller, &TokenSet { acl_token, create: true }).await?))
 }
 
-async fn write(api: &Api, req: &mut Request, asker: &Asker, accessor: String) -> Result<Reply, Failure> {
+async fn write(api: &Api, req: &mut Request, caller: &Caller, accessor: String) -> Result<Reply, Failure> {
     let mut acl_token: Token = sent(req).await?;
     if !acl_token.accessor_id.is_empty() && acl_token.accessor_id != accessor {
         return Err(Failure::bad_request("Token Accessor ID in URL and payload do not match"));
     }
     acl_token.accessor_id = accessor;
-    Ok(Reply::json(&run(api, asker, &TokenSet { acl_token, create: false }).await?))
+    Ok(Reply::json(&run(api, caller, &TokenSet { acl_token, create: false }).await?))
 }
 
-async fn clone(api: &Api, req: &mut Request, asker: &Asker, accessor: String) -> Result<Reply, Failure> {
+async fn clone(api: &Api, req: &mut Request, caller: &Caller, accessor: String) -> Result<Reply, Failure> {
     let acl_token = Token { accessor_id: accessor, ..sent(req).await? };
-    Ok(Reply::json(&run(api, asker, &TokenClone { acl_token }).await?))
+    Ok(Reply::json(&run(api, caller, &TokenClone { acl_token }).await?))
 }
 
 /// `api.AgentToken`
@@ -146,7 +146,7 @@ struct AgentToken {
 }
 
 /// `/v1/agent/token/<name>`: sets a token that this agent uses for its own requests.
-pub(super) async fn set_agents(api: &Api, req: &mut Request, _asker: &Asker) -> Result<Reply, Failure> {
+pub(super) async fn set_agent_token(api: &Api, req: &mut Request, _asker: &Caller) -> Result<Reply, Failure> {
     let body = decode::whole(req).await?;
     let given: AgentToken =
         decode::lenient(&body).map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))?;

@@ -87,11 +87,11 @@ fn list(invocation: &mut Invocation<'_>) -> Exit {
         .ask(Request::get("/v1/agent/self"), ASKING)?
         .json()
         .map_err(|failure| format!("{ASKING}: {failure}"))?;
-    const WORDS: &str = "Error getting checks";
+    const ERROR_PREFIX: &str = "Error getting checks";
     let checks: BTreeMap<String, Check> = invocation
-        .ask(Request::get("/v1/agent/checks"), WORDS)?
+        .ask(Request::get("/v1/agent/checks"), ERROR_PREFIX)?
         .json()
-        .map_err(|failure| format!("{WORDS}: {failure}"))?;
+        .map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
     for check in checks.values() {
         let (what, name, subject) = if check.check_id == "_node_maintenance" {
             ("Node", "Name:", &itself.config.node_name)

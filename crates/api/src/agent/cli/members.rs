@@ -118,9 +118,9 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
     if invocation.parsed.bool("wan") {
         request = request.with("wan", "1");
     }
-    const WORDS: &str = "Error retrieving members";
-    let answer = invocation.ask(request.with_some("filter", invocation.parsed.text("filter")), WORDS)?;
-    let mut members: Vec<Member> = answer.json().map_err(|failure| format!("{WORDS}: {failure}"))?;
+    const ERROR_PREFIX: &str = "Error retrieving members";
+    let answer = invocation.ask(request.with_some("filter", invocation.parsed.text("filter")), ERROR_PREFIX)?;
+    let mut members: Vec<Member> = answer.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
     members.retain(|member| status.is_match(member.status()));
     for member in &mut members {
         member.complete(&segment);

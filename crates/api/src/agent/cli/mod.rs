@@ -49,10 +49,10 @@ pub const COMMANDS: &[Command] = &[
 ];
 
 fn info(invocation: &mut Invocation<'_>) -> Exit {
-    const WORDS: &str = "Error querying agent";
-    let answer = invocation.ask(Request::get("/v1/agent/self"), WORDS)?;
+    const ERROR_PREFIX: &str = "Error querying agent";
+    let answer = invocation.ask(Request::get("/v1/agent/self"), ERROR_PREFIX)?;
     let itself: BTreeMap<String, Value> =
-        serde_json::from_slice(&answer.body).map_err(|error| format!("{WORDS}: {error}"))?;
+        serde_json::from_slice(&answer.body).map_err(|error| format!("{ERROR_PREFIX}: {error}"))?;
     let Some(Value::Object(stats)) = itself.get("Stats") else {
         return Err("Agent response did not contain 'Stats' key".into());
     };

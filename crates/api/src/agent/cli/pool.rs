@@ -3,7 +3,7 @@
 use go::flags::{Flag, Kind};
 
 use crate::cli::client::{CLIENT, PARTITION, Path, Request};
-use crate::cli::{Command, Complaint, Exit, Invocation};
+use crate::cli::{Command, CommandError, Exit, Invocation};
 
 pub const JOIN: Command = Command {
     path: "join",
@@ -39,7 +39,7 @@ pub const FORCE_LEAVE: Command = Command {
 fn join(invocation: &mut Invocation<'_>) -> Exit {
     let addresses = invocation.parsed.arguments.clone();
     if addresses.is_empty() {
-        return Err(Complaint::with_help("At least one address to join must be specified."));
+        return Err(CommandError::with_help("At least one address to join must be specified."));
     }
     let wan = invocation.parsed.bool("wan");
     invocation.connect()?;
@@ -63,7 +63,7 @@ fn join(invocation: &mut Invocation<'_>) -> Exit {
 
 fn force_leave(invocation: &mut Invocation<'_>) -> Exit {
     let [node] = invocation.parsed.arguments.as_slice() else {
-        return Err(Complaint::with_help("A single node name must be specified to force leave."));
+        return Err(CommandError::with_help("A single node name must be specified to force leave."));
     };
     let mut request = Request::put(Path::to("/v1/agent/force-leave/", node));
     for flag in ["prune", "wan"] {

@@ -6,7 +6,7 @@ use go::flags::{Flag, Kind};
 use serde_json::{Map, Value, json};
 
 use crate::cli::client::{CLIENT, NAMESPACE, PARTITION, Path, Request, SERVER};
-use crate::cli::{Command, Complaint, Exit, Invocation};
+use crate::cli::{Command, CommandError, Exit, Invocation};
 
 const DEREGISTER_FLAGS: &[Flag] = &[Flag::new("id", Kind::Text, "ID of the service to deregister; instead of files.")];
 
@@ -60,7 +60,7 @@ fn text_of<'a>(body: &'a Value, name: &str) -> &'a str {
     body.get(name).and_then(Value::as_str).unwrap_or_default()
 }
 
-fn from_files(invocation: &mut Invocation<'_>) -> Result<Vec<Value>, Complaint> {
+fn from_files(invocation: &mut Invocation<'_>) -> Result<Vec<Value>, CommandError> {
     let read = (invocation.program.read_services)(&invocation.parsed.arguments);
     let definitions = read.map_err(|error| format!("Error: {error}"))?;
     for warning in definitions.warnings {
@@ -113,7 +113,7 @@ fn register(invocation: &mut Invocation<'_>) -> Exit {
 }
 
 /// The service described by the flags, with only the fields that they set.
-fn from_flags(invocation: &Invocation<'_>) -> Result<Value, Complaint> {
+fn from_flags(invocation: &Invocation<'_>) -> Result<Value, CommandError> {
     let parsed = &invocation.parsed;
     let mut body = Map::new();
     for (flag, name) in
@@ -135,7 +135,7 @@ fn from_flags(invocation: &Invocation<'_>) -> Result<Value, Complaint> {
     }
     let mut addresses = Map::new();
     for (name, address) in parsed.map("tagged-address") {
-        let refused = |reason: String| Complaint::from(format!("Invalid Tagged Address: {reason}"));
+        let refused = |reason: String| CommandError::from(format!("Invalid Tagged Address: {reason}"));
         let (host, port) = net::dial::split_host_port(&address).map_err(|cause| refused(cause.to_string()))?;
         let port = go::parse_signed_decimal(port).map_err(|error| refused(error.to_string()))?;
         addresses.insert(name, json!({ "Address": host, "Port": port }));

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::cli::stand_in::{Reply, StandIn};
+use crate::cli::stand_in::{Reply, FakeAgent};
 
 const MEMBERS: &str = r#"[
     {"Name":"c1","Addr":"10.0.0.9","Port":8301,"Status":4,"Tags":{"role":"node","build":"1.22.0:abc","vsn":"2","dc":"dc1"}},
@@ -10,8 +10,8 @@ const MEMBERS: &str = r#"[
     {"Name":"b1","Addr":"::1","Port":1,"Status":3,"Tags":{"role":"node","vsn":"2","dc":"dc1","segment":"s"}},
     {"Name":"odd","Addr":"","Port":0,"Status":7,"Tags":null}]"#;
 
-fn agent() -> StandIn {
-    StandIn::new(|asked| match asked.path.as_str() {
+fn agent() -> FakeAgent {
+    FakeAgent::new(|asked| match asked.path.as_str() {
         "/v1/agent/members" => Reply::ok(MEMBERS),
         "/v1/agent/self" => Reply::ok(
             r#"{"Config":{"NodeName":"vm"},"Stats":{"raft":{"term":"2","applied_index":"9"},"agent":{"checks":"0"}}}"#,
@@ -54,7 +54,7 @@ fn figures_are_sorted() {
 }
 
 #[test]
-fn leaving_and_reloading_are_asked_for() {
+fn leave_and_reload_send_requests() {
     let agent = agent();
     assert_eq!(agent.run(&["leave"]).out, "Graceful leave complete\n");
     assert_eq!(agent.run(&["reload"]).out, "Configuration reload triggered\n");
@@ -156,8 +156,8 @@ fn services_are_registered_from_flags_and_files() {
 }
 
 #[test]
-fn agents_join_and_members_are_let_go() {
-    let agent = StandIn::new(|asked| {
+fn join_and_force_leave() {
+    let agent = FakeAgent::new(|asked| {
         let is_odd = asked.path.ends_with("/nope");
         if is_odd { Reply::new(500, "1 error occurred:\n\t* no\n\n") } else { Reply::ok("") }
     });

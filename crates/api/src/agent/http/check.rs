@@ -11,7 +11,7 @@ use serde::Deserialize;
 use state::health::HealthCheck;
 
 use crate::Api;
-use crate::http::{Asker, Failure, Filtering, Guard, Reply, Request, Route, decode};
+use crate::http::{Caller, Failure, Filtering, Guard, Reply, Request, Route, decode};
 
 pub(super) fn routes() -> Vec<Route> {
     let one = Guard::Handler("service:write on the check's service, or node:write");
@@ -20,43 +20,43 @@ pub(super) fn routes() -> Vec<Route> {
             pattern: "/v1/agent/checks",
             methods: &["GET"],
             guard: Guard::Handler("service:read or node:read on each row"),
-            handler: |api, req, asker| Box::pin(list(api, req, asker)),
+            handler: |api, req, caller| Box::pin(list(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/check/register",
             methods: &["PUT"],
             guard: one,
-            handler: |api, req, asker| Box::pin(register(api, req, asker)),
+            handler: |api, req, caller| Box::pin(register(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/check/deregister/",
             methods: &["PUT"],
             guard: one,
-            handler: |api, req, asker| Box::pin(deregister(api, req, asker)),
+            handler: |api, req, caller| Box::pin(deregister(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/check/pass/",
             methods: &["PUT"],
             guard: one,
-            handler: |api, req, asker| Box::pin(heartbeat(api, req, asker, "/v1/agent/check/pass/", Status::Passing)),
+            handler: |api, req, caller| Box::pin(heartbeat(api, req, caller, "/v1/agent/check/pass/", Status::Passing)),
         },
         Route {
             pattern: "/v1/agent/check/warn/",
             methods: &["PUT"],
             guard: one,
-            handler: |api, req, asker| Box::pin(heartbeat(api, req, asker, "/v1/agent/check/warn/", Status::Warning)),
+            handler: |api, req, caller| Box::pin(heartbeat(api, req, caller, "/v1/agent/check/warn/", Status::Warning)),
         },
         Route {
             pattern: "/v1/agent/check/fail/",
             methods: &["PUT"],
             guard: one,
-            handler: |api, req, asker| Box::pin(heartbeat(api, req, asker, "/v1/agent/check/fail/", Status::Critical)),
+            handler: |api, req, caller| Box::pin(heartbeat(api, req, caller, "/v1/agent/check/fail/", Status::Critical)),
         },
         Route {
             pattern: "/v1/agent/check/update/",
             methods: &["PUT"],
             guard: one,
-            handler: |api, req, asker| Box::pin(update(api, req, asker)),
+            handler: |api, req, caller| Box::pin(update(api, req, caller)),
         },
     ]
 }
@@ -70,34 +70,34 @@ fn subject<'a>(api: &'a Api, check: &'a HealthCheck) -> Resource<'a> {
     }
 }
 
-async fn list(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn list(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let mut checks: Vec<Arc<HealthCheck>> =
         api.agent.with_local(|local| local.checks().map(|local| local.check.clone()).collect());
     let known = checks.len();
-    checks.retain(|check| asker.may.allows(Need::read(subject(api, check))));
+    checks.retain(|check| caller.may.allows(Need::read(subject(api, check))));
     let filter = Filtering::of_rows(req, state::health::check_shape(), !checks.is_empty())?;
     let shown: BTreeMap<&str, &HealthCheck> = checks
         .iter()
         .filter(|check| filter.keeps(&***check))
         .map(|check| (check.check_id.as_str(), &**check))
         .collect();
-    Ok(Reply::json(&shown).filtered(checks.len() < known, &*asker.may))
+    Ok(Reply::json(&shown).filtered(checks.len() < known, &*caller.may))
 }
 
-async fn register(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn register(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let body = decode::whole(req).await?;
     let definition: CheckDefinition =
         decode::strict(&body).map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))?;
-    api.agent.may_register_check(&definition, &*asker.may)?;
+    api.agent.may_register_check(&definition, &*caller.may)?;
     // Compat: a token in the definition is only used in configuration files.
-    api.agent.register_check(&definition, &asker.token, Source::Api)?;
+    api.agent.register_check(&definition, &caller.token, Source::Api)?;
     api.agent.synced().await;
     Ok(Reply::empty())
 }
 
-async fn deregister(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn deregister(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let id = req.rest("/v1/agent/check/deregister/").to_owned();
-    api.agent.may_change_check(&id, &*asker.may)?;
+    api.agent.may_change_check(&id, &*caller.may)?;
     api.agent.deregister_check(&id)?;
     api.agent.synced().await;
     Ok(Reply::empty())
@@ -106,12 +106,12 @@ async fn deregister(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply
 async fn heartbeat(
     api: &Api,
     req: &mut Request,
-    asker: &Asker,
+    caller: &Caller,
     prefix: &'static str,
     status: Status,
 ) -> Result<Reply, Failure> {
     let id = req.rest(prefix).to_owned();
-    api.agent.may_change_check(&id, &*asker.may)?;
+    api.agent.may_change_check(&id, &*caller.may)?;
     api.agent.heartbeat(&id, status, req.param("note").unwrap_or(""))?;
     Ok(Reply::empty())
 }
@@ -123,14 +123,14 @@ struct Update {
     output: String,
 }
 
-async fn update(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn update(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let id = req.rest("/v1/agent/check/update/").to_owned();
     let body = decode::whole(req).await?;
     let update: Update =
         decode::strict(&body).map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))?;
     let status = Status::parse(&update.status)
         .ok_or_else(|| Failure::bad_request(format!("Invalid check status: '{}'", update.status)))?;
-    api.agent.may_change_check(&id, &*asker.may)?;
+    api.agent.may_change_check(&id, &*caller.may)?;
     api.agent.heartbeat(&id, status, &update.output)?;
     Ok(Reply::empty())
 }

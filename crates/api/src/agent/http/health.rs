@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::shown::{AgentCheck, AgentService};
 use crate::Api;
-use crate::http::{Asker, Failure, Guard, REASON, Reply, Request, Route};
+use crate::http::{Caller, Failure, Guard, REASON, Reply, Request, Route};
 
 pub(super) fn routes() -> Vec<Route> {
     let guard = Guard::Handler("service:read on the service");
@@ -16,28 +16,28 @@ pub(super) fn routes() -> Vec<Route> {
             pattern: "/v1/agent/health/service/id/",
             methods: &["GET"],
             guard,
-            handler: |api, req, asker| Box::pin(by_id(api, req, asker)),
+            handler: |api, req, caller| Box::pin(by_id(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/health/service/name/",
             methods: &["GET"],
             guard,
-            handler: |api, req, asker| Box::pin(by_name(api, req, asker)),
+            handler: |api, req, caller| Box::pin(by_name(api, req, caller)),
         },
     ]
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Shown<'a> {
+struct ServiceHealthResponse<'a> {
     aggregated_status: &'a str,
     service: Option<AgentService<'a>>,
     checks: Option<Vec<AgentCheck<'a>>>,
 }
 
-impl<'a> Shown<'a> {
+impl<'a> ServiceHealthResponse<'a> {
     fn new(api: &'a Api, health: &'a Health) -> Self {
-        Shown {
+        ServiceHealthResponse {
             aggregated_status: health.status,
             service: Some(AgentService::new(&health.service, &api.settings.datacenter)),
             checks: Some(health.checks.iter().map(|check| AgentCheck::new(check)).collect()),
@@ -62,7 +62,7 @@ fn answer(req: &Request, code: StatusCode, reason: &str, text: &str, json: &impl
     reply.with_status(code).with_header(REASON, reason)
 }
 
-async fn by_id(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn by_id(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let id = req.rest("/v1/agent/health/service/id/").to_owned();
     if id.is_empty() {
         // Compat: a bug in the reference makes this a 500.
@@ -70,19 +70,19 @@ async fn by_id(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Fai
     }
     let Some(health) = api.agent.health(&id) else {
         let reason = format!("ServiceId {id} not found");
-        let nothing = Shown { aggregated_status: "critical", service: None, checks: None };
+        let nothing = ServiceHealthResponse { aggregated_status: "critical", service: None, checks: None };
         return Ok(answer(req, StatusCode::NOT_FOUND, &reason, &reason, &nothing));
     };
-    asker.may.require(Need::read(Resource::Service(&health.service.service)))?;
-    Ok(answer(req, status_code(health.status), health.status, health.status, &Shown::new(api, &health)))
+    caller.may.require(Need::read(Resource::Service(&health.service.service)))?;
+    Ok(answer(req, status_code(health.status), health.status, health.status, &ServiceHealthResponse::new(api, &health)))
 }
 
-async fn by_name(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn by_name(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let name = req.rest("/v1/agent/health/service/name/").to_owned();
     if name.is_empty() {
         return Err(Failure::internal("Missing service Name"));
     }
-    asker.may.require(Need::read(Resource::Service(&name)))?;
+    caller.may.require(Need::read(Resource::Service(&name)))?;
     let ids: Vec<String> = api.agent.with_local(|local| {
         local.services().filter(|local| local.service.service == name).map(|local| local.service.id.clone()).collect()
     });
@@ -93,6 +93,6 @@ async fn by_name(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, F
     }
     // Compat: the worst is the one with the highest status code.
     let worst = all.iter().max_by_key(|health| status_code(health.status)).map_or("critical", |health| health.status);
-    let shown: Vec<_> = all.iter().map(|health| Shown::new(api, health)).collect();
+    let shown: Vec<_> = all.iter().map(|health| ServiceHealthResponse::new(api, health)).collect();
     Ok(answer(req, status_code(worst), worst, worst, &shown))
 }

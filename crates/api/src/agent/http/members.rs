@@ -9,7 +9,7 @@ use filter::{Record, Shape, Value};
 use serde::Serialize;
 
 use crate::Api;
-use crate::http::{Asker, Failure, Filtering, Guard, Reply, Request, Route};
+use crate::http::{Caller, Failure, Filtering, Guard, Reply, Request, Route};
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -17,19 +17,19 @@ pub(super) fn routes() -> Vec<Route> {
             pattern: "/v1/agent/members",
             methods: &["GET"],
             guard: Guard::Handler("node:read on each row"),
-            handler: |api, req, asker| Box::pin(members(api, req, asker)),
+            handler: |api, req, caller| Box::pin(members(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/join/",
             methods: &["PUT"],
             guard: Guard::Agent(Access::Write),
-            handler: |api, req, asker| Box::pin(join(api, req, asker)),
+            handler: |api, req, caller| Box::pin(join(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/force-leave/",
             methods: &["PUT"],
             guard: Guard::Operator(Access::Write),
-            handler: |api, req, asker| Box::pin(force_leave(api, req, asker)),
+            handler: |api, req, caller| Box::pin(force_leave(api, req, caller)),
         },
     ]
 }
@@ -116,7 +116,7 @@ pub(super) fn own(api: &Api) -> Option<Member> {
     members.into_iter().find(|member| member.name == api.settings.node_name).map(Member::from)
 }
 
-async fn members(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn members(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let wan = wants_wan(req);
     match req.filled("segment") {
         None | Some("_all") => {}
@@ -133,10 +133,10 @@ async fn members(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, F
     let filter = Filtering::of(req, &SHAPE)?;
     let mut members = pool.unwrap_or_default();
     let known = members.len();
-    members.retain(|member| asker.may.allows(Need::read(Resource::Node(&member.name))));
+    members.retain(|member| caller.may.allows(Need::read(Resource::Node(&member.name))));
     let is_filtered = members.len() < known;
     let members: Vec<Member> = members.into_iter().map(Member::from).filter(|member| filter.keeps(member)).collect();
-    Ok(Reply::json(&members).filtered(is_filtered, &*asker.may))
+    Ok(Reply::json(&members).filtered(is_filtered, &*caller.may))
 }
 
 /// Compat: for the member list and for joining, the flag needs a value, but any value will do.
@@ -144,13 +144,13 @@ fn wants_wan(req: &Request) -> bool {
     req.filled("wan").is_some()
 }
 
-async fn join(api: &Api, req: &mut Request, _asker: &Asker) -> Result<Reply, Failure> {
+async fn join(api: &Api, req: &mut Request, _asker: &Caller) -> Result<Reply, Failure> {
     let address = req.rest("/v1/agent/join/").to_owned();
     api.agent.join(&[address], wants_wan(req)).await.map_err(Failure::internal)?;
     Ok(Reply::empty())
 }
 
-async fn force_leave(api: &Api, req: &mut Request, _asker: &Asker) -> Result<Reply, Failure> {
+async fn force_leave(api: &Api, req: &mut Request, _asker: &Caller) -> Result<Reply, Failure> {
     let node = req.rest("/v1/agent/force-leave/");
     api.agent.force_leave(node, req.has("prune"), req.has("wan")).await.map_err(Failure::internal)?;
     Ok(Reply::empty())

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use crate::Api;
-use crate::http::{Asker, Body, Failure, Guard, REASON, Reply, Request, Route, indented};
+use crate::http::{Caller, Body, Failure, Guard, REASON, Reply, Request, Route, indented};
 
 /// How many chunks of a stream are buffered for its client.
 const STREAM_PIECES: usize = 16;
@@ -24,25 +24,25 @@ pub(super) fn routes() -> Vec<Route> {
             pattern: "/v1/agent/metrics",
             methods: &["GET"],
             guard: Guard::Agent(Access::Read),
-            handler: |api, req, asker| Box::pin(metrics(api, req, asker)),
+            handler: |api, req, caller| Box::pin(metrics(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/metrics/stream",
             methods: &["GET"],
             guard: Guard::Agent(Access::Read),
-            handler: |api, req, asker| Box::pin(metrics_stream(api, req, asker)),
+            handler: |api, req, caller| Box::pin(metrics_stream(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/monitor",
             methods: &["GET"],
             guard: Guard::Agent(Access::Read),
-            handler: |api, req, asker| Box::pin(monitor(api, req, asker)),
+            handler: |api, req, caller| Box::pin(monitor(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/host",
             methods: &["GET"],
             guard: Guard::Operator(Access::Read),
-            handler: |api, req, asker| Box::pin(host(api, req, asker)),
+            handler: |api, req, caller| Box::pin(host(api, req, caller)),
         },
     ]
 }
@@ -61,7 +61,7 @@ fn wants_prometheus(req: &Request) -> bool {
     is_text || req.param("format") == Some("prometheus")
 }
 
-async fn metrics(api: &Api, req: &mut Request, _asker: &Asker) -> Result<Reply, Failure> {
+async fn metrics(api: &Api, req: &mut Request, _asker: &Caller) -> Result<Reply, Failure> {
     if !wants_prometheus(req) {
         return Ok(Reply::json(&*api.telemetry.snapshot()));
     }
@@ -72,7 +72,7 @@ async fn metrics(api: &Api, req: &mut Request, _asker: &Asker) -> Result<Reply, 
     })
 }
 
-async fn metrics_stream(api: &Api, _req: &mut Request, _asker: &Asker) -> Result<Reply, Failure> {
+async fn metrics_stream(api: &Api, _req: &mut Request, _asker: &Caller) -> Result<Reply, Failure> {
     let mut intervals = api.telemetry.interval_stream();
     let (pieces, body) = mpsc::channel(STREAM_PIECES);
     tokio::spawn(async move {
@@ -91,7 +91,7 @@ async fn metrics_stream(api: &Api, _req: &mut Request, _asker: &Asker) -> Result
     Ok(Reply { body: Body::Stream(body), ..Reply::empty() })
 }
 
-async fn monitor(api: &Api, req: &mut Request, _asker: &Asker) -> Result<Reply, Failure> {
+async fn monitor(api: &Api, req: &mut Request, _asker: &Caller) -> Result<Reply, Failure> {
     let name = req.filled("loglevel").unwrap_or("INFO");
     let level = logbook::level_of(name).ok_or_else(|| Failure::bad_request(format!("Unknown log level: {name}")))?;
     let mut lines = api.logbook.subscribe(level, req.has("logjson"));
@@ -116,7 +116,7 @@ async fn monitor(api: &Api, req: &mut Request, _asker: &Asker) -> Result<Reply, 
     Ok(Reply { body: Body::Stream(body), ..Reply::empty() })
 }
 
-async fn host(_api: &Api, _req: &mut Request, _asker: &Asker) -> Result<Reply, Failure> {
+async fn host(_api: &Api, _req: &mut Request, _asker: &Caller) -> Result<Reply, Failure> {
     let host =
         tokio::task::spawn_blocking(Host::collect).await.map_err(|error| Failure::internal(error.to_string()))?;
     Ok(Reply::json(&host))

@@ -9,7 +9,7 @@ use wire::duration::GoDuration;
 
 use super::members;
 use crate::Api;
-use crate::http::{Asker, Failure, Guard, Reply, Request, Route};
+use crate::http::{Caller, Failure, Guard, Reply, Request, Route};
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -17,31 +17,31 @@ pub(super) fn routes() -> Vec<Route> {
             pattern: "/v1/agent/self",
             methods: &["GET"],
             guard: Guard::Agent(Access::Read),
-            handler: |api, req, asker| Box::pin(about(api, req, asker)),
+            handler: |api, req, caller| Box::pin(about(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/version",
             methods: &["GET"],
             guard: Guard::Open("the version is public in Consul"),
-            handler: |api, req, asker| Box::pin(version(api, req, asker)),
+            handler: |api, req, caller| Box::pin(version(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/maintenance",
             methods: &["PUT"],
             guard: Guard::Node(Access::Write),
-            handler: |api, req, asker| Box::pin(maintenance(api, req, asker)),
+            handler: |api, req, caller| Box::pin(maintenance(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/reload",
             methods: &["PUT"],
             guard: Guard::Agent(Access::Write),
-            handler: |api, req, asker| Box::pin(reload(api, req, asker)),
+            handler: |api, req, caller| Box::pin(reload(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/leave",
             methods: &["PUT"],
             guard: Guard::Agent(Access::Write),
-            handler: |api, req, asker| Box::pin(leave(api, req, asker)),
+            handler: |api, req, caller| Box::pin(leave(api, req, caller)),
         },
     ]
 }
@@ -74,7 +74,7 @@ struct About<'a> {
     xds: Option<serde_json::Value>,
 }
 
-async fn about(api: &Api, _req: &mut Request, _asker: &Asker) -> Result<Reply, Failure> {
+async fn about(api: &Api, _req: &mut Request, _asker: &Caller) -> Result<Reply, Failure> {
     let settings = &api.settings;
     Ok(Reply::json(&About {
         config: ShortConfig {
@@ -261,7 +261,7 @@ struct Version<'a> {
     fips: &'a str,
 }
 
-async fn version(api: &Api, _req: &mut Request, _asker: &Asker) -> Result<Reply, Failure> {
+async fn version(api: &Api, _req: &mut Request, _asker: &Caller) -> Result<Reply, Failure> {
     let settings = &api.settings;
     Ok(Reply::json(&Version { sha: "", build_date: &settings.build_date, human_version: &settings.version, fips: "" }))
 }
@@ -272,9 +272,9 @@ pub(super) fn enable(req: &Request) -> Result<bool, Failure> {
     go::parse_bool(text).map_err(|_| Failure::bad_request(format!("Invalid value for enable: {text:?}")))
 }
 
-async fn maintenance(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn maintenance(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     if enable(req)? {
-        api.agent.enter_node_maintenance(req.param("reason").unwrap_or(""), &asker.token);
+        api.agent.enter_node_maintenance(req.param("reason").unwrap_or(""), &caller.token);
     } else {
         api.agent.leave_node_maintenance();
     }
@@ -282,12 +282,12 @@ async fn maintenance(api: &Api, req: &mut Request, asker: &Asker) -> Result<Repl
     Ok(Reply::empty())
 }
 
-async fn reload(api: &Api, _req: &mut Request, _asker: &Asker) -> Result<Reply, Failure> {
+async fn reload(api: &Api, _req: &mut Request, _asker: &Caller) -> Result<Reply, Failure> {
     (api.hooks.reload)().await.map_err(Failure::internal)?;
     Ok(Reply::empty())
 }
 
-async fn leave(api: &Api, _req: &mut Request, _asker: &Asker) -> Result<Reply, Failure> {
+async fn leave(api: &Api, _req: &mut Request, _asker: &Caller) -> Result<Reply, Failure> {
     (api.hooks.leave)().await.map_err(Failure::internal)?;
     Ok(Reply::empty())
 }

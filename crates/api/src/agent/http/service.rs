@@ -10,7 +10,7 @@ use wire::duration::GoDuration;
 
 use super::shown::AgentService;
 use crate::Api;
-use crate::http::{Asker, Failure, Filtering, Guard, Reply, Request, Route, decode};
+use crate::http::{Caller, Failure, Filtering, Guard, Reply, Request, Route, decode};
 
 const CONTENT_HASH: HeaderName = HeaderName::from_static("x-consul-contenthash");
 
@@ -22,51 +22,51 @@ pub(super) fn routes() -> Vec<Route> {
             pattern: "/v1/agent/services",
             methods: &["GET"],
             guard: rows,
-            handler: |api, req, asker| Box::pin(list(api, req, asker)),
+            handler: |api, req, caller| Box::pin(list(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/service/",
             methods: &["GET"],
             guard: Guard::Handler("service:read on the service"),
-            handler: |api, req, asker| Box::pin(show(api, req, asker)),
+            handler: |api, req, caller| Box::pin(show(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/service/register",
             methods: &["PUT"],
             guard: one,
-            handler: |api, req, asker| Box::pin(register(api, req, asker)),
+            handler: |api, req, caller| Box::pin(register(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/service/deregister/",
             methods: &["PUT"],
             guard: one,
-            handler: |api, req, asker| Box::pin(deregister(api, req, asker)),
+            handler: |api, req, caller| Box::pin(deregister(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/service/maintenance/",
             methods: &["PUT"],
             guard: one,
-            handler: |api, req, asker| Box::pin(maintenance(api, req, asker)),
+            handler: |api, req, caller| Box::pin(maintenance(api, req, caller)),
         },
     ]
 }
 
-async fn list(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn list(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let filter = Filtering::of(req, state::catalog::node_service_shape())?;
     let mut services: Vec<_> =
         api.agent.with_local(|local| local.services().map(|local| local.service.clone()).collect());
     let known = services.len();
-    services.retain(|service| asker.may.allows(Need::read(Resource::Service(&service.service))));
+    services.retain(|service| caller.may.allows(Need::read(Resource::Service(&service.service))));
     let shown: BTreeMap<&str, AgentService<'_>> = services
         .iter()
         .filter(|service| filter.keeps(&***service))
         .map(|service| (service.id.as_str(), AgentService::new(service, &api.settings.datacenter)))
         .collect();
-    Ok(Reply::json(&shown).filtered(services.len() < known, &*asker.may))
+    Ok(Reply::json(&shown).filtered(services.len() < known, &*caller.may))
 }
 
 /// Returns a service. Blocks while its content hash equals `?hash`.
-async fn show(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn show(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let id = req.rest("/v1/agent/service/").to_owned();
     let known = req.filled("hash").map(str::to_owned);
     let wait = match req.filled("wait") {
@@ -82,7 +82,7 @@ async fn show(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Fail
         let Some(service) = service else {
             return Err(Failure::not_found(format!("unknown service ID: {id}")));
         };
-        asker.may.require(Need::read(Resource::Service(&service.service)))?;
+        caller.may.require(Need::read(Resource::Service(&service.service)))?;
         let mut shown = AgentService::new(&service, &api.settings.datacenter);
         let hash = content_hash(&shown);
         let timed_out =
@@ -100,15 +100,15 @@ fn content_hash(shown: &AgentService<'_>) -> String {
     super::content_hash::of_service(&serde_json::json!(shown))
 }
 
-async fn register(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn register(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let replace = matches!(req.param("replace-existing-checks"), Some("" | "true"));
     let body = decode::whole(req).await?;
     let definition: ServiceDefinition =
         decode::strict(&body).map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))?;
     definition.validate()?;
-    api.agent.may_register_service(&definition, &*asker.may)?;
+    api.agent.may_register_service(&definition, &*caller.may)?;
     // Compat: a token in the definition is only used in configuration files.
-    api.agent.register_service(&definition, &asker.token, Source::Api, replace)?;
+    api.agent.register_service(&definition, &caller.token, Source::Api, replace)?;
     // One warning is enough: a single request must not fill the log.
     if let Some(warning) = definition.port_warnings().next() {
         tracing::warn!(target: "agent", "{warning}");
@@ -117,23 +117,23 @@ async fn register(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, 
     Ok(Reply::empty())
 }
 
-async fn deregister(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn deregister(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let id = req.rest("/v1/agent/service/deregister/").to_owned();
-    api.agent.may_change_service(&id, &*asker.may)?;
+    api.agent.may_change_service(&id, &*caller.may)?;
     api.agent.deregister_service(&id)?;
     api.agent.synced().await;
     Ok(Reply::empty())
 }
 
-async fn maintenance(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn maintenance(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let id = req.rest("/v1/agent/service/maintenance/").to_owned();
     if id.is_empty() {
         return Err(Failure::bad_request("Missing service ID"));
     }
     let enable = super::process::enable(req)?;
-    api.agent.may_change_service(&id, &*asker.may)?;
+    api.agent.may_change_service(&id, &*caller.may)?;
     if enable {
-        api.agent.enter_service_maintenance(&id, req.param("reason").unwrap_or(""), &asker.token)?;
+        api.agent.enter_service_maintenance(&id, req.param("reason").unwrap_or(""), &caller.token)?;
     } else {
         api.agent.leave_service_maintenance(&id)?;
     }

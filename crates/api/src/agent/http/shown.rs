@@ -33,18 +33,18 @@ pub(super) struct AgentService<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) content_hash: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    proxy: Option<ShownProxy<'a>>,
+    proxy: Option<ProxyJson<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     connect: Option<&'a ServiceConnect>,
     datacenter: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
-    locality: Option<ShownLocality<'a>>,
+    locality: Option<LocalityJson<'a>>,
 }
 
 /// `api.Locality`. Here, empty fields are included.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct ShownLocality<'a> {
+struct LocalityJson<'a> {
     region: &'a str,
     zone: &'a str,
 }
@@ -74,9 +74,9 @@ impl<'a> AgentService<'a> {
             }),
             enable_tag_override: service.enable_tag_override,
             content_hash: None,
-            proxy: PROXIES.contains(&service.kind.as_str()).then(|| ShownProxy::new(&service.proxy)),
+            proxy: PROXIES.contains(&service.kind.as_str()).then(|| ProxyJson::new(&service.proxy)),
             connect: service.connect.native.then_some(&service.connect),
-            locality: service.locality.as_ref().map(|Locality { region, zone }| ShownLocality { region, zone }),
+            locality: service.locality.as_ref().map(|Locality { region, zone }| LocalityJson { region, zone }),
             datacenter,
         }
     }
@@ -85,7 +85,7 @@ impl<'a> AgentService<'a> {
 /// `api.AgentServiceConnectProxyConfig`: like the catalog's, but without empty fields.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct ShownProxy<'a> {
+struct ProxyJson<'a> {
     #[serde(skip_serializing_if = "str::is_empty")]
     destination_service_name: &'a str,
     #[serde(rename = "DestinationServiceID", skip_serializing_if = "str::is_empty")]
@@ -103,16 +103,16 @@ struct ShownProxy<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     config: Option<&'a serde_json::Map<String, serde_json::Value>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    upstreams: Vec<ShownUpstream<'a>>,
+    upstreams: Vec<UpstreamJson<'a>>,
     mesh_gateway: &'a MeshGateway,
-    expose: ShownExpose<'a>,
+    expose: ExposeJson<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
     access_logs: Option<&'a AccessLogs>,
 }
 
-impl<'a> ShownProxy<'a> {
+impl<'a> ProxyJson<'a> {
     fn new(proxy: &'a Proxy) -> Self {
-        ShownProxy {
+        ProxyJson {
             destination_service_name: &proxy.destination_service_name,
             destination_service_id: &proxy.destination_service_id,
             local_service_address: &proxy.local_service_address,
@@ -121,9 +121,9 @@ impl<'a> ShownProxy<'a> {
             mode: &proxy.mode,
             transparent_proxy: Some(&proxy.transparent_proxy).filter(|proxy| **proxy != TransparentProxy::default()),
             config: proxy.config.as_ref().filter(|config| !config.is_empty()),
-            upstreams: proxy.upstreams.iter().map(ShownUpstream::new).collect(),
+            upstreams: proxy.upstreams.iter().map(UpstreamJson::new).collect(),
             mesh_gateway: &proxy.mesh_gateway,
-            expose: ShownExpose::new(&proxy.expose),
+            expose: ExposeJson::new(&proxy.expose),
             access_logs: Some(&proxy.access_logs).filter(|logs| **logs != AccessLogs::default()),
         }
     }
@@ -132,17 +132,17 @@ impl<'a> ShownProxy<'a> {
 /// `api.ExposeConfig`.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct ShownExpose<'a> {
+struct ExposeJson<'a> {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     checks: bool,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    paths: Vec<ShownExposePath<'a>>,
+    paths: Vec<ExposePathJson<'a>>,
 }
 
 /// `api.ExposePath`.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct ShownExposePath<'a> {
+struct ExposePathJson<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     listener_port: Option<i64>,
     #[serde(skip_serializing_if = "str::is_empty")]
@@ -154,23 +154,23 @@ struct ShownExposePath<'a> {
     parsed_from_check: bool,
 }
 
-impl<'a> ShownExpose<'a> {
+impl<'a> ExposeJson<'a> {
     fn new(expose: &'a Expose) -> Self {
-        let paths = expose.paths.iter().map(|path| ShownExposePath {
+        let paths = expose.paths.iter().map(|path| ExposePathJson {
             listener_port: Some(path.listener_port).filter(|port| *port != 0),
             path: &path.path,
             local_path_port: Some(path.local_path_port).filter(|port| *port != 0),
             protocol: &path.protocol,
             parsed_from_check: path.parsed_from_check,
         });
-        ShownExpose { checks: expose.checks, paths: paths.collect() }
+        ExposeJson { checks: expose.checks, paths: paths.collect() }
     }
 }
 
 /// `api.Upstream`.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct ShownUpstream<'a> {
+struct UpstreamJson<'a> {
     #[serde(skip_serializing_if = "str::is_empty")]
     destination_type: &'a str,
     #[serde(skip_serializing_if = "str::is_empty")]
@@ -195,9 +195,9 @@ struct ShownUpstream<'a> {
     mesh_gateway: &'a MeshGateway,
 }
 
-impl<'a> ShownUpstream<'a> {
+impl<'a> UpstreamJson<'a> {
     fn new(upstream: &'a Upstream) -> Self {
-        ShownUpstream {
+        UpstreamJson {
             destination_type: &upstream.destination_type,
             destination_partition: &upstream.destination_partition,
             destination_namespace: &upstream.destination_namespace,

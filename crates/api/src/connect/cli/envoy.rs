@@ -8,7 +8,7 @@ use xds::bootstrap::{AgentAddress, Bootstrap, Prometheus};
 
 use super::{Registered, envoy_process, gateway, sidecar_of};
 use crate::cli::client::{CLIENT, Failure, NAMESPACE, PARTITION, Path, Request};
-use crate::cli::{Command, Complaint, Exit, Invocation};
+use crate::cli::{Command, CommandError, Exit, Invocation};
 
 const FLAGS: &[Flag] = &[
     Flag::new("proxy-id", Kind::Text, "ID of the proxy on the local agent. Also CONNECT_PROXY_ID."),
@@ -109,7 +109,7 @@ fn setting(invocation: &Invocation<'_>, flag: &str, variable: &str) -> Option<St
     value.filter(|value| !value.is_empty()).map(str::to_owned)
 }
 
-fn proxy_id(invocation: &mut Invocation<'_>, gateway: Option<&str>) -> Result<String, Complaint> {
+fn proxy_id(invocation: &mut Invocation<'_>, gateway: Option<&str>) -> Result<String, CommandError> {
     match (
         setting(invocation, "proxy-id", "CONNECT_PROXY_ID"),
         setting(invocation, "sidecar-for", "CONNECT_SIDECAR_FOR"),
@@ -122,10 +122,10 @@ fn proxy_id(invocation: &mut Invocation<'_>, gateway: Option<&str>) -> Result<St
     }
 }
 
-fn registered(invocation: &mut Invocation<'_>, proxy_id: &str) -> Result<Registered, Complaint> {
-    const WORDS: &str = "failed fetch proxy config from local agent";
-    let answer = invocation.ask(Request::get(Path::to("/v1/agent/service/", proxy_id)), WORDS)?;
-    let mut registered: Registered = answer.json().map_err(|failure| format!("{WORDS}: {failure}"))?;
+fn registered(invocation: &mut Invocation<'_>, proxy_id: &str) -> Result<Registered, CommandError> {
+    const ERROR_PREFIX: &str = "failed fetch proxy config from local agent";
+    let answer = invocation.ask(Request::get(Path::to("/v1/agent/service/", proxy_id)), ERROR_PREFIX)?;
+    let mut registered: Registered = answer.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
     if registered.kind.is_empty() {
         return Err("service is not a Connect proxy or gateway".into());
     }
@@ -136,7 +136,7 @@ fn registered(invocation: &mut Invocation<'_>, proxy_id: &str) -> Result<Registe
 }
 
 /// The address that was given, or else a port that the agent reports.
-fn grpc_address(invocation: &mut Invocation<'_>) -> Result<String, Complaint> {
+fn grpc_address(invocation: &mut Invocation<'_>) -> Result<String, CommandError> {
     if let Some(address) = setting(invocation, "grpc-addr", "CONSUL_GRPC_ADDR") {
         return Ok(address);
     }

@@ -9,7 +9,7 @@ use state::catalog::ServiceAddress;
 
 use super::ids_where;
 use crate::cli::client::Request;
-use crate::cli::{Complaint, Invocation};
+use crate::cli::{CommandError, Invocation};
 
 pub(super) const INGRESS: &str = "ingress-gateway";
 const PORT_DEFAULT: u16 = 8443;
@@ -53,7 +53,7 @@ fn name(parsed: &Parsed, kind: &str) -> String {
 }
 
 /// The ID of the gateway that will be registered, or of the agent's only one of this kind.
-pub(super) fn id(invocation: &mut Invocation<'_>, kind: &str) -> Result<String, Complaint> {
+pub(super) fn id(invocation: &mut Invocation<'_>, kind: &str) -> Result<String, CommandError> {
     if invocation.parsed.bool("register") {
         return Ok(name(&invocation.parsed, kind));
     }
@@ -64,7 +64,7 @@ pub(super) fn id(invocation: &mut Invocation<'_>, kind: &str) -> Result<String, 
     }
 }
 
-pub(super) fn register(invocation: &mut Invocation<'_>, kind: &str, id: &str) -> Result<(), Complaint> {
+pub(super) fn register(invocation: &mut Invocation<'_>, kind: &str, id: &str) -> Result<(), CommandError> {
     let (parsed, name) = (&invocation.parsed, name(&invocation.parsed, kind));
     let (lan, wan) = (address(invocation, parsed.text("address"))?, address(invocation, parsed.text("wan-address"))?);
     let tagged: BTreeMap<_, _> =

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use state::catalog::{CONNECT_PROXY, Proxy};
 
 use crate::cli::client::Request;
-use crate::cli::{Command, Complaint, Invocation};
+use crate::cli::{Command, CommandError, Invocation};
 
 pub const COMMANDS: &[Command] = &[envoy::ENVOY];
 
@@ -25,7 +25,7 @@ struct Registered {
 }
 
 /// The ID of the only proxy that is registered for a service instance.
-pub(crate) fn sidecar_of(invocation: &mut Invocation<'_>, service_id: &str) -> Result<String, Complaint> {
+pub(crate) fn sidecar_of(invocation: &mut Invocation<'_>, service_id: &str) -> Result<String, CommandError> {
     let is_its = |own: &Registered| {
         own.kind == CONNECT_PROXY && own.proxy.destination_service_id.eq_ignore_ascii_case(service_id)
     };
@@ -46,7 +46,7 @@ fn ids_where(
     invocation: &mut Invocation<'_>,
     words: &str,
     is_wanted: impl Fn(&Registered) -> bool,
-) -> Result<Vec<String>, Complaint> {
+) -> Result<Vec<String>, CommandError> {
     let services = invocation.ask(Request::get("/v1/agent/services"), words)?.json::<BTreeMap<String, Registered>>();
     let services = services.map_err(|failure| format!("{words}: {failure}"))?;
     Ok(services.into_iter().filter(|(_, service)| is_wanted(service)).map(|(id, _)| id).collect())

@@ -1,13 +1,13 @@
 //! What the `kv` commands send and print.
 
-use crate::cli::stand_in::{Reply, StandIn};
+use crate::cli::stand_in::{Reply, FakeAgent};
 use crate::kv::cli::joined;
 
 const ENTRIES: &str = r#"[{"LockIndex":0,"Key":"app/a","Flags":0,"Value":"YmFy","CreateIndex":5,"ModifyIndex":12},
     {"LockIndex":1,"Key":"app/d/","Flags":42,"Value":null,"Session":"4ded4bac-105d","CreateIndex":6,"ModifyIndex":6}]"#;
 
-fn agent() -> StandIn {
-    StandIn::new(|asked| match (asked.method.as_str(), asked.path.as_str()) {
+fn agent() -> FakeAgent {
+    FakeAgent::new(|asked| match (asked.method.as_str(), asked.path.as_str()) {
         ("GET", "/v1/kv/app") if asked.query.contains("keys") => Reply::ok(r#"["app/a","app/d/"]"#),
         ("GET", "/v1/kv/app") if asked.query.contains("recurse") => Reply::ok(ENTRIES).indexed(12),
         ("GET", "/v1/kv/app/a") => Reply::ok(&ENTRIES[..ENTRIES.find("},").unwrap() + 1]).with("X-None: x").with_end(),
@@ -58,7 +58,7 @@ fn values_are_printed_as_they_are_or_as_base64() {
 }
 
 #[test]
-fn details_stand_in_columns() {
+fn details_are_printed_in_columns() {
     assert_eq!(
         agent().run(&["kv", "get", "-detailed", "-recurse", "app"]).out,
         "CreateIndex      5\nFlags            0\nKey              app/a\nLockIndex        0\nModifyIndex      12\nSession \
@@ -143,7 +143,7 @@ fn writes_that_are_refused_say_why() {
 
 #[test]
 fn names_and_values_need_not_be_utf8() {
-    let agent = StandIn::new(|asked| match asked.method.as_str() {
+    let agent = FakeAgent::new(|asked| match asked.method.as_str() {
         "GET" if asked.query.contains("recurse") => Reply::ok(r#"[{"Key": "caf\ufffd", "Value": null}]"#),
         "GET" => Reply::ok(r#"[{"Key": "caf\ufffd", "Value": "dg=="}]"#),
         _ => Reply::ok("true"),

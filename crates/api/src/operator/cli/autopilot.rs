@@ -11,7 +11,7 @@ use wire::duration::GoDuration;
 
 use crate::cli::client::{CLIENT, Request, SERVER};
 use crate::cli::text::indented;
-use crate::cli::{Command, Complaint, Exit, Invocation};
+use crate::cli::{Command, CommandError, Exit, Invocation};
 
 pub const ABOUT: &str = "Looks at and changes how the leader keeps the servers healthy.\n\n    $ {name} operator autopilot \
                          get-config\n    $ {name} operator autopilot set-config -cleanup-dead-servers=false";
@@ -89,11 +89,11 @@ struct Configuration {
 
 const PATH: &str = "/v1/operator/autopilot/configuration";
 
-fn configuration(invocation: &mut Invocation<'_>, stale: bool) -> Result<Configuration, Complaint> {
-    const WORDS: &str = "Error querying Autopilot configuration";
-    invocation.connect_saying("Error initializing client")?;
-    let answer = invocation.ask(Request::get(PATH).with_if(stale, "stale"), WORDS)?;
-    answer.json().map_err(|failure| format!("{WORDS}: {failure}").into())
+fn configuration(invocation: &mut Invocation<'_>, stale: bool) -> Result<Configuration, CommandError> {
+    const ERROR_PREFIX: &str = "Error querying Autopilot configuration";
+    invocation.connect_with_prefix("Error initializing client")?;
+    let answer = invocation.ask(Request::get(PATH).with_if(stale, "stale"), ERROR_PREFIX)?;
+    answer.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}").into())
 }
 
 /// Formats a duration as Go does.
@@ -150,10 +150,10 @@ fn set_config(invocation: &mut Invocation<'_>) -> Exit {
     ] {
         *field = shown(parsed.given(name).unwrap_or(field));
     }
-    const WORDS: &str = "Error setting Autopilot configuration";
+    const ERROR_PREFIX: &str = "Error setting Autopilot configuration";
     let request = Request::put(PATH).with("cas", configuration.modify_index.to_string());
-    let request = request.json(&configuration).map_err(|failure| format!("{WORDS}: {failure}"))?;
-    if invocation.ask(request, WORDS)?.says_true() {
+    let request = request.json(&configuration).map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
+    if invocation.ask(request, ERROR_PREFIX)?.says_true() {
         invocation.io.say("Configuration updated!");
         return Ok(0);
     }
@@ -233,10 +233,10 @@ struct Upgrade {
 }
 
 fn state(invocation: &mut Invocation<'_>) -> Exit {
-    const WORDS: &str = "Error querying Autopilot state";
-    invocation.connect_saying("Error initializing client")?;
+    const ERROR_PREFIX: &str = "Error querying Autopilot state";
+    invocation.connect_with_prefix("Error initializing client")?;
     let request = Request::get("/v1/operator/autopilot/state").with_if(invocation.stale(), "stale");
-    let state: State = invocation.ask(request, WORDS)?.json().map_err(|failure| format!("{WORDS}: {failure}"))?;
+    let state: State = invocation.ask(request, ERROR_PREFIX)?.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
     let out = match invocation.parsed.text("format") {
         "pretty" => state.pretty(),
         "json" => {

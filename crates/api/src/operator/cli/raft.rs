@@ -44,11 +44,11 @@ pub const TRANSFER_LEADER: Command = Command {
 };
 
 fn list_peers(invocation: &mut Invocation<'_>) -> Exit {
-    const WORDS: &str = "Error getting peers: Failed to retrieve raft configuration";
-    invocation.connect_saying("Error initializing client")?;
+    const ERROR_PREFIX: &str = "Error getting peers: Failed to retrieve raft configuration";
+    invocation.connect_with_prefix("Error initializing client")?;
     let request = Request::get("/v1/operator/raft/configuration").with_if(invocation.stale(), "stale");
     let configuration: RaftConfiguration =
-        invocation.ask(request, WORDS)?.json().map_err(|failure| format!("{WORDS}: {failure}"))?;
+        invocation.ask(request, ERROR_PREFIX)?.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
     let leader_index = configuration.servers.iter().rev().find(|server| server.leader).map_or(0, |one| one.last_index);
     let headers = ["Node", "ID", "Address", "State", "Voter", "RaftProtocol", "Commit Index", "Trails Leader By"];
     let mut rows = vec![headers.map(str::to_owned).to_vec()];
@@ -77,32 +77,32 @@ fn list_peers(invocation: &mut Invocation<'_>) -> Exit {
 }
 
 fn remove_peer(invocation: &mut Invocation<'_>) -> Exit {
-    const WORDS: &str = "Error removing peer";
-    invocation.connect_saying("Error initializing client")?;
+    const ERROR_PREFIX: &str = "Error removing peer";
+    invocation.connect_with_prefix("Error initializing client")?;
     let address = invocation.parsed.text("address").to_owned();
     let id = invocation.parsed.text("id").to_owned();
     let (what, which) = match (address.is_empty(), id.is_empty()) {
-        (true, true) => return Err(format!("{WORDS}: an address or id is required for the peer to remove").into()),
-        (false, false) => return Err(format!("{WORDS}: cannot give both an address and id").into()),
+        (true, true) => return Err(format!("{ERROR_PREFIX}: an address or id is required for the peer to remove").into()),
+        (false, false) => return Err(format!("{ERROR_PREFIX}: cannot give both an address and id").into()),
         (false, true) => ("address", address),
         (true, false) => ("id", id),
     };
-    invocation.ask(Request::delete("/v1/operator/raft/peer").with(what, which.clone()), WORDS)?;
+    invocation.ask(Request::delete("/v1/operator/raft/peer").with(what, which.clone()), ERROR_PREFIX)?;
     invocation.io.say(format_args!("Removed peer with {what} {}", quote(&which)));
     Ok(0)
 }
 
 fn transfer_leader(invocation: &mut Invocation<'_>) -> Exit {
-    const WORDS: &str = "Error transfering leadership: Failed to transfer leadership";
-    invocation.connect_saying("Error initializing client")?;
+    const ERROR_PREFIX: &str = "Error transfering leadership: Failed to transfer leadership";
+    invocation.connect_with_prefix("Error initializing client")?;
     let request = Request::post("/v1/operator/raft/transfer-leader")
         .with_if(invocation.stale(), "stale")
         .with_some("id", invocation.parsed.text("id"));
     // Compat: no colon between what failed and why.
-    let answer = invocation.attempt(request)?.map_err(|failure| format!("{WORDS} {failure}"))?;
-    let transferred: Transferred = answer.json().map_err(|failure| format!("{WORDS} {failure}"))?;
+    let answer = invocation.attempt(request)?.map_err(|failure| format!("{ERROR_PREFIX} {failure}"))?;
+    let transferred: Transferred = answer.json().map_err(|failure| format!("{ERROR_PREFIX} {failure}"))?;
     if !transferred.success {
-        return Err(WORDS.into());
+        return Err(ERROR_PREFIX.into());
     }
     invocation.io.say("Success");
     Ok(0)

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::cli::stand_in::{Reply, StandIn};
+use crate::cli::stand_in::{Reply, FakeAgent};
 
 const CONFIGURATION: &str = r#"{"CleanupDeadServers":true,"LastContactThreshold":"200ms","MaxTrailingLogs":250,"MinQuorum":0,
     "ServerStabilizationTime":"10s","RedundancyZoneTag":"","DisableUpgradeMigration":false,"UpgradeVersionTag":"a\"b",
@@ -17,8 +17,8 @@ const STATE: &str = r#"{"Healthy":true,"FailureTolerance":0,"OptimisticFailureTo
     "ReadReplica":false,"Status":"leader","Meta":{"k":"v"},"NodeType":"voter"},"id-2":{"ID":"id-2","Name":"r",
     "LastContact":"1500ms","ReadReplica":true,"Meta":null,"RedundancyZone":"z1"}}}"#;
 
-fn agent() -> StandIn {
-    StandIn::new(|asked| match (asked.method.as_str(), asked.path.as_str()) {
+fn agent() -> FakeAgent {
+    FakeAgent::new(|asked| match (asked.method.as_str(), asked.path.as_str()) {
         ("GET", "/v1/operator/autopilot/configuration") => Reply::ok(CONFIGURATION),
         ("PUT", _) => Reply::ok(if asked.body.windows(3).any(|piece| piece == b"251") { "false" } else { "true" }),
         (_, "/v1/operator/autopilot/state") => Reply::ok(STATE),
@@ -165,7 +165,7 @@ fn usage_is_counted_over_datacenters() {
 
 #[test]
 fn servers_are_removed_and_hand_over() {
-    let agent = StandIn::new(|asked| match asked.query.as_str() {
+    let agent = FakeAgent::new(|asked| match asked.query.as_str() {
         "id=zork" => Reply::new(500, "id \"zork\" is unknown\n"),
         "id=slow" => Reply::ok(r#"{"Success":false}"#),
         _ => Reply::ok(r#"{"Success":true}"#),
@@ -215,7 +215,7 @@ const KEYRINGS: &str = r#"[{"WAN":true,"Datacenter":"dc1","Segment":"","Keys":{"
 
 #[test]
 fn keys_are_listed_and_changed() {
-    let agent = StandIn::new(|asked| match asked.method.as_str() {
+    let agent = FakeAgent::new(|asked| match asked.method.as_str() {
         "GET" => Reply::ok(KEYRINGS),
         "DELETE" => Reply::new(500, "2 errors occurred:\n\t* a\n\t* b\n\n"),
         _ => Reply::ok(""),

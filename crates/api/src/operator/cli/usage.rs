@@ -46,9 +46,9 @@ fn instances(invocation: &mut Invocation<'_>) -> Exit {
     if billable_only && connect_only {
         return Err("Cannot specify both -billable and -connect flags".into());
     }
-    const WORDS: &str = "Error fetching usage information";
-    let answer = invocation.ask(Request::get("/v1/operator/usage").with_if(all, "global"), WORDS)?;
-    let usage: Usage = answer.json().map_err(|failure| format!("{WORDS}: {failure}"))?;
+    const ERROR_PREFIX: &str = "Error fetching usage information";
+    let answer = invocation.ask(Request::get("/v1/operator/usage").with_if(all, "global"), ERROR_PREFIX)?;
+    let usage: Usage = answer.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
     let io = &mut *invocation.io;
     if !connect_only {
         let total: i64 = usage.usage.values().map(|datacenter| datacenter.billable_service_instances).sum();

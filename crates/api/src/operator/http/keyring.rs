@@ -12,7 +12,7 @@ use http::Method;
 use serde::Deserialize;
 
 use crate::Api;
-use crate::http::{Asker, Failure, Guard, Reply, Request, Route, decode};
+use crate::http::{Caller, Failure, Guard, Reply, Request, Route, decode};
 use crate::operator::{RELAY_FACTOR_MAX, RELAY_FACTOR_RANGE};
 
 pub(super) fn route() -> Route {
@@ -20,7 +20,7 @@ pub(super) fn route() -> Route {
         pattern: "/v1/operator/keyring",
         methods: &["GET", "POST", "PUT", "DELETE"],
         guard: Guard::Handler("keyring:read to list, else keyring:write, checked after parsing"),
-        handler: |api, req, asker| Box::pin(keyring(api, req, asker)),
+        handler: |api, req, caller| Box::pin(keyring(api, req, caller)),
     }
 }
 
@@ -28,17 +28,17 @@ pub(super) fn route() -> Route {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename = "agent.keyringArgs", rename_all = "PascalCase")]
 #[allow(dead_code, reason = "accepted in the body, but the query parameters are used instead")]
-struct Sent {
+struct KeyringBody {
     key: String,
     token: String,
     relay_factor: u8,
     local_only: bool,
 }
 
-async fn keyring(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, Failure> {
+async fn keyring(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let is_list = req.method == Method::GET;
-    let sent: Sent = if is_list {
-        Sent::default()
+    let sent: KeyringBody = if is_list {
+        KeyringBody::default()
     } else {
         let body = decode::whole(req).await?;
         decode::strict(&body).map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))?
@@ -51,8 +51,8 @@ async fn keyring(api: &Api, req: &mut Request, asker: &Asker) -> Result<Reply, F
         Method::PUT => (Need::write(Resource::Keyring), KeyringOperation::Use(sent.key)),
         _ => (Need::write(Resource::Keyring), KeyringOperation::Remove(sent.key)),
     };
-    asker.may.require(need)?;
-    let responses = api.agent.keyring_everywhere(operation, relay_factor, local_only, &*asker.may).await?;
+    caller.may.require(need)?;
+    let responses = api.agent.keyring_everywhere(operation, relay_factor, local_only, &*caller.may).await?;
     if let Some(text) = errors(&responses) {
         return Err(Failure::internal(text));
     }
@@ -121,7 +121,7 @@ mod tests {
 
     /// The messages are pinned by `operator.rs` and `pool.rs` of the conformance tests; segments exist only here.
     #[test]
-    fn every_pool_that_failed_is_told_with_its_members() {
+    fn every_failed_pool_is_reported_with_its_members() {
         let well = response(true, "", "", &[("a", "only said")]);
         assert_eq!(errors(std::slice::from_ref(&well)), None);
         let alone = response(true, "", "no", &[]);

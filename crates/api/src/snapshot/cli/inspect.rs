@@ -38,7 +38,7 @@ pub const INSPECT: Command = Command {
 /// One line of a table.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Share {
+pub(super) struct UsageRow {
     pub name: String,
     pub sum: u64,
     pub count: u64,
@@ -57,11 +57,11 @@ struct Meta<'a> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Shown<'a> {
+struct InspectOutput<'a> {
     meta: Meta<'a>,
-    stats: Vec<Share>,
+    stats: Vec<UsageRow>,
     #[serde(rename = "StatsKV")]
-    stats_kv: Option<Vec<Share>>,
+    stats_kv: Option<Vec<UsageRow>>,
     total_size: u64,
     #[serde(rename = "TotalSizeKV")]
     total_size_kv: u64,
@@ -77,8 +77,8 @@ pub(super) struct KeyDetail {
 /// The number and size of the records in a snapshot.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Tally {
-    pub kinds: BTreeMap<u8, Share>,
-    pub keys: BTreeMap<String, Share>,
+    pub kinds: BTreeMap<u8, UsageRow>,
+    pub keys: BTreeMap<String, UsageRow>,
     pub total: u64,
     /// The kind of the first record.
     first: Option<u8>,
@@ -160,8 +160,8 @@ impl Tally {
 }
 
 /// The largest first; those of equal size by name.
-fn sorted(shares: impl Iterator<Item = Share>) -> Vec<Share> {
-    let mut shares: Vec<Share> = shares.collect();
+fn sorted(shares: impl Iterator<Item = UsageRow>) -> Vec<UsageRow> {
+    let mut shares: Vec<UsageRow> = shares.collect();
     shares.sort_by(|one, other| other.sum.cmp(&one.sum).then_with(|| one.name.cmp(&other.name)));
     shares
 }
@@ -175,7 +175,7 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
     });
     let (meta, tally) = read(&path, detail.as_ref())?;
     let keys = sorted(tally.keys.into_values());
-    let shown = Shown {
+    let shown = InspectOutput {
         meta: Meta { id: &meta.id, size: meta.size, index: meta.index, term: meta.term, version: meta.version },
         stats: sorted(tally.kinds.into_values()),
         stats_kv: Some(keys).filter(|keys| !keys.is_empty()),
@@ -224,7 +224,7 @@ fn read(path: &str, detail: Option<&KeyDetail>) -> Result<(SnapshotMeta, Tally),
     })
 }
 
-fn pretty(shown: &Shown<'_>) -> String {
+fn pretty(shown: &InspectOutput<'_>) -> String {
     let meta = &shown.meta;
     let mut rows = format!(
         " ID\t{}\n Size\t{}\n Index\t{}\n Term\t{}\n Version\t{}\n",
@@ -238,7 +238,7 @@ fn pretty(shown: &Shown<'_>) -> String {
     Tabs { width_min: 8, padding: 6 }.expand(&rows)
 }
 
-fn table(header: &str, shares: &[Share], total: u64, rows: &mut String) {
+fn table(header: &str, shares: &[UsageRow], total: u64, rows: &mut String) {
     rows.push_str(&format!("\n {header}\tCount\tSize\n ----\t----\t----"));
     for share in shares {
         rows.push_str(&format!("\n {}\t{}\t{}", share.name, share.count, byte_size(share.sum)));

@@ -21,7 +21,7 @@ use serde::Deserialize;
 use tokio::io::AsyncReadExt as _;
 
 use crate::cli::client::{CLIENT, Request, RequestBody, SERVER, index};
-use crate::cli::{Command, Complaint, Exit, Invocation};
+use crate::cli::{Command, CommandError, Exit, Invocation};
 
 /// The largest state that is verified or inspected: far more than a server could hold in memory.
 const STATE_BYTES_MAX: u64 = 1 << 40;
@@ -64,7 +64,7 @@ pub const COMMANDS: &[Command] = &[
     },
 ];
 
-fn file_argument(invocation: &Invocation<'_>) -> Result<String, Complaint> {
+fn file_argument(invocation: &Invocation<'_>) -> Result<String, CommandError> {
     invocation.at_most(1)?;
     invocation.argument(0).map(str::to_owned).ok_or_else(|| "Missing FILE argument".into())
 }
@@ -178,7 +178,7 @@ struct Config {
 }
 
 /// Adds the parts that `-append-filename` asks for to the file name.
-fn named(invocation: &mut Invocation<'_>, path: String) -> Result<String, Complaint> {
+fn named(invocation: &mut Invocation<'_>, path: String) -> Result<String, CommandError> {
     let asked = invocation.parsed.text("append-filename").to_owned();
     if asked.is_empty() {
         return Ok(path);
@@ -190,16 +190,16 @@ fn named(invocation: &mut Invocation<'_>, path: String) -> Result<String, Compla
     let (stem, extension) = path.split_at(extension_start);
     let mut named = stem.to_owned();
     if asked.contains(&"version") {
-        const WORDS: &str = "Error fetching version of Consul agent Leader";
-        let answer = invocation.ask(Request::get("/v1/operator/autopilot/health").or_unwell(), WORDS)?;
-        let health: Health = answer.json().map_err(|failure| format!("{WORDS}: {failure}"))?;
+        const ERROR_PREFIX: &str = "Error fetching version of Consul agent Leader";
+        let answer = invocation.ask(Request::get("/v1/operator/autopilot/health").or_unhealthy(), ERROR_PREFIX)?;
+        let health: Health = answer.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
         let leader = health.servers.into_iter().find(|server| server.leader).unwrap_or_default();
         named.push_str(&format!("-{}", leader.version));
     }
     if asked.contains(&"dc") {
-        const WORDS: &str = "Error connecting to Consul agent and fetching datacenter/version";
-        let answer = invocation.ask(Request::get("/v1/agent/self"), WORDS)?;
-        let itself: Itself = answer.json().map_err(|failure| format!("{WORDS}: {failure}"))?;
+        const ERROR_PREFIX: &str = "Error connecting to Consul agent and fetching datacenter/version";
+        let answer = invocation.ask(Request::get("/v1/agent/self"), ERROR_PREFIX)?;
+        let itself: Itself = answer.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
         named.push_str(&format!("-{}", itself.config.datacenter));
     }
     Ok(named + extension)

@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use wire::log_entry::MessageType;
 use wire::state_bin::{Header, Writer};
 
-use super::inspect::{KeyDetail, Share, byte_size, tally};
-use crate::cli::stand_in::{Outcome, Reply, StandIn, run_in};
+use super::inspect::{KeyDetail, UsageRow, byte_size, tally};
+use crate::cli::stand_in::{Outcome, Reply, FakeAgent, run_in};
 
 /// An archive that the reference wrote.
 const GOLDEN: &[u8] = include_bytes!("../../../../wire/src/archive/golden.snap");
@@ -93,7 +93,7 @@ fn an_archive_is_inspected_as_the_reference_does() {
 }
 
 #[test]
-fn what_is_no_archive_is_refused() {
+fn invalid_archives_are_rejected() {
     let directory = Directory::new("refuse");
     let cut = directory.path("cut.snap");
     std::fs::write(&cut, &GOLDEN[..GOLDEN.len() / 2]).unwrap();
@@ -144,7 +144,7 @@ fn keys_are_counted_by_prefix() {
     let counted = tally(state.as_slice(), Some(&detail)).unwrap();
     let names: Vec<(&str, u64)> = counted.keys.values().map(|share| (share.name.as_str(), share.count)).collect();
     assert_eq!(names, [("app/a", 2), ("app/b", 1), ("appendix", 1)]);
-    let all: &Share = &counted.kinds[&MessageType::KVS.number()];
+    let all: &UsageRow = &counted.kinds[&MessageType::KVS.number()];
     assert_eq!((all.count, all.sum), (5, state.len() as u64), "the header counts towards the first record");
     assert_eq!(counted.total, state.len() as u64);
     assert!(tally(&state[..state.len() - 1], None).is_err());
@@ -160,8 +160,8 @@ fn sizes_have_one_decimal_at_most() {
     }
 }
 
-fn agent() -> StandIn {
-    StandIn::new(|asked| match (asked.method.as_str(), asked.path.as_str()) {
+fn agent() -> FakeAgent {
+    FakeAgent::new(|asked| match (asked.method.as_str(), asked.path.as_str()) {
         ("GET", "/v1/snapshot") if asked.query.contains("dc=bad") => Reply::ok("no archive").indexed(1),
         ("GET", "/v1/snapshot") => Reply::ok(GOLDEN).indexed(13),
         (_, "/v1/operator/autopilot/health") => Reply::new(
