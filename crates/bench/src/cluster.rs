@@ -15,11 +15,11 @@ use crate::subject::binary;
 
 /// How long each rate is measured.
 const SPAN: Duration = Duration::from_secs(3);
-const CROWDS: [usize; 3] = [1, 16, 64];
+const CONNECTION_COUNTS: [usize; 3] = [1, 16, 64];
 /// The value size in bytes.
 pub const VALUE: usize = 256;
 /// Timeout for a cluster to start.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Name, result and baseline.
 pub type Row = (String, String, String);
@@ -120,7 +120,7 @@ pub async fn ask(address: SocketAddr, method: &str, target: &str, body: &[u8]) -
 /// Waits for a leader and returns its index.
 pub async fn leader(servers: &Servers) -> Result<usize> {
     let begin = Instant::now();
-    while begin.elapsed() < PATIENCE {
+    while begin.elapsed() < WAIT_TIMEOUT {
         for address in &servers.addresses {
             if let Ok((200, said)) = ask(*address, "GET", "/v1/status/leader", b"").await
                 && let Some(at) = servers.addresses.iter().position(|server| said.contains(&server.ip().to_string()))
@@ -197,7 +197,7 @@ pub async fn run() -> Result<Vec<Row>> {
     if let Some(etcd) = etcd() {
         let begin = Instant::now();
         let mut leads = None;
-        while leads.is_none() && begin.elapsed() < PATIENCE {
+        while leads.is_none() && begin.elapsed() < WAIT_TIMEOUT {
             for address in &etcd.addresses {
                 // The status has the member's id and the leader's id; on the leader they are equal.
                 if let Ok((200, said)) = ask(*address, "POST", "/v3/maintenance/status", b"{}").await {
@@ -213,7 +213,7 @@ pub async fn run() -> Result<Vec<Row>> {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         let leads = leads.context("etcd has no leader")?;
-        for crowd in CROWDS {
+        for crowd in CONNECTION_COUNTS {
             beside.push(measure(leads, crowd, etcd_put).await?);
         }
     }
@@ -223,12 +223,12 @@ pub async fn run() -> Result<Vec<Row>> {
         ask(servers.addresses[leads], "PUT", &format!("/v1/kv/bench/{at}"), &[b'x'; VALUE]).await?;
     }
     let follows = (leads + 1) % 3;
-    for (at, crowd) in CROWDS.into_iter().enumerate() {
+    for (at, crowd) in CONNECTION_COUNTS.into_iter().enumerate() {
         let limit = beside.get(at).map_or("no etcd here".to_owned(), |etcd| format!("etcd {etcd}"));
         let measured = measure(servers.addresses[leads], crowd, put).await?;
         rows.push((format!("3 servers: PUT 256 B to the leader, {crowd} connections"), measured.to_string(), limit));
     }
-    for crowd in CROWDS {
+    for crowd in CONNECTION_COUNTS {
         let measured = measure(servers.addresses[follows], crowd, put).await?;
         rows.push((
             format!("3 servers: PUT 256 B to a follower, {crowd} connections"),
@@ -248,7 +248,7 @@ pub async fn run() -> Result<Vec<Row>> {
     servers.children[leads].kill()?;
     let died = Instant::now();
     let another = servers.addresses[follows];
-    while died.elapsed() < PATIENCE {
+    while died.elapsed() < WAIT_TIMEOUT {
         if let Ok((200, _)) = ask(another, "PUT", "/v1/kv/bench/after", b"x").await {
             break;
         }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
-use crate::cluster::{PATIENCE, Row, Servers, VALUE, here, measure};
+use crate::cluster::{WAIT_TIMEOUT, Row, Servers, VALUE, here, measure};
 use crate::load::{Connection, request, request_as};
 use crate::subject::binary;
 
@@ -40,7 +40,7 @@ fn start(servers: &Servers, at: usize) -> Result<Child> {
 
 async fn until(what: &str, address: SocketAddr, asked: &[u8], is_so: fn(u16, &str) -> bool) -> Result<Duration> {
     let begin = Instant::now();
-    while begin.elapsed() < 4 * PATIENCE {
+    while begin.elapsed() < 4 * WAIT_TIMEOUT {
         if let Ok(mut connection) = Connection::open(address).await
             && let Ok((status, ..)) = connection.ask(asked).await
             && is_so(status, &connection.body())
@@ -49,7 +49,7 @@ async fn until(what: &str, address: SocketAddr, asked: &[u8], is_so: fn(u16, &st
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    bail!("{what}: not within {:?}", 4 * PATIENCE)
+    bail!("{what}: not within {:?}", 4 * WAIT_TIMEOUT)
 }
 
 /// Creates tokens over several connections.

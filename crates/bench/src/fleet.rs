@@ -14,7 +14,7 @@ const SERVICES: usize = 20;
 const SESSIONS: usize = 50;
 /// Each session is renewed this often; they live for ten seconds at least.
 const RENEWAL: Duration = Duration::from_secs(1);
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 struct Fleet(Vec<Child>);
 
@@ -59,7 +59,7 @@ pub async fn run() -> Result<Vec<Row>> {
     let (mut complete, mut connection) = (None, Connection::open(leads).await?);
     // Go on for a few more rounds: work that was deferred runs after the catalog is complete.
     while complete.is_none_or(|at: Duration| begin.elapsed() < at + 3 * RENEWAL) {
-        ensure!(begin.elapsed() < PATIENCE, "the catalog is not complete after {PATIENCE:?}");
+        ensure!(begin.elapsed() < WAIT_TIMEOUT, "the catalog is not complete after {WAIT_TIMEOUT:?}");
         let round = Instant::now();
         for id in &sessions {
             let asked = Instant::now();

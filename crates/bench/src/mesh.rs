@@ -21,7 +21,7 @@ const PROXIES: u8 = 50;
 const CHANGES: usize = 40;
 /// For how long an instance is changed without a pause.
 const CHURN: Duration = Duration::from_secs(10);
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 /// The ports of each proxy, on a loopback address of its own.
 const ADMIN: u16 = 19000;
 const PUBLIC: u16 = 19001;
@@ -105,7 +105,7 @@ async fn intention_delays(api: &mut Connection) -> Result<Vec<Duration>> {
         )
         .await?;
         while get(upstream, "/ready").await.is_ok_and(|answer| answer.contains("LIVE")) != (action == "allow") {
-            ensure!(start.elapsed() < PATIENCE, "the intention has no effect");
+            ensure!(start.elapsed() < WAIT_TIMEOUT, "the intention has no effect");
         }
         delays.push(start.elapsed());
     }
@@ -146,13 +146,13 @@ async fn put(api: &mut Connection, path: &str, body: Value) -> Result<()> {
 async fn get(address: SocketAddr, path: &str) -> Result<String> {
     let (mut stream, mut answer) = (TcpStream::connect(address).await?, Vec::with_capacity(8192));
     stream.write_all(&request("GET", path, b"")).await?;
-    tokio::time::timeout(PATIENCE, stream.read_buf(&mut answer)).await??;
+    tokio::time::timeout(WAIT_TIMEOUT, stream.read_buf(&mut answer)).await??;
     Ok(String::from_utf8_lossy(&answer).into_owned())
 }
 
 async fn wait_for(address: SocketAddr, path: &str, text: &str) -> Result<()> {
     let start = Instant::now();
-    while start.elapsed() < PATIENCE {
+    while start.elapsed() < WAIT_TIMEOUT {
         if get(address, path).await.is_ok_and(|answer| answer.contains(text)) {
             return Ok(());
         }

@@ -95,7 +95,7 @@ fn everything() -> Bytes {
 }
 
 /// A member that knows all others.
-fn knowing(everything: &Bytes) -> Result<Serf> {
+fn member_with_full_state(everything: &Bytes) -> Result<Serf> {
     let mut serf = machine()?;
     let input = Input::Stream { stream: StreamId(0), from: address(1), message: everything.clone() };
     serf.handle(Duration::ZERO, input, &mut Vec::new());
@@ -113,7 +113,7 @@ fn ping(from: usize) -> Bytes {
 /// Pings that one core can open and handle per second.
 pub fn packets(encrypted: bool, span: Duration) -> Result<f64> {
     let envelope = envelope(encrypted)?;
-    let mut serf = knowing(&everything())?;
+    let mut serf = member_with_full_state(&everything())?;
     let mut sealed = Vec::new();
     for from in 1..MEMBERS {
         let packet = envelope.seal_packet(&[ping(from)], true, NONCE).map_err(|error| anyhow!("{error:?}"))?;
@@ -141,9 +141,9 @@ fn is_packet(output: &Output) -> bool {
 pub fn memory() -> Result<f64> {
     let everything = everything();
     // The first machine also allocates what all of them share, so it is not measured.
-    let first = knowing(&everything)?;
+    let first = member_with_full_state(&everything)?;
     let before = resident()?;
-    let machines = (0..MACHINES).map(|_| knowing(&everything)).collect::<Result<Vec<_>>>()?;
+    let machines = (0..MACHINES).map(|_| member_with_full_state(&everything)).collect::<Result<Vec<_>>>()?;
     let after = resident()?;
     black_box((&first, &machines));
     Ok(after.saturating_sub(before) as f64 / (MACHINES * MEMBERS) as f64)
@@ -180,7 +180,7 @@ struct Pool {
 pub fn idle(encrypted: bool) -> Result<Idle> {
     let everything = everything();
     let mut pool = Pool {
-        serf: knowing(&everything)?,
+        serf: member_with_full_state(&everything)?,
         envelope: envelope(encrypted)?,
         everything,
         payload: Bytes::new(),

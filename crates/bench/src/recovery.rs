@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 
-use crate::cluster::{PATIENCE, Row, VALUE, ask, leader, measure, ours, ours_at, put, start};
+use crate::cluster::{WAIT_TIMEOUT, Row, VALUE, ask, leader, measure, ours, ours_at, put, start};
 use crate::load::{Connection, request};
 
 /// The data that a new server has to catch up on: this many values, of `LARGE` bytes each.
@@ -45,7 +45,7 @@ async fn catch_up() -> Result<Row> {
     let meanwhile = tokio::spawn(async move { measure(address, 16, put).await });
     let last = format!("/v1/kv/large/{}?stale", VALUES - 1);
     while !matches!(ask(servers.addresses[new], "GET", &last, b"").await, Ok((200, _))) {
-        ensure!(begin.elapsed() < 4 * PATIENCE, "the server did not catch up");
+        ensure!(begin.elapsed() < 4 * WAIT_TIMEOUT, "the server did not catch up");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let took = begin.elapsed().as_secs_f64();
@@ -102,7 +102,7 @@ async fn frozen_disk() -> Result<Row> {
         if matches!(asked.await, Ok(Ok((200, _)))) {
             break;
         }
-        ensure!(begin.elapsed() < PATIENCE, "no new leader was elected");
+        ensure!(begin.elapsed() < WAIT_TIMEOUT, "no new leader was elected");
     }
     let took = begin.elapsed().as_millis();
     // Thawed first: a process that waits for its disk cannot be killed.
