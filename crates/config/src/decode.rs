@@ -1,4 +1,4 @@
-//! Converts a parsed file to [`Written`], for both HCL and JSON.
+//! Converts a parsed file to [`RawConfig`], for both HCL and JSON.
 //!
 //! Always true: all errors of a file are reported together, with Consul's messages and in Consul's order; values are
 //! never converted between strings, numbers and bools.
@@ -13,7 +13,7 @@ use hcl::{Kind, Object};
 use serde_json::{Map, Number, Value};
 
 use crate::schema::{AGENT, Schema, Shape};
-use crate::written::{Section, Setting, Written};
+use crate::written::{Section, Setting, RawConfig};
 
 /// What is wrong with a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,7 +46,7 @@ enum Plain {
     Map(Plains),
 }
 
-pub(crate) fn decode(object: &Object, format: Format) -> Result<Written, Fault> {
+pub(crate) fn decode(object: &Object, format: Format) -> Result<RawConfig, Fault> {
     let mut decoder = Decoder { unused: Vec::new(), wrong: Vec::new() };
     let root = decoder.section("", &AGENT, &plains(object, format));
     if !decoder.wrong.is_empty() {
@@ -56,7 +56,7 @@ pub(crate) fn decode(object: &Object, format: Format) -> Result<Written, Fault> 
     if !decoder.unused.is_empty() {
         return Err(Fault::UnknownKeys(decoder.unused));
     }
-    Ok(Written { root })
+    Ok(RawConfig { root })
 }
 
 fn plains(object: &Object, format: Format) -> Plains {

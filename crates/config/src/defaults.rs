@@ -3,7 +3,7 @@
 //! Always true: defaults are merged like files. The general ones come first and those of `-dev` second, so that files
 //! and flags override both. Internal settings come last, so that nothing overrides them.
 
-use crate::written::{Setting, Written};
+use crate::written::{Setting, RawConfig};
 
 enum Default {
     Bool(bool),
@@ -174,17 +174,17 @@ const INTERNAL_DEVELOPMENT: &[(&str, Default)] = &[
 ];
 
 /// The defaults to merge before the user's sources.
-pub(crate) fn under(dev: bool) -> Written {
+pub(crate) fn under(dev: bool) -> RawConfig {
     gather(GENERAL, dev.then_some(DEVELOPMENT))
 }
 
 /// The settings to merge after the user's sources.
-pub(crate) fn over(dev: bool) -> Written {
+pub(crate) fn over(dev: bool) -> RawConfig {
     gather(INTERNAL, dev.then_some(INTERNAL_DEVELOPMENT))
 }
 
-fn gather(general: &[(&str, Default)], development: Option<&[(&str, Default)]>) -> Written {
-    let mut written = Written::default();
+fn gather(general: &[(&str, Default)], development: Option<&[(&str, Default)]>) -> RawConfig {
+    let mut written = RawConfig::default();
     for (path, default) in general.iter().chain(development.unwrap_or_default()) {
         let setting = match default {
             Bool(value) => Setting::Bool(*value),

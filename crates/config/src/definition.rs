@@ -8,7 +8,7 @@ use std::fmt;
 
 use serde_json::{Map, Value, json};
 
-use crate::resolve::Faults;
+use crate::resolve::ValueErrors;
 use crate::written::{Section, Setting};
 
 /// Compat: how much of a check's output is kept by default.
@@ -118,11 +118,11 @@ fn set(members: &mut Map<String, Value>, name: &str, value: impl Into<Value>) {
 }
 
 /// A check of the agent itself.
-pub(crate) fn check(section: &Section, faults: &mut Faults) -> Definition {
+pub(crate) fn check(section: &Section, faults: &mut ValueErrors) -> Definition {
     Definition(check_members(section, faults))
 }
 
-fn check_members(section: &Section, faults: &mut Faults) -> Map<String, Value> {
+fn check_members(section: &Section, faults: &mut ValueErrors) -> Map<String, Value> {
     let (mut check, id) = (tree(section), text(section, "id"));
     for key in ["interval", "timeout", "ttl", "deregister_critical_service_after"] {
         let span = faults.duration(&format!("check[{id}].{key}"), section.text(key));
@@ -142,7 +142,7 @@ fn check_members(section: &Section, faults: &mut Faults) -> Map<String, Value> {
 }
 
 /// A check inside of a service, which provides the service ID and the token.
-fn service_check(section: &Section, faults: &mut Faults) -> Value {
+fn service_check(section: &Section, faults: &mut ValueErrors) -> Value {
     let mut check = check_members(section, faults);
     check.remove("ServiceID");
     check.remove("Token");
@@ -152,11 +152,11 @@ fn service_check(section: &Section, faults: &mut Faults) -> Value {
     Value::Object(check)
 }
 
-pub(crate) fn service(section: &Section, faults: &mut Faults) -> Definition {
+pub(crate) fn service(section: &Section, faults: &mut ValueErrors) -> Definition {
     Definition(service_members(section, faults))
 }
 
-fn service_members(section: &Section, faults: &mut Faults) -> Map<String, Value> {
+fn service_members(section: &Section, faults: &mut ValueErrors) -> Map<String, Value> {
     let (mut service, name) = (tree(section), text(section, "name"));
     let checks = section.sections("checks").iter().chain(section.section("check"));
     let checks: Vec<Value> = checks.map(|section| service_check(section, faults)).collect();
@@ -212,7 +212,7 @@ fn validate_weights(passing: i64, warning: i64) -> Result<(), &'static str> {
     Ok(())
 }
 
-fn connect(section: &Section, faults: &mut Faults) -> Value {
+fn connect(section: &Section, faults: &mut ValueErrors) -> Value {
     let mut connect = tree(section);
     if let Some(section) = section.section("sidecar_service") {
         let mut sidecar = service_members(section, faults);
@@ -229,7 +229,7 @@ fn connect(section: &Section, faults: &mut Faults) -> Value {
     Value::Object(connect)
 }
 
-fn proxy(section: &Section, faults: &mut Faults) -> Value {
+fn proxy(section: &Section, faults: &mut ValueErrors) -> Value {
     let mut proxy = tree(section);
     let upstreams: Vec<Value> = section.sections("upstreams").iter().map(|section| upstream(section, faults)).collect();
     set(&mut proxy, "Upstreams", upstreams);
@@ -246,7 +246,7 @@ fn proxy(section: &Section, faults: &mut Faults) -> Value {
     Value::Object(proxy)
 }
 
-fn upstream(section: &Section, faults: &mut Faults) -> Value {
+fn upstream(section: &Section, faults: &mut ValueErrors) -> Value {
     let mut upstream = tree(section);
     let mode = text(section, "local_bind_socket_mode");
     if section.has("local_bind_socket_mode") && u32::from_str_radix(mode, 8).is_err() {
@@ -258,7 +258,7 @@ fn upstream(section: &Section, faults: &mut Faults) -> Value {
     Value::Object(upstream)
 }
 
-fn check_mesh_gateway(section: &Section, members: &mut Map<String, Value>, faults: &mut Faults) {
+fn check_mesh_gateway(section: &Section, members: &mut Map<String, Value>, faults: &mut ValueErrors) {
     let mode = text(section, "mesh_gateway.mode");
     if !matches!(mode, "" | "none" | "local" | "remote") {
         faults.push(format!("Invalid Mesh Gateway Mode: {mode:?}"));

@@ -1,8 +1,8 @@
 //! Maps deprecated keys to their replacements, with warnings.
 //!
-//! Always true: after [`renew`], no deprecated key remains. If both names are set, the current one wins.
+//! Always true: after [`migrate`], no deprecated key remains. If both names are set, the current one wins.
 
-use crate::written::{Setting, Written};
+use crate::written::{Setting, RawConfig};
 
 /// Keys that were only renamed: older name, current name. In the order of the reference's warnings.
 const MOVED: &[(&str, &str)] = &[
@@ -40,7 +40,7 @@ const TLS_VERSIONS: &[(&str, &str)] =
     &[("", "TLS_AUTO"), ("tls10", "TLSv1_0"), ("tls11", "TLSv1_1"), ("tls12", "TLSv1_2"), ("tls13", "TLSv1_3")];
 
 /// Replaces older names by current ones in one source, and returns the warnings.
-pub(crate) fn renew(written: &mut Written) -> Vec<String> {
+pub(crate) fn migrate(written: &mut RawConfig) -> Vec<String> {
     let mut warnings = Vec::new();
     for (older, current) in MOVED {
         let Some(setting) = take(written, older) else {
@@ -106,7 +106,7 @@ fn current_version(version: String, warnings: &mut Vec<String>) -> String {
     }
 }
 
-fn take(written: &mut Written, path: &str) -> Option<Setting> {
+fn take(written: &mut RawConfig, path: &str) -> Option<Setting> {
     match path.strip_prefix("acl.tokens.") {
         None => written.root.remove(path),
         Some(name) => written.root.section_mut("acl")?.section_mut("tokens")?.remove(name),

@@ -4,13 +4,13 @@ use std::fmt;
 
 use go::flags::{self, Fault, Flag, Kind};
 
-use crate::written::{Setting, Written};
+use crate::written::{Setting, RawConfig};
 
 /// The parsed command line of `agent`.
 #[derive(Clone, Default)]
 pub struct Flags {
     /// The flags that are configuration keys.
-    pub written: Written,
+    pub written: RawConfig,
     /// `-config-file` and `-config-dir`, in the order given.
     pub config_paths: Vec<String>,
     pub config_format: Option<String>,

@@ -15,15 +15,15 @@ use crate::definition;
 use crate::error::Error;
 use crate::host::{Cidr, Host};
 use crate::runtime::{Join, Joining, KvMirror, Runtime, Watch};
-use crate::written::{Section, Written};
+use crate::written::{Section, RawConfig};
 
 /// Errors in individual values, reported together at the end.
 #[derive(Debug, Default)]
-pub struct Faults {
+pub struct ValueErrors {
     list: Vec<String>,
 }
 
-impl Faults {
+impl ValueErrors {
     pub(crate) fn push(&mut self, fault: String) {
         self.list.push(fault);
     }
@@ -55,10 +55,10 @@ impl Faults {
 
 /// Reads merged settings and collects errors.
 struct Reader<'a> {
-    merged: &'a Written,
+    merged: &'a RawConfig,
     host: &'a Host,
     dev: bool,
-    faults: Faults,
+    faults: ValueErrors,
     warnings: &'a mut Vec<String>,
 }
 
@@ -124,12 +124,12 @@ impl Reader<'_> {
 
 /// Resolves the merged sources. Also returns the errors that Consul reports after its other checks.
 pub(crate) fn resolve(
-    merged: Written,
+    merged: RawConfig,
     dev: bool,
     host: &Host,
     warnings: &mut Vec<String>,
 ) -> Result<(Runtime, Vec<String>), Error> {
-    let mut reader = Reader { merged: &merged, host, dev, faults: Faults::default(), warnings };
+    let mut reader = Reader { merged: &merged, host, dev, faults: ValueErrors::default(), warnings };
     let mut runtime = reader.runtime()?;
     let mut faults = reader.faults.into_list();
     if runtime.node_name.is_empty() && merged.text("node_name").unwrap_or_default().is_empty() {
@@ -242,7 +242,7 @@ impl Reader<'_> {
             disable_update_check: self.bool("disable_update_check"),
             disable_anonymous_signature: self.bool("disable_anonymous_signature"),
             enable_debug: self.bool("enable_debug"),
-            merged: Written::default(),
+            merged: RawConfig::default(),
         };
         self.check_other_sections()?;
         if runtime.bootstrap_expect == 1 {
@@ -264,7 +264,7 @@ impl Reader<'_> {
 const SERVER_REJOIN_AGE_MIN: GoDuration = GoDuration(6 * 3600 * 1_000_000_000);
 
 /// Networks that gossip is accepted from. Compat: an explicitly empty list allows none.
-fn allowed_cidrs(path: &str, merged: &Written) -> Result<Option<Vec<Cidr>>, Error> {
+fn allowed_cidrs(path: &str, merged: &RawConfig) -> Result<Option<Vec<Cidr>>, Error> {
     if !merged.has(path) {
         return Ok(None);
     }

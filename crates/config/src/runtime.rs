@@ -13,7 +13,7 @@ use wire::duration::GoDuration;
 
 use crate::definition::{Definition, Locality};
 use crate::host::Cidr;
-use crate::written::Written;
+use crate::written::RawConfig;
 use acl::Secret;
 
 #[derive(Debug, Clone)]
@@ -82,7 +82,7 @@ pub struct Runtime {
     pub enable_debug: bool,
 
     /// The merged sources, for settings that are only shown in `/v1/agent/self`.
-    pub merged: Written,
+    pub merged: RawConfig,
 }
 
 /// A key prefix that is copied from another datacenter.

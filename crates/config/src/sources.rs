@@ -1,4 +1,4 @@
-//! Reads configuration files, directories, fragments and flags, and merges them into one [`Written`].
+//! Reads configuration files, directories, fragments and flags, and merges them into one [`RawConfig`].
 //!
 //! Always true: directories are read in the order of file names and not recursively; files in a directory that are
 //! neither `.json` nor `.hcl` are skipped with a warning unless a format was forced (naming such a file explicitly is
@@ -11,7 +11,7 @@ use std::path::Path;
 use crate::decode::{self, Fault, Format};
 use crate::error::{Error, several};
 use crate::flags::Flags;
-use crate::written::{Setting, Written};
+use crate::written::{Setting, RawConfig};
 use crate::{defaults, deprecated, unbuilt};
 
 /// Largest configuration file that is read.
@@ -19,7 +19,7 @@ const MAX_FILE_BYTES: u64 = hcl::MAX_TEXT_BYTES as u64;
 
 /// Keys of the 1.7 series that had no effect in the end, and that 1.22 no longer knows.
 /// Compat: 1.22 still accepts the first one. We accept the others, too, so that an agent starts with an old file.
-const FORGOTTEN_KEYS: &[&str] = &["acl_enforce_version_8", "acl_disabled_ttl", "acl.disabled_ttl"];
+const REMOVED_KEYS: &[&str] = &["acl_enforce_version_8", "acl_disabled_ttl", "acl.disabled_ttl"];
 
 /// A configuration text and where it came from.
 #[derive(Clone, PartialEq, Eq)]
@@ -112,7 +112,7 @@ impl Sources {
     }
 
     /// Merges all sources with the defaults, and returns warnings, too.
-    pub fn merge(&self) -> Result<(Written, Vec<String>), Error> {
+    pub fn merge(&self) -> Result<(RawConfig, Vec<String>), Error> {
         let mut warnings = self.warnings.clone();
         let (flag_lists, mut flag_values) = self.flags.written.clone().split_lists();
         let mut merged = defaults::under(self.flags.dev);
@@ -134,10 +134,10 @@ impl Sources {
         Ok((merged, warnings))
     }
 
-    fn one(&self, source: &Source, warnings: &mut Vec<String>) -> Result<Written, Error> {
+    fn one(&self, source: &Source, warnings: &mut Vec<String>) -> Result<RawConfig, Error> {
         let mut written = parse(source, warnings)?;
         warnings.extend(unbuilt::enterprise(&mut written));
-        warnings.extend(deprecated::renew(&mut written));
+        warnings.extend(deprecated::migrate(&mut written));
         warnings.extend(unbuilt::without_effect(&written));
         // Add a single `check` or `service` to the list now. Otherwise one from a later source would replace it.
         for (one, many) in [("check", "checks"), ("service", "services")] {
@@ -152,9 +152,9 @@ impl Sources {
 }
 
 /// Parses one source and checks it against the schema.
-fn parse(source: &Source, warnings: &mut Vec<String>) -> Result<Written, Error> {
+fn parse(source: &Source, warnings: &mut Vec<String>) -> Result<RawConfig, Error> {
     if source.text.is_empty() {
-        return Ok(Written::default());
+        return Ok(RawConfig::default());
     }
     let failed = |reason: &str| Error::new(format!("failed to parse {}: {reason}", source.name));
     let text = hcl::decode(&source.text).map_err(|error| failed(&error.to_string()))?;
@@ -169,7 +169,7 @@ fn parse(source: &Source, warnings: &mut Vec<String>) -> Result<Written, Error> 
         }),
     };
     let mut object = object.map_err(|error| failed(&error.to_string()))?;
-    warnings.extend(drop_forgotten_keys(&mut object));
+    warnings.extend(drop_removed_keys(&mut object));
     decode::decode(&object, source.format).map_err(|fault| match fault {
         Fault::Types(wrong) => {
             let lines: Vec<String> = wrong.iter().map(|message| format!("* {message}")).collect();
@@ -182,9 +182,9 @@ fn parse(source: &Source, warnings: &mut Vec<String>) -> Result<Written, Error> 
     })
 }
 
-fn drop_forgotten_keys(object: &mut hcl::Object) -> Vec<String> {
+fn drop_removed_keys(object: &mut hcl::Object) -> Vec<String> {
     let mut warnings = Vec::new();
-    for path in FORGOTTEN_KEYS {
+    for path in REMOVED_KEYS {
         let found = match path.split_once('.') {
             None => remove(object, path),
             Some((section, name)) => {

@@ -96,7 +96,7 @@ fn defaults_hold() {
 }
 
 #[test]
-fn a_server_differs_where_the_reference_says() {
+fn server_defaults_match_consul() {
     let runtime = runtime("server = true");
     assert!(!runtime.leave_on_terminate);
     assert!(runtime.skip_leave_on_interrupt);
@@ -198,7 +198,7 @@ fn definitions_are_carried() {
 }
 
 #[test]
-fn unknown_keys_are_all_told() {
+fn all_unknown_keys_are_reported() {
     refuses("zork = 1", "failed to parse f.hcl: 1 error occurred:\n\t* invalid config key zork\n\n");
     refuses(
         "zork = 1 ports { foo = 1 } service { name=\"x\" bar=\"y\" check { q = 1 } proxy { config { a = 1 } zz=1 } } \
@@ -210,7 +210,7 @@ fn unknown_keys_are_all_told() {
 }
 
 #[test]
-fn wrong_types_are_all_told() {
+fn all_type_errors_are_reported() {
     refuses(
         "datacenter = 1 ports { http = \"1\" } server = 1",
         "failed to parse f.hcl: 3 error(s) decoding:\n\n\
@@ -336,7 +336,7 @@ fn rules_that_stop_at_once() {
 }
 
 #[test]
-fn faults_of_values_are_told_together() {
+fn value_errors_are_reported_together() {
     faults(
         "check_update_interval = \"5x\" session_ttl_min = \"1\"",
         &[
@@ -365,7 +365,7 @@ fn faults_of_values_are_told_together() {
 }
 
 #[test]
-fn warnings_are_the_references() {
+fn warnings_match_consul() {
     warns(
         "server = true bootstrap_expect = 1",
         &[
@@ -403,7 +403,7 @@ fn warnings_are_the_references() {
 }
 
 #[test]
-fn keys_without_effect_are_told() {
+fn keys_without_effect_cause_warnings() {
     warns(
         "raft_prevote_disabled = true",
         &["config key \"raft_prevote_disabled\" is not supported yet and has no effect"],
@@ -412,7 +412,7 @@ fn keys_without_effect_are_told() {
 }
 
 #[test]
-fn ports_take_what_they_leave_out_from_the_defaults() {
+fn tls_sections_inherit_the_defaults() {
     let text = r#"tls {
         defaults { cert_file = "c" key_file = "k" ca_file = "a" verify_incoming = true tls_min_version = "TLSv1_3" }
         https { cert_file = "own" }
@@ -464,7 +464,7 @@ fn secrets_do_not_print() {
 }
 
 #[test]
-fn debug_config_has_the_references_names_and_forms() {
+fn debug_config_matches_consul() {
     let loaded = loaded(&["-dev", "-node=n", "-grpc-port=-1"], &[("f.hcl", "limits { rpc_rate = 5.5 }")]);
     let shown = serde_json::Value::Object(debug_config(&loaded.runtime));
     for (pointer, expected) in [
@@ -544,7 +544,7 @@ fn addresses_take_templates_sockets_and_lists() {
 
 proptest::proptest! {
     #[test]
-    fn any_value_anywhere_is_answered(
+    fn arbitrary_values_do_not_panic(
         key in proptest::sample::select(super::schema::AGENT.keys.iter().map(|key| key.name).collect::<Vec<_>>()),
         value in proptest::sample::select(vec![
             "1", "-1", "1e300", "\"\"", "\"x\"", "\"1.2.3.4\"", "\"{{ x }}\"", "true", "[]", "[1]", "[[\"a\"]]", "{}",

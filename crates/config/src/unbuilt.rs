@@ -4,7 +4,7 @@
 //! Always true: the user is warned about a key in [`NO_EFFECT`] if a source turns something on with it, but not if it
 //! turns something off. When a feature is built, its lines are removed here.
 
-use crate::written::{Setting, Written};
+use crate::written::{Setting, RawConfig};
 
 /// Keys whose setting changes nothing yet. A section stands for all its keys.
 ///
@@ -48,17 +48,17 @@ const NO_EFFECT: &[&str] = &[
 ];
 
 /// One warning per key without effect that this source writes.
-pub(crate) fn without_effect(written: &Written) -> Vec<String> {
+pub(crate) fn without_effect(written: &RawConfig) -> Vec<String> {
     NO_EFFECT
         .iter()
-        .filter(|path| written.root.get(path).is_some_and(|setting| asks_for_something(path, setting)))
+        .filter(|path| written.root.get(path).is_some_and(|setting| enables_feature(path, setting)))
         .map(|path| format!("config key {path:?} is not supported yet and has no effect"))
         .collect()
 }
 
 /// The warnings about Enterprise keys in one source, with Consul's wording and order. Keys that the reference ignores
 /// after its warning are removed.
-pub(crate) fn enterprise(written: &mut Written) -> Vec<String> {
+pub(crate) fn enterprise(written: &mut RawConfig) -> Vec<String> {
     let has_text = |path: &str| written.text(path).is_some_and(|text| !text.is_empty());
     let mut keys = Vec::new();
     if written.has("read_replica") {
@@ -114,7 +114,7 @@ pub(crate) fn enterprise(written: &mut Written) -> Vec<String> {
 }
 
 /// Whether a setting turns on something that is not implemented.
-fn asks_for_something(path: &str, setting: &Setting) -> bool {
+fn enables_feature(path: &str, setting: &Setting) -> bool {
     match setting {
         // Failed connections are always retried.
         Setting::Bool(value) if path == "telemetry.retry_failed_connection" => !*value,
@@ -125,7 +125,7 @@ fn asks_for_something(path: &str, setting: &Setting) -> bool {
         Setting::Text(text) => !matches!(text.as_str(), "" | "disabled"),
         Setting::Section(section) => {
             section.bool("enabled") != Some(false)
-                && section.iter().any(|(name, inner)| asks_for_something(name, inner))
+                && section.iter().any(|(name, inner)| enables_feature(name, inner))
         }
         Setting::Texts(list) => !list.is_empty(),
         Setting::Frees(list) => !list.is_empty(),

@@ -215,27 +215,27 @@ impl Section {
 
 /// A whole configuration as written: a section whose keys are those of a configuration file.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct Written {
+pub struct RawConfig {
     pub root: Section,
 }
 
-impl Written {
+impl RawConfig {
     pub fn put(&mut self, path: &str, setting: Setting) {
         self.root.put(&AGENT, path, setting);
     }
 
-    pub fn merge(&mut self, later: Written) {
+    pub fn merge(&mut self, later: RawConfig) {
         self.root.merge(&AGENT, later.root);
     }
 
     /// Splits off the lists at the top level. Compat: lists given as flags come before those of files, everything else
     /// given as flags comes after.
-    pub fn split_lists(self) -> (Written, Written) {
+    pub fn split_lists(self) -> (RawConfig, RawConfig) {
         let (lists, others) =
             self.root.settings.into_iter().partition(|(_, setting)| {
                 matches!(setting, Setting::Texts(_) | Setting::Sections(_) | Setting::Frees(_))
             });
-        (Written { root: Section { settings: lists } }, Written { root: Section { settings: others } })
+        (RawConfig { root: Section { settings: lists } }, RawConfig { root: Section { settings: others } })
     }
 
     fn known(path: &str, fits: impl Fn(Shape) -> bool) {
@@ -243,43 +243,43 @@ impl Written {
     }
 
     pub fn bool(&self, path: &str) -> Option<bool> {
-        Written::known(path, |shape| matches!(shape, Shape::Bool));
+        RawConfig::known(path, |shape| matches!(shape, Shape::Bool));
         self.root.bool(path)
     }
 
     pub fn integer(&self, path: &str) -> Option<i64> {
-        Written::known(path, |shape| matches!(shape, Shape::Integer));
+        RawConfig::known(path, |shape| matches!(shape, Shape::Integer));
         self.root.integer(path)
     }
 
     pub fn unsigned(&self, path: &str) -> Option<u64> {
-        Written::known(path, |shape| matches!(shape, Shape::Unsigned));
+        RawConfig::known(path, |shape| matches!(shape, Shape::Unsigned));
         self.root.unsigned(path)
     }
 
     pub fn float(&self, path: &str) -> Option<f64> {
-        Written::known(path, |shape| matches!(shape, Shape::Float));
+        RawConfig::known(path, |shape| matches!(shape, Shape::Float));
         self.root.float(path)
     }
 
     pub fn text(&self, path: &str) -> Option<&str> {
-        Written::known(path, |shape| matches!(shape, Shape::Text));
+        RawConfig::known(path, |shape| matches!(shape, Shape::Text));
         self.root.text(path)
     }
 
     pub fn texts(&self, path: &str) -> &[String] {
-        Written::known(path, |shape| matches!(shape, Shape::Texts));
+        RawConfig::known(path, |shape| matches!(shape, Shape::Texts));
         self.root.texts(path)
     }
 
     pub fn text_map(&self, path: &str) -> BTreeMap<String, String> {
-        Written::known(path, |shape| matches!(shape, Shape::TextMap));
+        RawConfig::known(path, |shape| matches!(shape, Shape::TextMap));
         self.root.text_map(path)
     }
 
     /// Whether any source set this path.
     pub fn has(&self, path: &str) -> bool {
-        Written::known(path, |_| true);
+        RawConfig::known(path, |_| true);
         self.root.has(path)
     }
 }

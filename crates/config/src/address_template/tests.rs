@@ -137,7 +137,7 @@ fn every_attribute_is_known() {
 }
 
 #[test]
-fn addresses_are_reckoned_from_others() {
+fn math_computes_addresses() {
     let moved = |list: &str, operation: &str, expected: &str| {
         check(&format!("{{{{ {list} | math {operation} | attr \"string\" }}}}"), expected);
     };
@@ -153,7 +153,7 @@ fn addresses_are_reckoned_from_others() {
 }
 
 #[test]
-fn the_language_is_gos() {
+fn the_syntax_matches_go() {
     check(
         "{{ with $a := GetAllInterfaces | include \"name\" \"eth1\" }}{{ attr \"address\" $a }}{{ end }}",
         "192.168.50.4",
@@ -213,7 +213,7 @@ proptest::proptest! {
     #![proptest_config(proptest::prelude::ProptestConfig::with_cases(512))]
 
     #[test]
-    fn any_text_is_answered(parts in proptest::collection::vec(proptest::sample::select(vec![
+    fn arbitrary_text_does_not_panic(parts in proptest::collection::vec(proptest::sample::select(vec![
         "{{", "}}", "{{-", "-}}", " ", "GetAllInterfaces", "GetPrivateIP", "|", "include", "\"type\"", "\"ipv4\"", "sort",
         "\"size\"", "attr", "\"address\"", "range", "if", "else", "end", "with", "define", "template", "\"x\"", "$x", ":=",
         "=", ",", ".", ".Name", "(", ")", "1", "-1", "`", "'", "/*", "*/", "é", "and", "printf", "\"%d\"", "break", "nil",

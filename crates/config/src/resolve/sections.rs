@@ -242,7 +242,7 @@ impl Reader<'_> {
         }
         let (cert_file, key_file) = (file("cert_file"), file("key_file"));
         if cert_file.is_some() != key_file.is_some() {
-            self.warn_of_half_identity(section, cert_file.is_some());
+            self.warn_of_incomplete_key_pair(section, cert_file.is_some());
         }
         let identity = cert_file.zip(key_file);
         let gets_certificate = self.bool("auto_encrypt.tls") || self.bool("auto_config.enabled");
@@ -270,7 +270,7 @@ impl Reader<'_> {
     }
 
     /// Compat: a certificate without a key is ignored, not an error.
-    fn warn_of_half_identity(&mut self, section: &str, has_certificate: bool) {
+    fn warn_of_incomplete_key_pair(&mut self, section: &str, has_certificate: bool) {
         let (given, missing) = if has_certificate { ("cert_file", "key_file") } else { ("key_file", "cert_file") };
         let is_own = self.merged.has(&format!("tls.{section}.{given}"));
         let section = if is_own { section } else { "defaults" };

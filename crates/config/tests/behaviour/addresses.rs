@@ -16,7 +16,7 @@ fn templates_stand_for_addresses() {
 }
 
 #[test]
-fn a_template_that_finds_nothing_or_too_much_is_told() {
+fn templates_with_no_or_several_results_are_reported() {
     refused("bind_addr = \"{{ GetPublicIP }}\"", &["bind_addr cannot be empty"]);
     refused("bind_addr = \"{{ GetPrivateIPs }} {{ GetPrivateIP }}\"", &["bind_addr cannot contain multiple addresses"]);
     refused("bind_addr = \"{{ GetPrivatIP }}\"", &["bind_addr", "function \"GetPrivatIP\" not defined"]);

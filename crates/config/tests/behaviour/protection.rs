@@ -18,7 +18,7 @@ fn nothing_but_allow_allows() {
 }
 
 #[test]
-fn other_policies_have_their_words_too() {
+fn other_policies_require_exact_values() {
     refused("acl { down_policy = \"extend_cache\" }", &["acl.down_policy", "\"extend_cache\"", "async-cache"]);
     refused("acl { down_policy = \"\" }", &["acl.down_policy"]);
     refused("default_intention_policy = \"Deny\"", &["default_intention_policy", "\"Deny\""]);
@@ -47,13 +47,13 @@ fn cipher_suites_are_known_by_name() {
 }
 
 #[test]
-fn half_an_identity_is_told() {
+fn an_incomplete_key_pair_is_reported() {
     let loaded = accepted("tls { defaults { cert_file = \"/c.pem\" } }");
     assert_eq!(loaded.warnings, ["tls.defaults.cert_file is set without key_file: no certificate is used"]);
 }
 
 #[test]
-fn a_key_of_gossip_has_a_length_that_ciphers_take() {
+fn the_gossip_key_length_is_validated() {
     let said = refused("encrypt = \"c2VjcmV0c2VjcmV0\"", &["encrypt has invalid key", "16, 24 or 32 bytes"]);
     assert!(!said.contains("c2VjcmV0"), "{said}");
     // A key that was pasted with a trailing newline.
@@ -64,7 +64,7 @@ fn a_key_of_gossip_has_a_length_that_ciphers_take() {
 }
 
 #[test]
-fn networks_are_networks() {
+fn cidrs_are_validated() {
     refused("serf_lan_allowed_cidrs = [\"10.0.0\"]", &["serf_lan_allowed_cidrs", "10.0.0"]);
     refused("http_config { allow_write_http_from = [\"10.0.0.0/99\"] }", &["allow_write_http_from", "10.0.0.0/99"]);
 }

@@ -5,7 +5,7 @@ use config::debug_config::debug_config;
 use super::accepted;
 
 #[test]
-fn values_are_hidden_by_what_they_are_called() {
+fn secrets_are_redacted_by_key_name() {
     let loaded = accepted(
         r#"
         retry_join = ["provider=aws secret_access_key=visible-10 region=r", "keys.example"]

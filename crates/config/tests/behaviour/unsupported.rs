@@ -11,7 +11,7 @@ fn an_enrolled_agent_needs_no_certificate_file() {
 }
 
 #[test]
-fn only_what_is_missed_is_worth_a_warning() {
+fn only_enabled_features_cause_warnings() {
     for text in [
         "disable_update_check = true disable_remote_exec = true",
         "disable_update_check = false use_streaming_backend = true",
