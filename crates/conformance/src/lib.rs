@@ -26,7 +26,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 /// How long a condition may take to become true before the test fails.
-pub const PATIENCE: Duration = Duration::from_secs(10);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A name that no other test has used, and no earlier run against the same agent.
 pub fn unique(prefix: &str) -> String {
@@ -35,14 +35,14 @@ pub fn unique(prefix: &str) -> String {
     format!("{prefix}-{}-{count}", std::process::id())
 }
 
-/// Calls `ask` until it returns a value, and fails with `what` after [`PATIENCE`].
+/// Calls `ask` until it returns a value, and fails with `what` after [`WAIT_TIMEOUT`].
 pub fn eventually<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
         if let Some(found) = ask() {
             return found;
         }
-        assert!(start.elapsed() < PATIENCE, "did not happen in {PATIENCE:?}: {what}");
+        assert!(start.elapsed() < WAIT_TIMEOUT, "did not happen in {WAIT_TIMEOUT:?}: {what}");
         std::thread::sleep(Duration::from_millis(25));
     }
 }

@@ -59,7 +59,7 @@ fn every_route_is_off() {
 }
 
 #[test]
-fn tokens_in_requests_are_not_looked_at() {
+fn tokens_in_requests_are_ignored() {
     agent().get("/v1/agent/self").header("X-Consul-Token", "zork").status(200);
     agent().get("/v1/catalog/services?token=zork").status(200);
     agent().get("/v1/acl/zork").expect(404, "Invalid URL path: not a recognized HTTP API endpoint\n");

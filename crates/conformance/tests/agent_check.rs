@@ -98,7 +98,7 @@ fn a_check_may_belong_to_a_service() {
 }
 
 #[test]
-fn what_is_known_outlasts_a_registration() {
+fn status_survives_reregistration() {
     let id = unique("again");
     let _undo = register(&json!({"Name": id, "TTL": "1h", "Status": "passing"}));
     agent().put(format!("/v1/agent/check/warn/{id}?note=hello"), "").expect(200, "");

@@ -20,7 +20,7 @@ fn ids(map: &Value) -> Vec<&str> {
 }
 
 #[test]
-fn the_least_and_the_most() {
+fn minimal_and_full_registrations() {
     let name = unique("svc");
     let _undo = register(&json!({"Name": name}));
     let services = agent().get("/v1/agent/services").json();
@@ -48,7 +48,7 @@ fn the_least_and_the_most() {
 }
 
 #[test]
-fn what_is_odd_is_taken_as_the_reference_takes_it() {
+fn unusual_input_is_accepted_as_in_consul() {
     let name = unique("svc-odd");
     // Old clients send fields of `Connect` that no longer exist, and the value of `Kind` is not checked.
     let _undo = register(&json!({"Name": name, "Kind": "odd", "Connect": {"Proxy": {}}, "Locality": {}}));
@@ -151,7 +151,7 @@ fn a_service_brings_its_sidecar() {
 }
 
 #[test]
-fn a_sidecar_may_say_more() {
+fn a_sidecar_can_override_defaults() {
     let name = unique("svc-mesh-full");
     let _undo = register(&json!({"Name": name, "Port": 80, "Address": "10.1.1.1", "Connect": {"SidecarService": {
         "Port": 20999, "Check": {"TTL": "1h"}, "Proxy": {"Config": {"a": 1},

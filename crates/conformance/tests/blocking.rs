@@ -103,7 +103,7 @@ fn an_index_from_the_past_is_answered_at_once() {
 }
 
 #[test]
-fn the_end_of_the_wait_is_an_answer() {
+fn a_timeout_returns_the_current_result() {
     let (path, _undo) = kv();
     put(format!("{path}/a"));
     let index = agent().get(format!("{path}/a")).send().index();

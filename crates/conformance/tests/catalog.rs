@@ -196,7 +196,7 @@ fn definitions_of_checks_are_carried() {
 }
 
 #[test]
-fn what_is_unknown_is_empty_in_its_own_way() {
+fn unknown_names_return_each_routes_empty_value() {
     agent().get("/v1/catalog/service/no-such").expect(200, "[]");
     agent().get("/v1/catalog/connect/no-such").expect(200, "[]");
     agent().get("/v1/catalog/gateway-services/no-such").expect(200, "[]");

@@ -152,7 +152,7 @@ fn alias_follows_a_service() {
 }
 
 #[test]
-fn failures_are_counted_before_they_count() {
+fn failures_apply_only_at_the_threshold() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("an address").to_string();
     let id = unique("threshold");

@@ -32,7 +32,7 @@ fn wrong_methods_name_the_right_ones() {
 }
 
 #[test]
-fn options_tells_the_methods() {
+fn options_lists_the_methods() {
     let table = [
         ("/v1/kv/x", "OPTIONS,GET,PUT,DELETE", ""),
         ("/v1/catalog/nodes", "OPTIONS,GET", ""),
@@ -108,7 +108,7 @@ fn every_api_answer_has_these_headers() {
 }
 
 #[test]
-fn consistency_is_told_where_the_reference_tells_it() {
+fn consistency_headers_match_consul() {
     let table = [
         ("", "leader"),
         ("?stale", "stale"),
@@ -174,7 +174,7 @@ fn bad_parameters() {
 }
 
 #[test]
-fn a_failed_catalog_read_still_tells_of_the_leader() {
+fn a_failed_catalog_read_has_leader_headers() {
     for query in ["dc=nope", "filter=zork==1"] {
         let answer = agent().get(format!("/v1/catalog/nodes?{query}")).status(500);
         assert_eq!(answer.header("X-Consul-Knownleader"), "false");

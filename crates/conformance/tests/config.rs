@@ -47,7 +47,7 @@ fn keys_are_taken_in_either_spelling_and_shown_in_one() {
 }
 
 #[test]
-fn what_cannot_be_read_is_told_at_once() {
+fn decoding_errors_are_reported() {
     let table = [
         ("", "EOF"),
         ("[]", "'' expected a map, got 'slice'"),
@@ -164,7 +164,7 @@ fn an_entry_is_written_only_if_its_index_is_known() {
 }
 
 #[test]
-fn names_are_one_name_in_any_case() {
+fn names_are_case_insensitive() {
     let name = unique("Case");
     let _undo = gone_after("service-defaults", &name);
     write(&json!({"Kind": "service-defaults", "Name": name})).expect(200, "true");
@@ -178,7 +178,7 @@ fn names_are_one_name_in_any_case() {
 }
 
 #[test]
-fn what_is_not_there_is_named() {
+fn missing_entries_are_reported() {
     let name = unique("none");
     let answer = agent().get(format!("/v1/config/service-defaults/{name}"));
     let answer = answer.expect(404, &format!("Config entry not found for \"service-defaults\" / \"{name}\""));
@@ -391,7 +391,7 @@ fn central_defaults_complete_a_proxy_when_asked_for() {
 }
 
 #[test]
-fn gateways_stand_before_what_their_entries_say() {
+fn gateways_expose_the_services_in_their_entries() {
     let (node, inside, outside) = (unique("node"), unique("inside"), unique("outside"));
     let (ingress, edge) = (unique("ingress"), unique("edge"));
     let _undo = (gone_after("ingress-gateway", &ingress), gone_after("terminating-gateway", &edge));

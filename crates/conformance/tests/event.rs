@@ -17,7 +17,7 @@ fn list(name: &str, count: usize) -> Vec<Value> {
 }
 
 #[test]
-fn the_answer_is_the_event_before_its_time() {
+fn firing_returns_the_event_without_a_lamport_time() {
     let name = unique("event");
     let fired = fire(&name, "", "hello");
     let id = fired["ID"].clone();
@@ -34,7 +34,7 @@ fn the_answer_is_the_event_before_its_time() {
 }
 
 #[test]
-fn filters_travel_and_choose() {
+fn filters_are_delivered_and_applied() {
     let name = unique("event-filter");
     let node = agent().node();
     let fired = fire(&name, &format!("?node=^{node}$&service=consul&tag=zork"), "no");

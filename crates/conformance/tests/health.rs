@@ -112,7 +112,7 @@ fn by_node_and_by_state() {
 }
 
 #[test]
-fn what_is_unknown_is_an_empty_list() {
+fn unknown_names_return_an_empty_list() {
     for path in ["node/nope", "checks/nope", "service/nope", "connect/nope", "ingress/nope", "state/nope"] {
         let answer = agent().get(format!("/v1/health/{path}")).expect(200, "[]");
         assert!(answer.index() > 0);

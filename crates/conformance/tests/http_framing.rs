@@ -60,7 +60,7 @@ fn a_body_may_be_announced() {
 }
 
 #[test]
-fn methods_are_words_with_case() {
+fn methods_are_case_sensitive() {
     for method in ["get", "ZORK"] {
         let request = format!("{method} /v1/status/leader HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
         says(request.as_bytes(), "HTTP/1.1 405 ", &format!("method {method} not allowed"));
@@ -84,7 +84,7 @@ fn many_and_long_headers() {
 }
 
 #[test]
-fn what_is_no_request_is_a_bad_one() {
+fn malformed_requests_get_400() {
     let put = |headers: &str| format!("PUT /v1/kv/x HTTP/1.1\r\nHost: x\r\n{headers}\r\nConnection: close\r\n\r\nxyz");
     for request in ["zork\r\n\r\n".to_owned(), put("Content-Length: x"), put("Content-Length: 2\r\nContent-Length: 3")]
     {
@@ -117,7 +117,7 @@ fn one(stream: &mut TcpStream) -> (Vec<String>, Vec<u8>) {
 }
 
 #[test]
-fn who_has_waited_is_answered_like_others() {
+fn blocking_and_immediate_responses_are_identical() {
     let mut stream = TcpStream::connect(agent().http).expect("the agent listens");
     stream.set_read_timeout(Some(Duration::from_secs(10))).expect("a timeout");
     let mut ask = |text: String, count: usize| {

@@ -87,7 +87,7 @@ const LEFT: u64 = 3;
 const FAILED: u64 = 4;
 
 #[test]
-fn agents_join_fail_and_are_let_go() {
+fn agents_join_fail_and_are_removed() {
     let one = start_agent(&["-node", "one"]);
     let other = start_agent(&["-node", "other"]);
     one.put(format!("/v1/agent/join/{}", place(&other, "")), "").expect(200, "");

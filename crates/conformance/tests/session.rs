@@ -89,7 +89,7 @@ fn lock_delay_is_text_seconds_or_nanoseconds() {
 }
 
 #[test]
-fn lists_hold_it_and_lose_it() {
+fn a_session_is_listed_until_destroyed() {
     let (id, undo) = create(&json!({}));
     let listed = |path: String| {
         let all = agent().get(&path).json();

@@ -79,7 +79,7 @@ fn trees_and_absent_keys() {
 }
 
 #[test]
-fn one_failure_undoes_all_and_every_failure_is_told() {
+fn one_failure_rolls_back_and_all_failures_are_reported() {
     let (prefix, _undo) = prefix();
     let key = format!("{prefix}a");
     agent().put(format!("/v1/kv/{key}"), "v").expect(200, "true");
