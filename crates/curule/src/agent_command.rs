@@ -21,7 +21,7 @@ use crate::grpc::Grpc;
 use crate::identities::Identities;
 use crate::listeners::Listeners;
 use crate::monitoring::Monitoring;
-use crate::orders::{self, Order, Signal, order};
+use crate::orders::{self, ControlCommand, Signal, order};
 use crate::pid_file::PidFile;
 use crate::role::Role;
 use crate::systemd::Systemd;
@@ -145,7 +145,7 @@ struct Running {
     watches: watches::Running,
     monitoring: Monitoring,
     file_watcher: Option<AbortOnDropHandle<()>>,
-    orders: mpsc::Sender<Order>,
+    orders: mpsc::Sender<ControlCommand>,
     /// The configuration in use.
     runtime: Arc<Mutex<Runtime>>,
     /// The command line, which is read again at a reload.
@@ -157,7 +157,7 @@ struct Running {
 }
 
 impl Running {
-    async fn start(prepared: Prepared, orders: &mpsc::Sender<Order>) -> Result<Self, String> {
+    async fn start(prepared: Prepared, orders: &mpsc::Sender<ControlCommand>) -> Result<Self, String> {
         let Prepared { arguments, mut runtime, node_id, mut identities, started, logbook, telemetry, .. } = prepared;
         let pid_file = PidFile::create(&runtime.pid_file)?;
         if runtime.is_enrolled() {
@@ -167,13 +167,13 @@ impl Running {
         }
         let watches = watches::compile(&runtime)?;
         let tasks = initial_config::compile(&runtime, &node_id)?;
-        protocol_is_spoken(runtime.merged.integer("protocol"))?;
+        check_protocol_version(runtime.merged.integer("protocol"))?;
         let role = Role::start(&runtime, &node_id, tasks, identities.internal_rpc.clone()).await?;
         register_configured(role.agent(), &runtime)?;
         role.agent().start_sync();
         if let Some(enrollment) = identities.enrollment.clone() {
             let (agent, orders) = (role.agent().clone(), orders.clone());
-            tokio::spawn(async move { enrollment.keep_renewed(&agent, || order(&orders, Order::Reload)).await });
+            tokio::spawn(async move { enrollment.keep_renewed(&agent, || order(&orders, ControlCommand::Reload)).await });
         }
 
         let file_watcher = auto_reload::watch(&arguments, &runtime, started, orders);
@@ -214,7 +214,7 @@ impl Running {
     }
 
     /// Handles signals and API commands until one stops the agent; returns the exit code.
-    async fn serve(mut self, mut orders: mpsc::Receiver<Order>) -> u8 {
+    async fn serve(mut self, mut orders: mpsc::Receiver<ControlCommand>) -> u8 {
         let (graceful, left) = loop {
             let agent = self.role.agent();
             let order = tokio::select! {
@@ -227,16 +227,16 @@ impl Running {
                 () = agent.join_exhausted() => break (false, None),
             };
             match order {
-                Some(Order::Signal(signal)) => {
+                Some(ControlCommand::Signal(signal)) => {
                     tracing::info!(target: "agent", %signal, "Caught");
                     match self.is_graceful(signal) {
                         Some(graceful) => break (graceful, None),
                         None => drop(self.reload(Trigger::Operator)),
                     }
                 }
-                Some(Order::Reload(answer)) => drop(answer.send(self.reload(Trigger::Operator))),
-                Some(Order::FilesChanged) => drop(self.reload(Trigger::FileChange)),
-                Some(Order::Leave(left)) => break (true, Some(left)),
+                Some(ControlCommand::Reload(answer)) => drop(answer.send(self.reload(Trigger::Operator))),
+                Some(ControlCommand::FilesChanged) => drop(self.reload(Trigger::FileChange)),
+                Some(ControlCommand::Leave(left)) => break (true, Some(left)),
                 None => break (true, None),
             }
         };
@@ -268,7 +268,7 @@ impl Running {
     }
 
     /// Stops what [`Running::start`] has started, in reverse.
-    async fn stop(self, graceful: bool, left: Option<orders::Answer>) {
+    async fn stop(self, graceful: bool, left: Option<orders::ResultSender>) {
         self.systemd.stopping();
         let agent = self.role.agent().clone();
         drop(self.file_watcher);
@@ -359,7 +359,7 @@ fn load_again(arguments: &[String], identities: &Identities) -> Result<Loaded, S
     Ok(loaded)
 }
 
-fn hooks(runtime: &Arc<Mutex<Runtime>>, node_id: &str, orders: &mpsc::Sender<Order>) -> Hooks {
+fn hooks(runtime: &Arc<Mutex<Runtime>>, node_id: &str, orders: &mpsc::Sender<ControlCommand>) -> Hooks {
     let (runtime, id) = (Arc::clone(runtime), node_id.to_owned());
     let (reloads, leaves) = (orders.clone(), orders.clone());
     Hooks {
@@ -375,8 +375,8 @@ fn hooks(runtime: &Arc<Mutex<Runtime>>, node_id: &str, orders: &mpsc::Sender<Ord
             shown.insert("ConfigEntryBootstrap".to_owned(), debug_config::without_secrets(serde_json::json!(entries)));
             serde_json::Value::Object(shown)
         }),
-        reload: Box::new(move || order(&reloads, Order::Reload)),
-        leave: Box::new(move || order(&leaves, Order::Leave)),
+        reload: Box::new(move || order(&reloads, ControlCommand::Reload)),
+        leave: Box::new(move || order(&leaves, ControlCommand::Leave)),
     }
 }
 
@@ -390,7 +390,7 @@ fn register_configured(agent: &Agent, runtime: &Runtime) -> Result<(), String> {
 }
 
 /// Refuses a `protocol` that the compatible version of the reference does not support.
-fn protocol_is_spoken(protocol: Option<i64>) -> Result<(), String> {
+fn check_protocol_version(protocol: Option<i64>) -> Result<(), String> {
     let (min, max) = (i64::from(crate::PROTOCOL_MIN), i64::from(crate::PROTOCOL_MAX));
     let wrong = match protocol {
         Some(version) if version < min => "low",

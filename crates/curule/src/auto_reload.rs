@@ -13,7 +13,7 @@ use config::{Flags, Runtime};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::orders::Order;
+use crate::orders::ControlCommand;
 
 /// Files must also stay the same for this long before they are read, so that a certificate and its key change together.
 const POLL: Duration = Duration::from_millis(500);
@@ -41,7 +41,7 @@ pub fn watch(
     arguments: &[String],
     runtime: &Runtime,
     read_at: SystemTime,
-    orders: &mpsc::Sender<Order>,
+    orders: &mpsc::Sender<ControlCommand>,
 ) -> Option<AbortOnDropHandle<()>> {
     if runtime.merged.bool("auto_reload_config") != Some(true) {
         return None;
@@ -59,7 +59,7 @@ pub fn watch(
     Some(AbortOnDropHandle::new(tokio::spawn(poll(watched, loaded, orders.clone()))))
 }
 
-async fn poll(watched: Watched, mut loaded: Versions, orders: mpsc::Sender<Order>) {
+async fn poll(watched: Watched, mut loaded: Versions, orders: mpsc::Sender<ControlCommand>) {
     let mut previous = loaded.clone();
     loop {
         tokio::time::sleep(POLL).await;
@@ -67,7 +67,7 @@ async fn poll(watched: Watched, mut loaded: Versions, orders: mpsc::Sender<Order
         let Ok(current) = tokio::task::spawn_blocking(move || watched.versions()).await else { return };
         if current == previous && current != loaded {
             loaded.clone_from(&current);
-            if orders.send(Order::FilesChanged).await.is_err() {
+            if orders.send(ControlCommand::FilesChanged).await.is_err() {
                 return;
             }
         }

@@ -11,17 +11,17 @@ use tokio::sync::{mpsc, oneshot};
 /// Maximum number of queued commands.
 const WAITING_MAX: usize = 16;
 
-pub enum Order {
+pub enum ControlCommand {
     Signal(Signal),
-    Reload(Answer),
+    Reload(ResultSender),
     /// Reload because of `auto_reload_config`.
     FilesChanged,
     /// Leave the cluster and stop. Answered when the agent has left its pools.
-    Leave(Answer),
+    Leave(ResultSender),
 }
 
 /// Receives the result of a command.
-pub type Answer = oneshot::Sender<Result<(), String>>;
+pub type ResultSender = oneshot::Sender<Result<(), String>>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Signal {
@@ -42,7 +42,7 @@ impl fmt::Display for Signal {
 }
 
 /// Sends a command from the API and waits for its result.
-pub fn order(orders: &mpsc::Sender<Order>, order: fn(Answer) -> Order) -> Ordered {
+pub fn order(orders: &mpsc::Sender<ControlCommand>, order: fn(ResultSender) -> ControlCommand) -> Ordered {
     let orders = orders.clone();
     Box::pin(async move {
         let (answer, done) = oneshot::channel();
@@ -53,7 +53,7 @@ pub fn order(orders: &mpsc::Sender<Order>, order: fn(Answer) -> Order) -> Ordere
 }
 
 /// Installs handlers that turn signals into commands, so that they no longer kill the process.
-pub fn listen() -> Result<(mpsc::Sender<Order>, mpsc::Receiver<Order>), String> {
+pub fn listen() -> Result<(mpsc::Sender<ControlCommand>, mpsc::Receiver<ControlCommand>), String> {
     let open = |kind| signal(kind).map_err(|error| format!("cannot install signal handlers: {error}"));
     let (mut hangup, mut interrupt, mut terminate) =
         (open(SignalKind::hangup())?, open(SignalKind::interrupt())?, open(SignalKind::terminate())?);
@@ -66,7 +66,7 @@ pub fn listen() -> Result<(mpsc::Sender<Order>, mpsc::Receiver<Order>), String> 
                 _ = interrupt.recv() => Signal::Interrupt,
                 _ = terminate.recv() => Signal::Terminate,
             };
-            if signals.send(Order::Signal(signal)).await.is_err() {
+            if signals.send(ControlCommand::Signal(signal)).await.is_err() {
                 return;
             }
         }
@@ -76,15 +76,15 @@ pub fn listen() -> Result<(mpsc::Sender<Order>, mpsc::Receiver<Order>), String> 
 
 /// Waits for a signal to stop while the agent starts or stops. It cannot reload then; `why_not` is logged as the
 /// reason.
-pub async fn stop_signal(inbox: &mut mpsc::Receiver<Order>, why_not: &str) -> Signal {
+pub async fn stop_signal(inbox: &mut mpsc::Receiver<ControlCommand>, why_not: &str) -> Signal {
     loop {
         match inbox.recv().await {
-            Some(Order::Signal(signal @ Signal::Hangup)) => {
+            Some(ControlCommand::Signal(signal @ Signal::Hangup)) => {
                 tracing::error!(target: "agent", %signal, error = why_not, "Caught");
             }
-            Some(Order::Signal(signal)) => return signal,
+            Some(ControlCommand::Signal(signal)) => return signal,
             // Dropping the command tells its sender that the agent is stopping.
-            Some(Order::Reload(_) | Order::FilesChanged | Order::Leave(_)) => {}
+            Some(ControlCommand::Reload(_) | ControlCommand::FilesChanged | ControlCommand::Leave(_)) => {}
             None => return std::future::pending().await,
         }
     }

@@ -607,7 +607,7 @@ mod tests {
     }
 
     #[test]
-    fn sockets_are_given_to_whom_the_configuration_names() {
+    fn sockets_get_the_configured_owner() {
         assert_eq!(read("", "", ""), Ok(SocketOwner::default()));
         let owner = SocketOwner { user: Some(0), group: Some(7), mode: Some(0o600) };
         assert_eq!(read("root", "7", "600"), Ok(owner));
@@ -619,7 +619,7 @@ mod tests {
     }
 
     #[test]
-    fn failed_members_are_remembered_for_the_usual_time_unless_another_is_written() {
+    fn reconnect_timeout_uses_the_default_unless_set() {
         let written = |text: &str| {
             let zero = GoDuration(0);
             reconnect_timeout(&Gossip {

@@ -17,7 +17,7 @@ const MARK: &str = "zqx";
 /// The management token.
 const ROOT: &str = "11111111-2222-3333-4444-555555555555";
 /// After this long without a write, no writes are pending.
-const REST: Duration = Duration::from_millis(700);
+const QUIET_PERIOD: Duration = Duration::from_millis(700);
 const INTENTION: &str = r#"{"SourceName": "*", "DestinationName": "*", "Action": "deny"}"#;
 const CONFIG: &str = r#"
     acl { enabled = true default_policy = "deny" tokens { initial_management = "11111111-2222-3333-4444-555555555555" } }
@@ -27,17 +27,17 @@ const CONFIG: &str = r#"
 #[derive(Clone, Copy, PartialEq)]
 enum Reader {
     /// The protected data.
-    Sees,
+    ProtectedData,
     /// Other data: information about the agent, or "not found".
-    Hears,
+    OtherData,
     Refused,
     /// An endless stream, which is not requested.
     Endless,
 }
-use Reader::{Endless, Hears, Refused, Sees};
+use Reader::{Endless, OtherData, Refused, ProtectedData};
 
 /// A valid request for a route.
-struct Ask {
+struct SampleRequest {
     path: String,
     body: String,
     reader: Reader,
@@ -45,39 +45,39 @@ struct Ask {
     by_root: bool,
 }
 
-fn ask(path: &str, body: &str, reader: Reader) -> Ask {
-    Ask { path: path.replace('*', MARK), body: body.replace('*', MARK), reader, by_root: true }
+fn ask(path: &str, body: &str, reader: Reader) -> SampleRequest {
+    SampleRequest { path: path.replace('*', MARK), body: body.replace('*', MARK), reader, by_root: true }
 }
 
-fn refused_only(path: &str, body: &str) -> Ask {
-    Ask { by_root: false, ..ask(path, body, Refused) }
+fn refused_only(path: &str, body: &str) -> SampleRequest {
+    SampleRequest { by_root: false, ..ask(path, body, Refused) }
 }
 
 /// The sample request for a route; `*` is [`MARK`].
-fn how(method: &str, pattern: &str, known: &Known) -> Ask {
+fn sample_request(method: &str, pattern: &str, known: &CreatedIds) -> SampleRequest {
     let id = "/v1/acl/token/99999999-0000-0000-0000-000000000000";
-    let read_only = if method == "GET" { Sees } else { Refused };
+    let read_only = if method == "GET" { ProtectedData } else { Refused };
     match (method, pattern) {
-        ("GET", "/v1/acl/auth-method/") => ask("/v1/acl/auth-method/*", "", Hears),
-        ("GET", "/v1/acl/auth-methods" | "/v1/acl/binding-rules" | "/v1/acl/replication") => ask(pattern, "", Hears),
-        ("GET", "/v1/acl/binding-rule/") => ask("/v1/acl/binding-rule/99999999-0000-0000-0000-000000000000", "", Hears),
-        ("GET", "/v1/acl/explain") => ask("/v1/acl/explain?resource=key&segment=a&access=read", "", Hears),
+        ("GET", "/v1/acl/auth-method/") => ask("/v1/acl/auth-method/*", "", OtherData),
+        ("GET", "/v1/acl/auth-methods" | "/v1/acl/binding-rules" | "/v1/acl/replication") => ask(pattern, "", OtherData),
+        ("GET", "/v1/acl/binding-rule/") => ask("/v1/acl/binding-rule/99999999-0000-0000-0000-000000000000", "", OtherData),
+        ("GET", "/v1/acl/explain") => ask("/v1/acl/explain?resource=key&segment=a&access=read", "", OtherData),
         ("PUT", "/v1/acl/explain") => {
-            ask("/v1/acl/explain?resource=key&segment=a&access=read", r#"key "a" { policy = "read" }"#, Hears)
+            ask("/v1/acl/explain?resource=key&segment=a&access=read", r#"key "a" { policy = "read" }"#, OtherData)
         }
-        ("GET", "/v1/acl/info/") => ask("/v1/acl/info/99999999-0000-0000-0000-000000000000", "", Hears),
+        ("GET", "/v1/acl/info/") => ask("/v1/acl/info/99999999-0000-0000-0000-000000000000", "", OtherData),
         // The legacy API uses secrets as ids.
         ("GET", "/v1/acl/list") => ask(pattern, "", Refused),
-        ("GET", "/v1/acl/policies" | "/v1/acl/roles" | "/v1/acl/tokens") => ask(pattern, "", Sees),
-        ("GET", "/v1/acl/policy/") => ask(&format!("/v1/acl/policy/{}", known.policy), "", Sees),
-        ("GET", "/v1/acl/policy/name/") => ask("/v1/acl/policy/name/*", "", Sees),
-        ("GET", "/v1/acl/role/") => ask("/v1/acl/role/99999999-0000-0000-0000-000000000000", "", Hears),
-        ("GET", "/v1/acl/role/name/") => ask("/v1/acl/role/name/*", "", Sees),
-        ("GET", "/v1/acl/rules/translate/") => ask(&format!("/v1/acl/rules/translate/{}", known.accessor), "", Hears),
-        ("GET", "/v1/acl/templated-policies") => ask(pattern, "", Hears),
-        ("GET", "/v1/acl/templated-policy/name/") => ask("/v1/acl/templated-policy/name/builtin/dns", "", Hears),
-        ("GET", "/v1/acl/token/") => ask(&format!("/v1/acl/token/{}", known.accessor), "", Sees),
-        ("GET", "/v1/acl/token/self") => ask(pattern, "", Hears),
+        ("GET", "/v1/acl/policies" | "/v1/acl/roles" | "/v1/acl/tokens") => ask(pattern, "", ProtectedData),
+        ("GET", "/v1/acl/policy/") => ask(&format!("/v1/acl/policy/{}", known.policy), "", ProtectedData),
+        ("GET", "/v1/acl/policy/name/") => ask("/v1/acl/policy/name/*", "", ProtectedData),
+        ("GET", "/v1/acl/role/") => ask("/v1/acl/role/99999999-0000-0000-0000-000000000000", "", OtherData),
+        ("GET", "/v1/acl/role/name/") => ask("/v1/acl/role/name/*", "", ProtectedData),
+        ("GET", "/v1/acl/rules/translate/") => ask(&format!("/v1/acl/rules/translate/{}", known.accessor), "", OtherData),
+        ("GET", "/v1/acl/templated-policies") => ask(pattern, "", OtherData),
+        ("GET", "/v1/acl/templated-policy/name/") => ask("/v1/acl/templated-policy/name/builtin/dns", "", OtherData),
+        ("GET", "/v1/acl/token/") => ask(&format!("/v1/acl/token/{}", known.accessor), "", ProtectedData),
+        ("GET", "/v1/acl/token/self") => ask(pattern, "", OtherData),
         ("PUT", "/v1/acl/auth-method" | "/v1/acl/auth-method/") => ask("/v1/acl/auth-method", "{}", Refused),
         ("PUT", "/v1/acl/binding-rule" | "/v1/acl/binding-rule/") => ask("/v1/acl/binding-rule", "{}", Refused),
         // Fails for every token, since ACLs are already bootstrapped.
@@ -99,20 +99,20 @@ fn how(method: &str, pattern: &str, known: &Known) -> Ask {
         ("DELETE", "/v1/acl/token/") => ask(id, "", Refused),
         ("POST", "/v1/acl/login") => refused_only(pattern, r#"{"AuthMethod": "*", "BearerToken": "x"}"#),
         ("POST", "/v1/acl/logout") => refused_only(pattern, ""),
-        ("POST", "/v1/acl/rules/translate") => ask(pattern, r#"key "a" { policy = "read" }"#, Hears),
+        ("POST", "/v1/acl/rules/translate") => ask(pattern, r#"key "a" { policy = "read" }"#, OtherData),
         ("POST", "/v1/acl/templated-policy/preview/") => {
-            ask("/v1/acl/templated-policy/preview/builtin/service", r#"{"name": "web"}"#, Hears)
+            ask("/v1/acl/templated-policy/preview/builtin/service", r#"{"name": "web"}"#, OtherData)
         }
-        ("POST", "/v1/internal/acl/authorize") => ask(pattern, "[]", Hears),
+        ("POST", "/v1/internal/acl/authorize") => ask(pattern, "[]", OtherData),
 
-        ("GET", "/v1/agent/checks" | "/v1/agent/services") => ask(pattern, "", Sees),
-        ("GET", "/v1/agent/health/service/id/") => ask("/v1/agent/health/service/id/*", "", Sees),
-        ("GET", "/v1/agent/health/service/name/") => ask("/v1/agent/health/service/name/*", "", Sees),
-        ("GET", "/v1/agent/service/") => ask("/v1/agent/service/*", "", Sees),
-        ("GET", "/v1/agent/members" | "/v1/agent/self") => ask(pattern, "", Sees),
-        ("GET", "/v1/agent/host" | "/v1/agent/metrics" | "/v1/agent/version") => ask(pattern, "", Hears),
+        ("GET", "/v1/agent/checks" | "/v1/agent/services") => ask(pattern, "", ProtectedData),
+        ("GET", "/v1/agent/health/service/id/") => ask("/v1/agent/health/service/id/*", "", ProtectedData),
+        ("GET", "/v1/agent/health/service/name/") => ask("/v1/agent/health/service/name/*", "", ProtectedData),
+        ("GET", "/v1/agent/service/") => ask("/v1/agent/service/*", "", ProtectedData),
+        ("GET", "/v1/agent/members" | "/v1/agent/self") => ask(pattern, "", ProtectedData),
+        ("GET", "/v1/agent/host" | "/v1/agent/metrics" | "/v1/agent/version") => ask(pattern, "", OtherData),
         ("GET", "/v1/agent/metrics/stream" | "/v1/agent/monitor") => {
-            Ask { reader: Endless, ..refused_only(pattern, "") }
+            SampleRequest { reader: Endless, ..refused_only(pattern, "") }
         }
         ("PUT", "/v1/agent/check/register") => ask(pattern, r#"{"Name": "*-new", "TTL": "1h"}"#, Refused),
         (
@@ -132,87 +132,87 @@ fn how(method: &str, pattern: &str, known: &Known) -> Ask {
         ("PUT", "/v1/agent/leave" | "/v1/agent/reload") => refused_only(pattern, ""),
         ("PUT", "/v1/agent/token/") => ask("/v1/agent/token/replication", r#"{"Token": "x"}"#, Refused),
 
-        ("GET", "/v1/catalog/connect/" | "/v1/catalog/gateway-services/") => ask(&format!("{pattern}*"), "", Hears),
-        ("GET", "/v1/catalog/datacenters") => ask(pattern, "", Hears),
+        ("GET", "/v1/catalog/connect/" | "/v1/catalog/gateway-services/") => ask(&format!("{pattern}*"), "", OtherData),
+        ("GET", "/v1/catalog/datacenters") => ask(pattern, "", OtherData),
         ("GET", "/v1/catalog/node/" | "/v1/catalog/node-services/" | "/v1/catalog/service/") => {
-            ask(&format!("{pattern}*"), "", Sees)
+            ask(&format!("{pattern}*"), "", ProtectedData)
         }
-        ("GET", "/v1/catalog/nodes" | "/v1/catalog/services") => ask(pattern, "", Sees),
+        ("GET", "/v1/catalog/nodes" | "/v1/catalog/services") => ask(pattern, "", ProtectedData),
         ("PUT", "/v1/catalog/register") => ask(pattern, r#"{"Node": "*-new", "Address": "1.2.3.4"}"#, Refused),
         ("PUT", "/v1/catalog/deregister") => ask(pattern, r#"{"Node": "*-new"}"#, Refused),
-        ("GET", "/v1/config/") => ask("/v1/config/service-defaults", "", Sees),
+        ("GET", "/v1/config/") => ask("/v1/config/service-defaults", "", ProtectedData),
         ("PUT", "/v1/config") => ask(pattern, r#"{"Kind": "service-defaults", "Name": "*-new"}"#, Refused),
         ("DELETE", "/v1/config/") => ask("/v1/config/service-defaults/*-new", "", Refused),
-        ("GET", "/v1/connect/ca/roots" | "/v1/agent/connect/ca/roots") => ask(pattern, "", Hears),
+        ("GET", "/v1/connect/ca/roots" | "/v1/agent/connect/ca/roots") => ask(pattern, "", OtherData),
         ("GET" | "PUT", "/v1/connect/ca/configuration") => ask(pattern, r#"{"Provider": "consul"}"#, Refused),
         ("GET", "/v1/agent/connect/ca/leaf/") => ask("/v1/agent/connect/ca/leaf/*", "", Refused),
         ("POST", "/v1/agent/connect/authorize") => {
             ask(pattern, r#"{"Target": "*", "ClientCertURI": "spiffe://a.consul/ns/default/dc/dc1/svc/a"}"#, Refused)
         }
-        ("GET", "/v1/connect/intentions") => ask(pattern, "", Sees),
+        ("GET", "/v1/connect/intentions") => ask(pattern, "", ProtectedData),
         ("POST", "/v1/connect/intentions") => ask(pattern, INTENTION, Refused),
         (_, "/v1/connect/intentions/") => ask(&format!("{pattern}{}", known.intention), INTENTION, read_only),
         (_, "/v1/connect/intentions/exact") => {
             ask(&format!("{pattern}?source=*&destination=*"), r#"{"Action": "deny"}"#, read_only)
         }
-        ("GET", "/v1/connect/intentions/match") => ask(&format!("{pattern}?by=destination&name=*"), "", Sees),
-        ("GET", "/v1/connect/intentions/check") => ask(&format!("{pattern}?source=*&destination=*"), "", Hears),
-        ("GET" | "POST", "/v1/discovery-chain/") => ask("/v1/discovery-chain/*", "{}", Sees),
+        ("GET", "/v1/connect/intentions/match") => ask(&format!("{pattern}?by=destination&name=*"), "", ProtectedData),
+        ("GET", "/v1/connect/intentions/check") => ask(&format!("{pattern}?source=*&destination=*"), "", OtherData),
+        ("GET" | "POST", "/v1/discovery-chain/") => ask("/v1/discovery-chain/*", "{}", ProtectedData),
         ("PUT", "/v1/internal/service-virtual-ip") => {
             ask(pattern, r#"{"ServiceName": "*", "ManualVIPs": ["192.0.2.1"]}"#, Refused)
         }
-        ("GET", "/v1/coordinate/datacenters" | "/v1/coordinate/nodes") => ask(pattern, "", Hears),
-        ("GET", "/v1/coordinate/node/") => ask("/v1/coordinate/node/*", "", Hears),
+        ("GET", "/v1/coordinate/datacenters" | "/v1/coordinate/nodes") => ask(pattern, "", OtherData),
+        ("GET", "/v1/coordinate/node/") => ask("/v1/coordinate/node/*", "", OtherData),
         ("PUT", "/v1/coordinate/update") => {
             let body = r#"{"Node": "*", "Coord": {"Vec": [0,0,0,0,0,0,0,0], "Error": 1.5, "Height": 0.00001}}"#;
             ask(pattern, body, Refused)
         }
-        ("GET", "/debug/pprof/") => ask("/debug/pprof/heap", "", Hears),
-        ("GET", "/v1/event/list") => ask(pattern, "", Sees),
+        ("GET", "/debug/pprof/") => ask("/debug/pprof/heap", "", OtherData),
+        ("GET", "/v1/event/list") => ask(pattern, "", ProtectedData),
         ("PUT", "/v1/event/fire/") => ask("/v1/event/fire/*", "x", Refused),
-        ("GET", "/v1/exported-services") => ask(pattern, "", Hears),
-        ("GET", "/v1/health/connect/" | "/v1/health/ingress/") => ask(&format!("{pattern}*"), "", Hears),
+        ("GET", "/v1/exported-services") => ask(pattern, "", OtherData),
+        ("GET", "/v1/health/connect/" | "/v1/health/ingress/") => ask(&format!("{pattern}*"), "", OtherData),
         ("GET", "/v1/health/checks/" | "/v1/health/explain/" | "/v1/health/node/" | "/v1/health/service/") => {
-            ask(&format!("{pattern}*"), "", Sees)
+            ask(&format!("{pattern}*"), "", ProtectedData)
         }
-        ("GET", "/v1/health/summary/nodes" | "/v1/health/summary/services") => ask(pattern, "", Sees),
-        ("GET", "/v1/health/state/") => ask("/v1/health/state/any", "", Sees),
-        ("GET", "/v1/kv/") => ask("/v1/kv/?recurse", "", Sees),
+        ("GET", "/v1/health/summary/nodes" | "/v1/health/summary/services") => ask(pattern, "", ProtectedData),
+        ("GET", "/v1/health/state/") => ask("/v1/health/state/any", "", ProtectedData),
+        ("GET", "/v1/kv/") => ask("/v1/kv/?recurse", "", ProtectedData),
         ("PUT" | "DELETE", "/v1/kv/") => ask("/v1/kv/*/new", "x", Refused),
-        ("GET", "/v1/internal/rpc/methods") => ask("/v1/internal/rpc/methods?dc=other", "", Hears),
-        ("GET", "/v1/operator/feature/") => ask("/v1/operator/feature/consul-ai", "", Hears),
+        ("GET", "/v1/internal/rpc/methods") => ask("/v1/internal/rpc/methods?dc=other", "", OtherData),
+        ("GET", "/v1/operator/feature/") => ask("/v1/operator/feature/consul-ai", "", OtherData),
         ("PUT", "/v1/operator/feature/") => ask("/v1/operator/feature/consul-ai", r#"{"Enabled": true}"#, Refused),
-        ("GET", "/v1/operator/keyring") => ask(pattern, "", Hears),
+        ("GET", "/v1/operator/keyring") => ask(pattern, "", OtherData),
         ("POST" | "PUT" | "DELETE", "/v1/operator/keyring") => {
             refused_only(pattern, r#"{"Key": "MTIzNDU2Nzg5MDEyMzQ1Ng=="}"#)
         }
-        ("GET", _) if pattern.starts_with("/v1/operator/") => ask(pattern, "", Hears),
+        ("GET", _) if pattern.starts_with("/v1/operator/") => ask(pattern, "", OtherData),
         ("PUT", "/v1/operator/autopilot/configuration") => ask(pattern, r#"{"CleanupDeadServers": true}"#, Refused),
         ("DELETE", "/v1/operator/raft/peer") => refused_only("/v1/operator/raft/peer?id=x", ""),
         ("POST", "/v1/operator/raft/transfer-leader") => refused_only(pattern, ""),
-        ("GET", "/v1/query") => ask(pattern, "", Sees),
-        ("GET", "/v1/query/") => ask(&format!("/v1/query/{}", known.query), "", Sees),
+        ("GET", "/v1/query") => ask(pattern, "", ProtectedData),
+        ("GET", "/v1/query/") => ask(&format!("/v1/query/{}", known.query), "", ProtectedData),
         ("POST", "/v1/query") => ask(pattern, r#"{"Name": "*-new", "Service": {"Service": "*"}}"#, Refused),
         ("PUT" | "DELETE", "/v1/query/") => {
             ask(&format!("/v1/query/{}", known.query), r#"{"Name": "*", "Service": {"Service": "*"}}"#, Refused)
         }
-        ("GET", "/v1/session/info/") => ask(&format!("/v1/session/info/{}", known.session), "", Sees),
-        ("GET", "/v1/session/node/") => ask("/v1/session/node/*-agent", "", Sees),
-        ("GET", "/v1/session/list") => ask(pattern, "", Sees),
+        ("GET", "/v1/session/info/") => ask(&format!("/v1/session/info/{}", known.session), "", ProtectedData),
+        ("GET", "/v1/session/node/") => ask("/v1/session/node/*-agent", "", ProtectedData),
+        ("GET", "/v1/session/list") => ask(pattern, "", ProtectedData),
         ("PUT", "/v1/session/create") => ask(pattern, r#"{"Checks": []}"#, Refused),
         ("PUT", "/v1/session/destroy/" | "/v1/session/renew/") => {
             ask(&format!("{pattern}{}", known.session), "", Refused)
         }
         ("GET" | "PUT", "/v1/snapshot") => refused_only(pattern, "x"),
-        ("GET", "/v1/status/changes") => ask("/v1/status/changes?of=1", "", Hears),
-        ("GET", "/v1/status/leader" | "/v1/status/peers") => ask(pattern, "", Hears),
+        ("GET", "/v1/status/changes") => ask("/v1/status/changes?of=1", "", OtherData),
+        ("GET", "/v1/status/leader" | "/v1/status/peers") => ask(pattern, "", OtherData),
         ("PUT", "/v1/txn") => ask(pattern, r#"[{"KV": {"Verb": "set", "Key": "*/txn", "Value": "eA=="}}]"#, Refused),
         _ => panic!("a new route: say how {method} {pattern} is asked, and what a reader gets"),
     }
 }
 
 /// The ids of the created objects.
-struct Known {
+struct CreatedIds {
     accessor: String,
     intention: String,
     policy: String,
@@ -231,7 +231,7 @@ fn text(made: &Value, field: &str) -> String {
 }
 
 /// Creates one object of every kind, each containing the marker.
-fn fill(agent: &Process) -> Known {
+fn fill(agent: &Process) -> CreatedIds {
     let put = |path: &str, body: Value| made(agent, "PUT", path, &body);
     put(
         "/v1/catalog/register",
@@ -245,7 +245,7 @@ fn fill(agent: &Process) -> Known {
     let policy = put("/v1/acl/policy", json!({"Name": MARK}));
     put("/v1/acl/role", json!({"Name": MARK, "Policies": [{"Name": MARK}]}));
     let intention = json!({"SourceName": MARK, "DestinationName": MARK, "Action": "allow"});
-    Known {
+    CreatedIds {
         intention: text(&made(agent, "POST", "/v1/connect/intentions", &intention), "ID"),
         accessor: text(&put("/v1/acl/token", json!({"Description": MARK})), "AccessorID"),
         policy: text(&policy, "ID"),
@@ -254,7 +254,7 @@ fn fill(agent: &Process) -> Known {
     }
 }
 
-fn call(agent: &Process, method: &str, ask: &Ask, token: Option<&str>) -> Answer {
+fn call(agent: &Process, method: &str, ask: &SampleRequest, token: Option<&str>) -> Answer {
     let call = agent.call(method, &ask.path).body(&ask.body);
     token
         .map_or_else(|| agent.call(method, &ask.path).body(&ask.body), |token| call.header("X-Consul-Token", token))
@@ -276,7 +276,7 @@ fn methods(route: &Route) -> Vec<&'static str> {
 }
 
 #[test]
-fn no_route_tells_or_does_what_a_token_does_not_allow() {
+fn every_route_enforces_acls() {
     let agent = Home::dev().config(CONFIG).flag(format!("-node={MARK}-agent")).start_alone();
     let known = fill(&agent);
     let reader = made(&agent, "PUT", "/v1/acl/token", &json!({"Policies": [{"Name": "builtin/global-read-only"}]}));
@@ -288,15 +288,15 @@ fn no_route_tells_or_does_what_a_token_does_not_allow() {
     // The agent's own writes come in bursts.
     wait_until("the log rests", || {
         let before = written(&agent);
-        std::thread::sleep(REST);
+        std::thread::sleep(QUIET_PERIOD);
         written(&agent) == before
     });
 
     let (mut before, mut seen) = (written(&agent), BTreeSet::new());
-    let mut asked: Vec<(&str, Guard, Ask)> = Vec::new();
+    let mut asked: Vec<(&str, Guard, SampleRequest)> = Vec::new();
     for route in api::routes() {
         for method in methods(&route) {
-            asked.push((method, route.guard, how(method, route.pattern, &known)));
+            asked.push((method, route.guard, sample_request(method, route.pattern, &known)));
         }
     }
     for (method, guard, ask) in &asked {
@@ -312,7 +312,7 @@ fn no_route_tells_or_does_what_a_token_does_not_allow() {
                 "{what} tells {token:?}: {}",
                 answer.text()
             );
-            assert!(is_refused || is_open || (token.is_none() && *method == "GET") || ask.reader == Hears, "{what}");
+            assert!(is_refused || is_open || (token.is_none() && *method == "GET") || ask.reader == OtherData, "{what}");
             if token.is_some() && !is_open {
                 assert_eq!(answer.code, 403, "{what} knows a token that nobody has: {}", answer.text());
             }
@@ -322,8 +322,8 @@ fn no_route_tells_or_does_what_a_token_does_not_allow() {
         }
         let answer = call(&agent, method, ask, Some(&reader));
         match ask.reader {
-            Sees => assert!(answer.text().contains(MARK), "{what}: {} {}", answer.code, answer.text()),
-            Hears => assert!(answer.code != 403 && answer.code != 401, "{what}: {}", answer.text()),
+            ProtectedData => assert!(answer.text().contains(MARK), "{what}: {} {}", answer.code, answer.text()),
+            OtherData => assert!(answer.code != 403 && answer.code != 401, "{what}: {}", answer.text()),
             Refused | Endless => {
                 assert!((400..=499).contains(&answer.code), "{what}: {} {}", answer.code, answer.text());
             }
@@ -337,7 +337,7 @@ fn no_route_tells_or_does_what_a_token_does_not_allow() {
             call(&agent, method, ask, Some(&reader));
             call(&agent, method, ask, None);
         }
-        seen.insert((ask.reader == Sees, *method));
+        seen.insert((ask.reader == ProtectedData, *method));
     }
     assert!(seen.contains(&(true, "GET")));
 
@@ -371,7 +371,7 @@ fn a_parked_query_ends_when_its_token_does() {
 }
 
 #[test]
-fn answers_are_kept_for_those_who_may_see_the_same() {
+fn cached_responses_require_equal_permissions() {
     let agent = Home::dev().config(CONFIG).start_alone();
     made(&agent, "PUT", "/v1/kv/a", &json!(MARK));
     let token = |name: &str, level: &str| {

@@ -50,7 +50,7 @@ fn registrations(client: &Agent) {
 }
 
 #[test]
-fn what_is_equal_is_not_written_again() {
+fn unchanged_registrations_are_not_rewritten() {
     let servers = server("");
     let server = &servers[0].1;
     let (_home, client) = client("c1", QUIET, &servers);

@@ -26,7 +26,7 @@ fn cluster_with_a_pod_at(port: u64) -> String {
 }
 
 #[test]
-fn an_agent_joins_those_that_a_cloud_names() {
+fn an_agent_joins_discovered_addresses() {
     let (first, second) = (Home::dev(), Home::dev().flag("-node=second"));
     let first = first.start();
     let port = first.get("/v1/agent/members").json()[0]["Port"].as_u64().expect("it has one");

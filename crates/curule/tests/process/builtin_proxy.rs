@@ -7,7 +7,7 @@ use std::process::Command;
 use conformance::{Agent, free_port, json};
 use nix::sys::signal::Signal;
 
-use crate::harness::{Home, PATIENCE, Process, wait_until};
+use crate::harness::{Home, WAIT_TIMEOUT, Process, wait_until};
 
 /// Starts a service that returns what it receives, and returns its port.
 fn echo_service() -> u16 {
@@ -33,7 +33,7 @@ fn proxy(home: &Home, agent: &Agent, flags: &str) -> Process {
 
 fn echoes(mut stream: &TcpStream) -> bool {
     let mut reply = [0; 5];
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     stream.write_all(b"hello").and_then(|()| stream.read_exact(&mut reply)).is_ok() && reply == *b"hello"
 }
 

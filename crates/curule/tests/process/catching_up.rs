@@ -43,7 +43,7 @@ fn restart(homes: Vec<Home>, servers: &mut Vec<(Home, Process)>) {
 }
 
 #[test]
-fn what_is_left_can_be_saved_unless_it_is_not_loaded() {
+fn a_survivor_saves_snapshots_only_with_loaded_state() {
     let mut servers = three_with(SNAPSHOTS);
     write(&servers[leading(&servers)].1, "v");
     wait_until("all have everything", || servers.iter().all(|(_, agent)| read(agent, "stale") == Some(all("v"))));
@@ -79,7 +79,7 @@ fn what_is_left_can_be_saved_unless_it_is_not_loaded() {
 }
 
 #[test]
-fn after_all_were_killed_nobody_tells_of_anything_older() {
+fn no_older_state_is_served_after_a_full_restart() {
     let mut servers = three_with(SNAPSHOTS);
     let mut homes = Vec::new();
     for round in 0..3 {

@@ -128,7 +128,7 @@ fn aliases_follow_maintenance_and_removed_checks_at_once() {
 }
 
 #[test]
-fn the_first_failure_is_not_the_last_that_a_threshold_allows() {
+fn the_first_failure_does_not_reach_the_threshold() {
     let agent = Home::dev().start();
     let check = json!({"Name": "c", "HTTP": "http://127.0.0.1:1/", "Interval": "1s", "Status": "passing",
         "FailuresBeforeWarning": 2, "FailuresBeforeCritical": 3});

@@ -66,7 +66,7 @@ fn a_new_token_is_good_everywhere_at_once() {
 }
 
 #[test]
-fn everybody_refuses_alike() {
+fn all_agents_return_the_same_denial() {
     let (servers, (_home, client)) = cluster();
     let leader = leading(&servers);
     let token = token(&servers[leader].1, "some", r#"key "a" { policy = "read" }"#);
@@ -93,7 +93,7 @@ fn everybody_refuses_alike() {
 }
 
 #[test]
-fn without_servers_a_client_agent_goes_by_what_it_remembers() {
+fn without_servers_a_client_agent_uses_cached_tokens() {
     let (servers, (_home, client)) = cluster();
     let status = |secret: &str| client.get("/v1/agent/self").header("X-Consul-Token", secret).send().code;
     assert_eq!([ROOT, RECOVERY, "nobody's", ""].map(status), [200, 200, 403, 403]);

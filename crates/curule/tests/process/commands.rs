@@ -21,7 +21,7 @@ pub(crate) fn run(agent: &Process, token: &str, arguments: &[&str]) -> (i32, Str
 }
 
 #[test]
-fn a_token_may_what_its_policy_says_and_that_is_explained() {
+fn policies_are_enforced_and_explained() {
     let home = Home::dev().config(&format!(
         "acl {{ enabled = true  default_policy = \"deny\"  tokens {{ initial_management = \"{ROOT}\" }} }}"
     ));

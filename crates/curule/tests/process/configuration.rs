@@ -98,7 +98,7 @@ fn a_start_that_fails_says_why_in_the_log() {
 }
 
 #[test]
-fn what_is_wrong_is_named() {
+fn configuration_errors_are_reported() {
     let table = [
         ("a typo", "datacentre = \"x\"", "invalid config key datacentre"),
         ("a typo inside", "limits { http_max_conn = 1 }", "invalid config key limits.http_max_conn"),

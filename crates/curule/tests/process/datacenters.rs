@@ -91,7 +91,7 @@ fn one_join_brings_all_servers_together() {
 }
 
 #[test]
-fn a_cluster_that_is_called_the_same_does_not_get_in() {
+fn a_duplicate_datacenter_name_is_rejected() {
     let (_home, first) = server("dc1", "a1", "", None);
     let (_home, same) = server("dc1", "x1", "", None);
     let refused = same.put(format!("/v1/agent/join/{}?wan=1", pool(&first, true)), "").send();

@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
 
-use crate::harness::{Home, PATIENCE, Process};
+use crate::harness::{Home, WAIT_TIMEOUT, Process};
 
 /// More than fits into the current segment of the log.
 const VALUES: usize = 40;
@@ -48,7 +48,7 @@ fn a_server_without_descriptors_goes_on() {
     );
     let agent = home.start();
     let stream = TcpStream::connect(agent.http).expect("the agent accepts");
-    stream.set_read_timeout(Some(PATIENCE)).expect("the socket takes a timeout");
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("the socket takes a timeout");
     let mut writer = BufReader::new(stream);
     assert!(put(&mut writer, "first", "v").0.contains(" 200 "));
 

@@ -37,7 +37,7 @@ fn ids(rows: &Value, keep: impl Fn(&Value) -> bool) -> Vec<String> {
 }
 
 #[test]
-fn what_is_explained_as_returned_is_returned() {
+fn explanations_match_query_results() {
     let agent = Home::dev().start();
     fill(&agent);
     for query in QUERIES {

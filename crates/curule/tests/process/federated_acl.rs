@@ -122,7 +122,7 @@ fn tokens_that_are_not_copied_are_looked_up() {
 }
 
 #[test]
-fn a_cluster_with_tokens_of_its_own_loses_none_unasked() {
+fn existing_tokens_are_not_replaced_without_opt_in() {
     let (_home1, first) = independent("dc1", "a1");
     let (home2, second) = independent("dc2", "b1");
     assert_eq!(put(&second, ROOT, "/v1/acl/policy", &policy("own")).0, 200);
@@ -151,7 +151,7 @@ fn a_cluster_with_tokens_of_its_own_loses_none_unasked() {
 }
 
 #[test]
-fn a_replication_token_that_may_not_read_everything_is_told() {
+fn an_insufficient_replication_token_is_reported() {
     let (_home1, first) = independent("dc1", "a1");
     let rules = r#"acl = "read" operator = "write" service_prefix "" { policy = "read" intentions = "read" }"#;
     assert_eq!(put(&first, ROOT, "/v1/acl/policy", &json!({ "Name": "reader", "Rules": rules })).0, 200);

@@ -111,7 +111,7 @@ fn commands_read_files_as_they_were_saved() {
 }
 
 #[test]
-fn what_is_not_built_is_not_called_invalid() {
+fn unsupported_features_are_not_reported_as_invalid() {
     let home = Home::dev();
     let agent = home.start();
     let entry = json!({"Kind": "control-plane-request-limit", "Name": "edge"});
@@ -122,7 +122,7 @@ fn what_is_not_built_is_not_called_invalid() {
 }
 
 #[test]
-fn a_kept_token_that_wins_over_the_configured_one_is_told() {
+fn a_persisted_token_overriding_the_configured_one_is_logged() {
     let acl = |agent: &str| {
         format!("acl {{ enabled = true enable_token_persistence = true tokens {{ agent = {agent:?} }} }}")
     };

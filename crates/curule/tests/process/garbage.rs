@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use conformance::Agent;
 
-use crate::harness::{Dice, Home, Process};
+use crate::harness::{SeededRng, Home, Process};
 
 /// How long each kind of garbage is sent.
 const SPAN: Duration = Duration::from_secs(4);
@@ -71,8 +71,8 @@ const TOKENS: [&[u8]; 12] =
     [b"null", b"-1", b"1e999", b"18446744073709551616", b"%", b"%00", b"\r\n", b"\xff", b"{", b"[", b"..", b"\\ud800"];
 
 /// Makes one or two changes that often break parsers.
-fn mutate(dice: &mut Dice, bytes: &mut Vec<u8>, other: &[u8]) {
-    let mut below = |bound: usize| usize::try_from(dice.below(bound.max(1) as u64)).expect("it is below a usize");
+fn mutate(rng: &mut SeededRng, bytes: &mut Vec<u8>, other: &[u8]) {
+    let mut below = |bound: usize| usize::try_from(rng.below(bound.max(1) as u64)).expect("it is below a usize");
     for _ in 0..=below(2) {
         let (at, end) = (below(bytes.len() + 1), below(bytes.len() + 1));
         match below(6) {
@@ -116,14 +116,14 @@ fn assert_well(home: &Home, agent: &Process) {
     assert!(!log.contains("panicked"), "{}", log.lines().filter(|line| line.contains("panicked")).collect::<String>());
 }
 
-fn garbage(send: impl Fn(&Agent, &mut Dice) -> String) {
+fn garbage(send: impl Fn(&Agent, &mut SeededRng) -> String) {
     let home = Home::dev().config("log_level = \"error\"");
     let agent = home.start();
-    let mut dice = Dice::new(SEED);
+    let mut rng = SeededRng::new(SEED);
     let (start, mut count) = (Instant::now(), 0);
     let mut last = String::new();
     while start.elapsed() < SPAN {
-        last = send(&agent, &mut dice);
+        last = send(&agent, &mut rng);
         count += 1;
         if home.log().contains("panicked") {
             break;
@@ -135,13 +135,13 @@ fn garbage(send: impl Fn(&Agent, &mut Dice) -> String) {
 
 #[test]
 fn bodies_and_addresses_of_requests() {
-    garbage(|agent, dice| {
-        let pick = |dice: &mut Dice| REQUESTS[usize::try_from(dice.below(REQUESTS.len() as u64)).expect("it fits")];
-        let ((method, path, body), other) = (pick(dice), pick(dice));
+    garbage(|agent, rng| {
+        let pick = |rng: &mut SeededRng| REQUESTS[usize::try_from(rng.below(REQUESTS.len() as u64)).expect("it fits")];
+        let ((method, path, body), other) = (pick(rng), pick(rng));
         let (mut path, mut body) = (path.as_bytes().to_vec(), body.as_bytes().to_vec());
-        match dice.below(3) {
-            0 => mutate(dice, &mut path, other.1.as_bytes()),
-            _ => mutate(dice, &mut body, other.2.as_bytes()),
+        match rng.below(3) {
+            0 => mutate(rng, &mut path, other.1.as_bytes()),
+            _ => mutate(rng, &mut body, other.2.as_bytes()),
         }
         // Bytes that end the line are left to another test.
         path.retain(|byte| !matches!(byte, b'\r' | b'\n' | b' '));
@@ -155,32 +155,32 @@ fn bodies_and_addresses_of_requests() {
 }
 
 #[test]
-fn bytes_that_are_no_requests() {
-    garbage(|agent, dice| {
-        let (method, path, body) = REQUESTS[usize::try_from(dice.below(REQUESTS.len() as u64)).expect("it fits")];
+fn malformed_http_requests() {
+    garbage(|agent, rng| {
+        let (method, path, body) = REQUESTS[usize::try_from(rng.below(REQUESTS.len() as u64)).expect("it fits")];
         let mut bytes = format!("{method} {path} HTTP/1.1\r\nHost: a\r\nX-Consul-Token: t\r\n").into_bytes();
-        match dice.below(2) {
+        match rng.below(2) {
             0 => bytes.extend(format!("Content-Length: {}\r\n\r\n{body}", body.len()).into_bytes()),
             _ => bytes.extend(
                 format!("Transfer-Encoding: chunked\r\n\r\n{:x}\r\n{body}\r\n0\r\n\r\n", body.len()).into_bytes(),
             ),
         }
         let other = bytes.clone();
-        mutate(dice, &mut bytes, &other);
+        mutate(rng, &mut bytes, &other);
         exchange(agent.http, &bytes);
         bytes.escape_ascii().to_string()
     });
 }
 
 #[test]
-fn datagrams_that_are_no_questions() {
+fn malformed_dns_packets() {
     let question =
         b"\x12\x34\x01\x00\x00\x01\x00\x00\x00\x00\x00\x01\x01a\x03web\x07service\x06consul\x00\x00\x21\x00\x01\
         \x00\x00\x29\x10\x00\x00\x00\x00\x00\x00\x00";
-    garbage(|agent, dice| {
+    garbage(|agent, rng| {
         let socket = UdpSocket::bind("127.0.0.1:0").expect("loopback has free ports");
         let mut bytes = question.to_vec();
-        mutate(dice, &mut bytes, question);
+        mutate(rng, &mut bytes, question);
         socket.send_to(&bytes, agent.dns.expect("ours have DNS")).expect("loopback takes it");
         bytes.escape_ascii().to_string()
     });

@@ -7,14 +7,14 @@ use conformance::free_port;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use crate::harness::{Home, PATIENCE, wait_until};
+use crate::harness::{Home, WAIT_TIMEOUT, wait_until};
 use crate::https::certify;
 use crate::netns::in_own_network;
 
 /// A connection on which the agent has begun to speak HTTP/2.
 fn connect(port: u16) -> Option<TcpStream> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
-    stream.set_read_timeout(Some(PATIENCE)).ok()?;
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).ok()?;
     stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").ok()?;
     let mut head = [0; 9];
     stream.read_exact(&mut head).ok()?;

@@ -18,7 +18,7 @@ use nix::unistd::Pid;
 use tempfile::TempDir;
 
 /// Timeout for an agent to start or exit.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(10);
 /// Free ports are released before the agent opens them, so another process may take one: try again.
 const START_ATTEMPTS: u32 = 3;
@@ -140,7 +140,7 @@ impl Home {
         for _ in 0..START_ATTEMPTS {
             let mut process = self.launch();
             let start = Instant::now();
-            while start.elapsed() < PATIENCE && process.has_ended().is_none() {
+            while start.elapsed() < WAIT_TIMEOUT && process.has_ended().is_none() {
                 if TcpStream::connect(process.agent.http).is_ok() {
                     return process;
                 }
@@ -227,7 +227,7 @@ impl Process {
     /// Waits until the agent serves clients. `false` if it ends first, or takes too long.
     fn becomes_ready(&mut self) -> bool {
         let start = Instant::now();
-        while start.elapsed() < PATIENCE && self.has_ended().is_none() {
+        while start.elapsed() < WAIT_TIMEOUT && self.has_ended().is_none() {
             if TcpStream::connect(self.agent.http).is_ok() && self.agent.is_ready() {
                 return true;
             }
@@ -253,7 +253,7 @@ impl Process {
             if let Some(code) = self.has_ended() {
                 return code;
             }
-            assert!(start.elapsed() < PATIENCE, "the agent has not ended after {PATIENCE:?}");
+            assert!(start.elapsed() < WAIT_TIMEOUT, "the agent has not ended after {WAIT_TIMEOUT:?}");
             std::thread::sleep(POLL);
         }
     }
@@ -283,7 +283,7 @@ impl Drop for Process {
 /// Waits for a condition, with a timeout.
 #[track_caller]
 pub(crate) fn wait_until(what: &str, is_so: impl FnMut() -> bool) {
-    wait_within(PATIENCE, what, is_so);
+    wait_within(WAIT_TIMEOUT, what, is_so);
 }
 
 /// Like [`wait_until`], with another time limit.
@@ -310,11 +310,11 @@ pub(crate) fn open_to_write(path: &Path) -> File {
 }
 
 /// A random number generator that a seed makes reproducible: xorshift64*.
-pub(crate) struct Dice(u64);
+pub(crate) struct SeededRng(u64);
 
-impl Dice {
+impl SeededRng {
     pub(crate) fn new(seed: u64) -> Self {
-        Dice(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
+        SeededRng(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
     }
 
     /// A number below the bound.

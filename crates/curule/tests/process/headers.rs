@@ -18,7 +18,7 @@ fn told(agent: &Process, request: &str) -> String {
 }
 
 #[test]
-fn browsers_are_told_to_take_no_answer_for_a_page() {
+fn every_response_has_nosniff() {
     let home = Home::dev().config("limits { http_max_conns_per_client = 3 }");
     let agent = home.start();
     let head = "Host: a\r\nConnection: close\r\n";

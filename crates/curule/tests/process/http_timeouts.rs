@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use crate::harness::{Home, PATIENCE, Process, wait_until};
+use crate::harness::{Home, WAIT_TIMEOUT, Process, wait_until};
 
 fn agent(timeout: &str) -> (Home, Process) {
     let home = Home::dev()
@@ -15,7 +15,7 @@ fn agent(timeout: &str) -> (Home, Process) {
 
 fn send(agent: &Process, bytes: &str) -> TcpStream {
     let mut stream = TcpStream::connect(agent.http).expect("the agent accepts");
-    stream.set_read_timeout(Some(PATIENCE)).expect("the socket takes a timeout");
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("the socket takes a timeout");
     stream.write_all(bytes.as_bytes()).expect("the agent reads");
     stream
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use conformance::base64;
 
-use crate::harness::{Dice, Home, files_in};
+use crate::harness::{SeededRng, Home, files_in};
 
 const WRITERS: u64 = 4;
 const ROUNDS: u64 = 8;
@@ -25,7 +25,7 @@ type Value = Option<String>;
 /// A writer and the expected values of its keys.
 struct Writer {
     id: u64,
-    dice: Dice,
+    rng: SeededRng,
     count: u64,
     acknowledged: BTreeMap<String, Value>,
     /// The write that got no answer.
@@ -34,7 +34,7 @@ struct Writer {
 
 impl Writer {
     fn new(id: u64, seed: u64) -> Self {
-        Self { id, dice: Dice::new(seed + id), count: 0, acknowledged: BTreeMap::new(), cut_off: None }
+        Self { id, rng: SeededRng::new(seed + id), count: 0, acknowledged: BTreeMap::new(), cut_off: None }
     }
 
     /// Writes until the agent is gone.
@@ -42,8 +42,8 @@ impl Writer {
         assert!(self.cut_off.is_none(), "what became of the last write is settled first");
         loop {
             self.count += 1;
-            let key = format!("w{}/{}", self.id, self.dice.below(KEYS));
-            let text = match self.dice.below(5) {
+            let key = format!("w{}/{}", self.id, self.rng.below(KEYS));
+            let text = match self.rng.below(5) {
                 0 => None,
                 // Some values are larger than a disk block.
                 1 => Some(format!("{}-{}", self.count, "x".repeat(9000))),
@@ -110,7 +110,7 @@ fn read(agent: &conformance::Agent) -> (BTreeMap<String, String>, u64) {
 
 fn rounds(home: &Home) {
     let seed = std::env::var("PROCESS_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(SEED);
-    let mut dice = Dice::new(seed);
+    let mut rng = SeededRng::new(seed);
     let mut writers: Vec<Writer> = (0..WRITERS).map(|id| Writer::new(id, seed)).collect();
     let mut newest = 0;
     for round in 0..=ROUNDS {
@@ -125,7 +125,7 @@ fn rounds(home: &Home) {
             assert!(count > ROUNDS * WRITERS, "{context}: only {count} writes were made");
             return;
         }
-        let life = Duration::from_millis(20 + dice.below(400));
+        let life = Duration::from_millis(20 + rng.below(400));
         std::thread::scope(|scope| {
             for writer in &mut writers {
                 let to = agent.http;

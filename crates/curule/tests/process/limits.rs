@@ -41,7 +41,7 @@ fn connect(to: SocketAddr) -> TcpStream {
 }
 
 #[test]
-fn one_connection_too_many_is_told_so_and_the_count_returns() {
+fn excess_connections_are_rejected_and_slots_are_freed() {
     let home = Home::dev().config(&format!("limits {{ http_max_conns_per_client = {CONNECTIONS} }}"));
     let agent = home.start();
     let index = agent.get("/v1/catalog/services").send().index();
@@ -138,7 +138,7 @@ fn drip(to: SocketAddr, begin: &str, drop: &str) -> (Duration, String) {
 }
 
 #[test]
-fn who_sends_slowly_is_dropped_and_who_waits_is_not() {
+fn slow_clients_time_out_but_blocking_queries_do_not() {
     let home = Home::dev();
     let agent = home.start();
     agent.put("/v1/kv/watched", "1").expect(200, "true");

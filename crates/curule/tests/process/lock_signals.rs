@@ -80,7 +80,7 @@ fn an_ignored_hangup_ends_nothing() {
 }
 
 #[test]
-fn whoever_waits_for_a_lock_ends_at_once() {
+fn a_waiting_lock_command_exits_immediately() {
     let home = Home::dev();
     let agent = home.start();
     let [held, waiting] = ["held", "waiting"].map(|name| home.path().join(name).display().to_string());

@@ -46,11 +46,11 @@ enum Kind {
 
 /// A request through one of the interfaces.
 #[derive(Debug)]
-enum Sent {
+enum WriteAttempt {
     Http(&'static str, String, Value),
     Rpc(&'static str, Value),
 }
-use Sent::{Http, Rpc};
+use WriteAttempt::{Http, Rpc};
 
 struct World {
     agent: Process,
@@ -130,7 +130,7 @@ impl World {
     }
 
     /// Sends a request. Returns whether it succeeded, and the response.
-    fn send(&self, sent: &Sent) -> (bool, String) {
+    fn send(&self, sent: &WriteAttempt) -> (bool, String) {
         match sent {
             Http(method, path, body) => {
                 let call = self.agent.call(method, path).body(body.to_string()).header("X-Consul-Token", &self.token);
@@ -156,7 +156,7 @@ impl World {
 
     /// A request that must be refused for lack of permission, and must not change any record of others.
     #[track_caller]
-    fn refused(&self, sent: &Sent) {
+    fn refused(&self, sent: &WriteAttempt) {
         let before = self.others();
         let (is_done, answer) = self.send(sent);
         assert!(!is_done && answer.contains("Permission denied"), "{sent:?}: {answer}");
@@ -165,7 +165,7 @@ impl World {
 }
 
 /// All requests that replace a record by a web service, or by a check of one, and all that remove the record.
-fn ways(world: &World, node: &'static str, kind: Kind, id: &str) -> Vec<Sent> {
+fn ways(world: &World, node: &'static str, kind: Kind, id: &str) -> Vec<WriteAttempt> {
     let at = world.stored(node, kind, id)["ModifyIndex"].clone();
     let service = json!({"ID": id, "Service": "web", "Port": 81, "ModifyIndex": at});
     let check = json!({"Node": node, "CheckID": id, "Name": "mine", "Status": "critical", "ServiceID": "w1",
@@ -217,7 +217,7 @@ fn ways(world: &World, node: &'static str, kind: Kind, id: &str) -> Vec<Sent> {
 }
 
 #[test]
-fn no_way_in_changes_what_is_somebody_elses() {
+fn no_interface_changes_records_without_permission() {
     let home = Home::dev().config(CONFIG);
     let world = World::new(&home);
     for node in NODES {

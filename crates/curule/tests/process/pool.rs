@@ -37,7 +37,7 @@ fn joins(home: Home, node: &str, other: &Agent) -> (Home, Process) {
 }
 
 #[test]
-fn the_catalog_follows_who_joins_and_fails() {
+fn the_catalog_tracks_joins_and_failures() {
     let first = Home::dev().config(QUICK).flag("-node=first").start();
     let (_home, second) = joins(Home::durable(), "second", &first);
     wait_until("the second is registered", || is_health(&first, "second", Some("passing")));
@@ -47,7 +47,7 @@ fn the_catalog_follows_who_joins_and_fails() {
 }
 
 #[test]
-fn who_leaves_is_taken_out() {
+fn a_member_that_leaves_is_deregistered() {
     let first = Home::dev().config(QUICK).flag("-node=first").start();
     let (home, mut second) = joins(Home::durable(), "second", &first);
     wait_until("the second is registered", || is_health(&first, "second", Some("passing")));
@@ -92,7 +92,7 @@ fn events_reach_all_members_once() {
 }
 
 #[test]
-fn joining_in_vain_ends_the_agent_when_it_is_told_so() {
+fn the_agent_exits_when_join_attempts_are_exhausted() {
     let home = Home::dev().config(r#"retry_max = 1 retry_interval = "50ms""#).flag("-retry-join=127.0.0.1:1");
     let mut agent = home.start();
     assert_eq!(agent.wait(), 1);
@@ -100,7 +100,7 @@ fn joining_in_vain_ends_the_agent_when_it_is_told_so() {
 }
 
 #[test]
-fn a_port_in_use_is_told_as_the_reference_tells_it() {
+fn port_in_use_errors_match_consul() {
     let first = Home::dev().start();
     let address = lan(&first);
     let port = address.rsplit(':').next().expect("it has a port").to_owned();

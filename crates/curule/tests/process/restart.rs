@@ -88,7 +88,7 @@ fn state_and_registrations_survive() {
 }
 
 #[test]
-fn what_was_deregistered_stays_away() {
+fn deregistrations_survive_a_restart() {
     let home = prompt();
     let agent = home.start();
     fill(&agent);

@@ -27,7 +27,7 @@ fn with_rules(agent: &Process, rules: &str) -> String {
 }
 
 #[test]
-fn what_is_shown_instead_of_a_secret_is_nobodys_token() {
+fn the_redaction_placeholder_is_not_a_valid_token() {
     let home = Home::dev().config(CONFIG);
     let agent = home.start_alone();
     let as_root = |path: &str, body: Value| agent.put_json(path, &body).header("X-Consul-Token", ROOT).send();

@@ -6,7 +6,7 @@ use std::os::unix::net::UnixDatagram;
 use conformance::free_port;
 use nix::sys::signal::Signal;
 
-use crate::harness::{Home, PATIENCE};
+use crate::harness::{Home, WAIT_TIMEOUT};
 
 /// The socket on which systemd would listen.
 struct Notify(UnixDatagram);
@@ -16,7 +16,7 @@ impl Notify {
     fn for_agent(home: Home) -> (Self, Home) {
         let path = home.path().join("notify");
         let socket = UnixDatagram::bind(&path).expect("the home can be written");
-        socket.set_read_timeout(Some(PATIENCE)).expect("the socket takes a timeout");
+        socket.set_read_timeout(Some(WAIT_TIMEOUT)).expect("the socket takes a timeout");
         let variable = format!("NOTIFY_SOCKET={}", path.display());
         (Notify(socket), home.under(&["env", &variable]))
     }
@@ -57,7 +57,7 @@ fn a_single_server_is_ready_at_once_and_says_what_it_does() {
 }
 
 #[test]
-fn an_agent_that_is_to_join_is_ready_when_it_has() {
+fn an_agent_with_retry_join_is_ready_after_joining() {
     let port = free_port();
     let client = Home::bare().flag(format!("-retry-join=127.0.0.1:{port}")).flag("-retry-interval=1s");
     let data = format!("-data-dir={}", client.data_dir().display());

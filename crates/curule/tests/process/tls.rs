@@ -84,7 +84,7 @@ fn reads(agent: &Process, key: &str) -> bool {
 }
 
 #[test]
-fn a_cluster_is_closed_to_who_has_no_certificate_of_it() {
+fn agents_without_a_valid_certificate_are_rejected() {
     let (ours, theirs) = (Authority::new(), Authority::new());
     let strict = ours.config("server", STRICT);
     let mut servers: Vec<(Home, Process)> = Vec::new();

@@ -6,14 +6,14 @@ use std::net::{TcpListener, TcpStream};
 
 use conformance::{Value, eventually};
 
-use crate::harness::{Home, PATIENCE};
+use crate::harness::{Home, WAIT_TIMEOUT};
 
 /// Accepts one request and returns the head as lines, and the body.
 fn take(listener: &TcpListener) -> (Vec<String>, Value) {
     listener.set_nonblocking(true).expect("a socket can be set so");
     let connection: TcpStream = eventually("the handler calls", || listener.accept().ok()).0;
     connection.set_nonblocking(false).expect("a socket can be set so");
-    connection.set_read_timeout(Some(PATIENCE)).expect("a socket can be set so");
+    connection.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a socket can be set so");
     let mut reader = BufReader::new(connection);
     let mut head = Vec::new();
     loop {
@@ -77,7 +77,7 @@ fn programs_and_servers_are_told_what_changed() {
 }
 
 #[test]
-fn a_reload_puts_new_watches_in_the_place_of_old_ones() {
+fn a_reload_replaces_the_watches() {
     let home = Home::dev();
     let (old, new) = (home.path().join("old"), home.path().join("new"));
     let watch = |key: &str, out: &std::path::Path| {
@@ -116,7 +116,7 @@ fn a_watch_that_makes_no_sense_stops_the_start() {
 }
 
 #[test]
-fn a_failing_handler_is_told_in_the_log_and_ends_nothing() {
+fn a_failing_handler_is_logged_and_not_fatal() {
     let home = Home::dev()
         .config("log_level = \"debug\" watches = [{ type = \"key\" key = \"w\" handler = \"cat; exit 3\" }]");
     let agent = home.start();

@@ -14,7 +14,7 @@ use super::requests::csr;
 use super::{ACLS, ROOT, TOKEN, WEB, configure, get, key, rotate, text, trusts};
 use crate::commands::run;
 use crate::datacenters::pool;
-use crate::harness::{Home, PATIENCE, wait_until};
+use crate::harness::{Home, WAIT_TIMEOUT, wait_until};
 use crate::tls::{Authority, STRICT, agent};
 
 const ALLOW: &str = "auto_encrypt { allow_tls = true }";
@@ -79,7 +79,7 @@ fn a_caller_without_an_agent_certificate_can_only_ask_for_one() {
 
     let pool = || Pool::with_tls(PoolLimits::default(), tls.clone());
     let is_let_in =
-        || runtime.block_on(async { pool().call(address, "Status.Ping", vec![0x80], PATIENCE).await }).is_ok();
+        || runtime.block_on(async { pool().call(address, "Status.Ping", vec![0x80], WAIT_TIMEOUT).await }).is_ok();
     let signed = enroll("AutoEncrypt.Sign", json!({"CSR": request, "Token": ROOT})).unwrap();
     let issued: state::ca::IssuedCert = server::rpc::Fields::decode(&signed).unwrap().get("IssuedCert").unwrap();
     identity.set(&issued.cert_pem, key.pem().expose()).unwrap();

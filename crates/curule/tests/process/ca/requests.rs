@@ -5,7 +5,7 @@ use net::rpc::{Pool, PoolLimits};
 use rcgen::{CertificateParams, SanType};
 
 use super::{ACLS, ROOT, ROOTS, configure, get, key, text, web_token};
-use crate::harness::{Home, PATIENCE};
+use crate::harness::{Home, WAIT_TIMEOUT};
 
 /// A request for URIs, mail addresses and DNS names.
 pub(super) fn csr(names: &[&str]) -> String {
@@ -25,7 +25,7 @@ pub(super) fn csr(names: &[&str]) -> String {
 fn call(agent: &Agent, method: &str, args: &Value) -> String {
     let leader = text(&get(agent, "/v1/status/leader")).parse().expect("there is a leader");
     let args = wire::msgpack::to_vec(args).expect("it can be encoded");
-    let call = async { Pool::new(PoolLimits::default()).call(leader, method, args, PATIENCE).await };
+    let call = async { Pool::new(PoolLimits::default()).call(leader, method, args, WAIT_TIMEOUT).await };
     let answer = tokio::runtime::Runtime::new().expect("there is room for a runtime").block_on(call);
     answer.err().map(|error| error.to_string()).unwrap_or_default()
 }

@@ -6,7 +6,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::Duration;
 
-use crate::harness::{PATIENCE, wait_until};
+use crate::harness::{WAIT_TIMEOUT, wait_until};
 
 /// The pause between the requests of a load, which leaves the processor to other tests.
 const PACE: Duration = Duration::from_millis(5);
@@ -54,7 +54,7 @@ pub struct Client(Option<BufReader<TcpStream>>);
 
 impl Client {
     pub fn connect(address: SocketAddr) -> Client {
-        let stream = TcpStream::connect(address).ok().filter(|stream| stream.set_read_timeout(Some(PATIENCE)).is_ok());
+        let stream = TcpStream::connect(address).ok().filter(|stream| stream.set_read_timeout(Some(WAIT_TIMEOUT)).is_ok());
         Client(stream.map(BufReader::new))
     }
 

@@ -13,7 +13,7 @@ use super::{ROOT, acls, put, token_for};
 use crate::harness::{Home, Process};
 
 /// Longer than the agent waits for an acknowledgement.
-const PATIENCE: Duration = Duration::from_secs(150);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(150);
 
 fn start() -> (Process, Home, u16) {
     let port = free_port();
@@ -51,7 +51,7 @@ async fn call(port: u16, token: &str, message: &[u8], mut on_data: impl FnMut())
         let trailers = body.trailers().await.ok()??;
         Some((data, format!("{} {}", trailers["grpc-status"].to_str().ok()?, trailers["grpc-message"].to_str().ok()?)))
     };
-    tokio::time::timeout(PATIENCE, calling).await.expect("the stream ends").expect("it ends with a status")
+    tokio::time::timeout(WAIT_TIMEOUT, calling).await.expect("the stream ends").expect("it ends with a status")
 }
 
 #[tokio::test]
