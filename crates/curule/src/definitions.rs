@@ -62,7 +62,7 @@ fn service_body(written: &Definition) -> Value {
 pub fn checked(mut loaded: Loaded) -> Result<Loaded, String> {
     let runtime = &loaded.runtime;
     for (key, join) in [("retry_join", &runtime.joining.lan), ("retry_join_wan", &runtime.joining.wan)] {
-        for text in join.addresses.iter().filter(|text| discover::is_meant(text)) {
+        for text in join.addresses.iter().filter(|text| discover::is_provider_spec(text)) {
             discover::check(text).map_err(|error| format!("{key}: {error}"))?;
         }
     }

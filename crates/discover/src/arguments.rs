@@ -76,7 +76,7 @@ mod tests {
     use super::Arguments;
 
     #[test]
-    fn keys_and_values_may_stand_in_quotes() {
+    fn keys_and_values_may_be_quoted() {
         let parsed = Arguments::parse(r#" provider=aws tag_key="a \"key\"" secret='x=y=='  "zone"=1"#).unwrap();
         for (key, value) in
             [("provider", "aws"), ("tag_key", "a \"key\""), ("secret", "x=y=="), ("zone", "1"), ("b", "")]

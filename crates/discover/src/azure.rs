@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 
 use crate::arguments::Arguments;
-use crate::request::{Caller, PAGES_MAX, decode, encoded};
+use crate::request::{ProviderClient, PAGES_MAX, decode, encoded};
 
 const API: &str = "https://management.azure.com";
 const LOGIN: &str = "https://login.microsoftonline.com";
@@ -50,7 +50,7 @@ struct Token {
     access_token: String,
 }
 
-pub async fn addresses(arguments: &Arguments, caller: &Caller<'_>) -> Result<Vec<String>, String> {
+pub async fn addresses(arguments: &Arguments, caller: &ProviderClient<'_>) -> Result<Vec<String>, String> {
     let subscription = setting(arguments, caller, "subscription_id", "ARM_SUBSCRIPTION_ID");
     let subscription = subscription.ok_or("subscription_id is missing")?;
     let api = arguments.get_or("endpoint", API).trim_end_matches('/');
@@ -88,12 +88,12 @@ pub async fn addresses(arguments: &Arguments, caller: &Caller<'_>) -> Result<Vec
 }
 
 /// An argument, falling back to an environment variable.
-fn setting(arguments: &Arguments, caller: &Caller<'_>, key: &str, variable: &str) -> Option<String> {
+fn setting(arguments: &Arguments, caller: &ProviderClient<'_>, key: &str, variable: &str) -> Option<String> {
     Some(arguments.get(key).to_owned()).filter(|value| !value.is_empty()).or_else(|| caller.variable(variable))
 }
 
 /// A token for the API: for an application with a secret, or for the identity of this machine.
-async fn token(arguments: &Arguments, caller: &Caller<'_>, api: &str) -> Result<String, String> {
+async fn token(arguments: &Arguments, caller: &ProviderClient<'_>, api: &str) -> Result<String, String> {
     let client = setting(arguments, caller, "client_id", "ARM_CLIENT_ID");
     let tenant = setting(arguments, caller, "tenant_id", "ARM_TENANT_ID");
     let secret = setting(arguments, caller, "secret_access_key", "ARM_CLIENT_SECRET");

@@ -3,7 +3,7 @@
 use serde::Deserialize;
 
 use crate::arguments::Arguments;
-use crate::request::{Caller, PAGES_MAX, encoded};
+use crate::request::{ProviderClient, PAGES_MAX, encoded};
 
 const API: &str = "https://api.digitalocean.com";
 
@@ -53,7 +53,7 @@ struct Pages {
     next: Option<String>,
 }
 
-pub async fn addresses(arguments: &Arguments, caller: &Caller<'_>) -> Result<Vec<String>, String> {
+pub async fn addresses(arguments: &Arguments, caller: &ProviderClient<'_>) -> Result<Vec<String>, String> {
     let (tag, region) = (arguments.needed("tag_name")?, arguments.get("region"));
     let token = format!("Bearer {}", arguments.needed("api_token")?);
     let api = arguments.get_or("endpoint", API).trim_end_matches('/');

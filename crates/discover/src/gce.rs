@@ -11,7 +11,7 @@ use regex::Regex;
 use serde::Deserialize;
 
 use crate::arguments::Arguments;
-use crate::request::{Caller, PAGES_MAX, decode, encoded};
+use crate::request::{ProviderClient, PAGES_MAX, decode, encoded};
 
 const API: &str = "https://compute.googleapis.com";
 const METADATA: &str = "metadata.google.internal";
@@ -77,7 +77,7 @@ pub fn zone_pattern(arguments: &Arguments) -> Result<Regex, String> {
     Regex::new(arguments.get("zone_pattern")).map_err(|error| format!("zone_pattern: {error}"))
 }
 
-pub async fn addresses(arguments: &Arguments, caller: &Caller<'_>, now: SystemTime) -> Result<Vec<String>, String> {
+pub async fn addresses(arguments: &Arguments, caller: &ProviderClient<'_>, now: SystemTime) -> Result<Vec<String>, String> {
     let (tag, zones) = (arguments.needed("tag_value")?, zone_pattern(arguments)?);
     let file = Some(arguments.get("credentials_file").to_owned()).filter(|file| !file.is_empty());
     let account = match file.or_else(|| caller.variable("GOOGLE_APPLICATION_CREDENTIALS")) {
@@ -115,7 +115,7 @@ pub async fn addresses(arguments: &Arguments, caller: &Caller<'_>, now: SystemTi
     Ok(found)
 }
 
-async fn metadata(caller: &Caller<'_>, path: &str) -> Result<String, String> {
+async fn metadata(caller: &ProviderClient<'_>, path: &str) -> Result<String, String> {
     let host = caller.variable("GCE_METADATA_HOST").unwrap_or_else(|| METADATA.to_owned());
     caller.metadata("GET", &format!("http://{host}/computeMetadata/v1/{path}"), &[FLAVOR]).await
 }
@@ -130,7 +130,7 @@ fn read_account(file: &str) -> Result<Account, String> {
 }
 
 /// Gets an access token in exchange for a JWT that is signed with the account's key.
-async fn of_account(account: &Account, caller: &Caller<'_>, now: SystemTime) -> Result<String, String> {
+async fn of_account(account: &Account, caller: &ProviderClient<'_>, now: SystemTime) -> Result<String, String> {
     let now = now.duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs());
     let claims = serde_json::json!({"iss": account.client_email, "scope": SCOPE, "aud": account.token_uri,
         "iat": now, "exp": now + TOKEN_LIFE});

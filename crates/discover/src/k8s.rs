@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use crate::arguments::Arguments;
 use crate::kubeconfig::{self, Access};
-use crate::request::{Caller, PAGES_MAX, encoded};
+use crate::request::{ProviderClient, PAGES_MAX, encoded};
 
 /// The pod annotation that selects the port to join, by name or number.
 const PORT: &str = "consul.hashicorp.com/auto-join-port";
@@ -78,7 +78,7 @@ struct Condition {
     status: String,
 }
 
-pub async fn addresses(arguments: &Arguments, caller: &Caller<'_>) -> Result<Vec<String>, String> {
+pub async fn addresses(arguments: &Arguments, caller: &ProviderClient<'_>) -> Result<Vec<String>, String> {
     let is_on_host = match arguments.get("host_network") {
         "" => false,
         written => written.parse().map_err(|_| format!("host_network is {written:?}, it must be true or false"))?,

@@ -9,7 +9,7 @@ use serde_json::Value;
 use yaml_rust2::{Yaml, YamlLoader};
 
 use crate::arguments::Arguments;
-use crate::request::{Caller, decode};
+use crate::request::{ProviderClient, decode};
 
 /// Kubernetes puts the API token and the CA certificate into this directory of every pod.
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
@@ -22,7 +22,7 @@ pub struct Access {
 }
 
 /// Uses the first of: the argument `kubeconfig`, the cluster that this agent runs in, `~/.kube/config`.
-pub async fn access(arguments: &Arguments, caller: &Caller<'_>) -> Result<Access, String> {
+pub async fn access(arguments: &Arguments, caller: &ProviderClient<'_>) -> Result<Access, String> {
     let inside = || {
         let (host, port) = (caller.variable("KUBERNETES_SERVICE_HOST")?, caller.variable("KUBERNETES_SERVICE_PORT")?);
         Some(if host.contains(':') { format!("https://[{host}]:{port}") } else { format!("https://{host}:{port}") })

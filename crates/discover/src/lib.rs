@@ -19,7 +19,7 @@ mod srv;
 use std::time::SystemTime;
 
 pub use crate::arguments::Arguments;
-use crate::request::Caller;
+use crate::request::ProviderClient;
 
 /// Looks up an environment variable.
 pub type Variables<'a> = &'a (dyn Fn(&str) -> Option<String> + Sync);
@@ -28,7 +28,7 @@ const PROVIDERS: [&str; 6] = ["aws", "azure", "digitalocean", "gce", "k8s", "srv
 
 /// Whether this text names a provider, not an address.
 #[must_use]
-pub fn is_meant(text: &str) -> bool {
+pub fn is_provider_spec(text: &str) -> bool {
     text.contains("provider=")
 }
 
@@ -49,7 +49,7 @@ pub fn check(text: &str) -> Result<Arguments, String> {
 /// Asks the provider for the addresses of agents. An address may include a port.
 pub async fn addresses(text: &str, variables: Variables<'_>) -> Result<Vec<String>, String> {
     let arguments = check(text)?;
-    let caller = Caller::new(variables);
+    let caller = ProviderClient::new(variables);
     let provider = arguments.get("provider");
     let found = match provider {
         "aws" => aws::addresses(&arguments, &caller).await,

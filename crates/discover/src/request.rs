@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use crate::Variables;
 
 /// The timeout for one request.
-const ANSWER_WAIT: Duration = Duration::from_secs(15);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Metadata services respond fast. Outside of a cloud, a connection to their address is not refused but times out.
 const METADATA_WAIT: Duration = Duration::from_secs(3);
 /// The largest response, which holds one page of a list.
@@ -28,21 +28,21 @@ const SHOWN_CHARS_MAX: usize = 300;
 
 type Headers<'a> = &'a [(&'a str, &'a str)];
 
-pub struct Caller<'a> {
+pub struct ProviderClient<'a> {
     api: Client,
     metadata: Client,
     variables: Variables<'a>,
 }
 
-impl<'a> Caller<'a> {
+impl<'a> ProviderClient<'a> {
     pub fn new(variables: Variables<'a>) -> Self {
         let api = client(Settings::default());
-        Caller { api, metadata: Client::plain(Some(METADATA_WAIT)), variables }
+        ProviderClient { api, metadata: Client::plain(Some(METADATA_WAIT)), variables }
     }
 
     /// The same with other TLS settings for the API.
     pub fn with_tls(&self, settings: Settings) -> Self {
-        Caller { api: client(settings), metadata: self.metadata.clone(), variables: self.variables }
+        ProviderClient { api: client(settings), metadata: self.metadata.clone(), variables: self.variables }
     }
 
     /// An environment variable, unless it is unset or empty.
@@ -56,7 +56,7 @@ impl<'a> Caller<'a> {
         loop {
             match send(&self.api, method, url, headers, body.clone()).await {
                 Ok(answer) => return Ok(answer),
-                Err(Refusal { text, is_final }) => match pauses.next() {
+                Err(RequestError { text, is_final }) => match pauses.next() {
                     Some(pause) if !is_final => tokio::time::sleep(*pause).await,
                     _ => return Err(text),
                 },
@@ -78,7 +78,7 @@ impl<'a> Caller<'a> {
 }
 
 fn client(settings: Settings) -> Client {
-    let (tls, timeout) = (Some(settings.when_needed()), Some(ANSWER_WAIT));
+    let (tls, timeout) = (Some(settings.when_needed()), Some(REQUEST_TIMEOUT));
     Client { tls, redirects: Redirects::Off, timeout, proxies: Proxies::of_environment() }
 }
 
@@ -94,7 +94,7 @@ pub fn encoded(text: &str) -> String {
     utf8_percent_encode(text, PLAIN).to_string()
 }
 
-struct Refusal {
+struct RequestError {
     text: String,
     /// Whether the same request would be refused again.
     is_final: bool,
@@ -106,9 +106,9 @@ async fn send(
     url: &str,
     headers: Headers<'_>,
     body: String,
-) -> Result<Vec<u8>, Refusal> {
-    let later = |text: String| Refusal { text, is_final: false };
-    let wrong = |error: net::http_client::HttpError| Refusal { text: error.to_string(), is_final: true };
+) -> Result<Vec<u8>, RequestError> {
+    let later = |text: String| RequestError { text, is_final: false };
+    let wrong = |error: net::http_client::HttpError| RequestError { text: error.to_string(), is_final: true };
     let mut request = Request::parse(method, url).map_err(wrong)?;
     for (name, value) in headers {
         request.header(name, value).map_err(wrong)?;
@@ -121,5 +121,5 @@ async fn send(
     }
     let shown: String = String::from_utf8_lossy(&answer).chars().take(SHOWN_CHARS_MAX).collect();
     let is_final = !(response.status.is_server_error() || response.status.as_u16() == 429);
-    Err(Refusal { text: format!("{url}: {}: {}", response.status_line(), shown.trim()), is_final })
+    Err(RequestError { text: format!("{url}: {}: {}", response.status_line(), shown.trim()), is_final })
 }

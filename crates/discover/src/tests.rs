@@ -10,15 +10,15 @@ use tokio::net::TcpListener;
 use super::{addresses, check};
 
 /// A mock server. Each request gets the next response of the script entry whose text it contains.
-struct StandIn {
+struct MockServer {
     address: String,
     seen: Arc<Mutex<Vec<String>>>,
 }
 
 type Script = Vec<(&'static str, Vec<(u16, String)>)>;
 
-impl StandIn {
-    async fn start(script: Script) -> StandIn {
+impl MockServer {
+    async fn start(script: Script) -> MockServer {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let seen = Arc::new(Mutex::new(Vec::new()));
@@ -45,7 +45,7 @@ impl StandIn {
                 let _ = stream.write_all((head + &body).as_bytes()).await;
             }
         });
-        StandIn { address, seen }
+        MockServer { address, seen }
     }
 
     async fn find(&self, text: &str, variables: &[(&str, &str)]) -> Result<Vec<String>, String> {
@@ -91,7 +91,7 @@ async fn aws_lists_instances_with_a_tag() {
     let script = || vec![("DescribeInstances", ok(&[&pages[0], &pages[1]]))];
     let text = "provider=aws region=eu-west-1 tag_key=role tag_value=\"consul server\" access_key_id=id secret_access_key=s3cret \
                 endpoint={here}";
-    let api = StandIn::start(script()).await;
+    let api = MockServer::start(script()).await;
     assert_eq!(api.find(text, &[]).await.unwrap(), ["10.0.0.1", "10.0.0.2"]);
     let requests = api.requests();
     for part in ["Filter.1.Name=tag%3Arole", "Filter.1.Value.1=consul%20server", "/eu-west-1/ec2/aws4_request"] {
@@ -99,14 +99,14 @@ async fn aws_lists_instances_with_a_tag() {
     }
     assert!(requests[1].ends_with("&NextToken=a%2Bb") && !requests.concat().contains("s3cret"));
     for (kind, address) in [("public_v4", "1.2.3.4"), ("public_v6", "2001:db8::1")] {
-        let api = StandIn::start(script()).await;
+        let api = MockServer::start(script()).await;
         assert_eq!(api.find(&format!("{text} addr_type={kind}"), &[]).await.unwrap(), [address, address]);
     }
 }
 
 #[tokio::test]
 async fn aws_takes_region_and_credentials_of_the_instance() {
-    let api = StandIn::start(vec![
+    let api = MockServer::start(vec![
         ("PUT /latest/api/token", ok(&["one", "two", "three"])),
         ("instance-identity/document", ok(&[r#"{"region": "eu-west-1"}"#])),
         ("security-credentials/ HTTP", ok(&["a-role\n"])),
@@ -127,7 +127,7 @@ async fn aws_takes_credentials_of_a_web_identity_and_of_the_shared_file() {
         std::fs::write(&path, text).unwrap();
         path.to_str().unwrap().to_owned()
     };
-    let api = StandIn::start(vec![
+    let api = MockServer::start(vec![
         (
             "WebIdentityToken=a.token",
             ok(&["<R xmlns=\"https://sts.amazonaws.com/doc/2011-06-15/\"><C><AccessKeyId>role</AccessKeyId>\
@@ -160,7 +160,7 @@ async fn azure_lists_interfaces_with_a_tag_or_of_a_scale_set() {
         interface("10.0.0.1", r#"{"role": "consul"}"#),
         interface("10.0.0.2", r#"{"role": "web"}"#)
     );
-    let api = StandIn::start(vec![
+    let api = MockServer::start(vec![
         ("client_secret=a%2Fb%3D%3D", ok(&[r#"{"access_token": "t1"}"#])),
         ("/metadata/identity/oauth2/token", ok(&[r#"{"access_token": "t2"}"#])),
         ("/subscriptions/sub/providers/Microsoft.Network/networkInterfaces", ok(&[&page])),
@@ -190,7 +190,7 @@ async fn digitalocean_lists_droplets_with_a_tag() {
     };
     let next = r#"{"pages": {"next": "https://api.digitalocean.com/v2/droplets?page=2"}}"#;
     let pages = [page("10.0.0.1", "ams3", next), page("10.0.0.2", "fra1", "{}")];
-    let api = StandIn::start(vec![("tag_name=a%20tag", ok(&[&pages[0], &pages[1], &pages[0], &pages[1]]))]).await;
+    let api = MockServer::start(vec![("tag_name=a%20tag", ok(&[&pages[0], &pages[1], &pages[0], &pages[1]]))]).await;
     let text = "provider=digitalocean tag_name=\"a tag\" api_token=t endpoint={here}";
     assert_eq!(api.find(text, &[]).await.unwrap(), ["10.0.0.1", "10.0.0.2"]);
     assert_eq!(api.find(&format!("{text} region=fra1"), &[]).await.unwrap(), ["10.0.0.2"]);
@@ -204,7 +204,7 @@ async fn gce_lists_instances_with_a_tag() {
             {"networkInterfaces": [{"networkIP": "10.0.0.2"}]}]},
         "zones/us-east1-b": {"instances": [{"tags": {"items": ["consul"]}, "networkInterfaces": [{"networkIP": "10.0.0.3"}]}]},
         "zones/us-east1-c": {"warning": {"code": "NO_RESULTS_ON_PAGE"}}}}"#;
-    let api = StandIn::start(vec![
+    let api = MockServer::start(vec![
         ("service-accounts/default/token", ok(&[r#"{"access_token": "t"}"#])),
         ("project/project-id", ok(&["a-project"])),
         ("/compute/v1/projects/a-project/aggregated/instances", ok(&[page])),
@@ -227,7 +227,7 @@ async fn kubernetes_lists_pods_that_are_ready() {
     let pods = [pod("10.0.0.1", "True", "{}"), pod("10.0.0.2", "False", "{}"), pod("10.0.0.3", "True", &port("serf"))];
     let page = format!(r#"{{"metadata": {{}}, "items": [{}]}}"#, pods.join(", "));
     let api =
-        StandIn::start(vec![("namespaces/apps/pods?limit=500&labelSelector=app%3Dconsul", ok(&[&page, &page]))]).await;
+        MockServer::start(vec![("namespaces/apps/pods?limit=500&labelSelector=app%3Dconsul", ok(&[&page, &page]))]).await;
     let text = "provider=k8s namespace=apps label_selector=\"app=consul\" endpoint={here}";
     assert_eq!(api.find(text, &[]).await.unwrap(), ["10.0.0.1", "10.0.0.3:8301"]);
     let on_host = api.find(&format!("{text} host_network=true"), &[]).await;
@@ -235,11 +235,11 @@ async fn kubernetes_lists_pods_that_are_ready() {
 }
 
 #[tokio::test]
-async fn an_overloaded_api_is_asked_again_and_a_refusal_is_told() {
+async fn overload_is_retried_and_other_errors_are_reported() {
     let text = "provider=digitalocean tag_name=t api_token=s3cret endpoint={here}";
-    let api = StandIn::start(vec![("droplets", vec![(503, String::new()), (200, "{}".to_owned())])]).await;
+    let api = MockServer::start(vec![("droplets", vec![(503, String::new()), (200, "{}".to_owned())])]).await;
     assert_eq!(api.find(text, &[]).await, Ok(Vec::new()));
-    let api = StandIn::start(vec![("droplets", vec![(401, "Unable to authenticate you".to_owned())])]).await;
+    let api = MockServer::start(vec![("droplets", vec![(401, "Unable to authenticate you".to_owned())])]).await;
     let error = api.find(text, &[]).await.unwrap_err();
     assert!(
         error.starts_with("discover-digitalocean: ") && error.contains("401 Words: Unable to authenticate"),
@@ -249,7 +249,7 @@ async fn an_overloaded_api_is_asked_again_and_a_refusal_is_told() {
 }
 
 #[test]
-fn what_is_not_supported_is_named() {
+fn unsupported_options_are_reported() {
     for (text, part) in [
         ("provider=vsphere x=s3cret", "provider=vsphere is not supported yet; these are: aws, azure"),
         ("provider=gce zone_pattern=\"(\"", "zone_pattern: "),
@@ -272,7 +272,7 @@ async fn aws_lists_ecs_tasks_with_a_tag_in_all_clusters() {
         task("web", "RUNNING", "10.0.0.2"),
         task("server", "STOPPED", "10.0.0.3"),
     ];
-    let api = StandIn::start(vec![
+    let api = MockServer::start(vec![
         (".ListClusters", ok(&[r#"{"clusterArns": ["empty"], "nextToken": "more"}"#, r#"{"clusterArns": ["b"]}"#])),
         (".ListTasks", ok(&[r#"{"taskArns": []}"#, r#"{"taskArns": ["1", "2", "3"]}"#])),
         (".DescribeTasks", ok(&[&json!({ "tasks": tasks }).to_string()])),
@@ -303,7 +303,7 @@ async fn k8s_uses_the_current_context_of_a_kubeconfig() {
         ("token: 's3cret", Some("invalid YAML in line 8")),
     ] {
         let pods = r#"{"items": [{"status": {"phase": "Running", "podIP": "10.0.0.1"}}]}"#;
-        let api = StandIn::start(vec![("Bearer s3cret\r\n", ok(&[pods]))]).await;
+        let api = MockServer::start(vec![("Bearer s3cret\r\n", ok(&[pods]))]).await;
         let config = format!(
             "current-context: b\ncontexts:\n- name: a\n- {{ name: b, context: {{ cluster: c, user: u }} }}\n\
              clusters: [{{ name: c, cluster: {{ server: 'http://{}' }} }}]\nusers:\n- name: u\n  user: {{ {user} }}",

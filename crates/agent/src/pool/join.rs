@@ -115,7 +115,7 @@ impl Agent {
 async fn discovered(addresses: &[String], errors: &mut Vec<String>) -> Vec<String> {
     let mut found = Vec::new();
     for written in addresses {
-        if !discover::is_meant(written) {
+        if !discover::is_provider_spec(written) {
             found.push(written.clone());
             continue;
         }

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use super::signature::{CONTENT_TYPE, Credentials};
 use super::sts_field;
 use crate::arguments::Arguments;
-use crate::request::{Caller, decode, encoded};
+use crate::request::{ProviderClient, decode, encoded};
 
 const METADATA: &str = "http://169.254.169.254";
 const CONTAINER_METADATA: &str = "http://169.254.170.2";
@@ -18,7 +18,7 @@ const CONTAINER_METADATA: &str = "http://169.254.170.2";
 const TOKEN_LIFE: (&str, &str) = ("X-aws-ec2-metadata-token-ttl-seconds", "60");
 
 /// The region of the arguments, or that of this machine.
-pub async fn region(arguments: &Arguments, caller: &Caller<'_>) -> Result<String, String> {
+pub async fn region(arguments: &Arguments, caller: &ProviderClient<'_>) -> Result<String, String> {
     #[derive(Default, Deserialize)]
     #[serde(default, rename_all = "camelCase")]
     struct Identity {
@@ -45,7 +45,7 @@ pub async fn region(arguments: &Arguments, caller: &Caller<'_>) -> Result<String
 }
 
 /// The given region, or that of the environment or the profile.
-pub fn configured_region(given: &str, caller: &Caller<'_>) -> Option<String> {
+pub fn configured_region(given: &str, caller: &ProviderClient<'_>) -> Option<String> {
     Some(given.to_owned())
         .filter(|region| !region.is_empty())
         .or_else(|| ["AWS_REGION", "AWS_DEFAULT_REGION"].iter().find_map(|name| caller.variable(name)))
@@ -53,7 +53,7 @@ pub fn configured_region(given: &str, caller: &Caller<'_>) -> Option<String> {
 }
 
 /// The given credentials, or else the first that are found. `sts` is the endpoint that exchanges a web identity.
-pub async fn find(given: Credentials, sts: &str, caller: &Caller<'_>) -> Result<Credentials, String> {
+pub async fn find(given: Credentials, sts: &str, caller: &ProviderClient<'_>) -> Result<Credentials, String> {
     if !given.access_key_id.is_empty() && !given.secret_access_key.is_empty() {
         return Ok(given);
     }
@@ -101,7 +101,7 @@ fn of_metadata(url: &str, answer: &str) -> Result<Credentials, String> {
     Ok(Credentials { access_key_id, secret_access_key, session_token: token })
 }
 
-async fn instance_metadata(caller: &Caller<'_>, path: &str) -> Result<String, String> {
+async fn instance_metadata(caller: &ProviderClient<'_>, path: &str) -> Result<String, String> {
     if caller.variable("AWS_EC2_METADATA_DISABLED").is_some_and(|is_disabled| is_disabled.eq_ignore_ascii_case("true"))
     {
         return Err("no credentials or region, and AWS_EC2_METADATA_DISABLED is set".to_owned());
@@ -113,7 +113,7 @@ async fn instance_metadata(caller: &Caller<'_>, path: &str) -> Result<String, St
 }
 
 /// The settings of the selected profile in the shared files. The credentials file takes precedence.
-fn profile(caller: &Caller<'_>) -> BTreeMap<String, String> {
+fn profile(caller: &ProviderClient<'_>) -> BTreeMap<String, String> {
     let name = caller.variable("AWS_PROFILE").unwrap_or_else(|| "default".to_owned());
     let headings = [format!("[{name}]"), format!("[profile {name}]")];
     let mut settings = BTreeMap::new();
@@ -127,7 +127,7 @@ fn profile(caller: &Caller<'_>) -> BTreeMap<String, String> {
     settings
 }
 
-fn of_profile(caller: &Caller<'_>) -> Result<Option<Credentials>, String> {
+fn of_profile(caller: &ProviderClient<'_>) -> Result<Option<Credentials>, String> {
     let mut settings = profile(caller);
     // Going on to the machine's credentials would act under another identity than the one that was selected.
     let indirect =
@@ -143,7 +143,7 @@ fn of_profile(caller: &Caller<'_>) -> Result<Option<Credentials>, String> {
 }
 
 /// Credentials of a role, for the token that a Kubernetes cluster has written into a file.
-async fn of_web_identity(sts: &str, caller: &Caller<'_>, file: &str, role: &str) -> Result<Credentials, String> {
+async fn of_web_identity(sts: &str, caller: &ProviderClient<'_>, file: &str, role: &str) -> Result<Credentials, String> {
     let token = std::fs::read_to_string(file).map_err(|error| format!("{file}: {error}"))?;
     let body = format!(
         "Action=AssumeRoleWithWebIdentity&Version=2011-06-15&RoleSessionName=auto-join&RoleArn={}&WebIdentityToken={}",

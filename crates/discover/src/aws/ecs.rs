@@ -4,12 +4,12 @@ use serde_json::{Value, json};
 
 use super::Service;
 use crate::arguments::Arguments;
-use crate::request::{Caller, PAGES_MAX, decode};
+use crate::request::{ProviderClient, PAGES_MAX, decode};
 
 /// The most tasks that `DescribeTasks` accepts.
 const TASKS_PER_REQUEST: usize = 100;
 
-pub async fn addresses(arguments: &Arguments, caller: &Caller<'_>) -> Result<Vec<String>, String> {
+pub async fn addresses(arguments: &Arguments, caller: &ProviderClient<'_>) -> Result<Vec<String>, String> {
     let (key, value) = (arguments.needed("tag_key")?, arguments.get("tag_value"));
     let is_wanted = |task: &&Value| {
         task["desiredStatus"] == "RUNNING" && items(&task["tags"]).any(|tag| tag["key"] == key && tag["value"] == value)
@@ -42,7 +42,7 @@ fn address(task: &Value) -> Option<String> {
 /// Collects a field from all pages of a list.
 async fn list(
     ecs: &Service,
-    caller: &Caller<'_>,
+    caller: &ProviderClient<'_>,
     action: &str,
     mut request: Value,
     field: &str,
@@ -57,7 +57,7 @@ async fn list(
     Ok(all)
 }
 
-async fn call(ecs: &Service, caller: &Caller<'_>, action: &str, request: &Value) -> Result<Value, String> {
+async fn call(ecs: &Service, caller: &ProviderClient<'_>, action: &str, request: &Value) -> Result<Value, String> {
     let target = format!("AmazonEC2ContainerServiceV20141113.{action}");
     let headers = [("content-type", "application/x-amz-json-1.1"), ("x-amz-target", &target)];
     decode(action, &ecs.sign(&headers, request.to_string())?.send(caller).await?)

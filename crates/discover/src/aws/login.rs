@@ -12,7 +12,7 @@ use wire::base64;
 
 use super::{Credentials, Service, SignedRequest, credentials, sts_field, url};
 use crate::Variables;
-use crate::request::{Caller, encoded};
+use crate::request::{ProviderClient, encoded};
 
 /// Names the cluster that a token is for, so that it cannot be replayed at another one.
 pub const SERVER_ID: &str = "X-Consul-IAM-ServerID";
@@ -37,7 +37,7 @@ pub struct Login {
 
 impl Login {
     pub async fn bearer_token(self, variables: Variables<'_>) -> Result<String, String> {
-        let caller = Caller::new(variables);
+        let caller = ProviderClient::new(variables);
         let region = credentials::configured_region(&self.region, &caller).ok_or("AWS region not found")?;
         let url = url("sts", &region, &self.sts_endpoint);
         let credentials = credentials::find(self.credentials, &url, &caller).await?;
@@ -51,7 +51,7 @@ impl Login {
 }
 
 /// Asks STS for our own role or user, and signs the request that describes it.
-async fn entity_request(sts: &Service, headers: &[(&str, &str)], caller: &Caller<'_>) -> Result<SignedRequest, String> {
+async fn entity_request(sts: &Service, headers: &[(&str, &str)], caller: &ProviderClient<'_>) -> Result<SignedRequest, String> {
     let arn = sts_field(&sts.sign(&[], GET_CALLER_IDENTITY.to_owned())?.send(caller).await?, "Arn")?;
     let Principal { partition, kind, name, .. } = Principal::parse(&arn)?;
     // IAM has one endpoint for all regions of a partition.

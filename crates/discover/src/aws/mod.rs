@@ -15,9 +15,9 @@ use roxmltree::Document;
 pub use self::signature::Credentials;
 use self::signature::Signed;
 use crate::arguments::Arguments;
-use crate::request::Caller;
+use crate::request::ProviderClient;
 
-pub(crate) async fn addresses(arguments: &Arguments, caller: &Caller<'_>) -> Result<Vec<String>, String> {
+pub(crate) async fn addresses(arguments: &Arguments, caller: &ProviderClient<'_>) -> Result<Vec<String>, String> {
     match arguments.get("service") {
         "ecs" => ecs::addresses(arguments, caller).await,
         _ => ec2::addresses(arguments, caller).await,
@@ -33,7 +33,7 @@ pub struct SignedRequest {
 }
 
 impl SignedRequest {
-    async fn send(self, caller: &Caller<'_>) -> Result<Vec<u8>, String> {
+    async fn send(self, caller: &ProviderClient<'_>) -> Result<Vec<u8>, String> {
         let headers: Vec<_> = self.headers.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
         caller.ask("POST", &self.url, &headers, self.body).await
     }
@@ -49,7 +49,7 @@ struct Service {
 
 impl Service {
     /// The API as the arguments of auto-join describe it.
-    async fn of(name: &'static str, arguments: &Arguments, caller: &Caller<'_>) -> Result<Service, String> {
+    async fn of(name: &'static str, arguments: &Arguments, caller: &ProviderClient<'_>) -> Result<Service, String> {
         let region = credentials::region(arguments, caller).await?;
         let [access_key_id, secret_access_key, session_token] =
             ["access_key_id", "secret_access_key", "session_token"].map(|key| arguments.get(key).to_owned());
