@@ -51,7 +51,7 @@ mod tests {
     use super::{path, read, write};
 
     #[test]
-    fn it_is_there_as_a_whole_or_named() {
+    fn configuration_is_intact_or_reported_as_corrupt() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(read(dir.path()), Ok(None));
         write(dir.path(), b"one").unwrap();

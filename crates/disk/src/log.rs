@@ -28,7 +28,7 @@ use raft::eraftpb::{Entry, HardState};
 use replica::{LogStore, Recovered, SnapshotMeta, StoreError};
 
 use crate::files::{self, Files, LogFile};
-use crate::segment::{self, Found, HEADER, Header, Kind};
+use crate::segment::{self, ReadResult, HEADER, Header, Kind};
 use crate::{broken, configuration, failed, make_dir, private, raft_dir, snapshot, sync_dir};
 
 /// A segment is closed when it has grown past this.
@@ -44,7 +44,7 @@ const READ_AT_ONCE: u64 = 4 << 20;
 
 /// Position of an entry on disk.
 #[derive(Debug, Clone, Copy)]
-struct Place {
+struct EntryLocation {
     /// Number of its segment.
     segment: u64,
     /// Offset of the record.
@@ -54,7 +54,7 @@ struct Place {
     term: u64,
 }
 
-impl Place {
+impl EntryLocation {
     fn end(&self) -> u64 {
         self.offset + HEADER as u64 + u64::from(self.length)
     }
@@ -83,7 +83,7 @@ pub(crate) struct DiskLog<F: Files> {
     /// Number of the next append.
     append: u16,
     first: u64,
-    places: VecDeque<Place>,
+    places: VecDeque<EntryLocation>,
     /// Why nothing can be written any more.
     fenced: Option<StoreError>,
     buffer: Vec<u8>,
@@ -320,7 +320,7 @@ impl<F: Files> LogStore for DiskLog<F> {
             let offset = self.tail_length + self.buffer.len() as u64;
             let record = self.record(Kind::Entry, ends, entry.index, entry.term);
             segment::put(&mut self.buffer, record, &body);
-            places.push(Place {
+            places.push(EntryLocation {
                 segment,
                 offset,
                 length: u32::try_from(body.len()).unwrap_or(u32::MAX),
@@ -358,7 +358,7 @@ impl<F: Files> LogStore for DiskLog<F> {
             bytes += u64::from(place.length);
             *at == 0 || bytes <= max_bytes
         });
-        let wanted: Vec<Place> = wanted.map(|(_, place)| *place).collect();
+        let wanted: Vec<EntryLocation> = wanted.map(|(_, place)| *place).collect();
         let mut entries = Vec::with_capacity(wanted.len());
         let neighbours = wanted.chunk_by(|one, next| one.segment == next.segment && one.end() <= next.offset);
         for run in neighbours {
@@ -464,7 +464,7 @@ impl<F: Files> LogStore for DiskLog<F> {
 }
 
 /// Reads entries that follow each other in one file.
-fn read_run(file: &fs::File, path: &Path, run: &[Place], entries: &mut Vec<Entry>) -> Result<(), StoreError> {
+fn read_run(file: &fs::File, path: &Path, run: &[EntryLocation], entries: &mut Vec<Entry>) -> Result<(), StoreError> {
     let (Some(first), Some(last)) = (run.first(), run.last()) else { return Ok(()) };
     let length = usize::try_from(last.end() - first.offset).unwrap_or(usize::MAX);
     let mut bytes = vec![0; length];
@@ -472,7 +472,7 @@ fn read_run(file: &fs::File, path: &Path, run: &[Place], entries: &mut Vec<Entry
     for place in run {
         let at = usize::try_from(place.offset - first.offset).unwrap_or(usize::MAX);
         // Check again: the data may have been damaged since the start.
-        let Found::Record(_, body) = segment::read(&bytes, at) else {
+        let ReadResult::Record(_, body) = segment::read(&bytes, at) else {
             return Err(segment::damaged(path, usize::try_from(place.offset).unwrap_or(usize::MAX), "record"));
         };
         entries.push(decode(body, path)?);

@@ -101,7 +101,7 @@ pub(crate) fn mask(body: &mut [u8]) {
 
 /// The result of reading at an offset.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Found<'a> {
+pub(crate) enum ReadResult<'a> {
     /// A valid record; its body is still masked.
     Record(Header, &'a [u8]),
     /// The end of the segment.
@@ -117,31 +117,31 @@ fn number<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
 }
 
 /// Reads the record at `at`.
-pub(crate) fn read(bytes: &[u8], at: usize) -> Found<'_> {
+pub(crate) fn read(bytes: &[u8], at: usize) -> ReadResult<'_> {
     let rest = bytes.get(at..).unwrap_or_default();
     if rest.is_empty() {
-        return Found::End;
+        return ReadResult::End;
     }
     if rest.len() < HEADER {
-        return Found::Short;
+        return ReadResult::Short;
     }
     let stored = match stored(rest) {
         Ok(stored) => stored,
-        Err(reason) => return Found::Wrong(reason),
+        Err(reason) => return ReadResult::Wrong(reason),
     };
-    let Some(body) = rest.get(HEADER..HEADER + stored.length) else { return Found::Short };
-    if crc32fast::hash(body) == stored.crc { Found::Record(stored.header, body) } else { Found::Wrong("body") }
+    let Some(body) = rest.get(HEADER..HEADER + stored.length) else { return ReadResult::Short };
+    if crc32fast::hash(body) == stored.crc { ReadResult::Record(stored.header, body) } else { ReadResult::Wrong("body") }
 }
 
 /// Whether the invalid record at `at` in the newest segment is a torn write rather than corruption. That is the case if
 /// it belongs to the last append (number `append`) and part of that append was never written.
-pub(crate) fn is_unfinished(bytes: &[u8], at: usize, found: &Found<'_>, append: u16) -> bool {
+pub(crate) fn is_unfinished(bytes: &[u8], at: usize, found: &ReadResult<'_>, append: u16) -> bool {
     let rest = &bytes[at..];
     let mut headers = rest.windows(HEADER).filter(|window| window.starts_with(&MAGIC));
     if headers.any(|window| stored(window).is_ok_and(|stored| stored.header.append != append)) {
         return false;
     }
-    if matches!(found, Found::Short | Found::End) {
+    if matches!(found, ReadResult::Short | ReadResult::End) {
         return true;
     }
     // Ignore the preallocated zeros after the append.

@@ -9,10 +9,10 @@ use std::path::Path;
 use raft::eraftpb::HardState;
 use replica::{SnapshotMeta, StoreError};
 
-use super::{Place, decode, path_of};
+use super::{EntryLocation, decode, path_of};
 use crate::broken;
 use crate::files;
-use crate::segment::{self, Found, HEADER, Header, Kind};
+use crate::segment::{self, ReadResult, HEADER, Header, Kind};
 
 /// The content of all segments.
 pub(super) struct Scanned {
@@ -30,7 +30,7 @@ pub(super) struct Scanned {
     /// Whether a torn append follows it.
     pub is_unfinished: bool,
     pub first: u64,
-    pub places: VecDeque<Place>,
+    pub places: VecDeque<EntryLocation>,
 }
 
 /// Reads all segments, and checks that together with the snapshot they leave no gap.
@@ -91,7 +91,7 @@ impl Scanned {
         let mut append: Vec<(usize, Header, &[u8])> = Vec::new();
         loop {
             match segment::read(bytes, at) {
-                Found::Record(header, body) => {
+                ReadResult::Record(header, body) => {
                     if !self.is_next(header.append, append.first().map(|(_, first, _)| first.append)) {
                         return Err(segment::damaged(path, base + at, "the append's number; record"));
                     }
@@ -108,7 +108,7 @@ impl Scanned {
                 }
                 // The rest of the append may be beyond the window.
                 _ if !window.is_end => return Ok(whole),
-                Found::End if append.is_empty() => return Ok(whole),
+                ReadResult::End if append.is_empty() => return Ok(whole),
                 // Only the segment that is appended to has zeros written ahead.
                 _ if is_last && append.is_empty() && segment::is_blank(bytes, at) => return Ok(whole),
                 unsound => {
@@ -118,7 +118,7 @@ impl Scanned {
                         self.is_unfinished = true;
                         return Ok(whole);
                     }
-                    let reason = if let Found::Wrong(reason) = unsound { reason } else { "missing end; record" };
+                    let reason = if let ReadResult::Wrong(reason) = unsound { reason } else { "missing end; record" };
                     return Err(segment::damaged(path, base + at, reason));
                 }
             }
@@ -138,7 +138,7 @@ impl Scanned {
                     path,
                     at,
                     header.index,
-                    Place { segment: number, offset: at as u64, length, term: header.term },
+                    EntryLocation { segment: number, offset: at as u64, length, term: header.term },
                 )
             }
             Kind::HardState => {
@@ -153,7 +153,7 @@ impl Scanned {
         }
     }
 
-    fn entry(&mut self, path: &Path, at: usize, index: u64, place: Place) -> Result<(), StoreError> {
+    fn entry(&mut self, path: &Path, at: usize, index: u64, place: EntryLocation) -> Result<(), StoreError> {
         if self.places.is_empty() || index < self.first {
             // The oldest entry in the log, or one that replaces all entries read so far.
             self.places.clear();

@@ -40,7 +40,7 @@ fn only_segment(dir: &Path) -> std::path::PathBuf {
 }
 
 #[test]
-fn what_was_appended_is_there_after_a_restart() {
+fn appended_entries_survive_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = open(dir.path()).unwrap();
     log.append(&[entry(1, b"a"), entry(2, b"b")], Some(&hard_state(1, 0))).unwrap();
@@ -83,7 +83,7 @@ fn a_write_cut_at_any_byte_loses_only_itself() {
 }
 
 #[test]
-fn a_flipped_bit_is_named_and_never_read() {
+fn flipped_bit_is_reported_and_never_read() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = open(dir.path()).unwrap();
     for index in 1..=5 {
@@ -143,7 +143,7 @@ fn sectors_that_were_never_written_are_an_unfinished_append_only_at_the_end() {
 }
 
 #[test]
-fn the_log_goes_on_behind_a_restored_state_wherever_the_crash_comes() {
+fn log_continues_after_a_restore_at_any_crash_point() {
     let meta = SnapshotMeta { index: 100, term: 3 };
     let restore = |dir: &Path| crate::write_snapshot(dir, meta, &mut |out| out.write_all(b"state")).unwrap();
     let check = |dir: &Path| {
@@ -197,7 +197,7 @@ fn the_log_goes_on_behind_a_restored_state_wherever_the_crash_comes() {
 }
 
 #[test]
-fn entries_that_are_missing_between_snapshot_and_log_are_not_passed_over() {
+fn gap_between_snapshot_and_log_is_an_error() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = open(dir.path()).unwrap();
     let big = vec![7; usize::try_from(SEGMENT_BYTES).unwrap()];
@@ -362,7 +362,7 @@ fn segments_rotate_and_compaction_removes_the_old_ones() {
 }
 
 #[test]
-fn a_snapshot_that_is_damaged_is_named() {
+fn corrupt_snapshot_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     crate::write_snapshot(dir.path(), SnapshotMeta { index: 3, term: 1 }, &mut |out| out.write_all(b"state")).unwrap();
     assert_eq!(open(dir.path()).unwrap().first_index(), 4);
@@ -481,7 +481,7 @@ fn every_shortage_of_room_leaves_a_sound_log() {
 
 /// The log always has the same content as a log in memory, whatever is written and wherever it crashes.
 #[test]
-fn it_holds_what_a_log_in_memory_holds() {
+fn disk_log_matches_the_in_memory_model() {
     const SEGMENT: u64 = 700;
     for seed in 1..60u64 {
         let mut dice = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
