@@ -78,7 +78,7 @@ impl Labels {
 
 /// The datacenter or peer to look in, and the port to look for.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Place<'a> {
+pub(crate) struct Scope<'a> {
     pub(crate) datacenter: Option<&'a str>,
     pub(crate) peer: Option<&'a str>,
     pub(crate) port: Option<&'a str>,
@@ -91,15 +91,15 @@ pub(crate) enum Lookup<'a> {
         service: &'a str,
         /// Empty for any.
         tag: &'a str,
-        place: Place<'a>,
+        place: Scope<'a>,
     },
     Connect {
         service: &'a str,
-        place: Place<'a>,
+        place: Scope<'a>,
     },
     Ingress {
         service: &'a str,
-        place: Place<'a>,
+        place: Scope<'a>,
     },
     Virtual {
         service: &'a str,
@@ -108,7 +108,7 @@ pub(crate) enum Lookup<'a> {
     },
     Node {
         node: &'a str,
-        place: Place<'a>,
+        place: Scope<'a>,
     },
     Query {
         id_or_name: &'a str,
@@ -138,7 +138,7 @@ pub(crate) fn parse(labels: &Labels, srv: bool) -> Option<Lookup<'_>> {
         "ingress" => Some(Lookup::Ingress { service: labels.at(last), place: place(labels, suffix)? }),
         "virtual" => {
             // Each datacenter has its own addresses, so a single label after `virtual` names a peer.
-            let Place { datacenter, peer, .. } = place(labels, suffix)?;
+            let Scope { datacenter, peer, .. } = place(labels, suffix)?;
             let peer = peer.or(datacenter.filter(|_| labels.len() - suffix == 1));
             Some(Lookup::Virtual { service: labels.at(last), peer: peer.unwrap_or_default() })
         }
@@ -178,8 +178,8 @@ fn query_name(labels: &Labels, parts: usize) -> &str {
 }
 
 /// Parses nothing, `<datacenter>`, or pairs: `<name>.port`, and either `<datacenter>.dc` or `<peer>.peer`.
-fn place(labels: &Labels, from: usize) -> Option<Place<'_>> {
-    let mut place = Place::default();
+fn place(labels: &Labels, from: usize) -> Option<Scope<'_>> {
+    let mut place = Scope::default();
     match labels.len() - from {
         0 => {}
         1 => place.datacenter = Some(labels.at(from)),
@@ -246,7 +246,7 @@ fn decimal(text: &str) -> Option<u8> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Labels, Lookup, Place, parse, reverse};
+    use super::{Labels, Lookup, Scope, parse, reverse};
     use crate::name;
 
     fn check(below_zone: &str, srv: bool, expected: Option<Lookup<'_>>) {
@@ -254,12 +254,12 @@ mod tests {
         assert_eq!(parse(&Labels::new(&name, 1), srv), expected, "{below_zone}");
     }
 
-    const HERE: Place<'static> = Place { datacenter: None, peer: None, port: None };
-    const DC: Place<'static> = Place { datacenter: Some("dc1"), peer: None, port: None };
-    const PEER: Place<'static> = Place { datacenter: None, peer: Some("east"), port: None };
+    const HERE: Scope<'static> = Scope { datacenter: None, peer: None, port: None };
+    const DC: Scope<'static> = Scope { datacenter: Some("dc1"), peer: None, port: None };
+    const PEER: Scope<'static> = Scope { datacenter: None, peer: Some("east"), port: None };
 
     #[test]
-    fn names_say_what_is_looked_for() {
+    fn names_parse_to_lookups() {
         let service = |service, tag, place| Some(Lookup::Service { service, tag, place });
         let node = |node, place| Some(Lookup::Node { node, place });
         let query = |id_or_name, datacenter| Some(Lookup::Query { id_or_name, datacenter });

@@ -165,12 +165,12 @@ struct Writer<'a> {
     octets: &'a mut Vec<u8>,
     /// The question's name and where it is written: nearly every owner is this name.
     question: Option<(Name<Bytes>, u16)>,
-    written: Option<Written>,
+    written: Option<NameOffsets>,
 }
 
 impl<'a> Writer<'a> {
     fn new(octets: &'a mut Vec<u8>, compress: bool) -> Self {
-        Writer { octets, question: None, written: compress.then(Written::default) }
+        Writer { octets, question: None, written: compress.then(NameOffsets::default) }
     }
 
     fn question(&mut self, question: &Question) {
@@ -276,12 +276,12 @@ const MAX_POINTED: u16 = 0x4000;
 
 /// The offsets of names and their suffixes, by hash. Offset zero marks a free slot: the header is there.
 #[derive(Default)]
-struct Written {
+struct NameOffsets {
     slots: Vec<(u32, u16)>,
     used: usize,
 }
 
-impl Written {
+impl NameOffsets {
     fn find(&self, hash: u32, wanted: &[u8], octets: &[u8]) -> Option<u16> {
         self.probe(hash)
             .map(|slot| self.slots[slot])

@@ -11,7 +11,7 @@ use domain::base::{Message, Name};
 use domain::rdata::{A, Aaaa, Cname};
 use rand::Rng;
 
-use super::{Answerer, Asked, Found, Zone};
+use super::{Answerer, ZoneQuestion, Found, Zone};
 use crate::record::{Content, Record};
 use crate::request::Question;
 
@@ -74,7 +74,7 @@ impl<R: Rng> Answerer<'_, R> {
             let question = Question { name: target.clone(), rtype, class: Class::IN };
             let mut found = Found::default();
             // A dangling CNAME is still part of the answer.
-            let _ = self.look_up(Asked { question: &question, zone: &zone, depth }, &mut found);
+            let _ = self.look_up(ZoneQuestion { question: &question, zone: &zone, depth }, &mut found);
             return found.answer;
         }
         if let Some(known) = self.context.aliases.by_name.get(target) {

@@ -35,14 +35,14 @@ const RECORD_BYTES: usize = 10;
 
 /// The cached replies of one UDP loop.
 #[derive(Default)]
-pub(crate) struct Kept {
+pub(crate) struct ReplyCache {
     /// Held so that their memory is not reused: entries are valid only for these two, which are compared by address.
     made_from: Option<(Arc<State>, Arc<Settings>)>,
     by_request: HashMap<Box<[u8]>, ReplyTemplate>,
     bytes: usize,
 }
 
-impl Kept {
+impl ReplyCache {
     /// Clears the cache if state or settings have changed.
     pub(crate) fn renew(&mut self, state: &Arc<State>, settings: &Arc<Settings>) {
         let is_same = |(own, own_settings): &(Arc<State>, Arc<Settings>)| {
@@ -62,19 +62,19 @@ impl Kept {
     }
 
     /// Writes the cached reply to a request if there is one.
-    pub(crate) fn deal(&mut self, request: &[u8], rng: &mut impl Rng, reply: &mut Vec<u8>) -> Option<Subject> {
+    pub(crate) fn write_cached(&mut self, request: &[u8], rng: &mut impl Rng, reply: &mut Vec<u8>) -> Option<Subject> {
         let (id, rest) = request.split_at_checked(ID_BYTES)?;
-        let deal = self.by_request.get_mut(rest)?;
-        deal.write(id, rng, reply);
-        Some(deal.subject)
+        let template = self.by_request.get_mut(rest)?;
+        template.write(id, rng, reply);
+        Some(template.subject)
     }
 
     /// Caches the reply to a request.
-    pub(crate) fn keep(&mut self, request: &[u8], deal: ReplyTemplate) {
+    pub(crate) fn keep(&mut self, request: &[u8], template: ReplyTemplate) {
         let Some((_, rest)) = request.split_at_checked(ID_BYTES) else { return };
-        let size = rest.len() + deal.bytes() + ENTRY_OVERHEAD;
+        let size = rest.len() + template.bytes() + ENTRY_OVERHEAD;
         // Requests with options such as cookies do not repeat, so their replies are not cached.
-        if size > BYTES_MAX / 8 || rest.len() > deal.before.len() + OPT_BYTES {
+        if size > BYTES_MAX / 8 || rest.len() > template.before.len() + OPT_BYTES {
             return;
         }
         // The cache is full: clear it. Replies are then made again on demand.
@@ -83,7 +83,7 @@ impl Kept {
             self.bytes = 0;
         }
         self.bytes += size;
-        self.by_request.insert(rest.into(), deal);
+        self.by_request.insert(rest.into(), template);
     }
 }
 

@@ -12,16 +12,16 @@ use state::virtual_ip::VirtualIpGet;
 
 use super::address::{self, ip};
 use super::service::{by_tag, ingress, mesh};
-use super::source::Wanted;
-use super::{Answerer, Asked, Found, Miss};
-use crate::labels::{self, Labels, Lookup, Place};
+use super::source::LookupError;
+use super::{Answerer, ZoneQuestion, Found, Miss};
+use crate::labels::{self, Labels, Lookup, Scope};
 use crate::name;
 use crate::record::{Content, Record, wants};
 use crate::request::Question;
 
 impl<R: Rng> Answerer<'_, R> {
     /// Looks up a name. Also returns whether the answer is the same for all clients.
-    pub(super) fn look_up(&mut self, asked: Asked<'_>, found: &mut Found) -> (Result<(), Miss>, bool) {
+    pub(super) fn look_up(&mut self, asked: ZoneQuestion<'_>, found: &mut Found) -> (Result<(), Miss>, bool) {
         let labels = Labels::new(&asked.question.name, asked.zone.labels);
         let Some(lookup) = labels::parse(&labels, asked.question.rtype == Rtype::SRV) else {
             return (Err(Miss::Name), true);
@@ -49,18 +49,18 @@ impl<R: Rng> Answerer<'_, R> {
     }
 
     /// Converts a failed lookup to a [`Miss`], and records whether a remote query is needed.
-    pub(super) fn missed(&mut self, wanted: Wanted) -> Miss {
+    pub(super) fn missed(&mut self, wanted: LookupError) -> Miss {
         match wanted {
-            Wanted::Others => {
+            LookupError::Others => {
                 self.needs_others = true;
                 Miss::Failed
             }
-            Wanted::Failed(error) => miss(error),
+            LookupError::Failed(error) => miss(error),
         }
     }
 
     /// Compat: for record types that nodes do not have, the reply has no SOA record and the node is not looked up.
-    fn node(&mut self, asked: Asked<'_>, node: &str, place: Place<'_>, found: &mut Found) -> Result<(), Miss> {
+    fn node(&mut self, asked: ZoneQuestion<'_>, node: &str, place: Scope<'_>, found: &mut Found) -> Result<(), Miss> {
         let Question { name, rtype, .. } = asked.question;
         if ![Rtype::A, Rtype::AAAA, Rtype::ANY, Rtype::TXT].contains(rtype) {
             return Ok(());
@@ -97,7 +97,7 @@ impl<R: Rng> Answerer<'_, R> {
     }
 
     /// Compat: a service without a virtual IP gets an empty answer, without an error or an SOA record.
-    fn virtual_ip(&self, asked: Asked<'_>, service: &str, peer: &str, found: &mut Found) -> Result<(), Miss> {
+    fn virtual_ip(&self, asked: ZoneQuestion<'_>, service: &str, peer: &str, found: &mut Found) -> Result<(), Miss> {
         let query = VirtualIpGet { service_name: service.into(), peer_name: peer.into() };
         let Question { name, rtype, .. } = asked.question;
         let address = self.context.ask(&query).map_err(miss)?.answer.map(IpAddr::V4).filter(|ip| wants(*rtype, *ip));
@@ -108,7 +108,7 @@ impl<R: Rng> Answerer<'_, R> {
     /// Returns the IP address that is encoded in the name.
     ///
     /// Compat: for other query types, it goes into the additional section. The owner name is lowercased.
-    fn encoded_address(&self, asked: Asked<'_>, labels: &Labels, ip: IpAddr, found: &mut Found) {
+    fn encoded_address(&self, asked: ZoneQuestion<'_>, labels: &Labels, ip: IpAddr, found: &mut Found) {
         let Some(owner) = name::below(&[labels.all()], &asked.zone.name) else { return };
         let record = Record::address(owner, self.settings().node_ttl_s, ip);
         let own = if ip.is_ipv4() { Rtype::A } else { Rtype::AAAA };

@@ -26,7 +26,7 @@ use rand::Rng;
 use state::State;
 
 pub use self::alias::Aliases;
-pub(crate) use self::kept::Kept;
+pub(crate) use self::kept::ReplyCache;
 use self::kept::ReplyTemplate;
 pub use self::source::Fetched;
 pub(crate) use self::source::Freshness;
@@ -64,7 +64,7 @@ pub enum Transport {
 
 /// The next step for a request, and its category for metrics.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Answered {
+pub struct Handled {
     pub outcome: Outcome,
     pub subject: Subject,
 }
@@ -96,39 +96,39 @@ pub enum Subject {
 const MAX_DEPTH: u8 = 3;
 
 /// Answers one request into `reply`.
-pub fn answer(context: &Context<'_>, request: &[u8], rng: &mut impl Rng, reply: &mut Vec<u8>) -> Answered {
+pub fn answer(context: &Context<'_>, request: &[u8], rng: &mut impl Rng, reply: &mut Vec<u8>) -> Handled {
     answer_once(context, request, rng, reply, &mut None)
 }
 
 /// Like `answer`, for UDP, and caches the reply if possible. `kept` must belong to this state and these settings.
-pub(crate) fn answer_and_keep(
+pub(crate) fn answer_and_cache(
     context: &Context<'_>,
     request: &[u8],
     rng: &mut impl Rng,
     reply: &mut Vec<u8>,
-    kept: &mut Kept,
-) -> Answered {
-    let mut deal = None;
-    let answered = answer_once(context, request, rng, reply, &mut deal);
-    if let Some(deal) = deal.filter(|_| answered.outcome == Outcome::Reply && context.may.allows_everything()) {
-        kept.keep(request, deal);
+    kept: &mut ReplyCache,
+) -> Handled {
+    let mut template = None;
+    let answered = answer_once(context, request, rng, reply, &mut template);
+    if let Some(template) = template.filter(|_| answered.outcome == Outcome::Reply && context.may.allows_everything()) {
+        kept.keep(request, template);
     }
     answered
 }
 
-/// If the reply can be cached, its template is stored in `deal`.
+/// If the reply can be cached, its template is stored in `write_cached`.
 fn answer_once(
     context: &Context<'_>,
     request: &[u8],
     rng: &mut impl Rng,
     reply: &mut Vec<u8>,
-    deal: &mut Option<ReplyTemplate>,
-) -> Answered {
+    template: &mut Option<ReplyTemplate>,
+) -> Handled {
     let request = match Request::parse(request) {
         Ok(request) => request,
         Err(refusal) => {
             let outcome = if message::write_refusal(refusal, reply) { Outcome::Reply } else { Outcome::Ignore };
-            return Answered { outcome, subject: Subject::Elsewhere };
+            return Handled { outcome, subject: Subject::Elsewhere };
         }
     };
     let settings = context.settings;
@@ -147,7 +147,7 @@ fn answer_once(
         needs_others: false,
     };
     match zone {
-        Some(zone) if !above => answerer.within(&zone, reply, deal),
+        Some(zone) if !above => answerer.within(&zone, reply, template),
         None if !above && reverse::covers(&request.question.name) => answerer.reverse(reply),
         _ => {
             let outcome = if recurses {
@@ -161,7 +161,7 @@ fn answer_once(
                 refusal.write(&request, !settings.disable_compression, reply);
                 Outcome::Reply
             };
-            Answered { outcome, subject: Subject::Elsewhere }
+            Handled { outcome, subject: Subject::Elsewhere }
         }
     }
 }
@@ -237,7 +237,7 @@ struct Answerer<'a, R> {
 
 /// A question and its zone: either the client's question or one for a CNAME target.
 #[derive(Clone, Copy)]
-struct Asked<'a> {
+struct ZoneQuestion<'a> {
     question: &'a Question,
     zone: &'a Zone,
     /// How many more CNAMEs may be followed.
@@ -250,7 +250,7 @@ impl<R: Rng> Answerer<'_, R> {
     }
 
     /// Answers a question about the zone.
-    fn within(mut self, zone: &Zone, octets: &mut Vec<u8>, deal: &mut Option<ReplyTemplate>) -> Answered {
+    fn within(mut self, zone: &Zone, octets: &mut Vec<u8>, template: &mut Option<ReplyTemplate>) -> Handled {
         let question = &self.request.question;
         let mut reply = Reply::new(Rcode::NOERROR);
         reply.authoritative = true;
@@ -267,7 +267,7 @@ impl<R: Rng> Answerer<'_, R> {
             Rtype::AXFR => reply.rcode = Rcode::NOTIMP,
             _ => {
                 let mut found = Found::default();
-                let asked = Asked { question, zone, depth: MAX_DEPTH };
+                let asked = ZoneQuestion { question, zone, depth: MAX_DEPTH };
                 let (result, global) = self.look_up(asked, &mut found);
                 (reply.answer, reply.additional, reply.global) = (found.answer, found.additional, global);
                 reply.rcode = match result {
@@ -282,12 +282,12 @@ impl<R: Rng> Answerer<'_, R> {
         }
         let subject = Subject::Domain(question.rtype);
         if self.needs_others {
-            return Answered { outcome: Outcome::Fetch, subject };
+            return Handled { outcome: Outcome::Fetch, subject };
         }
         let may_differ = self.any_order && reply.authority.is_empty() && reply.additional.is_empty();
         let addresses = may_differ.then(|| ReplyTemplate::addresses(&reply.answer, question)).flatten();
         truncate::write(reply, self.request, self.context.transport, self.context.settings, octets);
-        *deal = addresses.and_then(|addresses| ReplyTemplate::of(octets, addresses, question, subject));
+        *template = addresses.and_then(|addresses| ReplyTemplate::of(octets, addresses, question, subject));
         let outcome = if self.wanted.is_empty() {
             Outcome::Reply
         } else {
@@ -295,6 +295,6 @@ impl<R: Rng> Answerer<'_, R> {
             let rtype = if question.rtype == Rtype::AAAA { Rtype::AAAA } else { Rtype::A };
             Outcome::Resolve(self.wanted, rtype)
         };
-        Answered { outcome, subject }
+        Handled { outcome, subject }
     }
 }

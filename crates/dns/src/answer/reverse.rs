@@ -8,7 +8,7 @@ use state::catalog::{CatalogListNodes, CatalogServiceNodes, NodesQuery, ServiceQ
 
 use super::address::ip;
 use super::lookup::miss;
-use super::{Answered, Answerer, Miss, Outcome, Subject, Zone, fail_recursion};
+use super::{Handled, Answerer, Miss, Outcome, Subject, Zone, fail_recursion};
 use crate::labels;
 use crate::message::Reply;
 use crate::name::{self, Starts};
@@ -22,7 +22,7 @@ pub(super) fn covers(name: &Name<Bytes>) -> bool {
 
 impl<R: Rng> Answerer<'_, R> {
     /// Compat: the type of the question does not matter, and the reply is not shortened.
-    pub(super) fn reverse(self, octets: &mut Vec<u8>) -> Answered {
+    pub(super) fn reverse(self, octets: &mut Vec<u8>) -> Handled {
         let question = &self.request.question;
         let settings = self.settings();
         let compress = !settings.disable_compression;
@@ -43,7 +43,7 @@ impl<R: Rng> Answerer<'_, R> {
             // If the catalog has no name for the address, upstream resolvers may have one.
             _ if reply.recursion_available && self.request.recursion_desired => {
                 fail_recursion(self.request, compress, octets);
-                return Answered { outcome: Outcome::Recurse, subject: Subject::Reverse };
+                return Handled { outcome: Outcome::Recurse, subject: Subject::Reverse };
             }
             Err(_) => reply.rcode = Rcode::SERVFAIL,
             Ok(None) => {
@@ -55,7 +55,7 @@ impl<R: Rng> Answerer<'_, R> {
         if octets.is_empty() {
             outcome = Outcome::Ignore;
         }
-        Answered { outcome, subject: Subject::Reverse }
+        Handled { outcome, subject: Subject::Reverse }
     }
 
     /// The first node with the address, else the first service.

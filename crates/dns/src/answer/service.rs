@@ -17,8 +17,8 @@ use wire::duration::GoDuration;
 
 use super::address::{self, Address};
 use super::lookup::push_metadata;
-use super::{Answerer, Asked, Found, Miss, Zone};
-use crate::labels::Place;
+use super::{Answerer, ZoneQuestion, Found, Miss, Zone};
+use crate::labels::Scope;
 use crate::name;
 use crate::record::{Content, Record, wants};
 use crate::settings::Settings;
@@ -27,7 +27,7 @@ use crate::settings::Settings;
 const MAX_ALIAS_RECORDS: usize = 5;
 
 /// The health query for a service, without the configured health filter.
-pub(super) fn by_tag(service: &str, tag: &str, place: Place<'_>) -> ServiceQuery {
+pub(super) fn by_tag(service: &str, tag: &str, place: Scope<'_>) -> ServiceQuery {
     ServiceQuery {
         service_name: service.to_owned(),
         service_tags: if tag.is_empty() { Vec::new() } else { vec![tag.to_owned()] },
@@ -39,17 +39,17 @@ pub(super) fn by_tag(service: &str, tag: &str, place: Place<'_>) -> ServiceQuery
 
 /// Like [`by_tag`], for the service's mesh endpoints.
 pub(super) fn mesh(service: &str) -> ServiceQuery {
-    ServiceQuery { connect: true, ..by_tag(service, "", Place::default()) }
+    ServiceQuery { connect: true, ..by_tag(service, "", Scope::default()) }
 }
 
 /// Like [`by_tag`], for the gateways that expose the service.
 pub(super) fn ingress(service: &str) -> ServiceQuery {
-    ServiceQuery { ingress: true, ..by_tag(service, "", Place::default()) }
+    ServiceQuery { ingress: true, ..by_tag(service, "", Scope::default()) }
 }
 
 /// The healthy instances of a service.
 pub(super) fn instances(service: &str, settings: &Settings) -> HealthServiceNodes {
-    healthy(by_tag(service, "", Place::default()), settings)
+    healthy(by_tag(service, "", Scope::default()), settings)
 }
 
 fn healthy(query: ServiceQuery, settings: &Settings) -> HealthServiceNodes {
@@ -60,8 +60,8 @@ fn healthy(query: ServiceQuery, settings: &Settings) -> HealthServiceNodes {
 impl<R: Rng> Answerer<'_, R> {
     pub(super) fn service(
         &mut self,
-        asked: Asked<'_>,
-        place: Place<'_>,
+        asked: ZoneQuestion<'_>,
+        place: Scope<'_>,
         query: ServiceQuery,
         found: &mut Found,
     ) -> Result<(), Miss> {
@@ -83,7 +83,7 @@ impl<R: Rng> Answerer<'_, R> {
 
     pub(super) fn query(
         &mut self,
-        asked: Asked<'_>,
+        asked: ZoneQuestion<'_>,
         datacenter: Option<&str>,
         id_or_name: &str,
         found: &mut Found,
@@ -122,7 +122,7 @@ impl<R: Rng> Answerer<'_, R> {
 
     fn instances(
         &mut self,
-        asked: Asked<'_>,
+        asked: ZoneQuestion<'_>,
         instances: &[CheckServiceNode],
         ttl_s: u32,
         found: &mut Found,
@@ -139,12 +139,12 @@ impl<R: Rng> Answerer<'_, R> {
     }
 
     /// Each address once; an alias only when there is no address at all.
-    fn addresses_of(&mut self, asked: Asked<'_>, instances: &[CheckServiceNode], ttl_s: u32, found: &mut Found) {
+    fn addresses_of(&mut self, asked: ZoneQuestion<'_>, instances: &[CheckServiceNode], ttl_s: u32, found: &mut Found) {
         let rtype = asked.question.rtype;
         let owner = &asked.question.name;
         let limit = self.settings().a_record_limit;
         found.answer.reserve(instances.len());
-        let mut given = Given::default();
+        let mut given = SeenAddresses::default();
         let mut alias = None;
         for instance in instances {
             match address::of_instance(instance, rtype, |text| is_name(text, owner)) {
@@ -159,14 +159,14 @@ impl<R: Rng> Answerer<'_, R> {
             }
         }
         if let Some(target) = alias.filter(|_| found.answer.is_empty()) {
-            let mut led_to = self.behind(&target, ttl_s, asked.depth);
+            let mut led_to = self.target_records(&target, ttl_s, asked.depth);
             found.answer.push(Record { owner: owner.clone(), ttl_s, content: Content::Cname(target) });
             found.answer.append(&mut led_to);
         }
     }
 
     /// One SRV record per target and port, with node addresses and metadata in the additional section.
-    fn servers_of(&mut self, asked: Asked<'_>, instances: &[CheckServiceNode], ttl_s: u32, found: &mut Found) {
+    fn servers_of(&mut self, asked: ZoneQuestion<'_>, instances: &[CheckServiceNode], ttl_s: u32, found: &mut Found) {
         let zone = &asked.zone.name;
         found.answer.reserve(instances.len());
         let mut given = HashSet::with_capacity(instances.len());
@@ -181,13 +181,13 @@ impl<R: Rng> Answerer<'_, R> {
                 None => continue,
                 Some(Address::Node(ip)) => (node_name.clone(), at(node_name.as_ref(), ttl_s, ip)),
                 Some(Address::Own(ip)) => {
-                    let name = name::below(&[&spelled(ip), "addr", &node.datacenter], zone);
+                    let name = name::below(&[&address_label(ip), "addr", &node.datacenter], zone);
                     let aside = at(name.as_ref(), ttl_s, ip);
                     (name, aside)
                 }
                 Some(Address::Name(text)) => {
                     let name = name::from_text(text);
-                    let aside = name.as_ref().map(|name| self.behind(name, ttl_s, asked.depth));
+                    let aside = name.as_ref().map(|name| self.target_records(name, ttl_s, asked.depth));
                     (name, aside.unwrap_or_default())
                 }
             };
@@ -207,7 +207,7 @@ impl<R: Rng> Answerer<'_, R> {
     }
 
     /// The records for a CNAME target. Those in the zone get the service's TTL; external ones keep their own.
-    fn behind(&mut self, target: &Name<Bytes>, ttl_s: u32, depth: u8) -> Vec<Record> {
+    fn target_records(&mut self, target: &Name<Bytes>, ttl_s: u32, depth: u8) -> Vec<Record> {
         // Compat: CNAME chains within the zone are followed as if the request had no EDNS.
         let inner = depth < super::MAX_DEPTH;
         let most = if self.request.edns.is_some() && !inner { usize::MAX } else { MAX_ALIAS_RECORDS };
@@ -237,7 +237,7 @@ fn at(owner: Option<&Name<Bytes>>, ttl_s: u32, ip: IpAddr) -> Vec<Record> {
 }
 
 /// Encodes an address as a label.
-fn spelled(ip: IpAddr) -> String {
+fn address_label(ip: IpAddr) -> String {
     match ip {
         IpAddr::V4(ip) => hex::encode(ip.octets()),
         IpAddr::V6(ip) => hex::encode(ip.octets()),
@@ -251,12 +251,12 @@ fn is_name(text: &str, name: &Name<Bytes>) -> bool {
 
 /// The addresses already in the answer. Uses linear search while small, then a hash set.
 #[derive(Default)]
-struct Given {
+struct SeenAddresses {
     few: Vec<IpAddr>,
     many: HashSet<IpAddr>,
 }
 
-impl Given {
+impl SeenAddresses {
     const FEW: usize = 16;
 
     fn is_new(&mut self, ip: IpAddr) -> bool {

@@ -160,14 +160,14 @@ impl Context<'_> {
     }
 
     /// The same in any datacenter; `None` is this one.
-    pub(super) fn ask_in<Q>(&self, datacenter: Option<&str>, query: &Q) -> Result<Found<Q::Answer>, Wanted>
+    pub(super) fn ask_in<Q>(&self, datacenter: Option<&str>, query: &Q) -> Result<Found<Q::Answer>, LookupError>
     where
         Q: RpcQuery,
         Q::Answer: Clone,
     {
         match (self.fetched, datacenter) {
             (Some(fetched), _) => Ok(fetched.ask(datacenter, query)?),
-            (None, Some(_)) => Err(Wanted::Others),
+            (None, Some(_)) => Err(LookupError::Others),
             (None, None) => Ok(self.ask(query)?),
         }
     }
@@ -177,25 +177,25 @@ impl Context<'_> {
         &self,
         datacenter: Option<&str>,
         query: &PreparedQueryExecute,
-    ) -> Result<Found<Executed>, Wanted> {
+    ) -> Result<Found<Executed>, LookupError> {
         if let Some(fetched) = self.fetched {
             return Ok(fetched.execute(datacenter, query)?);
         }
         let found = self.ask_in(datacenter, query)?;
         let is_complete = !found.answer.nodes.is_empty() || found.answer.query.service.failover.is_empty();
-        if is_complete { Ok(found) } else { Err(Wanted::Others) }
+        if is_complete { Ok(found) } else { Err(LookupError::Others) }
     }
 }
 
 /// Why a lookup has no answer yet.
-pub(super) enum Wanted {
+pub(super) enum LookupError {
     /// A remote query is needed.
     Others,
     Failed(Error),
 }
 
-impl From<Error> for Wanted {
+impl From<Error> for LookupError {
     fn from(error: Error) -> Self {
-        Wanted::Failed(error)
+        LookupError::Failed(error)
     }
 }

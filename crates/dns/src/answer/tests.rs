@@ -20,7 +20,7 @@ use state::health::HealthCheck;
 use state::prepared_query::{DnsOptions, PreparedQuery, PreparedQueryRequest, ServiceQuery};
 use state::{Command, Index, State};
 
-use super::{Aliases, Answered, Context, Kept, Outcome, Transport, answer, answer_and_keep};
+use super::{Aliases, Handled, Context, ReplyCache, Outcome, Transport, answer, answer_and_cache};
 use crate::settings::{ServiceTtls, Settings, domain};
 
 type Text = &'static str;
@@ -127,7 +127,7 @@ fn settings() -> Settings {
 }
 
 /// The state and options for test queries.
-struct Ask {
+struct TestQuery {
     state: State,
     is_loaded: bool,
     settings: Settings,
@@ -137,9 +137,9 @@ struct Ask {
     aliases: Aliases,
 }
 
-impl Ask {
+impl TestQuery {
     fn new() -> Self {
-        Ask {
+        TestQuery {
             state: world(),
             is_loaded: true,
             settings: settings(),
@@ -172,7 +172,7 @@ impl Ask {
         builder.finish()
     }
 
-    fn raw(&self, request: &[u8], may: &dyn Authorizer) -> (Answered, Vec<u8>) {
+    fn raw(&self, request: &[u8], may: &dyn Authorizer) -> (Handled, Vec<u8>) {
         let context = Context {
             state: &self.state,
             is_loaded: self.is_loaded,
@@ -252,7 +252,7 @@ const NOTHING: &str = "NXDOMAIN aa rd";
 
 #[test]
 fn services_answer_with_addresses() {
-    let ask = Ask::new();
+    let ask = TestQuery::new();
     ask.check("web.service.consul A", &[FOUND, "web.service.consul. 30 A 198.18.0.1"]);
     ask.check("web.service.consul AAAA", &[FOUND, "web.service.consul. 30 AAAA 2001:db8::7"]);
     let both = ["web.service.consul. 30 A 198.18.0.1", "web.service.consul. 30 AAAA 2001:db8::7"];
@@ -270,7 +270,7 @@ fn services_answer_with_addresses() {
 
 #[test]
 fn other_datacenters_are_asked() {
-    let ask = Ask::new();
+    let ask = TestQuery::new();
     for name in ["web.service.dc2", "v1.web.service.dc2.dc", "one.node.dc2", "web.connect.dc2", "pq.query.dc2"] {
         let (answered, _) = ask.raw(&ask.request(&format!("{name}.consul"), Rtype::A), &AllowAll);
         assert_eq!(answered.outcome, Outcome::Fetch, "{name}");
@@ -278,8 +278,8 @@ fn other_datacenters_are_asked() {
 }
 
 #[test]
-fn what_is_not_there_has_no_name() {
-    let ask = Ask::new();
+fn unknown_names_get_nxdomain() {
+    let ask = TestQuery::new();
     for name in [
         "nope.service",
         "v2.web.service",
@@ -309,8 +309,8 @@ fn what_is_not_there_has_no_name() {
 }
 
 #[test]
-fn services_answer_with_places() {
-    let ask = Ask::new();
+fn services_answer_with_srv_records() {
+    let ask = TestQuery::new();
     let of_one = [
         "+ one.node.dc1.consul. 30 A 198.18.0.1",
         "+ one.node.dc1.consul. 30 TXT \"k`=x=v``1\"",
@@ -352,7 +352,7 @@ fn services_answer_with_places() {
 
 #[test]
 fn tagged_addresses_serve_their_family() {
-    let ask = Ask::new();
+    let ask = TestQuery::new();
     ask.check("mix.service.consul A", &[FOUND, "mix.service.consul. 5 A 198.18.9.7"]);
     ask.check("mix.service.consul AAAA", &[FOUND, "mix.service.consul. 5 AAAA 2001:db8::9"]);
     ask.check("mix.service.consul ANY", &[FOUND, "mix.service.consul. 5 AAAA 2001:db8::9"]);
@@ -365,14 +365,14 @@ fn tagged_addresses_serve_their_family() {
 
 #[test]
 fn warnings_are_left_out_when_only_passing_counts() {
-    let mut ask = Ask::new();
+    let mut ask = TestQuery::new();
     ask.settings.only_passing = true;
     ask.check("web.service.consul ANY", &[FOUND, "web.service.consul. 30 AAAA 2001:db8::7"]);
 }
 
 #[test]
 fn nodes_answer() {
-    let ask = Ask::new();
+    let ask = TestQuery::new();
     let texts = ["one.node.consul. 9 TXT \"k`=x=v``1\"", "one.node.consul. 9 TXT \"plain\""];
     let aside = texts.map(|text| format!("+ {text}"));
     let address = "one.node.consul. 9 A 198.18.0.1";
@@ -392,7 +392,7 @@ fn nodes_answer() {
 
 #[test]
 fn names_in_place_of_addresses_are_followed_within_the_zone() {
-    let mut ask = Ask::new();
+    let mut ask = TestQuery::new();
     ask.transport = Transport::Tcp;
     ask.check("three.node.consul A", &[FOUND, "three.node.consul. 9 CNAME ext.example.com"]);
     ask.check("ext.service.consul A", &[FOUND, "ext.service.consul. 5 CNAME ext.example.com"]);
@@ -425,8 +425,8 @@ fn names_in_place_of_addresses_are_followed_within_the_zone() {
 }
 
 #[test]
-fn names_spell_addresses() {
-    let ask = Ask::new();
+fn addr_names_encode_addresses() {
+    let ask = TestQuery::new();
     let v4 = "c0a80001.addr.dc1.Consul. 9 A 192.168.0.1";
     ask.check("C0A80001.Addr.dc1.Consul A", &[FOUND, v4]);
     ask.check("C0A80001.Addr.dc1.Consul AAAA", &[FOUND, &format!("+ {v4}")]);
@@ -437,7 +437,7 @@ fn names_spell_addresses() {
 
 #[test]
 fn prepared_queries_answer() {
-    let ask = Ask::new();
+    let ask = TestQuery::new();
     ask.check("pq.query.consul A", &[FOUND, "pq.query.consul. 7 A 198.18.0.1"]);
     ask.check(
         "11111111-1111-1111-1111-111111111111.query.consul AAAA",
@@ -448,8 +448,8 @@ fn prepared_queries_answer() {
 }
 
 #[test]
-fn the_zone_says_who_serves_it() {
-    let ask = Ask::new();
+fn the_zone_has_authority_records() {
+    let ask = TestQuery::new();
     let glue = "+ vm.node.dc1.consul. 9 A 127.0.0.1";
     let soa = SOA.strip_prefix("NS ").unwrap();
     ask.check("consul SOA", &[FOUND, soa, "NS consul. 9 NS vm.node.dc1.consul", glue]);
@@ -466,7 +466,7 @@ fn the_zone_says_who_serves_it() {
 
 #[test]
 fn addresses_have_names() {
-    let ask = Ask::new();
+    let ask = TestQuery::new();
     let one = "1.0.18.198.in-addr.arpa. 0 PTR one.node.dc1.consul";
     ask.check("1.0.18.198.in-addr.arpa PTR", &[FOUND, one]);
     ask.check("1.0.18.198.in-addr.arpa A", &[FOUND, one]);
@@ -477,8 +477,8 @@ fn addresses_have_names() {
 }
 
 #[test]
-fn replies_are_cut_to_what_the_asker_takes() {
-    let mut ask = Ask::new();
+fn replies_are_truncated_to_the_client_limit() {
+    let mut ask = TestQuery::new();
     // Without EDNS three answers, and one address for each.
     assert_eq!(ask.measure("crowd.service.consul", Rtype::A), (3, 0, 86, true));
     assert_eq!(ask.measure("crowd.service.consul", Rtype::SRV), (3, 3, 215, true));
@@ -514,7 +514,7 @@ fn a_long_reply_stays_within_its_frame() {
         let address = format!("10.{}.{}.{}", number >> 16, (number >> 8) & 255, number & 255);
         world.put(&format!("node{number}"), &address, &[], service("c", "huge", "", 1), &[]);
     }
-    let mut ask = Ask::new();
+    let mut ask = TestQuery::new();
     (ask.state, ask.transport) = (world.state, Transport::Tcp);
     let (answers, additional, size, cut) = ask.measure("huge.service.consul", Rtype::SRV);
     assert!(answers == additional && (1000..=1024).contains(&answers) && size <= 65523, "{answers} {size} {cut}");
@@ -537,7 +537,7 @@ fn additional_records_give_way_to_a_single_answer() {
     let mut world = World::default();
     let long: Text = Box::leak("v".repeat(500).into_boxed_str());
     world.put("rich", "10.0.0.1", &[("a", "b"), ("long", long)], service("s", "s", "", 1), &[]);
-    let mut ask = Ask::new();
+    let mut ask = TestQuery::new();
     ask.state = world.state;
     let (answers, additional, size, cut) = ask.measure("rich.node.consul", Rtype::A);
     assert_eq!((answers, additional, cut), (1, 1, false));
@@ -549,10 +549,10 @@ fn additional_records_give_way_to_a_single_answer() {
 
 #[test]
 fn options_are_echoed() {
-    let mut ask = Ask::new();
+    let mut ask = TestQuery::new();
     ask.udp_size = Some(1232);
     ask.subnet = Some(vec![0, 1, 24, 0, 10, 1, 2]);
-    let opt = |ask: &Ask, name: &str| {
+    let opt = |ask: &TestQuery, name: &str| {
         let reply = ask.reply(name, Rtype::A);
         let message = Message::from_octets(reply).unwrap();
         let opt = message.opt().unwrap();
@@ -576,8 +576,8 @@ fn options_are_echoed() {
 }
 
 #[test]
-fn what_is_no_question_is_refused() {
-    let ask = Ask::new();
+fn invalid_requests_are_rejected() {
+    let ask = TestQuery::new();
     let request = ask.request("web.service.consul", Rtype::A);
     let change = |change: &dyn Fn(&mut Vec<u8>)| {
         let mut request = request.clone();
@@ -606,9 +606,9 @@ fn what_is_no_question_is_refused() {
 
 #[test]
 fn upstream_resolvers_are_named_but_not_asked() {
-    let mut ask = Ask::new();
+    let mut ask = TestQuery::new();
     ask.settings.recursors.push(([127, 0, 0, 1], 53).into());
-    let outcome = |ask: &Ask, name: &str, rtype| {
+    let outcome = |ask: &TestQuery, name: &str, rtype| {
         let (answered, reply) = ask.raw(&ask.request(name, rtype), &AllowAll);
         (answered.outcome, lines(&reply))
     };
@@ -649,7 +649,7 @@ fn upstream_resolvers_are_named_but_not_asked() {
 
 #[test]
 fn a_question_is_passed_on_only_if_it_asks_for_recursion() {
-    let mut ask = Ask::new();
+    let mut ask = TestQuery::new();
     ask.settings.recursors.push(([127, 0, 0, 1], 53).into());
     let outcome = |name: &str, rtype| {
         let mut request = ask.request(name, rtype);
@@ -665,8 +665,8 @@ fn a_question_is_passed_on_only_if_it_asks_for_recursion() {
 }
 
 #[test]
-fn nothing_is_said_not_to_exist_before_the_state_is_loaded() {
-    let mut ask = Ask::new();
+fn no_nxdomain_before_the_state_is_loaded() {
+    let mut ask = TestQuery::new();
     (ask.state, ask.is_loaded) = (State::default(), false);
     let names = ["web.service.consul", "one.node.consul", "pq.query.consul", "web.connect.consul"];
     for name in names.into_iter().chain(["1.0.18.198.in-addr.arpa"]) {
@@ -698,8 +698,8 @@ impl Authorizer for Without {
 }
 
 #[test]
-fn what_may_not_be_seen_is_not_there() {
-    let ask = Ask::new();
+fn acls_hide_records() {
+    let ask = TestQuery::new();
     let see = |name, rtype| lines(&ask.raw(&ask.request(name, rtype), &Without("one")).1);
     assert_eq!(see("one.node.consul", Rtype::A), [NOTHING, SOA]);
     assert_eq!(see("v1.web.service.consul", Rtype::A), [NOTHING, SOA]);
@@ -721,18 +721,18 @@ fn dealt(reply: &[u8]) -> (Vec<[u8; 4]>, Vec<u8>) {
 }
 
 #[test]
-fn a_kept_reply_is_as_one_that_is_made_anew() {
-    let mut ask = Ask::new();
+fn a_cached_reply_matches_a_fresh_one() {
+    let mut ask = TestQuery::new();
     let mut rng = StdRng::seed_from_u64(7);
     for (udp_size, compressed) in
         [(None, true), (None, false), (Some(600), true), (Some(4096), true), (Some(4096), false)]
     {
         (ask.udp_size, ask.settings.disable_compression) = (udp_size, !compressed);
         let (state, settings) = (Arc::new(ask.state.clone()), Arc::new(ask.settings.clone()));
-        let mut kept = Kept::default();
+        let mut kept = ReplyCache::default();
         kept.renew(&state, &settings);
         let (mut request, mut reply) = (ask.request("Crowd.service.consul", Rtype::A), Vec::new());
-        assert_eq!(kept.deal(&request, &mut rng, &mut reply), None);
+        assert_eq!(kept.write_cached(&request, &mut rng, &mut reply), None);
         let source = Some(IpAddr::from([127, 0, 0, 1]));
         let (may, transport, aliases) = (&AllowAll, Transport::Udp, &ask.aliases);
         let context = Context {
@@ -746,12 +746,12 @@ fn a_kept_reply_is_as_one_that_is_made_anew() {
             now_s: 1,
             aliases,
         };
-        let answered = answer_and_keep(&context, &request, &mut rng, &mut reply, &mut kept);
+        let answered = answer_and_cache(&context, &request, &mut rng, &mut reply, &mut kept);
         let (made, like) = dealt(&reply);
         let (mut all, mut firsts) = (BTreeSet::new(), BTreeSet::new());
         for id in 0..2000_u16 {
             request[..2].copy_from_slice(&id.to_be_bytes());
-            assert_eq!(kept.deal(&request, &mut rng, &mut reply), Some(answered.subject));
+            assert_eq!(kept.write_cached(&request, &mut rng, &mut reply), Some(answered.subject));
             assert_eq!(reply[..2], request[..2]);
             reply[..2].copy_from_slice(&like[..2]);
             let (addresses, rest) = dealt(&reply);
@@ -763,23 +763,23 @@ fn a_kept_reply_is_as_one_that_is_made_anew() {
         // The chance that one of 60 addresses never comes first in 2000 draws is 10^-13.
         assert_eq!((all.len(), firsts.len()), (60, 60));
         kept.renew(&state, &settings);
-        assert!(kept.deal(&request, &mut rng, &mut reply).is_some());
+        assert!(kept.write_cached(&request, &mut rng, &mut reply).is_some());
         // An equal state in a different allocation.
         kept.renew(&Arc::new(ask.state.clone()), &settings);
-        assert!(kept.deal(&request, &mut rng, &mut reply).is_none());
+        assert!(kept.write_cached(&request, &mut rng, &mut reply).is_none());
     }
 }
 
 #[test]
-fn what_is_no_deal_is_not_kept() {
-    let mut ask = Ask::new();
+fn replies_without_a_template_are_not_cached() {
+    let mut ask = TestQuery::new();
     (ask.udp_size, ask.subnet) = (Some(1232), Some(vec![0, 1, 24, 0, 198, 18, 0]));
     let with_option = ask.request("crowd.service.consul", Rtype::A);
     ask.subnet = None;
     let mut rng = StdRng::seed_from_u64(7);
     let (state, settings) = (Arc::new(ask.state.clone()), Arc::new(ask.settings.clone()));
     let mut is_kept_as = |request: &[u8], may: &dyn Authorizer| {
-        let (mut kept, mut reply) = (Kept::default(), Vec::new());
+        let (mut kept, mut reply) = (ReplyCache::default(), Vec::new());
         kept.renew(&state, &settings);
         let (transport, aliases, source) = (Transport::Udp, &ask.aliases, Some(IpAddr::from([127, 0, 0, 1])));
         let context = Context {
@@ -793,8 +793,8 @@ fn what_is_no_deal_is_not_kept() {
             now_s: 1,
             aliases,
         };
-        let answered = answer_and_keep(&context, request, &mut rng, &mut reply, &mut kept);
-        let dealt = kept.deal(request, &mut rng, &mut reply);
+        let answered = answer_and_cache(&context, request, &mut rng, &mut reply, &mut kept);
+        let dealt = kept.write_cached(request, &mut rng, &mut reply);
         assert!(dealt.is_none_or(|subject| subject == answered.subject));
         dealt.is_some()
     };
@@ -829,7 +829,7 @@ fn names() -> impl Strategy<Value = Vec<u8>> {
     })
 }
 
-fn readable_and_bounded(ask: &Ask, request: &[u8]) {
+fn readable_and_bounded(ask: &TestQuery, request: &[u8]) {
     let (answered, reply) = ask.raw(request, &AllowAll);
     if answered.outcome == Outcome::Ignore {
         return;
@@ -847,9 +847,9 @@ fn readable_and_bounded(ask: &Ask, request: &[u8]) {
 }
 
 /// A cached reply equals a fresh one, except for the order of its addresses.
-fn readable_and_alike_when_kept(ask: &Ask, request: &[u8], made: &[u8]) {
+fn readable_and_alike_when_kept(ask: &TestQuery, request: &[u8], made: &[u8]) {
     let (state, settings, mut rng) = (Arc::default(), Arc::new(ask.settings.clone()), StdRng::seed_from_u64(8));
-    let (mut kept, mut reply) = (Kept::default(), Vec::new());
+    let (mut kept, mut reply) = (ReplyCache::default(), Vec::new());
     kept.renew(&state, &settings);
     let (may, transport, now_s) = (&AllowAll, ask.transport, 1_000_000);
     let (source, aliases) = (Some(IpAddr::from([127, 0, 0, 1])), &ask.aliases);
@@ -864,9 +864,9 @@ fn readable_and_alike_when_kept(ask: &Ask, request: &[u8], made: &[u8]) {
         now_s,
         aliases,
     };
-    answer_and_keep(&context, request, &mut rng, &mut reply, &mut kept);
+    answer_and_cache(&context, request, &mut rng, &mut reply, &mut kept);
     assert_eq!(reply.len(), made.len());
-    if kept.deal(request, &mut rng, &mut reply).is_some() {
+    if kept.write_cached(request, &mut rng, &mut reply).is_some() {
         let sorted = |reply: &[u8]| {
             let mut octets = reply.to_vec();
             octets.sort_unstable();
@@ -920,5 +920,5 @@ proptest! {
 }
 
 thread_local! {
-    static ASK: std::rc::Rc<Ask> = std::rc::Rc::new(Ask::new());
+    static ASK: std::rc::Rc<TestQuery> = std::rc::Rc::new(TestQuery::new());
 }

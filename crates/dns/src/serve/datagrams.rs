@@ -33,12 +33,12 @@ pub struct Datagrams {
 pub(super) struct Client {
     /// As reported by the socket: may be an IPv4-mapped IPv6 address.
     address: SocketAddr,
-    asked: Asked,
+    asked: Destination,
 }
 
 /// The destination address of a packet, in the form that the kernel needs for the reply.
 #[derive(Debug, Clone, Copy)]
-enum Asked {
+enum Destination {
     /// The address that the socket is bound to.
     Own,
     V4(in_pktinfo),
@@ -81,7 +81,7 @@ impl Datagrams {
     pub(super) fn receive(&self, packet: &mut [u8], control: &mut [u8]) -> io::Result<(usize, Client)> {
         if !self.is_wildcard {
             let (length, address) = self.socket.recv_from(packet)?;
-            return Ok((length, Client { address, asked: Asked::Own }));
+            return Ok((length, Client { address, asked: Destination::Own }));
         }
         let mut packet = [IoSliceMut::new(packet)];
         let received =
@@ -89,22 +89,22 @@ impl Datagrams {
         let address = received.address.as_ref().and_then(socket_address);
         let address = address.ok_or_else(|| io::Error::other("packet has no source address"))?;
         let asked = received.cmsgs()?.find_map(|message| match message {
-            ControlMessageOwned::Ipv4PacketInfo(info) => Some(Asked::V4(from_there_v4(info))),
-            ControlMessageOwned::Ipv6PacketInfo(info) => Some(Asked::V6(from_there_v6(info))),
+            ControlMessageOwned::Ipv4PacketInfo(info) => Some(Destination::V4(from_there_v4(info))),
+            ControlMessageOwned::Ipv6PacketInfo(info) => Some(Destination::V6(from_there_v6(info))),
             _ => None,
         });
-        Ok((received.bytes, Client { address, asked: asked.unwrap_or(Asked::Own) }))
+        Ok((received.bytes, Client { address, asked: asked.unwrap_or(Destination::Own) }))
     }
 
     /// Sends a reply from the address that the client queried.
     pub(super) fn reply(&self, reply: &[u8], client: &Client) -> io::Result<()> {
         let control = match &client.asked {
-            Asked::Own => {
+            Destination::Own => {
                 self.socket.send_to(reply, client.address)?;
                 return Ok(());
             }
-            Asked::V4(info) => ControlMessage::Ipv4PacketInfo(info),
-            Asked::V6(info) => ControlMessage::Ipv6PacketInfo(info),
+            Destination::V4(info) => ControlMessage::Ipv4PacketInfo(info),
+            Destination::V6(info) => ControlMessage::Ipv6PacketInfo(info),
         };
         let to = SockaddrStorage::from(client.address);
         sendmsg(self.socket.as_raw_fd(), &[IoSlice::new(reply)], &[control], MsgFlags::empty(), Some(&to))?;

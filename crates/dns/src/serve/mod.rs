@@ -32,7 +32,7 @@ pub use self::datagrams::Datagrams;
 use self::meter::Meter;
 pub(crate) use self::meter::count_if_stale;
 use crate::answer::{
-    Aliases, Answered, Context, Fetched, Freshness, Kept, Outcome, Subject, Transport, answer, answer_and_keep,
+    Aliases, Handled, Context, Fetched, Freshness, ReplyCache, Outcome, Subject, Transport, answer, answer_and_cache,
 };
 use crate::settings::Settings;
 
@@ -89,14 +89,14 @@ fn bind_both(address: SocketAddr, udp_sockets: usize) -> io::Result<Listeners> {
 /// Answers until `shutdown`. Returns when every loop has ended.
 pub async fn serve(listeners: Listeners, sources: Sources, shutdown: CancellationToken) {
     let node_name = sources.settings.load().node_name.clone();
-    let desk =
+    let responder =
         Arc::new(Responder { sources, waiting: Arc::new(Semaphore::new(MAX_WAITING)), meter: Meter::new(&node_name) });
     let mut loops = JoinSet::new();
     for socket in listeners.udp {
-        loops.spawn(keep_up(socket, Arc::clone(&desk), shutdown.clone()));
+        loops.spawn(supervise(socket, Arc::clone(&responder), shutdown.clone()));
     }
     for listener in listeners.tcp {
-        loops.spawn(tcp::run(listener, Arc::clone(&desk), shutdown.clone()));
+        loops.spawn(tcp::run(listener, Arc::clone(&responder), shutdown.clone()));
     }
     while let Some(ended) = loops.join_next().await {
         if let Err(error) = ended {
@@ -106,12 +106,12 @@ pub async fn serve(listeners: Listeners, sources: Sources, shutdown: Cancellatio
 }
 
 /// Restarts the loop of a socket if it panics: one packet must not end the service for all.
-async fn keep_up(socket: Datagrams, desk: Arc<Responder>, shutdown: CancellationToken) {
+async fn supervise(socket: Datagrams, responder: Arc<Responder>, shutdown: CancellationToken) {
     let socket = Arc::new(socket);
     let waker = tokio::spawn(wake(Arc::clone(&socket), shutdown.clone()));
     loop {
-        let (socket, desk, shutdown) = (Arc::clone(&socket), Arc::clone(&desk), shutdown.clone());
-        match tokio::task::spawn_blocking(move || udp::run(&socket, &desk, &shutdown)).await {
+        let (socket, responder, shutdown) = (Arc::clone(&socket), Arc::clone(&responder), shutdown.clone());
+        match tokio::task::spawn_blocking(move || udp::run(&socket, &responder, &shutdown)).await {
             Ok(()) => break,
             Err(error) => tracing::error!(%error, "the DNS loop over UDP broke"),
         }
@@ -178,13 +178,13 @@ impl Responder {
         source: IpAddr,
         aliases: &Aliases,
         reply: &mut Vec<u8>,
-    ) -> Answered {
+    ) -> Handled {
         let state = (self.sources.state)();
         let may = (self.sources.authorizer)();
         let settings = self.sources.settings.load();
         let now_s = now_s();
         if self.elsewhere(&settings).is_some() {
-            return Answered { outcome: Outcome::Fetch, subject: Subject::Elsewhere };
+            return Handled { outcome: Outcome::Fetch, subject: Subject::Elsewhere };
         }
         if let Some(follower) = self.sources.cluster.as_ref().and_then(Cluster::server).filter(|own| !own.is_leader()) {
             count_if_stale(follower.last_contact());
@@ -211,7 +211,7 @@ impl Responder {
         source: IpAddr,
         aliases: &Aliases,
         reply: &mut Vec<u8>,
-    ) -> Answered {
+    ) -> Handled {
         if self.elsewhere(&self.sources.settings.load_full()).is_none() {
             let answered = self.answer(request, transport, source, aliases, reply);
             if answered.outcome != Outcome::Fetch {
@@ -219,13 +219,13 @@ impl Responder {
             }
         }
         match &self.sources.cluster {
-            Some(cluster) => self.answer_from_afar(cluster, request, transport, source, aliases, reply).await,
-            None => Answered { outcome: Outcome::Ignore, subject: Subject::Elsewhere },
+            Some(cluster) => self.answer_remotely(cluster, request, transport, source, aliases, reply).await,
+            None => Handled { outcome: Outcome::Ignore, subject: Subject::Elsewhere },
         }
     }
 
     /// Answers with data fetched from servers. Each attempt reveals which queries are still needed.
-    async fn answer_from_afar(
+    async fn answer_remotely(
         &self,
         cluster: &Cluster,
         request: &[u8],
@@ -233,7 +233,7 @@ impl Responder {
         source: IpAddr,
         aliases: &Aliases,
         reply: &mut Vec<u8>,
-    ) -> Answered {
+    ) -> Handled {
         let mut known = HashMap::new();
         for _ in 0..FETCHES_MAX {
             let (answered, wanted) = {
@@ -264,7 +264,7 @@ impl Responder {
             let fetching = wanted.into_iter().map(|fetch| fetch(cluster.clone(), freshness.clone(), Arc::clone(&may)));
             known.extend(futures_util::future::join_all(fetching).await);
         }
-        Answered { outcome: Outcome::Ignore, subject: Subject::Elsewhere }
+        Handled { outcome: Outcome::Ignore, subject: Subject::Elsewhere }
     }
 
     /// Answers a UDP request, from the reply cache if possible.
@@ -274,19 +274,19 @@ impl Responder {
         source: IpAddr,
         aliases: &Aliases,
         reply: &mut Vec<u8>,
-        kept: &mut Kept,
-    ) -> Answered {
+        kept: &mut ReplyCache,
+    ) -> Handled {
         let state = (self.sources.state)();
         let may = (self.sources.authorizer)();
         let settings = self.sources.settings.load();
         if self.elsewhere(&settings).is_some() {
-            return Answered { outcome: Outcome::Fetch, subject: Subject::Elsewhere };
+            return Handled { outcome: Outcome::Fetch, subject: Subject::Elsewhere };
         }
         kept.renew(&state, &settings);
         if may.allows_everything()
-            && let Some(subject) = kept.deal(request, &mut rand::rng(), reply)
+            && let Some(subject) = kept.write_cached(request, &mut rand::rng(), reply)
         {
-            return Answered { outcome: Outcome::Reply, subject };
+            return Handled { outcome: Outcome::Reply, subject };
         }
         let (transport, source, now_s) = (Transport::Udp, Some(source), now_s());
         let context = Context {
@@ -300,7 +300,7 @@ impl Responder {
             now_s,
             aliases,
         };
-        answer_and_keep(&context, request, &mut rand::rng(), reply, kept)
+        answer_and_cache(&context, request, &mut rand::rng(), reply, kept)
     }
 
     /// Performs the step that an outcome requests and replaces the fallback reply.
@@ -320,7 +320,7 @@ impl Responder {
         match outcome {
             Outcome::Reply | Outcome::Ignore | Outcome::Fetch => {}
             Outcome::Recurse => {
-                if let Some(better) = recursor::pass_on(request, transport, &settings).await {
+                if let Some(better) = recursor::forward(request, transport, &settings).await {
                     *reply = better;
                 }
             }

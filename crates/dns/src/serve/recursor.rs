@@ -24,7 +24,7 @@ const MAX_STRAYS: usize = 32;
 
 /// Forwards a request. Returns the first answer of a resolver that knows the name, under the id of the request, or
 /// `None`.
-pub(super) async fn pass_on(request: &[u8], transport: Transport, settings: &Settings) -> Option<Vec<u8>> {
+pub(super) async fn forward(request: &[u8], transport: Transport, settings: &Settings) -> Option<Vec<u8>> {
     let id = request.get(..2)?;
     for recursor in in_order(settings) {
         let Some(mut answer) = ask(request, recursor, transport, settings).await else { continue };

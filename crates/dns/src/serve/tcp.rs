@@ -31,7 +31,7 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const BUFFER_BYTES: usize = 1024;
 
-pub(super) async fn run(listener: TcpListener, desk: Arc<Responder>, shutdown: CancellationToken) {
+pub(super) async fn run(listener: TcpListener, responder: Arc<Responder>, shutdown: CancellationToken) {
     let room = Arc::new(Semaphore::new(MAX_CONNECTIONS.min(net::listen::share_of_open_files(OPEN_FILES_DIVISOR))));
     // Dropped, and thereby stopped, with this loop.
     let mut connections = JoinSet::new();
@@ -43,10 +43,10 @@ pub(super) async fn run(listener: TcpListener, desk: Arc<Responder>, shutdown: C
         };
         match accepted {
             Ok((stream, from, permit)) => {
-                let desk = Arc::clone(&desk);
+                let responder = Arc::clone(&responder);
                 connections.spawn(async move {
                     let _permit = permit;
-                    if let Err(error) = talk(stream, from, &desk).await {
+                    if let Err(error) = serve_connection(stream, from, &responder).await {
                         tracing::debug!(%error, %from, "a DNS connection ended");
                     }
                 });
@@ -68,7 +68,7 @@ async fn accept(
     Ok((stream, net::listen::canonical(from), permit))
 }
 
-async fn talk(stream: TcpStream, from: SocketAddr, desk: &Responder) -> io::Result<()> {
+async fn serve_connection(stream: TcpStream, from: SocketAddr, responder: &Responder) -> io::Result<()> {
     let mut stream = BufReader::with_capacity(BUFFER_BYTES, stream);
     let (mut request, mut reply, mut framed) = (Vec::new(), Vec::new(), Vec::new());
     let aliases = Aliases::default();
@@ -85,7 +85,7 @@ async fn talk(stream: TcpStream, from: SocketAddr, desk: &Responder) -> io::Resu
             return Ok(());
         }
         let since = Instant::now();
-        let answered = desk.answer(&request, Transport::Tcp, from.ip(), &aliases, &mut reply);
+        let answered = responder.answer(&request, Transport::Tcp, from.ip(), &aliases, &mut reply);
         match answered.outcome {
             Outcome::Ignore => continue,
             Outcome::Reply => {}
@@ -93,8 +93,8 @@ async fn talk(stream: TcpStream, from: SocketAddr, desk: &Responder) -> io::Resu
                 if outcome == Outcome::Fetch {
                     reply.clear();
                 }
-                if let Ok(_permit) = desk.waiting.try_acquire() {
-                    desk.complete(outcome, &request, Transport::Tcp, from.ip(), &mut reply).await;
+                if let Ok(_permit) = responder.waiting.try_acquire() {
+                    responder.complete(outcome, &request, Transport::Tcp, from.ip(), &mut reply).await;
                 }
             }
         }
@@ -103,7 +103,7 @@ async fn talk(stream: TcpStream, from: SocketAddr, desk: &Responder) -> io::Resu
         framed.extend_from_slice(&length.to_be_bytes());
         framed.extend_from_slice(&reply);
         timeout(TRANSFER_TIMEOUT, stream.write_all(&framed)).await??;
-        desk.served(answered.subject, &request, Transport::Tcp, from, since);
+        responder.served(answered.subject, &request, Transport::Tcp, from, since);
     }
     Ok(())
 }

@@ -206,7 +206,7 @@ async fn both_transports_answer_and_all_ends_with_shutdown() {
 }
 
 #[tokio::test]
-async fn a_connection_is_closed_after_its_share() {
+async fn a_connection_is_closed_at_the_request_limit() {
     let agent = Agent::start(Vec::new(), 1);
     let mut stream = TcpStream::connect(agent.address).await.unwrap();
     let request = request(7, "here.service.consul");

@@ -12,18 +12,18 @@ use tokio_util::sync::CancellationToken;
 
 use super::Responder;
 use super::datagrams::{Client, Datagrams, control_buffer};
-use crate::answer::{Aliases, Kept, Outcome, Transport};
+use crate::answer::{Aliases, ReplyCache, Outcome, Transport};
 
 const MAX_PACKET_BYTES: usize = 65535;
 
 /// Answers until `shutdown` is cancelled. Send the socket a packet then, so that the loop notices at once. Must be
 /// called within a runtime, on a thread that may block.
-pub(super) fn run(socket: &Arc<Datagrams>, desk: &Arc<Responder>, shutdown: &CancellationToken) {
+pub(super) fn run(socket: &Arc<Datagrams>, responder: &Arc<Responder>, shutdown: &CancellationToken) {
     let mut packet = vec![0; MAX_PACKET_BYTES];
     let mut control = control_buffer();
     let mut reply = Vec::with_capacity(4096);
     let aliases = Aliases::default();
-    let mut kept = Kept::default();
+    let mut kept = ReplyCache::default();
     // Dropped, and thereby stopped, with this loop.
     let mut waiting = JoinSet::new();
     while !shutdown.is_cancelled() {
@@ -45,7 +45,7 @@ pub(super) fn run(socket: &Arc<Datagrams>, desk: &Arc<Responder>, shutdown: &Can
         let since = Instant::now();
         let request = &packet[..length];
         let from = client.address();
-        let answered = desk.answer_over_udp(request, from.ip(), &aliases, &mut reply, &mut kept);
+        let answered = responder.answer_over_udp(request, from.ip(), &aliases, &mut reply, &mut kept);
         match answered.outcome {
             Outcome::Ignore => continue,
             Outcome::Reply => send(socket, &reply, &client),
@@ -54,26 +54,26 @@ pub(super) fn run(socket: &Arc<Datagrams>, desk: &Arc<Responder>, shutdown: &Can
                 if outcome == Outcome::Fetch {
                     reply.clear();
                 }
-                let Ok(permit) = Arc::clone(&desk.waiting).try_acquire_owned() else {
+                let Ok(permit) = Arc::clone(&responder.waiting).try_acquire_owned() else {
                     if !reply.is_empty() {
                         send(socket, &reply, &client);
                     }
                     continue;
                 };
-                let (socket, desk, request) = (Arc::clone(socket), Arc::clone(desk), request.to_vec());
+                let (socket, responder, request) = (Arc::clone(socket), Arc::clone(responder), request.to_vec());
                 let mut reply = reply.clone();
                 waiting.spawn(async move {
                     let _permit = permit;
-                    desk.complete(outcome, &request, Transport::Udp, from.ip(), &mut reply).await;
+                    responder.complete(outcome, &request, Transport::Udp, from.ip(), &mut reply).await;
                     if !reply.is_empty() {
                         send(&socket, &reply, &client);
                     }
-                    desk.served(answered.subject, &request, Transport::Udp, from, since);
+                    responder.served(answered.subject, &request, Transport::Udp, from, since);
                 });
                 continue;
             }
         }
-        desk.served(answered.subject, request, Transport::Udp, from, since);
+        responder.served(answered.subject, request, Transport::Udp, from, since);
     }
 }
 
