@@ -65,19 +65,19 @@ pub(crate) fn parse(text: &str) -> Result<Expression, Error> {
 
 /// Something that the parser looked for at one position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Want {
+enum Expected {
     Literal(&'static str),
     /// A class of characters, as the reference prints it.
     Class(&'static str),
     Any,
 }
 
-impl Want {
+impl Expected {
     fn shown(self) -> String {
         match self {
-            Want::Literal(literal) => quote(literal),
-            Want::Class(class) => class.to_owned(),
-            Want::Any => ".".to_owned(),
+            Expected::Literal(literal) => quote(literal),
+            Expected::Class(class) => class.to_owned(),
+            Expected::Any => ".".to_owned(),
         }
     }
 }
@@ -89,7 +89,7 @@ struct Text<'t> {
     /// Inside a negative look-ahead, where a match is the failure.
     inverted: bool,
     furthest: usize,
-    wanted: BTreeSet<(bool, Want)>,
+    wanted: BTreeSet<(bool, Expected)>,
     /// Distinct errors raised by grammar rules, in order of discovery.
     faults: Vec<String>,
     known_faults: BTreeSet<(usize, &'static str)>,
@@ -108,7 +108,7 @@ impl<'t> Text<'t> {
         }
     }
 
-    fn seen(&mut self, found: bool, at: usize, want: Want) {
+    fn seen(&mut self, found: bool, at: usize, want: Expected) {
         if found != self.inverted || at < self.furthest {
             return;
         }
@@ -121,7 +121,7 @@ impl<'t> Text<'t> {
 
     fn literal(&mut self, literal: &'static str) -> bool {
         let found = self.text[self.at..].starts_with(literal);
-        self.seen(found, self.at, Want::Literal(literal));
+        self.seen(found, self.at, Expected::Literal(literal));
         if found {
             self.at += literal.len();
         }
@@ -130,14 +130,14 @@ impl<'t> Text<'t> {
 
     fn class(&mut self, shown: &'static str, belongs: fn(char) -> bool) -> bool {
         let next = self.text[self.at..].chars().next().filter(|next| belongs(*next));
-        self.seen(next.is_some(), self.at, Want::Class(shown));
+        self.seen(next.is_some(), self.at, Expected::Class(shown));
         self.at += next.map_or(0, char::len_utf8);
         next.is_some()
     }
 
     fn any(&mut self) -> bool {
         let next = self.text[self.at..].chars().next();
-        self.seen(next.is_some(), self.at, Want::Any);
+        self.seen(next.is_some(), self.at, Expected::Any);
         self.at += next.map_or(0, char::len_utf8);
         next.is_some()
     }
@@ -186,7 +186,7 @@ impl<'t> Text<'t> {
         if !self.faults.is_empty() {
             return Error(self.faults.join("\n"));
         }
-        let end = (true, Want::Any);
+        let end = (true, Expected::Any);
         let mut wanted: Vec<String> = (self.wanted.iter().filter(|want| **want != end))
             .map(|(inverted, want)| format!("{}{}", if *inverted { "!" } else { "" }, want.shown()))
             .collect();

@@ -165,21 +165,21 @@ fn tokens() -> impl Strategy<Value = String> {
 
 proptest! {
     #[test]
-    fn any_text_is_answered(text in any::<String>()) {
+    fn arbitrary_text_never_panics(text in any::<String>()) {
         if let Ok(filter) = Filter::parse(&text, &ROW) {
             let _ = filter.matches(&Row);
         }
     }
 
     #[test]
-    fn any_run_of_tokens_is_answered(text in tokens()) {
+    fn arbitrary_tokens_never_panic(text in tokens()) {
         if let Ok(filter) = Filter::parse(&text, &ROW) {
             let _ = filter.matches(&Row);
         }
     }
 
     #[test]
-    fn any_pattern_is_answered(pattern in tokens().prop_map(|text| text.replace('`', ""))) {
+    fn arbitrary_patterns_never_panic(pattern in tokens().prop_map(|text| text.replace('`', ""))) {
         if let Ok(filter) = Filter::parse(&format!("A matches `{pattern}`"), &ROW) {
             let _ = filter.matches(&Row);
         }

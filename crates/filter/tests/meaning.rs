@@ -204,7 +204,7 @@ fn ask(expression: &str, row: &Named) -> Result<bool, String> {
 }
 
 #[test]
-fn answers_are_the_references() {
+fn results_match_consul() {
     let row = row();
     for (expression, expected) in ANSWERS {
         assert_eq!(ask(expression, &row), expected.map_err(str::to_owned), "{expression}");
@@ -255,7 +255,7 @@ proptest! {
     }
 
     #[test]
-    fn words_join_as_logic_does(left in taken(), right in taken()) {
+    fn operators_follow_boolean_logic(left in taken(), right in taken()) {
         let row = row();
         let (l, r) = (ask(left, &row).expect("the table says that it is taken"), ask(right, &row).expect("the table says that it is taken"));
         prop_assert_eq!(ask(&format!("({left}) and ({right})"), &row), Ok(l && r));

@@ -87,7 +87,7 @@ const ANSWERS: &[(&str, Result<bool, &str>)] = &[
 ];
 
 #[test]
-fn answers_are_the_references() {
+fn results_match_go() {
     for (pattern, expected) in ANSWERS {
         let answer = Filter::parse(&format!("A matches `{pattern}`"), &ROW).map(|filter| filter.matches(&Row));
         let answer = answer.map_err(|error| {

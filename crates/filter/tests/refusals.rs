@@ -221,7 +221,7 @@ const REFUSALS: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn refusals_are_the_references() {
+fn errors_match_consul() {
     let mut wrong = Vec::new();
     for (text, expected) in REFUSALS {
         let answer = Filter::parse(text, &NODE).map_or_else(|error| error.to_string(), |_| "OK".to_owned());
