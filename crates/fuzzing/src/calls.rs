@@ -14,9 +14,9 @@ use wire::msgpack::skip_value;
 use wire::rpc::{Empty, RequestHeader, write_request};
 
 /// The chunk size for fragmented input, chosen not to align with frame boundaries.
-const DRIBBLE: usize = 3;
+const CHUNK_BYTES: usize = 3;
 /// How many times EOF is deferred, so that earlier requests get their responses.
-const PUT_OFF: usize = 64;
+const EOF_DEFERRALS: usize = 64;
 /// Maximum number of streams per session. Seeds stay below it; mutations can exceed it.
 const STREAMS: usize = 4;
 /// The client's address.
@@ -58,11 +58,11 @@ impl AsyncWrite for Feed {
 
 /// A handler that records its calls.
 #[derive(Default)]
-struct Asked {
+struct CallRecorder {
     calls: Mutex<Vec<(String, Bytes)>>,
 }
 
-impl Handler for Asked {
+impl Handler for CallRecorder {
     fn call(&self, method: &str, args: Bytes, _: SocketAddr) -> BoxFuture<'static, Result<Vec<u8>, String>> {
         let answer = if args.len().is_multiple_of(2) { Ok(args.to_vec()) } else { Err(method.to_owned()) };
         self.calls.lock().unwrap_or_else(PoisonError::into_inner).push((method.to_owned(), args));
@@ -83,8 +83,8 @@ impl Handler for Asked {
 }
 
 fn asked(data: &[u8], at_once: usize) -> Vec<(String, Bytes)> {
-    let asked = Arc::new(Asked::default());
-    let feed = Feed { bytes: Bytes::copy_from_slice(data), at_once, put_off: PUT_OFF };
+    let asked = Arc::new(CallRecorder::default());
+    let feed = Feed { bytes: Bytes::copy_from_slice(data), at_once, put_off: EOF_DEFERRALS };
     let limits = Limits { streams_per_session: STREAMS, ..Limits::default() };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("it opens nothing");
     runtime.block_on(serve_stream(Box::new(feed), PEER, asked.clone(), limits));
@@ -95,7 +95,7 @@ fn asked(data: &[u8], at_once: usize) -> Vec<(String, Bytes)> {
 /// together are no longer than the input.
 pub fn rpc_connections(data: &[u8]) {
     let whole = asked(data, usize::MAX);
-    let dribbled = asked(data, DRIBBLE);
+    let dribbled = asked(data, CHUNK_BYTES);
     for calls in [&whole, &dribbled] {
         let length: usize = calls.iter().map(|(method, args)| method.len() + args.len()).sum();
         assert!(length <= data.len(), "{length} bytes of calls out of {}", data.len());

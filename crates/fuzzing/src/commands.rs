@@ -69,15 +69,15 @@ pub fn msgpack_values(data: &[u8]) {
         end += length;
     }
     let _ = MessageScanner::new().advance(data);
-    same_again::<RegisterRequest>(data);
-    same_again::<DeregisterRequest>(data);
-    same_again::<KvsRequest>(data);
-    same_again::<SessionRequest>(data);
-    same_again::<TxnRequest>(data);
+    check_round_trip::<RegisterRequest>(data);
+    check_round_trip::<DeregisterRequest>(data);
+    check_round_trip::<KvsRequest>(data);
+    check_round_trip::<SessionRequest>(data);
+    check_round_trip::<TxnRequest>(data);
 }
 
 /// A decoded value must survive an encode/decode round trip.
-fn same_again<T: serde::Serialize + serde::de::DeserializeOwned>(data: &[u8]) {
+fn check_round_trip<T: serde::Serialize + serde::de::DeserializeOwned>(data: &[u8]) {
     let Ok(value) = msgpack::from_slice::<T>(data) else { return };
     let bytes = msgpack::to_vec(&value).expect("what was decoded can be encoded");
     let again: T = msgpack::from_slice(&bytes).expect("what we wrote can be read");

@@ -71,7 +71,7 @@ fn packet_parts(envelope: &Envelope, length: usize, opened: &Opened) {
         let encoded = packet.encode();
         assert_eq!(Packet::decode(&encoded).as_ref(), Ok(&packet));
         if let Packet::User(body) = packet {
-            layer_above(&body);
+            check_serf_message(&body);
         }
     }
     if bytes + FRAMING > INFLATED_MAX {
@@ -85,7 +85,7 @@ fn packet_parts(envelope: &Envelope, length: usize, opened: &Opened) {
 }
 
 /// A Serf message, which may contain others.
-fn layer_above(body: &[u8]) {
+fn check_serf_message(body: &[u8]) {
     let Ok(message) = Message::decode(body) else { return };
     let encoded = message.encode();
     let again = Message::decode(&encoded).expect("what we wrote can be read");
@@ -125,8 +125,8 @@ fn stream_pieces(envelope: &Envelope, data: &[u8], piece: u8) {
     let encoded = stream.encode();
     assert_eq!(Stream::decode(&encoded).as_ref(), Ok(&stream));
     match stream {
-        Stream::User(body) => layer_above(&body),
-        Stream::PushPull(state) => layer_above(&state.user_state),
+        Stream::User(body) => check_serf_message(&body),
+        Stream::PushPull(state) => check_serf_message(&state.user_state),
         _ => {}
     }
 }
@@ -169,7 +169,7 @@ pub fn gossip_snapshots(data: &[u8]) {
 
 /// Drives a complete member with a script. Each step is a type byte, a two-byte length and the payload.
 pub fn gossip_machines(data: &[u8]) {
-    let mut fed = Fed::new();
+    let mut fed = ScriptedMember::new();
     let mut rest = data;
     while let [what, high, low, tail @ ..] = rest {
         let (body, tail) = tail.split_at(tail.len().min(usize::from(u16::from_be_bytes([*high, *low]))));
@@ -185,7 +185,7 @@ pub fn gossip_machines(data: &[u8]) {
     }
 }
 
-struct Fed {
+struct ScriptedMember {
     serf: Serf,
     now: Now,
     streams: u64,
@@ -193,8 +193,8 @@ struct Fed {
     exchanges: VecDeque<ExchangeId>,
 }
 
-impl Fed {
-    fn new() -> Fed {
+impl ScriptedMember {
+    fn new() -> ScriptedMember {
         let setup = Setup {
             config: Config::consul(OURSELVES, [("role".to_owned(), "node".to_owned())].into()),
             memberlist: memberlist::Config::lan(OURSELVES, address(1)),
@@ -205,7 +205,7 @@ impl Fed {
         };
         let mut out = Vec::new();
         let serf = Serf::new(setup, Duration::ZERO, &mut out).expect("the setup is sound");
-        let mut fed = Fed { serf, now: Duration::ZERO, streams: 0, exchanges: VecDeque::new() };
+        let mut fed = ScriptedMember { serf, now: Duration::ZERO, streams: 0, exchanges: VecDeque::new() };
         fed.carry_out(out);
         fed
     }

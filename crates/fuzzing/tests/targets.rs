@@ -51,9 +51,9 @@ fn seeds(target: &str) -> Vec<Vec<u8>> {
 }
 
 /// A seeded random number generator: xorshift64*.
-struct Dice(u64);
+struct SeededRng(u64);
 
-impl Dice {
+impl SeededRng {
     fn below(&mut self, bound: usize) -> usize {
         self.0 ^= self.0 >> 12;
         self.0 ^= self.0 << 25;
@@ -122,12 +122,12 @@ fn exercise(name: &str) {
     assert!(!seeds.is_empty(), "{name} has no seeds");
     seeds.iter().for_each(|seed| run(target, seed));
     run(target, b"");
-    let mut dice = Dice(from_environment("FUZZING_SEED").unwrap_or(1).wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
+    let mut rng = SeededRng(from_environment("FUZZING_SEED").unwrap_or(1).wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
     let span = from_environment("FUZZING_SECONDS").map(Duration::from_secs);
     let (start, most) = (Instant::now(), if span.is_some() { u32::MAX } else { MUTATIONS });
     let mut count = 0;
     while count < most && start.elapsed() < span.unwrap_or(SPAN) {
-        run(target, &dice.mutated(&seeds));
+        run(target, &rng.mutated(&seeds));
         count += 1;
     }
     eprintln!("{name}: {count} mutations in {:?}", start.elapsed());
@@ -155,7 +155,7 @@ fn every_target_is_a_target_of_cargo_fuzz() {
 }
 
 #[test]
-fn seeds_that_are_made_from_values_are_there() {
+fn generated_seeds_exist() {
     for (target, name, bytes) in
         command_seeds().into_iter().chain(gossip_seeds()).chain(call_seeds()).chain(message_seeds())
     {
