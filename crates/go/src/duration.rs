@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_are_worded_as_go_words_them() {
+    fn errors_match_go() {
         for (text, refusal) in [
             ("", r#"time: invalid duration """#),
             ("5", r#"time: missing unit in duration "5""#),

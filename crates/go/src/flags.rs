@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn help_is_asked_for_where_a_flag_could_stand() {
+    fn help_is_recognized_in_flag_position() {
         for line in ["-h", "-base64 --help", "-help=1"] {
             assert_eq!(read(line).unwrap_err(), Fault::Help);
         }
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn defaults_stand_until_given() {
+    fn defaults_apply_to_absent_flags() {
         let parsed = read("-n 0x10").unwrap();
         assert_eq!((parsed.int("n"), parsed.uint("flags"), parsed.text("separator")), (16, 0, "/"));
         assert_eq!(parsed.given("stale"), None);
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_are_worded_as_go_words_them() {
+    fn errors_match_go() {
         for (line, text) in [
             ("-zork", "flag provided but not defined: -zork"),
             ("--zork=1", "flag provided but not defined: -zork"),

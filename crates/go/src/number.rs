@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_are_worded_as_go_words_them() {
+    fn errors_match_go() {
         let texts = [
             (parse_int("08").unwrap_err(), r#"strconv.ParseInt: parsing "08": invalid syntax"#),
             (parse_uint("256", 8).unwrap_err(), r#"strconv.ParseUint: parsing "256": value out of range"#),

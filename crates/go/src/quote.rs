@@ -121,7 +121,7 @@ mod tests {
     use super::{quote, quote_byte, quote_bytes, unquote};
 
     #[test]
-    fn what_is_not_printable_is_escaped() {
+    fn unprintable_characters_are_escaped() {
         let cases = [
             ("a é \u{301} 😀", "\"a é \u{301} 😀\""),
             ("\u{7}\u{1b}\u{7f}", r#""\a\x1b\x7f""#),
@@ -136,13 +136,13 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_text_are_escaped_one_by_one() {
+    fn invalid_utf8_is_escaped_byte_by_byte() {
         assert_eq!(quote_bytes(b"a\xff\x15"), r#""a\xff\x15""#);
         assert_eq!([b'"', b'\'', b'\n', 0xc3].map(quote_byte), ["'\"'", r"'\''", r"'\n'", "'Ã'"]);
     }
 
     #[test]
-    fn what_is_no_literal_is_refused() {
+    fn invalid_literals_are_rejected() {
         for literal in ["", "\"", "a", "'a'", r#""\q""#, r#""\xff""#, "\"a\"b\"", "`a"] {
             assert_eq!(unquote(literal), None, "{literal}");
         }
