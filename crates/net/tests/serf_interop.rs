@@ -106,7 +106,7 @@ async fn ours(name: &str, key: Option<&[u8]>) -> Ours {
     let keeper = handle.clone();
     tokio::spawn(async move {
         while let Some(change) = to_keep.recv().await {
-            let _ = keeper.tell(move |serf, now, out| serf.keyring_kept(now, change, Ok(()), out));
+            let _ = keeper.tell(move |serf, now, out| serf.keyring_persisted(now, change, Ok(()), out));
         }
     });
     Ours { handle, told, stop, address }

@@ -176,7 +176,7 @@ impl Pool {
             while let Some((change, keyring)) = changes.recv().await {
                 let result = keyrings.write(&keyring);
                 let kept =
-                    move |serf: &mut Serf, now, out: &mut Vec<Output>| serf.keyring_kept(now, change, result, out);
+                    move |serf: &mut Serf, now, out: &mut Vec<Output>| serf.keyring_persisted(now, change, result, out);
                 if keeper.shared.handle.run(kept).await.is_err() {
                     return;
                 }

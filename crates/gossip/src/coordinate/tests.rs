@@ -30,7 +30,7 @@ fn bits(coordinate: &Coordinate) -> String {
 }
 
 #[test]
-fn a_run_of_the_reference_comes_to_the_same_bits() {
+fn golden_run_matches_bit_for_bit() {
     let mut sequence = Sequence(42);
     let peers: Vec<Coordinate> = (0..5)
         .map(|_| Coordinate {
@@ -63,7 +63,7 @@ fn a_run_of_the_reference_comes_to_the_same_bits() {
 }
 
 #[test]
-fn what_cannot_be_is_rejected_as_the_reference_words_it() {
+fn invalid_samples_are_rejected_with_serf_errors() {
     let mut client = Client::new();
     let mut update = |other: &Coordinate, rtt| client.update("n", other, rtt, &mut random()).unwrap_err().to_string();
     let far = Duration::from_millis(10_001);
@@ -106,7 +106,7 @@ fn two_clients_learn_their_distance() {
 
 proptest! {
     #[test]
-    fn whatever_peers_say_we_stay_finite(
+    fn coordinate_stays_finite_for_arbitrary_samples(
         places in proptest::collection::vec((uniform8(any::<f64>()), any::<[f64; 3]>(), 0u64..10_000_000_000), 1..20),
     ) {
         let (mut client, mut random) = (Client::new(), random());

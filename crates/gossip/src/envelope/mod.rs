@@ -131,7 +131,7 @@ impl Envelope {
         let plain = self.decrypt(rest)?;
         let plain = verify_checksum(plain)?;
         let mut opened = Opened::default();
-        unpack(plain, &mut Room { depth: DEPTH_MAX, inflated: INFLATED_MAX }, &mut opened);
+        unpack(plain, &mut UnpackBudget { depth: DEPTH_MAX, inflated: INFLATED_MAX }, &mut opened);
         match opened {
             Opened { messages, refused: Some(refusal) } if messages.is_empty() => Err(refusal),
             opened => Ok(opened),
@@ -222,18 +222,18 @@ fn verify_checksum(plain: Bytes) -> Result<Bytes, Refusal> {
 }
 
 /// The remaining unpacking budget of one packet.
-struct Room {
+struct UnpackBudget {
     depth: usize,
     inflated: usize,
 }
 
-fn unpack(part: Bytes, room: &mut Room, opened: &mut Opened) {
+fn unpack(part: Bytes, room: &mut UnpackBudget, opened: &mut Opened) {
     if let Err(refusal) = unpack_kind(part, room, opened) {
         opened.refused.get_or_insert(refusal);
     }
 }
 
-fn unpack_kind(part: Bytes, room: &mut Room, opened: &mut Opened) -> Result<(), Refusal> {
+fn unpack_kind(part: Bytes, room: &mut UnpackBudget, opened: &mut Opened) -> Result<(), Refusal> {
     match part.first() {
         None => Err(Refusal::Empty),
         Some(&kind::COMPOUND) => nested(room, |room| unpack_compound(part.slice(1..), room, opened)),
@@ -262,14 +262,14 @@ fn unpack_kind(part: Bytes, room: &mut Room, opened: &mut Opened) -> Result<(), 
     }
 }
 
-fn nested(room: &mut Room, within: impl FnOnce(&mut Room) -> Result<(), Refusal>) -> Result<(), Refusal> {
+fn nested(room: &mut UnpackBudget, within: impl FnOnce(&mut UnpackBudget) -> Result<(), Refusal>) -> Result<(), Refusal> {
     room.depth = room.depth.checked_sub(1).ok_or(Refusal::Depth)?;
     let result = within(room);
     room.depth += 1;
     result
 }
 
-fn unpack_compound(body: Bytes, room: &mut Room, opened: &mut Opened) -> Result<(), Refusal> {
+fn unpack_compound(body: Bytes, room: &mut UnpackBudget, opened: &mut Opened) -> Result<(), Refusal> {
     let parts = usize::from(*body.first().ok_or(Refusal::CompoundLength)?);
     let lengths = body.get(1..1 + 2 * parts).ok_or(Refusal::CompoundLengths)?;
     let mut at = 1 + 2 * parts;

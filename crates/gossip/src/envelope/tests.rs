@@ -73,7 +73,7 @@ fn packets_of_the_reference_open_and_ours_are_the_same_bytes() {
 }
 
 #[test]
-fn lzw_is_the_reference_s_in_both_directions() {
+fn lzw_matches_memberlist_in_both_directions() {
     for line in LZW.lines() {
         let fields: Vec<&str> = line.split(' ').collect();
         let number = |at: usize| fields[at].parse::<usize>().unwrap();
@@ -192,7 +192,7 @@ fn a_full_budget_fits_the_limit() {
 }
 
 #[test]
-fn what_framing_cannot_say_is_not_sent() {
+fn unframeable_messages_are_not_sent() {
     let envelope = Envelope::default();
     assert_eq!(envelope.seal_packet(&[], false, [0; 12]), Err(Unsealable::Nothing));
     let long = Bytes::from(vec![8; 65_536]);
@@ -210,7 +210,7 @@ fn version_0_padding_beyond_the_message_is_refused() {
 
 proptest! {
     #[test]
-    fn what_is_sealed_opens(
+    fn packets_round_trip(
         bodies in vec(vec(any::<u8>(), 0..60), 1..300),
         label in prop_oneof![Just(""), Just("blue")],
         (checksum, compress, encrypt, padded) in any::<(bool, bool, bool, bool)>(),

@@ -22,7 +22,7 @@ fn a_ring_is_rotated_as_operators_do_it() {
 }
 
 #[test]
-fn refusals_read_as_the_reference_words_them() {
+fn errors_match_consul() {
     let mut ring = Keyring::new(key(1));
     assert_eq!(ring.remove(&key(1)).unwrap_err().to_string(), "Removing the primary key is not allowed");
     assert_eq!(ring.use_key(&key(2)).unwrap_err().to_string(), "Requested key is not in the keyring");

@@ -11,12 +11,12 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::TellId;
+use super::AnnouncementId;
 
 #[derive(Debug, Default)]
-pub(super) struct News {
+pub(super) struct BroadcastQueue {
     /// By transmissions so far, length (longest first) and age (newest first).
-    waiting: BTreeMap<Rank, Piece>,
+    waiting: BTreeMap<Rank, Broadcast>,
     /// The key in `waiting` of the broadcast about a member.
     about: BTreeMap<String, Rank>,
     queued: u64,
@@ -25,10 +25,10 @@ pub(super) struct News {
 type Rank = (u32, Reverse<usize>, Reverse<u64>);
 
 #[derive(Debug)]
-struct Piece {
+struct Broadcast {
     about: String,
     message: Bytes,
-    tell: Option<TellId>,
+    tell: Option<AnnouncementId>,
 }
 
 /// How often each broadcast is sent in a pool of `members`.
@@ -42,26 +42,26 @@ pub(super) fn transmit_limit(mult: u32, members: usize) -> u32 {
     mult.saturating_mul(digits)
 }
 
-impl News {
+impl BroadcastQueue {
     pub(super) fn len(&self) -> usize {
         self.waiting.len()
     }
 
     /// Whether the broadcast is still queued: not sent often enough yet, and not replaced by a newer one.
-    pub(super) fn waits(&self, tell: TellId) -> bool {
+    pub(super) fn waits(&self, tell: AnnouncementId) -> bool {
         self.waiting.values().any(|piece| piece.tell == Some(tell))
     }
 
-    pub(super) fn push(&mut self, about: &str, message: Bytes, tell: Option<TellId>) {
+    pub(super) fn push(&mut self, about: &str, message: Bytes, tell: Option<AnnouncementId>) {
         if let Some(rank) = self.about.remove(about) {
             self.waiting.remove(&rank);
         }
         self.queued += 1;
         let rank = (0, Reverse(message.len()), Reverse(self.queued));
-        self.insert(rank, Piece { about: about.to_owned(), message, tell });
+        self.insert(rank, Broadcast { about: about.to_owned(), message, tell });
     }
 
-    fn insert(&mut self, rank: Rank, piece: Piece) {
+    fn insert(&mut self, rank: Rank, piece: Broadcast) {
         self.about.insert(piece.about.clone(), rank);
         self.waiting.insert(rank, piece);
     }
@@ -100,17 +100,17 @@ impl News {
 
 #[cfg(test)]
 mod tests {
-    use super::{Bytes, News, TellId, transmit_limit};
+    use super::{Bytes, BroadcastQueue, AnnouncementId, transmit_limit};
 
-    fn news(pieces: &[(&str, &str)]) -> News {
-        let mut news = News::default();
+    fn news(pieces: &[(&str, &str)]) -> BroadcastQueue {
+        let mut news = BroadcastQueue::default();
         for (about, text) in pieces {
             news.push(about, Bytes::copy_from_slice(text.as_bytes()), None);
         }
         news
     }
 
-    fn take(news: &mut News, limit: usize, transmit_limit: u32) -> Vec<String> {
+    fn take(news: &mut BroadcastQueue, limit: usize, transmit_limit: u32) -> Vec<String> {
         let taken = news.take(2, limit, transmit_limit);
         taken.into_iter().map(|message| String::from_utf8(message.to_vec()).unwrap()).collect()
     }
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_piece_goes_once_into_a_packet_and_leaves_when_it_was_sent_often_enough() {
+    fn broadcast_is_sent_once_per_packet_until_the_transmit_limit() {
         let mut news = news(&[("a", "a"), ("b", "b")]);
         assert_eq!(take(&mut news, 100, 2), ["b", "a"]);
         assert_eq!(take(&mut news, 100, 2), ["b", "a"]);
@@ -149,13 +149,13 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_about_a_member_replaces_what_there_was() {
+    fn newer_broadcast_about_a_member_replaces_the_older() {
         let mut news = news(&[("a", "suspect a"), ("b", "suspect b")]);
-        news.push("a", Bytes::from_static(b"alive a"), Some(TellId(1)));
+        news.push("a", Bytes::from_static(b"alive a"), Some(AnnouncementId(1)));
         assert_eq!(take(&mut news, 100, 9), ["suspect b", "alive a"]);
-        assert!(news.waits(TellId(1)));
+        assert!(news.waits(AnnouncementId(1)));
         news.push("a", Bytes::from_static(b"dead a"), None);
-        assert!(!news.waits(TellId(1)));
+        assert!(!news.waits(AnnouncementId(1)));
         assert_eq!(take(&mut news, 100, 9), ["dead a", "suspect b"]);
     }
 }

@@ -1,7 +1,7 @@
 //! Limits the number of log lines.
 //!
 //! Always true: in each period of [`EVERY`] there are at most [`COMPLAINTS_MAX`] lines about what others send and at
-//! most [`DEEDS_MAX`] about members that changed state, so that the former do not hide the latter.
+//! most [`STATE_CHANGES_MAX`] about members that changed state, so that the former do not hide the latter.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::io::{Level, Now, Output};
 
 const COMPLAINTS_MAX: u32 = 20;
 /// A rack or two may fail at once.
-const DEEDS_MAX: u32 = 200;
+const STATE_CHANGES_MAX: u32 = 200;
 const EVERY: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
@@ -30,7 +30,7 @@ impl Journal {
             *self = Journal { since: now, ..Journal::default() };
         }
         let (made, most) = match level {
-            Level::Info => (&mut self.deeds, DEEDS_MAX),
+            Level::Info => (&mut self.deeds, STATE_CHANGES_MAX),
             Level::Debug | Level::Warn | Level::Error => (&mut self.complaints, COMPLAINTS_MAX),
         };
         if *made < most {
@@ -47,7 +47,7 @@ mod tests {
     use super::{COMPLAINTS_MAX, Duration, EVERY, Journal, Level, Output};
 
     #[test]
-    fn what_is_withheld_is_counted() {
+    fn suppressed_lines_are_counted() {
         let mut journal = Journal::default();
         let mut outputs = Vec::new();
         for _ in 0..COMPLAINTS_MAX + 5 {

@@ -37,7 +37,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use self::awareness::Awareness;
-use self::broadcast::News;
+use self::broadcast::BroadcastQueue;
 pub use self::config::{Config, Network, PROTOCOL, PROTOCOL_MAX, PROTOCOL_MIN};
 use self::exchange::Exchanges;
 pub use self::exchange::{JoinId, Joined};
@@ -52,7 +52,7 @@ use crate::io::{ExchangeId, Input, Level, Now, Output, Peer};
 
 /// Identifies a broadcast about ourselves, so that a caller can wait until it was sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct TellId(u64);
+pub struct AnnouncementId(u64);
 
 /// Why a message was not sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -83,7 +83,7 @@ pub struct Memberlist {
     seq_no: u32,
     roster: Roster,
     suspicions: BTreeMap<String, Suspicion>,
-    news: News,
+    news: BroadcastQueue,
     tells: u64,
     awareness: Awareness,
     probe: Option<Probe>,
@@ -131,7 +131,7 @@ impl Memberlist {
             seq_no: 0,
             roster: Roster::default(),
             suspicions: BTreeMap::new(),
-            news: News::default(),
+            news: BroadcastQueue::default(),
             tells: 0,
             awareness: Awareness::new(config.awareness_max_multiplier),
             probe: None,
@@ -194,31 +194,31 @@ impl Memberlist {
     }
 
     /// Announces that we are leaving. Gossip continues until the driver stops us: see [`Memberlist::told`].
-    pub fn leave<D: Delegate>(&mut self, delegate: &mut D, now: Now, outputs: &mut Vec<Output>) -> TellId {
+    pub fn leave<D: Delegate>(&mut self, delegate: &mut D, now: Now, outputs: &mut Vec<Output>) -> AnnouncementId {
         let turn = &mut Turn { delegate, now, outputs };
         self.begin(turn);
         let tell = self.next_tell();
         if !self.leaving {
             self.leaving = true;
-            self.tell_leave(turn, tell);
+            self.announce_leave(turn, tell);
         }
         tell
     }
 
     /// Announces our current metadata.
-    pub fn update_node<D: Delegate>(&mut self, delegate: &mut D, now: Now, outputs: &mut Vec<Output>) -> TellId {
+    pub fn update_node<D: Delegate>(&mut self, delegate: &mut D, now: Now, outputs: &mut Vec<Output>) -> AnnouncementId {
         let turn = &mut Turn { delegate, now, outputs };
         self.begin(turn);
         let tell = self.next_tell();
         if !self.leaving {
-            self.tell_alive(turn, Some(tell));
+            self.announce_alive(turn, Some(tell));
         }
         tell
     }
 
     /// Whether this broadcast was sent often enough, or no other member is alive.
     #[must_use]
-    pub fn told(&self, tell: TellId) -> bool {
+    pub fn told(&self, tell: AnnouncementId) -> bool {
         !self.news.waits(tell) || !self.any_other_alive()
     }
 
@@ -287,7 +287,7 @@ impl Memberlist {
     fn begin<D: Delegate>(&mut self, turn: &mut Turn<'_, D>) {
         if !self.begun {
             self.begun = true;
-            self.tell_alive(turn, None);
+            self.announce_alive(turn, None);
         }
     }
 
@@ -314,9 +314,9 @@ impl Memberlist {
         }
     }
 
-    fn next_tell(&mut self) -> TellId {
+    fn next_tell(&mut self) -> AnnouncementId {
         self.tells += 1;
-        TellId(self.tells)
+        AnnouncementId(self.tells)
     }
 
     fn next_seq_no(&mut self) -> u32 {

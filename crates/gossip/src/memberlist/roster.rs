@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn everybody_else_is_probed_once_in_every_round() {
+    fn every_other_member_is_probed_once_per_round() {
         let mut rng = SmallRng::seed_from_u64(1);
         let mut roster = roster(&mut rng, 20);
         for _ in 0..5 {
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn those_long_gone_are_forgotten_at_the_end_of_a_round() {
+    fn long_dead_members_are_removed_after_a_round() {
         let mut rng = SmallRng::seed_from_u64(1);
         let mut roster = roster(&mut rng, 2);
         roster.insert(&mut rng, entry("dead", NodeState::Dead, 0));
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn alone_there_is_nobody_to_probe() {
+    fn single_member_probes_nothing() {
         let mut rng = SmallRng::seed_from_u64(1);
         assert!(Roster::default().next_to_probe(&mut rng, Duration::ZERO, "m0", KEEP).is_none());
         let mut roster = roster(&mut rng, 1);

@@ -15,14 +15,14 @@ use bytes::Bytes;
 
 use super::message::{Alive, Dead, Packet, PushedNode, Suspect};
 use super::roster::Entry;
-use super::suspicion::{Suspicion, Terms};
-use super::{Level, Memberlist, TellId, Turn};
+use super::suspicion::{Suspicion, SuspicionParams};
+use super::{Level, Memberlist, AnnouncementId, Turn};
 use crate::delegate::{Delegate, Node, NodeState};
 use crate::io::Now;
 
 impl Memberlist {
     /// Announces that we are alive, with a new incarnation and our current metadata.
-    pub(super) fn tell_alive<D: Delegate>(&mut self, turn: &mut Turn<'_, D>, tell: Option<TellId>) {
+    pub(super) fn announce_alive<D: Delegate>(&mut self, turn: &mut Turn<'_, D>, tell: Option<AnnouncementId>) {
         let meta = match self.own_meta(turn) {
             Some(meta) => meta,
             None => self.roster.get(&self.config.name).map(|own| own.node.meta.clone()).unwrap_or_default(),
@@ -53,7 +53,7 @@ impl Memberlist {
     }
 
     /// Announces that we are leaving, with a dead message from ourselves about ourselves.
-    pub(super) fn tell_leave<D: Delegate>(&mut self, turn: &mut Turn<'_, D>, tell: TellId) {
+    pub(super) fn announce_leave<D: Delegate>(&mut self, turn: &mut Turn<'_, D>, tell: AnnouncementId) {
         let name = self.config.name.clone();
         self.take_dead(turn, Dead { incarnation: self.incarnation, node: name.clone(), from: name }, Some(tell));
     }
@@ -199,7 +199,7 @@ impl Memberlist {
             self.refute(suspect.incarnation);
             return;
         }
-        let terms = Terms {
+        let terms = SuspicionParams {
             mult: self.config.suspicion_mult,
             max_timeout_mult: self.config.suspicion_max_timeout_mult,
             probe_interval: self.config.probe_interval,
@@ -235,7 +235,7 @@ impl Memberlist {
         }
     }
 
-    pub(super) fn take_dead<D: Delegate>(&mut self, turn: &mut Turn<'_, D>, dead: Dead, tell: Option<TellId>) {
+    pub(super) fn take_dead<D: Delegate>(&mut self, turn: &mut Turn<'_, D>, dead: Dead, tell: Option<AnnouncementId>) {
         let Some(known) = self.roster.get(&dead.node) else { return };
         if dead.incarnation < known.incarnation || known.gone() {
             return;
@@ -291,7 +291,7 @@ impl Memberlist {
         }
     }
 
-    fn tell(&mut self, about: &str, message: Bytes, tell: Option<TellId>) {
+    fn tell(&mut self, about: &str, message: Bytes, tell: Option<AnnouncementId>) {
         self.news.push(about, message, tell);
     }
 }

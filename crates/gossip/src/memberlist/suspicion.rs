@@ -25,14 +25,14 @@ pub(super) struct Suspicion {
 
 /// Parameters for the timeout of a suspicion.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Terms {
+pub(super) struct SuspicionParams {
     pub(super) mult: u32,
     pub(super) max_timeout_mult: u32,
     pub(super) probe_interval: Duration,
     pub(super) members: usize,
 }
 
-impl Terms {
+impl SuspicionParams {
     pub(super) fn shortest(&self) -> Duration {
         let members = u32::try_from(self.members.max(1)).unwrap_or(u32::MAX);
         let scale = f64::from(members).log10().max(1.0);
@@ -51,7 +51,7 @@ impl Terms {
 }
 
 impl Suspicion {
-    pub(super) fn new(now: Now, from: &str, terms: Terms) -> Suspicion {
+    pub(super) fn new(now: Now, from: &str, terms: SuspicionParams) -> Suspicion {
         let shortest = terms.shortest();
         Suspicion {
             since: now,
@@ -103,10 +103,10 @@ fn part(time: Duration, share: f64) -> Duration {
 
 #[cfg(test)]
 mod tests {
-    use super::{Duration, Suspicion, Terms};
+    use super::{Duration, Suspicion, SuspicionParams};
 
-    fn terms(mult: u32, members: usize) -> Terms {
-        Terms { mult, max_timeout_mult: 6, probe_interval: Duration::from_secs(1), members }
+    fn terms(mult: u32, members: usize) -> SuspicionParams {
+        SuspicionParams { mult, max_timeout_mult: 6, probe_interval: Duration::from_secs(1), members }
     }
 
     #[test]

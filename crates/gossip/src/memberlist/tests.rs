@@ -209,7 +209,7 @@ fn alive_needs_a_higher_incarnation() {
 }
 
 #[test]
-fn what_is_unsound_or_vetoed_is_no_member() {
+fn invalid_or_vetoed_members_are_ignored() {
     let mut bench = Bench::with(0, |config| {
         config.allowed_networks = vec![Network { base: [10, 0, 0, 0].into(), prefix: 8 }];
     });
@@ -267,7 +267,7 @@ fn a_suspect_may_refute_and_dies_if_not() {
 }
 
 #[test]
-fn who_says_of_itself_that_it_is_dead_has_left() {
+fn self_reported_death_counts_as_a_leave() {
     let mut bench = Bench::new(2);
     bench.packet(dead("m1", 0, "m1"));
     bench.packet(dead("m9", 1, "m9"));
@@ -305,7 +305,7 @@ fn accusations_of_ourselves_are_refuted_with_a_higher_incarnation() {
 }
 
 #[test]
-fn a_name_is_taken_over_only_from_who_left_or_is_long_dead() {
+fn name_is_reclaimed_only_from_left_or_long_dead_members() {
     let other = |incarnation| Packet::Alive(Alive { addr: Some([10, 0, 9, 9].into()), ..alive(1, incarnation) });
     let mut bench = Bench::with(2, |config| config.dead_node_reclaim_time = Duration::from_secs(30));
     bench.packet(other(5));
@@ -327,7 +327,7 @@ fn a_name_is_taken_over_only_from_who_left_or_is_long_dead() {
 }
 
 #[test]
-fn what_others_know_is_taken_with_doubt_about_the_bad() {
+fn merged_deaths_only_cause_suspicion() {
     let mut bench = Bench::new(4);
     let pushed = |number, state| PushedNode {
         name: format!("m{number}"),
@@ -607,7 +607,7 @@ fn a_join_asks_one_peer_after_another() {
 }
 
 #[test]
-fn a_leave_is_told_until_it_was_sent_often_enough() {
+fn leave_is_broadcast_up_to_the_transmit_limit() {
     let mut bench = Bench::with(2, |config| config.gossip_interval = Duration::from_millis(200));
     bench.news();
     let tell = bench.machine.leave(&mut bench.above, bench.now, &mut bench.outputs);
@@ -756,7 +756,7 @@ fn pushed(packet: Packet) -> Option<PushedNode> {
 
 proptest! {
     #[test]
-    fn whatever_is_said_the_tables_fit_together(steps in vec(step(), 0..60), leaves_at in 0_usize..120) {
+    fn tables_stay_consistent_for_arbitrary_messages(steps in vec(step(), 0..60), leaves_at in 0_usize..120) {
         let mut bench = Bench::with(3, |config| *config = Config::lan("m0", address(0)));
         let mut own = 0;
         for (at, step) in steps.into_iter().enumerate() {

@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ticket_is_told_when_its_message_was_sent_often_enough_or_pruned() {
+    fn ticket_is_reported_when_its_message_is_done_or_pruned() {
         let mut queue = BroadcastQueue::default();
         let mut finished = vec![];
         queue.push(Bytes::from_static(b"a"), Some(BroadcastId(1)));

@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn members_gather_until_it_is_quiet() {
+    fn member_events_are_buffered_until_quiescent() {
         use MemberEventKind::{Failed, Join, Update};
         let mut coalescer = MemberCoalescer::new(WINDOW);
         assert_eq!(coalescer.deadline(), None);
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn members_do_not_gather_for_ever() {
+    fn member_events_are_flushed_after_the_coalesce_period() {
         let mut coalescer = MemberCoalescer::new(WINDOW);
         for at in 0..10 {
             coalescer.add(S * at / 2, event(MemberEventKind::Join, &at.to_string()));
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_name_the_newest_user_events_are_told() {
+    fn only_the_newest_user_events_per_name_are_delivered() {
         let mut coalescer = UserCoalescer::new(WINDOW);
         let user = |time, name: &str, payload: &'static str| UserEvent {
             time: LamportTime(time),

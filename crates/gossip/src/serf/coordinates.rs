@@ -72,7 +72,7 @@ mod tests {
     use crate::coordinate::Rejected;
 
     #[test]
-    fn acks_move_us_and_tell_where_others_are() {
+    fn acks_update_local_and_peer_coordinates() {
         let mut us = Coordinates::new("us", 1);
         let mut other = Coordinates::new("other", 2);
         let rtt = Duration::from_millis(10);
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_moves_nothing() {
+    fn invalid_payloads_change_nothing() {
         let mut us = Coordinates::new("us", 1);
         let before = us.ours().clone();
         assert_eq!(us.observe("x", Duration::ZERO, b""), Ok(None));

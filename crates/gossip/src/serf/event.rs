@@ -54,7 +54,7 @@ pub struct UserEvent {
 /// A query to this member; `Serf::respond` answers it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QueryEvent {
-    pub asked: AskedId,
+    pub asked: IncomingQueryId,
     pub time: LamportTime,
     pub name: String,
     pub payload: Bytes,
@@ -65,7 +65,7 @@ pub struct QueryEvent {
 
 /// Identifies an incoming query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct AskedId(pub u64);
+pub struct IncomingQueryId(pub u64);
 
 /// Identifies a query that this member sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

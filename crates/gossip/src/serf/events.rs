@@ -19,7 +19,7 @@ const BYTES_MAX: usize = TIMES_MAX * EVENT_SIZE_MAX;
 const EVENT_OVERHEAD: usize = size_of::<PastEvent>();
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Seen {
+pub(super) enum DedupResult {
     New,
     Before,
     /// Too old to tell whether it was seen.
@@ -51,13 +51,13 @@ impl EventLog {
         self.least = self.least.max(least);
     }
 
-    pub(super) fn observe(&mut self, event: &UserEventMessage) -> Seen {
+    pub(super) fn observe(&mut self, event: &UserEventMessage) -> DedupResult {
         self.clock.witness(event.time);
         if event.time < self.least {
-            return Seen::Before;
+            return DedupResult::Before;
         }
         if is_too_old(self.clock.time(), event.time) {
-            return Seen::TooOld;
+            return DedupResult::TooOld;
         }
         let slot = &mut self.slots[slot_of(event.time)];
         let past = PastEvent { name: event.name.clone(), payload: event.payload.clone() };
@@ -65,7 +65,7 @@ impl EventLog {
         match slot {
             Some(seen) if seen.time == event.time => {
                 if seen.events.contains(&past) || seen.events.len() >= EVENTS_PER_TIME_MAX {
-                    return Seen::Before;
+                    return DedupResult::Before;
                 }
                 seen.events.push(past);
             }
@@ -77,7 +77,7 @@ impl EventLog {
         }
         self.bytes += added;
         self.forget_oldest();
-        Seen::New
+        DedupResult::New
     }
 
     fn forget_oldest(&mut self) {
@@ -127,24 +127,24 @@ impl QueryLog {
         QueryLog { clock, least: known.next(), slots: vec![None; TIMES_MAX] }
     }
 
-    pub(super) fn observe(&mut self, time: LamportTime, id: u32) -> Seen {
+    pub(super) fn observe(&mut self, time: LamportTime, id: u32) -> DedupResult {
         self.clock.witness(time);
         if time < self.least {
-            return Seen::Before;
+            return DedupResult::Before;
         }
         if is_too_old(self.clock.time(), time) {
-            return Seen::TooOld;
+            return DedupResult::TooOld;
         }
         match &mut self.slots[slot_of(time)] {
             Some((at, ids)) if *at == time => {
                 if ids.contains(&id) || ids.len() >= EVENTS_PER_TIME_MAX {
-                    return Seen::Before;
+                    return DedupResult::Before;
                 }
                 ids.push(id);
             }
             slot => *slot = Some((time, vec![id])),
         }
-        Seen::New
+        DedupResult::New
     }
 }
 
@@ -153,7 +153,7 @@ mod tests {
     use bytes::Bytes;
     use proptest::prelude::{any, proptest};
 
-    use super::{BYTES_MAX, EVENTS_PER_TIME_MAX, EventLog, QueryLog, Seen, TIMES_MAX};
+    use super::{BYTES_MAX, EVENTS_PER_TIME_MAX, EventLog, QueryLog, DedupResult, TIMES_MAX};
     use crate::serf::lamport::LamportTime;
     use crate::serf::message::UserEventMessage;
 
@@ -164,39 +164,39 @@ mod tests {
     #[test]
     fn an_event_is_new_once() {
         let mut log = EventLog::new(LamportTime(0));
-        assert_eq!(log.observe(&event(3, "a")), Seen::New);
-        assert_eq!(log.observe(&event(3, "a")), Seen::Before);
-        assert_eq!(log.observe(&event(3, "b")), Seen::New);
-        assert_eq!(log.observe(&UserEventMessage { payload: Bytes::from_static(b"x"), ..event(3, "a") }), Seen::New);
-        assert_eq!(log.observe(&event(2, "a")), Seen::New);
+        assert_eq!(log.observe(&event(3, "a")), DedupResult::New);
+        assert_eq!(log.observe(&event(3, "a")), DedupResult::Before);
+        assert_eq!(log.observe(&event(3, "b")), DedupResult::New);
+        assert_eq!(log.observe(&UserEventMessage { payload: Bytes::from_static(b"x"), ..event(3, "a") }), DedupResult::New);
+        assert_eq!(log.observe(&event(2, "a")), DedupResult::New);
         assert_eq!(log.clock.time(), LamportTime(4));
         assert_eq!(log.recent().len(), 2);
     }
 
     #[test]
-    fn what_fell_out_of_the_buffer_is_too_old() {
+    fn evicted_events_are_too_old() {
         let mut log = EventLog::new(LamportTime(0));
         let far = 2 * TIMES_MAX as u64;
-        assert_eq!(log.observe(&event(far, "a")), Seen::New);
-        assert_eq!(log.observe(&event(far - TIMES_MAX as u64, "a")), Seen::TooOld);
-        assert_eq!(log.observe(&event(far + 1 - TIMES_MAX as u64, "a")), Seen::New);
+        assert_eq!(log.observe(&event(far, "a")), DedupResult::New);
+        assert_eq!(log.observe(&event(far - TIMES_MAX as u64, "a")), DedupResult::TooOld);
+        assert_eq!(log.observe(&event(far + 1 - TIMES_MAX as u64, "a")), DedupResult::New);
         let mut log = QueryLog::new(LamportTime(0));
-        assert_eq!(log.observe(LamportTime(far), 1), Seen::New);
-        assert_eq!(log.observe(LamportTime(far), 1), Seen::Before);
-        assert_eq!(log.observe(LamportTime(far), 2), Seen::New);
-        assert_eq!(log.observe(LamportTime(1), 1), Seen::TooOld);
+        assert_eq!(log.observe(LamportTime(far), 1), DedupResult::New);
+        assert_eq!(log.observe(LamportTime(far), 1), DedupResult::Before);
+        assert_eq!(log.observe(LamportTime(far), 2), DedupResult::New);
+        assert_eq!(log.observe(LamportTime(1), 1), DedupResult::TooOld);
     }
 
     #[test]
-    fn what_an_earlier_life_saw_is_not_new() {
+    fn events_seen_before_a_restart_are_not_new() {
         let mut log = EventLog::new(LamportTime(7));
         assert_eq!(log.clock.time(), LamportTime(8));
-        assert_eq!(log.observe(&event(7, "a")), Seen::Before);
-        assert_eq!(log.observe(&event(8, "a")), Seen::New);
+        assert_eq!(log.observe(&event(7, "a")), DedupResult::Before);
+        assert_eq!(log.observe(&event(8, "a")), DedupResult::New);
         log.ignore_before(LamportTime(20));
         log.ignore_before(LamportTime(10));
-        assert_eq!(log.observe(&event(19, "a")), Seen::Before);
-        assert_eq!(log.observe(&event(20, "a")), Seen::New);
+        assert_eq!(log.observe(&event(19, "a")), DedupResult::Before);
+        assert_eq!(log.observe(&event(20, "a")), DedupResult::New);
     }
 
     #[test]
@@ -218,7 +218,7 @@ mod tests {
             }
         }
         assert!(log.bytes <= BYTES_MAX);
-        assert_eq!(log.observe(&big(2, 0)), Seen::Before);
+        assert_eq!(log.observe(&big(2, 0)), DedupResult::Before);
     }
 
     proptest! {
@@ -229,7 +229,7 @@ mod tests {
             for time in times {
                 let time = u64::from(time) % 2000;
                 let before = log.clock.time();
-                if log.observe(&event(time, "e")) == Seen::New {
+                if log.observe(&event(time, "e")) == DedupResult::New {
                     assert!(new.insert(time));
                 }
                 assert!(log.clock.time() >= before);

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::event::{AskedId, QueryEvent};
+use super::event::{IncomingQueryId, QueryEvent};
 use super::key::{KeyOperation, truncated};
 use super::message::{ConflictMember, KeyResponse, Message};
 use super::pool::Pool;
@@ -82,11 +82,11 @@ impl Pool {
         match done {
             Ok(()) => {
                 let change = KeyringChange(self.next_id());
-                if self.unkept.len() >= KEPT_WAITING_MAX {
+                if self.unpersisted.len() >= KEPT_WAITING_MAX {
                     // The oldest change gets no response, so the member that asked sees that it was not confirmed here.
-                    self.unkept.pop_first();
+                    self.unpersisted.pop_first();
                 }
-                self.unkept.insert(change, query.asked);
+                self.unpersisted.insert(change, query.asked);
                 self.out.push(Output::KeyringChanged { change, keyring: changed });
             }
             Err(why) => {
@@ -97,8 +97,8 @@ impl Pool {
     }
 
     /// Answers the query for a changed keyring after it was written to its file, or could not be.
-    pub(super) fn keyring_kept(&mut self, now: Now, change: KeyringChange, result: Result<(), String>) {
-        let Some(asked) = self.unkept.remove(&change) else {
+    pub(super) fn keyring_persisted(&mut self, now: Now, change: KeyringChange, result: Result<(), String>) {
+        let Some(asked) = self.unpersisted.remove(&change) else {
             return;
         };
         let response = match result {
@@ -111,7 +111,7 @@ impl Pool {
         self.answer_key(now, asked, response);
     }
 
-    fn list_keys(&mut self, now: Now, asked: AskedId) {
+    fn list_keys(&mut self, now: Now, asked: IncomingQueryId) {
         let Some(keyring) = &self.keyring else {
             let why = "Keyring is empty (encryption not enabled)";
             self.log(Level::Error, format!("serf: {why}"));
@@ -147,11 +147,11 @@ impl Pool {
         self.answer_key(now, asked, response);
     }
 
-    fn answer_key(&mut self, now: Now, asked: AskedId, response: KeyResponse) {
+    fn answer_key(&mut self, now: Now, asked: IncomingQueryId, response: KeyResponse) {
         self.answer(now, asked, Message::KeyResponse(response).encode(), "key query");
     }
 
-    fn answer(&mut self, now: Now, asked: AskedId, payload: Bytes, what: &str) {
+    fn answer(&mut self, now: Now, asked: IncomingQueryId, payload: Bytes, what: &str) {
         if let Err(error) = self.respond(now, asked, payload) {
             self.complain(now, Level::Error, || format!("serf: Failed to respond to {what}: {error}"));
         }

@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_are_told() {
+    fn failures_are_reported() {
         let mut answer = KeyAnswer::new(3);
         answer.take_in("n1", &says(KeyResponse { message: "no".into(), ..KeyResponse::default() }));
         answer.take_in("n2", &[1, 2]);

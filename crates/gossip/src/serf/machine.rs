@@ -12,12 +12,12 @@ use rand::seq::SliceRandom as _;
 use super::broadcast::BroadcastId;
 use super::config::Config;
 use super::coordinates::Coordinates;
-use super::event::{AskedId, QueryId};
+use super::event::{IncomingQueryId, QueryId};
 use super::events::EVENT_SIZE_MAX;
 use super::key::{KeyAnswer, KeyOperation};
 use super::member::{Member, MemberStatus, TAGS_MAX, Tags, encode_tags};
 use super::message::{Leave, Message};
-use super::pool::{GossipPace, Outbound, Pool, Standing};
+use super::pool::{GossipPace, Outbound, Pool, SerfState};
 use super::query::{Purpose, QueryError, QueryParams, RespondError};
 use super::snapshot::Replayed;
 use super::{Admission, JoinId, KeyringChange, Output};
@@ -25,7 +25,7 @@ use crate::coordinate::Coordinate;
 use crate::io::{self, Input, Level, Now, Peer};
 use crate::keyring::Keyring;
 use crate::machine::{Machine, Route};
-use crate::memberlist::{self, Joined, Memberlist, TellId};
+use crate::memberlist::{self, Joined, Memberlist, AnnouncementId};
 
 /// The supported Serf protocol versions.
 pub const PROTOCOL_MIN: u8 = 2;
@@ -42,7 +42,7 @@ pub struct Serf {
     /// Broadcasts that a caller waits for, and until when.
     waiting: BTreeMap<BroadcastId, Now>,
     /// Members that seemed alive when they were forced to leave: until when, and whether to prune them.
-    doomed: BTreeMap<String, (Now, bool)>,
+    pending_force_leaves: BTreeMap<String, (Now, bool)>,
     leaving: Option<Leaving>,
 }
 
@@ -77,7 +77,7 @@ enum Leaving {
     /// Broadcasting our leave intent.
     Announcing { broadcast: BroadcastId, until: Now },
     /// Broadcasting memberlist's leave message.
-    Departing { tell: TellId, until: Now },
+    Departing { tell: AnnouncementId, until: Now },
     /// Waiting for the leave to propagate, while still responding to members that have not received it.
     Lingering { until: Now },
 }
@@ -134,8 +134,8 @@ impl Serf {
             .collect();
         // In random order, so that not all members try the same one first.
         previous.shuffle(&mut pool.rng);
-        let (joins, waiting, doomed) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        let mut serf = Serf { pool, list, previous, joins, waiting, doomed, leaving: None };
+        let (joins, waiting, pending_force_leaves) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let mut serf = Serf { pool, list, previous, joins, waiting, pending_force_leaves, leaving: None };
         serf.try_previous(now, &mut list_out);
         serf.settle(now, list_out, out);
         Ok(serf)
@@ -168,7 +168,7 @@ impl Serf {
         ignore_old: bool,
         out: &mut Vec<Output>,
     ) -> Result<JoinId, String> {
-        if self.pool.standing != Standing::Alive {
+        if self.pool.standing != SerfState::Alive {
             return Err("Serf can't Join after Leave or Shutdown".to_owned());
         }
         let join = JoinId(self.pool.next_id());
@@ -182,15 +182,15 @@ impl Serf {
     /// Leaves in three phases; [`Output::Left`] says that it is done.
     pub fn leave(&mut self, now: Now, out: &mut Vec<Output>) -> Result<(), String> {
         match self.pool.standing {
-            Standing::Alive => {}
-            Standing::Left => {
+            SerfState::Alive => {}
+            SerfState::Left => {
                 out.push(Output::Left);
                 return Ok(());
             }
-            Standing::Leaving => return Err("Leave already in progress".to_owned()),
-            Standing::Shutdown => return Err("Leave called after Shutdown".to_owned()),
+            SerfState::Leaving => return Err("Leave already in progress".to_owned()),
+            SerfState::Shutdown => return Err("Leave called after Shutdown".to_owned()),
         }
-        self.pool.standing = Standing::Leaving;
+        self.pool.standing = SerfState::Leaving;
         self.pool.record_leave();
         let name = self.pool.config.name.clone();
         let broadcast = self.announce_leave(now, name, false);
@@ -210,7 +210,7 @@ impl Serf {
     pub fn force_leave(&mut self, now: Now, node: &str, prune: bool, out: &mut Vec<Output>) -> Option<BroadcastId> {
         if self.pool.roster.get(node).is_some_and(|member| member.status == MemberStatus::Alive) {
             if node != self.pool.config.name {
-                self.doomed.insert(node.to_owned(), (now + FORCED_LEAVE_WAITS, prune));
+                self.pending_force_leaves.insert(node.to_owned(), (now + FORCED_LEAVE_WAITS, prune));
             }
             return None;
         }
@@ -262,7 +262,7 @@ impl Serf {
     pub fn respond(
         &mut self,
         now: Now,
-        asked: AskedId,
+        asked: IncomingQueryId,
         payload: Bytes,
         out: &mut Vec<Output>,
     ) -> Result<(), RespondError> {
@@ -287,8 +287,8 @@ impl Serf {
     }
 
     /// To be called when a changed keyring was written to its file, or could not be.
-    pub fn keyring_kept(&mut self, now: Now, change: KeyringChange, result: Result<(), String>, out: &mut Vec<Output>) {
-        self.pool.keyring_kept(now, change, result);
+    pub fn keyring_persisted(&mut self, now: Now, change: KeyringChange, result: Result<(), String>, out: &mut Vec<Output>) {
+        self.pool.keyring_persisted(now, change, result);
         self.settle(now, Vec::new(), out);
     }
 
@@ -308,7 +308,7 @@ impl Serf {
     }
 
     #[must_use]
-    pub fn standing(&self) -> Standing {
+    pub fn standing(&self) -> SerfState {
         self.pool.standing
     }
 
@@ -461,22 +461,22 @@ impl Serf {
             && now >= until
         {
             self.leaving = None;
-            if self.pool.standing != Standing::Shutdown {
-                self.pool.standing = Standing::Left;
+            if self.pool.standing != SerfState::Shutdown {
+                self.pool.standing = SerfState::Left;
             }
             self.pool.out.push(Output::Left);
         }
     }
 
     /// Marks members as left that were forced to leave shortly before their failure was noticed.
-    fn dismiss_doomed(&mut self, now: Now) {
-        if self.doomed.is_empty() {
+    fn apply_pending_force_leaves(&mut self, now: Now) {
+        if self.pending_force_leaves.is_empty() {
             return;
         }
-        self.doomed.retain(|_, (until, _)| now < *until);
+        self.pending_force_leaves.retain(|_, (until, _)| now < *until);
         let roster = &self.pool.roster;
         let has_failed = |name: &str| roster.get(name).is_some_and(|member| member.status == MemberStatus::Failed);
-        let failed: Vec<_> = self.doomed.extract_if(.., |name, _| has_failed(name)).collect();
+        let failed: Vec<_> = self.pending_force_leaves.extract_if(.., |name, _| has_failed(name)).collect();
         for (name, (_, prune)) in failed {
             self.announce_leave(now, name, prune);
         }
@@ -485,7 +485,7 @@ impl Serf {
     /// Called at the end of each call: handles messages to ourselves, finished joins and leaves, and adds all outputs
     /// to `out`.
     fn settle(&mut self, now: Now, mut list_out: Vec<io::Output>, out: &mut Vec<Output>) {
-        self.pool.hear_ourselves(now);
+        self.pool.drain_loopback(now);
         // An ended join may start another, which may end at once.
         let ids: Vec<_> = self.joins.keys().copied().collect();
         for id in ids {
@@ -499,7 +499,7 @@ impl Serf {
             self.start_join(now, vec![peer], Joining::Reconnect, &mut list_out);
         }
         self.go_on_leaving(now, &mut list_out);
-        self.dismiss_doomed(now);
+        self.apply_pending_force_leaves(now);
         for broadcast in std::mem::take(&mut self.pool.finished) {
             if self.waiting.remove(&broadcast).is_some() {
                 self.pool.out.push(Output::Broadcast { broadcast, in_time: true });

@@ -34,11 +34,11 @@ use bytes::Bytes;
 pub use self::broadcast::BroadcastId;
 pub use self::coalesce::Window;
 pub use self::config::Config;
-pub use self::event::{AskedId, Event, MemberEvent, MemberEventKind, QueryEvent, QueryId, UserEvent};
+pub use self::event::{IncomingQueryId, Event, MemberEvent, MemberEventKind, QueryEvent, QueryId, UserEvent};
 pub use self::key::{KeyAnswer, KeyOperation};
 pub use self::machine::{PROTOCOL_MAX, PROTOCOL_MIN, Serf, Setup};
 use self::member::Member;
-pub use self::pool::Standing;
+pub use self::pool::SerfState;
 pub use self::query::{QueryError, QueryParams, RespondError};
 use self::snapshot::SnapshotWrite;
 use crate::io;
@@ -83,7 +83,7 @@ pub enum Output {
     Event(Event),
     /// A write to the snapshot file.
     Snapshot(SnapshotWrite),
-    /// The keyring changed. Use it for all further messages, write it to its file, then call [`Serf::keyring_kept`].
+    /// The keyring changed. Use it for all further messages, write it to its file, then call [`Serf::keyring_persisted`].
     /// Only then does the requester get a response.
     KeyringChanged { change: KeyringChange, keyring: Keyring },
     /// A join has finished.

@@ -16,12 +16,12 @@ use super::broadcast::{BroadcastId, BroadcastQueue, transmit_limit};
 use super::coalesce::{MemberCoalescer, UserCoalescer};
 use super::config::Config;
 use super::coordinates::Coordinates;
-use super::event::{AskedId, Event, MemberEvent, MemberEventKind, UserEvent};
-use super::events::{EVENT_SIZE_MAX, EventLog, QueryLog, Seen};
+use super::event::{IncomingQueryId, Event, MemberEvent, MemberEventKind, UserEvent};
+use super::events::{EVENT_SIZE_MAX, EventLog, QueryLog, DedupResult};
 use super::lamport::{LamportClock, LamportTime};
 use super::member::{Member, MemberStatus, Tags, decode_tags, encode_tags};
 use super::message::{Join, Leave, Message, PushPull, UserEventMessage};
-use super::query::{Asked, Running};
+use super::query::{IncomingQuery, Running};
 use super::roster::{LeaveIntent, Roster};
 use super::snapshot::{Recorder, Replayed, SnapshotWrite};
 use super::{Admission, KeyringChange, Output, internal};
@@ -46,7 +46,7 @@ const COMPLAINTS_EVERY: Duration = Duration::from_secs(10);
 
 /// The lifecycle state of this member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Standing {
+pub enum SerfState {
     Alive,
     Leaving,
     Left,
@@ -65,7 +65,7 @@ pub(super) struct Pool {
     pub(super) config: Config,
     pub(super) admission: Box<dyn Admission>,
     pub(super) rng: StdRng,
-    pub(super) standing: Standing,
+    pub(super) standing: SerfState,
     pub(super) roster: Roster,
     pub(super) clock: LamportClock,
     pub(super) events: EventLog,
@@ -75,10 +75,10 @@ pub(super) struct Pool {
     /// Broadcasts that were passed on often enough, or dropped.
     pub(super) finished: Vec<BroadcastId>,
     pub(super) running: BTreeMap<LamportTime, Running>,
-    pub(super) asked: BTreeMap<AskedId, Asked>,
+    pub(super) asked: BTreeMap<IncomingQueryId, IncomingQuery>,
     pub(super) keyring: Option<Keyring>,
     /// Keyring changes that are not persisted yet, with the queries waiting for them.
-    pub(super) unkept: BTreeMap<KeyringChange, AskedId>,
+    pub(super) unpersisted: BTreeMap<KeyringChange, IncomingQueryId>,
     pub(super) coordinates: Option<Coordinates>,
     member_events: Option<MemberCoalescer>,
     user_events: Option<UserCoalescer>,
@@ -131,7 +131,7 @@ impl Pool {
         Pool {
             admission,
             rng: StdRng::seed_from_u64(seed),
-            standing: Standing::Alive,
+            standing: SerfState::Alive,
             roster: Roster::default(),
             clock,
             events: EventLog::new(known.event_clock),
@@ -141,7 +141,7 @@ impl Pool {
             running: BTreeMap::new(),
             asked: BTreeMap::new(),
             keyring,
-            unkept: BTreeMap::new(),
+            unpersisted: BTreeMap::new(),
             coordinates: config.coordinates.then(|| Coordinates::new(&config.name, seed)),
             member_events: config.coalesce.map(MemberCoalescer::new),
             user_events: config.user_coalesce.map(UserCoalescer::new),
@@ -320,7 +320,7 @@ impl Pool {
     }
 
     pub(super) fn shut_down(&mut self) {
-        self.standing = Standing::Shutdown;
+        self.standing = SerfState::Shutdown;
     }
 
     /// Broadcasts our join intent with this Lamport time.
@@ -334,7 +334,7 @@ impl Pool {
     /// Handles a voluntary or forced leave intent. Returns whether to rebroadcast it.
     pub(super) fn leave_heard(&mut self, now: Now, leave: &Leave) -> bool {
         self.clock.witness(leave.time);
-        let refute = leave.node == self.config.name && self.standing == Standing::Alive;
+        let refute = leave.node == self.config.name && self.standing == SerfState::Alive;
         let prune_at = leave.prune.then_some(now + self.config.broadcast_timeout + self.config.leave_propagate_delay);
         match self.roster.leave_intent(now, &leave.node, leave.time, refute, prune_at) {
             LeaveIntent::Old => false,
@@ -404,9 +404,9 @@ impl Pool {
 
     fn event_heard(&mut self, now: Now, event: UserEventMessage) -> bool {
         match self.events.observe(&event) {
-            Seen::New => {}
-            Seen::Before => return false,
-            Seen::TooOld => {
+            DedupResult::New => {}
+            DedupResult::Before => return false,
+            DedupResult::TooOld => {
                 let current = self.events.clock.time();
                 self.complain(now, Level::Warn, || {
                     format!("serf: received old event {} from time {} (current: {current})", event.name, event.time)
@@ -452,7 +452,7 @@ impl Pool {
     }
 
     /// Handles what we sent to ourselves.
-    pub(super) fn hear_ourselves(&mut self, now: Now) {
+    pub(super) fn drain_loopback(&mut self, now: Now) {
         let mut left = LOOPBACK_MAX;
         while let Some(message) = self.loopback.pop_front() {
             self.heard(now, &message);
@@ -479,7 +479,7 @@ impl Pool {
 
     /// Runs the timers that are due.
     pub(super) fn tick(&mut self, now: Now) {
-        self.hear_ourselves(now);
+        self.drain_loopback(now);
         self.close_queries(now);
         self.forget_pruned(now);
         if now >= self.reap_at {
@@ -517,7 +517,7 @@ impl Pool {
     /// Chooses a failed member to try again. All alive members together try each failed one about once an interval.
     fn choose_reconnect(&mut self) {
         let failed = self.roster.failed();
-        if failed == 0 || self.standing != Standing::Alive {
+        if failed == 0 || self.standing != SerfState::Alive {
             return;
         }
         let alive = self.reachable().max(1);

@@ -14,8 +14,8 @@ use rand::seq::IndexedRandom as _;
 use regex::RegexBuilder;
 
 use super::broadcast::digits;
-use super::event::{AskedId, Event, QueryEvent, QueryId};
-use super::events::Seen;
+use super::event::{IncomingQueryId, Event, QueryEvent, QueryId};
+use super::events::DedupResult;
 use super::key::KeyAnswer;
 use super::lamport::LamportTime;
 use super::member::{Member, MemberStatus};
@@ -127,7 +127,7 @@ pub(super) enum Purpose {
 
 /// An incoming query.
 #[derive(Debug, Clone)]
-pub(super) struct Asked {
+pub(super) struct IncomingQuery {
     pub(super) deadline: Now,
     time: LamportTime,
     id: u32,
@@ -195,9 +195,9 @@ impl Pool {
     /// Handles a query. Returns whether to pass it on.
     pub(super) fn query_heard(&mut self, now: Now, query: QueryMessage) -> bool {
         match self.queries.observe(query.time, query.id) {
-            Seen::New => {}
-            Seen::Before => return false,
-            Seen::TooOld => {
+            DedupResult::New => {}
+            DedupResult::Before => return false,
+            DedupResult::TooOld => {
                 let current = self.queries.clock.time();
                 self.complain(now, Level::Warn, || {
                     format!("serf: received old query {} from time {} (current: {current})", query.name, query.time)
@@ -210,7 +210,7 @@ impl Pool {
         if !self.concerns_us(now, &query.filters) {
             return pass_on;
         }
-        let asked = Asked {
+        let asked = IncomingQuery {
             deadline: now + Duration::from_nanos(u64::try_from(query.timeout).unwrap_or(0)).min(ASKED_TIMEOUT_MAX),
             time: query.time,
             id: query.id,
@@ -229,7 +229,7 @@ impl Pool {
         {
             self.asked.remove(&soonest);
         }
-        let asked_id = AskedId(self.next_id());
+        let asked_id = IncomingQueryId(self.next_id());
         let event = QueryEvent {
             asked: asked_id,
             time: query.time,
@@ -272,7 +272,7 @@ impl Pool {
     }
 
     /// Answers a query, whether it was delivered as an event or is an internal one.
-    pub(super) fn respond(&mut self, now: Now, id: AskedId, payload: Bytes) -> Result<(), RespondError> {
+    pub(super) fn respond(&mut self, now: Now, id: IncomingQueryId, payload: Bytes) -> Result<(), RespondError> {
         let asked = self.asked.get(&id).ok_or(RespondError::TooLate)?;
         if asked.answered {
             return Err(RespondError::Answered);
@@ -289,16 +289,16 @@ impl Pool {
     }
 
     /// How long a response with this payload would be.
-    pub(super) fn answer_length(&self, id: AskedId, payload: Bytes) -> usize {
+    pub(super) fn answer_length(&self, id: IncomingQueryId, payload: Bytes) -> usize {
         self.asked.get(&id).map_or(0, |asked| self.encode_answer(asked, 0, payload).len())
     }
 
-    fn encode_answer(&self, asked: &Asked, flags: u32, payload: Bytes) -> Bytes {
+    fn encode_answer(&self, asked: &IncomingQuery, flags: u32, payload: Bytes) -> Bytes {
         let from = self.config.name.clone();
         Message::QueryResponse(QueryResponseMessage { time: asked.time, id: asked.id, from, flags, payload }).encode()
     }
 
-    fn send_answer(&mut self, now: Now, asked: &Asked, flags: u32, payload: Bytes) -> Result<(), RespondError> {
+    fn send_answer(&mut self, now: Now, asked: &IncomingQuery, flags: u32, payload: Bytes) -> Result<(), RespondError> {
         let raw = self.encode_answer(asked, flags, payload);
         let limit = self.config.query_response_size_limit;
         if raw.len() > limit {

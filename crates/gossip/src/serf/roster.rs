@@ -41,14 +41,14 @@ pub(super) struct Entry {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Want {
+enum IntentKind {
     Join,
     Leave,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Intent {
-    want: Want,
+    want: IntentKind,
     time: LamportTime,
     heard: Now,
 }
@@ -115,7 +115,7 @@ impl Roster {
         let known = self.entries.get(&node.name).map(|entry| (entry.member.status, entry.status_time, entry.gone_at));
         let (status, status_time) = match (known, self.intents.get(&node.name)) {
             (Some((_, time, _)), _) => (MemberStatus::Alive, time),
-            (None, Some(intent)) if intent.want == Want::Leave => (MemberStatus::Leaving, intent.time),
+            (None, Some(intent)) if intent.want == IntentKind::Leave => (MemberStatus::Leaving, intent.time),
             (None, Some(intent)) => (MemberStatus::Alive, intent.time),
             (None, None) => (MemberStatus::Alive, LamportTime(0)),
         };
@@ -161,7 +161,7 @@ impl Roster {
     /// Processes a join intent of `name`. Returns whether it is new.
     pub(super) fn join_intent(&mut self, now: Now, name: &str, time: LamportTime) -> bool {
         let Some(entry) = self.entries.get_mut(name) else {
-            return self.keep_intent(now, name, Want::Join, time);
+            return self.keep_intent(now, name, IntentKind::Join, time);
         };
         if time <= entry.status_time {
             return false;
@@ -185,7 +185,7 @@ impl Roster {
         prune_at: Option<Now>,
     ) -> LeaveIntent {
         let Some(entry) = self.entries.get_mut(name) else {
-            return if self.keep_intent(now, name, Want::Leave, time) { LeaveIntent::News } else { LeaveIntent::Old };
+            return if self.keep_intent(now, name, IntentKind::Leave, time) { LeaveIntent::News } else { LeaveIntent::Old };
         };
         // Refute at equal times too: other members may have received the leave first and keep it until a later intent.
         if refute && time >= entry.status_time {
@@ -217,7 +217,7 @@ impl Roster {
     }
 
     /// Keeps an intent of an unknown node, if it is newer than the last one.
-    fn keep_intent(&mut self, now: Now, name: &str, want: Want, time: LamportTime) -> bool {
+    fn keep_intent(&mut self, now: Now, name: &str, want: IntentKind, time: LamportTime) -> bool {
         match self.intents.get(name) {
             Some(known) if known.time >= time => return false,
             None if self.intents.len() >= INTENTS_MAX => return false,
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn who_said_so_has_left_who_did_not_has_failed() {
+    fn member_left_if_it_announced_it_and_failed_otherwise() {
         let mut roster = with(&["a", "b"]);
         assert_eq!(leave(&mut roster, "a", 5), LeaveIntent::News);
         assert_eq!(status(&roster, "a"), MemberStatus::Leaving);
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leave_of_us_is_refuted_once_per_time() {
+    fn leave_about_the_local_member_is_refuted_once_per_time() {
         let mut roster = with(&["us"]);
         assert!(roster.join_intent(S, "us", T(5)));
         assert_eq!(roster.leave_intent(S, "us", T(4), true, None), LeaveIntent::Old);
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn who_comes_back_is_alive() {
+    fn returning_member_is_alive() {
         let mut roster = with(&["a"]);
         roster.gone(S, "a");
         let joined = roster.joined(S * 11, &node("a"), Tags::new());
@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn the_long_gone_are_reaped() {
+    fn long_gone_members_are_reaped() {
         let mut roster = with(&["left", "failed", "here"]);
         leave(&mut roster, "left", 1);
         roster.gone(S * 10, "left");

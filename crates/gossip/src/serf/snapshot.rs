@@ -281,7 +281,7 @@ query-clock: 2
     }
 
     #[test]
-    fn what_cannot_be_read_is_counted_and_passed_over() {
+    fn invalid_lines_are_counted_and_skipped() {
         let text = "alive: nobody\nclock: x\nclock: 18446744073709551615\nhello\n\nalive: a 1.2.3.4:5\nalive: torn 1.2";
         let replayed = replay(text.as_bytes(), false);
         assert_eq!(alive(&replayed), [("a", "1.2.3.4:5")]);
@@ -299,7 +299,7 @@ query-clock: 2
     }
 
     #[test]
-    fn what_is_recorded_is_replayed() {
+    fn recorded_state_is_replayed() {
         let (mut file, mut out) = (String::new(), vec![]);
         let mut recorder = Recorder::new(&Replayed::default(), false);
         recorder.joined("a", "10.0.0.1:8301".parse().unwrap(), &mut out);

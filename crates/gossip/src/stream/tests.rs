@@ -66,7 +66,7 @@ fn streams_of_the_reference_open_and_ours_are_the_same_bytes() {
 }
 
 #[test]
-fn what_follows_a_message_is_ignored() {
+fn trailing_bytes_are_ignored() {
     let message = user(b"hello");
     for envelope in [plain(), encrypted(), Envelope::default()] {
         let stream = [&envelope.seal_stream(&message, [0; 12])[..], b"and more"].concat();
@@ -95,7 +95,7 @@ fn streams_of_another_pool_are_refused() {
 }
 
 #[test]
-fn lengths_that_are_claimed_are_not_believed() {
+fn declared_lengths_are_not_trusted() {
     let read = |stream: &[u8]| read_in(StreamReader::incoming(plain()), stream, 1000);
     let mut long = vec![8, 0x81, 0xaa];
     long.extend_from_slice(b"UserMsgLen");
@@ -130,7 +130,7 @@ fn a_bomb_stops_at_the_bound() {
 
 proptest! {
     #[test]
-    fn what_is_sealed_opens_in_any_pieces(
+    fn streams_round_trip_in_any_chunk_size(
         body in vec(any::<u8>(), 0..3000),
         step in 1usize..200,
         (encrypt, compress) in any::<(bool, bool)>(),

@@ -93,7 +93,7 @@ fn streams_have_the_bytes_of_the_reference() {
 }
 
 #[test]
-fn what_others_may_write_is_read() {
+fn alternative_encodings_are_accepted() {
     let read = |bytes: &'static [u8]| Packet::decode(&Bytes::from_static(bytes));
     // An unknown field, bin instead of raw, IPv4 in its long form, more versions than six, bytes after the map.
     let alive = read(
@@ -109,7 +109,7 @@ fn what_others_may_write_is_read() {
 }
 
 #[test]
-fn what_is_out_of_bounds_is_refused() {
+fn out_of_bounds_values_are_rejected() {
     let packet = |bytes: &[u8]| Packet::decode(&Bytes::copy_from_slice(bytes)).unwrap_err();
     assert_eq!(packet(b""), DecodeError::Empty);
     assert_eq!(packet(b"\x07"), DecodeError::Type(7));
@@ -143,7 +143,7 @@ fn what_is_out_of_bounds_is_refused() {
 
 proptest! {
     #[test]
-    fn any_bytes_are_survived(kind in 0_u8..16, body in vec(any::<u8>(), 0..200)) {
+    fn arbitrary_bytes_never_panic(kind in 0_u8..16, body in vec(any::<u8>(), 0..200)) {
         let bytes: Bytes = [&[kind], &body[..]].concat().into();
         if let Ok(packet) = Packet::decode(&bytes) {
             assert_eq!(Packet::decode(&packet.encode()), Ok(packet));

@@ -111,7 +111,7 @@ fn a_server_is_read_from_its_tags() {
 }
 
 #[test]
-fn a_member_whose_tags_make_no_sense_is_no_server() {
+fn member_with_invalid_tags_is_not_a_server() {
     let good = member("s1", server_tags(&agent(), &plain_server(), PoolKind::Lan));
     assert!(server(&good).is_some());
     let bad = [
@@ -284,7 +284,7 @@ fn events_have_the_bytes_of_the_reference() {
 }
 
 #[test]
-fn events_are_sorted_by_name() {
+fn events_are_classified_by_name() {
     assert_eq!(classify_event(&event_name("deploy")), ConsulEvent::User("deploy"));
     assert_eq!(classify_event("consul:new-leader"), ConsulEvent::NewLeader);
     assert_eq!(classify_event("consul:other"), ConsulEvent::Unknown);
@@ -310,7 +310,7 @@ proptest! {
     }
 
     #[test]
-    fn any_tags_are_judged(tags in proptest::collection::btree_map("[a-z_]{0,9}", ".{0,9}", 0..9)) {
+    fn arbitrary_tags_never_panic(tags in proptest::collection::btree_map("[a-z_]{0,9}", ".{0,9}", 0..9)) {
         let member = changed(member("m", tags), &[("role", "consul")]);
         let _ = (server(&member), lan().admit(&[member]));
     }

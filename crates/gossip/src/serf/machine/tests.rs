@@ -13,7 +13,7 @@ use crate::serf::consul::LanAdmission;
 use crate::serf::event::{Event, MemberEventKind};
 use crate::serf::member::{MemberStatus, Tags};
 use crate::serf::snapshot::{Replayed, SnapshotWrite, replay};
-use crate::serf::{Admission, Config, KeyAnswer, KeyOperation, Open, Output, QueryParams, Standing};
+use crate::serf::{Admission, Config, KeyAnswer, KeyOperation, Open, Output, QueryParams, SerfState};
 
 const S: Duration = Duration::from_secs(1);
 const DELAY: Duration = Duration::from_millis(1);
@@ -107,7 +107,7 @@ impl Network {
                 Output::Memberlist(output) => output,
                 Output::KeyringChanged { change, keyring } => {
                     assert_eq!(self.members[name].serf.keyring(), Some(&keyring));
-                    self.call(name, |serf, now, out| serf.keyring_kept(now, change, Ok(()), out));
+                    self.call(name, |serf, now, out| serf.keyring_persisted(now, change, Ok(()), out));
                     continue;
                 }
                 told => {
@@ -270,7 +270,7 @@ fn a_graceful_leave_is_a_leave_to_all() {
     network.call("c", |serf, now, out| serf.leave(now, out)).unwrap();
     assert_eq!(network.call("c", |serf, now, out| serf.leave(now, out)), Err("Leave already in progress".to_owned()));
     network.until(20 * S, |network| network.members["c"].told.contains(&Output::Left));
-    assert_eq!(network.members["c"].serf.standing(), Standing::Left);
+    assert_eq!(network.members["c"].serf.standing(), SerfState::Left);
     assert!(network.all_think("c", MemberStatus::Left));
     assert_eq!(network.told_of("a", MemberEventKind::Leave, "c"), 1);
     assert_eq!(network.told_of("a", MemberEventKind::Failed, "c"), 0);
@@ -280,7 +280,7 @@ fn a_graceful_leave_is_a_leave_to_all() {
 }
 
 #[test]
-fn who_vanishes_has_failed_and_may_be_forced_out_or_come_back() {
+fn vanished_member_fails_and_can_be_forced_out_or_return() {
     let mut network = Network::with(&["a", "b", "c"]);
     network.members.get_mut("c").unwrap().up = false;
     network.until(60 * S, |network| network.all_think("c", MemberStatus::Failed));
@@ -502,7 +502,7 @@ fn a_restart_finds_the_pool_by_its_snapshot() {
 }
 
 #[test]
-fn who_left_does_not_rejoin_by_itself() {
+fn left_member_does_not_rejoin_automatically() {
     let mut network = Network::with(&["a", "b"]);
     network.call("b", |serf, now, out| serf.leave(now, out)).unwrap();
     network.until(20 * S, |network| network.members["b"].told.contains(&Output::Left));
@@ -557,7 +557,7 @@ fn stats_have_the_keys_of_consul_info() {
 }
 
 #[test]
-fn the_same_seeds_give_the_same_course() {
+fn runs_are_deterministic() {
     let course = || {
         let mut network = Network::with(&["a", "b", "c", "d"]);
         network.run(30 * S);
@@ -567,7 +567,7 @@ fn the_same_seeds_give_the_same_course() {
 }
 
 #[test]
-fn a_setup_that_cannot_be_is_refused() {
+fn invalid_setup_is_rejected() {
     let refused = |config: Config| {
         let memberlist = crate::memberlist::Config::lan("a", address("a"));
         let setup = Setup { config, memberlist, admission: Box::new(Open), keyring: None, seed: 1, snapshot: None };

@@ -205,7 +205,7 @@ fn keys() {
 }
 
 #[test]
-fn what_is_no_message_is_refused() {
+fn malformed_messages_are_rejected() {
     assert_eq!(Message::decode(&[]), Err(DecodeError::Empty));
     assert_eq!(Message::decode(&[10, 0x80]), Err(DecodeError::UnknownKind(10)));
     assert!(matches!(Message::decode(&[1]), Err(DecodeError::Malformed(Kind::Join, _))));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use proptest::prelude::{any, proptest};
 
-use super::{GossipPace, Outbound, Pool, Standing};
+use super::{GossipPace, Outbound, Pool, SerfState};
 use crate::delegate::{Delegate as _, Node, NodeState};
 use crate::io::{self, Level, Now};
 use crate::keyring::{Key, Keyring};
@@ -190,7 +190,7 @@ fn a_leave_that_is_not_ours_is_refuted() {
     hear(&mut pool, &leave(30, "us"));
     assert_eq!(queued(&mut pool), [join(31, "us")]);
     assert_eq!(pool.roster.get("us").unwrap().status, MemberStatus::Alive);
-    pool.standing = Standing::Leaving;
+    pool.standing = SerfState::Leaving;
     hear(&mut pool, &leave(40, "us"));
     assert_eq!(pool.roster.get("us").unwrap().status, MemberStatus::Leaving);
 }
@@ -306,7 +306,7 @@ fn a_relay_hands_on_what_it_carries() {
     assert_eq!(sent(&outputs), [("asker".to_owned(), inner.clone())]);
     // A message to ourselves does not go through a socket.
     assert_eq!(sent(&hear(&mut pool, &relay("10.0.0.1:8301", "us"))), []);
-    pool.hear_ourselves(S);
+    pool.drain_loopback(S);
     assert_eq!(queued(&mut pool), [inner]);
 }
 
@@ -341,7 +341,7 @@ fn filters_decide_whom_a_query_concerns() {
 }
 
 #[test]
-fn a_query_that_is_not_to_be_passed_on_is_not() {
+fn no_broadcast_query_is_not_rebroadcast() {
     let mut pool = pool();
     let ask = QueryMessage { flags: FLAG_NO_BROADCAST, ..query(5, "load") };
     assert_eq!(events(&hear(&mut pool, &Message::Query(ask))), ["query load@5"]);
@@ -367,7 +367,7 @@ fn our_query_collects_one_answer_of_each() {
     // Our own acknowledgement and answer.
     let asked = query_event(&pool.out);
     pool.respond(S, asked.asked, Bytes::from_static(b"mine")).unwrap();
-    pool.hear_ourselves(S);
+    pool.drain_loopback(S);
     let own: Vec<_> =
         pool.out.iter().filter(|output| matches!(output, Output::Acked { .. } | Output::Responded { .. })).collect();
     assert_eq!(
@@ -391,7 +391,7 @@ fn our_query_collects_one_answer_of_each() {
 }
 
 #[test]
-fn a_query_that_cannot_be_asked_is_not() {
+fn invalid_queries_are_not_sent() {
     let mut pool = pool();
     let long = QueryParams { name: "n".repeat(1024), ..QueryParams::default() };
     assert_eq!(pool.ask(S, long, Purpose::Told), Err(QueryError::TooLong { limit: 1024 }));
@@ -403,7 +403,7 @@ fn a_query_that_cannot_be_asked_is_not() {
 }
 
 #[test]
-fn the_majority_decides_whose_a_name_is() {
+fn majority_resolves_name_conflicts() {
     let vote = |last: u8| {
         let Node { name, address, versions, .. } = node("us", last, &[]);
         let member = Member { name, address, versions, tags: Tags::new(), status: MemberStatus::Alive };
@@ -428,7 +428,7 @@ fn the_majority_decides_whose_a_name_is() {
         }
         pool.tick(S * 60);
         let lost = pool.out.contains(&Output::NameLost);
-        assert_eq!(lost, pool.standing == Standing::Shutdown);
+        assert_eq!(lost, pool.standing == SerfState::Shutdown);
         !lost
     };
     assert!(decided(&[1]));
@@ -522,12 +522,12 @@ fn kept(pool: &mut Pool, outputs: &[Output], result: Result<(), String>) -> KeyR
         Output::KeyringChanged { change, .. } => Some(*change),
         _ => None,
     });
-    pool.keyring_kept(S, change.unwrap(), result);
+    pool.keyring_persisted(S, change.unwrap(), result);
     key_answer(&std::mem::take(&mut pool.out)).unwrap()
 }
 
 #[test]
-fn keys_are_changed_and_answered_once_they_are_kept() {
+fn key_changes_are_acknowledged_once_persisted() {
     let mut pool = pool();
     with_key(&mut pool, 1);
     let outputs = key_query(&mut pool, "_serf_install-key", &[2; 16]);
@@ -572,7 +572,7 @@ fn a_list_of_keys_that_does_not_fit_is_cut() {
 }
 
 #[test]
-fn the_gone_are_reaped_and_the_failed_tried_again() {
+fn departed_members_are_reaped_and_failed_ones_retried() {
     let mut config = Config::consul("us", Tags::new());
     config.reconnect_timeout = S * 100;
     config.tombstone_timeout = S * 50;
@@ -600,7 +600,7 @@ fn the_gone_are_reaped_and_the_failed_tried_again() {
 }
 
 #[test]
-fn a_prune_is_told_as_a_reap() {
+fn prune_is_delivered_as_a_reap_event() {
     let mut pool = pool();
     pool.joined(S, &node("a", 2, &[]), &mut vec![]);
     pool.left(S, &node("a", 2, &[]), &mut vec![]);
@@ -611,7 +611,7 @@ fn a_prune_is_told_as_a_reap() {
 }
 
 #[test]
-fn what_happens_is_recorded_in_the_snapshot() {
+fn changes_are_recorded_in_the_snapshot() {
     let known = Replayed { clock: T(10), event_clock: T(20), query_clock: T(30), ..Replayed::default() };
     let mut pool = Pool::new(
         Config::serf("us"),
