@@ -106,7 +106,7 @@ fn comments() {
 }
 
 #[test]
-fn errors_stand_where_the_reference_says() {
+fn error_positions_match_consul() {
     fails("a : 1", "At 1:3: illegal char");
     fails("a : 1\nb = foo", "At 1:3: illegal char");
     fails("zork = foo", "At 1:8: Unknown token: 1:8 IDENT foo");
@@ -200,13 +200,13 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(ProptestConfig::default().cases.max(512)))]
 
     #[test]
-    fn any_text_is_answered(text in any::<String>()) {
+    fn arbitrary_text_never_panics(text in any::<String>()) {
         let _ = parse(&text);
         let _ = json::parse_value(&text);
     }
 
     #[test]
-    fn hcl_like_text_is_answered(parts in prop::collection::vec(
+    fn hcl_like_text_never_panics(parts in prop::collection::vec(
         prop::sample::select(vec![
             "a", "\"b\"", "=", "{", "}", "[", "]", ",", "<<E\n", "<<-E\n", "\nE\n", " ", "\n", "#", "/*", "*/", "//",
             "0x", "08", "1.", "e", "-", "\\", "${", "\"", "\r\n", "é", "\0", ":", "true", "null", "\\u12", "\\x",
@@ -218,7 +218,7 @@ proptest! {
     }
 
     #[test]
-    fn quoted_text_comes_back(value in any::<String>()) {
+    fn quoted_strings_round_trip(value in any::<String>()) {
         let escaped: String = value.chars().map(|c| format!("\\U{:08x}", c as u32)).collect();
         let object = parse(&format!("a = \"{escaped}\""));
         prop_assert!(object.is_ok());

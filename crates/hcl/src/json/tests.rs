@@ -27,7 +27,7 @@ fn files_may_have_comments_and_a_last_comma() {
 }
 
 #[test]
-fn no_member_is_lost_for_want_of_a_comma() {
+fn missing_comma_loses_no_member() {
     let text = "{\"a\": 1\n \"b\": 2, \"c\": {\"d\": [1 2]}\n \"e\": 3}";
     let object = parse(text).expect("as in HCL");
     let keys: Vec<&str> = object.entries.iter().map(|entry| entry.key.as_str()).collect();
@@ -38,7 +38,7 @@ fn no_member_is_lost_for_want_of_a_comma() {
 }
 
 #[test]
-fn text_after_the_object_is_passed_over_and_told() {
+fn trailing_text_is_ignored_and_reported() {
     let (object, rest) = parse_noting_rest("{\"a\": 1}\n}, more").expect("accepted");
     let rest = rest.expect("there is more");
     assert_eq!((integers(&object), rest.line, rest.column), (vec![("a", 1)], 2, 1));
@@ -47,7 +47,7 @@ fn text_after_the_object_is_passed_over_and_told() {
 }
 
 #[test]
-fn what_cannot_be_meant_is_refused() {
+fn invalid_json_is_rejected() {
     for text in
         ["{\"a\": 1", "{\"a\": 1,,}", "{,}", "{\"a\" 1}", "{\"a\": [1", "{\"a\": 1 /* }", "{\"a\": 1 / 2}", "{a: 1}"]
     {

@@ -3,20 +3,20 @@
 //! Compat: this copies what `hclfmt` does, including its bugs. Comments are placed relative to the item that was
 //! printed last. Items on neighbouring lines are aligned in runs, and a run may begin or end in unexpected places.
 
-use super::syntax::{Comment, Document, Group, GroupId, Item, Literal, LiteralKind, Node, Place};
+use super::syntax::{Comment, Document, Group, GroupId, Item, Literal, LiteralKind, Node, Location};
 
 const INDENT: &str = "  ";
 /// Marks a line that must not be indented, until everything is printed. A private-use character as in the reference,
 /// because it counts in the lengths that decide about alignment.
 const UNINDENTED: char = '\u{e123}';
-const END: Place = Place { offset: usize::MAX, line: usize::MAX };
+const END: Location = Location { offset: usize::MAX, line: usize::MAX };
 
 pub(super) struct Printer<'a> {
     document: &'a Document,
     /// Comments that belong to no item, in their order.
     alone: Vec<&'a Group>,
     /// The position of the last printed element.
-    last: Place,
+    last: Location,
 }
 
 impl<'a> Printer<'a> {
@@ -24,7 +24,7 @@ impl<'a> Printer<'a> {
         let mut owned = vec![false; document.groups.len()];
         mark_items(&document.items, &mut owned);
         let alone = document.groups.iter().zip(owned).filter(|(_, owned)| !owned).map(|(group, _)| group).collect();
-        Printer { document, alone, last: Place::default() }
+        Printer { document, alone, last: Location::default() }
     }
 
     pub(super) fn print(mut self) -> String {
@@ -38,7 +38,7 @@ impl<'a> Printer<'a> {
     }
 
     /// The comments between what was printed last and `next` that belong to no item, by group.
-    fn alone_before(&self, next: Place) -> Vec<Vec<&'a Comment>> {
+    fn alone_before(&self, next: Location) -> Vec<Vec<&'a Comment>> {
         let due = |comment: &&Comment| self.last.is_before(comment.place) && comment.place.is_before(next);
         let groups = self.alone.iter().map(|group| group.iter().filter(due).collect::<Vec<_>>());
         groups.filter(|comments| !comments.is_empty()).collect()
@@ -109,7 +109,7 @@ impl<'a> Printer<'a> {
         out
     }
 
-    fn object(&mut self, items: &[Item], close: Place) -> String {
+    fn object(&mut self, items: &[Item], close: Location) -> String {
         let mut out = String::from("{");
         let mut at = 0;
         let (mut opened, mut commented) = (false, false);
@@ -220,7 +220,7 @@ impl<'a> Printer<'a> {
         out
     }
 
-    fn list(&mut self, open: Place, members: &[Node]) -> String {
+    fn list(&mut self, open: Location, members: &[Node]) -> String {
         if is_one_line(open, members) {
             return self.one_line(members);
         }
@@ -303,7 +303,7 @@ fn is_empty_block(item: &Item) -> bool {
     item.lead.is_none() && !item.assigned && matches!(&item.value, Node::Object { items, .. } if items.is_empty())
 }
 
-fn is_one_line(open: Place, members: &[Node]) -> bool {
+fn is_one_line(open: Location, members: &[Node]) -> bool {
     members.iter().all(|member| match member {
         Node::Literal(literal) => {
             literal.place.line == open.line

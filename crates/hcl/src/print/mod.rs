@@ -10,7 +10,7 @@ mod syntax;
 mod tests;
 
 use self::layout::Printer;
-use self::syntax::{Document, Item, Key, Literal, LiteralKind, Node, Place};
+use self::syntax::{Document, Item, Key, Literal, LiteralKind, Node, Location};
 use crate::tree::{Entry, Kind, Object, Value};
 use crate::{Error, Position, is_json, json, literal, native};
 
@@ -79,7 +79,7 @@ fn of_json(object: &Object) -> Vec<Item> {
 }
 
 fn of_entry(entry: &Entry, mut keys: Vec<Key>) -> Vec<Item> {
-    keys.push(Key { place: Place::default(), text: quoted(&entry.key) });
+    keys.push(Key { place: Location::default(), text: quoted(&entry.key) });
     if let Some(objects) = flat_objects(&entry.value) {
         return objects.into_iter().flat_map(|object| of_object(object, keys.clone())).collect();
     }
@@ -91,7 +91,7 @@ fn of_object(object: &Object, keys: Vec<Key>) -> Vec<Item> {
     if nested {
         return object.entries.iter().flat_map(|entry| of_entry(entry, keys.clone())).collect();
     }
-    let value = Node::Object { open: Place::default(), items: of_json(object), close: Place::default() };
+    let value = Node::Object { open: Location::default(), items: of_json(object), close: Location::default() };
     vec![Item { keys, assigned: true, value, lead: None, line: None }]
 }
 
@@ -114,13 +114,13 @@ fn of_value(value: &Value) -> Node {
         Kind::Float(float) => plain(float.to_string()),
         Kind::Text(text) => (quoted(text), LiteralKind::Quoted),
         Kind::List(list) => {
-            return Node::List { open: Place::default(), members: list.iter().map(of_value).collect() };
+            return Node::List { open: Location::default(), members: list.iter().map(of_value).collect() };
         }
         Kind::Object(object) => {
-            return Node::Object { open: Place::default(), items: of_json(object), close: Place::default() };
+            return Node::Object { open: Location::default(), items: of_json(object), close: Location::default() };
         }
     };
-    Node::Literal(Literal { place: Place::default(), text, kind, lead: None, line: None })
+    Node::Literal(Literal { place: Location::default(), text, kind, lead: None, line: None })
 }
 
 /// A text in double quotes, as JSON and HCL both read it back.

@@ -8,21 +8,21 @@ use crate::scan::{Scanner, Token, TokenKind};
 
 /// A position in the text. All zero for JSON, where positions are not kept.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct Location {
     pub offset: usize,
     pub line: usize,
 }
 
-impl Place {
+impl Location {
     /// Compat: a smaller offset or a smaller line is enough, as in the reference.
-    pub(super) fn is_before(self, other: Place) -> bool {
+    pub(super) fn is_before(self, other: Location) -> bool {
         other.offset > self.offset || other.line > self.line
     }
 }
 
 #[derive(Debug, Clone)]
 pub(super) struct Comment {
-    pub place: Place,
+    pub place: Location,
     pub text: String,
 }
 
@@ -43,7 +43,7 @@ pub(super) struct Item {
 
 #[derive(Debug, Clone)]
 pub(super) struct Key {
-    pub place: Place,
+    pub place: Location,
     /// As written, with its quotes if it has any.
     pub text: String,
 }
@@ -51,13 +51,13 @@ pub(super) struct Key {
 #[derive(Debug, Clone)]
 pub(super) enum Node {
     Literal(Literal),
-    List { open: Place, members: Vec<Node> },
-    Object { open: Place, items: Vec<Item>, close: Place },
+    List { open: Location, members: Vec<Node> },
+    Object { open: Location, items: Vec<Item>, close: Location },
 }
 
 #[derive(Debug, Clone)]
 pub(super) struct Literal {
-    pub place: Place,
+    pub place: Location,
     /// As written.
     pub text: String,
     pub kind: LiteralKind,
@@ -73,7 +73,7 @@ pub(super) enum LiteralKind {
 }
 
 impl Node {
-    pub(super) fn place(&self) -> Place {
+    pub(super) fn place(&self) -> Location {
         match self {
             Node::Literal(literal) => literal.place,
             Node::List { open, .. } | Node::Object { open, .. } => *open,
@@ -82,7 +82,7 @@ impl Node {
 }
 
 impl Item {
-    pub(super) fn place(&self) -> Place {
+    pub(super) fn place(&self) -> Location {
         self.keys.first().map(|key| key.place).unwrap_or_default()
     }
 }
@@ -114,8 +114,8 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    fn here(&self) -> Place {
-        Place { offset: self.token.offset, line: self.token.position.line }
+    fn here(&self) -> Location {
+        Location { offset: self.token.offset, line: self.token.position.line }
     }
 
     fn next(&mut self) -> Token<'a> {

@@ -162,7 +162,7 @@ key_prefix "b" {
 }
 
 #[test]
-fn what_cannot_be_read_is_refused() {
+fn invalid_input_is_rejected() {
     let refused = |text: &str| renamed(text, rename).unwrap_err().to_string();
     assert_eq!(refused("bad"), "At 1:5: key 'bad' expected start of object ('{') or assignment ('=')");
     let deep = format!("{}{}", "a {".repeat(20), "}".repeat(20));
@@ -188,7 +188,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(ProptestConfig::default().cases.max(512)))]
 
     #[test]
-    fn a_text_written_anew_means_the_same(parts in prop::collection::vec(
+    fn formatting_preserves_meaning(parts in prop::collection::vec(
         prop::sample::select(vec![
             "a", "\"b\"", " = ", "{", "}", "[", "]", ", ", "<<E\nx\nE\n", " ", "\n", "# c\n", "/* d */", "// e\n", "7", "true",
             "f = 1\n", "g \"h\" { i = 2 }\n", "j = [1, \"k\"]\n", "l { m = 3 # n\n o = 4\n }\n",
