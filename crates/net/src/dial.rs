@@ -568,7 +568,7 @@ mod tests {
 
     /// The expected messages were taken from Consul's TCP checks.
     #[tokio::test]
-    async fn addresses_fail_in_gos_words() {
+    async fn dial_errors_match_go() {
         check("127.0.0.1:1", "dial tcp 127.0.0.1:1: connect: connection refused").await;
         check(":1", "dial tcp :1: connect: connection refused").await;
         check("[127.0.0.1]:1", "dial tcp 127.0.0.1:1: connect: connection refused").await;
@@ -588,7 +588,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn listening_is_reached_by_address_and_by_name() {
+    async fn listener_is_reached_by_address_and_by_name() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         check(&format!("127.0.0.1:{port}"), "connected").await;

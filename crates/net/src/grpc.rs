@@ -192,8 +192,8 @@ where
     }
 }
 
-fn response(reply: Reply, open: Active) -> Response<Answer> {
-    let mut response = Response::new(Answer { messages: reply.messages, over: false, _open: open });
+fn response(reply: Reply, open: Active) -> Response<ResponseBody> {
+    let mut response = Response::new(ResponseBody { messages: reply.messages, over: false, _open: open });
     *response.headers_mut() = reply.metadata;
     response.headers_mut().insert(http::header::CONTENT_TYPE, GRPC);
     response
@@ -251,13 +251,13 @@ fn unframed(body: Bytes) -> Result<Bytes, Status> {
 }
 
 /// The body of a response: messages as frames, and the status of the call as trailers.
-struct Answer {
+struct ResponseBody {
     messages: Messages,
     over: bool,
     _open: Active,
 }
 
-impl Body for Answer {
+impl Body for ResponseBody {
     type Data = Bytes;
     type Error = Infallible;
 
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_call_gets_its_answer_or_why_there_is_none() {
+    async fn unary_call_returns_a_response_or_a_status() {
         let call = async |path: &str| {
             let (ours, theirs) = tokio::io::duplex(64 << 10);
             let serving = tokio::spawn(serve(Box::new(theirs), Arc::new(Echo::default()), 10));
@@ -414,7 +414,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_no_message_is_refused() {
+    async fn malformed_messages_are_rejected() {
         let (mut client, _) = connect(Echo::default()).await;
         for body in [&b""[..], b"\0\0\0", b"\x01\0\0\0\x01a", b"\0\0\0\0\x02a", b"\0\0\0\0\x01aa"] {
             let request = Request::post("http://server/test.Echo/Once").body(Full::new(Bytes::from_static(body)));

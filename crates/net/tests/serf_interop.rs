@@ -192,7 +192,7 @@ impl Drop for Theirs {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_tags_events_and_queries_cross() {
+async fn members_tags_events_and_queries_interoperate() {
     if no_serf() {
         return;
     }
@@ -259,7 +259,7 @@ async fn members_tags_events_and_queries_cross() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leaves_failures_and_returns_cross() {
+async fn leaves_failures_and_rejoins_interoperate() {
     if no_serf() {
         return;
     }

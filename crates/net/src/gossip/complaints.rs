@@ -18,13 +18,13 @@ pub(super) struct Complaints {
 
 impl Complaints {
     pub(super) fn say(&mut self, from: impl fmt::Display, what: impl fmt::Display) {
-        if self.may_speak(Instant::now()) {
+        if self.may_log(Instant::now()) {
             tracing::warn!("memberlist: {what} from={from}");
         }
     }
 
     /// Whether one more line may be written. At the start of a new period, logs how many were left out.
-    fn may_speak(&mut self, now: Instant) -> bool {
+    fn may_log(&mut self, now: Instant) -> bool {
         if self.since.is_none_or(|since| now.duration_since(since) >= EVERY) {
             if self.withheld > 0 {
                 tracing::warn!("memberlist: refused {} more packets and streams", self.withheld);
@@ -49,9 +49,9 @@ mod tests {
     fn a_flood_makes_few_lines() {
         let mut complaints = Complaints::default();
         let start = Instant::now();
-        let spoken = (0..1000).filter(|_| complaints.may_speak(start)).count();
+        let spoken = (0..1000).filter(|_| complaints.may_log(start)).count();
         assert_eq!((spoken, complaints.withheld), (10, 990));
-        assert!(complaints.may_speak(start + EVERY));
+        assert!(complaints.may_log(start + EVERY));
         assert_eq!(complaints.withheld, 0);
     }
 }

@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use super::complaints::Complaints;
 use super::nonce;
 use super::sockets::Sockets;
-use super::streams::{NoMessage, Shared};
+use super::streams::{ReceiveError, Shared};
 use crate::listen::canonical;
 use crate::meter::Timer;
 
@@ -90,7 +90,7 @@ pub struct Stopped;
 
 /// Why a command was not accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum NotTaken {
+pub enum CommandError {
     #[error("gossip has stopped")]
     Stopped,
     #[error("the gossip command queue is full")]
@@ -122,10 +122,10 @@ impl<M: Machine + 'static> Handle<M> {
     pub fn tell(
         &self,
         command: impl FnOnce(&mut M, Now, &mut Vec<M::Output>) + Send + 'static,
-    ) -> Result<(), NotTaken> {
+    ) -> Result<(), CommandError> {
         self.commands.try_send(Box::new(command)).map_err(|error| match error {
-            mpsc::error::TrySendError::Full(_) => NotTaken::Busy,
-            mpsc::error::TrySendError::Closed(_) => NotTaken::Stopped,
+            mpsc::error::TrySendError::Full(_) => CommandError::Busy,
+            mpsc::error::TrySendError::Closed(_) => CommandError::Stopped,
         })
     }
 }
@@ -189,7 +189,7 @@ struct Arrived {
     from: SocketAddr,
     stream: TcpStream,
     until: Instant,
-    read: Result<Bytes, NoMessage>,
+    read: Result<Bytes, ReceiveError>,
 }
 
 struct Driver<M: Machine, A> {
@@ -363,15 +363,15 @@ where
                 self.handle(Input::Stream { stream: id, from, message }).await;
             }
             // Compat: a connection without any data, such as the health check of a load balancer, is not logged.
-            Err(NoMessage::Ended { untouched: true }) => {}
+            Err(ReceiveError::Ended { untouched: true }) => {}
             Err(why) => {
                 metrics::counter!("curule.gossip.stream.refused").increment(1);
                 let why = match why {
-                    NoMessage::Refused(refusal) => refusal.to_string(),
-                    NoMessage::Io(error) => error.to_string(),
-                    NoMessage::Late => "i/o timeout".to_owned(),
-                    NoMessage::Crowded => "Stream buffer limit exceeded".to_owned(),
-                    NoMessage::Ended { .. } => "unexpected EOF".to_owned(),
+                    ReceiveError::Refused(refusal) => refusal.to_string(),
+                    ReceiveError::Io(error) => error.to_string(),
+                    ReceiveError::Late => "i/o timeout".to_owned(),
+                    ReceiveError::Crowded => "Stream buffer limit exceeded".to_owned(),
+                    ReceiveError::Ended { .. } => "unexpected EOF".to_owned(),
                 };
                 self.complaints.say(from, format_args!("failed to receive: {why}"));
             }

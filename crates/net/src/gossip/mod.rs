@@ -9,7 +9,7 @@ mod driver;
 mod sockets;
 mod streams;
 
-pub use driver::{Clock, EXCHANGES_MAX, Handle, Member, NotTaken, STREAM_TIMEOUT, STREAMS_MAX, Stopped, drive};
+pub use driver::{Clock, EXCHANGES_MAX, Handle, Member, CommandError, STREAM_TIMEOUT, STREAMS_MAX, Stopped, drive};
 pub use sockets::{Sockets, bind};
 
 /// A fresh 96-bit nonce from the thread's cryptographic random generator.

@@ -40,7 +40,7 @@ pub(super) struct Shared {
 
 /// Why no message was received.
 #[derive(Debug)]
-pub(super) enum NoMessage {
+pub(super) enum ReceiveError {
     Io(io::Error),
     /// The stream ended before the message was complete. `untouched` means that no bytes arrived.
     Ended {
@@ -59,11 +59,11 @@ struct Share<'a> {
 }
 
 impl Share<'_> {
-    fn set(&mut self, now: usize) -> Result<(), NoMessage> {
+    fn set(&mut self, now: usize) -> Result<(), ReceiveError> {
         let before = std::mem::replace(&mut self.mine, now);
         let grown = now.saturating_sub(before);
         self.kept.fetch_sub(before.saturating_sub(now), Ordering::Relaxed);
-        if self.kept.fetch_add(grown, Ordering::Relaxed) + grown > BYTES_MAX { Err(NoMessage::Crowded) } else { Ok(()) }
+        if self.kept.fetch_add(grown, Ordering::Relaxed) + grown > BYTES_MAX { Err(ReceiveError::Crowded) } else { Ok(()) }
     }
 }
 
@@ -79,10 +79,10 @@ impl Shared {
     }
 
     /// Reads the message of a stream that was opened to us. Errors are sent back if the reference does so, too.
-    pub(super) async fn accept(&self, stream: &mut TcpStream, deadline: Instant) -> Result<Bytes, NoMessage> {
+    pub(super) async fn accept(&self, stream: &mut TcpStream, deadline: Instant) -> Result<Bytes, ReceiveError> {
         let reader = StreamReader::incoming(self.envelope.load().as_ref().clone());
         let read = self.read(stream, reader, deadline).await;
-        if let Err(NoMessage::Refused(refusal)) = &read
+        if let Err(ReceiveError::Refused(refusal)) = &read
             && refusal.is_answered()
         {
             let answer = error_message(&refusal.to_string());
@@ -143,17 +143,17 @@ impl Shared {
         }
         let reader = StreamReader::reply(envelope.as_ref().clone());
         self.read(&mut stream, reader, deadline).await.map(Some).map_err(|error| match error {
-            NoMessage::Late => ExchangeError::TimedOut,
-            NoMessage::Ended { untouched: true } => ExchangeError::Refused("EOF".to_owned()),
-            NoMessage::Ended { untouched: false } => ExchangeError::Refused("unexpected EOF".to_owned()),
-            NoMessage::Io(error) => ExchangeError::Refused(error.to_string()),
-            NoMessage::Crowded => ExchangeError::Refused("stream buffer limit exceeded".to_owned()),
-            NoMessage::Refused(Refusal::StreamKind(kind)) => ExchangeError::Refused(format!(
+            ReceiveError::Late => ExchangeError::TimedOut,
+            ReceiveError::Ended { untouched: true } => ExchangeError::Refused("EOF".to_owned()),
+            ReceiveError::Ended { untouched: false } => ExchangeError::Refused("unexpected EOF".to_owned()),
+            ReceiveError::Io(error) => ExchangeError::Refused(error.to_string()),
+            ReceiveError::Crowded => ExchangeError::Refused("stream buffer limit exceeded".to_owned()),
+            ReceiveError::Refused(Refusal::StreamKind(kind)) => ExchangeError::Refused(format!(
                 // A non-gossip peer is usually discovered during a join, so use Consul's message for that case.
                 "received invalid msgType ({kind}), expected pushPullMsg (6) from={}",
                 to.address
             )),
-            NoMessage::Refused(refusal) => ExchangeError::Refused(refusal.to_string()),
+            ReceiveError::Refused(refusal) => ExchangeError::Refused(refusal.to_string()),
         })
     }
 
@@ -169,17 +169,17 @@ impl Shared {
         stream: &mut (impl AsyncRead + Unpin),
         mut reader: StreamReader,
         deadline: Instant,
-    ) -> Result<Bytes, NoMessage> {
+    ) -> Result<Bytes, ReceiveError> {
         let mut share = Share { kept: &self.kept, mine: 0 };
         let mut chunk = vec![0; CHUNK];
         loop {
             let len = match timeout_at(deadline, stream.read(&mut chunk)).await {
-                Err(_) => return Err(NoMessage::Late),
-                Ok(Err(error)) => return Err(NoMessage::Io(error)),
-                Ok(Ok(0)) => return Err(NoMessage::Ended { untouched: reader.is_untouched() }),
+                Err(_) => return Err(ReceiveError::Late),
+                Ok(Err(error)) => return Err(ReceiveError::Io(error)),
+                Ok(Ok(0)) => return Err(ReceiveError::Ended { untouched: reader.is_untouched() }),
                 Ok(Ok(len)) => len,
             };
-            if let Some(message) = reader.push(&chunk[..len]).map_err(NoMessage::Refused)? {
+            if let Some(message) = reader.push(&chunk[..len]).map_err(ReceiveError::Refused)? {
                 if message.first() == Some(&kind::PUSH_PULL) {
                     metrics::histogram!("consul.memberlist.size.remote", "network" => self.network)
                         .record(message.len() as f64);

@@ -200,7 +200,7 @@ async fn a_plain_peer_of_an_encrypted_member_learns_why() {
 }
 
 #[tokio::test]
-async fn nobody_there_reads_as_go_words_it() {
+async fn connection_refused_error_matches_go() {
     let mut a = node(Envelope::default(), BOUND).await;
     let gone = bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).await.unwrap().address();
     let told = a.exchange(Peer { name: String::new(), address: gone }, ping(), true).await;

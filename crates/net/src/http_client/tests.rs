@@ -66,7 +66,7 @@ async fn check(answer: &'static str, expect: &str) {
 }
 
 #[tokio::test]
-async fn answers_are_taken_as_go_takes_them() {
+async fn responses_are_parsed_as_in_go() {
     check("HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nhi", "200 OK|hi").await;
     check("HTTP/1.0 404 File not found\r\n\r\nnope", "404 File not found|nope").await;
     check("HTTP/1.1 429 Slow Down\r\nContent-Length: 0\r\n\r\n", "429 Slow Down|").await;
@@ -112,7 +112,7 @@ async fn answers_are_taken_as_go_takes_them() {
 }
 
 #[tokio::test]
-async fn requests_fail_in_gos_words() {
+async fn request_errors_match_go() {
     async fn check(method: &str, url: &str, expect: &str) {
         let got = match Request::parse(method, url) {
             Ok(request) => outcome(&client(), request).await,
@@ -281,7 +281,7 @@ async fn tls_server(names: &[&str], is_authority: bool) -> (u16, String) {
 }
 
 #[tokio::test]
-async fn tls_trusts_whom_it_is_told_to_and_fails_in_gos_words() {
+async fn tls_uses_the_configured_cas_and_errors_match_go() {
     async fn check(settings: Settings, url: &str, expect: &str) {
         let client = Client { tls: Some(settings.load().unwrap()), ..client() };
         let request = Request::parse("GET", url).unwrap();

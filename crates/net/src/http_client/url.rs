@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_dialled_and_sent() {
+    fn dial_address_and_request_target() {
         let url = Url::parse("http://u:pw@[::1]/ü?q=a b").unwrap();
         assert_eq!(url.dial_address(), "[::1]:80");
         assert_eq!(url.host_name(), "::1");

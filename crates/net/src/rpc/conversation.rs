@@ -15,7 +15,7 @@ use tracing::debug;
 use wire::msgpack;
 use wire::rpc::{Empty, RequestHeader, ResponseHeader};
 
-use super::inbox::{Budget, Inbox, Message, NoMessage, Patience};
+use super::inbox::{Budget, Inbox, Message, ReceiveError, ReadTimeout};
 use super::serve::{Handler, Limits};
 use crate::tls::rpc::Policy;
 
@@ -37,7 +37,7 @@ pub(super) struct Common {
 #[derive(Debug, thiserror::Error)]
 enum Broken {
     #[error("{0}")]
-    NoMessage(NoMessage),
+    ReceiveError(ReceiveError),
     #[error("server cannot decode request: {0}")]
     Header(msgpack::Error),
     #[error("failed to write response: {0}")]
@@ -48,7 +48,7 @@ enum Broken {
 pub(super) async fn converse<S: AsyncRead + AsyncWrite + Unpin>(stream: &mut S, peer: SocketAddr, common: &Common) {
     match answer_all(stream, peer, common).await {
         // A disconnect is not an error.
-        Ok(()) | Err(Broken::NoMessage(NoMessage::Ended | NoMessage::Io(_))) => {}
+        Ok(()) | Err(Broken::ReceiveError(ReceiveError::Ended | ReceiveError::Io(_))) => {}
         Err(error) => {
             if !matches!(error, Broken::Answer(_)) {
                 metrics::counter!("consul.rpc.request_error").increment(1);
@@ -63,11 +63,11 @@ async fn answer_all<S: AsyncRead + AsyncWrite + Unpin>(
     peer: SocketAddr,
     common: &Common,
 ) -> Result<(), Broken> {
-    let patience = Patience { grace: common.limits.message_grace, bytes_per_second: common.limits.bytes_per_second };
+    let patience = ReadTimeout { grace: common.limits.message_grace, bytes_per_second: common.limits.bytes_per_second };
     let mut inbox = Inbox::new(common.budget.clone()).with_header_max(common.limits.header_max);
     loop {
         let next = inbox.next(stream, Some(patience)).await;
-        let Message { header, body } = next.map_err(Broken::NoMessage)?;
+        let Message { header, body } = next.map_err(Broken::ReceiveError)?;
         let RequestHeader { service_method, seq } = msgpack::from_slice(&header).map_err(Broken::Header)?;
         let answer = {
             let call = if common.is_enrollment {

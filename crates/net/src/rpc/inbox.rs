@@ -64,14 +64,14 @@ impl Drop for Share {
 
 /// How slowly a message may arrive.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Patience {
+pub(super) struct ReadTimeout {
     /// The time allowed for any message, regardless of its size.
     pub(super) grace: Duration,
     /// The rate at which a message must arrive if it takes longer.
     pub(super) bytes_per_second: u64,
 }
 
-impl Patience {
+impl ReadTimeout {
     fn until(self, begun: Instant, arrived: usize) -> Instant {
         let earned = (arrived as u64).saturating_mul(1000) / self.bytes_per_second.max(1);
         begun + self.grace + Duration::from_millis(earned)
@@ -80,7 +80,7 @@ impl Patience {
 
 /// Why there is no message.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum NoMessage {
+pub(super) enum ReceiveError {
     #[error("EOF")]
     Ended,
     /// The stream ended within a message.
@@ -137,14 +137,14 @@ impl Inbox {
     pub(super) async fn next<S: AsyncRead + Unpin>(
         &mut self,
         stream: &mut S,
-        patience: Option<Patience>,
-    ) -> Result<Message, NoMessage> {
+        patience: Option<ReadTimeout>,
+    ) -> Result<Message, ReceiveError> {
         let mut begun = None;
         loop {
             if self.buffer.get(..self.header_max).is_some_and(|start| ValueScanner::new().advance(start) == Ok(None)) {
-                return Err(NoMessage::LongHeader(self.header_max));
+                return Err(ReceiveError::LongHeader(self.header_max));
             }
-            if let Some(extent) = self.scanner.advance(&self.buffer).map_err(NoMessage::Malformed)? {
+            if let Some(extent) = self.scanner.advance(&self.buffer).map_err(ReceiveError::Malformed)? {
                 return Ok(self.take(extent));
             }
             if !self.buffer.is_empty() && begun.is_none() {
@@ -152,14 +152,14 @@ impl Inbox {
             }
             let limit = patience.zip(begun).map(|(patience, begun)| patience.until(begun, self.buffer.len()));
             let read = match limit {
-                Some(limit) => timeout_at(limit, self.read(stream)).await.map_err(|_| NoMessage::Late)?,
+                Some(limit) => timeout_at(limit, self.read(stream)).await.map_err(|_| ReceiveError::Late)?,
                 None => self.read(stream).await,
             };
-            match read.map_err(NoMessage::Io)? {
-                0 if self.buffer.is_empty() => return Err(NoMessage::Ended),
-                0 => return Err(NoMessage::Cut),
+            match read.map_err(ReceiveError::Io)? {
+                0 if self.buffer.is_empty() => return Err(ReceiveError::Ended),
+                0 => return Err(ReceiveError::Cut),
                 _ if self.share.set(self.buffer.len()) => {}
-                _ => return Err(NoMessage::Crowded),
+                _ => return Err(ReceiveError::Crowded),
             }
         }
     }

@@ -34,7 +34,7 @@ use yamux::Mode;
 use super::first_byte::{FirstByte, begin};
 use super::inbox::{Budget, Inbox, Message};
 use super::serve::prepare;
-use super::session::{Happening, Session};
+use super::session::{SessionEvent, Session};
 use super::stream::{BoxedStream, MuxStream};
 use crate::tls::TlsError;
 use crate::tls::rpc::Policy;
@@ -48,11 +48,11 @@ const FAILURES_MAX: u32 = 2;
 /// The number of tracked addresses above which unused ones are evicted.
 const ADDRESSES: usize = 256;
 /// Longer timeouts are clamped to this, to avoid overflowing the clock.
-const FOR_EVER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// The maximum number of streams of cancelled calls that are kept until the server closes them.
 const LEAVING_MAX: usize = 64;
 /// The capacity of a session's queue of requests for new streams.
-const WISHES: usize = 64;
+const STREAM_REQUESTS_MAX: usize = 64;
 /// How often streams that are too old for reuse are closed. Consul logs an error if it has to close them itself.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -187,7 +187,7 @@ impl Pool {
         args: Vec<u8>,
         timeout: Duration,
     ) -> Result<Bytes, CallError> {
-        let deadline = Instant::now() + timeout.min(FOR_EVER);
+        let deadline = Instant::now() + timeout.min(TIMEOUT_MAX);
         // Retry once, since the session may have died while idle. A second failure points to the server.
         match self.call_once(address, method, &args, deadline).await {
             Err(CallError::Closed { never_sent: true }) => self.call_once(address, method, &args, deadline).await,
@@ -318,12 +318,12 @@ struct Address {
     dialling: tokio::sync::Mutex<()>,
     // Both mutexes are held only briefly.
     current: Mutex<Option<Arc<Link>>>,
-    trouble: Mutex<Trouble>,
+    trouble: Mutex<DialFailures>,
 }
 
 /// Recent dial failures for an address.
 #[derive(Default)]
-struct Trouble {
+struct DialFailures {
     failures: u32,
     text: String,
     until: Option<Instant>,
@@ -347,7 +347,7 @@ impl Address {
         let pause = PAUSE_FIRST.saturating_mul(1 << trouble.failures.min(FAILURES_MAX)).min(PAUSE_MAX);
         // Add jitter, so that callers do not all retry at once.
         let pause = pause.mul_f64(rand::random_range(0.5..=1.0));
-        *trouble = Trouble { failures: trouble.failures.saturating_add(1), text, until: Some(Instant::now() + pause) };
+        *trouble = DialFailures { failures: trouble.failures.saturating_add(1), text, until: Some(Instant::now() + pause) };
     }
 
     fn is_of_use(&self) -> bool {
@@ -381,7 +381,7 @@ struct LinkState {
 impl Link {
     fn start(stream: BoxedStream, shared: &Arc<Shared>, address: SocketAddr) -> Arc<Link> {
         let limits = shared.limits;
-        let (wishes, wished) = mpsc::channel(WISHES);
+        let (wishes, wished) = mpsc::channel(STREAM_REQUESTS_MAX);
         let link = Arc::new(Link {
             wishes,
             room: Arc::new(Semaphore::new(limits.calls_per_session)),
@@ -443,20 +443,20 @@ impl Link {
                 () = &mut sweep => sweep.set(self.sweep(limits.stream_reuse)),
                 next = wished.recv(), if wish.is_none() => wish = next,
                 happening = session.next(wish.is_some()) => match happening {
-                    Happening::New(stream) => {
+                    SessionEvent::New(stream) => {
                         if let Some(wish) = wish.take() {
                             // If the requester is gone, the stream is dropped.
                             let _ = wish.send(stream);
                         }
                     }
                     // Servers open no streams.
-                    Happening::Opened(stream) => drop(stream),
-                    Happening::Over(why) => return why,
-                    Happening::Tick if self.retire(limits) => {
+                    SessionEvent::Opened(stream) => drop(stream),
+                    SessionEvent::Over(why) => return why,
+                    SessionEvent::Tick if self.retire(limits) => {
                         session.close().await;
                         return "idle".to_owned();
                     }
-                    Happening::Tick => {}
+                    SessionEvent::Tick => {}
                 },
             }
         }
@@ -519,7 +519,7 @@ impl Link {
     fn proven(&self, shared: &Shared, address: SocketAddr) {
         let first = !std::mem::replace(&mut self.state.lock().proven, true);
         if first {
-            *shared.address(address).trouble.lock() = Trouble::default();
+            *shared.address(address).trouble.lock() = DialFailures::default();
         }
     }
 }
@@ -538,19 +538,19 @@ impl Drop for Lease {
         state.used = Instant::now();
         let Some(Conversation { mut stream, inbox, calls, sent, at }) = self.conversation.take() else { return };
         match at {
-            Between::Calls if state.alive && state.idle.len() < self.idle_streams && inbox.is_empty() => {
+            StreamState::Idle if state.alive && state.idle.len() < self.idle_streams && inbox.is_empty() => {
                 state.idle.push(Conversation { stream, inbox, calls, sent, at });
                 self.link.returned.notify_one();
             }
-            Between::Calls | Between::CallAndEnd => stream.end(),
+            StreamState::Idle | StreamState::Finished => stream.end(),
             // Compat: Consul logs and counts a reset stream as an error, but not a closed one. A server writing a long
             // response to a closed stream would block forever, so a limited number of such streams are drained.
-            Between::CallAndAnswer if state.alive && state.leaving.len() < LEAVING_MAX => {
+            StreamState::AwaitingResponse if state.alive && state.leaving.len() < LEAVING_MAX => {
                 stream.end();
                 state.leaving.push(stream);
             }
             // Dropping the stream resets it.
-            Between::CallAndAnswer => {}
+            StreamState::AwaitingResponse => {}
         }
     }
 }
@@ -563,23 +563,23 @@ struct Conversation {
     calls: u64,
     /// When the last call was sent.
     sent: Instant,
-    at: Between,
+    at: StreamState,
 }
 
 /// The state of a conversation.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Between {
+enum StreamState {
     /// The stream can carry another call.
-    Calls,
+    Idle,
     /// At least part of a call has been sent.
-    CallAndAnswer,
+    AwaitingResponse,
     /// The stream cannot be reused, and no response is pending.
-    CallAndEnd,
+    Finished,
 }
 
 impl Conversation {
     fn new(stream: MuxStream, budget: Budget) -> Conversation {
-        Conversation { stream, inbox: Inbox::new(budget), calls: 0, sent: Instant::now(), at: Between::Calls }
+        Conversation { stream, inbox: Inbox::new(budget), calls: 0, sent: Instant::now(), at: StreamState::Idle }
     }
 
     /// Sends a call. The server ignores incomplete calls.
@@ -590,7 +590,7 @@ impl Conversation {
         let mut request = Vec::with_capacity(64 + method.len() + args.len());
         msgpack::write_to(&mut request, &header).map_err(|_| CallError::Closed { never_sent: true })?;
         request.extend_from_slice(args);
-        self.at = Between::CallAndAnswer;
+        self.at = StreamState::AwaitingResponse;
         self.stream.write_all(&request).await.map_err(|_| CallError::Closed { never_sent: true })
     }
 
@@ -603,12 +603,12 @@ impl Conversation {
             return Err(broken);
         }
         if header.error.is_empty() {
-            self.at = Between::Calls;
+            self.at = StreamState::Idle;
             return Ok(Ok(body));
         }
         // Compat: Consul closes the stream after some errors but not others, with no way to tell which. Its own pool
         // never reuses a stream after an error.
-        self.at = Between::CallAndEnd;
+        self.at = StreamState::Finished;
         Ok(Err(header.error))
     }
 }

@@ -22,7 +22,7 @@ use super::pulse::Pulse;
 use super::stream::{BoxedStream, Carrier, MuxStream, Watched};
 
 /// How long closing a session may take.
-const GOODBYE: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A connection with streams on it.
 pub(super) struct Session<S> {
@@ -30,12 +30,12 @@ pub(super) struct Session<S> {
     pulse: Arc<Pulse>,
     keep_alive: Duration,
     timeout: Duration,
-    next: Beat,
+    next: KeepAliveStep,
 }
 
 /// The next keep-alive step.
 #[derive(Clone, Copy)]
-enum Beat {
+enum KeepAliveStep {
     /// Send a ping at this time.
     Ask(Instant),
     /// Something must have arrived by this time, since the ping was sent.
@@ -43,7 +43,7 @@ enum Beat {
 }
 
 /// An event of a session.
-pub(super) enum Happening {
+pub(super) enum SessionEvent {
     /// The other side opened a stream.
     Opened(MuxStream),
     /// A timer fired; the owner should run its periodic work.
@@ -70,30 +70,30 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         config.set_max_connection_receive_window(Some(streams_max * DEFAULT_CREDIT as usize));
         let pulse = Arc::new(Pulse::new());
         let connection = Connection::new(Carrier::new(Watched::new(stream, Arc::clone(&pulse))), config, mode);
-        Session { connection, pulse, keep_alive, timeout, next: Beat::Ask(Instant::now() + keep_alive) }
+        Session { connection, pulse, keep_alive, timeout, next: KeepAliveStep::Ask(Instant::now() + keep_alive) }
     }
 
     /// Waits for the next event; `wanted` asks for a stream of our own. Nothing is lost if the call is cancelled.
-    pub(super) async fn next(&mut self, wanted: bool) -> Happening {
+    pub(super) async fn next(&mut self, wanted: bool) -> SessionEvent {
         let at = match self.next {
-            Beat::Ask(at) | Beat::Heard { by: at, .. } => at,
+            KeepAliveStep::Ask(at) | KeepAliveStep::Heard { by: at, .. } => at,
         };
         let connection = &mut self.connection;
         let turn = poll_fn(|cx| {
             // Always poll this first: only this drives the connection and removes streams that were dropped.
             if let Poll::Ready(opened) = connection.poll_next_inbound(cx) {
                 return Poll::Ready(match opened {
-                    Some(Ok(stream)) => Happening::Opened(MuxStream::new(stream)),
-                    Some(Err(error)) => Happening::Over(error.to_string()),
-                    None => Happening::Over("EOF".to_owned()),
+                    Some(Ok(stream)) => SessionEvent::Opened(MuxStream::new(stream)),
+                    Some(Err(error)) => SessionEvent::Over(error.to_string()),
+                    None => SessionEvent::Over("EOF".to_owned()),
                 });
             }
             if !wanted {
                 return Poll::Pending;
             }
             connection.poll_new_outbound(cx).map(|opened| match opened {
-                Ok(stream) => Happening::New(MuxStream::new(stream)),
-                Err(error) => Happening::Over(error.to_string()),
+                Ok(stream) => SessionEvent::New(MuxStream::new(stream)),
+                Err(error) => SessionEvent::Over(error.to_string()),
             })
         });
         tokio::select! {
@@ -102,26 +102,26 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         }
     }
 
-    fn beat(&mut self) -> Happening {
+    fn beat(&mut self) -> SessionEvent {
         if self.pulse.stuck() >= self.timeout {
-            return Happening::Over("connection write timeout".to_owned());
+            return SessionEvent::Over("connection write timeout".to_owned());
         }
         let now = Instant::now();
         match self.next {
             // The next poll of the connection sends a ping, because the last one was long ago.
-            Beat::Ask(_) => self.next = Beat::Heard { before: self.pulse.beats(), by: now + self.timeout },
-            Beat::Heard { before, .. } if self.pulse.beats() == before => {
-                return Happening::Over("keepalive timeout".to_owned());
+            KeepAliveStep::Ask(_) => self.next = KeepAliveStep::Heard { before: self.pulse.beats(), by: now + self.timeout },
+            KeepAliveStep::Heard { before, .. } if self.pulse.beats() == before => {
+                return SessionEvent::Over("keepalive timeout".to_owned());
             }
-            Beat::Heard { .. } => self.next = Beat::Ask(now + self.keep_alive.saturating_sub(self.timeout)),
+            KeepAliveStep::Heard { .. } => self.next = KeepAliveStep::Ask(now + self.keep_alive.saturating_sub(self.timeout)),
         }
-        Happening::Tick
+        SessionEvent::Tick
     }
 
     /// Tells the other side that the session ends, and closes it.
     pub(super) async fn close(mut self) {
         // The session is over, even if this fails.
-        let _ = timeout(GOODBYE, poll_fn(|cx| self.connection.poll_close(cx))).await;
+        let _ = timeout(CLOSE_TIMEOUT, poll_fn(|cx| self.connection.poll_close(cx))).await;
     }
 }
 
@@ -135,13 +135,13 @@ pub(super) async fn serve(stream: BoxedStream, peer: SocketAddr, common: &Common
     loop {
         tokio::select! {
             happening = session.next(false) => match happening {
-                Happening::Opened(mut stream) => {
+                SessionEvent::Opened(mut stream) => {
                     stream.acknowledge();
                     let common = common.clone();
                     conversations.spawn(async move { converse(&mut stream, peer, &common).await });
                 }
-                Happening::Tick | Happening::New(_) => {}
-                Happening::Over(why) => return debug!(%peer, why, "RPC session ended"),
+                SessionEvent::Tick | SessionEvent::New(_) => {}
+                SessionEvent::Over(why) => return debug!(%peer, why, "RPC session ended"),
             },
             // If a conversation panicked, only its stream is lost.
             Some(_) = conversations.join_next() => {}

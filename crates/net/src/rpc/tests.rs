@@ -22,7 +22,7 @@ mod idle_streams;
 mod tls;
 
 /// The timeout for every wait in these tests.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Answers `Test.*`.
 #[derive(Default)]
@@ -115,7 +115,7 @@ impl Port {
 
     async fn close(self) -> SocketAddr {
         self.cancel.cancel();
-        timeout(PATIENCE, self.served).await.unwrap().unwrap();
+        timeout(TIMEOUT, self.served).await.unwrap().unwrap();
         self.address
     }
 
@@ -125,7 +125,7 @@ impl Port {
 }
 
 async fn eventually(mut so: impl FnMut() -> bool) {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     while !so() {
         assert!(Instant::now() < end, "it never came true");
         tokio::time::sleep(Duration::from_millis(2)).await;
@@ -145,16 +145,16 @@ async fn calls_are_answered() {
     let port = Port::open(Limits::default()).await;
     let pool = pool();
     for word in ["one", "two", "three"] {
-        let answer = pool.call(port.address, "Test.Echo", body(word), PATIENCE).await.unwrap();
+        let answer = pool.call(port.address, "Test.Echo", body(word), TIMEOUT).await.unwrap();
         assert_eq!(answer, body(word));
     }
-    let failed = pool.call(port.address, "Test.Fail", body(""), PATIENCE).await.unwrap_err();
+    let failed = pool.call(port.address, "Test.Fail", body(""), TIMEOUT).await.unwrap_err();
     assert_eq!(failed, CallError::Remote("No cluster leader".to_owned()));
     assert_eq!(failed.to_string(), "rpc error making call: No cluster leader");
-    let unknown = pool.call(port.address, "Test.None", body(""), PATIENCE).await.unwrap_err();
+    let unknown = pool.call(port.address, "Test.None", body(""), TIMEOUT).await.unwrap_err();
     assert_eq!(unknown, CallError::Remote("rpc: can't find service Test.None".to_owned()));
     // A stream that brought an error was not used again; a new one works.
-    pool.call(port.address, "Test.Echo", body("four"), PATIENCE).await.unwrap();
+    pool.call(port.address, "Test.Echo", body("four"), TIMEOUT).await.unwrap();
     port.close().await;
 }
 
@@ -162,7 +162,7 @@ async fn calls_are_answered() {
 async fn large_messages_go_both_ways() {
     let port = Port::open(Limits::default()).await;
     let large = msgpack::to_vec(&"x".repeat(5 << 20)).unwrap();
-    let answer = pool().call(port.address, "Test.Echo", large.clone(), PATIENCE).await.unwrap();
+    let answer = pool().call(port.address, "Test.Echo", large.clone(), TIMEOUT).await.unwrap();
     assert!(answer == large);
     port.close().await;
 }
@@ -174,11 +174,11 @@ async fn calls_that_wait_hold_up_no_other() {
     let waiting: Vec<_> = (0..300)
         .map(|n| {
             let (pool, address) = (pool.clone(), port.address);
-            tokio::spawn(async move { pool.call(address, "Test.Wait", body(&n.to_string()), PATIENCE).await })
+            tokio::spawn(async move { pool.call(address, "Test.Wait", body(&n.to_string()), TIMEOUT).await })
         })
         .collect();
     port.running(300).await;
-    let answer = pool.call(port.address, "Test.Echo", body("now"), PATIENCE).await.unwrap();
+    let answer = pool.call(port.address, "Test.Echo", body("now"), TIMEOUT).await.unwrap();
     assert_eq!(answer, body("now"));
     port.answers.release.notify_waiters();
     for (n, waiting) in waiting.into_iter().enumerate() {
@@ -193,7 +193,7 @@ async fn a_call_that_is_dropped_or_late_ends_at_the_other_side() {
     let pool = pool();
     let call = tokio::spawn({
         let (pool, address) = (pool.clone(), port.address);
-        async move { pool.call(address, "Test.Wait", body(""), PATIENCE).await }
+        async move { pool.call(address, "Test.Wait", body(""), TIMEOUT).await }
     });
     port.running(1).await;
     call.abort();
@@ -201,7 +201,7 @@ async fn a_call_that_is_dropped_or_late_ends_at_the_other_side() {
     let late = pool.call(port.address, "Test.Wait", body(""), Duration::from_millis(20)).await;
     assert_eq!(late, Err(CallError::TimedOut));
     port.running(0).await;
-    let answer = pool.call(port.address, "Test.Echo", body("still"), PATIENCE).await.unwrap();
+    let answer = pool.call(port.address, "Test.Echo", body("still"), TIMEOUT).await.unwrap();
     assert_eq!(answer, body("still"));
     port.close().await;
 }
@@ -223,7 +223,7 @@ async fn calls_that_are_given_up_leave_room_for_others() {
         port.running(0).await;
     }
     assert_eq!(port.answers.calls.load(Ordering::SeqCst), 1000);
-    let answer = pool.call(port.address, "Test.Echo", body("still"), PATIENCE).await.unwrap();
+    let answer = pool.call(port.address, "Test.Echo", body("still"), TIMEOUT).await.unwrap();
     assert_eq!(answer, body("still"));
     port.close().await;
 }
@@ -234,10 +234,10 @@ async fn a_panic_ends_its_stream_only() {
     let pool = pool();
     let waiting = tokio::spawn({
         let (pool, address) = (pool.clone(), port.address);
-        async move { pool.call(address, "Test.Wait", body("w"), PATIENCE).await }
+        async move { pool.call(address, "Test.Wait", body("w"), TIMEOUT).await }
     });
     port.running(1).await;
-    let panicked = pool.call(port.address, "Test.Panic", body(""), PATIENCE).await;
+    let panicked = pool.call(port.address, "Test.Panic", body(""), TIMEOUT).await;
     assert_eq!(panicked, Err(CallError::Closed { never_sent: false }));
     port.answers.release.notify_waiters();
     assert_eq!(waiting.await.unwrap().unwrap(), body("w"));
@@ -245,26 +245,26 @@ async fn a_panic_ends_its_stream_only() {
 }
 
 #[tokio::test]
-async fn a_server_that_went_and_came_is_found_again() {
+async fn pool_reconnects_after_a_server_restart() {
     let port = Port::open(Limits::default()).await;
     let pool = pool();
-    pool.call(port.address, "Test.Echo", body("1"), PATIENCE).await.unwrap();
+    pool.call(port.address, "Test.Echo", body("1"), TIMEOUT).await.unwrap();
     let waiting = tokio::spawn({
         let (pool, address) = (pool.clone(), port.address);
-        async move { pool.call(address, "Test.Wait", body("w"), PATIENCE).await }
+        async move { pool.call(address, "Test.Wait", body("w"), TIMEOUT).await }
     });
     port.running(1).await;
     let address = port.close().await;
     assert_eq!(waiting.await.unwrap(), Err(CallError::Closed { never_sent: false }));
-    let gone = pool.call(address, "Test.Echo", body("2"), PATIENCE).await.unwrap_err();
+    let gone = pool.call(address, "Test.Echo", body("2"), TIMEOUT).await.unwrap_err();
     assert!(gone.never_sent(), "{gone:?}");
     assert_eq!(
         gone.to_string(),
         format!("rpc error getting client: failed to get conn: dial tcp {address}: connect: connection refused")
     );
     let port = Port::on(TcpListener::bind(address).await.unwrap(), Limits::default());
-    let end = Instant::now() + PATIENCE;
-    while let Err(error) = pool.call(address, "Test.Echo", body("3"), PATIENCE).await {
+    let end = Instant::now() + TIMEOUT;
+    while let Err(error) = pool.call(address, "Test.Echo", body("3"), TIMEOUT).await {
         assert!(error.never_sent() && Instant::now() < end, "{error:?}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -317,7 +317,7 @@ async fn a_connection_can_be_one_conversation() {
     };
     let want = [answer(1, "a"), answer(2, "b")].concat();
     let mut got = vec![0; want.len()];
-    timeout(PATIENCE, stream.read_exact(&mut got)).await.unwrap().unwrap();
+    timeout(TIMEOUT, stream.read_exact(&mut got)).await.unwrap().unwrap();
     assert_eq!(got, want);
     port.close().await;
 }
@@ -327,11 +327,11 @@ async fn headers_are_limited_but_not_bodies() {
     let (long_name, long_body) = ("x".repeat(600), body(&"x".repeat(600)));
     let port = Port::open(Limits::default()).await;
     let pool = pool();
-    assert_eq!(pool.call(port.address, "Test.Echo", long_body.clone(), PATIENCE).await.unwrap(), long_body);
-    let refused = pool.call(port.address, &long_name, body(""), PATIENCE).await;
+    assert_eq!(pool.call(port.address, "Test.Echo", long_body.clone(), TIMEOUT).await.unwrap(), long_body);
+    let refused = pool.call(port.address, &long_name, body(""), TIMEOUT).await;
     assert_eq!(refused, Err(CallError::Closed { never_sent: false }));
     assert_eq!(port.answers.calls.load(Ordering::SeqCst), 1);
 
     let generous = Port::open(Limits { header_max: 1024, ..Limits::default() }).await;
-    assert!(matches!(pool.call(generous.address, &long_name, body(""), PATIENCE).await, Err(CallError::Remote(_))));
+    assert!(matches!(pool.call(generous.address, &long_name, body(""), TIMEOUT).await, Err(CallError::Remote(_))));
 }

@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn authorities_are_read_even_if_nobody_is_verified() {
+    fn cas_are_loaded_even_without_verification() {
         assert!(check_authorities(None, None).is_ok());
         assert!(check_authorities(Some(&sample("version-1.pem")), None).is_ok());
         let missing = sample("missing.pem");

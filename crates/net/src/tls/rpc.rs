@@ -224,7 +224,7 @@ impl Policy {
         let rules = self.rules.load_full();
         let Some(acceptor) = &rules.acceptor else { return Err(io::Error::other("tls: no certificates configured")) };
         let shaken = acceptor.accept(stream).await?;
-        let passes = rules.passes_for_server(shaken.get_ref().1);
+        let passes = rules.verify_server_identity(shaken.get_ref().1);
         Ok((shaken, passes))
     }
 }
@@ -262,7 +262,7 @@ impl Caller {
 
 impl Rules {
     /// The handshake has verified the chain; what remains is the name, which tells a server from a client.
-    fn passes_for_server(&self, connection: &ServerConnection) -> Result<(), String> {
+    fn verify_server_identity(&self, connection: &ServerConnection) -> Result<(), String> {
         let shown = connection.peer_certificates().and_then(<[_]>::first);
         if shown.is_some_and(is_client_agent) {
             return Err("the certificate is that of a client agent".to_owned());
@@ -353,7 +353,7 @@ mod tests {
     use super::name_in;
 
     #[test]
-    fn servers_are_called_after_their_datacenter() {
+    fn server_name_includes_the_datacenter() {
         let own = ServerName::try_from("server.dc1.example.org").unwrap();
         assert_eq!(name_in(&own, "dc-2"), ServerName::try_from("server.dc-2.example.org").ok());
         assert_eq!(name_in(&own, "no name"), None);

@@ -175,7 +175,7 @@ async fn refusals_of_old_servers_are_explained() {
 }
 
 #[tokio::test]
-async fn a_reload_reads_the_files_again_for_all_who_share_them() {
+async fn reload_applies_to_all_clones() {
     let (certificate, key) = made(|_| {});
     let address = listening(aws_lc_rs::default_provider(), certificate.der().clone(), &key).await;
     let directory = tempfile::tempdir().unwrap();
@@ -262,7 +262,7 @@ BdBrUHusfLC8AiEAsz2/h2wE1XV5axXVsaCmGO/C+47qHBsCpTZkFdx1vrA=
 -----END CERTIFICATE-----";
 
 #[test]
-fn authorities_may_have_certificates_of_the_first_version() {
+fn ca_certificates_may_be_x509_v1() {
     assert_eq!(check_certificates(FIRST_VERSION), Ok(()));
     let damaged = FIRST_VERSION.replace("MIIBGDCBvwIU", "MIIBGDCBvwIV");
     assert_eq!(check_certificates(&damaged), Err("x509: malformed certificate"));

@@ -8,7 +8,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::{Bytes, CallError, Limits, PATIENCE, Pool, PoolLimits, Port, body, eventually, pool};
+use super::{Bytes, CallError, Limits, TIMEOUT, Pool, PoolLimits, Port, body, eventually, pool};
 
 const SHORT: Duration = Duration::from_millis(50);
 
@@ -23,7 +23,7 @@ async fn begin(address: SocketAddr, bytes: &[u8]) -> TcpStream {
 async fn until_closed(stream: &mut TcpStream) -> Vec<u8> {
     let mut all = Vec::new();
     // A connection that is closed with something unread in it is reset.
-    let _ = timeout(PATIENCE, stream.read_to_end(&mut all)).await.expect("it is closed");
+    let _ = timeout(TIMEOUT, stream.read_to_end(&mut all)).await.expect("it is closed");
     all
 }
 
@@ -35,7 +35,7 @@ struct Bystander {
 impl Bystander {
     async fn on(port: &Port) -> Bystander {
         let address = port.address;
-        let waiting = tokio::spawn(async move { pool().call(address, "Test.Wait", body("w"), PATIENCE).await });
+        let waiting = tokio::spawn(async move { pool().call(address, "Test.Wait", body("w"), TIMEOUT).await });
         port.running(1).await;
         Bystander { waiting }
     }
@@ -81,7 +81,7 @@ async fn other_first_bytes_are_closed() {
 }
 
 #[tokio::test]
-async fn who_says_nothing_is_closed() {
+async fn silent_connection_is_closed() {
     let port = Port::open(Limits { handshake_timeout: SHORT, ..Limits::default() }).await;
     let mut stream = begin(port.address, &[]).await;
     assert_eq!(until_closed(&mut stream).await, b"");
@@ -90,12 +90,12 @@ async fn who_says_nothing_is_closed() {
     tokio::time::sleep(SHORT * 2).await;
     stream.write_all(&request("Test.Echo", &[7])).await.unwrap();
     let mut answer = [0; 8];
-    timeout(PATIENCE, stream.read_exact(&mut answer)).await.unwrap().unwrap();
+    timeout(TIMEOUT, stream.read_exact(&mut answer)).await.unwrap().unwrap();
     port.close().await;
 }
 
 #[tokio::test]
-async fn all_addresses_together_have_so_many_connections() {
+async fn total_connections_are_limited() {
     let port = Port::open(Limits { connections: 2, connections_per_client: 0, ..Limits::default() }).await;
     let connect = async |from: &str| {
         let socket = TcpSocket::new_v4().unwrap();
@@ -114,7 +114,7 @@ async fn all_addresses_together_have_so_many_connections() {
 }
 
 #[tokio::test]
-async fn an_address_has_so_many_connections() {
+async fn connections_per_address_are_limited() {
     let port = Port::open(Limits { connections_per_client: 2, ..Limits::default() }).await;
     let mut first = begin(port.address, &[0]).await;
     first.write_all(&request("Test.Wait", &[7])).await.unwrap();
@@ -131,7 +131,7 @@ async fn an_address_has_so_many_connections() {
         let mut again = begin(port.address, &[0]).await;
         let asked = again.write_all(&request("Test.Echo", &[7])).await;
         let mut answer = [0; 8];
-        if asked.is_ok() && timeout(PATIENCE, again.read_exact(&mut answer)).await.unwrap().is_ok() {
+        if asked.is_ok() && timeout(TIMEOUT, again.read_exact(&mut answer)).await.unwrap().is_ok() {
             got = true;
             break;
         }
@@ -165,7 +165,7 @@ async fn malformed_and_endless_messages_are_closed() {
     let mut stream = begin(port.address, &[&[0], &request("Test.Echo", b"\xdb\x04\x00\x00\x00")[..]].concat()).await;
     let piece = vec![b'x'; 64 << 10];
     let mut sent = 0;
-    while timeout(PATIENCE, stream.write_all(&piece)).await.unwrap().is_ok() {
+    while timeout(TIMEOUT, stream.write_all(&piece)).await.unwrap().is_ok() {
         sent += piece.len();
         // Allow for data buffered in the kernel.
         assert!(sent < 32 << 20, "it is never closed");
@@ -174,7 +174,7 @@ async fn malformed_and_endless_messages_are_closed() {
 }
 
 #[tokio::test]
-async fn a_message_that_does_not_come_on_is_closed() {
+async fn stalled_message_closes_its_stream() {
     let port = Port::open(Limits { message_grace: SHORT, ..Limits::default() }).await;
     let bystander = Bystander::on(&port).await;
     let whole = request("Test.Echo", &body("word"));
@@ -189,7 +189,7 @@ async fn a_message_that_does_not_come_on_is_closed() {
     let mut heads = Vec::new();
     loop {
         let mut head = [0; 12];
-        timeout(PATIENCE, stream.read_exact(&mut head)).await.unwrap().unwrap();
+        timeout(TIMEOUT, stream.read_exact(&mut head)).await.unwrap().unwrap();
         heads.push(head);
         // Reset.
         if head[3] & 8 != 0 {
@@ -202,7 +202,7 @@ async fn a_message_that_does_not_come_on_is_closed() {
 }
 
 #[tokio::test]
-async fn an_answer_that_nobody_reads_is_given_up() {
+async fn unread_response_times_out() {
     let port = Port::open(Limits { answer_stall: SHORT, ..Limits::default() }).await;
     let long = wire::msgpack::to_vec(&"x".repeat(32 << 20)).unwrap();
     let mut stream = begin(port.address, &[&[0], &request("Test.Echo", &long)[..]].concat()).await;
@@ -237,7 +237,7 @@ async fn malformed_frames_end_their_session_only() {
 }
 
 #[tokio::test]
-async fn frames_against_the_protocol_are_answered_with_good_bye() {
+async fn protocol_violations_get_a_go_away_frame() {
     let port = Port::open(Limits { streams_per_session: 8, ..Limits::default() }).await;
     let bystander = Bystander::on(&port).await;
     let mut many = Vec::new();
@@ -255,7 +255,7 @@ async fn frames_against_the_protocol_are_answered_with_good_bye() {
         let mut stream = begin(port.address, &[&[4], &case[..]].concat()).await;
         let mut head = [0; 12];
         while head[1] != 3 {
-            timeout(PATIENCE, stream.read_exact(&mut head)).await.unwrap().unwrap();
+            timeout(TIMEOUT, stream.read_exact(&mut head)).await.unwrap().unwrap();
         }
     }
     bystander.goes_on(port).await;
@@ -281,7 +281,7 @@ async fn a_session_that_reads_nothing_is_closed() {
     // Each ping makes the server write a reply.
     let pings = frame(PING, SYN, 0, 1).repeat(1000);
     let flood = async { while stream.write_all(&pings).await.is_ok() {} };
-    timeout(PATIENCE, flood).await.expect("it is closed");
+    timeout(TIMEOUT, flood).await.expect("it is closed");
     port.close().await;
 }
 
@@ -308,7 +308,7 @@ async fn mock(first: usize, says: &'static [u8]) -> (SocketAddr, tokio::sync::mp
 }
 
 #[tokio::test]
-async fn a_server_that_does_not_answer_costs_the_call_its_time() {
+async fn call_to_an_unresponsive_server_times_out() {
     let (address, _ends) = mock(0, b"").await;
     let late = pool().call(address, "Test.Echo", body(""), SHORT).await;
     assert_eq!(late, Err(CallError::TimedOut));
@@ -318,17 +318,17 @@ async fn a_server_that_does_not_answer_costs_the_call_its_time() {
 async fn a_server_that_died_in_silence_is_noticed() {
     let (address, mut ends) = mock(0, b"").await;
     let pool = Pool::new(PoolLimits { keep_alive: SHORT, keep_alive_timeout: SHORT, ..PoolLimits::default() });
-    let closed = pool.call(address, "Test.Echo", body(""), PATIENCE).await;
+    let closed = pool.call(address, "Test.Echo", body(""), TIMEOUT).await;
     assert_eq!(closed, Err(CallError::Closed { never_sent: false }));
-    timeout(PATIENCE, ends.recv()).await.unwrap();
+    timeout(TIMEOUT, ends.recv()).await.unwrap();
 }
 
 #[tokio::test]
-async fn a_server_that_says_nonsense_is_left_alone_for_a_while() {
+async fn pool_backs_off_from_a_server_that_sends_garbage() {
     let (address, mut ends) = mock(0, b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
     let pool = pool();
     for _ in 0..50 {
-        pool.call(address, "Test.Echo", body(""), PATIENCE).await.unwrap_err();
+        pool.call(address, "Test.Echo", body(""), TIMEOUT).await.unwrap_err();
     }
     let mut dialled = 0;
     while ends.try_recv().is_ok() {
@@ -338,11 +338,11 @@ async fn a_server_that_says_nonsense_is_left_alone_for_a_while() {
 }
 
 #[tokio::test]
-async fn an_answer_to_another_call_is_none() {
+async fn response_with_the_wrong_sequence_number_is_rejected() {
     // After the first byte, a ping and the call's header, the mock acknowledges the stream and responds to call 9.
     let (address, _ends) =
         mock(25, b"\0\0\0\x02\0\0\0\x01\0\0\0\x1e\x83\xa5Error\xa0\xa3Seq\x09\xadServiceMethod\xa1x\x80").await;
-    let wrong = pool().call(address, "Test.Echo", body(""), PATIENCE).await;
+    let wrong = pool().call(address, "Test.Echo", body(""), TIMEOUT).await;
     assert_eq!(wrong, Err(CallError::Closed { never_sent: false }));
 }
 
@@ -352,12 +352,12 @@ async fn a_session_that_nobody_uses_is_closed() {
     let pool = Pool::new(PoolLimits {
         idle_session: Duration::from_millis(1),
         keep_alive: SHORT,
-        keep_alive_timeout: PATIENCE,
+        keep_alive_timeout: TIMEOUT,
         ..PoolLimits::default()
     });
     // The session is not used from here on.
     pool.call(address, "Test.Echo", body(""), Duration::from_millis(5)).await.unwrap_err();
-    timeout(PATIENCE, ends.recv()).await.unwrap().unwrap();
+    timeout(TIMEOUT, ends.recv()).await.unwrap().unwrap();
 }
 
 #[tokio::test]
@@ -366,5 +366,5 @@ async fn sessions_end_with_their_pool() {
     let pool = pool();
     pool.call(address, "Test.Echo", body(""), Duration::from_millis(5)).await.unwrap_err();
     drop(pool);
-    timeout(PATIENCE, ends.recv()).await.unwrap().unwrap();
+    timeout(TIMEOUT, ends.recv()).await.unwrap().unwrap();
 }

@@ -14,9 +14,9 @@ use wire::msgpack;
 use wire::rpc::{Empty, RequestHeader, ResponseHeader, write_response};
 use yamux::Mode;
 
-use super::{PATIENCE, body, eventually, pool};
+use super::{TIMEOUT, body, eventually, pool};
 use crate::rpc::inbox::{Budget, Inbox};
-use crate::rpc::session::{Happening, Session};
+use crate::rpc::session::{SessionEvent, Session};
 use crate::rpc::stream::MuxStream;
 use crate::rpc::{CallError, Pool, PoolLimits};
 
@@ -34,8 +34,8 @@ impl StandIn {
         tokio::spawn(async move {
             let (mut socket, _) = listener.accept().await.unwrap();
             socket.read_u8().await.unwrap();
-            let mut session = Session::new(socket, Mode::Server, 100, PATIENCE * 10, PATIENCE);
-            while let Happening::Opened(stream) = session.next(false).await {
+            let mut session = Session::new(socket, Mode::Server, 100, TIMEOUT * 10, TIMEOUT);
+            while let SessionEvent::Opened(stream) = session.next(false).await {
                 tokio::spawn(Arc::clone(&serving).serve(stream));
             }
         });
@@ -63,7 +63,7 @@ impl StandIn {
 async fn writes_after_a_pause_are_applied_exactly_once() {
     let ((server, address), pool) = (StandIn::start().await, pool());
     for value in ["a", "b", "c"] {
-        pool.call(address, "KVS.Apply", body(value), PATIENCE).await.unwrap();
+        pool.call(address, "KVS.Apply", body(value), TIMEOUT).await.unwrap();
         let answered = Instant::now();
         eventually(|| answered.elapsed() >= PoolLimits::default().stream_reuse).await;
     }
@@ -75,11 +75,11 @@ async fn writes_after_a_pause_are_applied_exactly_once() {
 #[tokio::test]
 async fn a_call_without_an_answer_is_never_sent_again() {
     let (server, address) = StandIn::start().await;
-    let pool = Pool::new(PoolLimits { stream_reuse: PATIENCE * 10, ..PoolLimits::default() });
+    let pool = Pool::new(PoolLimits { stream_reuse: TIMEOUT * 10, ..PoolLimits::default() });
     let unknown = Err(CallError::Closed { never_sent: false });
-    pool.call(address, "KVS.Apply", body("a"), PATIENCE).await.unwrap();
+    pool.call(address, "KVS.Apply", body("a"), TIMEOUT).await.unwrap();
     // To the caller, these two look the same.
-    assert_eq!(pool.call(address, "KVS.Apply", body("not read"), PATIENCE).await, unknown);
-    assert_eq!(pool.call(address, "Test.LoseAnswer", body("applied"), PATIENCE).await, unknown);
+    assert_eq!(pool.call(address, "KVS.Apply", body("not read"), TIMEOUT).await, unknown);
+    assert_eq!(pool.call(address, "Test.LoseAnswer", body("applied"), TIMEOUT).await, unknown);
     assert_eq!(*server.applied.lock(), ["a", "applied"]);
 }

@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use super::{CallError, Limits, PATIENCE, Pool, PoolLimits, Port, body, pool};
+use super::{CallError, Limits, TIMEOUT, Pool, PoolLimits, Port, body, pool};
 use crate::tls::rpc::{Outgoing, Policy, Settings};
 
 const SERVER: &str = "server.dc1.consul";
@@ -68,7 +68,7 @@ fn caller(settings: &Settings) -> Pool {
 
 /// Calls once; the text of the failure if there is one.
 async fn call(pool: &Pool, port: &Port) -> Result<(), String> {
-    let answer = pool.call(port.address, "Test.Echo", body("a"), PATIENCE).await;
+    let answer = pool.call(port.address, "Test.Echo", body("a"), TIMEOUT).await;
     answer.map(|answer| assert_eq!(answer, body("a"))).map_err(|error: CallError| error.to_string())
 }
 
@@ -100,7 +100,7 @@ async fn every_kind_of_connection_goes_through_tls() {
 }
 
 #[tokio::test]
-async fn verify_incoming_lets_in_who_has_a_certificate() {
+async fn verify_incoming_requires_a_client_certificate() {
     let (authority, other) = (Authority::new(), Authority::new());
     let open = port(&authority.settings(SERVER)).await;
     let closed = port(&Settings { verify_incoming: true, ..authority.settings(SERVER) }).await;
@@ -116,7 +116,7 @@ async fn verify_incoming_lets_in_who_has_a_certificate() {
 }
 
 #[tokio::test]
-async fn verify_outgoing_calls_with_tls_who_has_a_certificate() {
+async fn verify_outgoing_requires_a_server_certificate() {
     let (authority, other) = (Authority::new(), Authority::new());
     let ours = port(&authority.settings(CLIENT)).await;
     let theirs = port(&other.settings(CLIENT)).await;
@@ -159,7 +159,7 @@ fn agreed<E>(shaken: Result<&CommonState, E>) -> Option<String> {
 }
 
 #[tokio::test]
-async fn who_calls_gets_the_versions_and_suites_of_the_port() {
+async fn inbound_tls_uses_the_configured_versions_and_suites() {
     let authority = Authority::new();
     let open = authority.settings(SERVER);
     let mut roots = rustls::RootCertStore::empty();
@@ -220,7 +220,7 @@ async fn servers_are_called_with_the_versions_and_suites_of_the_caller() {
 }
 
 #[tokio::test]
-async fn a_policy_is_replaced_for_all_who_have_it() {
+async fn policy_update_applies_to_all_clones() {
     let (old, new) = (Authority::new(), Authority::new());
     let policy = old.strict(SERVER).load().unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -244,7 +244,7 @@ async fn tls_inside_of_tls_is_closed() {
     let mut stream = settings.load().unwrap().caller().unwrap().connect(socket).await.unwrap();
     stream.write_all(&[3]).await.unwrap();
     let mut said = Vec::new();
-    let _ = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut said)).await.unwrap();
+    let _ = tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut said)).await.unwrap();
     assert!(said.is_empty());
 }
 
@@ -257,7 +257,7 @@ async fn both_sides_need_a_key_exchange_group_in_common() {
     for accepted in groups {
         let port = port(&with(accepted)).await;
         for offered in groups {
-            let answer = caller(&with(offered)).call(port.address, "Test.Echo", body(""), PATIENCE).await;
+            let answer = caller(&with(offered)).call(port.address, "Test.Echo", body(""), TIMEOUT).await;
             assert_eq!(answer.is_ok(), accepted == offered, "{accepted} and {offered}: {answer:?}");
         }
     }
