@@ -10,7 +10,7 @@ use std::time::Duration;
 use gossip::serf::consul;
 use gossip::serf::member::MemberStatus;
 use rand::Rng;
-use server::{Founding, Server};
+use server::{BootstrapOutcome, Server};
 use wire::duration::GoDuration;
 
 use crate::Agent;
@@ -117,12 +117,12 @@ impl Agent {
             return;
         }
         match server.try_to_found(founders).await {
-            Ok(Founding::Done) => tell("bootstrapped the cluster".to_owned()),
-            Ok(Founding::LeftTo(id)) => tell(format!("server {id} will bootstrap the cluster")),
-            Ok(Founding::Exists(id)) => {
+            Ok(BootstrapOutcome::Done) => tell("bootstrapped the cluster".to_owned()),
+            Ok(BootstrapOutcome::LeftTo(id)) => tell(format!("server {id} will bootstrap the cluster")),
+            Ok(BootstrapOutcome::Exists(id)) => {
                 tell(format!("server {id} already belongs to a cluster; waiting to be added"));
             }
-            Ok(Founding::NotYet(reason)) => tell(format!("cannot bootstrap the cluster yet: {reason}")),
+            Ok(BootstrapOutcome::NotYet(reason)) => tell(format!("cannot bootstrap the cluster yet: {reason}")),
             Err(error) => tell(format!("failed to bootstrap the cluster: {error}")),
         }
     }

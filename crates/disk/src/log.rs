@@ -148,7 +148,7 @@ impl<F: Files> DiskLog<F> {
             && log.last_index() < meta.index
         {
             // The process crashed after storing a restored snapshot but before resetting the log.
-            log.restart_behind(meta)?;
+            log.reset_after(meta)?;
         }
         Ok(log)
     }
@@ -391,7 +391,7 @@ impl<F: Files> LogStore for DiskLog<F> {
         self.first + self.places.len() as u64 - 1
     }
 
-    fn restart_behind(&mut self, meta: SnapshotMeta) -> Result<(), StoreError> {
+    fn reset_after(&mut self, meta: SnapshotMeta) -> Result<(), StoreError> {
         self.check_fence()?;
         self.hard_state.commit = meta.index;
         self.hard_state.term = self.hard_state.term.max(meta.term);

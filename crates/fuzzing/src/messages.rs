@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 
 use raft::eraftpb::{Entry, Message, MessageType};
 use replica::{
-    Configuration, LogStore, MemoryLog, Moment, RaftMessage, Replica, Settings, Timing, Unconnected, Unwatched,
+    Configuration, LogStore, MemoryLog, Moment, RaftMessage, Replica, Settings, Timing, Unconnected, NoProbe,
     message, number_of,
 };
 use state::Limits;
@@ -28,7 +28,7 @@ pub fn raft_messages(data: &[u8]) {
         founding: Some(configuration().clone()),
     };
     let store: Box<dyn LogStore> = Box::new(MemoryLog::default());
-    let opened = Replica::open(store, settings, Moment(1), Box::new(Unwatched), Box::new(Unconnected));
+    let opened = Replica::open(store, settings, Moment(1), Box::new(NoProbe), Box::new(Unconnected));
     let Ok((mut replica, _)) = opened else { panic!("an empty store can be opened") };
     let (mut rest, mut now) = (data, Moment(1));
     while let Some((length, behind)) = rest.split_first_chunk::<2>() {

@@ -56,7 +56,7 @@ mod tests {
     use super::CatchUp;
 
     #[test]
-    fn a_restarted_server_shows_nothing_before_it_has_applied_its_log() {
+    fn restarted_server_must_apply_its_log_first() {
         let mut state = CatchUp::new(500);
         // The last snapshot.
         state.look(false, 100, 500);
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_server_shows_nothing_before_it_has_what_was_committed() {
+    fn new_server_must_reach_the_commit_index_first() {
         let mut state = CatchUp::new(0);
         state.note_heartbeat(0);
         state.note_append(800);
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_that_a_leader_took_back_are_not_waited_for() {
+    fn truncated_entries_are_not_waited_for() {
         let mut state = CatchUp::new(500);
         state.note_append(480);
         state.look(false, 480, 480);
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_leads_has_everything() {
+    fn leader_is_caught_up() {
         let mut state = CatchUp::new(0);
         state.look(true, 1, 1);
         assert!(state.is_done());

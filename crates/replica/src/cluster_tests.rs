@@ -12,16 +12,16 @@ use state::{Command, Limits, State};
 use crate::founding::Promise;
 use crate::{
     Change, Configuration, Error, LogStore, MemoryLog, Moment, Outbox, Outgoing, Peer, ProposalId, RaftMessage,
-    Replica, Role, Settings, Timing, Turn, Unwatched, codec, message, number_of,
+    Replica, Role, Settings, Timing, Turn, NoProbe, codec, message, number_of,
 };
 
 const MILLISECOND: i64 = 1_000_000;
 
 type Wire = Arc<Mutex<VecDeque<(u64, RaftMessage, Option<State>)>>>;
 
-struct Post(Wire);
+struct TestOutbox(Wire);
 
-impl Outbox for Post {
+impl Outbox for TestOutbox {
     fn send(&mut self, outgoing: Outgoing) {
         // Encode and decode it, as on a real network.
         let mut bytes = Vec::new();
@@ -83,8 +83,8 @@ impl Pool {
             seed: 3,
             founding,
         };
-        let post = Box::new(Post(Arc::clone(&self.wire)));
-        let (replica, _) = Replica::open(store, settings, self.now, Box::new(Unwatched), post).unwrap();
+        let post = Box::new(TestOutbox(Arc::clone(&self.wire)));
+        let (replica, _) = Replica::open(store, settings, self.now, Box::new(NoProbe), post).unwrap();
         self.replicas.insert(number_of(id), replica);
     }
 
@@ -138,7 +138,7 @@ impl Pool {
 }
 
 #[test]
-fn three_elect_one_that_all_follow() {
+fn three_servers_agree_on_one_leader() {
     let mut pool = Pool::new(&["a", "b", "c"]);
     pool.pass(3000);
     let leader = pool.leaders();
@@ -158,7 +158,7 @@ fn three_elect_one_that_all_follow() {
 }
 
 #[test]
-fn who_was_elected_takes_nothing_before_it_has_caught_up() {
+fn new_leader_rejects_proposals_until_it_has_caught_up() {
     let mut pool = Pool::new(&["a", "b", "c"]);
     let elected = loop {
         pool.pass(5);
@@ -198,7 +198,7 @@ fn a_leader_that_is_cut_off_gives_up_before_another_one_leads() {
 }
 
 #[test]
-fn a_new_server_is_taken_in_learns_everything_and_votes() {
+fn new_server_is_added_catches_up_and_votes() {
     let mut pool = Pool::new(&["a"]);
     pool.pass(50);
     for at in 0..50 {
@@ -267,7 +267,7 @@ fn one_change_at_a_time_and_the_last_voter_stays() {
 }
 
 #[test]
-fn a_cluster_is_founded_by_one_with_the_promises_of_all() {
+fn bootstrap_needs_promises_from_all_servers() {
     let mut pool = Pool::new(&[]);
     for id in ["a", "b", "c", "d"] {
         pool.add(id, None);
@@ -296,7 +296,7 @@ fn a_cluster_is_founded_by_one_with_the_promises_of_all() {
 }
 
 #[test]
-fn who_never_heard_the_founder_votes_for_the_next_leader() {
+fn server_that_missed_the_founder_votes_for_the_next_leader() {
     let mut pool = Pool::new(&[]);
     for id in ["a", "b", "c", "d"] {
         pool.add(id, None);
@@ -320,7 +320,7 @@ fn who_never_heard_the_founder_votes_for_the_next_leader() {
 }
 
 #[test]
-fn what_comes_late_of_an_earlier_attempt_changes_nothing() {
+fn late_messages_from_an_earlier_attempt_are_ignored() {
     let mut pool = Pool::new(&[]);
     pool.add("a", None);
     let cluster = |pool: &mut Pool| pool.replica("a").configuration().cluster;
@@ -418,7 +418,7 @@ fn an_append_that_a_snapshot_has_overtaken_contradicts_nothing() {
 }
 
 #[test]
-fn a_leader_that_is_taken_out_ceases_to_lead() {
+fn removed_leader_steps_down() {
     let mut pool = Pool::new(&["a", "b", "c"]);
     pool.pass(3000);
     let old = pool.leaders();
@@ -440,7 +440,7 @@ fn reign(pool: &mut Pool) -> (u64, u64) {
 }
 
 #[test]
-fn a_link_that_flaps_or_carries_one_way_deposes_nobody() {
+fn flapping_or_one_way_link_does_not_depose_the_leader() {
     let mut pool = Pool::new(&["a", "b", "c"]);
     pool.pass(3000);
     let before = reign(&mut pool);

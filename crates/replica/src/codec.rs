@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_come_back_as_they_were() {
+    fn commands_round_trip() {
         let command = put("a/b", &[0, 255, 128]);
         assert_eq!(decode(&encode(&command).unwrap()).unwrap(), Some(command));
     }
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn coordinates_may_be_passed_over_by_others() {
+    fn coordinate_entries_are_ignorable() {
         let entry = encode(&Command::CoordinateBatchUpdate(Vec::new())).unwrap();
         assert_eq!(entry[0], 128 | 6);
         assert!(matches!(decode(&entry).unwrap(), Some(Command::CoordinateBatchUpdate(_))));
@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_of_access_control_come_back_as_they_were() {
+    fn acl_commands_round_trip() {
         let token = anonymous(GoTime::from_unix(1, 2));
         let commands = [
             (4, AclCommand::Legacy(LegacyRequest { op: "set".to_owned(), ..LegacyRequest::default() })),
@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn records_of_what_is_not_built_yet_survive() {
+    fn records_of_unimplemented_features_are_preserved() {
         // {"LastIndex": 7}, then a config entry of a kind without rules, a federation state, and an unknown type.
         let mut bytes = b"\x81\xa9LastIndex\x07\x16\xa3\xa1x\x80\x1e\x81\xa2ID\xa1x".to_vec();
         let state = read_state(&bytes[..], Limits::default()).unwrap();
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_survives_the_way_through_a_snapshot() {
+    fn state_round_trips_through_a_snapshot() {
         let mut state = State::default();
         for at in 0..2000u64 {
             state.apply(Index(at + 1), put(&format!("key/{at}"), &vec![7; usize::try_from(at).unwrap()]));

@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_travel_through_raft() {
+    fn changes_round_trip_through_raft() {
         for change in [Change::Put(peer("a", true)), Change::Put(peer("b", false)), Change::Remove("a".to_owned())] {
             assert_eq!(Change::from_raft(&change.to_raft()), Some(change));
         }
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn configurations_travel_as_bytes() {
+    fn configurations_round_trip() {
         let mut configuration = Configuration::founding(9, [("a".to_owned(), "x:1".to_owned())]);
         assert!(configuration.is_only(number_of("A")));
         configuration.apply(4, &Change::Put(peer("b", false)));

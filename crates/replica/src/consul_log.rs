@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_an_error() {
+    fn unreadable_entries_are_errors() {
         for (bytes, part) in [
             (entry(1, 0, &[2, 0xc1], b""), "entry 1: "),
             (entry(1, 0, b"part", &[8, 9, 16, 1, 24, 2]), "entry 1: the first parts of a command are missing"),

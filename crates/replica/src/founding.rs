@@ -31,7 +31,7 @@ pub struct Promise {
 /// The cluster that a server belongs to or is promised to.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Standing {
+pub struct BootstrapStatus {
     /// Whether the server belongs to a bootstrapped cluster.
     pub is_member: bool,
     /// The cluster that it belongs to, or is promised to.
@@ -40,11 +40,11 @@ pub struct Standing {
     pub attempt: u64,
 }
 
-impl Standing {
+impl BootstrapStatus {
     #[must_use]
     pub fn of(configuration: &Configuration) -> Self {
         let Configuration { cluster, attempt, ref peers, .. } = *configuration;
-        Standing { is_member: !peers.is_empty(), cluster, attempt }
+        BootstrapStatus { is_member: !peers.is_empty(), cluster, attempt }
     }
 
     fn promise(&self) -> Promise {
@@ -61,10 +61,10 @@ impl Standing {
     }
 }
 
-/// A request to a server, which answers with its [`Standing`] afterwards.
+/// A request to a server, which answers with its [`BootstrapStatus`] afterwards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Wish {
-    Standing,
+pub enum BootstrapRequest {
+    BootstrapStatus,
     Promise(Promise),
     /// Releases a promise.
     Release(Promise),
@@ -77,16 +77,16 @@ pub enum Step {
     Ask {
         id: String,
         address: String,
-        wish: Wish,
+        wish: BootstrapRequest,
     },
     /// Bootstrap this cluster locally.
     Found(Configuration),
-    Over(Founding),
+    Over(BootstrapOutcome),
 }
 
 /// The result of an attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Founding {
+pub enum BootstrapOutcome {
     /// This server has bootstrapped the cluster, or belongs to one.
     Done,
     /// Another server will bootstrap the cluster; this one waits for its first message.
@@ -113,7 +113,7 @@ enum Stage {
     /// A server did not promise. Holds the number of servers left to release; this server is released last.
     GiveBack(Promise, usize, String),
     Found(Promise),
-    Over(Founding),
+    Over(BootstrapOutcome),
 }
 
 /// One attempt to form a cluster: asks all expected servers, and bootstraps it if this server is the founder.
@@ -122,7 +122,7 @@ pub struct Attempt {
     /// Node ids and RPC addresses: this server, then the others in order.
     servers: Vec<(String, String)>,
     /// The responses so far.
-    stands: Vec<Result<Standing, String>>,
+    stands: Vec<Result<BootstrapStatus, String>>,
     stage: Stage,
 }
 
@@ -145,10 +145,10 @@ impl Attempt {
             Step::Ask { id, address, wish }
         };
         match &self.stage {
-            Stage::Look => ask(self.stands.len(), Wish::Standing),
-            Stage::Leave(promise) => ask(0, Wish::Release(*promise)),
-            Stage::Gather(promise, given) => ask(*given, Wish::Promise(*promise)),
-            Stage::GiveBack(promise, left, _) => ask(left - 1, Wish::Release(*promise)),
+            Stage::Look => ask(self.stands.len(), BootstrapRequest::BootstrapStatus),
+            Stage::Leave(promise) => ask(0, BootstrapRequest::Release(*promise)),
+            Stage::Gather(promise, given) => ask(*given, BootstrapRequest::Promise(*promise)),
+            Stage::GiveBack(promise, left, _) => ask(left - 1, BootstrapRequest::Release(*promise)),
             Stage::Found(promise) => {
                 Step::Found(Configuration::founding(promise.cluster, self.servers.iter().cloned()))
             }
@@ -157,16 +157,16 @@ impl Attempt {
     }
 
     /// Takes the result of the last step.
-    pub fn told(&mut self, answer: Result<Standing, String>) {
+    pub fn told(&mut self, answer: Result<BootstrapStatus, String>) {
         let stage = std::mem::replace(&mut self.stage, Stage::Look);
         self.stage = match (stage, answer) {
             (Stage::Look, answer) => {
                 let is_member = answer.as_ref().is_ok_and(|own| own.is_member) && self.stands.is_empty();
                 self.stands.push(answer);
                 match self.stands.len() < self.servers.len() {
-                    _ if is_member => Stage::Over(Founding::Done),
+                    _ if is_member => Stage::Over(BootstrapOutcome::Done),
                     true => Stage::Look,
-                    false => self.forsaken().map_or_else(|| self.decide(), Stage::Leave),
+                    false => self.abandoned_promise().map_or_else(|| self.decide(), Stage::Leave),
                 }
             }
             (Stage::Leave(_), _) => self.decide(),
@@ -178,17 +178,17 @@ impl Attempt {
                 let reason = answer.err().unwrap_or_else(|| "promised to another cluster".to_owned());
                 Stage::GiveBack(promise, given + 1, self.name(given, &reason))
             }
-            (Stage::GiveBack(_, 1, reason), _) => Stage::Over(Founding::NotYet(reason)),
+            (Stage::GiveBack(_, 1, reason), _) => Stage::Over(BootstrapOutcome::NotYet(reason)),
             (Stage::GiveBack(promise, left, reason), _) => Stage::GiveBack(promise, left - 1, reason),
-            (Stage::Found(_), Ok(_)) => Stage::Over(Founding::Done),
-            (Stage::Found(_), Err(reason)) => Stage::Over(Founding::NotYet(self.name(0, &reason))),
+            (Stage::Found(_), Ok(_)) => Stage::Over(BootstrapOutcome::Done),
+            (Stage::Found(_), Err(reason)) => Stage::Over(BootstrapOutcome::NotYet(self.name(0, &reason))),
             (over @ Stage::Over(_), _) => over,
         };
     }
 
     /// This server's promise, if its founder has given up the attempt. A promise to itself is left from an attempt that
     /// was interrupted.
-    fn forsaken(&self) -> Option<Promise> {
+    fn abandoned_promise(&self) -> Option<Promise> {
         let promise = self.stands[0].as_ref().ok()?.promise();
         let founder = self.servers.iter().position(|(id, _)| cluster_of(id) == promise.cluster)?;
         let stands_by = self.stands[founder].as_ref().map_or(true, |standing| standing.stands_by(promise));
@@ -200,15 +200,15 @@ impl Attempt {
         let known = || self.stands.iter().zip(&self.servers);
         let member = known().find(|(stands, _)| stands.as_ref().is_ok_and(|standing| standing.is_member));
         if let Some((_, (id, _))) = member {
-            return Stage::Over(Founding::Exists(id.clone()));
+            return Stage::Over(BootstrapOutcome::Exists(id.clone()));
         }
         let silent = self.stands.iter().enumerate().find_map(|(at, stands)| Some((at, stands.as_ref().err()?)));
         if let Some((at, reason)) = silent {
-            return Stage::Over(Founding::NotYet(self.name(at, reason)));
+            return Stage::Over(BootstrapOutcome::NotYet(self.name(at, reason)));
         }
         let (this, _) = &self.servers[0];
         if let Some((first, _)) = self.servers.get(1).filter(|(first, _)| first < this) {
-            return Stage::Over(Founding::LeftTo(first.clone()));
+            return Stage::Over(BootstrapOutcome::LeftTo(first.clone()));
         }
         let newest = self.stands.iter().flatten().map(|standing| standing.attempt).max().unwrap_or_default();
         Stage::Gather(Promise { cluster: cluster_of(this), attempt: newest.saturating_add(1) }, 0)
@@ -223,19 +223,19 @@ impl Attempt {
 mod tests {
     use std::collections::BTreeMap;
 
-    use super::{Attempt, Founding, Promise, Standing, Step, Wish, cluster_of};
+    use super::{Attempt, BootstrapOutcome, Promise, BootstrapStatus, Step, BootstrapRequest, cluster_of};
 
     /// Well-behaved servers; `a` to `c` are expected to form a cluster.
     #[derive(Default)]
-    struct Pool(BTreeMap<String, Standing>);
+    struct Pool(BTreeMap<String, BootstrapStatus>);
 
     impl Pool {
-        fn stands(&mut self, id: &str) -> &mut Standing {
+        fn stands(&mut self, id: &str) -> &mut BootstrapStatus {
             self.0.entry(id.to_owned()).or_default()
         }
 
         /// Runs an attempt, in which the server `cut` does not answer.
-        fn run(&mut self, id: &str, cut: &str) -> Founding {
+        fn run(&mut self, id: &str, cut: &str) -> BootstrapOutcome {
             let servers = ["c", "a", "b"].map(|id| (id.to_owned(), format!("{id}:8300")));
             let mut attempt = Attempt::new(id, servers.to_vec());
             loop {
@@ -243,7 +243,7 @@ mod tests {
                     Step::Ask { id, .. } if id == cut => Err("no answer".to_owned()),
                     Step::Ask { id, wish, .. } => Ok(self.answer(&id, wish)),
                     Step::Found(configuration) => {
-                        let founded = Standing { is_member: true, cluster: configuration.cluster, attempt: 0 };
+                        let founded = BootstrapStatus { is_member: true, cluster: configuration.cluster, attempt: 0 };
                         *self.stands(id) = founded;
                         Ok(founded)
                     }
@@ -253,15 +253,15 @@ mod tests {
             }
         }
 
-        fn answer(&mut self, id: &str, wish: Wish) -> Standing {
+        fn answer(&mut self, id: &str, wish: BootstrapRequest) -> BootstrapStatus {
             let stands = self.stands(id);
             match wish {
-                Wish::Promise(Promise { cluster, attempt })
+                BootstrapRequest::Promise(Promise { cluster, attempt })
                     if !stands.is_member && [0, cluster].contains(&stands.cluster) && attempt > stands.attempt =>
                 {
                     (stands.cluster, stands.attempt) = (cluster, attempt);
                 }
-                Wish::Release(promise) if stands.has_promised(promise) => stands.cluster = 0,
+                BootstrapRequest::Release(promise) if stands.has_promised(promise) => stands.cluster = 0,
                 _ => {}
             }
             *stands
@@ -269,53 +269,53 @@ mod tests {
     }
 
     #[test]
-    fn the_first_founds_when_all_have_promised() {
+    fn first_server_bootstraps_once_all_have_promised() {
         let mut pool = Pool::default();
-        assert_eq!(pool.run("b", ""), Founding::LeftTo("a".to_owned()));
-        assert_eq!(pool.run("a", "c"), Founding::NotYet("c:8300: no answer".to_owned()));
-        assert_eq!(pool.run("a", ""), Founding::Done);
+        assert_eq!(pool.run("b", ""), BootstrapOutcome::LeftTo("a".to_owned()));
+        assert_eq!(pool.run("a", "c"), BootstrapOutcome::NotYet("c:8300: no answer".to_owned()));
+        assert_eq!(pool.run("a", ""), BootstrapOutcome::Done);
         assert_eq!(pool.0["c"].cluster, cluster_of("a"));
-        assert_eq!(pool.run("a", ""), Founding::Done, "it belongs to one");
-        assert_eq!(pool.run("c", ""), Founding::Exists("a".to_owned()));
+        assert_eq!(pool.run("a", ""), BootstrapOutcome::Done, "it belongs to one");
+        assert_eq!(pool.run("c", ""), BootstrapOutcome::Exists("a".to_owned()));
         assert_eq!(pool.0["c"].cluster, cluster_of("a"), "its founder stands by it");
     }
 
     #[test]
-    fn servers_with_empty_disks_found_no_second_cluster_beside_one_with_data() {
+    fn empty_servers_do_not_bootstrap_next_to_an_existing_cluster() {
         let mut pool = Pool::default();
         // `b` still has its data. It may answer or be silent.
-        *pool.stands("b") = Standing { is_member: true, cluster: 7, attempt: 0 };
+        *pool.stands("b") = BootstrapStatus { is_member: true, cluster: 7, attempt: 0 };
         for _ in 0..3 {
             for id in ["a", "c"] {
-                assert!(matches!(pool.run(id, "b"), Founding::NotYet(_) | Founding::LeftTo(_)));
-                assert_eq!(pool.run(id, ""), Founding::Exists("b".to_owned()));
+                assert!(matches!(pool.run(id, "b"), BootstrapOutcome::NotYet(_) | BootstrapOutcome::LeftTo(_)));
+                assert_eq!(pool.run(id, ""), BootstrapOutcome::Exists("b".to_owned()));
             }
         }
         assert_eq!((pool.0["a"].cluster, pool.0["c"].cluster), (0, 0), "both are free to be added");
     }
 
     #[test]
-    fn who_is_promised_elsewhere_costs_the_attempt_and_nobody_stays_promised() {
+    fn conflicting_promise_aborts_the_attempt_and_releases_all() {
         let mut pool = Pool::default();
-        *pool.stands("c") = Standing { is_member: false, cluster: 5, attempt: 9 };
-        assert_eq!(pool.run("a", ""), Founding::NotYet("c:8300: promised to another cluster".to_owned()));
+        *pool.stands("c") = BootstrapStatus { is_member: false, cluster: 5, attempt: 9 };
+        assert_eq!(pool.run("a", ""), BootstrapOutcome::NotYet("c:8300: promised to another cluster".to_owned()));
         assert_eq!((pool.0["a"].cluster, pool.0["b"].cluster, pool.0["c"].cluster), (0, 0, 5));
     }
 
     #[test]
     fn a_promise_whose_founder_went_elsewhere_is_forgotten() {
         let mut pool = Pool::default();
-        *pool.stands("c") = Standing { is_member: false, cluster: cluster_of("a"), attempt: 3 };
-        *pool.stands("a") = Standing { is_member: true, cluster: 7, attempt: 0 };
+        *pool.stands("c") = BootstrapStatus { is_member: false, cluster: cluster_of("a"), attempt: 3 };
+        *pool.stands("a") = BootstrapStatus { is_member: true, cluster: 7, attempt: 0 };
         // Even if another server does not answer.
-        assert_eq!(pool.run("c", "b"), Founding::Exists("a".to_owned()));
+        assert_eq!(pool.run("c", "b"), BootstrapOutcome::Exists("a".to_owned()));
         assert_eq!(pool.0["c"].cluster, 0, "free to be taken in");
     }
 
     #[test]
-    fn a_promise_whose_founder_is_silent_or_at_it_stands() {
+    fn promise_remains_while_the_founder_is_silent_or_active() {
         let mut pool = Pool::default();
-        let promised = Standing { is_member: false, cluster: cluster_of("a"), attempt: 3 };
+        let promised = BootstrapStatus { is_member: false, cluster: cluster_of("a"), attempt: 3 };
         *pool.stands("c") = promised;
         pool.run("c", "a");
         assert_eq!(pool.0["c"], promised);
@@ -329,12 +329,12 @@ mod tests {
     }
 
     #[test]
-    fn what_an_attempt_left_behind_does_not_stop_the_next() {
+    fn interrupted_attempt_does_not_block_the_next() {
         let mut pool = Pool::default();
         for id in ["a", "c"] {
-            *pool.stands(id) = Standing { is_member: false, cluster: cluster_of("a"), attempt: 3 };
+            *pool.stands(id) = BootstrapStatus { is_member: false, cluster: cluster_of("a"), attempt: 3 };
         }
-        assert_eq!(pool.run("a", ""), Founding::Done);
+        assert_eq!(pool.run("a", ""), BootstrapOutcome::Done);
         assert_eq!(pool.0["b"].attempt, 4);
     }
 }

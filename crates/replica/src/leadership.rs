@@ -219,7 +219,7 @@ impl Replica {
     }
 
     /// Detects leadership changes, and starts or stops the leader's tasks.
-    pub(crate) fn look_around(&mut self, now: Moment, turn: &mut Turn) {
+    pub(crate) fn update_leadership(&mut self, now: Moment, turn: &mut Turn) {
         if self.node.raft.state == StateRole::Leader && !self.configuration().votes(self.me) {
             // This server was removed, and the others know it.
             let term = self.node.raft.term;
@@ -251,7 +251,7 @@ impl Replica {
             let unconfirmed = self.rounds.abandon().into_iter().map(|id| (id, Err(Error::NotLeader)));
             turn.answers.extend(unconfirmed);
         }
-        turn.changed_hands |= leads != self.leads || known_leader != self.known_leader;
+        turn.leadership_changed |= leads != self.leads || known_leader != self.known_leader;
         (self.leads, self.known_leader) = (leads, known_leader);
         let (applied, last) = (self.node.store().applied.index, self.node.raft.raft_log.last_index());
         self.catch_up.look(leads, applied, last);

@@ -57,7 +57,7 @@ use crate::membership::recover_configuration;
 pub use crate::message::RaftMessage;
 pub use crate::moment::Moment;
 pub use crate::peers::{Outbox, Outgoing, Unconnected};
-pub use crate::probe::{Probe, Unwatched};
+pub use crate::probe::{Probe, NoProbe};
 use crate::storage::leads_to;
 pub use crate::timing::Timing;
 use crate::view::LogView;
@@ -118,7 +118,7 @@ pub struct Turn {
     /// committed before the request has been applied.
     pub confirmed: Vec<ProposalId>,
     /// Whether this server's role, the known leader or the configuration changed.
-    pub changed_hands: bool,
+    pub leadership_changed: bool,
     /// The topics that the turn changed. Publish the state before waking their watchers.
     pub touched: Touched,
     /// Whether the state changed.
@@ -239,7 +239,7 @@ impl Replica {
         };
         if !leads_to(&*store, applied)? {
             // The snapshot came from a leader, and the server crashed before resetting the log to follow it.
-            store.restart_behind(applied).map_err(fatal)?;
+            store.reset_after(applied).map_err(fatal)?;
         }
         let configuration = recover_configuration(&mut *store, &settings)?;
         let me = number_of(&settings.id);
@@ -282,7 +282,7 @@ impl Replica {
             settings,
         };
         replica.ahead = replica.state.applied().0.saturating_sub(applied.index);
-        let mut turn = Turn { changed: true, changed_hands: true, ..Turn::default() };
+        let mut turn = Turn { changed: true, leadership_changed: true, ..Turn::default() };
         // Apply all acknowledged entries first, so that reads are current even if the store is too full to start a new
         // term.
         replica.drive(now, &mut turn)?;
@@ -294,7 +294,7 @@ impl Replica {
         if replica.is_alone() {
             replica.campaign(now, &mut turn)?;
         }
-        replica.look_around(now, &mut turn);
+        replica.update_leadership(now, &mut turn);
         Ok((replica, turn))
     }
 
@@ -374,7 +374,7 @@ impl Replica {
         }
         self.propose_staged(&mut turn);
         self.drive(now, &mut turn)?;
-        self.look_around(now, &mut turn);
+        self.update_leadership(now, &mut turn);
         self.take_own_answers(now, &mut turn);
         self.probe.turned(self.is_leader());
         Ok(turn)

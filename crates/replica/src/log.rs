@@ -41,7 +41,7 @@ impl std::error::Error for StoreError {}
 /// A raft log with its hard state and snapshots.
 pub trait LogStore: Send + Sync {
     /// The hard state and the latest snapshot. A snapshot from a leader is included only after a restart or
-    /// [`LogStore::restart_behind`], because the log is not contiguous with it until then.
+    /// [`LogStore::reset_after`], because the log is not contiguous with it until then.
     fn recovered(&self) -> Recovered;
 
     /// Appends entries and the hard state. Entries that already exist from the first new index on are removed. Returns
@@ -66,7 +66,7 @@ pub trait LogStore: Send + Sync {
     fn last_index(&self) -> u64;
 
     /// Removes all entries. The log continues after `meta`, whose snapshot is durable. The hard state stays.
-    fn restart_behind(&mut self, meta: SnapshotMeta) -> Result<(), StoreError>;
+    fn reset_after(&mut self, meta: SnapshotMeta) -> Result<(), StoreError>;
 
     /// Records that this snapshot is durable and available to [`LogStore::open_snapshot`].
     fn snapshot_taken(&mut self, meta: SnapshotMeta) -> Result<(), StoreError>;
@@ -150,7 +150,7 @@ impl LogStore for MemoryLog {
         self.before.index + self.entries.len() as u64
     }
 
-    fn restart_behind(&mut self, meta: SnapshotMeta) -> Result<(), StoreError> {
+    fn reset_after(&mut self, meta: SnapshotMeta) -> Result<(), StoreError> {
         *self = MemoryLog {
             hard_state: self.hard_state.clone(),
             configuration: self.configuration.take(),

@@ -84,11 +84,11 @@ impl Replica {
         if change.id() == self.settings.id && self.node.raft.state == StateRole::Leader {
             // Raft must not lose its leader while it hands out this batch, so this change is made afterwards.
             self.own_change = Some(raft_change);
-            turn.changed_hands = true;
+            turn.leadership_changed = true;
             return Ok(());
         }
         let made: Result<_, raft::Error> = self.node.apply_conf_change(&raft_change);
-        turn.changed_hands = true;
+        turn.leadership_changed = true;
         made.map(|_| ()).map_err(|error| self.fence(format!("log entry {} cannot be applied: {error}", entry.index)))
     }
 
@@ -151,12 +151,12 @@ impl Replica {
             return Err(Error::NoChange("this server belongs to another cluster".to_owned()));
         }
         self.take_configuration(configuration.clone())?;
-        self.begin_again(now)?;
-        let mut turn = Turn { changed_hands: true, ..Turn::default() };
+        self.restart_raft(now)?;
+        let mut turn = Turn { leadership_changed: true, ..Turn::default() };
         // No other server can be the leader yet.
         self.silent_until = now;
         self.campaign(now, &mut turn)?;
-        self.look_around(now, &mut turn);
+        self.update_leadership(now, &mut turn);
         Ok(turn)
     }
 }

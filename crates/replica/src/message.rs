@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_come_back_as_they_went() {
+    fn messages_round_trip() {
         let parcel = append();
         assert_eq!(decode(&bytes(&parcel)), Some(parcel));
         let configuration = Configuration::founding(3, [("a".to_owned(), "b".to_owned())]);
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_short_or_of_another_kind_is_refused() {
+    fn truncated_or_unsupported_messages_are_rejected() {
         let whole = bytes(&append());
         for cut in 0..whole.len() {
             assert_eq!(decode(&whole[..cut]), None, "{cut}");
@@ -326,7 +326,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_make_it_panic(bytes in proptest::collection::vec(any::<u8>(), 0..400), at in 0_usize..200) {
+        fn decoding_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..400), at in 0_usize..200) {
             let _ = decode(&bytes);
             let _ = read_change(&bytes);
             let mut flipped = super::tests::bytes(&append());

@@ -59,7 +59,7 @@ impl Replica {
         {
             // The first configuration of a cluster is not in the log, so it comes with the message.
             self.take_configuration(configuration.clone())?;
-            self.begin_again(now)?;
+            self.restart_raft(now)?;
             // It has followed no leader yet, so it may vote at once.
             self.silent_until = now;
         }
@@ -137,7 +137,7 @@ impl Replica {
             let Some(peer) = self.peer_or_sender(number) else { continue };
             let mut parcel = RaftMessage { cluster: self.configuration().cluster, message, configuration: None };
             let mut state = None;
-            if self.may_be_news(number, parcel.message.get_msg_type()) {
+            if self.may_lack_configuration(number, parcel.message.get_msg_type()) {
                 parcel.configuration = Some(self.configuration().clone());
             }
             if parcel.message.get_msg_type() == MessageType::MsgSnapshot {
@@ -155,7 +155,7 @@ impl Replica {
     }
 
     /// Whether a peer may not know the configuration: it, or the whole cluster, is new.
-    fn may_be_news(&self, number: u64, kind: MessageType) -> bool {
+    fn may_lack_configuration(&self, number: u64, kind: MessageType) -> bool {
         match kind {
             MessageType::MsgAppend | MessageType::MsgHeartbeat => {
                 self.node.raft.prs().get(number).is_some_and(|progress| progress.matched == 0)

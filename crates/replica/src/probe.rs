@@ -30,6 +30,6 @@ pub trait Probe: Send {
 
 /// A probe that records nothing.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Unwatched;
+pub struct NoProbe;
 
-impl Probe for Unwatched {}
+impl Probe for NoProbe {}

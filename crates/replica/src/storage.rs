@@ -60,7 +60,7 @@ impl Replica {
         }
         let configuration = self.configuration().clone();
         let mut store = self.node.mut_store().take_store();
-        let restarted = store.restart_behind(meta);
+        let restarted = store.reset_after(meta);
         state.restored_at(Index(meta.index));
         self.ahead = state.applied().0.saturating_sub(meta.index);
         self.state = state;
@@ -72,7 +72,7 @@ impl Replica {
         turn.touched.note(state::Topic::Everything);
         self.tasks.replace_state(&self.state, now);
         self.campaign(now, &mut turn)?;
-        self.look_around(now, &mut turn);
+        self.update_leadership(now, &mut turn);
         Ok(turn)
     }
 
@@ -86,7 +86,7 @@ impl Replica {
         };
         self.take_configuration(Configuration { index: meta.index, ..configuration })?;
         let view = self.node.mut_store();
-        if let Err(error) = view.restart_behind(meta) {
+        if let Err(error) = view.reset_after(meta) {
             return Err(self.fence(error.to_string()));
         }
         state.advance(Index(meta.index));
@@ -95,7 +95,7 @@ impl Replica {
         self.state = state;
         self.tasks.replace_state(&self.state, now);
         turn.changed = true;
-        turn.changed_hands = true;
+        turn.leadership_changed = true;
         turn.touched.note(state::Topic::Everything);
         Ok(())
     }
@@ -137,7 +137,7 @@ impl Replica {
                 if !self.is_alone() {
                     self.lease.revoke();
                 }
-                self.begin_again(now)?;
+                self.restart_raft(now)?;
                 self.full = Some(Full { reason, retry_at: now.after_ns(RETRY_NS) });
                 self.tasks.not_stored(now);
                 Ok(())
@@ -147,7 +147,7 @@ impl Replica {
     }
 
     /// Starts raft again with only what is stored.
-    pub(crate) fn begin_again(&mut self, now: Moment) -> Result<(), Error> {
+    pub(crate) fn restart_raft(&mut self, now: Moment) -> Result<(), Error> {
         let (configuration, applied) = (self.configuration().clone(), self.node.store().applied);
         let store = self.node.mut_store().take_store();
         let view = LogView::new(store, configuration, self.me, applied);

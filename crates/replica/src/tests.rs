@@ -12,7 +12,7 @@ use state::{Command, Index, Limits, Outcome, State, Topic};
 
 use crate::{
     Configuration, Error, LogStore, MemoryLog, Moment, ProposalId, Recovered, Replica, Settings, SnapshotMeta,
-    StoreError, Timing, Turn, Unconnected, Unwatched, codec,
+    StoreError, Timing, Turn, Unconnected, NoProbe, codec,
 };
 
 const SECOND: i64 = 1_000_000_000;
@@ -51,7 +51,7 @@ fn open(store: Box<dyn LogStore>, now: Moment) -> Result<(Replica, Turn), Error>
         seed: 7,
         founding: Some(Configuration::founding(1, [("a".to_owned(), "127.0.0.1:8300".to_owned())])),
     };
-    Replica::open(store, settings, now, Box::new(Unwatched), Box::new(Unconnected))
+    Replica::open(store, settings, now, Box::new(NoProbe), Box::new(Unconnected))
 }
 
 impl LogStore for Store {
@@ -77,8 +77,8 @@ impl LogStore for Store {
     fn last_index(&self) -> u64 {
         self.0.lock().unwrap().log.last_index()
     }
-    fn restart_behind(&mut self, meta: SnapshotMeta) -> Result<(), StoreError> {
-        self.0.lock().unwrap().log.restart_behind(meta)
+    fn reset_after(&mut self, meta: SnapshotMeta) -> Result<(), StoreError> {
+        self.0.lock().unwrap().log.reset_after(meta)
     }
     fn snapshot_taken(&mut self, meta: SnapshotMeta) -> Result<(), StoreError> {
         self.0.lock().unwrap().log.snapshot_taken(meta)
@@ -134,7 +134,7 @@ fn same(one: &State, other: &State) -> bool {
 }
 
 #[test]
-fn what_was_proposed_together_is_appended_together_and_comes_back() {
+fn proposals_are_batched_and_recovered() {
     let store = Store::default();
     let mut replica = store.open(at(0));
     assert!(replica.is_leader());
@@ -160,7 +160,7 @@ fn leadership_is_confirmed_by_raft() {
 }
 
 #[test]
-fn without_room_writes_are_refused_reads_go_on_and_timers_run() {
+fn full_store_rejects_writes_but_serves_reads_and_runs_timers() {
     let store = Store::default();
     let mut replica = store.open(at(0));
     write(&mut replica, &node(), at(0)).unwrap();
@@ -331,7 +331,7 @@ fn a_lock_delay_survives_a_restart_until_the_key_was_taken_again() {
 }
 
 #[test]
-fn a_snapshot_of_ours_tells_of_lock_delays_and_an_archive_does_not() {
+fn snapshots_include_lock_delays_but_archives_do_not() {
     let mut replica = Store::default().open(at(0));
     write(&mut replica, &node(), at(0)).unwrap();
     write(&mut replica, &session("create", "one", ""), at(0)).unwrap();
@@ -351,7 +351,7 @@ fn a_snapshot_of_ours_tells_of_lock_delays_and_an_archive_does_not() {
 }
 
 #[test]
-fn a_restored_state_stands_behind_everything_that_was_seen() {
+fn restored_index_exceeds_all_earlier_indexes() {
     let store = Store::default();
     let mut replica = store.open(at(0));
     write(&mut replica, &kvs(Op::Set, "mine", ""), at(0)).unwrap();
@@ -376,7 +376,7 @@ fn a_restored_state_stands_behind_everything_that_was_seen() {
 }
 
 #[test]
-fn a_snapshot_that_a_restore_has_overtaken_is_passed_over() {
+fn snapshot_older_than_a_restore_is_ignored() {
     let mut replica = Store::default().open(at(0));
     write(&mut replica, &kvs(Op::Set, "a", ""), at(0)).unwrap();
     let early = replica.snapshot_meta();
@@ -388,7 +388,7 @@ fn a_snapshot_that_a_restore_has_overtaken_is_passed_over() {
 }
 
 #[test]
-fn a_log_that_does_not_lead_to_the_snapshot_is_not_believed() {
+fn log_inconsistent_with_the_snapshot_is_discarded() {
     let store = Store::default();
     let entries: Vec<_> = (1..=20).map(|index| Entry { index, term: 2, ..Entry::default() }).collect();
     store.clone().append(&entries, None).unwrap();

@@ -66,11 +66,11 @@ impl LogView {
     }
 
     /// Removes the log, which continues after a durable snapshot.
-    pub fn restart_behind(&mut self, meta: SnapshotMeta) -> Result<(), StoreError> {
+    pub fn reset_after(&mut self, meta: SnapshotMeta) -> Result<(), StoreError> {
         self.cache.clear();
         self.cached_bytes = 0;
         self.applied = meta;
-        self.store.restart_behind(meta)
+        self.store.reset_after(meta)
     }
 
     /// Stores entries; they are durable when this returns.

@@ -16,7 +16,7 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
-use crate::{Config, Error, Founding, Peer, ReadMode, ReadOptions, Server};
+use crate::{Config, Error, BootstrapOutcome, Peer, ReadMode, ReadOptions, Server};
 
 struct Running {
     server: Server,
@@ -102,7 +102,7 @@ async fn found(servers: &[Running]) {
     for running in servers.iter().rev() {
         let founding = running.server.try_to_found(all.clone()).await.unwrap();
         let is_first = running.id == servers[0].id;
-        assert_eq!(founding, if is_first { Founding::Done } else { Founding::LeftTo(servers[0].id.clone()) });
+        assert_eq!(founding, if is_first { BootstrapOutcome::Done } else { BootstrapOutcome::LeftTo(servers[0].id.clone()) });
     }
     leader(servers).await;
 }
@@ -241,18 +241,18 @@ async fn two_clusters_never_form_that_share_a_server() {
     // Two founders that do not know of each other both need server 2.
     let (one, two) =
         tokio::join!(servers[0].server.try_to_found(known(0..3)), servers[2].server.try_to_found(known(2..5)));
-    let founded = [one.unwrap(), two.unwrap()].into_iter().filter(|done| *done == Founding::Done).count();
+    let founded = [one.unwrap(), two.unwrap()].into_iter().filter(|done| *done == BootstrapOutcome::Done).count();
     assert!(founded <= 1);
     // The rejected founder discovers the other cluster, or forms one without the shared server.
-    let (mut again, mut theirs) = (Founding::NotYet(String::new()), Founding::NotYet(String::new()));
+    let (mut again, mut theirs) = (BootstrapOutcome::NotYet(String::new()), BootstrapOutcome::NotYet(String::new()));
     until("both know", async || {
         again = servers[0].server.try_to_found(known(0..3)).await.unwrap();
         theirs = servers[2].server.try_to_found(known(2..5)).await.unwrap();
         // A promise is only resolved once the cluster's first message arrives.
-        ![&again, &theirs].into_iter().any(|done| matches!(done, Founding::NotYet(_)))
+        ![&again, &theirs].into_iter().any(|done| matches!(done, BootstrapOutcome::NotYet(_)))
     })
     .await;
-    let is_one = [&again, &theirs].into_iter().all(|done| matches!(done, Founding::Done | Founding::Exists(_)));
+    let is_one = [&again, &theirs].into_iter().all(|done| matches!(done, BootstrapOutcome::Done | BootstrapOutcome::Exists(_)));
     assert!(is_one, "{again:?} {theirs:?}");
     let clusters: std::collections::BTreeSet<u64> = servers
         .iter()

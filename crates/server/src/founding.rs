@@ -2,7 +2,7 @@
 //!
 //! Invariants: only one attempt runs at a time, so a promise to this server always refers to its latest attempt.
 
-use replica::founding::{Attempt, Founding, Standing, Step, Wish};
+use replica::founding::{Attempt, BootstrapOutcome, BootstrapStatus, Step, BootstrapRequest};
 use tokio::sync::oneshot;
 
 use crate::transport::ask;
@@ -10,12 +10,12 @@ use crate::{Error, Request, Server};
 
 impl Server {
     /// This server's current bootstrap status.
-    fn standing(&self) -> Standing {
-        Standing::of(&self.shared.position.borrow().configuration)
+    fn standing(&self) -> BootstrapStatus {
+        BootstrapStatus::of(&self.shared.position.borrow().configuration)
     }
 
     /// Tries to bootstrap a cluster from `servers` (node id and RPC address), which includes this server.
-    pub async fn try_to_found(&self, servers: Vec<(String, String)>) -> Result<Founding, Error> {
+    pub async fn try_to_found(&self, servers: Vec<(String, String)>) -> Result<BootstrapOutcome, Error> {
         let _one = self.shared.founding.lock().await;
         let config = &self.shared.config;
         let mut attempt = Attempt::new(&config.node_id, servers);
@@ -35,8 +35,8 @@ impl Server {
     }
 
     /// Grants a bootstrap request if possible, and returns this server's resulting status.
-    async fn grant(&self, wish: Wish) -> Result<Standing, Error> {
-        if wish != Wish::Standing {
+    async fn grant(&self, wish: BootstrapRequest) -> Result<BootstrapStatus, Error> {
+        if wish != BootstrapRequest::BootstrapStatus {
             let (answer, done) = oneshot::channel();
             self.inbox.send(Request::Promise { wish, answer })?;
             self.await_answer(done).await??;

@@ -64,7 +64,7 @@ impl ConsulServer {
         disk::write_snapshot(data_dir, meta, &mut |out| {
             codec::write_snapshot(&replayed.state, out).map_err(io::Error::other)
         })?;
-        store.restart_behind(meta)?;
+        store.reset_after(meta)?;
         let mut hard_state = store.recovered().hard_state;
         (hard_state.term, hard_state.commit) = (meta.term, meta.index);
         store.append(&[], Some(&hard_state))?;

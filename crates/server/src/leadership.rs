@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use replica::leader::{Admission, Member, Notice, Report};
-use replica::{Moment, Replica, Timing, Turn, founding::Wish};
+use replica::{Moment, Replica, Timing, Turn, founding::BootstrapRequest};
 use tokio::sync::{oneshot, watch};
 
 use crate::replica_thread::failed;
@@ -75,7 +75,7 @@ impl Server {
     /// Whether the server at this RPC address may join the cluster.
     pub async fn admission(&self, address: &str) -> Admission {
         let own = self.shared.position.borrow().configuration.cluster;
-        match ask(&self.shared.config, address, Wish::Standing).await {
+        match ask(&self.shared.config, address, BootstrapRequest::BootstrapStatus).await {
             Ok(other) if other.is_member && other.cluster == own => Admission::Returning,
             Ok(other) if other.cluster == 0 || other.cluster == own => Admission::New,
             Ok(other) if other.is_member => Admission::Refused("it belongs to another cluster".to_owned()),

@@ -50,7 +50,7 @@ use bytes::Bytes;
 use net::meter::{millis, record_ms};
 use net::tls::rpc::Policy;
 use parking_lot::Mutex;
-use replica::founding::{Standing, Wish};
+use replica::founding::{BootstrapStatus, BootstrapRequest};
 use replica::leader::{Member, Report};
 use replica::{Change, Configuration, Lease, LogStore, MemoryLog, Moment, RaftMessage, Replica, Timing, codec};
 use state::kv::Key;
@@ -68,7 +68,7 @@ pub use crate::error::Error;
 pub use crate::federation::Federation;
 pub use crate::mirror::{Mirror, MirrorList, MirrorStatus};
 pub use crate::monitoring::RPC_CALL_METRIC;
-pub use replica::founding::Founding;
+pub use replica::founding::BootstrapOutcome;
 pub use replica::leader;
 pub use replica::{Peer, Role, Stats, number_of};
 
@@ -268,7 +268,7 @@ pub(crate) enum Request {
     },
     /// Makes or releases a promise to join a cluster that is being bootstrapped.
     Promise {
-        wish: Wish,
+        wish: BootstrapRequest,
         answer: oneshot::Sender<Result<(), Error>>,
     },
     Found {
@@ -539,7 +539,7 @@ impl Server {
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let shared = Arc::clone(&self.shared);
-        self.reception.clone().receive(stream, move || Standing::of(&shared.position.borrow().configuration)).await
+        self.reception.clone().receive(stream, move || BootstrapStatus::of(&shared.position.borrow().configuration)).await
     }
 
     /// Records a server's address from gossip. It takes precedence over the address in the raft configuration.

@@ -12,7 +12,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
-use replica::{Configuration, LogStore, PEERS_MAX, Peer, Replica, Settings, Unconnected, Unwatched, codec, number_of};
+use replica::{Configuration, LogStore, PEERS_MAX, Peer, Replica, Settings, Unconnected, NoProbe, codec, number_of};
 use serde::Deserialize;
 
 use crate::now;
@@ -106,7 +106,7 @@ fn begin_with(data_dir: &Path, settings: &Settings, peers: BTreeMap<u64, Peer>) 
     };
     let configuration = Configuration { index: store.last_index(), peers, ..known };
     commit_everything(&mut *store, &configuration)?;
-    let opened = Replica::open(store, settings.clone(), now(), Box::new(Unwatched), Box::new(Unconnected));
+    let opened = Replica::open(store, settings.clone(), now(), Box::new(NoProbe), Box::new(Unconnected));
     let (mut replica, _) = opened.map_err(|error| error.to_string())?;
     let (state, meta) = (replica.state().clone(), replica.snapshot_meta());
     let write = &mut |out: &mut dyn io::Write| codec::write_snapshot(&state, out).map_err(io::Error::other);

@@ -9,7 +9,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use net::meter::record_ms;
-use replica::founding::Wish;
+use replica::founding::BootstrapRequest;
 use replica::{
     Configuration, Moment, ProposalId, RaftMessage, Replica, Role, SnapshotMeta, Stats, StoreError, Turn, codec,
 };
@@ -129,9 +129,9 @@ impl ReplicaLoop {
             }
             Request::Promise { wish, answer } => {
                 let done = self.replica.as_mut().ok_or(replica::Error::NotLeader).and_then(|replica| match wish {
-                    Wish::Standing => Ok(()),
-                    Wish::Promise(promise) => replica.promise(promise),
-                    Wish::Release(promise) => replica.release(promise),
+                    BootstrapRequest::BootstrapStatus => Ok(()),
+                    BootstrapRequest::Promise(promise) => replica.promise(promise),
+                    BootstrapRequest::Release(promise) => replica.release(promise),
                 });
                 // The caller reads the position next, so it must be current.
                 self.tell_position();
@@ -259,7 +259,7 @@ impl ReplicaLoop {
         if let Some(heard) = replica.last_contact(now()) {
             self.shared.heard.store(heard.0, Ordering::Release);
         }
-        if turn.changed_hands {
+        if turn.leadership_changed {
             tell_role(led, replica);
             self.tell_position();
         }

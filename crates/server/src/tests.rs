@@ -321,8 +321,8 @@ impl LogStore for Failing {
     fn last_index(&self) -> u64 {
         self.log.lock().last_index()
     }
-    fn restart_behind(&mut self, meta: SnapshotMeta) -> Result<(), StoreError> {
-        self.log.lock().restart_behind(meta)
+    fn reset_after(&mut self, meta: SnapshotMeta) -> Result<(), StoreError> {
+        self.log.lock().reset_after(meta)
     }
     fn snapshot_taken(&mut self, meta: SnapshotMeta) -> Result<(), StoreError> {
         self.log.lock().snapshot_taken(meta)

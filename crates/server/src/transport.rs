@@ -19,7 +19,7 @@ use std::time::Duration;
 use net::rpc::{BoxedStream, FirstByte, begin};
 use net::tls::rpc::Policy;
 use parking_lot::Mutex;
-use replica::founding::{Promise, Standing, Wish};
+use replica::founding::{Promise, BootstrapStatus, BootstrapRequest};
 use replica::{Outbox, Outgoing, RaftMessage, SnapshotMeta, codec, message};
 use serde::{Deserialize, Serialize};
 use state::{Limits, State};
@@ -84,12 +84,12 @@ pub(crate) enum Purpose {
 }
 
 /// Sends a bootstrap request to another server.
-pub(crate) async fn ask(own: &Config, address: &str, wish: Wish) -> Result<Standing, Error> {
+pub(crate) async fn ask(own: &Config, address: &str, wish: BootstrapRequest) -> Result<BootstrapStatus, Error> {
     let failed = |error: &dyn std::fmt::Display| Error::Connection(error.to_string());
     let (purpose, Promise { cluster, attempt }) = match wish {
-        Wish::Standing => (Purpose::Ask, Promise::default()),
-        Wish::Promise(promise) => (Purpose::Promise, promise),
-        Wish::Release(promise) => (Purpose::Release, promise),
+        BootstrapRequest::BootstrapStatus => (Purpose::Ask, Promise::default()),
+        BootstrapRequest::Promise(promise) => (Purpose::Promise, promise),
+        BootstrapRequest::Release(promise) => (Purpose::Release, promise),
     };
     let greeting =
         Handshake { version: VERSION, id: own.node_id.clone(), address: String::new(), cluster, attempt, purpose };
@@ -361,7 +361,7 @@ pub(crate) struct RaftReceiver {
 
 impl RaftReceiver {
     /// Handles a connection from another server, after its first byte. `standing` returns the local bootstrap status.
-    pub async fn receive<S>(self, mut stream: S, standing: impl Fn() -> Standing) -> Result<(), Error>
+    pub async fn receive<S>(self, mut stream: S, standing: impl Fn() -> BootstrapStatus) -> Result<(), Error>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
@@ -402,7 +402,7 @@ impl RaftReceiver {
     }
 
     /// Handles a bootstrap request and replies with this server's status.
-    async fn answer<S>(self, mut stream: S, greeting: &Handshake, standing: impl Fn() -> Standing) -> Result<(), Error>
+    async fn answer<S>(self, mut stream: S, greeting: &Handshake, standing: impl Fn() -> BootstrapStatus) -> Result<(), Error>
     where
         S: AsyncWrite + Unpin,
     {
@@ -410,7 +410,7 @@ impl RaftReceiver {
             let (answer, done) = tokio::sync::oneshot::channel();
             let promise = Promise { cluster: greeting.cluster, attempt: greeting.attempt };
             let is_asked = greeting.purpose == Purpose::Promise;
-            let wish = if is_asked { Wish::Promise(promise) } else { Wish::Release(promise) };
+            let wish = if is_asked { BootstrapRequest::Promise(promise) } else { BootstrapRequest::Release(promise) };
             self.inbox.send(Request::Promise { wish, answer })?;
             // If the promise was refused, the status shows it.
             let _ = done.await;

@@ -166,7 +166,7 @@ fn log_continues_after_a_restore_at_any_crash_point() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = filled(dir.path());
     restore(dir.path());
-    log.restart_behind(meta).unwrap();
+    log.reset_after(meta).unwrap();
     drop(log);
     check(dir.path());
     // The snapshot was durable, the log not touched yet.
@@ -180,7 +180,7 @@ fn log_continues_after_a_restore_at_any_crash_point() {
     let old = only_segment(dir.path());
     let bytes = fs::read(&old).unwrap();
     restore(dir.path());
-    log.restart_behind(meta).unwrap();
+    log.reset_after(meta).unwrap();
     drop(log);
     let new = only_segment(dir.path());
     let begun = fs::read(&new).unwrap();
@@ -557,12 +557,12 @@ fn disk_log_matches_the_in_memory_model() {
                     let meta = SnapshotMeta { index: snapshot, term };
                     crate::write_snapshot(dir.path(), meta, &mut |out| out.write_all(b"state")).unwrap();
                     if roll(2) == 0 {
-                        log.restart_behind(meta).unwrap();
+                        log.reset_after(meta).unwrap();
                     } else {
                         drop(log);
                         log = open();
                     }
-                    model.restart_behind(meta).unwrap();
+                    model.reset_after(meta).unwrap();
                 }
                 _ => {}
             }

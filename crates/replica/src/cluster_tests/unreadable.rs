@@ -10,7 +10,7 @@ use state::{Command, Limits};
 use super::{MILLISECOND, Pool, founding, set};
 use crate::{
     Error, LogStore, MemoryLog, Moment, ProposalId, Recovered, Replica, Settings, SnapshotMeta, StoreError, Timing,
-    Unconnected, Unwatched, codec,
+    Unconnected, NoProbe, codec,
 };
 
 /// A store that outlives its replica and can be told to fail reads.
@@ -40,8 +40,8 @@ impl LogStore for Store {
     fn last_index(&self) -> u64 {
         self.log.lock().unwrap().last_index()
     }
-    fn restart_behind(&mut self, meta: SnapshotMeta) -> Result<(), StoreError> {
-        self.log.lock().unwrap().restart_behind(meta)
+    fn reset_after(&mut self, meta: SnapshotMeta) -> Result<(), StoreError> {
+        self.log.lock().unwrap().reset_after(meta)
     }
     fn snapshot_taken(&mut self, meta: SnapshotMeta) -> Result<(), StoreError> {
         self.log.lock().unwrap().snapshot_taken(meta)
@@ -135,7 +135,7 @@ fn a_start_does_not_serve_less_than_the_log_holds() {
             seed: 3,
             founding: Some(founding(&["a"])),
         };
-        Replica::open(Box::new(store.clone()), settings, Moment(1), Box::new(Unwatched), Box::new(Unconnected))
+        Replica::open(Box::new(store.clone()), settings, Moment(1), Box::new(NoProbe), Box::new(Unconnected))
     };
     let (mut replica, _) = open().unwrap();
     replica.propose(ProposalId(1), set("k")).unwrap();

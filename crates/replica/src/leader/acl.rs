@@ -6,15 +6,15 @@ use acl::Secret;
 use state::Command;
 use state::acl::duty::{builtin_policies, expired, owed};
 
-use super::Look;
+use super::TaskContext;
 
 /// The maximum interval between checks of the ACL tables.
-const LOOK_NS: i64 = 60 * 1_000_000_000;
+const CHECK_INTERVAL_NS: i64 = 60 * 1_000_000_000;
 /// Tokens that expire close together are deleted together.
-const TOGETHER_NS: i64 = 1_000_000_000;
+const EXPIRY_BATCH_NS: i64 = 1_000_000_000;
 
 /// The next command that the ACL tables need. `initial_management` is the configured token and may be empty.
-pub(super) fn missing(look: &Look<'_>, initial_management: &Secret) -> Option<Command> {
+pub(super) fn missing(look: &TaskContext<'_>, initial_management: &Secret) -> Option<Command> {
     if look.settings.follows_primary {
         // Everything else is replicated from the primary datacenter.
         return builtin_policies(look.state).or_else(|| expired(look.state, true, look.wall)).map(Command::Acl);
@@ -27,9 +27,9 @@ pub(super) fn missing(look: &Look<'_>, initial_management: &Secret) -> Option<Co
 }
 
 /// The delay until the next check.
-pub(super) fn pause_ns(look: &Look<'_>) -> i64 {
+pub(super) fn pause_ns(look: &TaskContext<'_>) -> i64 {
     let due = [false, true].into_iter().filter_map(|local| look.state.acl_tokens_next_due(local)).min();
-    due.map_or(LOOK_NS, |due| due.since(&look.wall).0.clamp(TOGETHER_NS, LOOK_NS))
+    due.map_or(CHECK_INTERVAL_NS, |due| due.since(&look.wall).0.clamp(EXPIRY_BATCH_NS, CHECK_INTERVAL_NS))
 }
 
 /// A random UUID, derived from a random seed and an index that never repeats.

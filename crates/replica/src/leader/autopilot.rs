@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use state::autopilot::Config;
 use wire::time::GoTime;
 
-use super::Look;
+use super::TaskContext;
 use super::member::{Admission, Member, ServerMember, Status};
 use crate::{Moment, Peer, number_of};
 
@@ -47,7 +47,7 @@ impl ServerFacts {
 }
 
 /// The servers that gossip or raft's configuration know, in the order of their ids.
-pub(super) fn servers(look: &Look<'_>, config: &Config) -> Vec<ServerFacts> {
+pub(super) fn servers(look: &TaskContext<'_>, config: &Config) -> Vec<ServerFacts> {
     let known = look.members.iter().filter_map(|member| Some((member, member.server.as_ref()?)));
     let bootstraps = known.clone().filter(|(member, server)| server.bootstrap && member.status == Status::Alive);
     let several_bootstrap = bootstraps.count() > 1;
@@ -73,7 +73,7 @@ pub(super) fn servers(look: &Look<'_>, config: &Config) -> Vec<ServerFacts> {
     servers
 }
 
-fn of_member(look: &Look<'_>, member: &Member, server: &ServerMember, several_bootstrap: bool) -> ServerFacts {
+fn of_member(look: &TaskContext<'_>, member: &Member, server: &ServerMember, several_bootstrap: bool) -> ServerFacts {
     let is_leader = number_of(&member.id) == look.leader;
     let admission = if server.bootstrap && several_bootstrap {
         let reason =
@@ -98,7 +98,7 @@ fn of_member(look: &Look<'_>, member: &Member, server: &ServerMember, several_bo
 }
 
 /// A server that gossip does not know. The leader counts as alive even without a gossip pool.
-fn of_peer(look: &Look<'_>, peer: &Peer) -> ServerFacts {
+fn of_peer(look: &TaskContext<'_>, peer: &Peer) -> ServerFacts {
     let is_leader = number_of(&peer.id) == look.leader;
     let own = look.settings.node.as_ref().filter(|_| is_leader);
     ServerFacts {
@@ -188,7 +188,7 @@ pub struct Report {
     pub servers: Vec<ServerReport>,
 }
 
-pub(super) fn report(look: &Look<'_>, servers: &[ServerFacts], stability: &Stability) -> Report {
+pub(super) fn report(look: &TaskContext<'_>, servers: &[ServerFacts], stability: &Stability) -> Report {
     let in_raft = servers.iter().filter_map(|server| Some((server, server.peer.as_ref()?)));
     let shown: Vec<ServerReport> = in_raft
         .map(|(server, peer)| ServerReport {

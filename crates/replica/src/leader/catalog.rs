@@ -15,7 +15,7 @@ use state::coordinate::{Coord, Coordinate};
 use state::health::HealthCheck;
 
 use super::member::{Member, Status};
-use super::{Look, OwnNode};
+use super::{TaskContext, OwnNode};
 use crate::Moment;
 
 /// How long nodes registered before this leader's term have to rejoin the pool. Consul does not wait, because its Serf
@@ -39,7 +39,7 @@ impl Catalog {
     }
 
     /// The commands that update the catalog, each with the name of the member that it is about.
-    pub fn differences(&mut self, look: &Look<'_>) -> Vec<(Command, String)> {
+    pub fn differences(&mut self, look: &TaskContext<'_>) -> Vec<(Command, String)> {
         let Some(own) = &look.settings.node else { return Vec::new() };
         let mut commands = own_node(look, own);
         let own = &own.node.node;
@@ -88,7 +88,7 @@ fn serf_health(node: &str, status: &str, output: &str) -> HealthCheck {
 }
 
 /// The leader registers itself with everything that it knows of its node.
-fn own_node(look: &Look<'_>, own: &OwnNode) -> Vec<(Command, String)> {
+fn own_node(look: &TaskContext<'_>, own: &OwnNode) -> Vec<(Command, String)> {
     let (state, node) = (look.state, &own.node);
     let (service, check) = (consul_service(own.port, &own.version), serf_health(&node.node, "passing", ALIVE));
     let mut commands = Vec::new();
@@ -120,7 +120,7 @@ fn own_node(look: &Look<'_>, own: &OwnNode) -> Vec<(Command, String)> {
 }
 
 /// Registers another member if its records in the catalog are missing or outdated.
-fn register(look: &Look<'_>, member: &Member, status: &str, output: &str) -> Vec<Command> {
+fn register(look: &TaskContext<'_>, member: &Member, status: &str, output: &str) -> Vec<Command> {
     let state = look.state;
     let address = member.address.to_string();
     let service = member.server.as_ref().map(|server| consul_service(server.address.port(), &member.version));
@@ -152,7 +152,7 @@ fn register(look: &Look<'_>, member: &Member, status: &str, output: &str) -> Vec
 
 /// A reinstalled machine has its old name but a new id. The catalog reserves a name while `serfHealth` is passing, so
 /// the old record must be marked as failed before it can be replaced.
-fn release_name(look: &Look<'_>, name: &str, id: &str) -> Option<Command> {
+fn release_name(look: &TaskContext<'_>, name: &str, id: &str) -> Option<Command> {
     let known = look.state.node_by_name(name)?;
     let is_other = !id.is_empty() && !known.id.is_empty() && !known.id.eq_ignore_ascii_case(id);
     is_other.then(|| {
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_of_an_earlier_life_have_time_to_join_again() {
+    fn known_nodes_have_time_to_rejoin_after_a_restart() {
         let (mut catalog, mut scene) = (Catalog::default(), Scene::with_node("a"));
         scene.members = vec![server("a"), client("c"), client("d")];
         reconcile(&mut catalog, &mut scene);

@@ -5,10 +5,10 @@ use state::autopilot::AutopilotSetConfigRequest;
 use state::config_entry::{ConfigEntryRequest, Op};
 use state::{Command, Index};
 
-use super::Look;
+use super::TaskContext;
 
 /// The commands that create the missing settings, each with a prefix for its error message.
-pub(super) fn missing(look: &Look<'_>) -> Vec<(Command, String)> {
+pub(super) fn missing(look: &TaskContext<'_>) -> Vec<(Command, String)> {
     let datacenter = &look.settings.datacenter;
     let autopilot = look.settings.autopilot.as_ref().filter(|_| look.state.autopilot_config().is_none());
     let autopilot = autopilot.map(|config| {
@@ -38,7 +38,7 @@ mod tests {
     use crate::leader::tests::Scene;
 
     #[test]
-    fn what_does_not_exist_is_created_once() {
+    fn missing_settings_are_created_once() {
         let mut scene = Scene::default();
         assert!(missing(&scene.look()).is_empty(), "nothing is configured");
         scene.settings.autopilot = Some(autopilot::Config { min_quorum: 3, ..Default::default() });

@@ -3,10 +3,10 @@
 use state::feature_gate::{FeatureGateUpdate, servers_are_eligible};
 use state::{Command, Seen};
 
-use super::{Look, Notice, RETRY_NS};
+use super::{TaskContext, Notice, RETRY_NS};
 
 /// The command to propose, and after how long to look again.
-pub(super) fn bootstrap(look: &Look<'_>, notices: &mut Vec<Notice>) -> (Option<Command>, i64) {
+pub(super) fn bootstrap(look: &TaskContext<'_>, notices: &mut Vec<Notice>) -> (Option<Command>, i64) {
     let configured = &look.settings.feature_gates;
     if configured.is_empty() {
         return (None, i64::MAX);

@@ -48,9 +48,9 @@ const RECONCILE_NS: i64 = 60 * 1_000_000_000;
 /// Reconciling takes about 2 µs per member, so this delay per member limits it to 10% of the time.
 const PAUSE_PER_MEMBER_NS: i64 = 20_000;
 /// The interval between server health checks.
-const LOOK_NS: i64 = 1_000_000_000;
+const CHECK_INTERVAL_NS: i64 = 1_000_000_000;
 /// The shorter interval used while a server only needs to catch up to become a voter.
-const IMPATIENT_LOOK_NS: i64 = 100_000_000;
+const FAST_CHECK_INTERVAL_NS: i64 = 100_000_000;
 /// The status of API gateways is computed once for all config entries that are written within this time.
 const STATUS_DELAY_NS: i64 = 100_000_000;
 /// The maximum number of dependent steps to run without a delay.
@@ -105,7 +105,7 @@ pub struct OwnNode {
 }
 
 /// The inputs of the tasks.
-pub(crate) struct Look<'a> {
+pub(crate) struct TaskContext<'a> {
     pub state: &'a State,
     /// Raft's configuration.
     pub servers: &'a Configuration,
@@ -143,12 +143,12 @@ pub(crate) struct Action {
     task: Option<Task>,
     /// The prefix of the error message if the action is rejected.
     about: String,
-    pub what: What,
+    pub what: ActionKind,
 }
 
 #[expect(clippy::large_enum_variant, reason = "nearly all are commands")]
 #[derive(Debug)]
-pub(crate) enum What {
+pub(crate) enum ActionKind {
     Write(Command),
     Change(Change),
     /// Force-leaves this failed member from the gossip pool.
@@ -321,8 +321,8 @@ impl Tasks {
     }
 
     /// Runs the tasks that are due and returns their actions.
-    pub fn due(&mut self, look: &Look<'_>) -> (Vec<Action>, Vec<Notice>) {
-        let timer = |command| Action { task: None, about: String::new(), what: What::Write(command) };
+    pub fn due(&mut self, look: &TaskContext<'_>) -> (Vec<Action>, Vec<Notice>) {
+        let timer = |command| Action { task: None, about: String::new(), what: ActionKind::Write(command) };
         let mut actions: Vec<Action> = self.sessions.due(look.state, look.now).into_iter().map(timer).collect();
         actions.extend(self.tombstones.due(look.now).map(timer));
         let mut notices = Vec::new();
@@ -337,9 +337,9 @@ impl Tasks {
     }
 
     /// Runs one task. Returns its actions, each with an error prefix, and the delay until its next periodic run.
-    fn run(&mut self, task: Task, look: &Look<'_>, notices: &mut Vec<Notice>) -> (Vec<(What, String)>, i64) {
+    fn run(&mut self, task: Task, look: &TaskContext<'_>, notices: &mut Vec<Notice>) -> (Vec<(ActionKind, String)>, i64) {
         let written = |commands: Vec<(Command, String)>| {
-            commands.into_iter().map(|(command, about)| (What::Write(command), about)).collect()
+            commands.into_iter().map(|(command, about)| (ActionKind::Write(command), about)).collect()
         };
         match task {
             Task::Acl => {
@@ -372,16 +372,16 @@ impl Tasks {
                 let (step, pause_ns) = self.look_after_servers(look, notices);
                 let step = step.map(|step| match step {
                     Step::Change(change) => {
-                        (What::Change(change), "the raft configuration could not be changed".into())
+                        (ActionKind::Change(change), "the raft configuration could not be changed".into())
                     }
-                    Step::ForceLeave(name) => (What::ForceLeave(name), String::new()),
+                    Step::ForceLeave(name) => (ActionKind::ForceLeave(name), String::new()),
                 });
                 (step.into_iter().collect(), if is_alone { RECONCILE_NS } else { pause_ns })
             }
         }
     }
 
-    fn look_after_servers(&mut self, look: &Look<'_>, notices: &mut Vec<Notice>) -> (Option<Step>, i64) {
+    fn look_after_servers(&mut self, look: &TaskContext<'_>, notices: &mut Vec<Notice>) -> (Option<Step>, i64) {
         let config = look.state.autopilot_config().cloned().unwrap_or_default();
         let servers = autopilot::servers(look, &config);
         self.stability.note(&servers, look.now, look.wall);
@@ -403,11 +403,11 @@ impl Tasks {
         self.refused = refused;
         let patience = look.settings.dead_server_patience_ns;
         let step = self.membership.decide(&servers, &self.stability, &config, patience, look.now);
-        (step, if self.membership.is_impatient(&servers) { IMPATIENT_LOOK_NS } else { LOOK_NS })
+        (step, if self.membership.has_pending_promotion(&servers) { FAST_CHECK_INTERVAL_NS } else { CHECK_INTERVAL_NS })
     }
 
     /// Reports the health of the servers.
-    pub fn report(&mut self, look: &Look<'_>) -> Report {
+    pub fn report(&mut self, look: &TaskContext<'_>) -> Report {
         let config = look.state.autopilot_config().cloned().unwrap_or_default();
         let servers = autopilot::servers(look, &config);
         self.stability.note(&servers, look.now, look.wall);
@@ -417,17 +417,17 @@ impl Tasks {
     /// Describes an action in a log message.
     pub fn describe(action: &Action) -> Option<Notice> {
         let text = match &action.what {
-            What::Change(Change::Put(peer)) => {
+            ActionKind::Change(Change::Put(peer)) => {
                 format!("adding server: id={} address={} voter={}", peer.id, peer.address, peer.voter)
             }
-            What::Change(Change::Remove(id)) => format!("removing server: id={id}"),
-            What::ForceLeave(name) => format!("Attempting removal of failed server node: name={name}"),
-            What::Write(Command::Register(request)) if action.task == Some(Task::Catalog) => {
+            ActionKind::Change(Change::Remove(id)) => format!("removing server: id={id}"),
+            ActionKind::ForceLeave(name) => format!("Attempting removal of failed server node: name={name}"),
+            ActionKind::Write(Command::Register(request)) if action.task == Some(Task::Catalog) => {
                 let status = request.checks.iter().chain(&request.check).map(|check| check.status.as_str()).next();
                 format!("member is registered: member={} status={}", request.node, status.unwrap_or_default())
             }
-            What::Write(Command::Deregister(request)) => format!("deregistering member: member={}", request.node),
-            What::Write(_) => return None,
+            ActionKind::Write(Command::Deregister(request)) => format!("deregistering member: member={}", request.node),
+            ActionKind::Write(_) => return None,
         };
         Some(Notice::info(text))
     }
@@ -445,7 +445,7 @@ impl Tasks {
         // If a member's data is invalid, retry only after something changes.
         let is_lasting = matches!(error, Error::Unfit(_));
         if !is_lasting {
-            self.look_soon(task, now.after_ns(IMPATIENT_LOOK_NS));
+            self.look_soon(task, now.after_ns(FAST_CHECK_INTERVAL_NS));
         }
         is_lasting.then(|| Notice::error(format!("{about}: {error}")))
     }

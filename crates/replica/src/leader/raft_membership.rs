@@ -33,7 +33,7 @@ pub(super) enum Step {
 
 /// The leader's tracking data for one server.
 #[derive(Debug, Clone, Default)]
-struct Memory {
+struct ServerHistory {
     /// When it became unreachable through both gossip and raft.
     gone_since: Option<Moment>,
     /// It replaces a server of this cluster, or used to be one.
@@ -49,7 +49,7 @@ struct Memory {
 #[derive(Debug, Default)]
 pub(super) struct RaftMembership {
     /// By node id.
-    servers: BTreeMap<String, Memory>,
+    servers: BTreeMap<String, ServerHistory>,
     /// Server names by node id. Followers also maintain this and the following fields, since they may become the
     /// leader.
     names: BTreeMap<String, String>,
@@ -96,7 +96,7 @@ impl RaftMembership {
     }
 
     /// Whether a server will be promoted as soon as it catches up, which makes frequent checks worthwhile.
-    pub fn is_impatient(&self, servers: &[ServerFacts]) -> bool {
+    pub fn has_pending_promotion(&self, servers: &[ServerFacts]) -> bool {
         let waits = |server: &&ServerFacts| server.status == Some(Status::Alive) && !server.votes();
         servers.iter().filter(waits).any(|server| server.peer.is_none() || self.is_trusted(&server.id))
     }
@@ -220,7 +220,7 @@ impl RaftMembership {
                 let was_removed = self.voted.contains(&server.id) && !memory.is_forced_out;
                 if server.status == Some(Status::Failed) && (is_over || was_removed) {
                     // If the force-leave is lost, repeat it after another full period.
-                    let again = Memory { gone_since: Some(now), is_forced_out: true, ..memory };
+                    let again = ServerHistory { gone_since: Some(now), is_forced_out: true, ..memory };
                     self.servers.insert(server.id.clone(), again);
                     return Some(Step::ForceLeave(server.name.clone()));
                 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use wire::time::GoTime;
 
-use super::{Action, Look, Member, Progress, Report, Settings, Task, Tasks, What};
+use super::{Action, TaskContext, Member, Progress, Report, Settings, Task, Tasks, ActionKind};
 use crate::{Error, Moment, OWN, ProposalId, Replica, Turn, codec};
 
 impl Replica {
@@ -36,7 +36,7 @@ impl Replica {
     /// Reports the health of the servers; `None` unless this server is the leader.
     pub fn report(&mut self, now: Moment) -> Option<Report> {
         let progress = self.is_leader().then(|| self.all_progress(now))?;
-        Some(self.tasks.report(&Look {
+        Some(self.tasks.report(&TaskContext {
             state: &self.state,
             servers: &self.node.store().configuration,
             members: &self.members,
@@ -60,7 +60,7 @@ impl Replica {
         if reconciles {
             self.probe.reconciling();
         }
-        let (actions, notices) = self.tasks.due(&Look {
+        let (actions, notices) = self.tasks.due(&TaskContext {
             state: &self.state,
             servers: &self.node.store().configuration,
             members: &self.members,
@@ -101,15 +101,15 @@ impl Replica {
         let notice = Tasks::describe(&action);
         let is_checked = action.task.is_some();
         let done = match &mut action.what {
-            What::Write(command) => {
+            ActionKind::Write(command) => {
                 let checked = if is_checked { command.prepare(&self.state) } else { Ok(()) };
                 let checked = checked.map_err(|error| Error::Unfit(error.to_string()));
                 let encoded =
                     checked.and_then(|()| codec::encode(command).map_err(|error| Error::Unfit(error.to_string())));
                 encoded.and_then(|data| self.propose(id, data)).inspect(|()| self.probe.task_proposed(id, command))
             }
-            What::Change(change) => self.change(id, change),
-            What::ForceLeave(name) => {
+            ActionKind::Change(change) => self.change(id, change),
+            ActionKind::ForceLeave(name) => {
                 turn.force_leave.push(std::mem::take(name));
                 turn.notices.extend(notice);
                 return;

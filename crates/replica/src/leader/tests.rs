@@ -8,7 +8,7 @@ use state::{Index, Outcome, State};
 use wire::time::GoTime;
 
 use super::{
-    Admission, Look, Member, OwnNode, Progress, Report, ServerMember, Settings, Status, Tasks, What, autopilot,
+    Admission, TaskContext, Member, OwnNode, Progress, Report, ServerMember, Settings, Status, Tasks, ActionKind, autopilot,
 };
 use crate::{Configuration, Error, Moment, number_of};
 
@@ -75,8 +75,8 @@ impl Scene {
         self.progress.entry(number_of(&id(name))).or_default()
     }
 
-    pub fn look(&self) -> Look<'_> {
-        Look {
+    pub fn look(&self) -> TaskContext<'_> {
+        TaskContext {
             state: &self.state,
             servers: &self.servers,
             members: &self.members,
@@ -102,7 +102,7 @@ fn settle(tasks: &mut Tasks, scene: &mut Scene) -> usize {
         let (actions, _) = tasks.due(&scene.look());
         for action in actions {
             number += 1;
-            let What::Write(command) = &action.what else { panic!("{action:?}") };
+            let ActionKind::Write(command) = &action.what else { panic!("{action:?}") };
             let mut command = command.clone();
             command.prepare(&scene.state).unwrap();
             tasks.note_proposed(number, action);
@@ -116,7 +116,7 @@ fn settle(tasks: &mut Tasks, scene: &mut Scene) -> usize {
 }
 
 #[test]
-fn a_lone_server_has_done_everything_before_anybody_asks() {
+fn single_server_finishes_its_tasks_before_serving() {
     let mut scene = Scene::with_node("a");
     scene.settings.acls = Some(Secret::new("root"));
     scene.settings.autopilot = Some(Default::default());
@@ -132,7 +132,7 @@ fn a_lone_server_has_done_everything_before_anybody_asks() {
 }
 
 #[test]
-fn what_was_proposed_is_not_proposed_again_before_it_was_answered() {
+fn pending_proposals_are_not_repeated() {
     let mut scene = Scene::with_node("a");
     let mut tasks = Tasks::new(&scene.state, scene.now);
     let (actions, _) = tasks.due(&scene.look());
@@ -151,7 +151,7 @@ fn what_was_proposed_is_not_proposed_again_before_it_was_answered() {
 }
 
 #[test]
-fn what_was_refused_is_told_and_rests() {
+fn rejected_proposals_are_logged_and_backed_off() {
     let mut scene = Scene::with_node("a");
     scene.state.apply(Index(1), state::virtual_ip::enabling(&scene.state).unwrap());
     let mut tasks = Tasks::new(&scene.state, scene.now);

@@ -202,7 +202,7 @@ impl LogStore for Disk {
         inner.content.before.index + inner.content.entries.len() as u64
     }
 
-    fn restart_behind(&mut self, meta: SnapshotMeta) -> Result<(), StoreError> {
+    fn reset_after(&mut self, meta: SnapshotMeta) -> Result<(), StoreError> {
         let mut inner = self.inner();
         inner.content.entries.clear();
         inner.content.before = meta;

@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use replica::founding::{Attempt, Founding, Promise, Standing, Step, Wish};
-use replica::{Change, Moment, Outbox, Outgoing, Peer, ProposalId, Replica, Settings, Timing, Unwatched, number_of};
+use replica::founding::{Attempt, BootstrapOutcome, Promise, BootstrapStatus, Step, BootstrapRequest};
+use replica::{Change, Moment, Outbox, Outgoing, Peer, ProposalId, Replica, Settings, Timing, NoProbe, number_of};
 use state::Limits;
 
 use crate::cluster::disk::Disk;
@@ -38,8 +38,8 @@ const SETTLED: u64 = 60 * SECOND;
 
 enum Letter {
     Raft(Box<Outgoing>),
-    Ask(u64, Wish),
-    Answer(u64, Standing),
+    Ask(u64, BootstrapRequest),
+    Answer(u64, BootstrapStatus),
 }
 
 struct Post(Arc<Mutex<Vec<Outgoing>>>);
@@ -155,8 +155,8 @@ impl World {
         }
     }
 
-    fn standing(&self, at: usize) -> Standing {
-        self.servers[at].replica.as_ref().map(|replica| Standing::of(replica.configuration())).unwrap_or_default()
+    fn standing(&self, at: usize) -> BootstrapStatus {
+        self.servers[at].replica.as_ref().map(|replica| BootstrapStatus::of(replica.configuration())).unwrap_or_default()
     }
 
     fn happens(&mut self, per_second: f64) -> bool {
@@ -220,7 +220,7 @@ impl World {
         let store = server.disk.open();
         server.said = Arc::default();
         let post = Box::new(Post(Arc::clone(&server.said)));
-        let opened = Replica::open(store, settings, now, Box::new(Unwatched), post);
+        let opened = Replica::open(store, settings, now, Box::new(NoProbe), post);
         self.breaches.extend(recovery::started(at, opened.as_ref().map(drop)).err());
         server.replica = opened.ok().map(|(replica, _)| replica);
     }
@@ -246,7 +246,7 @@ impl World {
         }
         // A release from an old attempt is most dangerous when it arrives during the next one, so it is delivered many
         // times.
-        if let (Letter::Ask(number, wish @ Wish::Release(_)), false) = (&letter, self.quiet) {
+        if let (Letter::Ask(number, wish @ BootstrapRequest::Release(_)), false) = (&letter, self.quiet) {
             for _ in 0..RELEASES {
                 let delay = self.dice.random_range(500..8000);
                 self.post(from, to, Letter::Ask(*number, *wish), delay);
@@ -290,7 +290,7 @@ impl World {
                 self.send(to, from, Letter::Answer(number, standing));
                 // Crash after a promise, so that a promise that was not stored is lost.
                 let crashes = if self.planted == Planted::PromisesForgotten { 0.5 } else { 0.1 };
-                if matches!(wish, Wish::Promise(_)) && !self.quiet && self.dice.random_bool(crashes) {
+                if matches!(wish, BootstrapRequest::Promise(_)) && !self.quiet && self.dice.random_bool(crashes) {
                     self.crash(to, 20 * MILLISECOND);
                 }
             }
@@ -308,23 +308,23 @@ impl World {
     }
 
     /// Grants a request if possible, and returns the server's resulting status.
-    fn grant(&mut self, at: usize, wish: Wish) -> Standing {
-        let Standing { cluster, attempt, .. } = self.standing(at);
+    fn grant(&mut self, at: usize, wish: BootstrapRequest) -> BootstrapStatus {
+        let BootstrapStatus { cluster, attempt, .. } = self.standing(at);
         let own = Promise { cluster, attempt };
-        let Some(replica) = &mut self.servers[at].replica else { return Standing::default() };
+        let Some(replica) = &mut self.servers[at].replica else { return BootstrapStatus::default() };
         // If the request was refused, the status shows it.
         let _ = match wish {
-            Wish::Standing => Ok(()),
-            Wish::Promise(promise) => {
+            BootstrapRequest::BootstrapStatus => Ok(()),
+            BootstrapRequest::Promise(promise) => {
                 if self.planted == Planted::PromisesTwice {
                     let _ = replica.release(own);
                 }
                 replica.promise(promise)
             }
-            Wish::Release(promise) if self.planted == Planted::ReleasesAnything && promise.cluster == cluster => {
+            BootstrapRequest::Release(promise) if self.planted == Planted::ReleasesAnything && promise.cluster == cluster => {
                 replica.release(own)
             }
-            Wish::Release(promise) => replica.release(promise),
+            BootstrapRequest::Release(promise) => replica.release(promise),
         };
         self.standing(at)
     }
@@ -360,8 +360,8 @@ impl World {
         let now = self.local();
         let answer = match step {
             Step::Ask { id, wish, .. } if id == self.servers[at].id => {
-                let keeps = self.planted == Planted::PromisesForEver && matches!(wish, Wish::Release(_));
-                Ok(self.grant(at, if keeps { Wish::Standing } else { wish }))
+                let keeps = self.planted == Planted::PromisesForEver && matches!(wish, BootstrapRequest::Release(_));
+                Ok(self.grant(at, if keeps { BootstrapRequest::BootstrapStatus } else { wish }))
             }
             Step::Ask { id, wish, .. } => {
                 let to = self.servers.iter().position(|server| server.id == id).unwrap_or(at);
@@ -384,7 +384,7 @@ impl World {
                 founded.map(|()| self.standing(at))
             }
             Step::Over(founding) => {
-                self.note(Tried::Answered, u64::from(founding == Founding::Done));
+                self.note(Tried::Answered, u64::from(founding == BootstrapOutcome::Done));
                 self.servers[at].trying = None;
                 self.servers[at].next_look = self.now + self.dice.random_range(LOOK / 2..LOOK * 3 / 2);
                 return;
@@ -402,10 +402,10 @@ impl World {
             return;
         }
         let answer = match trying.attempt.step() {
-            Step::Ask { wish: Wish::Promise(Promise { cluster, attempt }), .. }
+            Step::Ask { wish: BootstrapRequest::Promise(Promise { cluster, attempt }), .. }
                 if planted == Planted::SilenceIsConsent =>
             {
-                Ok(Standing { is_member: false, cluster, attempt })
+                Ok(BootstrapStatus { is_member: false, cluster, attempt })
             }
             _ => Err("no answer".to_owned()),
         };
@@ -447,7 +447,7 @@ impl World {
                 let stats = replica.stats();
                 let peers: Vec<_> =
                     replica.configuration().peers.values().map(|peer| (&peer.id[7..], peer.voter)).collect();
-                let own = Standing::of(replica.configuration());
+                let own = BootstrapStatus::of(replica.configuration());
                 (own.is_member, own.cluster % 1000, own.attempt, stats.role, stats.term, stats.last_log_index, peers)
             });
             let stands: Vec<_> = stands.collect();

@@ -13,9 +13,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use replica::founding::Standing;
+use replica::founding::BootstrapStatus;
 use replica::leader::{self, Admission, Member, OwnNode, ServerMember, Status};
-use replica::{Configuration, Moment, Outbox, Outgoing, Replica, Settings, SnapshotMeta, Timing, Unwatched, number_of};
+use replica::{Configuration, Moment, Outbox, Outgoing, Replica, Settings, SnapshotMeta, Timing, NoProbe, number_of};
 use state::Limits;
 use state::catalog::{Node, SERF_HEALTH};
 use wire::duration::GoDuration;
@@ -281,7 +281,7 @@ impl World {
         };
         machine.said = Arc::default();
         let post = Box::new(Post(Arc::clone(&machine.said)));
-        let opened = Replica::open(machine.disk.open(), settings, now, Box::new(Unwatched), post);
+        let opened = Replica::open(machine.disk.open(), settings, now, Box::new(NoProbe), post);
         machine.up_since = self.now;
         (machine.leaves, machine.is_forced_out) = (None, false);
         machine.rumours = Rumours::default();
@@ -325,7 +325,7 @@ impl World {
                 // Otherwise the leader would know that it had a vote.
                 return None;
             }
-            let asked = self.machines[of].replica.as_ref().map(|replica| Standing::of(replica.configuration()));
+            let asked = self.machines[of].replica.as_ref().map(|replica| BootstrapStatus::of(replica.configuration()));
             let admission = match asked {
                 _ if is_in_raft => Admission::Unknown,
                 None => Admission::Unknown,

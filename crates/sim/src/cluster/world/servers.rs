@@ -7,7 +7,7 @@ use raft::eraftpb::MessageType;
 use rand::Rng;
 use replica::{
     Configuration, Error, Lease, LogStore, Moment, Outbox, Outgoing, ProposalId, RaftMessage, Replica, Settings,
-    SnapshotMeta, Timing, Unwatched, codec, message, number_of,
+    SnapshotMeta, Timing, NoProbe, codec, message, number_of,
 };
 use state::{State, Topic, Touched};
 
@@ -53,7 +53,7 @@ impl World {
         };
         server.said = Arc::default();
         let post = Post { said: Arc::clone(&server.said), disk: server.disk.clone() };
-        let opened = Replica::open(server.disk.open(), settings, opened_at, Box::new(Unwatched), Box::new(post));
+        let opened = Replica::open(server.disk.open(), settings, opened_at, Box::new(NoProbe), Box::new(post));
         let verdict = recovery::started(at, opened.as_ref().map(drop));
         if let Ok((replica, _)) = opened {
             server.lease = replica.lease();
