@@ -18,9 +18,9 @@ use serde::de::DeserializeOwned;
 use server::endpoint::Endpoint;
 use server::limits::{CallLimits, Exceeded};
 use server::lookup::{Source, TokenCache};
-use server::rpc::{Datacenters, Hold, RpcClient, RpcQuery, method_of};
+use server::rpc::{Datacenters, RetryWindow, RpcClient, RpcQuery, method_of};
 use server::{
-    Answer, AnswerCache, Error, QueryMeta, ReadMode, ReadOptions, Registration, Server, SharedAnswer, Target,
+    QueryResult, ResponseCache, Error, QueryMeta, ReadMode, ReadOptions, Registration, Server, CacheableResult, Target,
 };
 use state::acl::{TokenAnswer, TokenRead};
 use state::coordinate::Coordinate;
@@ -87,7 +87,7 @@ impl Cluster {
     /// The cluster of that datacenter, and an authorizer that forwards the token. The servers there check its permissions.
     #[must_use]
     pub fn abroad(&self, datacenter: &str, token: &Secret) -> (Self, Arc<dyn Authorizer>) {
-        let token = self.server().map_or_else(|| token.clone(), |server| server.token_abroad(token));
+        let token = self.server().map_or_else(|| token.clone(), |server| server.token_to_forward(token));
         (self.of_datacenter(datacenter), Arc::new(ForwardedToken::granting(token)))
     }
 
@@ -203,7 +203,7 @@ impl Cluster {
             return datacenters.ask(&far.datacenter, again, |server| attempt(Target::There(server))).await;
         }
         let limit = self.far().hold;
-        let mut hold = Hold::begin(limit + wait);
+        let mut hold = RetryWindow::begin(limit + wait);
         let mut attempts = Attempts::default();
         let may_be_interrupted = again(&Error::Interrupted(String::new()));
         loop {
@@ -327,10 +327,10 @@ impl Cluster {
         query: &Q,
         options: &ReadOptions,
         may: &Arc<dyn Authorizer>,
-    ) -> Result<Answer<Q::Answer>, Error> {
+    ) -> Result<QueryResult<Q::Answer>, Error> {
         match self.read_shared(query, options, may, None).await? {
-            SharedAnswer::Fresh { answer, .. } | SharedAnswer::Remote(answer) => Ok(answer),
-            SharedAnswer::Kept(_) => unreachable!("a cached response requires a cache key"),
+            CacheableResult::Fresh { answer, .. } | CacheableResult::Remote(answer) => Ok(answer),
+            CacheableResult::Kept(_) => unreachable!("a cached response requires a cache key"),
         }
     }
 
@@ -341,7 +341,7 @@ impl Cluster {
         options: &ReadOptions,
         may: &Arc<dyn Authorizer>,
         key: Option<&str>,
-    ) -> Result<SharedAnswer<Q::Answer>, Error> {
+    ) -> Result<CacheableResult<Q::Answer>, Error> {
         if let Some((owner, may)) = self.owner(Some(Q::METHOD), &**may) {
             return Box::pin(owner.read_shared(query, options, &may, None)).await;
         }
@@ -349,8 +349,8 @@ impl Cluster {
         let read = self.read_once(query, options, may, key).await?;
         let Some(max_stale) = options.max_stale.filter(|_| options.mode == ReadMode::Stale) else { return Ok(read) };
         let last_contact = match &read {
-            SharedAnswer::Fresh { answer, .. } | SharedAnswer::Remote(answer) => answer.meta.last_contact,
-            SharedAnswer::Kept(_) => self.server().map(Server::last_contact).unwrap_or_default(),
+            CacheableResult::Fresh { answer, .. } | CacheableResult::Remote(answer) => answer.meta.last_contact,
+            CacheableResult::Kept(_) => self.server().map(Server::last_contact).unwrap_or_default(),
         };
         if last_contact <= max_stale {
             return Ok(read);
@@ -365,7 +365,7 @@ impl Cluster {
         options: &ReadOptions,
         may: &Arc<dyn Authorizer>,
         key: Option<&str>,
-    ) -> Result<SharedAnswer<Q::Answer>, Error> {
+    ) -> Result<CacheableResult<Q::Answer>, Error> {
         let (far, asked_at) = (self.far(), Instant::now());
         self.ask_blocking(options.mode != ReadMode::Stale, options.blocks(), is_retryable_read_error, |target| {
             let options = options.after(asked_at.elapsed());
@@ -376,7 +376,7 @@ impl Cluster {
                         server.read_shared(query, &options, known.as_ref().unwrap_or(may), key).await
                     }
                     Target::There(address) => {
-                        far.read(address, query, &options, &**may).await.map(SharedAnswer::Remote)
+                        far.read(address, query, &options, &**may).await.map(CacheableResult::Remote)
                     }
                 }
             }
@@ -416,7 +416,7 @@ impl Cluster {
         query: &PreparedQueryExecute,
         options: &ReadOptions,
         may: &Arc<dyn Authorizer>,
-    ) -> Result<Answer<Executed>, Error> {
+    ) -> Result<QueryResult<Executed>, Error> {
         let found = self.read(query, options, may).await?;
         match self.server() {
             Some(server) => Ok(server.fail_over(found, query, options, may).await),
@@ -446,7 +446,7 @@ impl Cluster {
         query: &Q,
         options: &ReadOptions,
         may: &Arc<dyn Authorizer>,
-    ) -> Result<Answer<Q::Answer>, Error> {
+    ) -> Result<QueryResult<Q::Answer>, Error> {
         let Cluster::Remote { far, servers, .. } = self else { return self.read(query, options, may).await };
         self.admit(Q::METHOD)?;
         let mut failed = Error::NoLeader;
@@ -481,14 +481,14 @@ impl Cluster {
 
     /// The server's response cache, if this agent has one.
     #[must_use]
-    pub fn answers(&self) -> Option<&AnswerCache> {
+    pub fn answers(&self) -> Option<&ResponseCache> {
         self.server().map(Server::answers)
     }
 
     /// Whether a cached response may be served in this mode.
     #[must_use]
-    pub fn may_answer_from_memory(&self, mode: ReadMode) -> bool {
-        self.server().is_some_and(|server| server.may_answer_from_memory(mode))
+    pub fn may_use_cache(&self, mode: ReadMode) -> bool {
+        self.server().is_some_and(|server| server.may_use_cache(mode))
     }
 
     /// [`Registration::touched`] returns when a restore replaces the state. `None` if there is no local state.

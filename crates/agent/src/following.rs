@@ -25,7 +25,7 @@ pub struct FollowSettings {
 impl Agent {
     /// Replicates from the primary datacenter whenever this server is the leader, until the agent stops.
     pub async fn keep_following(self, settings: FollowSettings) {
-        let Some(server) = self.cluster().server().filter(|server| server.primary_elsewhere().is_some()) else {
+        let Some(server) = self.cluster().server().filter(|server| server.remote_primary().is_some()) else {
             return;
         };
         let agent = self.clone();

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use gossip::serf::consul;
 use gossip::serf::member::{Member, MemberStatus};
 use server::leader::{self, Admission, ServerMember, Status};
-use server::{Position, Server};
+use server::{ClusterView, Server};
 use tokio::task::JoinSet;
 
 /// Retry interval for a server that is not yet allowed to join.
@@ -30,7 +30,7 @@ pub(crate) struct Reporter {
 
 impl Reporter {
     /// Reports the members if they have changed. On the leader, also asks new servers whether they may join.
-    pub fn report(&mut self, server: &Server, members: &Arc<Vec<Member>>, position: &Position) {
+    pub fn report(&mut self, server: &Server, members: &Arc<Vec<Member>>, position: &ClusterView) {
         let newcomers = || {
             let alive = members.iter().filter(|member| member.status == MemberStatus::Alive);
             alive.filter_map(consul::server).filter(|server| position.configuration.peer(&server.id).is_none())

@@ -6,7 +6,7 @@ use acl::{Need, Resource};
 use gossip::serf::consul;
 use serde::{Deserialize, Serialize};
 use server::Error;
-use server::rpc::{By, Call, Method};
+use server::rpc::{HandledBy, Call, Method};
 use state::kv::Octets;
 use wire::rpc::Empty;
 
@@ -19,15 +19,15 @@ impl Agent {
     #[must_use]
     pub fn rpc_methods(&self) -> Vec<Method> {
         vec![
-            self.method("Catalog.ListDatacenters", By::AnyServer, list_datacenters),
-            self.method("Coordinate.ListDatacenters", By::AnyServer, datacenter_maps),
-            self.method("Coordinate.Update", By::Leader, update_coordinate),
-            self.method("Internal.EventFire", By::AnyServer, fire_event),
-            self.method("Internal.KeyringOperation", By::AnyServer, answer_keyring),
+            self.method("Catalog.ListDatacenters", HandledBy::AnyServer, list_datacenters),
+            self.method("Coordinate.ListDatacenters", HandledBy::AnyServer, datacenter_maps),
+            self.method("Coordinate.Update", HandledBy::Leader, update_coordinate),
+            self.method("Internal.EventFire", HandledBy::AnyServer, fire_event),
+            self.method("Internal.KeyringOperation", HandledBy::AnyServer, answer_keyring),
         ]
     }
 
-    fn method<A, F>(&self, name: &'static str, by: By, answer: fn(Agent, Call) -> F) -> Method
+    fn method<A, F>(&self, name: &'static str, by: HandledBy, answer: fn(Agent, Call) -> F) -> Method
     where
         A: Serialize + 'static,
         F: Future<Output = Result<A, Error>> + Send + 'static,

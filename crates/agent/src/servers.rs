@@ -116,7 +116,7 @@ impl Agent {
             tell(format!("waiting for servers to bootstrap the cluster: found {} of {expect}", founders.len()));
             return;
         }
-        match server.try_to_found(founders).await {
+        match server.try_bootstrap_cluster(founders).await {
             Ok(BootstrapOutcome::Done) => tell("bootstrapped the cluster".to_owned()),
             Ok(BootstrapOutcome::LeftTo(id)) => tell(format!("server {id} will bootstrap the cluster")),
             Ok(BootstrapOutcome::Exists(id)) => {

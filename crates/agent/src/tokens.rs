@@ -245,7 +245,7 @@ impl Agent {
         let Some(server) = self.cluster().server() else { return };
         let secret = self.with_own_tokens(|own| own.agent_recovery.clone());
         let is_one = !secret.is_empty() && !secret.is_placeholder();
-        server.know_recovery(is_one.then(|| recovery(&self.settings().node_name, &secret)));
+        server.set_recovery_token(is_one.then(|| recovery(&self.settings().node_name, &secret)));
     }
 
     /// The permissions of a token for requests to this agent. Only this agent knows its recovery token.

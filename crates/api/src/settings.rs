@@ -45,7 +45,7 @@ pub struct Settings {
     pub use_cache: bool,
     pub discovery_max_stale: Duration,
     /// How long blocking queries wait.
-    pub patience: server::Patience,
+    pub patience: server::WaitLimits,
     /// The URL path of the web UI, if it is enabled.
     pub ui_path: Option<String>,
     /// `ui_config.dir`: the directory to serve the UI from.

@@ -416,7 +416,7 @@ pub fn api(runtime: &Runtime, node_id: &str, started: SystemTime, grpc_ports: ap
             .collect(),
         use_cache: http.use_cache,
         discovery_max_stale: runtime.discovery_max_stale.to_std(),
-        patience: server::Patience {
+        patience: server::WaitLimits {
             default: runtime.default_query_time.to_std(),
             max: runtime.max_query_time.to_std(),
         },

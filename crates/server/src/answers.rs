@@ -20,10 +20,10 @@ pub const BYTES_MAX: usize = 32 << 20;
 /// Memory used by an entry besides its key and body: map slot, registration and topics.
 const ENTRY_OVERHEAD: usize = 512;
 /// Stale entries are evicted once they exceed both this number and a quarter of the cache.
-const DEAD_MAX: usize = 32;
+const STALE_MAX: usize = 32;
 
 /// How many recent request keys are tracked, so that only repeated requests are cached. Must be a power of two.
-const ASKED_MAX: usize = 1024;
+const RECENT_KEYS_MAX: usize = 1024;
 
 /// An encoded response, ready to send.
 #[derive(Debug, Clone)]
@@ -33,14 +33,14 @@ pub struct Encoded {
 }
 
 #[derive(Debug)]
-struct Kept {
+struct CacheEntry {
     encoded: Encoded,
     registration: Registration,
 }
 
 #[derive(Debug, Default)]
-struct Answers {
-    by_question: HashMap<Box<str>, Kept>,
+struct CacheEntries {
+    by_question: HashMap<Box<str>, CacheEntry>,
     bytes: usize,
     /// An upper bound on the number of stale entries.
     dead: usize,
@@ -50,28 +50,28 @@ struct Answers {
 ///
 /// A reader-writer lock, since looking up is the common case by far.
 #[derive(Debug)]
-pub struct AnswerCache {
+pub struct ResponseCache {
     registry: Arc<Registry>,
-    kept: RwLock<Answers>,
+    kept: RwLock<CacheEntries>,
     bytes_max: usize,
     /// Hashes of recent request keys, indexed by hash. On a collision the newer key wins.
     asked: Box<[AtomicU64]>,
     hashing: RandomState,
 }
 
-impl AnswerCache {
+impl ResponseCache {
     #[must_use]
     pub fn new(registry: Arc<Registry>, bytes_max: usize) -> Self {
-        let asked = std::iter::repeat_with(AtomicU64::default).take(ASKED_MAX).collect();
-        AnswerCache { registry, kept: RwLock::default(), bytes_max, asked, hashing: RandomState::new() }
+        let asked = std::iter::repeat_with(AtomicU64::default).take(RECENT_KEYS_MAX).collect();
+        ResponseCache { registry, kept: RwLock::default(), bytes_max, asked, hashing: RandomState::new() }
     }
 
     /// Whether this key was requested recently; one-off requests are not worth caching. False positives and false
     /// negatives are both possible.
     #[must_use]
-    pub fn was_asked(&self, key: &str) -> bool {
+    pub fn was_requested(&self, key: &str) -> bool {
         let hash = self.hashing.hash_one(key);
-        let place = &self.asked[hash as usize & (ASKED_MAX - 1)];
+        let place = &self.asked[hash as usize & (RECENT_KEYS_MAX - 1)];
         // Check first: a write would invalidate the cache line of other readers.
         place.load(Ordering::Relaxed) == hash || place.swap(hash, Ordering::Relaxed) == hash
     }
@@ -99,11 +99,11 @@ impl AnswerCache {
             // Remove outdated responses. If that is not enough, clear the cache.
             kept.clear_dead();
             if kept.bytes + size > self.bytes_max {
-                *kept = Answers::default();
+                *kept = CacheEntries::default();
             }
         }
         kept.bytes += size;
-        if let Some(previous) = kept.by_question.insert(key.into(), Kept { encoded, registration }) {
+        if let Some(previous) = kept.by_question.insert(key.into(), CacheEntry { encoded, registration }) {
             kept.bytes -= cost(key, &previous.encoded);
         }
     }
@@ -115,13 +115,13 @@ impl AnswerCache {
         }
         let mut kept = self.kept.write();
         kept.dead += count;
-        if kept.dead > DEAD_MAX.max(kept.by_question.len() / 4) {
+        if kept.dead > STALE_MAX.max(kept.by_question.len() / 4) {
             kept.clear_dead();
         }
     }
 }
 
-impl Answers {
+impl CacheEntries {
     fn clear_dead(&mut self) {
         self.by_question.retain(|_, kept| !kept.registration.signal().is_touched());
         self.bytes = self.by_question.iter().map(|(key, kept)| cost(key, &kept.encoded)).sum();
@@ -141,7 +141,7 @@ mod tests {
     use bytes::Bytes;
     use state::{Index, Seen, State, Topic, Touched};
 
-    use super::{AnswerCache, DEAD_MAX, Encoded};
+    use super::{ResponseCache, STALE_MAX, Encoded};
     use crate::watch::Registry;
 
     fn encoded(size: usize) -> Encoded {
@@ -161,9 +161,9 @@ mod tests {
     }
 
     #[test]
-    fn a_touched_answer_is_not_given() {
+    fn stale_responses_are_not_returned() {
         let registry = Arc::new(Registry::default());
-        let cache = AnswerCache::new(Arc::clone(&registry), 1 << 20);
+        let cache = ResponseCache::new(Arc::clone(&registry), 1 << 20);
         let mut seen = Seen::default();
         seen.note(Topic::Nodes);
         cache.put("nodes", &seen, &state(1), encoded(10));
@@ -179,34 +179,34 @@ mod tests {
     }
 
     #[test]
-    fn the_second_time_is_noticed() {
-        let cache = AnswerCache::new(Arc::new(Registry::default()), 1 << 20);
+    fn repeated_requests_are_detected() {
+        let cache = ResponseCache::new(Arc::new(Registry::default()), 1 << 20);
         for key in ["a", "b"] {
-            assert!(!cache.was_asked(key));
-            assert!(cache.was_asked(key));
+            assert!(!cache.was_requested(key));
+            assert!(cache.was_requested(key));
         }
-        let asked: Vec<_> = (0..100_000).map(|at| at.to_string()).filter(|key| cache.was_asked(key)).collect();
+        let asked: Vec<_> = (0..100_000).map(|at| at.to_string()).filter(|key| cache.was_requested(key)).collect();
         assert!(asked.is_empty(), "{asked:?}");
     }
 
     #[test]
-    fn what_is_touched_is_cleared_away() {
+    fn stale_entries_are_evicted() {
         let registry = Arc::new(Registry::default());
-        let cache = AnswerCache::new(Arc::clone(&registry), 1 << 20);
+        let cache = ResponseCache::new(Arc::clone(&registry), 1 << 20);
         for at in 0..1000u64 {
             let mut seen = Seen::default();
             seen.note(Topic::Key("k".into()));
             cache.put(&at.to_string(), &seen, &state(at), encoded(10));
             let woken = registry.wake(touch(Topic::Key("k".into())), Index(at + 1));
             cache.touched(woken.answers);
-            assert!(cache.kept.read().by_question.len() <= DEAD_MAX + 1);
+            assert!(cache.kept.read().by_question.len() <= STALE_MAX + 1);
         }
         assert_eq!(registry.parked(), 0, "answers are no watchers");
     }
 
     #[test]
-    fn it_stays_below_its_bound() {
-        let cache = AnswerCache::new(Arc::new(Registry::default()), 100_000);
+    fn cache_size_is_bounded() {
+        let cache = ResponseCache::new(Arc::new(Registry::default()), 100_000);
         for at in 0..1000 {
             cache.put(&at.to_string(), &Seen::default(), &state(1), encoded(1000));
             let kept = cache.kept.read();

@@ -100,7 +100,7 @@ async fn founded(count: usize) -> Vec<Running> {
 async fn found(servers: &[Running]) {
     let all: Vec<_> = servers.iter().map(|running| (running.id.clone(), running.address.clone())).collect();
     for running in servers.iter().rev() {
-        let founding = running.server.try_to_found(all.clone()).await.unwrap();
+        let founding = running.server.try_bootstrap_cluster(all.clone()).await.unwrap();
         let is_first = running.id == servers[0].id;
         assert_eq!(founding, if is_first { BootstrapOutcome::Done } else { BootstrapOutcome::LeftTo(servers[0].id.clone()) });
     }
@@ -214,7 +214,7 @@ async fn a_server_that_comes_late_is_sent_a_snapshot_and_stays_after_a_restart()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_greets_in_the_name_of_another_cluster_is_sent_away() {
+async fn handshake_from_another_cluster_is_rejected() {
     use tokio::io::AsyncWriteExt;
     let servers = founded(1).await;
     for garbage in [&b"\x00\x00\x00\x00\x00\x00\x00\x00"[..], &b"\xff\xff\xff\xff\x00\x00\x00\x00"[..], &[9; 64]] {
@@ -240,14 +240,14 @@ async fn two_clusters_never_form_that_share_a_server() {
     };
     // Two founders that do not know of each other both need server 2.
     let (one, two) =
-        tokio::join!(servers[0].server.try_to_found(known(0..3)), servers[2].server.try_to_found(known(2..5)));
+        tokio::join!(servers[0].server.try_bootstrap_cluster(known(0..3)), servers[2].server.try_bootstrap_cluster(known(2..5)));
     let founded = [one.unwrap(), two.unwrap()].into_iter().filter(|done| *done == BootstrapOutcome::Done).count();
     assert!(founded <= 1);
     // The rejected founder discovers the other cluster, or forms one without the shared server.
     let (mut again, mut theirs) = (BootstrapOutcome::NotYet(String::new()), BootstrapOutcome::NotYet(String::new()));
     until("both know", async || {
-        again = servers[0].server.try_to_found(known(0..3)).await.unwrap();
-        theirs = servers[2].server.try_to_found(known(2..5)).await.unwrap();
+        again = servers[0].server.try_bootstrap_cluster(known(0..3)).await.unwrap();
+        theirs = servers[2].server.try_bootstrap_cluster(known(2..5)).await.unwrap();
         // A promise is only resolved once the cluster's first message arrives.
         ![&again, &theirs].into_iter().any(|done| matches!(done, BootstrapOutcome::NotYet(_)))
     })

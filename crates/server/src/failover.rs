@@ -8,20 +8,20 @@ use acl::{Authorizer, ForwardedToken, Secret};
 use state::Seen;
 use state::prepared_query::{Executed, PreparedQueryExecute, PreparedQueryExecuteRemote};
 
-use crate::{Answer, Error, ReadOptions, Server};
+use crate::{QueryResult, Error, ReadOptions, Server};
 
 impl Server {
     /// If the local result is empty, fills it from the failover targets.
     pub async fn fail_over(
         &self,
-        found: Answer<Executed>,
+        found: QueryResult<Executed>,
         asked: &PreparedQueryExecute,
         options: &ReadOptions,
         may: &Arc<dyn Authorizer>,
-    ) -> Answer<Executed> {
-        let Answer { answer: here, meta } = found;
+    ) -> QueryResult<Executed> {
+        let QueryResult { answer: here, meta } = found;
         let is_done = !here.nodes.is_empty() || here.failovers > 0 || here.query.service.failover.is_empty();
-        let Some(federation) = self.federation().filter(|_| !is_done) else { return Answer { answer: here, meta } };
+        let Some(federation) = self.federation().filter(|_| !is_done) else { return QueryResult { answer: here, meta } };
         let mut last = here.clone();
         let targets = here.query.service.failover.targets_among(&federation.datacenters.nearest());
         for (target, failovers) in targets.into_iter().zip(1..) {
@@ -46,7 +46,7 @@ impl Server {
                 ),
             }
         }
-        Answer { answer: last, meta }
+        QueryResult { answer: last, meta }
     }
 
     /// Executes a query in the given datacenter, or locally if the name is empty.
@@ -62,7 +62,7 @@ impl Server {
         }
         let datacenters = self.datacenters()?;
         let far = &datacenters.far(datacenter);
-        let token = may.secret().map(|secret| self.token_abroad(secret)).unwrap_or_default();
+        let token = may.secret().map(|secret| self.token_to_forward(secret)).unwrap_or_default();
         let may: &dyn Authorizer = &ForwardedToken::granting(Secret::clone(&token));
         let ask = |server| async move { far.read(server, query, options, may).await };
         let again = |error: &Error| matches!(error, Error::NoLeader | Error::Unreachable(_) | Error::Interrupted(_));

@@ -39,7 +39,7 @@ impl Server {
 
     /// The datacenter that owns access control and config entries, unless it is this one.
     #[must_use]
-    pub fn primary_elsewhere(&self) -> Option<&str> {
+    pub fn remote_primary(&self) -> Option<&str> {
         self.federation()?.primary.as_deref()
     }
 
@@ -52,7 +52,7 @@ impl Server {
 
     /// The token to forward to another datacenter. Local tokens are unknown there, so they are stripped.
     #[must_use]
-    pub fn token_abroad(&self, token: &Secret) -> Secret {
+    pub fn token_to_forward(&self, token: &Secret) -> Secret {
         let known = self.state().acl_token_by_secret(token.expose());
         if known.is_some_and(|known| known.local) { Secret::default() } else { token.clone() }
     }
@@ -61,25 +61,25 @@ impl Server {
     /// config entry writes, and token reads if tokens are not replicated.
     #[must_use]
     pub fn owner_of(&self, method: &str) -> Option<&str> {
-        let primary = self.primary_elsewhere()?;
-        let is_primary_s = match method {
+        let primary = self.remote_primary()?;
+        let belongs_to_primary = match method {
             "ConfigEntry.Apply" | "ConfigEntry.Delete" => true,
             "ACL.TokenRead" | "ACL.TokenList" | "ACL.TokenBatchRead" => !self.keeps_tokens(),
             _ => false,
         };
-        is_primary_s.then_some(primary)
+        belongs_to_primary.then_some(primary)
     }
 
     /// Runs an endpoint request, forwarding it to the primary datacenter if the primary owns the affected data.
     pub async fn run<E: Endpoint>(&self, request: E, may: &Arc<dyn Authorizer>) -> Result<E::Answer, Error> {
-        let Some(primary) = self.primary_elsewhere().filter(|_| request.is_primary_s(self, &**may)) else {
+        let Some(primary) = self.remote_primary().filter(|_| request.belongs_to_primary(self, &**may)) else {
             let timer = self.time_call(Some(E::METHOD), None);
             return request.run(self, may).await.inspect(|_| timer.succeeded());
         };
         let datacenters = self.datacenters()?;
         let far = &datacenters.far(primary);
         let may: &dyn Authorizer =
-            &ForwardedToken::granting(self.token_abroad(&may.secret().cloned().unwrap_or_default()));
+            &ForwardedToken::granting(self.token_to_forward(&may.secret().cloned().unwrap_or_default()));
         let request = &request;
         let ask = |server| async move { far.ask(server, E::METHOD, request, may).await };
         datacenters.ask(primary, |error| matches!(error, Error::NoLeader | Error::Unreachable(_)), ask).await
@@ -123,7 +123,7 @@ impl Source for Primary<'_> {
     }
 
     async fn tell(&self, query: &TokenRead, may: &Arc<dyn Authorizer>) -> Result<TokenAnswer, Error> {
-        let (datacenters, primary) = (self.0.datacenters()?, self.0.primary_elsewhere().ok_or(Error::NoPath)?);
+        let (datacenters, primary) = (self.0.datacenters()?, self.0.remote_primary().ok_or(Error::NoPath)?);
         let options = &ReadOptions { mode: ReadMode::Stale, min_index: Index(0), ..ReadOptions::default() };
         let far = &datacenters.far(primary);
         let ask = |server| async move { far.read(server, query, options, &**may).await };

@@ -15,7 +15,7 @@ impl Server {
     }
 
     /// Tries to bootstrap a cluster from `servers` (node id and RPC address), which includes this server.
-    pub async fn try_to_found(&self, servers: Vec<(String, String)>) -> Result<BootstrapOutcome, Error> {
+    pub async fn try_bootstrap_cluster(&self, servers: Vec<(String, String)>) -> Result<BootstrapOutcome, Error> {
         let _one = self.shared.founding.lock().await;
         let config = &self.shared.config;
         let mut attempt = Attempt::new(&config.node_id, servers);

@@ -60,7 +60,7 @@ use state::{Command, Index, Limits, Outcome, Seen, State};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{oneshot, watch as changing};
 
-pub use crate::answers::{AnswerCache, Encoded};
+pub use crate::answers::{ResponseCache, Encoded};
 pub use crate::archive::{Extracted, extract_consul_archive};
 pub use crate::change_times::ChangeTimesOf;
 pub use crate::endpoint::RaftServer;
@@ -75,7 +75,7 @@ pub use replica::{Peer, Role, Stats, number_of};
 pub use crate::replication::{ReplicationSettings, TableStatus};
 pub use crate::tokens::wall_clock;
 
-pub use crate::read::{Answer, Patience, QueryMeta, ReadMode, ReadOptions, SharedAnswer};
+pub use crate::read::{QueryResult, WaitLimits, QueryMeta, ReadMode, ReadOptions, CacheableResult};
 pub use crate::target::Target;
 pub use crate::watch::{Registration, Registry, Signal, Woken};
 
@@ -122,7 +122,7 @@ pub struct Config {
 
 /// A server's view of the cluster's leadership and membership.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Position {
+pub struct ClusterView {
     /// Whether this server is the leader and has applied all previously committed entries.
     pub leads: bool,
     pub leader: Option<Peer>,
@@ -173,7 +173,7 @@ impl Inbox {
     }
 
     /// Queues a request even if the queue is full. Use only for requests whose number is bounded.
-    fn insist(&self, request: Request) {
+    fn force_send(&self, request: Request) {
         self.queued_bytes.fetch_add(request.weight(), Ordering::Relaxed);
         // If the thread has stopped, the request no longer matters.
         let _ = self.requests.send(request);
@@ -199,13 +199,13 @@ pub(crate) struct Shared {
     /// Whether the state is complete enough to serve reads. Never reset.
     has_caught_up: AtomicBool,
     lease: Lease,
-    position: changing::Sender<Arc<Position>>,
+    position: changing::Sender<Arc<ClusterView>>,
     /// Failed members to force-leave from the gossip pool.
     force_leaves: changing::Sender<Vec<String>>,
     /// The time of the last contact with the leader, in nanoseconds; zero if there was none.
     heard: AtomicU64,
     registry: Arc<Registry>,
-    answers: AnswerCache,
+    answers: ResponseCache,
     tokens: tokens::Tokens,
     verifier: auth_method::Verifier,
     feeds: streaming::Feeds,
@@ -401,7 +401,7 @@ impl Server {
             position: changing::Sender::new(Arc::new(replica_thread::position(&replica))),
             force_leaves: changing::Sender::new(Vec::new()),
             heard: AtomicU64::new(0),
-            answers: AnswerCache::new(Arc::clone(&registry), answers::BYTES_MAX),
+            answers: ResponseCache::new(Arc::clone(&registry), answers::BYTES_MAX),
             verifier: auth_method::Verifier::default(),
             tokens: tokens::Tokens::new(&config.datacenter, config.acls),
             feeds: streaming::Feeds::default(),
@@ -468,7 +468,7 @@ impl Server {
 
     /// Subscribes to changes in leadership and membership.
     #[must_use]
-    pub fn position(&self) -> changing::Receiver<Arc<Position>> {
+    pub fn position(&self) -> changing::Receiver<Arc<ClusterView>> {
         self.shared.position.subscribe()
     }
 
@@ -578,7 +578,7 @@ impl Server {
 
     /// The response cache.
     #[must_use]
-    pub fn answers(&self) -> &AnswerCache {
+    pub fn answers(&self) -> &ResponseCache {
         &self.shared.answers
     }
 

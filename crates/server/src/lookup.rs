@@ -18,7 +18,7 @@ use crate::Error;
 use crate::monitoring::TOKENS;
 
 /// How many tokens are cached. When the cache is full, it is cleared.
-const KEPT_MAX: usize = 4096;
+const CACHED_TOKENS_MAX: usize = 4096;
 
 /// The behavior when no server responds (`acl.down_policy`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -57,13 +57,13 @@ pub trait Source: Sync {
 #[derive(Clone, Default)]
 pub struct TokenCache {
     settings: LookupSettings,
-    kept: Arc<Mutex<HashMap<Box<str>, Kept>>>,
+    kept: Arc<Mutex<HashMap<Box<str>, CachedToken>>>,
     /// The next permissions version number.
     next: Arc<AtomicU64>,
 }
 
 #[derive(Clone)]
-struct Kept {
+struct CachedToken {
     may: Arc<dyn Authorizer>,
     until: Instant,
     /// The servers' response. `number` changes when it changes.
@@ -72,11 +72,11 @@ struct Kept {
 }
 
 /// The result of looking up a token.
-enum Known {
+enum LookupResult {
     /// A result younger than `acl.token_ttl`.
-    Fresh(Kept),
+    Fresh(CachedToken),
     /// No server answers. The last cached response, if any.
-    Down(Option<Kept>),
+    Down(Option<CachedToken>),
 }
 
 impl TokenCache {
@@ -105,8 +105,8 @@ impl TokenCache {
         }
         let _timer = net::meter::Timer::start(TOKENS.resolve.clone());
         Ok(match self.look_up(cluster, token).await? {
-            Known::Fresh(known) => known.may,
-            Known::Down(known) => self.while_down(token, known),
+            LookupResult::Fresh(known) => known.may,
+            LookupResult::Down(known) => self.while_down(token, known),
         })
     }
 
@@ -115,20 +115,20 @@ impl TokenCache {
     pub async fn rights(&self, cluster: &impl Source, token: Option<&Secret>) -> Result<Option<u64>, Error> {
         let Some(token) = token.filter(|_| self.settings.enabled) else { return Ok(None) };
         match (self.look_up(cluster, token).await?, self.settings.down) {
-            (Known::Down(_), DownPolicy::Deny) => {
+            (LookupResult::Down(_), DownPolicy::Deny) => {
                 let reason = "Permission denied: no server can be asked about the token (acl.down_policy)";
                 Err(state::Error::from(Denied::quoted(reason.to_owned())).into())
             }
-            (Known::Fresh(known) | Known::Down(Some(known)), _) => Ok(Some(known.number)),
-            (Known::Down(None), _) => Ok(None),
+            (LookupResult::Fresh(known) | LookupResult::Down(Some(known)), _) => Ok(Some(known.number)),
+            (LookupResult::Down(None), _) => Ok(None),
         }
     }
 
-    async fn look_up(&self, cluster: &impl Source, token: &Secret) -> Result<Known, Error> {
+    async fn look_up(&self, cluster: &impl Source, token: &Secret) -> Result<LookupResult, Error> {
         let known = self.kept.lock().get(token.expose()).cloned();
         if let Some(known) = known.as_ref().filter(|known| Instant::now() < known.until) {
             TOKENS.hits.increment(1);
-            return Ok(Known::Fresh(known.clone()));
+            return Ok(LookupResult::Fresh(known.clone()));
         }
         TOKENS.misses.increment(1);
         match self.ask(cluster, token).await {
@@ -137,7 +137,7 @@ impl TokenCache {
                     Some(known) if *known.said == said => known.number,
                     _ => self.next.fetch_add(1, Ordering::Relaxed),
                 };
-                Ok(Known::Fresh(self.keep(token, Kept { may, until: Instant::now(), said: Arc::new(said), number })))
+                Ok(LookupResult::Fresh(self.keep(token, CachedToken { may, until: Instant::now(), said: Arc::new(said), number })))
             }
             // Compat: the error says that this agent denies access, whichever server it asked.
             Err(Error::Refused(_)) => {
@@ -152,23 +152,23 @@ impl TokenCache {
                     // Cache it again, so that the next request does not wait for the servers.
                     self.keep(token, known.clone());
                 }
-                Ok(Known::Down(known))
+                Ok(LookupResult::Down(known))
             }
         }
     }
 
     /// Caches a result for `acl.token_ttl`.
-    fn keep(&self, token: &Secret, known: Kept) -> Kept {
+    fn keep(&self, token: &Secret, known: CachedToken) -> CachedToken {
         let mut kept = self.kept.lock();
-        if kept.len() >= KEPT_MAX {
+        if kept.len() >= CACHED_TOKENS_MAX {
             kept.clear();
         }
-        let known = Kept { until: Instant::now() + self.settings.ttl, ..known };
+        let known = CachedToken { until: Instant::now() + self.settings.ttl, ..known };
         kept.insert(token.expose().into(), known.clone());
         known
     }
 
-    fn while_down(&self, token: &Secret, known: Option<Kept>) -> Arc<dyn Authorizer> {
+    fn while_down(&self, token: &Secret, known: Option<CachedToken>) -> Arc<dyn Authorizer> {
         // Compat: the accessor id that the reference logs for tokens that cannot be resolved.
         let accessor: Option<Arc<str>> = (!token.is_empty()).then(|| "primary-dc-down".into());
         let of = |default| {

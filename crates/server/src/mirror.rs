@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_differs_is_written() {
+    fn only_differences_are_written() {
         let here = [entry("a/1", "x"), entry("a/2", "x"), entry("a/3", "x")];
         let there = [entry("a/1", "x"), entry("a/2", "y"), entry("a/4", "x")];
         let changed: Vec<_> = changes(&here, &there).into_iter().map(|op| op.kv.unwrap()).collect();
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn copied_keys_are_written_elsewhere() {
+    fn mirrored_keys_are_read_only() {
         let mirror = Mirror { datacenter: "dc1".into(), prefix: "a/".into(), token: Secret::default() };
         let mirrors = Mirrors::new(vec![mirror]);
         let refused = |op, key: &str| {

@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn peers_are_heard_before_a_crowd_of_writers() {
+    fn peer_messages_take_priority_over_writes() {
         let (sender, requests) = mpsc::channel();
         let mut queue = Queue::default();
         for _ in 0..3 * BATCH_MAX {

@@ -50,28 +50,28 @@ pub struct ReadOptions {
 
 /// How long blocking queries wait (`default_query_time`, `max_query_time`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Patience {
+pub struct WaitLimits {
     /// Used if the request specifies no wait time.
     pub default: Duration,
     /// The upper limit.
     pub max: Duration,
 }
 
-impl Default for Patience {
+impl Default for WaitLimits {
     fn default() -> Self {
-        Patience { default: WAIT_DEFAULT, max: WAIT_MAX }
+        WaitLimits { default: WAIT_DEFAULT, max: WAIT_MAX }
     }
 }
 
 impl ReadOptions {
     /// Limits the wait by the default settings, and adds jitter.
     pub fn blocking(index: Index, wait: Option<Duration>, mode: ReadMode, dice: &mut impl Rng) -> Self {
-        Self::blocking_within(Patience::default(), index, wait, mode, dice)
+        Self::blocking_within(WaitLimits::default(), index, wait, mode, dice)
     }
 
     /// Bounds a wait and adds the jitter.
     pub fn blocking_within(
-        patience: Patience,
+        patience: WaitLimits,
         index: Index,
         wait: Option<Duration>,
         mode: ReadMode,
@@ -113,25 +113,25 @@ pub struct QueryMeta {
 
 /// A query result with its metadata.
 #[derive(Debug, Clone)]
-pub struct Answer<A> {
+pub struct QueryResult<A> {
     pub answer: A,
     pub meta: QueryMeta,
 }
 
 /// The result of a read that may use cached responses.
 #[derive(Debug)]
-pub enum SharedAnswer<A> {
+pub enum CacheableResult<A> {
     /// A cached response to an identical request that is still current.
     Kept(Encoded),
-    /// A new result, which may be cached: see [`crate::AnswerCache::put`].
-    Fresh { answer: Answer<A>, seen: Seen, state: Arc<State> },
+    /// A new result, which may be cached: see [`crate::ResponseCache::put`].
+    Fresh { answer: QueryResult<A>, seen: Seen, state: Arc<State> },
     /// The response of another server. It cannot be cached, since this server does not see when it changes.
-    Remote(Answer<A>),
+    Remote(QueryResult<A>),
 }
 
 /// Why a blocking query is evaluated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Awake {
+enum WakeReason {
     /// The first evaluation.
     First,
     Touched,
@@ -149,13 +149,13 @@ impl Server {
         options: &ReadOptions,
         may: &Arc<dyn Authorizer>,
         seen: &mut Seen,
-    ) -> Result<(Answer<Q::Answer>, Arc<State>), Error> {
+    ) -> Result<(QueryResult<Q::Answer>, Arc<State>), Error> {
         match self.read_shared(query, options, may, None).await? {
-            SharedAnswer::Fresh { answer, seen: noted, state } => {
+            CacheableResult::Fresh { answer, seen: noted, state } => {
                 *seen = noted;
                 Ok((answer, state))
             }
-            SharedAnswer::Kept(_) | SharedAnswer::Remote(_) => {
+            CacheableResult::Kept(_) | CacheableResult::Remote(_) => {
                 unreachable!("a local read without a cache key always returns a fresh result")
             }
         }
@@ -169,29 +169,29 @@ impl Server {
         options: &ReadOptions,
         may: &Arc<dyn Authorizer>,
         key: Option<&str>,
-    ) -> Result<SharedAnswer<Q::Answer>, Error> {
+    ) -> Result<CacheableResult<Q::Answer>, Error> {
         self.shared.meters.requests.queries.increment(1);
         let timer = self.time_call(Some(Q::METHOD), Some(options));
         // Only blocking queries need the time.
         let deadline = (!options.min_index.is_zero()).then(|| Instant::now() + options.wait);
-        let mut awake = Awake::First;
+        let mut awake = WakeReason::First;
         // The index of the last result that was too old to return.
         let mut known = Index::default();
         let (mut may, number) = (Arc::clone(may), may.number());
         let answer = loop {
-            if awake != Awake::First
+            if awake != WakeReason::First
                 && let Some(secret) = may.secret()
             {
                 // The token's permissions may have changed.
                 may = self.authorizer(secret.expose())?;
             }
             // A response cached for the old permissions must not be used with new ones.
-            let key = key.filter(|_| awake == Awake::First || may.allows_everything() || may.number() == number);
+            let key = key.filter(|_| awake == WakeReason::First || may.allows_everything() || may.number() == number);
             let is_proven = self.prove(options.mode).await?;
             let is_new = |index: Index| {
                 options.min_index.is_zero()
                     || index.0.max(1) > options.min_index.0
-                    || matches!(awake, Awake::Replaced | Awake::TimeIsUp)
+                    || matches!(awake, WakeReason::Replaced | WakeReason::TimeIsUp)
             };
             if let Some(encoded) =
                 key.filter(|_| options.mode != ReadMode::Consistent).and_then(|key| self.answers().get(key))
@@ -200,7 +200,7 @@ impl Server {
                 if !is_proven && !self.holds_lease() {
                     continue;
                 }
-                break SharedAnswer::Kept(encoded);
+                break CacheableResult::Kept(encoded);
             }
             let registration = {
                 let (state, mut seen) = (self.state(), Seen::default());
@@ -211,7 +211,7 @@ impl Server {
                         execute(query, &state, &mut seen, &*may)?
                     }
                 };
-                if awake == Awake::TimeIsUp {
+                if awake == WakeReason::TimeIsUp {
                     // The response's data has not changed, so neither has its index. If there is no data, the index may
                     // come from an unrelated change.
                     found.index = found.index.min(known);
@@ -221,10 +221,10 @@ impl Server {
                         // The lease has expired meanwhile: confirm leadership and try again.
                         continue;
                     }
-                    break SharedAnswer::Fresh { answer: self.answer(found, options.mode, &*may), seen, state };
+                    break CacheableResult::Fresh { answer: self.answer(found, options.mode, &*may), seen, state };
                 }
                 known = found.index;
-                if awake == Awake::Touched {
+                if awake == WakeReason::Touched {
                     metrics::counter!("curule.watch.spurious").increment(1);
                 }
                 if let Some(secret) = may.secret() {
@@ -235,9 +235,9 @@ impl Server {
             };
             let deadline = deadline.expect("only blocking queries wait");
             awake = match tokio::time::timeout_at(deadline, registration.touched()).await {
-                Err(_) => Awake::TimeIsUp,
-                Ok(()) if registration.signal().is_replaced() => Awake::Replaced,
-                Ok(()) => Awake::Touched,
+                Err(_) => WakeReason::TimeIsUp,
+                Ok(()) if registration.signal().is_replaced() => WakeReason::Replaced,
+                Ok(()) => WakeReason::Touched,
             };
         };
         timer.succeeded();
@@ -269,7 +269,7 @@ impl Server {
 
     /// Whether a cached response may be used in this mode.
     #[must_use]
-    pub fn may_answer_from_memory(&self, mode: ReadMode) -> bool {
+    pub fn may_use_cache(&self, mode: ReadMode) -> bool {
         match mode {
             ReadMode::Stale => self.has_caught_up(),
             ReadMode::Default => self.holds_lease(),
@@ -289,10 +289,10 @@ impl Server {
         }
     }
 
-    fn answer<A>(&self, found: Found<A>, mode: ReadMode, may: &dyn Authorizer) -> Answer<A> {
+    fn answer<A>(&self, found: Found<A>, mode: ReadMode, may: &dyn Authorizer) -> QueryResult<A> {
         // Compat: without a token, the response does not reveal that results were left out.
         let filtered = found.filtered && may.secret().is_some_and(|secret| !secret.is_empty());
         let meta = QueryMeta { filtered, ..self.meta(found.index, mode) };
-        Answer { answer: found.answer, meta }
+        QueryResult { answer: found.answer, meta }
     }
 }

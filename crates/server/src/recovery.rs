@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_is_left_goes_on_with_what_it_has() {
+    async fn surviving_server_recovers_from_its_own_log() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("raft/peers.json");
         std::fs::create_dir(dir.path().join("raft")).unwrap();
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_names_servers_once_and_a_voter_among_them() {
+    fn peers_file_needs_unique_servers_and_a_voter() {
         let refuse = |text: &str, part: &str| {
             let fault = parse(text.as_bytes()).err().unwrap();
             assert!(fault.contains(part), "{fault}");

@@ -19,14 +19,14 @@ use tokio::sync::oneshot;
 
 use crate::monitoring::Saturation;
 use crate::queue::Queue;
-use crate::{Error, Locks, Position, Request, Shared, Write, leadership, now, wall_clock};
+use crate::{Error, Locks, ClusterView, Request, Shared, Write, leadership, now, wall_clock};
 
 /// The longest time that the thread sleeps.
 const IDLE: Duration = Duration::from_secs(30);
 /// Even before the snapshot interval is over, a snapshot is written when the log reaches this many times its threshold.
 const THRESHOLDS_MAX: u64 = 16;
 /// How often the thread checks whether a snapshot has been written.
-const SNAPSHOT_LOOK: Duration = Duration::from_millis(200);
+const SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) struct ReplicaLoop {
     /// `None` after a storage error: see [`ReplicaLoop::fence`].
@@ -92,7 +92,7 @@ impl ReplicaLoop {
     fn patience(&self) -> Duration {
         let due = self.replica.as_ref().and_then(Replica::deadline);
         let patience = due.map_or(IDLE, |due| Duration::from_nanos(due.0.saturating_sub(now().0)).min(IDLE));
-        if self.snapshot.is_some() { patience.min(SNAPSHOT_LOOK) } else { patience }
+        if self.snapshot.is_some() { patience.min(SNAPSHOT_POLL_INTERVAL) } else { patience }
     }
 
     /// Handles a request; returns whether to continue.
@@ -134,7 +134,7 @@ impl ReplicaLoop {
                     BootstrapRequest::Release(promise) => replica.release(promise),
                 });
                 // The caller reads the position next, so it must be current.
-                self.tell_position();
+                self.publish_cluster_view();
                 let _ = answer.send(done.map_err(failed));
             }
             Request::Found { configuration, answer } => {
@@ -219,7 +219,7 @@ impl ReplicaLoop {
     }
 
     /// Publishes this server's position if it has changed.
-    fn tell_position(&self) {
+    fn publish_cluster_view(&self) {
         let Some(replica) = &self.replica else { return };
         let position = position(replica);
         self.shared.position.send_if_modified(|known| {
@@ -260,8 +260,8 @@ impl ReplicaLoop {
             self.shared.heard.store(heard.0, Ordering::Release);
         }
         if turn.leadership_changed {
-            tell_role(led, replica);
-            self.tell_position();
+            log_role_change(led, replica);
+            self.publish_cluster_view();
         }
         let is_full = replica.refuses_writes();
         let marked = self.shared.registry.mark(turn.touched, index);
@@ -291,11 +291,11 @@ impl ReplicaLoop {
         if !turn.force_leave.is_empty() {
             self.shared.force_leaves.send_replace(turn.force_leave);
         }
-        self.tell_of_room(is_full);
+        self.log_disk_space_change(is_full);
     }
 
     /// Logs once when the log has run out of space, and once when it has space again.
-    fn tell_of_room(&mut self, refuses: Option<replica::Error>) {
+    fn log_disk_space_change(&mut self, refuses: Option<replica::Error>) {
         let is_full = refuses.is_some();
         match refuses {
             Some(error) if !self.was_full => {
@@ -311,7 +311,7 @@ impl ReplicaLoop {
     fn stand_down(&self) {
         self.shared.leads.store(false, Ordering::Release);
         self.shared.position.send_modify(|known| {
-            *known = Arc::new(Position { leads: false, leader: None, ..Position::clone(known) });
+            *known = Arc::new(ClusterView { leads: false, leader: None, ..ClusterView::clone(known) });
         });
         let stats = Stats { is_leader: false, role: Role::Follower, ..Stats::clone(&self.shared.stats.load()) };
         self.shared.stats.store(Arc::new(stats));
@@ -433,8 +433,8 @@ impl ReplicaLoop {
 }
 
 /// The replica's current position.
-pub(crate) fn position(replica: &Replica) -> Position {
-    Position {
+pub(crate) fn position(replica: &Replica) -> ClusterView {
+    ClusterView {
         leads: replica.is_leader(),
         leader: replica.leader().cloned(),
         configuration: replica.configuration().clone(),
@@ -442,7 +442,7 @@ pub(crate) fn position(replica: &Replica) -> Position {
 }
 
 /// Logs a change of role.
-fn tell_role(led: bool, replica: &Replica) {
+fn log_role_change(led: bool, replica: &Replica) {
     let leader = replica.leader().map(|peer| peer.address.as_str());
     match (led, replica.is_leader()) {
         (false, true) => {

@@ -21,11 +21,11 @@ impl Server {
         if !needs_leader || self.is_leader() {
             return Some(Target::Here(self.clone()));
         }
-        self.leader_elsewhere().map(Target::There)
+        self.remote_leader().map(Target::There)
     }
 
     /// The leader's RPC address, unless this server is the leader.
-    pub(crate) fn leader_elsewhere(&self) -> Option<SocketAddr> {
+    pub(crate) fn remote_leader(&self) -> Option<SocketAddr> {
         let leader = self.leader().filter(|leader| leader.id != self.node_id())?;
         self.address_of(&leader).parse().ok()
     }

@@ -13,7 +13,7 @@ use replica::{LogStore, MemoryLog, SnapshotMeta, StoreError};
 use state::kv::{Entry, KeyQuery, KvGet, KvsRequest, Octets, Op};
 use state::{Command, Index, Outcome, Seen};
 
-use crate::{Config, Encoded, Error, ReadMode, ReadOptions, Server, SharedAnswer};
+use crate::{Config, Encoded, Error, ReadMode, ReadOptions, Server, CacheableResult};
 
 /// One server that leads at once.
 pub(crate) fn config(data_dir: Option<&std::path::Path>) -> Config {
@@ -104,7 +104,7 @@ async fn a_blocked_read_wakes_for_its_own_key_only() {
 }
 
 #[tokio::test]
-async fn a_wait_that_runs_out_answers_with_what_there_is() {
+async fn timed_out_query_returns_the_current_result() {
     let server = Server::start(config(None)).unwrap();
     put(&server, "a", b"1").await.unwrap();
     let (_, index) = get(&server, "a", &ReadOptions::default()).await;
@@ -190,7 +190,7 @@ async fn a_restore_wakes_every_blocked_read_and_sets_no_index_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_crowd_on_one_key_is_answered_at_once_and_by_nothing_else() {
+async fn many_watchers_of_one_key_wake_promptly_and_only_for_it() {
     const CROWD: usize = 5000;
     let server = Server::start(config(None)).unwrap();
     put(&server, "a", b"1").await.unwrap();
@@ -213,7 +213,7 @@ async fn a_crowd_on_one_key_is_answered_at_once_and_by_nothing_else() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_change_is_missed_between_looking_and_sleeping() {
+async fn no_change_is_missed_between_reading_and_blocking() {
     const LAST: u64 = 2000;
     let server = Server::start(config(None)).unwrap();
     put(&server, "a", &0u64.to_be_bytes()).await.unwrap();
@@ -249,7 +249,7 @@ async fn no_change_is_missed_between_looking_and_sleeping() {
 }
 
 #[tokio::test]
-async fn who_goes_away_leaves_nothing_behind() {
+async fn cancelled_watchers_are_unregistered() {
     let server = Server::start(config(None)).unwrap();
     put(&server, "a", b"1").await.unwrap();
     let (_, index) = get(&server, "a", &ReadOptions::default()).await;
@@ -260,7 +260,7 @@ async fn who_goes_away_leaves_nothing_behind() {
 }
 
 #[tokio::test]
-async fn equal_questions_share_an_answer_until_it_is_touched() {
+async fn identical_queries_share_a_response_until_it_changes() {
     let server = Server::start(config(None)).unwrap();
     put(&server, "a", b"1").await.unwrap();
     let may: Arc<dyn Authorizer> = Arc::new(AllowAll);
@@ -269,13 +269,13 @@ async fn equal_questions_share_an_answer_until_it_is_touched() {
         let options =
             ReadOptions { min_index: index, wait: Duration::from_secs(10), mode: ReadMode::Default, max_stale: None };
         match server.read_shared(&query, &options, &may, Some("kv/a")).await.unwrap() {
-            SharedAnswer::Kept(encoded) => (true, encoded.index),
-            SharedAnswer::Fresh { answer, seen, state } => {
+            CacheableResult::Kept(encoded) => (true, encoded.index),
+            CacheableResult::Fresh { answer, seen, state } => {
                 let encoded = Encoded { body: "body".into(), index: answer.meta.index };
                 server.answers().put("kv/a", &seen, &state, encoded);
                 (false, answer.meta.index)
             }
-            SharedAnswer::Remote(answer) => panic!("nobody else was asked: {:?}", answer.meta),
+            CacheableResult::Remote(answer) => panic!("nobody else was asked: {:?}", answer.meta),
         }
     };
     let (kept, index) = ask(Index(0)).await;
@@ -342,7 +342,7 @@ impl LogStore for Failing {
 }
 
 #[tokio::test]
-async fn without_room_writes_are_refused_reads_go_on_and_writes_come_back() {
+async fn full_disk_rejects_writes_serves_reads_and_recovers() {
     let store = Failing::default();
     let server = Server::start_on(Box::new(store.clone()), config(None)).unwrap();
     put(&server, "a", b"1").await.unwrap();
@@ -369,7 +369,7 @@ async fn without_room_writes_are_refused_reads_go_on_and_writes_come_back() {
 }
 
 #[tokio::test]
-async fn a_lock_waits_for_its_delay_in_the_words_of_each_face() {
+async fn lock_delay_is_reported_by_kv_and_txn() {
     use state::txn::{KvOp, Op as TxnOp, TxnRequest};
     let server = Server::start(config(None)).unwrap();
     let node = state::catalog::RegisterRequest { node: "n".into(), address: "10.0.0.1".into(), ..Default::default() };
@@ -404,7 +404,7 @@ async fn a_lock_waits_for_its_delay_in_the_words_of_each_face() {
 }
 
 #[tokio::test]
-async fn a_server_whose_storage_broke_speaks_for_itself_only() {
+async fn server_with_broken_storage_stops_acting_for_the_cluster() {
     let store = Failing::default();
     let server = Server::start_on(Box::new(store.clone()), config(None)).unwrap();
     put(&server, "a", b"1").await.unwrap();
@@ -443,7 +443,7 @@ async fn the_last_handle_stops_the_server() {
 }
 
 #[tokio::test]
-async fn a_log_cut_at_any_byte_gives_a_state_that_once_was() {
+async fn log_truncated_at_any_byte_recovers_an_earlier_state() {
     let dir = tempfile::tempdir().unwrap();
     let quiet = |dir: &std::path::Path| Config { snapshot_threshold: 1000, ..config(Some(dir)) };
     let server = Server::start(quiet(dir.path())).unwrap();

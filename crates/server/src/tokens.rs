@@ -21,7 +21,7 @@ use crate::monitoring::TOKENS;
 use crate::{Error, Server};
 
 /// The maximum number of cached tokens. A full cache is cleared, which costs one extra lookup per token.
-const KEPT_MAX: usize = 16_384;
+const CACHED_TOKENS_MAX: usize = 16_384;
 
 /// The current wall-clock time.
 #[must_use]
@@ -39,7 +39,7 @@ pub(crate) struct Tokens {
     /// The next authorizer id.
     next: AtomicU64,
     /// A reader-writer lock, since looking up is the common case by far.
-    kept: RwLock<Kept>,
+    kept: RwLock<ResolvedTokens>,
     /// This agent's recovery token. It is not stored in the state, so it works even if all other tokens are lost.
     recovery: ArcSwapOption<TokenAuthorizer>,
     /// Tokens that are not in the state and were resolved by another datacenter.
@@ -48,7 +48,7 @@ pub(crate) struct Tokens {
 
 /// Resolved tokens by secret, valid for one version of the ACL tables.
 #[derive(Default)]
-struct Kept {
+struct ResolvedTokens {
     rights: Rights,
     by_secret: HashMap<Box<str>, Resolved>,
 }
@@ -80,7 +80,7 @@ impl Tokens {
         let mut told = self.told.write();
         match may {
             Some(may) => {
-                if told.len() >= KEPT_MAX {
+                if told.len() >= CACHED_TOKENS_MAX {
                     told.clear();
                 }
                 told.insert(token.expose().into(), may);
@@ -146,8 +146,8 @@ impl Tokens {
             topics: seen.topics().cloned().collect(),
         };
         let mut kept = self.kept.write();
-        if !kept.rights.are_of(state) || kept.by_secret.len() >= KEPT_MAX {
-            *kept = Kept { rights: state.acl_rights(), by_secret: HashMap::new() };
+        if !kept.rights.are_of(state) || kept.by_secret.len() >= CACHED_TOKENS_MAX {
+            *kept = ResolvedTokens { rights: state.acl_rights(), by_secret: HashMap::new() };
         }
         kept.by_secret.insert(secret.into(), resolved.clone());
         Ok(resolved)
@@ -162,7 +162,7 @@ impl Server {
     }
 
     /// Sets this agent's recovery token, replacing any previous one.
-    pub fn know_recovery(&self, may: Option<TokenAuthorizer>) {
+    pub fn set_recovery_token(&self, may: Option<TokenAuthorizer>) {
         self.shared.tokens.recovery.store(may.map(Arc::new));
     }
 
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_is_what_the_state_says() {
+    fn cached_tokens_follow_the_state() {
         let tokens = Tokens::new("dc1", Some(DefaultPolicy::Deny));
         let mut state = State::default();
         assert!(tokens.authorizer(&state, "s").is_err_and(|error| is_unknown(&error)));
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn the_recovery_token_is_good_without_a_state_and_only_while_it_is_set() {
+    fn recovery_token_works_without_state_until_unset() {
         let tokens = Tokens::new("dc1", Some(DefaultPolicy::Deny));
         let rules = Arc::new(Rules::parse("node_prefix \"\" { policy = \"read\" }").unwrap());
         let grants = Arc::new(Grants::compile(&[Named { name: "recovery".into(), rules }], DefaultPolicy::Deny));
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kept_token_ends_with_its_life() {
+    fn cached_tokens_expire() {
         let tokens = Tokens::new("dc1", Some(DefaultPolicy::Deny));
         let mut state = State::default();
         state.apply(Index(1), management("s", Some(GoTime::from_unix(1, 0))));
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn everybody_may_everything_while_acls_are_off() {
+    fn everything_is_allowed_when_acls_are_disabled() {
         let tokens = Tokens::new("dc1", None);
         assert!(tokens.authorizer(&State::default(), "nobody's").unwrap().allows_everything());
     }

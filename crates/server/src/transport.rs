@@ -49,7 +49,7 @@ const BACK_OFF_MAX: Duration = Duration::from_millis(500);
 /// The time limit for sending a snapshot and storing it.
 const STORE_WAIT: Duration = Duration::from_secs(600);
 /// The maximum number of connections, and of remembered server addresses.
-const LINES_MAX: usize = 4 * replica::PEERS_MAX;
+const CONNECTIONS_MAX: usize = 4 * replica::PEERS_MAX;
 
 /// The first frame of a connection: who the sender is, and what follows.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -112,7 +112,7 @@ pub(crate) struct PeerAddresses(Arc<Mutex<HashMap<u64, String>>>);
 impl PeerAddresses {
     pub fn note(&self, id: &str, address: &str) {
         let mut known = self.0.lock();
-        if known.len() < LINES_MAX || known.contains_key(&replica::number_of(id)) {
+        if known.len() < CONNECTIONS_MAX || known.contains_key(&replica::number_of(id)) {
             known.insert(replica::number_of(id), address.to_owned());
         }
     }
@@ -165,7 +165,7 @@ impl RaftSender {
     fn line(&mut self, number: u64, address: String, parcel: &RaftMessage) -> &Sender<RaftMessage> {
         let is_open = self.lines.get(&number).is_some_and(|line| line.address == address && !line.queue.is_closed());
         if !is_open {
-            if self.lines.len() >= LINES_MAX {
+            if self.lines.len() >= CONNECTIONS_MAX {
                 self.lines.retain(|_, line| !line.queue.is_closed());
             }
             let (queue, parcels) = channel(QUEUE);
@@ -185,7 +185,7 @@ impl Outbox for RaftSender {
         let known = self.acquaintances.address(number);
         let Some(address) = known.or(Some(peer.address).filter(|address| !address.is_empty())) else {
             if state.is_some() {
-                self.inbox.insist(Request::SnapshotSent { number, arrived: false });
+                self.inbox.force_send(Request::SnapshotSent { number, arrived: false });
             }
             return;
         };
@@ -199,7 +199,7 @@ impl Outbox for RaftSender {
                     tracing::warn!(target: "agent.server.raft", peer = address, %error, "a snapshot could not be sent");
                 }
                 // Raft sends this peer nothing else until the snapshot's result is reported.
-                inbox.insist(Request::SnapshotSent { number, arrived: sent.is_ok() });
+                inbox.force_send(Request::SnapshotSent { number, arrived: sent.is_ok() });
             });
             return;
         }
@@ -545,7 +545,7 @@ mod tests {
     use crate::{Inbox, QUEUE_BYTES_MAX, Request};
 
     #[tokio::test]
-    async fn what_came_of_a_snapshot_is_reported_while_the_queue_is_full() {
+    async fn snapshot_result_is_reported_when_the_queue_is_full() {
         // A port that was just free, so nothing listens on it.
         let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
         for address in [closed, String::new()] {

@@ -66,12 +66,12 @@ impl Signal {
 /// The watchers of one topic, ordered by registration number. Removed watchers leave empty slots; the list is compacted
 /// when half of it is empty, so removing n watchers takes O(n).
 #[derive(Debug, Default)]
-struct Sleepers {
+struct WatcherList {
     list: Vec<(u64, Option<Arc<Signal>>)>,
     holes: usize,
 }
 
-impl Sleepers {
+impl WatcherList {
     fn leave(&mut self, number: u64) {
         let Ok(at) = self.list.binary_search_by_key(&number, |(number, _)| *number) else { return };
         if self.list[at].1.take().is_some() {
@@ -91,8 +91,8 @@ impl Sleepers {
 
 #[derive(Debug, Default)]
 struct Table {
-    exact: HashMap<Topic, Sleepers>,
-    prefixes: HashMap<Key, Sleepers>,
+    exact: HashMap<Topic, WatcherList>,
+    prefixes: HashMap<Key, WatcherList>,
     /// How many watched prefixes there are of each length: a touched key is looked up only by its prefixes of these
     /// lengths.
     lengths: BTreeMap<usize, usize>,
@@ -253,7 +253,7 @@ impl Table {
     fn concerned(&self, touched: &Touched) -> Vec<(Arc<Signal>, u8)> {
         let mut found = Vec::new();
         let mut take =
-            |sleepers: &Sleepers, how| found.extend(sleepers.signals().map(|signal| (Arc::clone(signal), how)));
+            |sleepers: &WatcherList, how| found.extend(sleepers.signals().map(|signal| (Arc::clone(signal), how)));
         for topic in touched.topics() {
             match topic {
                 Topic::Everything => {
@@ -297,7 +297,7 @@ impl Table {
 }
 
 /// Removes a watcher; returns whether the topic has no more watchers.
-fn leave<K: std::hash::Hash + Eq>(map: &mut HashMap<K, Sleepers>, key: &K, number: u64) -> bool {
+fn leave<K: std::hash::Hash + Eq>(map: &mut HashMap<K, WatcherList>, key: &K, number: u64) -> bool {
     let Some(sleepers) = map.get_mut(key) else { return false };
     sleepers.leave(number);
     if sleepers.list.is_empty() {
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn only_those_concerned_wake() {
+    fn only_affected_watchers_wake() {
         let registry = Arc::new(Registry::default());
         let key = registry.register(&seen(&[Topic::Key("a/b".into())]), Index(1));
         let below = registry.register(&seen(&[Topic::KeyPrefix("a/".into())]), Index(1));
@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_forgotten_counts_as_changed() {
+    fn evicted_history_counts_as_a_change() {
         let registry = Arc::new(Registry::default());
         for at in 0..2 * RECENT_TOPICS_MAX as u64 {
             registry.wake(touched(Topic::Key(at.to_string().into())), Index(at + 1));

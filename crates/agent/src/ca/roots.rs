@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use acl::{AllowAll, Authorizer};
-use server::{Answer, Error, ReadMode, ReadOptions};
+use server::{QueryResult, Error, ReadMode, ReadOptions};
 use state::Index;
 use state::ca::{CaRoots, Roots};
 use tokio::sync::watch;
@@ -49,7 +49,7 @@ impl Cluster {
     }
 
     /// The roots of any server, once their index is above `known`.
-    pub(crate) async fn roots(&self, known: Index) -> Result<Answer<Roots>, Error> {
+    pub(crate) async fn roots(&self, known: Index) -> Result<QueryResult<Roots>, Error> {
         self.await_ca().await?;
         let options = ReadOptions::blocking(known, None, ReadMode::Stale, &mut rand::rng());
         self.read(&CaRoots {}, &options, &(Arc::new(AllowAll) as Arc<dyn Authorizer>)).await
@@ -60,7 +60,7 @@ async fn follow(cluster: &Cluster, sender: &watch::Sender<Latest<Roots>>) {
     let (mut known, mut failures) = (Index(0), 0);
     loop {
         match cluster.roots(known).await {
-            Ok(Answer { answer, meta }) => {
+            Ok(QueryResult { answer, meta }) => {
                 publish(sender, Ok(Arc::new(answer)));
                 if meta.index == known {
                     tokio::time::sleep(UNCHANGED_PAUSE).await;

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use rand::Rng;
 use server::limits::Bucket;
 use server::rpc::{RpcQuery, unpack};
-use server::{Answer, Error, ReadMode, ReadOptions};
+use server::{QueryResult, Error, ReadMode, ReadOptions};
 use state::Index;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
@@ -56,7 +56,7 @@ pub struct CacheControl {
 /// An answer that may come from the cache.
 #[derive(Debug)]
 pub struct Cached<A> {
-    pub answer: Answer<A>,
+    pub answer: QueryResult<A>,
     /// The age of an answer from the cache; `None` if the servers were asked.
     pub age: Option<Duration>,
 }

@@ -8,7 +8,7 @@ use http::HeaderMap;
 use http::header::{HeaderName, HeaderValue};
 use serde::Serialize;
 use server::rpc::RpcQuery;
-use server::{Answer, Encoded, QueryMeta, ReadMode, ReadOptions, SharedAnswer};
+use server::{QueryResult, Encoded, QueryMeta, ReadMode, ReadOptions, CacheableResult};
 use state::catalog::WanAddress;
 
 use super::{Caller, Failure, Options, Reply, Request};
@@ -66,7 +66,7 @@ pub async fn serve_query<Q: RpcQuery>(
         let read_options = ReadOptions { mode, ..options.read.clone() };
         let read = caller.cluster(api).read_shared(query, &read_options, &caller.may, key).await;
         match read.map_err(|error| failed(req, error.into()))? {
-            SharedAnswer::Kept(encoded) => {
+            CacheableResult::Kept(encoded) => {
                 let mut reply = Reply::encoded(encoded.body);
                 let meta = caller.cluster(api).meta(encoded.index, options.read.mode);
                 set_meta(&mut reply.headers, &meta, shows_mode(&req.path));
@@ -75,11 +75,11 @@ pub async fn serve_query<Q: RpcQuery>(
                 }
                 return Ok(reply);
             }
-            SharedAnswer::Fresh { answer, seen, state } => (answer, Some((seen, state)), None),
-            SharedAnswer::Remote(answer) => (answer, None, None),
+            CacheableResult::Fresh { answer, seen, state } => (answer, Some((seen, state)), None),
+            CacheableResult::Remote(answer) => (answer, None, None),
         }
     };
-    let Answer { mut answer, mut meta } = answer;
+    let QueryResult { mut answer, mut meta } = answer;
     if caller.elsewhere.is_some() && api.settings.translate_wan_addrs {
         query.translate(&mut answer, WanAddress::Shown);
     }

@@ -57,7 +57,7 @@ async fn get(api: &Api, req: &Request, caller: &Caller, key: Key) -> Result<Repl
         Err(_) => format!("kv get-octets {key:?}"),
     };
     let is_wanted = !options.read.min_index.is_zero()
-        || caller.cluster(api).answers().is_some_and(|answers| answers.was_asked(&question));
+        || caller.cluster(api).answers().is_some_and(|answers| answers.was_requested(&question));
     let shared = (!raw && is_wanted).then_some(question);
     serve_query(api, req, caller, &options, &KvGet(KeyQuery { key }), shared.as_deref(), |entry| {
         Ok(match entry {

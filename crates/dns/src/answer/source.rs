@@ -14,7 +14,7 @@ use std::sync::Arc;
 use acl::Authorizer;
 use agent::{CacheControl, Cluster};
 use server::rpc::RpcQuery;
-use server::{Answer, ReadOptions};
+use server::{QueryResult, ReadOptions};
 use state::catalog::WanAddress;
 use state::prepared_query::{Executed, PreparedQueryExecute};
 use state::{Error, Found};
@@ -131,7 +131,7 @@ impl Fetched {
     }
 }
 
-fn known<Q: RpcQuery>(read: Result<Answer<Q::Answer>, server::Error>) -> Known {
+fn known<Q: RpcQuery>(read: Result<QueryResult<Q::Answer>, server::Error>) -> Known {
     let found: Result<Found<Q::Answer>, Error> = match read {
         Ok(answer) => {
             crate::serve::count_if_stale(answer.meta.last_contact);

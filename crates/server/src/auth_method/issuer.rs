@@ -12,14 +12,14 @@ use parking_lot::Mutex;
 use serde_json::{Map, Value};
 
 use super::key::Key;
-use super::outside::{Answer, OutboundRequests, Peer};
-use super::signed::{Signed, kind, object};
+use super::outside::{HttpResponse, OutboundRequests, Peer};
+use super::signed::{SignedToken, kind, object};
 
 /// The minimum interval between requests to an issuer. Consul sends one for every invalid token, so unauthenticated
 /// clients can trigger them at will.
 const PAUSE: Duration = Duration::from_secs(1);
 /// The key cache TTL, which limits how long a revoked key is accepted.
-const KEYS_GOOD_FOR: Duration = Duration::from_secs(3600);
+const KEYS_TTL: Duration = Duration::from_secs(3600);
 /// The maximum number of cached issuers. When it is reached, the cache is cleared.
 const ISSUERS_MAX: usize = 256;
 /// The maximum number of keys per issuer, far above real usage. A token without a key id is checked against all of
@@ -33,15 +33,15 @@ const ALGORITHMS: [&str; 10] =
 
 /// Where the keys of an issuer are found.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place {
-    pub kind: PlaceKind,
+pub(super) struct KeySource {
+    pub kind: KeySourceKind,
     pub url: String,
     /// PEM CA certificates for this URL. If empty, the system roots are used.
     pub authorities: String,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum PlaceKind {
+pub(super) enum KeySourceKind {
     /// The URL of a key set.
     Keys,
     /// The issuer's name, under which the URL of its keys can be discovered (OpenID Connect Discovery).
@@ -51,13 +51,13 @@ pub(super) enum PlaceKind {
 /// The issuer cache, shared between clones.
 #[derive(Clone, Default)]
 pub(super) struct Issuers {
-    known: Arc<Mutex<BTreeMap<Place, Arc<Issuer>>>>,
-    patience: Patience,
+    known: Arc<Mutex<BTreeMap<KeySource, Arc<Issuer>>>>,
+    patience: RefreshIntervals,
 }
 
 /// How often an issuer's keys are fetched.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Patience {
+pub(super) struct RefreshIntervals {
     pub pause: Duration,
     pub keys_good_for: Duration,
 }
@@ -67,10 +67,10 @@ pub(super) struct Issuer {
     pub provider: Option<Provider>,
     peer: Peer,
     keys_url: String,
-    patience: Patience,
+    patience: RefreshIntervals,
     keys: Mutex<Keys>,
     /// Locked while the keys are fetched.
-    asked: tokio::sync::Mutex<Option<Asked>>,
+    asked: tokio::sync::Mutex<Option<LastFetch>>,
 }
 
 pub(super) struct Provider {
@@ -85,30 +85,30 @@ struct Keys {
     since: Option<Instant>,
 }
 
-struct Asked {
+struct LastFetch {
     at: Instant,
     failure: Option<String>,
 }
 
-impl Default for Patience {
+impl Default for RefreshIntervals {
     fn default() -> Self {
-        Patience { pause: PAUSE, keys_good_for: KEYS_GOOD_FOR }
+        RefreshIntervals { pause: PAUSE, keys_good_for: KEYS_TTL }
     }
 }
 
 impl Issuers {
     #[cfg(test)]
-    pub fn with(patience: Patience) -> Issuers {
+    pub fn with(patience: RefreshIntervals) -> Issuers {
         Issuers { patience, ..Issuers::default() }
     }
 
     /// Evicts the issuer from the cache.
-    pub fn forget(&self, place: &Place) {
+    pub fn forget(&self, place: &KeySource) {
         self.known.lock().remove(place);
     }
 
     /// Returns the issuer for this URL. A provider's discovery document is fetched only once.
-    pub async fn at(&self, place: &Place, outside: &OutboundRequests) -> Result<Arc<Issuer>, String> {
+    pub async fn at(&self, place: &KeySource, outside: &OutboundRequests) -> Result<Arc<Issuer>, String> {
         if let Some(issuer) = self.known.lock().get(place) {
             return Ok(Arc::clone(issuer));
         }
@@ -123,11 +123,11 @@ impl Issuers {
 
 impl Issuer {
     /// Fetches a provider's discovery document. Does not fetch any keys.
-    pub async fn find(place: &Place, outside: &OutboundRequests) -> Result<Issuer, String> {
+    pub async fn find(place: &KeySource, outside: &OutboundRequests) -> Result<Issuer, String> {
         let peer = outside.trusting(&place.authorities)?;
         let (provider, keys_url) = match place.kind {
-            PlaceKind::Keys => (None, place.url.clone()),
-            PlaceKind::Provider => {
+            KeySourceKind::Keys => (None, place.url.clone()),
+            KeySourceKind::Provider => {
                 let (provider, keys_url) = discover(&peer, &place.url).await?;
                 (Some(provider), keys_url)
             }
@@ -136,14 +136,14 @@ impl Issuer {
             provider,
             peer,
             keys_url,
-            patience: Patience::default(),
+            patience: RefreshIntervals::default(),
             keys: Mutex::default(),
             asked: tokio::sync::Mutex::default(),
         })
     }
 
     /// Fails unless this issuer signed the token.
-    pub async fn check_signature(&self, token: &Signed) -> Result<(), String> {
+    pub async fn check_signature(&self, token: &SignedToken) -> Result<(), String> {
         let known = self.keys.lock().clone();
         let are_good = known.since.is_some_and(|since| since.elapsed() < self.patience.keys_good_for);
         if are_good && signed_by_one(token, &known.keys) {
@@ -167,7 +167,7 @@ impl Issuer {
             return asked.failure.clone().map_or(Ok(present), Err);
         }
         let answer = fetch_keys(&self.peer, &self.keys_url).await;
-        *asked = Some(Asked { at: Instant::now(), failure: answer.as_ref().err().cloned() });
+        *asked = Some(LastFetch { at: Instant::now(), failure: answer.as_ref().err().cloned() });
         let keys = Arc::new(answer?);
         *self.keys.lock() = Keys { keys: Arc::clone(&keys), since: Some(Instant::now()) };
         Ok(keys)
@@ -186,7 +186,7 @@ impl Provider {
     }
 }
 
-fn signed_by_one(token: &Signed, keys: &[Key]) -> bool {
+fn signed_by_one(token: &SignedToken, keys: &[Key]) -> bool {
     keys.iter().any(|key| (token.key.is_empty() || key.is_called(&token.key)) && key.signed(token))
 }
 
@@ -227,7 +227,7 @@ async fn discover(peer: &Peer, issuer: &str) -> Result<(Provider, String), Strin
     Ok((Provider { name: issuer.to_owned(), algorithms }, text("jwks_uri").to_owned()))
 }
 
-fn document(answer: &Answer, go_type: &str) -> Result<Map<String, Value>, String> {
+fn document(answer: &HttpResponse, go_type: &str) -> Result<Map<String, Value>, String> {
     object(&answer.body, go_type).map_err(|reason| {
         let media_type = answer.content_type.split(';').next().unwrap_or_default().trim();
         if media_type.eq_ignore_ascii_case("application/json") {

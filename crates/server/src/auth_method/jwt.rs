@@ -11,10 +11,10 @@ use wire::duration::GoDuration;
 
 use super::claims::{self, Registered, Rules, check_of_provider};
 use super::identity::{Claims, Fields, Identity};
-use super::issuer::{Issuer, Issuers, Place, PlaceKind};
+use super::issuer::{Issuer, Issuers, KeySource, KeySourceKind};
 use super::key::Key;
 use super::outside::OutboundRequests;
-use super::signed::{Signed, object};
+use super::signed::{SignedToken, object};
 
 /// The signature algorithms that a configuration may allow.
 const ALGORITHMS: [&str; 9] = ["RS256", "RS384", "RS512", "ES256", "ES384", "ES512", "PS256", "PS384", "PS512"];
@@ -22,7 +22,7 @@ const ALGORITHMS: [&str; 9] = ["RS256", "RS384", "RS512", "ES256", "ES384", "ES5
 /// The configuration as written by the user.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename = "Config!")]
-struct Written {
+struct RawConfig {
     #[serde(rename = "JWTSupportedAlgs")]
     algorithms: Vec<String>,
     #[serde(rename = "BoundAudiences")]
@@ -53,7 +53,7 @@ struct Written {
 
 /// The parsed configuration.
 pub(super) struct Method {
-    trust: Trust,
+    trust: TrustedKeys,
     /// If empty, every algorithm that the key supports is allowed.
     algorithms: Vec<String>,
     rules: Rules,
@@ -62,14 +62,14 @@ pub(super) struct Method {
 }
 
 /// The keys that may sign tokens.
-enum Trust {
+enum TrustedKeys {
     Keys(Vec<Key>),
-    Issuer(Place),
+    Issuer(KeySource),
 }
 
 impl Method {
     pub fn read(method: &AuthMethod) -> Result<Method, String> {
-        let written: Written = super::written(method)?;
+        let written: RawConfig = super::written(method)?;
         let trust = written.trust()?;
         if let Some(unknown) = written.algorithms.iter().find(|name| !ALGORITHMS.contains(&name.as_str())) {
             return Err(format!("Invalid supported algorithm: {unknown}"));
@@ -90,10 +90,10 @@ impl Method {
     /// Refuses weak keys, and issuers that cannot be reached.
     pub async fn check(&self, outside: &OutboundRequests, issuers: &Issuers) -> Result<(), String> {
         let place = match &self.trust {
-            Trust::Issuer(place) => place,
+            TrustedKeys::Issuer(place) => place,
             // Weak keys are refused here and not when reading the configuration: methods restored from an archive may
             // have one beside good keys, which must keep working.
-            Trust::Keys(keys) => {
+            TrustedKeys::Keys(keys) => {
                 return match keys.iter().position(|key| !key.is_strong()) {
                     Some(at) => Err(bad_key(at, "RSA keys have 2048 to 8192 bits here")),
                     None => Ok(()),
@@ -102,8 +102,8 @@ impl Method {
         };
         issuers.forget(place);
         let (url, ca) = match place.kind {
-            PlaceKind::Keys => ("JWKSURL", "JWKSCACert"),
-            PlaceKind::Provider => ("OIDCDiscoveryURL", "OIDCDiscoveryCACert"),
+            KeySourceKind::Keys => ("JWKSURL", "JWKSCACert"),
+            KeySourceKind::Provider => ("OIDCDiscoveryURL", "OIDCDiscoveryCACert"),
         };
         outside.trusting(&place.authorities).map_err(|reason| format!("error checking {ca}: {reason}"))?;
         let asked = async {
@@ -126,8 +126,8 @@ impl Method {
             return Err("missing jwt".to_owned());
         }
         let claims = match &self.trust {
-            Trust::Keys(keys) => self.signed_by_key(keys, bearer, now)?,
-            Trust::Issuer(place) => {
+            TrustedKeys::Keys(keys) => self.signed_by_key(keys, bearer, now)?,
+            TrustedKeys::Issuer(place) => {
                 let issuer = issuers.at(place, outside).await?;
                 match issuer.provider {
                     Some(_) => self.signed_by_provider(&issuer, bearer, now).await?,
@@ -141,7 +141,7 @@ impl Method {
     }
 
     fn signed_by_key(&self, keys: &[Key], bearer: &str, now: Duration) -> Result<Map<String, Value>, String> {
-        let token = Signed::parse(bearer).map_err(|reason| format!("error parsing token: {reason}"))?;
+        let token = SignedToken::parse(bearer).map_err(|reason| format!("error parsing token: {reason}"))?;
         self.check_algorithm(&token).map_err(|reason| format!("error verifying token: {reason}"))?;
         // Compat: unreadable claims give the same error as an invalid signature.
         let unknown = |_| "no known key successfully validated the token signature".to_owned();
@@ -160,7 +160,7 @@ impl Method {
         now: Duration,
     ) -> Result<Map<String, Value>, String> {
         let unverified = |reason| format!("error verifying token: {reason}");
-        let token = Signed::parse(bearer).map_err(|reason| unverified(format!("oidc: malformed jwt: {reason}")))?;
+        let token = SignedToken::parse(bearer).map_err(|reason| unverified(format!("oidc: malformed jwt: {reason}")))?;
         self.check_algorithm(&token).map_err(unverified)?;
         issuer.check_signature(&token).await.map_err(unverified)?;
         let unreadable = |reason| format!("failed to unmarshal claims: {reason}");
@@ -176,7 +176,7 @@ impl Method {
         now: Duration,
     ) -> Result<Map<String, Value>, String> {
         let unverified = |reason| format!("error validating signature: {reason}");
-        let token = Signed::parse(bearer).map_err(|reason| unverified(format!("oidc: malformed jwt: {reason}")))?;
+        let token = SignedToken::parse(bearer).map_err(|reason| unverified(format!("oidc: malformed jwt: {reason}")))?;
         let unreadable = |reason| unverified(format!("oidc: failed to unmarshal claims: {reason}"));
         let claims = object(&token.payload, "oidc.idToken").map_err(unreadable)?;
         let registered = Registered::read(&claims, "idToken").map_err(unreadable)?;
@@ -192,7 +192,7 @@ impl Method {
     }
 
     /// Enforces `JWTSupportedAlgs`. Consul does so only for OIDC providers.
-    fn check_algorithm(&self, token: &Signed) -> Result<(), String> {
+    fn check_algorithm(&self, token: &SignedToken) -> Result<(), String> {
         if self.algorithms.is_empty() { Ok(()) } else { check_algorithm(token, &self.algorithms) }
     }
 
@@ -206,15 +206,15 @@ impl Method {
     }
 }
 
-impl Written {
-    fn trust(&self) -> Result<Trust, String> {
+impl RawConfig {
+    fn trust(&self) -> Result<TrustedKeys, String> {
         let given = [!self.discovery_url.is_empty(), !self.keys.is_empty(), !self.jwks_url.is_empty()];
         if given.iter().filter(|given| **given).count() != 1 {
             let ways = "'JWTValidationPubKeys', 'JWKSURL', or 'OIDCDiscoveryURL'";
             return Err(format!("exactly one of {ways} must be set for type \"jwt\""));
         }
         let place = |kind, url: &str, authorities: &str| {
-            Trust::Issuer(Place { kind, url: url.to_owned(), authorities: authorities.to_owned() })
+            TrustedKeys::Issuer(KeySource { kind, url: url.to_owned(), authorities: authorities.to_owned() })
         };
         if !self.jwks_ca_cert.is_empty() && self.jwks_url.is_empty() {
             return Err("'JWKSCACert' should not be set unless 'JWKSURL' is set".to_owned());
@@ -223,13 +223,13 @@ impl Written {
             return Err("'OIDCDiscoveryCACert' should not be set unless 'OIDCDiscoveryURL' is set".to_owned());
         }
         if !self.jwks_url.is_empty() {
-            return Ok(place(PlaceKind::Keys, &self.jwks_url, &self.jwks_ca_cert));
+            return Ok(place(KeySourceKind::Keys, &self.jwks_url, &self.jwks_ca_cert));
         }
         if !self.discovery_url.is_empty() {
-            return Ok(place(PlaceKind::Provider, &self.discovery_url, &self.discovery_ca_cert));
+            return Ok(place(KeySourceKind::Provider, &self.discovery_url, &self.discovery_ca_cert));
         }
         let key = |(at, pem): (usize, &String)| Key::from_pem(pem).map_err(|reason| bad_key(at, reason));
-        self.keys.iter().enumerate().map(key).collect::<Result<_, _>>().map(Trust::Keys)
+        self.keys.iter().enumerate().map(key).collect::<Result<_, _>>().map(TrustedKeys::Keys)
     }
 }
 
@@ -246,7 +246,7 @@ fn check_mappings(what: &str, mappings: &BTreeMap<String, String>) -> Result<(),
     }
 }
 
-fn check_algorithm(token: &Signed, supported: &[String]) -> Result<(), String> {
+fn check_algorithm(token: &SignedToken, supported: &[String]) -> Result<(), String> {
     if supported.contains(&token.algorithm) {
         return Ok(());
     }

@@ -12,7 +12,7 @@ use aws_lc_rs::signature::{
 };
 use serde_json::Value;
 
-use super::signed::{Signed, base64url};
+use super::signed::{SignedToken, base64url};
 
 /// A public key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -109,7 +109,7 @@ impl Key {
     }
 
     /// Whether this key verifies the token's signature.
-    pub fn signed(&self, token: &Signed) -> bool {
+    pub fn signed(&self, token: &SignedToken) -> bool {
         let algorithm = self.kind.algorithm(&token.algorithm);
         algorithm.is_some_and(|it| it.verify_sig(&self.bytes, token.message.as_bytes(), &token.signature).is_ok())
     }

@@ -12,8 +12,8 @@ use state::acl::AuthMethod;
 use wire::json::{Mode, Options};
 
 use super::identity::{Fields, Identity, ServiceAccount};
-use super::outside::{Answer, OutboundRequests, Peer};
-use super::signed::Signed;
+use super::outside::{HttpResponse, OutboundRequests, Peer};
+use super::signed::SignedToken;
 
 /// The service account annotation that overrides the service name.
 const SERVICE_NAME: &str = "consul.hashicorp.com/service-name";
@@ -21,7 +21,7 @@ const SERVICE_NAME: &str = "consul.hashicorp.com/service-name";
 /// The configuration as written by the user. It has secrets, so it does not implement `Debug`.
 #[derive(Default, Deserialize)]
 #[serde(default, rename = "Config!")]
-struct Written {
+struct RawConfig {
     #[serde(rename = "Host")]
     host: String,
     #[serde(rename = "CACert")]
@@ -83,7 +83,7 @@ struct Status {
 
 impl Method {
     pub fn read(method: &AuthMethod) -> Result<Method, String> {
-        let written: Written = super::written(method)?;
+        let written: RawConfig = super::written(method)?;
         let required = |name: &str| Err(format!("Config.{name} is required"));
         if written.host.is_empty() {
             return required("Host");
@@ -96,7 +96,7 @@ impl Method {
         if written.service_account_jwt.is_empty() {
             return required("ServiceAccountJWT");
         }
-        Signed::parse(&written.service_account_jwt)
+        SignedToken::parse(&written.service_account_jwt)
             .map_err(|reason| format!("Config.ServiceAccountJWT is not a valid JWT: {reason}"))?;
         Ok(Method {
             base: base(&written.host)?,
@@ -107,7 +107,7 @@ impl Method {
 
     /// Verifies a token and returns the identity of its bearer.
     pub async fn verify(&self, outside: &OutboundRequests, bearer: &str) -> Result<Identity, String> {
-        Signed::parse(bearer).map_err(|reason| format!("failed to parse and validate JWT: {reason}"))?;
+        SignedToken::parse(bearer).map_err(|reason| format!("failed to parse and validate JWT: {reason}"))?;
         let peer = outside.trusting(&self.authorities)?;
         let user = self.review(&peer, bearer).await?;
         let parts: Vec<&str> = user.username.split(':').collect();
@@ -206,7 +206,7 @@ fn check_segment(what: &str, text: &str) -> Result<(), String> {
 }
 
 /// The API's error message, if it sent one.
-fn refusal(answer: &Answer, asked: &str) -> String {
+fn refusal(answer: &HttpResponse, asked: &str) -> String {
     if let Ok(Status { kind, message }) = read(answer)
         && kind == "Status"
         && !message.is_empty()
@@ -221,7 +221,7 @@ fn refusal(answer: &Answer, asked: &str) -> String {
     }
 }
 
-fn read<T: DeserializeOwned>(answer: &Answer) -> Result<T, String> {
+fn read<T: DeserializeOwned>(answer: &HttpResponse) -> Result<T, String> {
     let options = Options { mode: Mode::Unmarshal, ..Options::LENIENT };
     wire::json::from_slice(&answer.body, options).map_err(|error| error.to_string())
 }

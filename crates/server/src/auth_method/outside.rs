@@ -30,7 +30,7 @@ pub(super) struct Peer {
     turns: Arc<Semaphore>,
 }
 
-pub(super) struct Answer {
+pub(super) struct HttpResponse {
     pub status: u16,
     /// For example, `404 Not Found`.
     pub status_line: String,
@@ -60,11 +60,11 @@ impl OutboundRequests {
 }
 
 impl Peer {
-    pub async fn get(&self, url: &str) -> Result<Answer, String> {
+    pub async fn get(&self, url: &str) -> Result<HttpResponse, String> {
         self.ask("GET", url, &[], Bytes::new()).await
     }
 
-    pub async fn ask(&self, method: &str, url: &str, headers: &[(&str, &str)], body: Bytes) -> Result<Answer, String> {
+    pub async fn ask(&self, method: &str, url: &str, headers: &[(&str, &str)], body: Bytes) -> Result<HttpResponse, String> {
         let mut request = Request::parse(method, url).map_err(|error| error.to_string())?;
         if let Scheme::Unix(_) = request.url.scheme {
             // The URL comes from an operator with ACL permissions, who must not get access to this machine's sockets.
@@ -79,7 +79,7 @@ impl Peer {
         let mut response = self.client.send(request).await.map_err(|error| error.to_string())?;
         let body = response.read_to_end(ANSWER_BYTES_MAX).await.map_err(|error| error.to_string())?;
         let content_type = response.headers.get("content-type").and_then(|value| value.to_str().ok());
-        Ok(Answer {
+        Ok(HttpResponse {
             status: response.status.as_u16(),
             status_line: response.status_line(),
             content_type: content_type.unwrap_or_default().to_owned(),
@@ -88,7 +88,7 @@ impl Peer {
     }
 }
 
-impl Answer {
+impl HttpResponse {
     /// The beginning of the body, for an error message.
     pub fn shown(&self) -> String {
         String::from_utf8_lossy(&self.body).chars().take(SHOWN_CHARS_MAX).collect()

@@ -17,7 +17,7 @@ const BASE64URL: GeneralPurpose = GeneralPurpose::new(
 );
 
 /// A parsed token. It is a secret, so it does not implement `Debug`.
-pub(super) struct Signed {
+pub(super) struct SignedToken {
     pub algorithm: String,
     /// The name of the key (`kid`); may be empty.
     pub key: String,
@@ -27,9 +27,9 @@ pub(super) struct Signed {
     pub signature: Vec<u8>,
 }
 
-impl Signed {
+impl SignedToken {
     /// Parses a token in compact form. Whitespace is ignored, since files end with a line break.
-    pub fn parse(text: &str) -> Result<Signed, String> {
+    pub fn parse(text: &str) -> Result<SignedToken, String> {
         let text: String = text.split_whitespace().collect();
         let parts: Vec<&str> = text.split('.').collect();
         let [header, payload, signature] = parts[..] else {
@@ -52,7 +52,7 @@ impl Signed {
             }
         };
         let (algorithm, key) = (field("alg", "algorithm")?, field("kid", "key ID")?);
-        Ok(Signed { algorithm, key, message, payload, signature })
+        Ok(SignedToken { algorithm, key, message, payload, signature })
     }
 }
 

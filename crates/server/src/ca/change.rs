@@ -14,7 +14,7 @@ use state::{Command, Index};
 
 use super::provider::{Keys, Provider};
 use super::{STATE_IS_READ_ONLY, SignIntermediate, refused, unix_now};
-use crate::{Answer, Error, ReadMode, ReadOptions, Server, wall_clock};
+use crate::{QueryResult, Error, ReadMode, ReadOptions, Server, wall_clock};
 
 /// How long another server may take to say whether it has a CA.
 const PEER_WAIT: Duration = Duration::from_millis(500);
@@ -138,8 +138,8 @@ impl Server {
     }
 
     /// The roots of the primary datacenter, once their index is above `known`. `None` in the primary datacenter.
-    pub(super) async fn primary_roots(&self, known: Index) -> Result<Option<Answer<Roots>>, Error> {
-        let Some(primary) = self.primary_elsewhere() else { return Ok(None) };
+    pub(super) async fn primary_roots(&self, known: Index) -> Result<Option<QueryResult<Roots>>, Error> {
+        let Some(primary) = self.remote_primary() else { return Ok(None) };
         // A stale answer could bring back a root that was just replaced.
         let options = ReadOptions::blocking(known, None, ReadMode::Default, &mut rand::rng());
         let roots =

@@ -125,7 +125,7 @@ impl Endpoint for SignIntermediate {
     const METHOD: &'static str = "ConnectCA.SignIntermediate";
     type Answer = String;
 
-    fn is_primary_s(&self, _server: &Server, _may: &dyn Authorizer) -> bool {
+    fn belongs_to_primary(&self, _server: &Server, _may: &dyn Authorizer) -> bool {
         true
     }
 

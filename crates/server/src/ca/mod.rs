@@ -29,7 +29,7 @@ pub use self::endpoint::{ConfigurationGet, ConfigurationSet, STATE_IS_READ_ONLY,
 pub use self::keys::generate_key;
 pub use self::limit::{RATE_LIMITED, is_rate_limited};
 use crate::rpc::RpcClient;
-use crate::{Answer, Error, ReadOptions, Server};
+use crate::{QueryResult, Error, ReadOptions, Server};
 
 /// How long a request waits for the first root of a new cluster.
 const FIRST_ROOT_WAIT: Duration = Duration::from_secs(3);
@@ -92,7 +92,7 @@ impl Server {
     }
 
     /// The roots in this server's state. They are public, so no token is looked up.
-    pub(crate) async fn ca_roots(&self, options: &ReadOptions) -> Result<Answer<Roots>, Error> {
+    pub(crate) async fn ca_roots(&self, options: &ReadOptions) -> Result<QueryResult<Roots>, Error> {
         self.await_ca().await?;
         let may: Arc<dyn Authorizer> = Arc::new(AllowAll);
         Ok(self.read(&CaRoots {}, options, &may, &mut Seen::default()).await?.0)

@@ -27,7 +27,7 @@ pub(super) enum Keys {
 impl Provider {
     /// The provider of a configuration, which need not be the stored one.
     pub async fn open(server: &Server, config: &Config, stored: &Authority) -> Result<Self, Error> {
-        let is_primary = server.primary_elsewhere().is_none();
+        let is_primary = server.remote_primary().is_none();
         let is_known = [settings::BUILT_IN, settings::VAULT].contains(&config.provider.as_str());
         let context = if is_known { "error configuring provider" } else { "could not initialize provider" };
         let Settings { common, provider } =

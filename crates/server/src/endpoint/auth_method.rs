@@ -30,7 +30,7 @@ impl Endpoint for AuthMethodSet {
     const METHOD: &'static str = "ACL.AuthMethodSet";
     type Answer = AuthMethod;
 
-    fn is_primary_s(&self, server: &Server, _may: &dyn Authorizer) -> bool {
+    fn belongs_to_primary(&self, server: &Server, _may: &dyn Authorizer) -> bool {
         self.auth_method.makes_global_tokens() || server.has_global_method(&self.auth_method.name)
     }
 
@@ -61,7 +61,7 @@ impl Endpoint for AuthMethodDelete {
     const METHOD: &'static str = "ACL.AuthMethodDelete";
     type Answer = bool;
 
-    fn is_primary_s(&self, server: &Server, _may: &dyn Authorizer) -> bool {
+    fn belongs_to_primary(&self, server: &Server, _may: &dyn Authorizer) -> bool {
         server.has_global_method(&self.auth_method_name)
     }
 
@@ -85,7 +85,7 @@ impl Endpoint for BindingRuleSet {
     const METHOD: &'static str = "ACL.BindingRuleSet";
     type Answer = BindingRule;
 
-    fn is_primary_s(&self, server: &Server, _may: &dyn Authorizer) -> bool {
+    fn belongs_to_primary(&self, server: &Server, _may: &dyn Authorizer) -> bool {
         let known = server.state().acl_binding_rule(&self.binding_rule.id);
         let method = known.map_or_else(|| self.binding_rule.auth_method.clone(), |known| known.auth_method.clone());
         server.has_global_method(&method)
@@ -113,7 +113,7 @@ impl Endpoint for BindingRuleDelete {
     const METHOD: &'static str = "ACL.BindingRuleDelete";
     type Answer = bool;
 
-    fn is_primary_s(&self, server: &Server, _may: &dyn Authorizer) -> bool {
+    fn belongs_to_primary(&self, server: &Server, _may: &dyn Authorizer) -> bool {
         let known = server.state().acl_binding_rule(&self.binding_rule_id);
         known.is_some_and(|known| server.has_global_method(&known.auth_method))
     }

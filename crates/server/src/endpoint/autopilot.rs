@@ -215,7 +215,7 @@ mod tests {
     use super::State;
 
     #[test]
-    fn a_report_travels_in_the_references_form() {
+    fn report_uses_consul_wire_format() {
         let server = |id: &str, leader: bool, last_contact| ServerReport {
             id: id.to_owned(),
             name: format!("node-{id}"),

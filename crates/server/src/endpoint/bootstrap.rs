@@ -30,14 +30,14 @@ impl Endpoint for BootstrapTokens {
 
     async fn run(self, server: &Server, _may: &Arc<dyn Authorizer>) -> Result<Token, Error> {
         server.permit_acls()?;
-        if let Some(primary) = server.primary_elsewhere() {
+        if let Some(primary) = server.remote_primary() {
             let text = format!("ACLs are bootstrapped in the primary datacenter {primary:?}: its tokens work here too");
             return Err(state::Error::failed(text).into());
         }
         let state = server.state();
         let reset_index = match state.acl_bootstrapped() {
             None => Index(0),
-            Some(reset) => permitted_again(server.shared.config.data_dir.as_deref(), reset)?,
+            Some(reset) => consume_reset_file(server.shared.config.data_dir.as_deref(), reset)?,
         };
         let secret = self.bootstrap_secret;
         if !secret.is_empty() {
@@ -57,7 +57,7 @@ impl Endpoint for BootstrapTokens {
 }
 
 /// Checks whether the reset file allows another bootstrap. A valid file is consumed even if the bootstrap then fails.
-fn permitted_again(data_dir: Option<&Path>, reset: Index) -> Result<Index, state::Error> {
+fn consume_reset_file(data_dir: Option<&Path>, reset: Index) -> Result<Index, state::Error> {
     let file = data_dir.map(|dir| dir.join(RESET_FILE));
     let written = file.as_ref().and_then(|file| std::fs::read_to_string(file).ok());
     let given: u64 = written.and_then(|text| text.trim().parse().ok()).unwrap_or(0);

@@ -14,7 +14,7 @@ impl Endpoint for IntentionApply {
     /// The id of the intention, if it has one.
     type Answer = String;
 
-    fn is_primary_s(&self, _server: &Server, _may: &dyn Authorizer) -> bool {
+    fn belongs_to_primary(&self, _server: &Server, _may: &dyn Authorizer) -> bool {
         true
     }
 

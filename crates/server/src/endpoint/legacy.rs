@@ -25,7 +25,7 @@ impl Endpoint for LegacyApply {
     const METHOD: &'static str = "ACL.Apply";
     type Answer = String;
 
-    fn is_primary_s(&self, _server: &Server, _may: &dyn Authorizer) -> bool {
+    fn belongs_to_primary(&self, _server: &Server, _may: &dyn Authorizer) -> bool {
         true
     }
 

@@ -34,7 +34,7 @@ impl Endpoint for Login {
     const METHOD: &'static str = "ACL.Login";
     type Answer = Token;
 
-    fn is_primary_s(&self, server: &Server, _may: &dyn Authorizer) -> bool {
+    fn belongs_to_primary(&self, server: &Server, _may: &dyn Authorizer) -> bool {
         self.auth.as_ref().is_some_and(|auth| server.has_global_method(&auth.auth_method))
     }
 
@@ -75,7 +75,7 @@ impl Endpoint for Logout {
     const METHOD: &'static str = "ACL.Logout";
     type Answer = bool;
 
-    fn is_primary_s(&self, server: &Server, may: &dyn Authorizer) -> bool {
+    fn belongs_to_primary(&self, server: &Server, may: &dyn Authorizer) -> bool {
         let token = server.state().acl_token_by_secret(may.secret().map_or("", Secret::expose));
         token.is_none_or(|token| !token.local)
     }

@@ -41,7 +41,7 @@ pub use self::legacy::LegacyApply;
 pub use self::login::{Login, LoginParams, Logout};
 pub use self::policy::{PolicyDelete, PolicySet};
 pub use self::question::{
-    Allowed, Authorize, Explain, Explained, PolicyResolve, Replication, ReplicationStatus, RoleResolve, Wanted,
+    Allowed, Authorize, Explain, Explained, PolicyResolve, Replication, ReplicationStatus, RoleResolve, AuthorizationRequest,
 };
 pub use self::raft::{RaftConfiguration, RaftRead, RaftRemove, RaftServer, TransferLeader, Transferred};
 pub use self::role::{RoleDelete, RoleSet};
@@ -57,7 +57,7 @@ pub trait Endpoint: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
     type Answer: Serialize + DeserializeOwned + Send + 'static;
 
     /// Whether a secondary datacenter must forward the request to the primary.
-    fn is_primary_s(&self, _server: &Server, _may: &dyn Authorizer) -> bool {
+    fn belongs_to_primary(&self, _server: &Server, _may: &dyn Authorizer) -> bool {
         false
     }
 

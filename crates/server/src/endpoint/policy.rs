@@ -20,7 +20,7 @@ impl Endpoint for PolicySet {
     const METHOD: &'static str = "ACL.PolicySet";
     type Answer = Policy;
 
-    fn is_primary_s(&self, _server: &Server, _may: &dyn Authorizer) -> bool {
+    fn belongs_to_primary(&self, _server: &Server, _may: &dyn Authorizer) -> bool {
         true
     }
 
@@ -45,7 +45,7 @@ impl Endpoint for PolicyDelete {
     const METHOD: &'static str = "ACL.PolicyDelete";
     type Answer = String;
 
-    fn is_primary_s(&self, _server: &Server, _may: &dyn Authorizer) -> bool {
+    fn belongs_to_primary(&self, _server: &Server, _may: &dyn Authorizer) -> bool {
         true
     }
 

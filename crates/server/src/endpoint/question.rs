@@ -17,7 +17,7 @@ use crate::{Error, ReadMode, Server, wall_clock};
 /// A permission to check (`structs.ACLAuthorizationRequest`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename = "ACLAuthorizationRequest", rename_all = "PascalCase")]
-pub struct Wanted {
+pub struct AuthorizationRequest {
     pub resource: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub segment: String,
@@ -39,16 +39,16 @@ pub struct Allowed {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Authorize {
-    pub requests: Vec<Wanted>,
+    pub requests: Vec<AuthorizationRequest>,
 }
 
 impl Authorize {
     /// Checks the requested permissions against a resolved authorizer.
     pub fn decide(self, may: &dyn Authorizer) -> Result<Vec<Allowed>, state::Error> {
-        let decide = |wanted: Wanted| {
+        let decide = |wanted: AuthorizationRequest| {
             let need = Need::parse(&wanted.resource, &wanted.segment, &wanted.access).map_err(state::Error::invalid)?;
             let allow = may.allows(need);
-            let Wanted { resource, segment, access } = wanted;
+            let AuthorizationRequest { resource, segment, access } = wanted;
             Ok(Allowed { resource, segment, access, allow })
         };
         self.requests.into_iter().map(decide).collect()
@@ -187,7 +187,7 @@ impl Endpoint for ReplicationStatus {
     type Answer = Replication;
 
     async fn run(self, server: &Server, _may: &Arc<dyn Authorizer>) -> Result<Replication, Error> {
-        if server.primary_elsewhere().is_none() {
+        if server.remote_primary().is_none() {
             // The primary datacenter has no replication source.
             return Ok(Replication::default());
         }
@@ -219,7 +219,7 @@ pub struct Explain {
     /// The token to check; empty for the caller's own. Checking another token requires `acl:read`.
     #[serde(rename = "AccessorID")]
     pub accessor_id: String,
-    pub wanted: Wanted,
+    pub wanted: AuthorizationRequest,
 }
 
 /// The response to [`Explain`].
@@ -244,8 +244,8 @@ pub struct Explained {
 impl Explained {
     /// The response to `wanted` for the token with this accessor id.
     #[must_use]
-    pub fn new(wanted: Wanted, explanation: Explanation, accessor_id: String) -> Self {
-        let Wanted { resource, segment, access } = wanted;
+    pub fn new(wanted: AuthorizationRequest, explanation: Explanation, accessor_id: String) -> Self {
+        let AuthorizationRequest { resource, segment, access } = wanted;
         let (policy, rule) = match explanation.because {
             Because::Rule { policy, rule } => (Some(policy.to_string()), Some(rule)),
             Because::Default(_) => (None, None),
@@ -271,7 +271,7 @@ impl Endpoint for Explain {
 
     async fn run(self, server: &Server, may: &Arc<dyn Authorizer>) -> Result<Explained, Error> {
         server.permit_acls()?;
-        let Wanted { resource, segment, access } = &self.wanted;
+        let AuthorizationRequest { resource, segment, access } = &self.wanted;
         let need = Need::parse(resource, segment, access).map_err(state::Error::invalid)?;
         let state = server.state();
         let secret = if self.accessor_id.is_empty() {

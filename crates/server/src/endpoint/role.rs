@@ -20,7 +20,7 @@ impl Endpoint for RoleSet {
     const METHOD: &'static str = "ACL.RoleSet";
     type Answer = Role;
 
-    fn is_primary_s(&self, _server: &Server, _may: &dyn Authorizer) -> bool {
+    fn belongs_to_primary(&self, _server: &Server, _may: &dyn Authorizer) -> bool {
         true
     }
 
@@ -46,7 +46,7 @@ impl Endpoint for RoleDelete {
     const METHOD: &'static str = "ACL.RoleDelete";
     type Answer = String;
 
-    fn is_primary_s(&self, _server: &Server, _may: &dyn Authorizer) -> bool {
+    fn belongs_to_primary(&self, _server: &Server, _may: &dyn Authorizer) -> bool {
         true
     }
 

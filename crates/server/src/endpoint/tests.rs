@@ -5,7 +5,7 @@ use std::sync::Arc;
 use acl::{Authorizer, DefaultPolicy, Secret};
 use state::acl::{LegacyToken, Link, Policy, Token};
 
-use super::{BootstrapTokens, Endpoint, Explain, LegacyApply, PolicyResolve, PolicySet, TokenDelete, TokenSet, Wanted};
+use super::{BootstrapTokens, Endpoint, Explain, LegacyApply, PolicyResolve, PolicySet, TokenDelete, TokenSet, AuthorizationRequest};
 use crate::tests::config;
 use crate::{Config, Error, Server};
 
@@ -39,7 +39,7 @@ async fn a_token_is_made_with_a_policy_and_explains_itself() {
 
     let own = of(&server, token.secret_id.expose());
     let explain = |segment: &str| Explain {
-        wanted: Wanted { resource: "key".into(), segment: segment.into(), access: "write".into() },
+        wanted: AuthorizationRequest { resource: "key".into(), segment: segment.into(), access: "write".into() },
         ..Explain::default()
     };
     let why = explain("a/b").run(&server, &own).await.unwrap();

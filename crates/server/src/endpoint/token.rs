@@ -24,7 +24,7 @@ impl Endpoint for TokenSet {
     const METHOD: &'static str = "ACL.TokenSet";
     type Answer = Token;
 
-    fn is_primary_s(&self, _server: &Server, _may: &dyn Authorizer) -> bool {
+    fn belongs_to_primary(&self, _server: &Server, _may: &dyn Authorizer) -> bool {
         !self.acl_token.local
     }
 
@@ -56,7 +56,7 @@ impl Endpoint for TokenClone {
     const METHOD: &'static str = "ACL.TokenClone";
     type Answer = Token;
 
-    fn is_primary_s(&self, server: &Server, _may: &dyn Authorizer) -> bool {
+    fn belongs_to_primary(&self, server: &Server, _may: &dyn Authorizer) -> bool {
         !server.is_local_token(&self.acl_token.accessor_id)
     }
 
@@ -82,7 +82,7 @@ impl Endpoint for TokenDelete {
     const METHOD: &'static str = "ACL.TokenDelete";
     type Answer = String;
 
-    fn is_primary_s(&self, server: &Server, _may: &dyn Authorizer) -> bool {
+    fn belongs_to_primary(&self, server: &Server, _may: &dyn Authorizer) -> bool {
         !server.is_local_token(&self.token_id)
     }
 

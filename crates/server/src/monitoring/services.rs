@@ -13,7 +13,7 @@ use state::Query;
 use state::catalog::{CatalogServiceNodes, ServiceQuery};
 use state::health::HealthServiceNodes;
 
-use crate::SharedAnswer;
+use crate::CacheableResult;
 
 /// The number of different queries that are counted between two calls of [`ServiceMeter::clear`].
 const QUERIES_MAX: usize = 4096;
@@ -32,7 +32,7 @@ struct Counters {
 impl ServiceMeter {
     /// Counts an answered query if it is about a service. For other types of query this compiles to nothing.
     #[inline]
-    pub fn count<Q: Query>(&self, query: &Q, answer: &SharedAnswer<Q::Answer>) {
+    pub fn count<Q: Query>(&self, query: &Q, answer: &CacheableResult<Q::Answer>) {
         let (query, answer): (&dyn Any, &dyn Any) = (query, answer);
         if let (Some(CatalogServiceNodes(query)), Some(answer)) = (query.downcast_ref(), answer.downcast_ref()) {
             self.count_in("catalog", query, is_empty::<state::catalog::ServiceNode>(answer));
@@ -92,9 +92,9 @@ fn counter_of(api: &str, query: &ServiceQuery, name: &str, tags: &[String]) -> C
     counter!(format!("consul.{api}.{kind}.{name}"), labels)
 }
 
-fn is_empty<Row>(answer: &SharedAnswer<Vec<Row>>) -> bool {
+fn is_empty<Row>(answer: &CacheableResult<Vec<Row>>) -> bool {
     match answer {
-        SharedAnswer::Kept(encoded) => encoded.body == "[]",
-        SharedAnswer::Fresh { answer, .. } | SharedAnswer::Remote(answer) => answer.answer.is_empty(),
+        CacheableResult::Kept(encoded) => encoded.body == "[]",
+        CacheableResult::Fresh { answer, .. } | CacheableResult::Remote(answer) => answer.answer.is_empty(),
     }
 }

@@ -14,36 +14,36 @@ use crate::Error;
 
 /// The listing of a table in the primary datacenter.
 #[derive(Debug, Default)]
-pub(super) struct Listed {
+pub(super) struct Listing {
     pub index: Index,
     pub rows: Rows,
     /// Full objects by id, for tables whose listings include them.
     pub objects: BTreeMap<String, Object>,
 }
 
-impl Listed {
-    fn whole(index: Index, rows: Rows, objects: impl IntoIterator<Item = Object>) -> Listed {
-        Listed { index, rows, objects: objects.into_iter().map(|object| (object.id(), object)).collect() }
+impl Listing {
+    fn whole(index: Index, rows: Rows, objects: impl IntoIterator<Item = Object>) -> Listing {
+        Listing { index, rows, objects: objects.into_iter().map(|object| (object.id(), object)).collect() }
     }
 }
 
 impl Source<'_> {
     /// Lists a table, blocking until its index exceeds `known`.
-    pub(super) async fn list(&self, table: Table, known: Index) -> Result<Listed, Error> {
+    pub(super) async fn list(&self, table: Table, known: Index) -> Result<Listing, Error> {
         Ok(match table {
             Table::Policies => {
                 let found = self.read(&PolicyList {}, known).await?;
-                Listed::whole(found.meta.index, Rows::of_policies(&found.answer), [])
+                Listing::whole(found.meta.index, Rows::of_policies(&found.answer), [])
             }
             Table::Tokens => {
                 let query = TokenList { include_global: true, ..TokenList::default() };
                 let found = self.read(&query, known).await?;
-                Listed::whole(found.meta.index, Rows::of_tokens(&found.answer), [])
+                Listing::whole(found.meta.index, Rows::of_tokens(&found.answer), [])
             }
             Table::Roles => {
                 let found = self.read(&RoleList::default(), known).await?;
                 let rows = Rows::of_roles(&found.answer);
-                Listed::whole(found.meta.index, rows, found.answer.into_iter().map(Object::Role))
+                Listing::whole(found.meta.index, rows, found.answer.into_iter().map(Object::Role))
             }
             Table::AuthMethods => {
                 let found = self.read(&AuthMethodList {}, known).await?;
@@ -54,7 +54,7 @@ impl Source<'_> {
                     methods.extend(self.read(&query, Index(0)).await?.answer);
                 }
                 let rows = Rows::of_auth_methods(&methods);
-                Listed::whole(found.meta.index, rows, methods.into_iter().map(Object::AuthMethod))
+                Listing::whole(found.meta.index, rows, methods.into_iter().map(Object::AuthMethod))
             }
             Table::BindingRules => {
                 let found = self.read(&BindingRuleList::default(), known).await?;
@@ -62,19 +62,19 @@ impl Source<'_> {
                 let global = methods.iter().filter(|method| method.makes_global_tokens());
                 let methods: BTreeSet<String> = global.map(|method| method.name.to_lowercase()).collect();
                 let rows = Rows::of_binding_rules(&found.answer, &methods);
-                Listed::whole(found.meta.index, rows, found.answer.into_iter().map(Object::BindingRule))
+                Listing::whole(found.meta.index, rows, found.answer.into_iter().map(Object::BindingRule))
             }
             Table::ConfigEntries => {
                 let kinds = KINDS.iter().map(|kind| (*kind).to_owned()).collect();
                 let found = self.read(&ConfigEntryListAll { kinds }, known).await?;
                 let rows = Rows::of_config_entries(&found.answer);
-                Listed::whole(found.meta.index, rows, found.answer.into_iter().map(Object::ConfigEntry))
+                Listing::whole(found.meta.index, rows, found.answer.into_iter().map(Object::ConfigEntry))
             }
         })
     }
 
     /// Fetches these rows.
-    pub(super) async fn fetch(&self, table: Table, there: &Listed, ids: &[String]) -> Result<Vec<Object>, Error> {
+    pub(super) async fn fetch(&self, table: Table, there: &Listing, ids: &[String]) -> Result<Vec<Object>, Error> {
         let mut objects = Vec::new();
         for ids in ids.chunks(BATCH) {
             match table {

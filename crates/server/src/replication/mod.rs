@@ -22,7 +22,7 @@ use tokio::time::Instant;
 pub(crate) use self::status::Replicated;
 pub use self::status::TableStatus;
 use crate::rpc::RpcQuery;
-use crate::{Answer, Error, ReadMode, ReadOptions, Server};
+use crate::{QueryResult, Error, ReadMode, ReadOptions, Server};
 
 /// The wait time of the blocking query. Tables are also compared on a timeout, which catches local changes.
 const WAIT: Duration = Duration::from_secs(60);
@@ -47,7 +47,7 @@ pub struct ReplicationSettings {
 impl Server {
     /// Replicates whenever this server is the leader. Runs until the server stops, so spawn it as a cancellable task.
     pub async fn replicate(self, settings: ReplicationSettings) {
-        let Some(primary) = self.primary_elsewhere().map(str::to_owned) else { return };
+        let Some(primary) = self.remote_primary().map(str::to_owned) else { return };
         let tables = Table::copied(settings.acls, self.keeps_tokens());
         let mut position = self.position();
         loop {
@@ -135,7 +135,7 @@ impl Source<'_> {
     }
 
     /// Evaluates a query in the primary datacenter.
-    async fn read<Q: RpcQuery>(&self, query: &Q, known: Index) -> Result<Answer<Q::Answer>, Error> {
+    async fn read<Q: RpcQuery>(&self, query: &Q, known: Index) -> Result<QueryResult<Q::Answer>, Error> {
         let options = ReadOptions::blocking(known, Some(WAIT), ReadMode::Stale, &mut rand::rng());
         let refusal = "the replication token may not see everything: it needs acl = \"write\", operator = \"write\" and \
                        read access to all services";

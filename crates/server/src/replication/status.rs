@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use wire::duration::GoDuration;
 use wire::time::GoTime;
 
-use super::listing::Listed;
+use super::listing::Listing;
 use crate::{Error, wall_clock};
 
 /// The status of one table in `/v1/acl/replication`. Curule extension.
@@ -75,7 +75,7 @@ impl Replicated {
     }
 
     /// Records that a table was synced with this listing.
-    pub(super) fn copied(&self, table: Table, there: &Listed, now: Instant) {
+    pub(super) fn copied(&self, table: Table, there: &Listing, now: Instant) {
         let mut inner = self.0.lock();
         inner.last_success = Some(wall_clock());
         if let Some(progress) = inner.tables.get_mut(&table) {
@@ -135,11 +135,11 @@ mod tests {
     use state::{Command, Index, State};
     use tokio::time::Instant;
 
-    use super::{Listed, Replicated, Table};
+    use super::{Listing, Replicated, Table};
     use crate::Error;
 
     #[test]
-    fn in_sync_is_said_only_of_equal_tables() {
+    fn only_equal_tables_are_reported_in_sync() {
         let (status, now) = (Replicated::default(), Instant::now());
         status.start("dc1", &[Table::Policies]);
         let mut state = State::default();
@@ -149,7 +149,7 @@ mod tests {
             (table.in_sync, table.lag.to_string(), table.last_error)
         };
         assert!(!told(&state, 0).0, "nothing was copied yet");
-        status.copied(Table::Policies, &Listed { rows: state.policy_rows(), ..Listed::default() }, now);
+        status.copied(Table::Policies, &Listing { rows: state.policy_rows(), ..Listing::default() }, now);
         assert_eq!(told(&state, 1), (true, "0s".into(), String::new()));
         // The local table changes outside of replication, for example by a restore.
         let policy = Policy { id: "a".into(), name: "a".into(), ..Policy::default() };

@@ -79,7 +79,7 @@ pub(super) async fn answer(dispatcher: &Dispatcher, mut stream: BoxedStream) -> 
         return relay(dispatcher, stream, request, rest).await;
     }
     let is_here = server.is_leader() || (request.op == SAVE && request.allow_stale && server.has_caught_up());
-    if !is_here && let Some(leader) = server.leader_elsewhere() {
+    if !is_here && let Some(leader) = server.remote_leader() {
         // Proxy the bytes unchanged in both directions.
         let mut far = dispatcher.far.pool.snapshot(leader, head.to_vec()).await.map_err(broken)?;
         far.write_all(&rest).await.map_err(broken)?;
@@ -99,7 +99,7 @@ pub(super) async fn answer(dispatcher: &Dispatcher, mut stream: BoxedStream) -> 
 
 /// Proxies a snapshot request to another datacenter.
 async fn relay(dispatcher: &Dispatcher, mut stream: BoxedStream, request: Request, rest: Vec<u8>) -> Result<(), Error> {
-    let token = dispatcher.server.token_abroad(&request.token);
+    let token = dispatcher.server.token_to_forward(&request.token);
     let datacenter = request.datacenter.clone();
     let head = msgpack::to_vec(&Request { token, ..request }).map_err(|error| Error::Connection(error.to_string()))?;
     let connected = async {

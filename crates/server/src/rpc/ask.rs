@@ -17,7 +17,7 @@ use wire::msgpack;
 use super::commands;
 use super::envelope::{Options, RpcQuery, pack_query, unpack_answer};
 use crate::limits::{CallLimiter, Exceeded};
-use crate::{Answer, Error, ReadMode, ReadOptions};
+use crate::{QueryResult, Error, ReadMode, ReadOptions};
 
 /// The initial delay between retries.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
@@ -25,15 +25,15 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// How long to keep retrying while there is no leader (`rpc_hold_timeout`).
 #[derive(Debug, Clone, Copy)]
-pub struct Hold {
+pub struct RetryWindow {
     until: tokio::time::Instant,
     pause: Duration,
 }
 
-impl Hold {
+impl RetryWindow {
     #[must_use]
     pub fn begin(hold: Duration) -> Self {
-        Hold { until: tokio::time::Instant::now() + hold, pause: PAUSE_MIN }
+        RetryWindow { until: tokio::time::Instant::now() + hold, pause: PAUSE_MIN }
     }
 
     /// Waits before the next attempt. Returns `false` once the deadline has passed.
@@ -96,7 +96,7 @@ impl RpcClient {
         query: &Q,
         options: &ReadOptions,
         may: &dyn Authorizer,
-    ) -> Result<Answer<Q::Answer>, Error> {
+    ) -> Result<QueryResult<Q::Answer>, Error> {
         unpack(query, &self.read_packed(server, query, options, may).await?, options.mode)
     }
 
@@ -143,7 +143,7 @@ impl RpcClient {
 }
 
 /// Decodes the response to a query that was read in this mode.
-pub fn unpack<Q: RpcQuery>(query: &Q, body: &Bytes, mode: ReadMode) -> Result<Answer<Q::Answer>, Error> {
+pub fn unpack<Q: RpcQuery>(query: &Q, body: &Bytes, mode: ReadMode) -> Result<QueryResult<Q::Answer>, Error> {
     unpack_answer(query, body, mode).map_err(|error| unfit(&error))
 }
 

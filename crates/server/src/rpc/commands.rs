@@ -91,7 +91,7 @@ fn config_entry(args: &[u8], op: ConfigOp, compared: ConfigOp) -> Result<Command
 }
 
 /// Compat: ids of new objects are assigned by the server, not the client.
-pub(crate) fn name_what_is_new(command: &mut Command, new_id: impl FnOnce() -> String) {
+pub(crate) fn assign_new_ids(command: &mut Command, new_id: impl FnOnce() -> String) {
     match command {
         Command::Session(request) if request.op == CREATE && request.session.id.is_empty() => {
             request.session.id = new_id();
@@ -150,11 +150,11 @@ pub(crate) fn unpack_outcome(command: &Command, body: &Bytes) -> Result<Outcome,
 pub(crate) fn with_token(args: Vec<u8>, datacenter: &str, token: Option<&Secret>) -> Result<Vec<u8>, msgpack::Error> {
     #[derive(Serialize)]
     #[serde(rename_all = "PascalCase")]
-    struct Beside<'a> {
+    struct CallerFields<'a> {
         datacenter: &'a str,
         token: &'a str,
     }
-    let beside = Fields::all(&Beside { datacenter, token: token.map_or("", Secret::expose) })?;
+    let beside = Fields::all(&CallerFields { datacenter, token: token.map_or("", Secret::expose) })?;
     with_fields(&args, beside)
 }
 

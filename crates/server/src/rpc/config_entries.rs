@@ -191,10 +191,10 @@ mod tests {
     use state::{Command, Index};
 
     use super::fields_of;
-    use crate::Answer;
+    use crate::QueryResult;
     use crate::rpc::commands;
     use crate::rpc::envelope::{Options, pack_answer};
-    use crate::rpc::tests::{meta, there_and_back, unpack};
+    use crate::rpc::tests::{meta, round_trip, unpack};
 
     fn entries() -> Vec<Arc<Entry>> {
         let texts = [
@@ -205,18 +205,18 @@ mod tests {
     }
 
     #[test]
-    fn config_entries_travel_wrapped() {
+    fn config_entries_are_wrapped_in_byte_strings() {
         for entry in entries() {
             let get = ConfigEntryGet { kind: entry.kind().into(), name: entry.name().into() };
-            assert_eq!(there_and_back(&get, Some(Arc::clone(&entry))).answer, Some(Arc::clone(&entry)));
+            assert_eq!(round_trip(&get, Some(Arc::clone(&entry))).answer, Some(Arc::clone(&entry)));
             let list = ConfigEntryList { kind: entry.kind().into() };
-            let back = there_and_back(&list, vec![Arc::clone(&entry)]);
+            let back = round_trip(&list, vec![Arc::clone(&entry)]);
             assert_eq!((back.answer, back.meta.index), (vec![entry], Index(7)));
         }
-        assert_eq!(there_and_back(&ConfigEntryGet::default(), None).answer, None);
-        assert_eq!(there_and_back(&ConfigEntryList::default(), entries()).answer, entries());
-        assert_eq!(there_and_back(&ConfigEntryListAll::default(), entries()).answer, entries());
-        let answer = Answer { answer: entries(), meta: meta() };
+        assert_eq!(round_trip(&ConfigEntryGet::default(), None).answer, None);
+        assert_eq!(round_trip(&ConfigEntryList::default(), entries()).answer, entries());
+        assert_eq!(round_trip(&ConfigEntryListAll::default(), entries()).answer, entries());
+        let answer = QueryResult { answer: entries(), meta: meta() };
         let body = pack_answer(&ConfigEntryListAll::default(), answer, "dc1").unwrap();
         // In a byte string: the number 2, the kind of the first entry, and that entry in its own string.
         assert_eq!((body[0], &body[3..5], &body[5..19]), (0xda, &b"\x02\xae"[..], &b"proxy-defaults"[..]));
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn who_asks_is_said_inside_of_a_wrapped_request() {
+    fn caller_fields_go_inside_a_wrapped_request() {
         let entry = Box::new((*entries()[1]).clone());
         let request = ConfigEntryRequest { op: ConfigOp::Upsert, datacenter: String::new(), entry };
         let args = commands::pack(&Command::ConfigEntry(request.clone())).unwrap();

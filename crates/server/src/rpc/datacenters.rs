@@ -18,7 +18,7 @@ use rand::Rng;
 use tokio::sync::watch;
 
 use super::{RpcClient, RpcQuery};
-use crate::{Answer, Error, ReadOptions};
+use crate::{QueryResult, Error, ReadOptions};
 
 /// Compat: Consul's message for a known datacenter with no reachable server.
 const NOT_AVAILABLE: &str = "Remote DC has no server currently reachable";
@@ -184,7 +184,7 @@ impl Datacenters {
         options: &ReadOptions,
         token: Secret,
         refusal: &'static str,
-    ) -> Result<Answer<Q::Answer>, Error> {
+    ) -> Result<QueryResult<Q::Answer>, Error> {
         let far = &self.far(datacenter);
         let may: &dyn Authorizer = &ForwardedToken::granting(token);
         let again = |error: &Error| matches!(error, Error::NoLeader | Error::Unreachable(_) | Error::Interrupted(_));
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_may_have_been_done_is_not_done_again() {
+    async fn possibly_executed_requests_are_not_retried() {
         let broken = Error::Interrupted("EOF".to_owned());
         let not_heard = |error: &Error| matches!(error, Error::Unreachable(_));
         let (answered, asked) = ask(&knowing("abc"), "abc", broken.clone(), not_heard).await;
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_that_gossip_loses_is_not_waited_for() {
+    async fn request_is_aborted_when_gossip_marks_the_server_failed() {
         let datacenters = knowing("ab");
         let asked = Mutex::new(Vec::new());
         let answered = datacenters.ask(

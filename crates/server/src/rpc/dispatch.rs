@@ -12,12 +12,12 @@ use wire::rpc::Empty;
 
 use super::config_entries::{fields_of, with_fields};
 use super::envelope::{Options, Origin};
-use super::method::{By, Call, Method, Methods, unreadable};
-use super::{Fields, Hold, RpcClient};
+use super::method::{HandledBy, Call, Method, Methods, unreadable};
+use super::{Fields, RetryWindow, RpcClient};
 use crate::{Error, Server, Target};
 
 /// The result of a call: a response body or an error message.
-type Answered = Result<Vec<u8>, String>;
+type CallResult = Result<Vec<u8>, String>;
 
 /// Handles calls from client agents and other servers.
 #[derive(Clone)]
@@ -31,7 +31,7 @@ pub struct Dispatcher {
 
 impl Dispatcher {
     /// Handles one call.
-    pub async fn answer(&self, name: &str, args: Bytes) -> Answered {
+    pub async fn answer(&self, name: &str, args: Bytes) -> CallResult {
         let options = options_of(&args);
         let method = self.methods.find(name)?;
         self.server.admit_request(method.name).map_err(|error| error.to_string())?;
@@ -42,7 +42,7 @@ impl Dispatcher {
         let args = without_foreign_source(args, &options, &self.far.datacenter);
         self.server.learn(&options.token).await;
         let needs_leader = method.needs_leader(&options);
-        let mut hold = Hold::begin(self.far.hold);
+        let mut hold = RetryWindow::begin(self.far.hold);
         loop {
             let answered = match self.server.target(needs_leader) {
                 Some(Target::Here(server)) => {
@@ -78,8 +78,8 @@ impl Dispatcher {
     }
 
     /// Forwards a call to a server in another datacenter.
-    async fn relay(&self, method: &Method, datacenter: &str, args: Bytes, options: &Options) -> Answered {
-        let token = self.server.token_abroad(&options.token);
+    async fn relay(&self, method: &Method, datacenter: &str, args: Bytes, options: &Options) -> CallResult {
+        let token = self.server.token_to_forward(&options.token);
         let args = if options.datacenter == datacenter && token == options.token {
             args.to_vec()
         } else {
@@ -89,7 +89,7 @@ impl Dispatcher {
                 .and_then(|fields| with_fields(&args, fields));
             fields.map_err(|error| unreadable(&error).to_string())?
         };
-        let again = if method.by == By::Leader { was_not_heard } else { may_be_asked_again };
+        let again = if method.by == HandledBy::Leader { was_not_executed } else { is_retryable_read };
         let (args, wait) = (&args, self.patience(options));
         let answered = async {
             let datacenters = self.server.datacenters()?;
@@ -123,13 +123,13 @@ fn without_foreign_source(args: Bytes, options: &Options, own: &str) -> Bytes {
 }
 
 /// Whether the request was certainly not executed, so that even a write can be retried.
-fn was_not_heard(error: &Error) -> bool {
+fn was_not_executed(error: &Error) -> bool {
     matches!(error, Error::NoLeader | Error::Unreachable(_))
 }
 
 /// Whether a read-only request can be retried.
-fn may_be_asked_again(error: &Error) -> bool {
-    was_not_heard(error) || matches!(error, Error::Interrupted(_))
+fn is_retryable_read(error: &Error) -> bool {
+    was_not_executed(error) || matches!(error, Error::Interrupted(_))
 }
 
 /// The datacenter, the token and the read options of a call.
@@ -138,12 +138,12 @@ pub(super) fn options_of(args: &Bytes) -> Options {
 }
 
 impl Handler for Dispatcher {
-    fn call(&self, method: &str, args: Bytes, _peer: SocketAddr) -> futures_util::future::BoxFuture<'static, Answered> {
+    fn call(&self, method: &str, args: Bytes, _peer: SocketAddr) -> futures_util::future::BoxFuture<'static, CallResult> {
         let (dispatcher, method) = (self.clone(), method.to_owned());
         Box::pin(async move { dispatcher.answer(&method, args).await })
     }
 
-    fn enroll(&self, method: &str, args: Bytes) -> futures_util::future::BoxFuture<'static, Answered> {
+    fn enroll(&self, method: &str, args: Bytes) -> futures_util::future::BoxFuture<'static, CallResult> {
         Box::pin(self.clone().answer_enrollment(method.to_owned(), args))
     }
 

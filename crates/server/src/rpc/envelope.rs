@@ -12,7 +12,7 @@ use state::catalog::WanAddress;
 use state::{Error, Index, Query};
 use wire::msgpack::{self, RawValue};
 
-use crate::{Answer, QueryMeta, ReadMode, ReadOptions};
+use crate::{QueryResult, QueryMeta, ReadMode, ReadOptions};
 
 /// The fields of a struct on the wire, by name.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -202,7 +202,7 @@ pub(crate) fn pack_query<Q: Query>(query: &Q, options: Options) -> Result<Vec<u8
 /// Encodes a query result as a response body.
 pub(crate) fn pack_answer<Q: RpcQuery>(
     query: &Q,
-    answer: Answer<Q::Answer>,
+    answer: QueryResult<Q::Answer>,
     datacenter: &str,
 ) -> Result<Vec<u8>, msgpack::Error> {
     let fields = query.place(query.pack(answer.answer)?, datacenter)?;
@@ -214,8 +214,8 @@ pub(crate) fn unpack_answer<Q: RpcQuery>(
     query: &Q,
     body: &Bytes,
     mode: ReadMode,
-) -> Result<Answer<Q::Answer>, msgpack::Error> {
+) -> Result<QueryResult<Q::Answer>, msgpack::Error> {
     let fields = query.open(body)?;
     let meta: Meta = fields.read()?;
-    Ok(Answer { answer: query.unpack(&fields)?, meta: meta.facts(mode) })
+    Ok(QueryResult { answer: query.unpack(&fields)?, meta: meta.facts(mode) })
 }

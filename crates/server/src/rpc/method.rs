@@ -15,11 +15,11 @@ use wire::msgpack;
 use super::envelope::Options;
 use crate::{Error, ReadMode, Server};
 
-type Answering = Pin<Box<dyn Future<Output = Result<Vec<u8>, Error>> + Send>>;
+type CallFuture = Pin<Box<dyn Future<Output = Result<Vec<u8>, Error>> + Send>>;
 
 /// Which server may answer a method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum By {
+pub enum HandledBy {
     Leader,
     AnyServer,
     /// The leader, unless the caller allows stale responses: this is for queries.
@@ -54,13 +54,13 @@ pub(super) fn unreadable(error: &msgpack::Error) -> Error {
 /// One method.
 pub struct Method {
     pub name: &'static str,
-    pub by: By,
-    answer: Box<dyn Fn(Call) -> Answering + Send + Sync>,
+    pub by: HandledBy,
+    answer: Box<dyn Fn(Call) -> CallFuture + Send + Sync>,
 }
 
 impl Method {
     /// A method whose response is one value.
-    pub fn new<A, F>(name: &'static str, by: By, answer: impl Fn(Call) -> F + Send + Sync + 'static) -> Self
+    pub fn new<A, F>(name: &'static str, by: HandledBy, answer: impl Fn(Call) -> F + Send + Sync + 'static) -> Self
     where
         A: Serialize,
         F: Future<Output = Result<A, Error>> + Send + 'static,
@@ -72,22 +72,22 @@ impl Method {
     }
 
     /// A method whose response is encoded already.
-    pub(super) fn packed<F>(name: &'static str, by: By, answer: impl Fn(Call) -> F + Send + Sync + 'static) -> Self
+    pub(super) fn packed<F>(name: &'static str, by: HandledBy, answer: impl Fn(Call) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Result<Vec<u8>, Error>> + Send + 'static,
     {
         Method { name, by, answer: Box::new(move |call| Box::pin(answer(call))) }
     }
 
-    pub(super) fn answer(&self, call: Call) -> Answering {
+    pub(super) fn answer(&self, call: Call) -> CallFuture {
         (self.answer)(call)
     }
 
     pub(super) fn needs_leader(&self, options: &Options) -> bool {
         match self.by {
-            By::Leader => true,
-            By::AnyServer => false,
-            By::AnyServerIfStale => options.mode() != ReadMode::Stale,
+            HandledBy::Leader => true,
+            HandledBy::AnyServer => false,
+            HandledBy::AnyServerIfStale => options.mode() != ReadMode::Stale,
         }
     }
 }
@@ -130,6 +130,6 @@ impl Methods {
     /// The methods that evaluate queries.
     #[cfg(test)]
     pub(crate) fn queries(&self) -> Vec<&'static str> {
-        self.0.values().filter(|method| method.by == By::AnyServerIfStale).map(|method| method.name).collect()
+        self.0.values().filter(|method| method.by == HandledBy::AnyServerIfStale).map(|method| method.name).collect()
     }
 }

@@ -21,11 +21,11 @@ mod state_methods;
 #[cfg(test)]
 mod tests;
 
-pub use self::ask::{Hold, RpcClient, unpack};
+pub use self::ask::{RetryWindow, RpcClient, unpack};
 pub use self::commands::method as method_of;
 pub use self::datacenters::{Datacenters, WanServer};
 pub use self::dispatch::Dispatcher;
 pub use self::enrollment::{AUTO_CONFIG, AUTO_ENCRYPT};
 pub(crate) use self::envelope::Meta;
 pub use self::envelope::{Fields, RpcQuery};
-pub use self::method::{By, Call, Method, Methods};
+pub use self::method::{HandledBy, Call, Method, Methods};

@@ -431,13 +431,13 @@ mod tests {
     use crate::QueryResult;
     use crate::rpc::Fields;
     use crate::rpc::envelope::pack_answer;
-    use crate::rpc::tests::{meta, there_and_back};
+    use crate::rpc::tests::{meta, round_trip};
 
     #[test]
-    fn an_answer_names_its_datacenter_where_it_is_told() {
+    fn responses_include_the_datacenter_where_expected() {
         let query = OperatorUsage(NodesQuery::default());
         let usage = ServiceUsage { nodes: 3, ..ServiceUsage::default() };
-        assert_eq!(there_and_back(&query, usage.clone()).answer, usage);
+        assert_eq!(round_trip(&query, usage.clone()).answer, usage);
         let packed = pack_answer(&query, QueryResult { answer: usage, meta: meta() }, "dc1").unwrap();
         let usage: BTreeMap<String, ServiceUsage> = Fields::decode(&packed).unwrap().get("Usage").unwrap();
         assert_eq!(usage.keys().collect::<Vec<_>>(), ["dc1"]);

@@ -15,20 +15,20 @@ use wire::rpc::Empty;
 
 use super::Fields;
 use super::ask::Renewal;
-use super::commands::{self, Decode, name_what_is_new, pack_outcome};
+use super::commands::{self, Decode, assign_new_ids, pack_outcome};
 use super::envelope::{Meta, RpcQuery, pack_answer};
-use super::method::{By, Call, Method, unreadable};
+use super::method::{HandledBy, Call, Method, unreadable};
 use crate::endpoint::{self, Endpoint, Login};
 use crate::{ChangeTimesOf, Error, MirrorList, ReadMode};
 
 pub(super) fn all() -> Vec<Method> {
     let writes = commands::METHODS.iter().map(|(name, decode)| write(name, *decode));
     let others = [
-        Method::new("Status.Ping", By::AnyServer, |_| async { Ok(Empty {}) }),
-        Method::new("Status.Leader", By::AnyServer, leader),
-        Method::new("Status.Peers", By::AnyServer, peers),
-        Method::new("Status.RaftStats", By::AnyServer, raft_stats),
-        Method::packed("Session.Renew", By::Leader, renew),
+        Method::new("Status.Ping", HandledBy::AnyServer, |_| async { Ok(Empty {}) }),
+        Method::new("Status.Leader", HandledBy::AnyServer, leader),
+        Method::new("Status.Peers", HandledBy::AnyServer, peers),
+        Method::new("Status.RaftStats", HandledBy::AnyServer, raft_stats),
+        Method::packed("Session.Renew", HandledBy::Leader, renew),
         run::<endpoint::BootstrapTokens>(),
         run::<endpoint::TokenSet>(),
         run::<endpoint::TokenClone>(),
@@ -62,7 +62,7 @@ pub(super) fn all() -> Vec<Method> {
         run::<crate::ca::ConfigurationSet>(),
         run::<crate::ca::Sign>(),
         run::<crate::ca::SignIntermediate>(),
-        Method::packed(CaRoots::METHOD, By::AnyServerIfStale, ca_roots),
+        Method::packed(CaRoots::METHOD, HandledBy::AnyServerIfStale, ca_roots),
         run::<state::intention::IntentionApply>(),
         run::<state::virtual_ip::AssignManualIps>(),
         query::<state::acl::TokenRead>(),
@@ -115,7 +115,7 @@ pub(super) fn all() -> Vec<Method> {
         query::<state::coordinate::CoordinateNode>(),
         query::<state::prepared_query::PreparedQueryGet>(),
         query::<state::prepared_query::PreparedQueryList>(),
-        Method::packed(PreparedQueryExecute::METHOD, By::AnyServerIfStale, execute),
+        Method::packed(PreparedQueryExecute::METHOD, HandledBy::AnyServerIfStale, execute),
         query::<state::prepared_query::PreparedQueryExecuteRemote>(),
         query::<state::prepared_query::PreparedQueryExplain>(),
         query::<state::txn::TxnRead>(),
@@ -133,10 +133,10 @@ pub(super) fn all() -> Vec<Method> {
 
 /// Replicates a command.
 fn write(name: &'static str, decode: Decode) -> Method {
-    Method::packed(name, By::Leader, move |call| async move {
+    Method::packed(name, HandledBy::Leader, move |call| async move {
         let mut command = decode(&call.args).map_err(|error| unreadable(&error))?;
         let may = call.may()?;
-        name_what_is_new(&mut command, || uuid::Uuid::new_v4().to_string());
+        assign_new_ids(&mut command, || uuid::Uuid::new_v4().to_string());
         let id = match &command {
             Command::PreparedQuery(request) => request.query.id.clone(),
             _ => String::new(),
@@ -148,7 +148,7 @@ fn write(name: &'static str, decode: Decode) -> Method {
 
 /// Evaluates a query.
 fn query<Q: RpcQuery + DeserializeOwned>() -> Method {
-    Method::packed(Q::METHOD, By::AnyServerIfStale, |call| async move {
+    Method::packed(Q::METHOD, HandledBy::AnyServerIfStale, |call| async move {
         let query: Q = call.read()?;
         let (may, options) = (call.may()?, &call.options);
         let (mut answer, _) = call.server.read(&query, &options.read_options(), &may, &mut Seen::default()).await?;
@@ -175,7 +175,7 @@ fn run<E: Endpoint>() -> Method {
 }
 
 fn run_as<E: Endpoint>(name: &'static str) -> Method {
-    Method::new(name, if E::BY_LEADER { By::Leader } else { By::AnyServer }, |call| async move {
+    Method::new(name, if E::BY_LEADER { HandledBy::Leader } else { HandledBy::AnyServer }, |call| async move {
         let may = call.may()?;
         call.server.run(call.read::<E>()?, &may).await
     })
@@ -183,7 +183,7 @@ fn run_as<E: Endpoint>(name: &'static str) -> Method {
 
 /// Login skips token resolution, because the caller has no token yet.
 fn login() -> Method {
-    Method::new(Login::METHOD, By::Leader, |call| async move {
+    Method::new(Login::METHOD, HandledBy::Leader, |call| async move {
         let may: Arc<dyn Authorizer> = Arc::new(ForwardedToken::refusing(call.options.token.clone()));
         call.server.run(call.read::<Login>()?, &may).await
     })

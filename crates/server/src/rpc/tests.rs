@@ -11,9 +11,9 @@ use state::kv::{Entry, KeyQuery, KvGet, KvsRequest, Octets, Op};
 use state::{Command, Index, Outcome, Query};
 
 use super::envelope::{Meta, Options, pack_answer, pack_query, unpack_answer};
-use super::{By, Dispatcher, Fields, Method, Methods, RpcClient, RpcQuery, commands};
+use super::{HandledBy, Dispatcher, Fields, Method, Methods, RpcClient, RpcQuery, commands};
 use crate::tests::config;
-use crate::{Answer, Config, QueryMeta, ReadMode, ReadOptions, Server};
+use crate::{QueryResult, Config, QueryMeta, ReadMode, ReadOptions, Server};
 
 pub(super) fn meta() -> QueryMeta {
     QueryMeta {
@@ -25,13 +25,13 @@ pub(super) fn meta() -> QueryMeta {
     }
 }
 
-pub(super) fn there_and_back<Q: RpcQuery>(query: &Q, answer: Q::Answer) -> Answer<Q::Answer> {
-    let packed = pack_answer(query, Answer { answer, meta: meta() }, "dc1").unwrap();
+pub(super) fn round_trip<Q: RpcQuery>(query: &Q, answer: Q::Answer) -> QueryResult<Q::Answer> {
+    let packed = pack_answer(query, QueryResult { answer, meta: meta() }, "dc1").unwrap();
     unpack_answer(query, &packed.into(), ReadMode::Stale).unwrap()
 }
 
 #[test]
-fn a_query_travels_with_its_options() {
+fn query_round_trips_with_its_options() {
     let query = KvGet(KeyQuery { key: "a/b".into() });
     let options =
         ReadOptions { min_index: Index(5), wait: Duration::from_secs(9), mode: ReadMode::Consistent, max_stale: None };
@@ -46,16 +46,16 @@ fn a_query_travels_with_its_options() {
 }
 
 #[test]
-fn answers_travel_with_their_facts() {
+fn responses_round_trip_with_their_metadata() {
     let entry =
         Entry { key: "a".into(), value: Octets::copied(&[0xff, 0]), modify_index: Index(7), ..Entry::default() };
     let query = KvGet(KeyQuery { key: "a".into() });
-    let back = there_and_back(&query, Some(entry.clone().into()));
+    let back = round_trip(&query, Some(entry.clone().into()));
     assert_eq!(back.answer.as_deref(), Some(&entry));
     assert_eq!((back.meta.index, back.meta.known_leader, back.meta.filtered), (Index(7), true, true));
     assert_eq!(back.meta.last_contact, Duration::from_millis(3));
-    assert_eq!(there_and_back(&query, None).answer, None);
-    assert_eq!(there_and_back(&CatalogListNodes(NodesQuery::default()), Vec::new()).answer, Vec::new());
+    assert_eq!(round_trip(&query, None).answer, None);
+    assert_eq!(round_trip(&CatalogListNodes(NodesQuery::default()), Vec::new()).answer, Vec::new());
 }
 
 #[test]
@@ -75,7 +75,7 @@ pub(super) fn unpack(method: &str, args: &[u8]) -> Command {
 }
 
 #[test]
-fn commands_come_back_and_so_do_their_outcomes() {
+fn commands_and_outcomes_round_trip() {
     let dir_ent = Entry { key: "a".into(), value: Octets::copied(b"v"), ..Entry::default() };
     for (op, outcome) in
         [(Op::Set, Outcome::Done), (Op::Cas, Outcome::Decided(false)), (Op::Lock, Outcome::Decided(true))]
@@ -94,7 +94,7 @@ fn commands_come_back_and_so_do_their_outcomes() {
 fn a_method_is_found_by_its_name_only() {
     let methods = Methods::new(Vec::new());
     let unknown = |name| methods.find(name).map(|method| method.name).unwrap_err();
-    assert_eq!(methods.find(KvGet::METHOD).map(|method| method.by), Ok(By::AnyServerIfStale));
+    assert_eq!(methods.find(KvGet::METHOD).map(|method| method.by), Ok(HandledBy::AnyServerIfStale));
     assert_eq!(unknown("KVS.Zork"), "rpc: can't find method KVS.Zork");
     assert_eq!(unknown("Zork.Get"), "rpc: can't find service Zork.Get");
     assert_eq!(unknown("zork"), "rpc: service/method request ill-formed: zork");
@@ -103,11 +103,11 @@ fn a_method_is_found_by_its_name_only() {
 #[test]
 #[should_panic(expected = "two RPC methods are called KVS.Get")]
 fn a_name_has_one_method() {
-    let _ = Methods::new(vec![Method::new(KvGet::METHOD, By::Leader, |_| async { Ok(()) })]);
+    let _ = Methods::new(vec![Method::new(KvGet::METHOD, HandledBy::Leader, |_| async { Ok(()) })]);
 }
 
 #[test]
-fn facts_without_a_body_are_those_of_nothing() {
+fn empty_body_decodes_to_default_metadata() {
     let meta: Meta = Fields::default().read().unwrap();
     assert_eq!(meta.facts(ReadMode::Default).index, Index(1), "index zero is never told");
 }
@@ -115,7 +115,7 @@ fn facts_without_a_body_are_those_of_nothing() {
 /// Every object in the state contains this text.
 const MARK: &str = "zqx";
 
-type Answered = Result<Vec<u8>, String>;
+type CallResult = Result<Vec<u8>, String>;
 
 /// A server with ACLs enabled and one object of each type.
 async fn guarded() -> Dispatcher {
@@ -161,7 +161,7 @@ fn with(args: &str, token: &str) -> Bytes {
 }
 
 #[tokio::test]
-async fn no_method_tells_or_does_what_a_token_does_not_allow() {
+async fn every_method_enforces_acls() {
     let dispatcher = guarded().await;
     let before = dispatcher.server.state().applied();
     for (method, args) in WRITES {
@@ -196,7 +196,7 @@ async fn no_method_tells_or_does_what_a_token_does_not_allow() {
     let mut telling = 0;
     // Roots are public.
     for method in dispatcher.methods.queries().into_iter().filter(|method| *method != "ConnectCA.Roots") {
-        let holds_mark = |answer: &Answered| {
+        let holds_mark = |answer: &CallResult| {
             answer.as_ref().is_ok_and(|body| body.windows(MARK.len()).any(|window| window == MARK.as_bytes()))
         };
         // These two may return the text: whoever knows a token's secret may read the token, and executing a query

@@ -10,20 +10,20 @@ use state::Index;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::feed::{Edition, Subject};
+use super::feed::{Revision, Subject};
 use crate::{Error, ReadMode, ReadOptions, Server};
 
 /// The service and datacenter to follow.
-pub(super) struct Elsewhere {
+pub(super) struct RemoteFeed {
     pub datacenter: String,
     pub token: Secret,
     pub subject: Subject,
 }
 
-impl Elsewhere {
+impl RemoteFeed {
     /// Returns a receiver for the current and future revisions. Updates stop when the handle is dropped.
-    pub async fn follow(self, server: Server) -> Result<(watch::Receiver<Arc<Edition>>, AbortOnDropHandle<()>), Error> {
-        let (sender, editions) = watch::channel(Arc::new(self.after(&server, &Edition::default()).await?));
+    pub async fn follow(self, server: Server) -> Result<(watch::Receiver<Arc<Revision>>, AbortOnDropHandle<()>), Error> {
+        let (sender, revisions) = watch::channel(Arc::new(self.after(&server, &Revision::default()).await?));
         let following = tokio::spawn(async move {
             loop {
                 let before = Arc::clone(&sender.borrow());
@@ -33,11 +33,11 @@ impl Elsewhere {
                 }
             }
         });
-        Ok((editions, AbortOnDropHandle::new(following)))
+        Ok((revisions, AbortOnDropHandle::new(following)))
     }
 
     /// Waits for the revision after `before`.
-    async fn after(&self, server: &Server, before: &Edition) -> Result<Edition, Error> {
+    async fn after(&self, server: &Server, before: &Revision) -> Result<Revision, Error> {
         let datacenters = server.datacenters()?;
         let (far, query) = (&datacenters.far(&self.datacenter), &self.subject.query());
         let options = &ReadOptions::blocking(before.index, None, ReadMode::Default, &mut rand::rng());
@@ -46,6 +46,6 @@ impl Elsewhere {
         let ask = |server| async move { far.read(server, query, options, may).await };
         let found = datacenters.ask(&self.datacenter, again, ask).await?;
         // Compat: zero would tell clients that there is no response yet.
-        Ok(Edition::after(before, Index(found.meta.index.0.max(1)), found.answer, 1))
+        Ok(Revision::after(before, Index(found.meta.index.0.max(1)), found.answer, 1))
     }
 }

@@ -72,11 +72,11 @@ pub(super) type Key = (String, String);
 
 /// All instances at one moment.
 #[derive(Debug, Default)]
-pub(super) struct Edition {
+pub(super) struct Revision {
     /// The revision number, starting at 1.
     number: u64,
     /// The generation, incremented by each restore. Revisions of different generations cannot be compared.
-    pub life: u64,
+    pub generation: u64,
     pub index: Index,
     pub instances: BTreeMap<Key, Arc<Instance>>,
     /// The changes since the previous revision.
@@ -98,8 +98,8 @@ impl Change {
     }
 }
 
-impl Edition {
-    pub fn after(before: &Edition, index: Index, rows: Vec<CheckServiceNode>, life: u64) -> Self {
+impl Revision {
+    pub fn after(before: &Revision, index: Index, rows: Vec<CheckServiceNode>, generation: u64) -> Self {
         let instances = rows.into_iter().map(|row| {
             let key = (row.node.node.clone(), row.service.id.clone());
             let known = before.instances.get(&key).filter(|known| known.is(&row));
@@ -108,11 +108,11 @@ impl Edition {
         });
         let instances = instances.collect();
         let changes = changes(&before.instances, &instances);
-        Edition { number: before.number + 1, life, index, instances, changes }
+        Revision { number: before.number + 1, generation, index, instances, changes }
     }
 
     /// The changes since an earlier revision of the same generation.
-    pub fn since(&self, seen: &Edition) -> Vec<Change> {
+    pub fn since(&self, seen: &Revision) -> Vec<Change> {
         match self.number - seen.number {
             0 => Vec::new(),
             1 => self.changes.clone(),
@@ -140,15 +140,15 @@ pub(crate) struct Feeds(Table);
 #[derive(Debug)]
 pub(super) struct Feed {
     subject: Subject,
-    editions: watch::Receiver<Arc<Edition>>,
+    revisions: watch::Receiver<Arc<Revision>>,
     table: Table,
     _following: AbortOnDropHandle<()>,
 }
 
 impl Feed {
     /// Returns a receiver for the current and future revisions.
-    pub fn editions(&self) -> watch::Receiver<Arc<Edition>> {
-        self.editions.clone()
+    pub fn revisions(&self) -> watch::Receiver<Arc<Revision>> {
+        self.revisions.clone()
     }
 }
 
@@ -169,12 +169,12 @@ impl Feeds {
             return Ok(feed);
         }
         // Concurrent first subscribers each start a feed; later subscribers share the last one.
-        let (edition, registration) = look(server, subject, &Edition::default(), 1)?;
-        let (sender, editions) = watch::channel(Arc::new(edition));
+        let (revision, registration) = look(server, subject, &Revision::default(), 1)?;
+        let (sender, revisions) = watch::channel(Arc::new(revision));
         let following = tokio::spawn(keep_up(server.clone(), subject.clone(), registration, sender));
         let feed = Arc::new(Feed {
             subject: subject.clone(),
-            editions,
+            revisions,
             table: Arc::clone(&self.0),
             _following: AbortOnDropHandle::new(following),
         });
@@ -184,27 +184,27 @@ impl Feeds {
 }
 
 /// Evaluates the query and registers for the next change.
-fn look(server: &Server, subject: &Subject, before: &Edition, life: u64) -> Result<(Edition, Registration), Error> {
+fn look(server: &Server, subject: &Subject, before: &Revision, generation: u64) -> Result<(Revision, Registration), Error> {
     let (state, mut seen) = (server.state(), Seen::default());
     let found = execute(&subject.query(), &state, &mut seen, &AllowAll)?;
     // Compat: zero would tell clients that there is no response yet.
     let index = Index(found.index.0.max(1));
-    Ok((Edition::after(before, index, found.answer, life), server.watch(&seen, &state)))
+    Ok((Revision::after(before, index, found.answer, generation), server.watch(&seen, &state)))
 }
 
 async fn keep_up(
     server: Server,
     subject: Subject,
     mut registration: Registration,
-    editions: watch::Sender<Arc<Edition>>,
+    revisions: watch::Sender<Arc<Revision>>,
 ) {
     loop {
         registration.touched().await;
-        let before = Arc::clone(&editions.borrow());
-        let life = before.life + u64::from(registration.signal().is_replaced());
+        let before = Arc::clone(&revisions.borrow());
+        let generation = before.generation + u64::from(registration.signal().is_replaced());
         // The query succeeded before, and its errors do not depend on the state.
-        let Ok((edition, next)) = look(&server, &subject, &before, life) else { return };
+        let Ok((revision, next)) = look(&server, &subject, &before, generation) else { return };
         registration = next;
-        editions.send_replace(Arc::new(edition));
+        revisions.send_replace(Arc::new(revision));
     }
 }

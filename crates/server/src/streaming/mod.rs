@@ -31,9 +31,9 @@ use state::Seen;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
-use self::elsewhere::Elsewhere;
+use self::elsewhere::RemoteFeed;
 pub(crate) use self::feed::Feeds;
-use self::feed::{Change, Edition, Feed, Key, Subject};
+use self::feed::{Change, Revision, Feed, Key, Subject};
 use self::message::{Event, EventBatch, Payload, ServiceHealthUpdate, SubscribeRequest};
 use crate::{Error, Registration, Server};
 
@@ -62,26 +62,26 @@ struct Subscription {
     may: Arc<dyn Authorizer>,
     /// Fires when the token's permissions change.
     rights: Registration,
-    editions: watch::Receiver<Arc<Edition>>,
+    revisions: watch::Receiver<Arc<Revision>>,
     /// The revision that the subscriber has or is receiving.
-    seen: Arc<Edition>,
+    seen: Arc<Revision>,
     /// The last index sent to the subscriber.
     told: u64,
     stage: Stage,
     ready: VecDeque<Event>,
     /// Keeps the feed running.
-    _feed: Kept,
+    _feed: FeedGuard,
 }
 
 /// Produces new revisions until dropped.
-enum Kept {
+enum FeedGuard {
     Here(#[expect(dead_code, reason = "is dropped")] Arc<Feed>),
     There(#[expect(dead_code, reason = "is dropped")] AbortOnDropHandle<()>),
 }
 
 enum Stage {
     /// The subscriber must discard its state from an earlier subscription.
-    Anew,
+    Reset,
     /// The snapshot has been sent up to this instance.
     Snapshot(Option<Key>),
     Updates,
@@ -121,23 +121,23 @@ impl Subscription {
         if !server.has_caught_up() {
             return Err(Error::NoLeader.into());
         }
-        let stage = if request.index == 0 { Stage::Snapshot(None) } else { Stage::Anew };
+        let stage = if request.index == 0 { Stage::Snapshot(None) } else { Stage::Reset };
         let (mut token, asked) = (request.token.clone(), request.datacenter.clone());
         let subject = subject(request)?;
-        let (mut editions, feed, (may, rights)) = if asked.is_empty() || asked == datacenter {
+        let (mut revisions, feed, (may, rights)) = if asked.is_empty() || asked == datacenter {
             let rights = rights(server, &token)?;
             let feed = server.shared.feeds.follow(server, &subject)?;
-            (feed.editions(), Kept::Here(feed), rights)
+            (feed.revisions(), FeedGuard::Here(feed), rights)
         } else {
-            let there = Elsewhere { datacenter: asked, token: Secret::new(std::mem::take(&mut token)), subject };
-            let (editions, following) = there.follow(server.clone()).await?;
+            let there = RemoteFeed { datacenter: asked, token: Secret::new(std::mem::take(&mut token)), subject };
+            let (revisions, following) = there.follow(server.clone()).await?;
             // The remote datacenter enforces ACLs.
             let (_, rights) = rights(server, "")?;
-            (editions, Kept::There(following), (Arc::new(AllowAll) as Arc<dyn Authorizer>, rights))
+            (revisions, FeedGuard::There(following), (Arc::new(AllowAll) as Arc<dyn Authorizer>, rights))
         };
-        let seen = Arc::clone(&editions.borrow_and_update());
+        let seen = Arc::clone(&revisions.borrow_and_update());
         let (server, ready) = (server.clone(), VecDeque::new());
-        Ok(Subscription { server, token, may, rights, editions, seen, told: 0, stage, ready, _feed: feed })
+        Ok(Subscription { server, token, may, rights, revisions, seen, told: 0, stage, ready, _feed: feed })
     }
 
     /// Waits for the next event.
@@ -150,7 +150,7 @@ impl Subscription {
                 return Ok(event);
             }
             match &self.stage {
-                Stage::Anew => {
+                Stage::Reset => {
                     self.stage = Stage::Snapshot(None);
                     return Ok(Event { index: 0, payload: Some(Payload::NewSnapshotToFollow(true)) });
                 }
@@ -186,15 +186,15 @@ impl Subscription {
     /// Waits for a new revision and queues its changes.
     async fn wait(&mut self) -> Result<(), Status> {
         tokio::select! {
-            changed = self.editions.changed() => changed.map_err(|_| reset())?,
+            changed = self.revisions.changed() => changed.map_err(|_| reset())?,
             () = self.rights.touched() => return Ok(()),
         }
-        let edition = Arc::clone(&self.editions.borrow_and_update());
-        if edition.life != self.seen.life {
+        let revision = Arc::clone(&self.revisions.borrow_and_update());
+        if revision.generation != self.seen.generation {
             return Err(reset());
         }
-        let changes = edition.since(&self.seen);
-        self.seen = edition;
+        let changes = revision.since(&self.seen);
+        self.seen = revision;
         let mut changes = changes.iter().filter(|change| change.instance().may_be_seen(&*self.may)).peekable();
         while changes.peek().is_some() {
             let (mut some, mut bytes) = (Vec::new(), 0);

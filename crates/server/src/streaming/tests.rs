@@ -21,7 +21,7 @@ use crate::tests::config;
 use crate::{Config, ReadMode, Server};
 
 /// The timeout for every wait in these tests.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn server(acls: Option<DefaultPolicy>) -> Server {
     let config = Config { acls, ..config(None) };
@@ -96,7 +96,7 @@ impl View {
     }
 
     async fn event(&mut self) -> Result<Event, Status> {
-        let message = timeout(PATIENCE, self.messages.next()).await.expect("something is said").expect("no end yet");
+        let message = timeout(TIMEOUT, self.messages.next()).await.expect("something is said").expect("no end yet");
         message.map(|message| Event::decode(message).unwrap())
     }
 
@@ -151,7 +151,7 @@ async fn a_subscriber_has_what_the_query_answers() {
     assert_eq!((again.text(), again.index), (view.text(), view.index));
     assert_eq!(server.registry().parked(), 3, "one feed and two tokens are watched");
     drop((view, again));
-    timeout(PATIENCE, async {
+    timeout(TIMEOUT, async {
         while server.registry().parked() > 0 {
             tokio::task::yield_now().await;
         }
@@ -220,7 +220,7 @@ fn policy(rules: &str) -> Command {
 }
 
 #[tokio::test]
-async fn a_token_sees_its_own_and_begins_anew_when_it_changes() {
+async fn events_are_filtered_by_token_and_reset_on_acl_change() {
     let server = server(Some(DefaultPolicy::Deny));
     put(&server, "a", "web-1", "passing").await;
     put(&server, "b", "web-1", "passing").await;
@@ -250,7 +250,7 @@ async fn a_token_sees_its_own_and_begins_anew_when_it_changes() {
 }
 
 #[tokio::test]
-async fn a_restore_ends_what_was_subscribed() {
+async fn restore_ends_subscriptions() {
     let server = server(None);
     put(&server, "a", "web-1", "passing").await;
     let (archive, _) = server.save_snapshot(ReadMode::Default).await.unwrap();
@@ -261,7 +261,7 @@ async fn a_restore_ends_what_was_subscribed() {
 }
 
 #[tokio::test]
-async fn what_is_not_served_is_refused() {
+async fn unsupported_subscriptions_are_rejected() {
     let server = server(None);
     let refused = |request: Vec<u8>| {
         let mut messages = subscribe(&server, "dc1", &Bytes::from(request));

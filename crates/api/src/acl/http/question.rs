@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use acl::{DefaultPolicy, Grants, Named, Need, Rules};
 use http::{Method, StatusCode};
-use server::endpoint::{Authorize, Explain, Explained, ReplicationStatus, Wanted};
+use server::endpoint::{Authorize, Explain, Explained, ReplicationStatus, AuthorizationRequest};
 
 use crate::Api;
 use crate::http::{Caller, Failure, Reply, Request, decode, read_options};
@@ -14,7 +14,7 @@ const REQUESTS_MAX: usize = 64;
 
 pub(super) async fn authorize(_api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let body = decode::whole(req).await?;
-    let requests: Option<Vec<Wanted>> = decode::lenient(&body)
+    let requests: Option<Vec<AuthorizationRequest>> = decode::lenient(&body)
         .map_err(|error| Failure::bad_request(format!("Failed to decode request body: {error}")))?;
     let requests = requests.unwrap_or_default();
     if requests.len() > REQUESTS_MAX {
@@ -34,7 +34,7 @@ pub(super) async fn authorize(_api: &Api, req: &mut Request, caller: &Caller) ->
 /// saved.
 pub(super) async fn explain(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let param = |name: &str| req.param(name).unwrap_or("").to_owned();
-    let wanted = Wanted { resource: param("resource"), segment: param("segment"), access: param("access") };
+    let wanted = AuthorizationRequest { resource: param("resource"), segment: param("segment"), access: param("access") };
     if req.method == Method::PUT {
         let body = decode::whole(req).await?;
         return Ok(Reply::json(&try_rules(wanted, &body, api.settings.default_policy)?));
@@ -47,7 +47,7 @@ pub(super) async fn explain(api: &Api, req: &mut Request, caller: &Caller) -> Re
     Ok(Reply::json(&explained))
 }
 
-fn try_rules(wanted: Wanted, text: &[u8], default: &str) -> Result<Explained, Failure> {
+fn try_rules(wanted: AuthorizationRequest, text: &[u8], default: &str) -> Result<Explained, Failure> {
     let text = std::str::from_utf8(text).map_err(|_| Failure::bad_request("The rules are not UTF-8"))?;
     let rules = Rules::parse(text).map_err(|error| Failure::bad_request(error.to_string()))?;
     let default = if default == "allow" { DefaultPolicy::Allow } else { DefaultPolicy::Deny };

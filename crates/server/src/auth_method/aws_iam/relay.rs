@@ -11,7 +11,7 @@ use go::quote;
 use net::http_client::{Scheme, Url};
 
 use super::Method;
-use crate::auth_method::outside::{Answer, Peer};
+use crate::auth_method::outside::{HttpResponse, Peer};
 
 /// The `x-amz-` headers that belong to a signature. Others can change what a request does.
 const SIGNATURE_HEADERS: [&str; 7] =
@@ -75,7 +75,7 @@ impl Relay {
         let attempt = || peer.ask("POST", &self.url, &headers, self.request.body.clone().into());
         let mut answer = attempt().await;
         for retry in 0..retries.min(RETRIES_MAX) {
-            if !matches!(answer, Err(_) | Ok(Answer { status: 429 | 500.., .. })) {
+            if !matches!(answer, Err(_) | Ok(HttpResponse { status: 429 | 500.., .. })) {
                 break;
             }
             tokio::time::sleep(RETRY_PAUSE * (1 << retry)).await;

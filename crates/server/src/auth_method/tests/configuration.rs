@@ -23,7 +23,7 @@ const WAYS: &str =
     "exactly one of 'JWTValidationPubKeys', 'JWKSURL', or 'OIDCDiscoveryURL' must be set for type \"jwt\"";
 
 #[tokio::test]
-async fn what_is_written_loosely_is_taken() {
+async fn loosely_typed_config_is_accepted() {
     for more in [
         json!({}),
         json!({ "JWTValidationPubKeys": RSA.pem() }),
@@ -39,7 +39,7 @@ async fn what_is_written_loosely_is_taken() {
 }
 
 #[tokio::test]
-async fn what_makes_no_sense_is_refused() {
+async fn invalid_config_is_rejected() {
     let none = "data does not contain any valid RSA, ECDSA, or ED25519 public keys";
     check_jwt(json!({ "JWTValidationPubKeys": [] }), WAYS).await;
     check_jwt(json!({ "JWKSURL": "http://127.0.0.1:1/" }), WAYS).await;
@@ -70,7 +70,7 @@ async fn what_makes_no_sense_is_refused() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_read_is_told_together() {
+async fn decoding_errors_are_reported_together() {
     let several = |count: u8, faults: &str| format!("error decoding config: {count} error(s) decoding:\n\n* {faults}");
     check_jwt(json!({ "Bogus": 1, "Aogus": 2 }), &several(1, "'' has invalid keys: Aogus, Bogus")).await;
     check_jwt(json!({ "bound_issuer": "i" }), &several(1, "'' has invalid keys: bound_issuer")).await;
@@ -130,7 +130,7 @@ async fn kubernetes_needs_its_three_settings() {
 }
 
 #[test]
-fn binding_rules_know_what_their_method_knows() {
+fn binding_rules_are_checked_against_their_method() {
     let mut state = State::default();
     let jwt = json!({ "JWTValidationPubKeys": [RSA.pem()], "ClaimMappings": { "t": "team" } });
     let auth_methods = vec![method("jwt", jwt)];

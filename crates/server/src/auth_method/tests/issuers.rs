@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::super::issuer::{Issuers, Patience};
+use super::super::issuer::{Issuers, RefreshIntervals};
 use super::stand_in::StandIn;
 use super::{OTHER_RSA, P256, P521, RSA, Verifier, check_refused, log_in, merged, method, seconds};
 
@@ -20,10 +20,10 @@ fn keys(of: &[Value]) -> Value {
 
 /// A verifier without a pause between requests for keys.
 fn impatient() -> Verifier {
-    with(Patience { pause: Duration::ZERO, ..Patience::default() })
+    with(RefreshIntervals { pause: Duration::ZERO, ..RefreshIntervals::default() })
 }
 
-fn with(patience: Patience) -> Verifier {
+fn with(patience: RefreshIntervals) -> Verifier {
     Verifier { issuers: Issuers::with(patience), ..Verifier::default() }
 }
 
@@ -66,11 +66,11 @@ async fn new_keys_are_found() {
 }
 
 #[tokio::test]
-async fn keys_are_not_believed_for_ever() {
+async fn cached_keys_expire() {
     let issuer = StandIn::plain().await;
     let method = method("jwt", json!({ "JWKSURL": format!("{}/keys", issuer.url) }));
     let token = RSA.token("RS256", &good());
-    let old_at_once = with(Patience { pause: Duration::ZERO, keys_good_for: Duration::ZERO });
+    let old_at_once = with(RefreshIntervals { pause: Duration::ZERO, keys_good_for: Duration::ZERO });
     issuer.answer_json("/keys", &keys(&[RSA.jwk("1")]));
     log_in(&old_at_once, &method, &token).await.unwrap();
     issuer.answer_json("/keys", &keys(&[OTHER_RSA.jwk("2")]));
@@ -86,7 +86,7 @@ async fn keys_are_not_believed_for_ever() {
 }
 
 #[tokio::test]
-async fn sets_hold_keys_that_are_not_for_us() {
+async fn unusable_keys_in_a_set_are_ignored() {
     let (issuer, verifier) = (StandIn::plain().await, impatient());
     let method = method("jwt", json!({ "JWKSURL": format!("{}/keys", issuer.url) }));
     let secret = json!({ "kty": "oct", "k": "c2VjcmV0" });
@@ -107,7 +107,7 @@ async fn sets_hold_keys_that_are_not_for_us() {
 }
 
 #[tokio::test]
-async fn issuers_that_make_no_sense_are_refused() {
+async fn invalid_issuers_are_rejected() {
     let issuer = StandIn::plain().await;
     let check = async |config: Value, text: &str| {
         let told = Verifier::default().check(&method("jwt", config)).await.unwrap_err().to_string();
@@ -136,7 +136,7 @@ async fn issuers_that_make_no_sense_are_refused() {
 }
 
 #[tokio::test]
-async fn no_address_leads_into_this_machine() {
+async fn urls_cannot_reach_local_files_or_sockets() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("socket");
     let socket = tokio::net::UnixListener::bind(&path).unwrap();
@@ -148,7 +148,7 @@ async fn no_address_leads_into_this_machine() {
 }
 
 #[tokio::test]
-async fn strangers_certificates_are_not_trusted() {
+async fn certificates_from_unknown_cas_are_rejected() {
     let (issuer, other) = (StandIn::encrypted().await, StandIn::encrypted().await);
     issuer.answer_json("/keys", &keys(&[RSA.jwk("r")]));
     let config = json!({ "JWKSURL": format!("{}/keys", issuer.url), "JWKSCACert": other.authority });

@@ -66,7 +66,7 @@ async fn an_annotation_names_the_service() {
 }
 
 #[tokio::test]
-async fn whom_the_cluster_does_not_know_is_not_let_in() {
+async fn unknown_accounts_are_rejected() {
     let cluster = Cluster::start().await;
     let user = |name: &str| json!({ "authenticated": true, "user": { "username": name } });
     for (status, text) in [
@@ -93,7 +93,7 @@ async fn whom_the_cluster_does_not_know_is_not_let_in() {
 }
 
 #[tokio::test]
-async fn a_cluster_that_refuses_us_lets_nobody_in() {
+async fn login_fails_if_the_api_rejects_our_credentials() {
     let cluster = Cluster::start().await;
     let refusal = json!({ "kind": "Status", "message": "tokenreviews is forbidden" }).to_string();
     for (status, body, text) in [

@@ -64,7 +64,7 @@ async fn each_kind_of_key_signs_by_its_own_algorithms() {
 }
 
 #[tokio::test]
-async fn who_has_no_signature_is_not_let_in() {
+async fn tokens_without_a_valid_signature_are_rejected() {
     let method = method("jwt", config());
     let stranger = OTHER_RSA.token("RS256", &good());
     check_refused(verify(&method, &stranger).await, UNSIGNED);
@@ -86,7 +86,7 @@ async fn who_has_no_signature_is_not_let_in() {
 }
 
 #[tokio::test]
-async fn what_is_no_token_is_told_so() {
+async fn malformed_tokens_are_rejected() {
     let method = method("jwt", config());
     check_refused(verify(&method, "").await, "missing jwt");
     let no_token = "error parsing token: ";
@@ -180,7 +180,7 @@ fn how_long_tokens_are_good() {
 }
 
 #[test]
-fn tokens_of_providers_end_to_the_second() {
+fn provider_tokens_expire_without_leeway() {
     let check = |claims: Value, expect: &str| {
         let claims = Registered::read(claims.as_object().unwrap(), "idToken").unwrap();
         let got = check_of_provider("https://accounts.google.com", &claims, Duration::from_secs(1000));
@@ -201,7 +201,7 @@ fn tokens_of_providers_end_to_the_second() {
 }
 
 #[tokio::test]
-async fn claims_become_what_rules_fill_in() {
+async fn claims_are_mapped_to_rule_variables() {
     let team = async |value: Value| claim(json!({ "team": value })).await.unwrap().values["value.team"].clone();
     for (value, text) in [
         (json!("Ab c"), "Ab c"),
