@@ -12,7 +12,7 @@ use replica::{Configuration, LogStore, Recovered, SnapshotMeta, StoreError};
 
 /// The fault at the next append.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Trouble {
+pub enum DiskFault {
     #[default]
     None,
     /// The disk is full.
@@ -53,7 +53,7 @@ struct Inner {
     /// The snapshot that the server knows of.
     known: Option<SnapshotMeta>,
     appends: u64,
-    trouble: Trouble,
+    trouble: DiskFault,
     lie: SilentFault,
     /// The server died during an append.
     died: bool,
@@ -76,7 +76,7 @@ impl Disk {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn trouble(&self, trouble: Trouble) {
+    pub fn trouble(&self, trouble: DiskFault) {
         self.inner().trouble = trouble;
     }
 
@@ -104,7 +104,7 @@ impl Disk {
     pub fn crash(&self) {
         let mut inner = self.inner();
         inner.died = false;
-        inner.trouble = Trouble::None;
+        inner.trouble = DiskFault::None;
         match inner.lie {
             SilentFault::None => {}
             SilentFault::Unsynced => inner.content = inner.synced.clone(),
@@ -146,12 +146,12 @@ impl LogStore for Disk {
         let mut inner = self.inner();
         inner.appends += 1;
         match inner.trouble {
-            Trouble::Full => return Err(StoreError::Full("no space left on device".to_owned())),
-            Trouble::Torn => {
+            DiskFault::Full => return Err(StoreError::Full("no space left on device".to_owned())),
+            DiskFault::Torn => {
                 inner.died = true;
                 return Err(StoreError::Broken("the server died".to_owned()));
             }
-            Trouble::None | Trouble::Untold => {}
+            DiskFault::None | DiskFault::Untold => {}
         }
         let content = &mut inner.content;
         if let Some(first) = entries.first() {
@@ -167,7 +167,7 @@ impl LogStore for Disk {
         if inner.lie == SilentFault::Unsynced && inner.appends.is_multiple_of(SYNC_EVERY) {
             inner.synced = inner.content.clone();
         }
-        if inner.trouble == Trouble::Untold {
+        if inner.trouble == DiskFault::Untold {
             inner.died = true;
             return Err(StoreError::Broken("the server died".to_owned()));
         }

@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 
 /// A counted event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Tried {
+pub enum Counter {
     /// Client operations that got a response.
     Answered,
     /// Operations with an unknown outcome.
@@ -53,15 +53,15 @@ pub enum Tried {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Figures(BTreeMap<Tried, u64>);
+pub struct Figures(BTreeMap<Counter, u64>);
 
 impl Figures {
-    pub fn count(&mut self, what: Tried) {
+    pub fn count(&mut self, what: Counter) {
         *self.0.entry(what).or_default() += 1;
     }
 
     #[must_use]
-    pub fn of(&self, what: Tried) -> u64 {
+    pub fn of(&self, what: Counter) -> u64 {
         self.0.get(&what).copied().unwrap_or_default()
     }
 

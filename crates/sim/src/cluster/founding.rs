@@ -15,7 +15,7 @@ use replica::{Change, Moment, Outbox, Outgoing, Peer, ProposalId, Replica, Setti
 use state::Limits;
 
 use crate::cluster::disk::Disk;
-use crate::cluster::figures::{Figures, Outcome, Tried};
+use crate::cluster::figures::{Figures, Outcome, Counter};
 use crate::cluster::invariants::one_cluster::OneCluster;
 use crate::cluster::invariants::recovery;
 use crate::cluster::plan::Planted;
@@ -24,7 +24,7 @@ use crate::cluster::world::{MILLISECOND, SECOND};
 /// The world's time advances in steps of this.
 const STEP: u64 = 5 * MILLISECOND;
 /// How long a server waits for a response. The request may still arrive later.
-const PATIENCE: u64 = 2 * SECOND;
+const REQUEST_TIMEOUT: u64 = 2 * SECOND;
 /// How often a server without a cluster looks for one.
 const LOOK: u64 = 100 * MILLISECOND;
 /// How many times a release is delivered.
@@ -36,15 +36,15 @@ const LATE: u64 = 7 * SECOND;
 /// After this, all servers must belong to one cluster.
 const SETTLED: u64 = 60 * SECOND;
 
-enum Letter {
+enum SimMessage {
     Raft(Box<Outgoing>),
     Ask(u64, BootstrapRequest),
     Answer(u64, BootstrapStatus),
 }
 
-struct Post(Arc<Mutex<Vec<Outgoing>>>);
+struct SimOutbox(Arc<Mutex<Vec<Outgoing>>>);
 
-impl Outbox for Post {
+impl Outbox for SimOutbox {
     fn send(&mut self, outgoing: Outgoing) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).push(outgoing);
     }
@@ -75,7 +75,7 @@ struct World {
     expect: usize,
     servers: Vec<Server>,
     due: BinaryHeap<Reverse<(u64, u64)>>,
-    letters: BTreeMap<u64, (usize, usize, Letter)>,
+    letters: BTreeMap<u64, (usize, usize, SimMessage)>,
     next_letter: u64,
     blocked: BTreeSet<(usize, usize)>,
     is_split: bool,
@@ -139,7 +139,7 @@ pub fn run(seed: u64, planted: Planted) -> Outcome {
         world.make_trouble();
         world.step();
     }
-    world.come_right();
+    world.check_recovery();
     Outcome { breaches: world.breaches, figures: world.figures, trace: world.trace }
 }
 
@@ -148,7 +148,7 @@ impl World {
         Moment(self.now)
     }
 
-    fn note(&mut self, what: Tried, number: u64) {
+    fn note(&mut self, what: Counter, number: u64) {
         self.figures.count(what);
         for number in [what as u64, self.now, number] {
             self.trace = (self.trace ^ number).wrapping_mul(0x0100_0000_01b3).rotate_left(23);
@@ -176,7 +176,7 @@ impl World {
             self.servers[one].sees[other] ^= one != other;
         }
         if self.happens(0.3) {
-            self.figures.count(Tried::CutLinks);
+            self.figures.count(Counter::CutLinks);
             self.blocked.insert((one, other));
         }
         if self.happens(0.5) {
@@ -185,7 +185,7 @@ impl World {
     }
 
     fn crash(&mut self, at: usize, down: u64) {
-        self.note(Tried::Crashes, at as u64);
+        self.note(Counter::Crashes, at as u64);
         let server = &mut self.servers[at];
         server.replica = None;
         server.trying = None;
@@ -219,7 +219,7 @@ impl World {
         let settings = Settings { id, limits, timing, seed, founding: None };
         let store = server.disk.open();
         server.said = Arc::default();
-        let post = Box::new(Post(Arc::clone(&server.said)));
+        let post = Box::new(SimOutbox(Arc::clone(&server.said)));
         let opened = Replica::open(store, settings, now, Box::new(NoProbe), post);
         self.breaches.extend(recovery::started(at, opened.as_ref().map(drop)).err());
         server.replica = opened.ok().map(|(replica, _)| replica);
@@ -235,21 +235,21 @@ impl World {
         let said = std::mem::take(&mut *server.said.lock().unwrap_or_else(PoisonError::into_inner));
         for outgoing in said {
             if let Some(to) = self.servers.iter().position(|server| number_of(&server.id) == outgoing.number) {
-                self.send(at, to, Letter::Raft(Box::new(outgoing)));
+                self.send(at, to, SimMessage::Raft(Box::new(outgoing)));
             }
         }
     }
 
-    fn send(&mut self, from: usize, to: usize, letter: Letter) {
+    fn send(&mut self, from: usize, to: usize, letter: SimMessage) {
         if self.blocked.contains(&(from, to)) {
             return;
         }
         // A release from an old attempt is most dangerous when it arrives during the next one, so it is delivered many
         // times.
-        if let (Letter::Ask(number, wish @ BootstrapRequest::Release(_)), false) = (&letter, self.quiet) {
+        if let (SimMessage::Ask(number, wish @ BootstrapRequest::Release(_)), false) = (&letter, self.quiet) {
             for _ in 0..RELEASES {
                 let delay = self.dice.random_range(500..8000);
-                self.post(from, to, Letter::Ask(*number, *wish), delay);
+                self.post(from, to, SimMessage::Ask(*number, *wish), delay);
             }
         }
         let delay = match self.dice.random_range(0..100) {
@@ -260,19 +260,19 @@ impl World {
         self.post(from, to, letter, delay);
     }
 
-    fn post(&mut self, from: usize, to: usize, letter: Letter, delay_ms: u64) {
+    fn post(&mut self, from: usize, to: usize, letter: SimMessage, delay_ms: u64) {
         self.next_letter += 1;
         self.letters.insert(self.next_letter, (from, to, letter));
         self.due.push(Reverse((self.now + delay_ms * MILLISECOND, self.next_letter)));
     }
 
-    fn read(&mut self, from: usize, to: usize, letter: Letter) {
+    fn read(&mut self, from: usize, to: usize, letter: SimMessage) {
         let now = self.local();
         if self.servers[to].replica.is_none() {
             return;
         }
         match letter {
-            Letter::Raft(outgoing) => {
+            SimMessage::Raft(outgoing) => {
                 let Outgoing { parcel, state, .. } = *outgoing;
                 if let Some(state) = &state {
                     let meta = parcel.message.get_snapshot().get_metadata();
@@ -285,23 +285,23 @@ impl World {
                     self.breaches.extend(recovery::fenced(to, &error).err());
                 }
             }
-            Letter::Ask(number, wish) => {
+            SimMessage::Ask(number, wish) => {
                 let standing = self.grant(to, wish);
-                self.send(to, from, Letter::Answer(number, standing));
+                self.send(to, from, SimMessage::Answer(number, standing));
                 // Crash after a promise, so that a promise that was not stored is lost.
                 let crashes = if self.planted == Planted::PromisesForgotten { 0.5 } else { 0.1 };
                 if matches!(wish, BootstrapRequest::Promise(_)) && !self.quiet && self.dice.random_bool(crashes) {
                     self.crash(to, 20 * MILLISECOND);
                 }
             }
-            Letter::Answer(number, standing) => {
+            SimMessage::Answer(number, standing) => {
                 let trying = self.servers[to].trying.as_mut();
                 match trying.filter(|trying| trying.asked.is_some_and(|(asked, _)| asked == number)) {
                     Some(trying) => {
                         trying.asked = None;
                         trying.attempt.told(Ok(standing));
                     }
-                    None => self.figures.count(Tried::LateAnswers),
+                    None => self.figures.count(Counter::LateAnswers),
                 }
             }
         }
@@ -346,7 +346,7 @@ impl World {
             if seen.len() >= self.expect {
                 let attempt = Attempt::new(&self.servers[at].id, seen);
                 self.servers[at].trying = Some(Trying { attempt, asked: None });
-                self.figures.count(Tried::Attempts);
+                self.figures.count(Counter::Attempts);
             }
         }
         while let Some(Trying { attempt, asked: None }) = &self.servers[at].trying {
@@ -367,9 +367,9 @@ impl World {
                 let to = self.servers.iter().position(|server| server.id == id).unwrap_or(at);
                 self.next_letter += 1;
                 let number = self.next_letter;
-                self.send(at, to, Letter::Ask(number, wish));
+                self.send(at, to, SimMessage::Ask(number, wish));
                 if let Some(trying) = &mut self.servers[at].trying {
-                    trying.asked = Some((number, self.now + PATIENCE));
+                    trying.asked = Some((number, self.now + REQUEST_TIMEOUT));
                 }
                 return;
             }
@@ -378,13 +378,13 @@ impl World {
                 let founded = replica.found(&configuration, now).map(drop).map_err(|error| error.to_string());
                 if founded.is_ok() {
                     self.founded_at.get_or_insert(self.now);
-                    self.note(Tried::Founded, configuration.cluster);
+                    self.note(Counter::Founded, configuration.cluster);
                     self.breaches.extend(self.one_cluster.founded(&configuration).err());
                 }
                 founded.map(|()| self.standing(at))
             }
             Step::Over(founding) => {
-                self.note(Tried::Answered, u64::from(founding == BootstrapOutcome::Done));
+                self.note(Counter::Answered, u64::from(founding == BootstrapOutcome::Done));
                 self.servers[at].trying = None;
                 self.servers[at].next_look = self.now + self.dice.random_range(LOOK / 2..LOOK * 3 / 2);
                 return;
@@ -431,7 +431,7 @@ impl World {
         }
     }
 
-    fn come_right(&mut self) {
+    fn check_recovery(&mut self) {
         self.quiet = true;
         self.blocked.clear();
         for server in &mut self.servers {

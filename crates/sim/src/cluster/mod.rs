@@ -9,7 +9,7 @@ pub mod plan;
 pub mod upkeep;
 pub mod world;
 
-use plan::{Plan, Planted, Shows};
+use plan::{Plan, Planted, RunKind};
 
 /// A planted bug must be noticed within this many seeds; most are noticed by the first.
 const RULE_SEEDS: u64 = 40;
@@ -22,15 +22,15 @@ const FOUNDING_RULE_SEEDS: u64 = 1500;
 #[must_use]
 pub fn find_breach(planted: Planted) -> Option<(u64, String)> {
     let seeds = match planted.shows() {
-        Shows::InLife => RULE_SEEDS,
-        Shows::AtFounding => FOUNDING_RULE_SEEDS,
-        Shows::InUpkeep => UPKEEP_RULE_SEEDS,
+        RunKind::InLife => RULE_SEEDS,
+        RunKind::AtFounding => FOUNDING_RULE_SEEDS,
+        RunKind::InUpkeep => UPKEEP_RULE_SEEDS,
     };
     (1..=seeds).find_map(|seed| {
         let outcome = match planted.shows() {
-            Shows::InLife => world::run(Plan::of_planted(planted, seed)),
-            Shows::AtFounding => founding::run(seed, planted),
-            Shows::InUpkeep => upkeep::run(seed, planted),
+            RunKind::InLife => world::run(Plan::of_planted(planted, seed)),
+            RunKind::AtFounding => founding::run(seed, planted),
+            RunKind::InUpkeep => upkeep::run(seed, planted),
         };
         Some((seed, outcome.breaches.into_iter().next()?))
     })

@@ -71,7 +71,7 @@ pub enum Planted {
 
 /// The kind of run that exposes a planted bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Shows {
+pub enum RunKind {
     /// While clients use a cluster ([`crate::cluster::world`]).
     InLife,
     /// While a cluster bootstraps ([`crate::cluster::founding`]).
@@ -113,11 +113,11 @@ impl Planted {
     ];
 
     #[must_use]
-    pub fn shows(self) -> Shows {
+    pub fn shows(self) -> RunKind {
         match self {
-            _ if self < Planted::PromisesForgotten => Shows::InLife,
-            _ if self < Planted::FailedLoseVotes => Shows::AtFounding,
-            _ => Shows::InUpkeep,
+            _ if self < Planted::PromisesForgotten => RunKind::InLife,
+            _ if self < Planted::FailedLoseVotes => RunKind::AtFounding,
+            _ => RunKind::InUpkeep,
         }
     }
 

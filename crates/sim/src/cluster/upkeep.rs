@@ -21,13 +21,13 @@ use state::catalog::{Node, SERF_HEALTH};
 use wire::duration::GoDuration;
 
 use crate::cluster::disk::{Disk, SilentFault};
-use crate::cluster::figures::{Figures, Outcome, Tried};
+use crate::cluster::figures::{Figures, Outcome, Counter};
 use crate::cluster::invariants::majority_leads::MajorityLeads;
 use crate::cluster::invariants::{equal_states, recovery, tolerance};
 use crate::cluster::plan::Planted;
 use crate::cluster::world::{MILLISECOND, SECOND};
 use fate::{End, Fate, LEAVING, SHORT_PATIENCE};
-use rumour::{Belief, Errors, Fact, Rumours};
+use rumour::{Belief, Errors, MachineState, Rumours};
 
 /// The simulation's time step.
 const STEP: u64 = 5 * MILLISECOND;
@@ -53,9 +53,9 @@ const SHORT_ERROR: u64 = SECOND;
 /// The uptime after which a server counts as participating.
 const TAKES_PART: u64 = 2 * SECOND;
 
-struct Post(Arc<Mutex<Vec<Outgoing>>>);
+struct SimOutbox(Arc<Mutex<Vec<Outgoing>>>);
 
-impl Outbox for Post {
+impl Outbox for SimOutbox {
     fn send(&mut self, outgoing: Outgoing) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).push(outgoing);
     }
@@ -95,11 +95,11 @@ impl Machine {
         }
     }
 
-    fn fact(&self) -> Fact {
+    fn fact(&self) -> MachineState {
         let stays = self.replica.is_some() && self.leaves.is_none();
         let alive =
             || Belief { name: self.name.clone(), id: self.id.clone(), address: self.address, status: Status::Alive };
-        Fact { alive: stays.then(alive), has_left: self.leaves.is_some() || self.is_forced_out }
+        MachineState { alive: stays.then(alive), has_left: self.leaves.is_some() || self.is_forced_out }
     }
 }
 
@@ -157,13 +157,13 @@ pub fn run(seed: u64, planted: Planted) -> Outcome {
         world.next_turn();
         world.step();
     }
-    world.come_right();
-    world.note(Tried::Elections, world.majority_leads.longest_ns);
+    world.check_recovery();
+    world.note(Counter::Elections, world.majority_leads.longest_ns);
     Outcome { breaches: world.breaches, figures: world.figures, trace: world.trace }
 }
 
 impl World {
-    fn note(&mut self, what: Tried, number: u64) {
+    fn note(&mut self, what: Counter, number: u64) {
         self.figures.count(what);
         for number in [what as u64, self.now, number] {
             self.trace = (self.trace ^ number).wrapping_mul(0x0100_0000_01b3).rotate_left(23);
@@ -219,22 +219,22 @@ impl World {
         machine.disk.crash();
         machine.down_until = self.now + down;
         let what = match end {
-            End::Killed => Tried::Crashes,
-            End::Left => Tried::Leaves,
+            End::Killed => Counter::Crashes,
+            End::Left => Counter::Leaves,
             End::Moved => {
                 machine.address = 100 + self.next_id as u8;
-                Tried::Moves
+                Counter::Moves
             }
             End::Reinstalled => {
                 machine.disk = Disk::new(SilentFault::None);
                 machine.id = uuid(&format!("server {at}, installation {}", self.next_id));
-                Tried::Reinstallations
+                Counter::Reinstallations
             }
             End::Replaced => {
                 machine.down_until = u64::MAX;
                 self.machines.push(Machine { down_until: self.now + down, ..Machine::new(next) });
                 self.in_service.iter_mut().filter(|old| **old == at).for_each(|old| *old = next);
-                Tried::Replacements
+                Counter::Replacements
             }
         };
         self.note(what, at as u64);
@@ -257,7 +257,7 @@ impl World {
                 self.start(at);
             }
         }
-        let facts: Vec<Fact> = self.machines.iter().map(Machine::fact).collect();
+        let facts: Vec<MachineState> = self.machines.iter().map(Machine::fact).collect();
         for at in 0..self.machines.len() {
             self.gossip(at, &facts);
             self.turn(at);
@@ -280,7 +280,7 @@ impl World {
             founding,
         };
         machine.said = Arc::default();
-        let post = Box::new(Post(Arc::clone(&machine.said)));
+        let post = Box::new(SimOutbox(Arc::clone(&machine.said)));
         let opened = Replica::open(machine.disk.open(), settings, now, Box::new(NoProbe), post);
         machine.up_since = self.now;
         (machine.leaves, machine.is_forced_out) = (None, false);
@@ -293,7 +293,7 @@ impl World {
     }
 
     /// Updates a server's gossip view and passes it to its replica.
-    fn gossip(&mut self, at: usize, facts: &[Fact]) {
+    fn gossip(&mut self, at: usize, facts: &[MachineState]) {
         if self.machines[at].replica.is_none() {
             return;
         }
@@ -402,12 +402,12 @@ impl World {
             let changed = tolerance::changed(&self.configuration, replica.configuration(), &running);
             self.configuration = replica.configuration().clone();
             self.breaches.extend(changed.err());
-            self.note(Tried::Changes, self.configuration.index);
+            self.note(Counter::Changes, self.configuration.index);
         }
     }
 
     /// Ends the faults and checks that all servers become voters at their current addresses and appear in the catalog.
-    fn come_right(&mut self) {
+    fn check_recovery(&mut self) {
         self.is_calm = true;
         let end = self.now + if self.fate == Fate::Replaced { FORGOTTEN } else { SETTLED };
         while self.now < end && self.breaches.is_empty() {

@@ -21,7 +21,7 @@ use state::{Command, Limits, State};
 
 use crate::cluster::chronicle::Chronicle;
 use crate::cluster::disk::Disk;
-use crate::cluster::figures::{Figures, Outcome, Tried};
+use crate::cluster::figures::{Figures, Outcome, Counter};
 use crate::cluster::invariants::acknowledged::Acknowledged;
 use crate::cluster::invariants::linearizable::{Action, Linearizable, Operation};
 use crate::cluster::invariants::locks::Locks;
@@ -34,7 +34,7 @@ use crate::cluster::plan::{Plan, Planted};
 pub(crate) const MILLISECOND: u64 = 1_000_000;
 pub(crate) const SECOND: u64 = 1000 * MILLISECOND;
 /// The shortest and the longest time that a client waits for a response.
-const PATIENCE: std::ops::Range<u64> = 200 * MILLISECOND..3 * SECOND;
+const REQUEST_TIMEOUT: std::ops::Range<u64> = 200 * MILLISECOND..3 * SECOND;
 /// After the last fault, the cluster must recover within this time.
 const QUIET: u64 = 10 * SECOND;
 const TTL_NS: u64 = 2 * SECOND;
@@ -47,13 +47,13 @@ const LIMITS: Limits = Limits {
 };
 
 /// A message of a server, and how many appends the server had made by then.
-struct Said {
+struct SentMessage {
     outgoing: Outgoing,
     appends: u64,
 }
 
-struct Post {
-    said: Arc<Mutex<Vec<Said>>>,
+struct SimOutbox {
+    said: Arc<Mutex<Vec<SentMessage>>>,
     disk: Disk,
 }
 
@@ -66,7 +66,7 @@ struct Ticket {
 
 /// A client's request in a server's queue.
 #[derive(Debug, Clone)]
-struct Asked {
+struct QueuedRequest {
     ticket: Ticket,
     request: Request,
 }
@@ -114,7 +114,7 @@ struct Server {
     id: String,
     disk: Disk,
     replica: Option<Replica>,
-    said: Arc<Mutex<Vec<Said>>>,
+    said: Arc<Mutex<Vec<SentMessage>>>,
     lease: Lease,
     published: State,
     /// Whether the published state may be shown.
@@ -142,7 +142,7 @@ struct Server {
     unpublished: Option<Unpublished>,
     writing: Option<Writing>,
     inbox: VecDeque<(RaftMessage, Option<State>)>,
-    asked: VecDeque<Asked>,
+    asked: VecDeque<QueuedRequest>,
     waiting: BTreeMap<u64, Waiting>,
     next_id: u64,
 }
@@ -187,11 +187,11 @@ struct Pending {
     number: u64,
     began: u64,
     gives_up: u64,
-    what: What,
+    what: RequestKind,
 }
 
 #[derive(Debug, Clone)]
-enum What {
+enum RequestKind {
     /// Checked for linearizability.
     Key {
         key: String,
@@ -270,7 +270,7 @@ pub fn run(plan: Plan) -> Outcome {
     while world.now < end && world.breaches.is_empty() {
         world.step();
     }
-    world.come_right();
+    world.check_recovery();
     Outcome { breaches: world.breaches, figures: world.figures, trace: world.trace }
 }
 
@@ -318,7 +318,7 @@ impl World {
     }
 
     /// Counts an event and adds it to the trace.
-    fn note(&mut self, what: Tried, numbers: [u64; 2]) {
+    fn note(&mut self, what: Counter, numbers: [u64; 2]) {
         self.figures.count(what);
         for number in [what as u64, self.now].into_iter().chain(numbers) {
             self.trace = (self.trace ^ number).wrapping_mul(0x0100_0000_01b3).rotate_left(23);

@@ -14,7 +14,7 @@ use rand::rngs::SmallRng;
 use rand::seq::index;
 use rand::{Rng as _, SeedableRng as _};
 
-use super::network::{Network, Place};
+use super::network::{Network, MemberIndex};
 use super::world::World;
 
 /// If anything takes longer, the run has failed.
@@ -85,10 +85,10 @@ pub fn detect(seeds: u64, members: usize, loss: f64, configure: fn(&mut Config))
     detection
 }
 
-fn crash(seed: u64, world: &mut World, subject: Place, detection: &mut Detection) {
+fn crash(seed: u64, world: &mut World, subject: MemberIndex, detection: &mut Detection) {
     let began = world.now;
     world.crash(subject);
-    let up: Vec<Place> = (0..world.members.len()).filter(|place| world.is_up(*place)).collect();
+    let up: Vec<MemberIndex> = (0..world.members.len()).filter(|place| world.is_up(*place)).collect();
     let suspected = |world: &World| {
         up.iter().any(|&observer| world.opinion(observer, subject).is_none_or(|state| state != NodeState::Alive))
     };
@@ -137,7 +137,7 @@ impl std::ops::AddAssign for FalsePositives {
 
 /// Counts the false positives for each anomaly in a pool of this size, over all seeds.
 #[must_use]
-pub fn stumble(seeds: u64, members: usize, anomalies: &[Anomaly], configure: fn(&mut Config)) -> Vec<FalsePositives> {
+pub fn count_false_positives(seeds: u64, members: usize, anomalies: &[Anomaly], configure: fn(&mut Config)) -> Vec<FalsePositives> {
     let mut counts = vec![FalsePositives::default(); anomalies.len()];
     for seed in 0..seeds {
         let mut world = World::settled(seed, members, configure);
@@ -155,7 +155,7 @@ pub fn stumble(seeds: u64, members: usize, anomalies: &[Anomaly], configure: fn(
 
 fn stumble_once(world: &mut World, rng: &mut SmallRng, anomaly: Anomaly) -> FalsePositives {
     let members = world.members.len();
-    let slow: BTreeSet<Place> = index::sample(rng, members, anomaly.slow.min(members)).into_iter().collect();
+    let slow: BTreeSet<MemberIndex> = index::sample(rng, members, anomaly.slow.min(members)).into_iter().collect();
     let end = world.now + COUNTED;
     let before = world.deaths().len();
     let until = |world: &World, most: Duration| most.min(end.saturating_sub(world.now));

@@ -10,7 +10,7 @@ use rand::Rng as _;
 use rand::rngs::SmallRng;
 
 /// The number of a member.
-pub type Place = usize;
+pub type MemberIndex = usize;
 
 #[derive(Debug, Clone)]
 pub struct Network {
@@ -23,11 +23,11 @@ pub struct Network {
     pub straggling: f64,
     pub straggle: Duration,
     /// Additional loss of packets to a member.
-    deaf: BTreeMap<Place, f64>,
+    deaf: BTreeMap<MemberIndex, f64>,
     /// Members that cannot open or accept streams.
-    streamless: BTreeSet<Place>,
+    streamless: BTreeSet<MemberIndex>,
     /// Blocked directions, from one member to another.
-    blocked: BTreeSet<(Place, Place)>,
+    blocked: BTreeSet<(MemberIndex, MemberIndex)>,
 }
 
 impl Default for Network {
@@ -66,20 +66,20 @@ impl Network {
         }
     }
 
-    pub fn deafen(&mut self, place: Place, loss: f64) {
+    pub fn deafen(&mut self, place: MemberIndex, loss: f64) {
         self.deaf.insert(place, loss);
     }
 
-    pub fn cut_streams(&mut self, place: Place) {
+    pub fn cut_streams(&mut self, place: MemberIndex) {
         self.streamless.insert(place);
     }
 
     /// Nothing gets from any of `from` to any of `to`.
-    pub fn block(&mut self, from: &[Place], to: &[Place]) {
+    pub fn block(&mut self, from: &[MemberIndex], to: &[MemberIndex]) {
         self.blocked.extend(from.iter().flat_map(|&from| to.iter().map(move |&to| (from, to))));
     }
 
-    pub fn partition(&mut self, one: &[Place], other: &[Place]) {
+    pub fn partition(&mut self, one: &[MemberIndex], other: &[MemberIndex]) {
         self.block(one, other);
         self.block(other, one);
     }
@@ -91,7 +91,7 @@ impl Network {
     }
 
     /// The delays after which a packet arrives: none if it is lost, two if it is duplicated.
-    pub fn carry(&self, rng: &mut SmallRng, from: Place, to: Place) -> Vec<Duration> {
+    pub fn carry(&self, rng: &mut SmallRng, from: MemberIndex, to: MemberIndex) -> Vec<Duration> {
         if self.blocked.contains(&(from, to)) {
             return Vec::new();
         }
@@ -113,7 +113,7 @@ impl Network {
     }
 
     /// The delay of data on a stream; `None` if there can be no stream.
-    pub fn stream(&self, rng: &mut SmallRng, from: Place, to: Place) -> Option<Duration> {
+    pub fn stream(&self, rng: &mut SmallRng, from: MemberIndex, to: MemberIndex) -> Option<Duration> {
         let cut = [from, to].iter().any(|place| self.streamless.contains(place));
         if cut || self.blocked.contains(&(from, to)) || self.blocked.contains(&(to, from)) {
             return None;

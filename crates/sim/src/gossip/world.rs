@@ -15,7 +15,7 @@ use gossip::memberlist::{Config, budget};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
-use super::network::{Network, Place};
+use super::network::{Network, MemberIndex};
 use super::process::{ListMember, Process, SerfMember};
 use super::witness::Sighting;
 
@@ -34,7 +34,7 @@ pub struct World<P = ListMember> {
     caused: u64,
     streams: BTreeMap<StreamId, OpenStream>,
     /// Exchanges that have not ended yet.
-    exchanges: BTreeSet<(Place, u32, ExchangeId)>,
+    exchanges: BTreeSet<(MemberIndex, u32, ExchangeId)>,
     /// Packets sent, and their bytes.
     pub packets: u64,
     pub bytes: u64,
@@ -73,16 +73,16 @@ enum Running {
 
 enum Event {
     Tick {
-        place: Place,
+        place: MemberIndex,
     },
     Input {
-        place: Place,
+        place: MemberIndex,
         life: u32,
         input: Input,
     },
     /// Ends an exchange, if it has not ended otherwise.
     End {
-        place: Place,
+        place: MemberIndex,
         life: u32,
         exchange: ExchangeId,
         result: Result<Option<Bytes>, ExchangeError>,
@@ -90,26 +90,26 @@ enum Event {
 }
 
 struct OpenStream {
-    from: Place,
+    from: MemberIndex,
     life: u32,
     exchange: ExchangeId,
-    to: Place,
+    to: MemberIndex,
 }
 
 /// The declaration that a member is dead.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Death {
     pub at: Now,
-    pub observer: Place,
-    pub subject: Place,
+    pub observer: MemberIndex,
+    pub subject: MemberIndex,
 }
 
 #[must_use]
-pub fn name(place: Place) -> String {
+pub fn name(place: MemberIndex) -> String {
     format!("member-{place}")
 }
 
-fn place(name: &str) -> Place {
+fn place(name: &str) -> MemberIndex {
     name.rsplit('-').next().and_then(|number| number.parse().ok()).expect("all members are named by `name`")
 }
 
@@ -118,12 +118,12 @@ fn is_ping(output: &Output) -> bool {
     messages.first().is_some_and(|message| matches!(Packet::decode(message), Ok(Packet::Ping(_))))
 }
 
-fn address(place: Place) -> SocketAddr {
+fn address(place: MemberIndex) -> SocketAddr {
     let [.., high, middle, low] = (place as u64).to_be_bytes();
     ([10, high, middle, low], 7946).into()
 }
 
-fn place_of(address: SocketAddr) -> Option<Place> {
+fn place_of(address: SocketAddr) -> Option<MemberIndex> {
     match address.ip() {
         std::net::IpAddr::V4(ip) => {
             let [_, high, middle, low] = ip.octets();
@@ -159,7 +159,7 @@ impl World<SerfMember> {
     }
 
     /// Makes a member fire a user event.
-    pub fn fire(&mut self, place: Place, event: &str) {
+    pub fn fire(&mut self, place: MemberIndex, event: &str) {
         self.act(place, |process, now, outputs| process.fire(now, event, outputs));
     }
 }
@@ -200,37 +200,37 @@ impl<P: Process> World<P> {
         self.members.iter_mut().for_each(|member| member.process.forget());
     }
 
-    fn setup(&mut self, place: Place) -> (Config, u64) {
+    fn setup(&mut self, place: MemberIndex) -> (Config, u64) {
         let mut config = Config::lan(name(place), address(place));
         (self.configure)(&mut config);
         (config, self.rng.random())
     }
 
     /// Lets a member act at the time of its own clock.
-    fn act(&mut self, place: Place, act: impl FnOnce(&mut P, Now, &mut Vec<Output>)) {
+    fn act(&mut self, place: MemberIndex, act: impl FnOnce(&mut P, Now, &mut Vec<Output>)) {
         let mut outputs = Vec::new();
         let Member { process, ahead, .. } = &mut self.members[place];
         act(process, self.now + *ahead, &mut outputs);
         self.perform(place, outputs);
     }
 
-    pub fn join(&mut self, place: Place, peer: Place) {
+    pub fn join(&mut self, place: MemberIndex, peer: MemberIndex) {
         let peer = Peer { name: String::new(), address: address(peer) };
         self.act(place, |process, now, outputs| process.join(now, peer, outputs));
     }
 
-    pub fn leave(&mut self, place: Place) {
+    pub fn leave(&mut self, place: MemberIndex) {
         self.act(place, P::leave);
     }
 
     /// Ends the process without a leave.
-    pub fn crash(&mut self, place: Place) {
+    pub fn crash(&mut self, place: MemberIndex) {
         self.members[place].state = Running::Down;
         self.members[place].tick_at = None;
     }
 
     /// Restarts the process with its name and its disk.
-    pub fn restart(&mut self, place: Place) {
+    pub fn restart(&mut self, place: MemberIndex) {
         let life = self.members[place].life + 1;
         let (config, seed) = self.setup(place);
         let mut outputs = Vec::new();
@@ -241,7 +241,7 @@ impl<P: Process> World<P> {
     }
 
     /// Its clock steps forward, as after a suspension of the machine. A monotonic clock steps in no other direction.
-    pub fn leap(&mut self, place: Place, by: Duration) {
+    pub fn leap(&mut self, place: MemberIndex, by: Duration) {
         let Member { process, ahead, .. } = &mut self.members[place];
         *ahead += by;
         // The recorded events keep their place in the world's time.
@@ -252,13 +252,13 @@ impl<P: Process> World<P> {
     }
 
     /// Stops the process for a while; its sockets keep incoming messages.
-    pub fn pause(&mut self, place: Place) {
+    pub fn pause(&mut self, place: MemberIndex) {
         if self.is_up(place) {
             self.members[place].state = Running::Paused { backlog: Vec::new() };
         }
     }
 
-    pub fn resume(&mut self, place: Place) {
+    pub fn resume(&mut self, place: MemberIndex) {
         let state = std::mem::replace(&mut self.members[place].state, Running::Up);
         let Running::Paused { backlog } = state else {
             self.members[place].state = state;
@@ -273,14 +273,14 @@ impl<P: Process> World<P> {
 
     /// Holds back the process's messages in both directions, as in the paper on Lifeguard. Its timers go on until it
     /// waits for a ping to be sent, as in the reference; so one probe starts and fails.
-    pub fn clog(&mut self, place: Place) {
+    pub fn clog(&mut self, place: MemberIndex) {
         if self.is_up(place) {
             let state = Running::Clogged { backlog: Vec::new(), held: Vec::new(), waits: false };
             self.members[place].state = state;
         }
     }
 
-    pub fn unclog(&mut self, place: Place) {
+    pub fn unclog(&mut self, place: MemberIndex) {
         let state = std::mem::replace(&mut self.members[place].state, Running::Up);
         let Running::Clogged { backlog, held, .. } = state else {
             self.members[place].state = state;
@@ -294,12 +294,12 @@ impl<P: Process> World<P> {
     }
 
     #[must_use]
-    pub fn is_up(&self, place: Place) -> bool {
+    pub fn is_up(&self, place: MemberIndex) -> bool {
         matches!(self.members[place].state, Running::Up)
     }
 
     /// Sends a member a forged packet, from an unknown address.
-    pub fn forge(&mut self, to: Place, packet: &Packet) {
+    pub fn forge(&mut self, to: MemberIndex, packet: &Packet) {
         let from = ([192, 0, 2, 1], 7946).into();
         self.input(to, Input::Packet { from, messages: vec![packet.encode()] });
     }
@@ -361,7 +361,7 @@ impl<P: Process> World<P> {
         }
     }
 
-    fn arrive(&mut self, place: Place, input: Input) {
+    fn arrive(&mut self, place: MemberIndex, input: Input) {
         match &mut self.members[place].state {
             Running::Up => self.input(place, input),
             Running::Paused { backlog } | Running::Clogged { backlog, .. } => {
@@ -373,11 +373,11 @@ impl<P: Process> World<P> {
         }
     }
 
-    fn input(&mut self, place: Place, input: Input) {
+    fn input(&mut self, place: MemberIndex, input: Input) {
         self.act(place, |process, now, outputs| process.handle(now, input, outputs));
     }
 
-    fn perform(&mut self, place: Place, mut outputs: Vec<Output>) {
+    fn perform(&mut self, place: MemberIndex, mut outputs: Vec<Output>) {
         if let Running::Clogged { held, waits, .. } = &mut self.members[place].state {
             *waits |= outputs.iter().any(is_ping);
             held.append(&mut outputs);
@@ -407,7 +407,7 @@ impl<P: Process> World<P> {
         }
     }
 
-    fn send(&mut self, from: Place, to: &Peer, messages: Vec<Bytes>) {
+    fn send(&mut self, from: MemberIndex, to: &Peer, messages: Vec<Bytes>) {
         let length: usize = messages.iter().map(|message| message.len() + budget::COMPOUND_EACH).sum();
         let length = length + budget::COMPOUND_HEADER;
         assert!(length <= budget::PACKET_MAX, "a packet of {length} bytes to {}", to.name);
@@ -424,7 +424,7 @@ impl<P: Process> World<P> {
 
     fn exchange(
         &mut self,
-        from: Place,
+        from: MemberIndex,
         exchange: ExchangeId,
         to: &Peer,
         message: Bytes,
@@ -463,9 +463,9 @@ impl<P: Process> World<P> {
 
     /// The members that this one considers alive, itself included.
     #[must_use]
-    pub fn view(&self, place: Place) -> Vec<Place> {
+    pub fn view(&self, place: MemberIndex) -> Vec<MemberIndex> {
         let view = self.members[place].process.view();
-        let mut view: Vec<Place> = view.map(|(name, _)| self::place(name)).collect();
+        let mut view: Vec<MemberIndex> = view.map(|(name, _)| self::place(name)).collect();
         view.sort_unstable();
         view
     }
@@ -487,7 +487,7 @@ impl<P: Process> World<P> {
 impl World {
     /// The state that a member has recorded for another one, if any.
     #[must_use]
-    pub fn opinion(&self, observer: Place, subject: Place) -> Option<NodeState> {
+    pub fn opinion(&self, observer: MemberIndex, subject: MemberIndex) -> Option<NodeState> {
         self.members[observer].process.machine.member(&name(subject)).map(|node| node.state)
     }
 

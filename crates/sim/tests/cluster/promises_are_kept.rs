@@ -1,7 +1,7 @@
 //! Every guarantee in `docs/guarantees.md` holds under crashes, partitions, pauses, clock drift, disk faults,
 //! configuration changes and restores.
 
-use sim::cluster::figures::{Tried, run_seeds};
+use sim::cluster::figures::{Counter, run_seeds};
 use sim::cluster::plan::{Plan, Planted};
 use sim::cluster::{founding, upkeep, world};
 
@@ -11,18 +11,18 @@ fn no_seed_breaks_a_promise() {
     assert_eq!(wrong, [], "{figures}");
     // Make sure that the runs actually exercised these events.
     for what in
-        [Tried::Elections, Tried::Crashes, Tried::Partitions, Tried::Pauses, Tried::SnapshotsTaken, Tried::LocksGiven]
+        [Counter::Elections, Counter::Crashes, Counter::Partitions, Counter::Pauses, Counter::SnapshotsTaken, Counter::LocksGiven]
     {
         assert!(figures.of(what) > 0, "{what:?}\n{figures}");
     }
-    assert!(figures.of(Tried::Answered) > 1000, "{figures}");
+    assert!(figures.of(Counter::Answered) > 1000, "{figures}");
 }
 
 #[test]
 fn there_is_one_cluster_however_it_begins() {
     let (wrong, figures) = run_seeds(1, 10, |seed| founding::run(seed, Planted::Nothing));
     assert_eq!(wrong, [], "{figures}");
-    assert_eq!(figures.of(Tried::Founded), 10, "{figures}");
+    assert_eq!(figures.of(Counter::Founded), 10, "{figures}");
 }
 
 #[test]
@@ -30,13 +30,13 @@ fn a_majority_that_runs_has_a_leader() {
     let (wrong, figures) = run_seeds(1, 24, |seed| upkeep::run(seed, Planted::Nothing));
     assert_eq!(wrong, [], "{figures}");
     let all = [
-        Tried::Crashes,
-        Tried::Leaves,
-        Tried::Moves,
-        Tried::Reinstallations,
-        Tried::Replacements,
-        Tried::FalseAlarms,
-        Tried::Deafness,
+        Counter::Crashes,
+        Counter::Leaves,
+        Counter::Moves,
+        Counter::Reinstallations,
+        Counter::Replacements,
+        Counter::FalseAlarms,
+        Counter::Deafness,
     ];
     for what in all {
         assert!(figures.of(what) > 0, "{what:?}\n{figures}");

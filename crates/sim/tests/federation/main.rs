@@ -3,7 +3,7 @@
 use sim::federation::{Figures, run};
 
 #[test]
-fn the_copy_becomes_the_same_and_keeps_its_own() {
+fn secondary_converges_and_keeps_its_local_tokens() {
     let mut sum = Figures::default();
     for seed in 1..=60 {
         let figures = run(seed).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));

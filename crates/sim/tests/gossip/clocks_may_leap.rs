@@ -13,7 +13,7 @@ use crate::lan;
 const MEMBERS: usize = 20;
 
 #[test]
-fn of_one_again_and_again() {
+fn one_clock_jumps_repeatedly() {
     for seed in 0..3 {
         let mut world = World::settled(seed, MEMBERS, lan);
         for seconds in [1, 7, 60, 3600, 86_400] {
@@ -31,7 +31,7 @@ fn of_one_again_and_again() {
 }
 
 #[test]
-fn of_all_at_once() {
+fn all_clocks_jump_at_once() {
     for seed in 0..3 {
         let mut world = World::settled(seed, MEMBERS, lan);
         (0..MEMBERS).for_each(|place| world.leap(place, Duration::from_secs(3600)));

@@ -37,7 +37,7 @@ fn over_a_good_network() {
 }
 
 #[test]
-fn over_one_that_loses_doubles_delays_and_disorders() {
+fn over_an_unreliable_network() {
     for seed in 0..3 {
         let mut world = World::pool(seed, MEMBERS);
         world.network = Network::bad(0.1);
@@ -53,7 +53,7 @@ fn over_one_that_loses_doubles_delays_and_disorders() {
 
 /// A member that was away gets the event later, and one that got it before a crash does not get it again.
 #[test]
-fn to_those_who_were_away_and_those_who_start_again() {
+fn across_absences_and_restarts() {
     for seed in 0..3 {
         let mut world = World::pool(seed, MEMBERS);
         world.fire(0, "000");

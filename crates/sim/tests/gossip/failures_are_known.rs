@@ -45,14 +45,14 @@ fn of_one() {
 }
 
 #[test]
-fn of_one_of_two() {
+fn one_of_two_members_fails() {
     for seed in 0..5 {
         check(seed, 2, &[1], Network::default());
     }
 }
 
 #[test]
-fn of_a_third_at_once() {
+fn a_third_of_the_members_fail_at_once() {
     for seed in 0..3 {
         check(seed, 24, &[0, 3, 6, 9, 12, 15, 18, 21], Network::default());
     }

@@ -21,7 +21,7 @@ fn check(seed: u64, world: &World, sick: &[usize]) {
 }
 
 #[test]
-fn deaf_by_half() {
+fn member_loses_half_of_its_packets() {
     for seed in 0..4 {
         let mut world = World::settled(seed, MEMBERS, lan);
         world.network.deafen(5, 0.5);
@@ -40,7 +40,7 @@ fn deaf_by_half() {
 }
 
 #[test]
-fn all_but_deaf() {
+fn member_loses_most_packets() {
     for seed in 0..4 {
         let mut world = World::settled(seed, MEMBERS, lan);
         let sick = [5, 17];

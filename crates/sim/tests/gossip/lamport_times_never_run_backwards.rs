@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use gossip::serf::Event;
-use sim::gossip::network::{Network, Place};
+use sim::gossip::network::{Network, MemberIndex};
 use sim::gossip::process::{Clocks, SerfMember};
 use sim::gossip::world::World;
 
@@ -19,12 +19,12 @@ fn check(seed: u64, world: &World<SerfMember>) {
     }
 }
 
-fn clocks(world: &World<SerfMember>, place: Place) -> Clocks {
+fn clocks(world: &World<SerfMember>, place: MemberIndex) -> Clocks {
     *world.members[place].process.clocks.last().unwrap()
 }
 
 #[test]
-fn while_members_come_go_and_speak() {
+fn while_members_join_leave_and_fire_events() {
     for seed in 0..3 {
         let mut world = World::pool(seed, MEMBERS);
         world.network = Network::bad(0.1);

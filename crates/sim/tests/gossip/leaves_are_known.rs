@@ -11,7 +11,7 @@ use crate::lan;
 const MEMBERS: usize = 20;
 
 #[test]
-fn of_some() {
+fn several_members_leave() {
     for seed in 0..5 {
         let mut world = World::settled(seed, MEMBERS, lan);
         world.network = Network::losing(0.05);

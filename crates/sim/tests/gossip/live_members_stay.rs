@@ -28,14 +28,14 @@ fn over_a_good_network() {
 }
 
 #[test]
-fn over_one_that_loses_a_tenth() {
+fn with_ten_percent_packet_loss() {
     for seed in 0..5 {
         check(seed, 30, Network::losing(0.1));
     }
 }
 
 #[test]
-fn over_one_that_loses_doubles_delays_and_disorders() {
+fn over_an_unreliable_network() {
     for seed in 0..5 {
         check(seed, 20, Network::bad(0.1));
     }

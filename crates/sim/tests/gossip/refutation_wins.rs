@@ -25,7 +25,7 @@ fn incarnation(world: &World) -> u32 {
 }
 
 #[test]
-fn of_a_suspicion() {
+fn against_a_suspicion() {
     for seed in 0..5 {
         let mut world = World::settled(seed, MEMBERS, lan);
         world.network = Network::bad(0.1);
@@ -39,7 +39,7 @@ fn of_a_suspicion() {
 }
 
 #[test]
-fn of_many_suspicions_at_once() {
+fn against_many_concurrent_suspicions() {
     for seed in 0..5 {
         let mut world = World::settled(seed, MEMBERS, lan);
         let before = incarnation(&world);
@@ -55,7 +55,7 @@ fn of_many_suspicions_at_once() {
 }
 
 #[test]
-fn of_a_death_that_all_believed() {
+fn against_a_widely_believed_death() {
     for seed in 0..5 {
         let mut world = World::settled(seed, MEMBERS, lan);
         world.network = Network::bad(0.1);
@@ -67,7 +67,7 @@ fn of_a_death_that_all_believed() {
 }
 
 #[test]
-fn of_a_former_life() {
+fn against_state_from_before_a_restart() {
     for seed in 0..5 {
         let mut world = World::settled(seed, MEMBERS, lan);
         // Raises its incarnation above the one that it will restart with.

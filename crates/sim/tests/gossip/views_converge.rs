@@ -6,14 +6,14 @@
 
 use std::time::Duration;
 
-use sim::gossip::network::{Network, Place};
+use sim::gossip::network::{Network, MemberIndex};
 use sim::gossip::world::World;
 
 use crate::lan;
 
 const MEMBERS: usize = 20;
 
-fn halves() -> (Vec<Place>, Vec<Place>) {
+fn halves() -> (Vec<MemberIndex>, Vec<MemberIndex>) {
     ((0..MEMBERS / 2).collect(), (MEMBERS / 2..MEMBERS).collect())
 }
 

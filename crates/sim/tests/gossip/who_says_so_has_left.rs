@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use gossip::serf::MemberEventKind;
 use gossip::serf::member::MemberStatus;
-use sim::gossip::network::{Network, Place};
+use sim::gossip::network::{Network, MemberIndex};
 use sim::gossip::process::SerfMember;
 use sim::gossip::world::{World, name};
 
 const MEMBERS: usize = 12;
-const LEAVER: Place = 3;
-const VICTIM: Place = 8;
+const LEAVER: MemberIndex = 3;
+const VICTIM: MemberIndex = 8;
 
-fn all_say(subject: Place, status: MemberStatus) -> impl Fn(&World<SerfMember>) -> bool {
+fn all_say(subject: MemberIndex, status: MemberStatus) -> impl Fn(&World<SerfMember>) -> bool {
     move |world| {
         (0..world.members.len())
             .filter(|&observer| observer != subject && world.is_up(observer))
@@ -20,7 +20,7 @@ fn all_say(subject: Place, status: MemberStatus) -> impl Fn(&World<SerfMember>) 
     }
 }
 
-fn fates(world: &World<SerfMember>, subject: Place) -> impl Iterator<Item = (Place, Vec<MemberEventKind>)> {
+fn fates(world: &World<SerfMember>, subject: MemberIndex) -> impl Iterator<Item = (MemberIndex, Vec<MemberEventKind>)> {
     let observers = (0..world.members.len()).filter(move |&observer| ![LEAVER, VICTIM].contains(&observer));
     observers.map(move |observer| (observer, world.members[observer].process.fate(&name(subject))))
 }
@@ -47,7 +47,7 @@ fn over_a_good_network() {
 
 /// A member may learn that another one is gone before it learns why; in the end all know the reason.
 #[test]
-fn over_a_bad_one() {
+fn over_a_bad_network() {
     for seed in 0..4 {
         let mut world = World::pool(seed, MEMBERS);
         world.network = Network::bad(0.1);
@@ -65,7 +65,7 @@ fn over_a_bad_one() {
 /// An old leave does not remove a member that is back. After a crash, a member finds the pool by itself; after a leave,
 /// it must join again.
 #[test]
-fn and_may_come_back() {
+fn left_and_failed_members_can_return() {
     for seed in 0..4 {
         let mut world = World::pool(seed, MEMBERS);
         for _ in 0..3 {

@@ -12,38 +12,38 @@ use super::Verdict;
 
 /// A query that is repeated.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Question {
+pub enum WatchedQuery {
     Key(String),
     Prefix(String),
 }
 
 #[derive(Debug)]
-struct Told {
+struct LastResult {
     answer: Vec<Arc<kv::Entry>>,
     index: Index,
     seen: Seen,
 }
 
-fn ask(question: &Question, state: &State) -> Result<Told, String> {
+fn ask(question: &WatchedQuery, state: &State) -> Result<LastResult, String> {
     let mut seen = Seen::default();
     let found = match question {
-        Question::Key(key) => KvGet(KeyQuery { key: key.as_str().into() }).run(state, &mut seen).map(|found| {
+        WatchedQuery::Key(key) => KvGet(KeyQuery { key: key.as_str().into() }).run(state, &mut seen).map(|found| {
             let answer = found.answer.into_iter().collect();
             Found::new(found.index, answer)
         }),
-        Question::Prefix(prefix) => KvList(KeyQuery { key: prefix.as_str().into() }).run(state, &mut seen),
+        WatchedQuery::Prefix(prefix) => KvList(KeyQuery { key: prefix.as_str().into() }).run(state, &mut seen),
     };
     let found = found.map_err(|error| format!("{question:?} cannot be answered: {error}"))?;
-    Ok(Told { answer: found.answer, index: found.index, seen })
+    Ok(LastResult { answer: found.answer, index: found.index, seen })
 }
 
 /// The watchers of one server, with their last responses.
 #[derive(Debug, Default)]
-pub struct Watches(BTreeMap<Question, Told>);
+pub struct Watches(BTreeMap<WatchedQuery, LastResult>);
 
 impl Watches {
     /// Adds a watcher for this query, if there is none.
-    pub fn begin(&mut self, question: Question, state: &State) -> Verdict {
+    pub fn begin(&mut self, question: WatchedQuery, state: &State) -> Verdict {
         if let Entry::Vacant(place) = self.0.entry(question) {
             let told = ask(place.key(), state)?;
             place.insert(told);

@@ -4,7 +4,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use replica::leader::Status;
 
-use crate::cluster::figures::Tried;
+use crate::cluster::figures::Counter;
 use crate::cluster::world::{MILLISECOND, SECOND};
 
 /// The probability per step that a live member is marked as failed.
@@ -22,7 +22,7 @@ pub(super) struct Belief {
 }
 
 /// The actual state of a machine.
-pub(super) struct Fact {
+pub(super) struct MachineState {
     /// What it advertises while it is running and not leaving.
     pub alive: Option<Belief>,
     /// It has said that it leaves, or was made to leave.
@@ -51,14 +51,14 @@ impl Rumours {
     }
 
     /// Advances the view of machine `own` by one step, and returns the errors injected.
-    pub fn follow(&mut self, own: usize, facts: &[Fact], now: u64, errors: Errors, dice: &mut StdRng) -> Option<Tried> {
+    pub fn follow(&mut self, own: usize, facts: &[MachineState], now: u64, errors: Errors, dice: &mut StdRng) -> Option<Counter> {
         self.beliefs.resize(facts.len(), (None, None));
         let mut tried = None;
         if errors.span_max == 0 {
             self.deaf_until = 0;
         } else if dice.random_bool(DEAFNESS) {
             self.deaf_until = now + dice.random_range(0..errors.span_max);
-            tried = Some(Tried::Deafness);
+            tried = Some(Counter::Deafness);
         }
         for (of, (fact, (belief, due))) in facts.iter().zip(&mut self.beliefs).enumerate() {
             let heard = fact.alive.as_ref().filter(|_| of == own || now >= self.deaf_until);
@@ -73,7 +73,7 @@ impl Rumours {
                 if of != own && heard.is_some() && errors.span_max > 0 && dice.random_bool(FALSE_ALARM) {
                     *belief = belief.take().map(|belief| Belief { status: errors.taken_for, ..belief });
                     *due = Some(now + dice.random_range(20 * MILLISECOND..errors.span_max));
-                    tried = Some(Tried::FalseAlarms);
+                    tried = Some(Counter::FalseAlarms);
                 }
                 continue;
             }

@@ -9,10 +9,10 @@ use state::session::{CREATE, Session, SessionRequest};
 use state::txn::{KvOp, Op as TxnOp, TxnRequest};
 use state::{Command, Index, Outcome, Query, Seen, State};
 
-use super::{Asked, Held, LOCKS, PATIENCE, Pending, Request, SECOND, TTL_NS, Ticket, Waiting, What, World, value_of};
-use crate::cluster::figures::Tried;
+use super::{QueuedRequest, Held, LOCKS, REQUEST_TIMEOUT, Pending, Request, SECOND, TTL_NS, Ticket, Waiting, RequestKind, World, value_of};
+use crate::cluster::figures::Counter;
 use crate::cluster::invariants::linearizable::Action;
-use crate::cluster::invariants::watches::Question;
+use crate::cluster::invariants::watches::WatchedQuery;
 use crate::cluster::plan::Planted;
 
 /// How many keys are in use at the same time.
@@ -29,13 +29,13 @@ pub(super) fn look_up(state: &State, key: &str) -> (Option<u64>, u64) {
 
 impl World {
     /// Handles a request as the replica thread would.
-    pub(super) fn take(&mut self, at: usize, asked: Asked, local: Moment) {
+    pub(super) fn take(&mut self, at: usize, asked: QueuedRequest, local: Moment) {
         let planted = self.plan.planted;
         let server = &mut self.servers[at];
         let Some(replica) = &mut server.replica else { return };
         server.next_id += 1;
         let id = server.next_id;
-        let Asked { ticket, request } = asked;
+        let QueuedRequest { ticket, request } = asked;
         match request {
             Request::Read { .. } => match replica.confirm(ProposalId(id)) {
                 Ok(()) => {
@@ -46,7 +46,7 @@ impl World {
             Request::Write { command, .. } => {
                 let is_delayed = command.locks().into_iter().any(|key| replica.is_lock_delayed(key, local));
                 if is_delayed && planted != Planted::DelaysIgnored {
-                    self.figures.count(Tried::LocksDelayed);
+                    self.figures.count(Counter::LocksDelayed);
                     self.refused(ticket);
                     return;
                 }
@@ -83,9 +83,9 @@ impl World {
 
     pub(super) fn answer_read(&mut self, at: usize, ticket: Ticket) {
         let (client, Some(pending)) = (ticket.client, self.redeem(ticket)) else { return };
-        let What::Key { key, .. } = pending.what else { return };
+        let RequestKind::Key { key, .. } = pending.what else { return };
         let found = look_up(&self.servers[at].published, &key);
-        self.note(Tried::Answered, [client as u64, found.0.unwrap_or(0)]);
+        self.note(Counter::Answered, [client as u64, found.0.unwrap_or(0)]);
         self.operation(&key, pending.began, Some(self.now), Action::Read(found.0));
         self.clients[client].known.insert(key, found);
     }
@@ -100,9 +100,9 @@ impl World {
             Err(_) => return self.refused(ticket),
         };
         let (client, Some(pending)) = (ticket.client, self.redeem(ticket)) else { return };
-        self.note(Tried::Answered, [client as u64, u64::from(done)]);
+        self.note(Counter::Answered, [client as u64, u64::from(done)]);
         match pending.what {
-            What::Key { key, action } => {
+            RequestKind::Key { key, action } => {
                 let action = match action {
                     Action::Replace { expected, new, .. } => Action::Replace { expected, new, done },
                     other => other,
@@ -112,32 +112,32 @@ impl World {
                 }
                 self.operation(&key, pending.began, Some(self.now), action);
             }
-            What::Session => match &mut self.clients[client].session {
+            RequestKind::Session => match &mut self.clients[client].session {
                 Some(held) if done => {
                     held.is_confirmed = true;
                     self.sessions.confirmed(&held.id, pending.began);
                 }
                 held => *held = None,
             },
-            What::Renewal | What::Other => {}
+            RequestKind::Renewal | RequestKind::Other => {}
         }
     }
 
     /// The client got no response, so the request may have succeeded or not.
     pub(super) fn lost(&mut self, ticket: Ticket) {
         let (client, Some(pending)) = (ticket.client, self.redeem(ticket)) else { return };
-        self.figures.count(Tried::Lost);
+        self.figures.count(Counter::Lost);
         match pending.what {
-            What::Key { key, action } => self.operation(&key, pending.began, None, action),
-            What::Session => self.clients[client].session = None,
-            What::Renewal | What::Other => {}
+            RequestKind::Key { key, action } => self.operation(&key, pending.began, None, action),
+            RequestKind::Session => self.clients[client].session = None,
+            RequestKind::Renewal | RequestKind::Other => {}
         }
     }
 
     /// The request had no effect.
     pub(super) fn refused(&mut self, ticket: Ticket) {
-        self.figures.count(Tried::Refused);
-        if let Some(Pending { what: What::Session, .. }) = self.redeem(ticket) {
+        self.figures.count(Counter::Refused);
+        if let Some(Pending { what: RequestKind::Session, .. }) = self.redeem(ticket) {
             self.clients[ticket.client].session = None;
         }
     }
@@ -169,11 +169,11 @@ impl World {
         self.next_request += 1;
         let number = self.next_request;
         let ticket = Ticket { client, number };
-        let gives_up = self.now + self.dice.random_range(PATIENCE);
+        let gives_up = self.now + self.dice.random_range(REQUEST_TIMEOUT);
         self.clients[client].pending = Some(Pending { number, began: self.now, gives_up, what });
         // A stopped server refuses the request; a paused one handles it when it resumes.
         if self.servers[server].replica.is_some() {
-            self.servers[server].asked.push_back(Asked { ticket, request });
+            self.servers[server].asked.push_back(QueuedRequest { ticket, request });
         } else {
             self.refused(ticket);
         }
@@ -195,16 +195,16 @@ impl World {
             None => local.0,
         };
         let heard_ns = self.now - server.contact;
-        let questions = [Question::Key(format!("key-{}-0", self.generation)), Question::Prefix("lock-".to_owned())];
+        let questions = [WatchedQuery::Key(format!("key-{}-0", self.generation)), WatchedQuery::Prefix("lock-".to_owned())];
         let begun = questions.map(|question| server.watches.begin(question, &server.published));
-        self.figures.count(Tried::Answered);
+        self.figures.count(Counter::Answered);
         let answered = self.stale.answered(at, index, told_ns, heard_ns);
         for verdict in begun.into_iter().chain([answered]) {
             self.judge(verdict);
         }
     }
 
-    fn with_key(&mut self, client: usize) -> (Request, What) {
+    fn with_key(&mut self, client: usize) -> (Request, RequestKind) {
         let mut key = format!("key-{}-{}", self.generation, self.dice.random_range(0..KEYS));
         if !self.linearizable.has_room(&key) {
             self.generation += 1;
@@ -231,26 +231,26 @@ impl World {
             }
             _ => (kvs(Op::Set, Some(value), 0), Action::Write(Some(value))),
         };
-        (asked, What::Key { key, action })
+        (asked, RequestKind::Key { key, action })
     }
 
     /// Creates sessions, renews them for some time and then lets them expire, and uses them for locks.
-    fn with_session(&mut self, client: usize) -> Option<(Request, What)> {
+    fn with_session(&mut self, client: usize) -> Option<(Request, RequestKind)> {
         let now = self.now;
         let state = &self.chronicle.state;
         let check = state.check_on(NODE, CHECK).map(|check| check.status == "passing");
         if check != Some(true) || self.dice.random_bool(0.02) {
             // When the check becomes critical, the sessions bound to it end.
-            return Some((write(register(check != Some(true))), What::Other));
+            return Some((write(register(check != Some(true))), RequestKind::Other));
         }
         let held = self.clients[client].session.as_ref();
         if held.is_none_or(|held| held.is_confirmed && state.session_by_id(&held.id).is_none()) {
-            return Some((self.new_session(client), What::Session));
+            return Some((self.new_session(client), RequestKind::Session));
         }
         let held = self.clients[client].session.as_mut().filter(|held| held.is_confirmed)?;
         if now < held.renews_until && now >= held.next_renewal {
             held.next_renewal = now + TTL_NS / 4;
-            return Some((Request::Renew, What::Renewal));
+            return Some((Request::Renew, RequestKind::Renewal));
         }
         let dir_ent = Entry {
             key: format!("lock-{}", self.dice.random_range(0..LOCKS)).as_str().into(),
@@ -264,7 +264,7 @@ impl World {
         } else {
             Command::Kvs(KvsRequest { op, dir_ent, ..KvsRequest::default() })
         };
-        Some((write(command), What::Other))
+        Some((write(command), RequestKind::Other))
     }
 
     fn new_session(&mut self, client: usize) -> Request {

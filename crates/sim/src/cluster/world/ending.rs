@@ -1,7 +1,7 @@
 //! The end of a run: after the last fault, the cluster must recover completely.
 
 use super::{QUIET, SECOND, TTL_NS, Ticket, World};
-use crate::cluster::disk::Trouble;
+use crate::cluster::disk::DiskFault;
 use crate::cluster::invariants::linearizable::Action;
 use crate::cluster::invariants::{equal_states, recovery};
 use crate::cluster::plan::Planted;
@@ -9,14 +9,14 @@ use crate::cluster::plan::Planted;
 impl World {
     /// Ends all faults, and checks that all servers return, one leads, their states are equal, sessions expire, and
     /// every key has its correct value.
-    pub(super) fn come_right(&mut self) {
+    pub(super) fn check_recovery(&mut self) {
         self.quiet = true;
         self.blocked.clear();
         for server in &mut self.servers {
             server.down_until = 0;
             server.paused_until = 0;
             server.append_ns = 0;
-            server.disk.trouble(Trouble::None);
+            server.disk.trouble(DiskFault::None);
         }
         if !self.is_planted(Planted::Nothing) {
             // The bug may have shown already, so check at once.

@@ -5,8 +5,8 @@ use replica::{Change, ProposalId, codec, restore};
 use wire::archive;
 
 use super::{MILLISECOND, SECOND, Trap, Waiting, World, Writing, peer};
-use crate::cluster::disk::Trouble;
-use crate::cluster::figures::Tried;
+use crate::cluster::disk::DiskFault;
+use crate::cluster::figures::Counter;
 use crate::cluster::plan::Planted;
 
 impl World {
@@ -21,12 +21,12 @@ impl World {
             self.crash(at);
         }
         if self.happens(rates.torn_appends) {
-            self.figures.count(Tried::TornAppends);
-            let trouble = if self.dice.random_bool(0.5) { Trouble::Torn } else { Trouble::Untold };
+            self.figures.count(Counter::TornAppends);
+            let trouble = if self.dice.random_bool(0.5) { DiskFault::Torn } else { DiskFault::Untold };
             self.servers[at].disk.trouble(trouble);
         }
         if self.happens(rates.power_cuts) {
-            self.figures.count(Tried::PowerCuts);
+            self.figures.count(Counter::PowerCuts);
             for at in 0..self.servers.len() {
                 self.crash(at);
             }
@@ -38,7 +38,7 @@ impl World {
             self.set_trap();
         }
         if let Some(Trap { leader, between, .. }) = self.trap.take_if(|trap| trap.closes_at <= now) {
-            self.figures.count(Tried::LeaseTraps);
+            self.figures.count(Counter::LeaseTraps);
             self.crash(between);
             self.servers[between].down_until = now + 20 * MILLISECOND;
             self.blocked.extend([(leader, between), (between, leader)]);
@@ -49,7 +49,7 @@ impl World {
             self.trap = None;
         }
         if self.happens(rates.pauses) {
-            self.figures.count(Tried::Pauses);
+            self.figures.count(Counter::Pauses);
             let span = self.dice.random_range(50..3000) * MILLISECOND;
             // Prefer the leader: after a pause, it may wrongly believe that it still leads.
             let at = self.leader().filter(|_| self.dice.random_bool(0.7)).unwrap_or(at);
@@ -79,18 +79,18 @@ impl World {
         let (rates, now) = (self.plan.rates, self.now);
         let span = self.dice.random_range(100..4000) * MILLISECOND;
         if self.happens(rates.slow_disks) {
-            self.figures.count(Tried::SlowDisks);
+            self.figures.count(Counter::SlowDisks);
             self.servers[at].append_ns = self.dice.random_range(1..800) * MILLISECOND;
             self.servers[at].slow_until = now + span;
         }
         if self.happens(rates.stalled_disks) {
-            self.figures.count(Tried::StalledDisks);
+            self.figures.count(Counter::StalledDisks);
             self.servers[at].append_ns = self.dice.random_range(2..6) * SECOND;
             self.servers[at].slow_until = now + span;
         }
         if self.happens(rates.full_disks) {
-            self.figures.count(Tried::FullDisks);
-            self.servers[at].disk.trouble(Trouble::Full);
+            self.figures.count(Counter::FullDisks);
+            self.servers[at].disk.trouble(DiskFault::Full);
             self.servers[at].full_until = now + span;
         }
         for server in &mut self.servers {
@@ -99,7 +99,7 @@ impl World {
             }
             if server.full_until > 0 && server.full_until <= now {
                 server.full_until = 0;
-                server.disk.trouble(Trouble::None);
+                server.disk.trouble(DiskFault::None);
             }
         }
     }
@@ -109,7 +109,7 @@ impl World {
         let count = self.servers.len();
         self.heals_at = self.now + self.dice.random_range(100..5000) * MILLISECOND;
         if self.dice.random_bool(0.3) {
-            self.figures.count(Tried::CutLinks);
+            self.figures.count(Counter::CutLinks);
             let (one, step) = (self.dice.random_range(0..count), self.dice.random_range(1..count));
             let other = (one + step) % count;
             self.blocked.extend([(one, other), (other, one)]);
@@ -121,7 +121,7 @@ impl World {
             None => (0..count).map(|_| self.dice.random_bool(0.5)).collect(),
         };
         let one_way = self.dice.random_bool(0.3);
-        self.figures.count(if one_way { Tried::OneWayPartitions } else { Tried::Partitions });
+        self.figures.count(if one_way { Counter::OneWayPartitions } else { Counter::Partitions });
         for from in 0..count {
             for to in 0..count {
                 if side[from] != side[to] && (!one_way || side[from]) {
@@ -174,7 +174,7 @@ impl World {
         let Some(replica) = &mut server.replica else { return };
         server.disk.write_snapshot(meta, bytes);
         let taken = replica.snapshot_taken(meta, trailing);
-        self.figures.count(Tried::SnapshotsTaken);
+        self.figures.count(Counter::SnapshotsTaken);
         self.judge(taken.map_err(|error| format!("server {at} cannot compact: {error}")));
     }
 
@@ -189,7 +189,7 @@ impl World {
         if let Some(replica) = &mut self.servers[leader].replica
             && replica.hand_over(&heir).is_ok()
         {
-            self.figures.count(Tried::HandOvers);
+            self.figures.count(Counter::HandOvers);
         }
     }
 
@@ -210,7 +210,7 @@ impl World {
         server.next_id += 1;
         let number = server.next_id;
         if replica.change(ProposalId(number), &change).is_ok() {
-            self.figures.count(Tried::Changes);
+            self.figures.count(Counter::Changes);
             server.waiting.insert(number, Waiting::Nobody);
         }
     }

@@ -11,8 +11,8 @@ use replica::{
 };
 use state::{State, Topic, Touched};
 
-use super::{Delivery, LIMITS, MILLISECOND, Post, Request, Said, Unpublished, Waiting, World};
-use crate::cluster::figures::Tried;
+use super::{Delivery, LIMITS, MILLISECOND, SimOutbox, Request, SentMessage, Unpublished, Waiting, World};
+use crate::cluster::figures::Counter;
 use crate::cluster::invariants::equal_states::bytes_of;
 use crate::cluster::invariants::linearizable::Action;
 use crate::cluster::invariants::{equal_states, recovery};
@@ -23,9 +23,9 @@ const LOOKS: u32 = 64;
 /// After a start, this many entries before the last applied one are compared again.
 const COMPARED_AGAIN: u64 = 200;
 
-impl Outbox for Post {
+impl Outbox for SimOutbox {
     fn send(&mut self, outgoing: Outgoing) {
-        let said = Said { outgoing, appends: self.disk.appends() };
+        let said = SentMessage { outgoing, appends: self.disk.appends() };
         self.said.lock().unwrap_or_else(PoisonError::into_inner).push(said);
     }
 }
@@ -37,7 +37,7 @@ impl World {
         if self.dice.random_bool(0.3) {
             // The machine was restarted too, so its monotonic clock starts from another value.
             self.servers[at].leapt = self.dice.random_range(1.0..1e10);
-            self.figures.count(Tried::ClocksBegunAnew);
+            self.figures.count(Counter::ClocksBegunAnew);
         }
         let now = self.local(at);
         // With this planted bug, the server believes that it started long ago, so it votes at once.
@@ -52,7 +52,7 @@ impl World {
             founding: Some(founding),
         };
         server.said = Arc::default();
-        let post = Post { said: Arc::clone(&server.said), disk: server.disk.clone() };
+        let post = SimOutbox { said: Arc::clone(&server.said), disk: server.disk.clone() };
         let opened = Replica::open(server.disk.open(), settings, opened_at, Box::new(NoProbe), Box::new(post));
         let verdict = recovery::started(at, opened.as_ref().map(drop));
         if let Ok((replica, _)) = opened {
@@ -90,7 +90,7 @@ impl World {
         for ticket in asked.into_iter().map(|asked| asked.ticket).chain(waiting) {
             self.lost(ticket);
         }
-        self.note(Tried::Crashes, [at as u64, 0]);
+        self.note(Counter::Crashes, [at as u64, 0]);
     }
 
     pub(super) fn run_server(&mut self, at: usize) {
@@ -219,7 +219,7 @@ impl World {
         let bytes = self.snapshot_bytes(state);
         let state = codec::read_state(&bytes[..], LIMITS);
         self.servers[at].disk.write_snapshot(meta, bytes);
-        self.note(Tried::SnapshotsInstalled, [at as u64, meta.index]);
+        self.note(Counter::SnapshotsInstalled, [at as u64, meta.index]);
         self.judge(state.as_ref().map(drop).map_err(|error| format!("a snapshot cannot be read: {error}")));
         state.ok()
     }
@@ -256,11 +256,11 @@ impl World {
                     return;
                 }
             };
-            self.note(Tried::Committed, [entry.index, entry.term]);
+            self.note(Counter::Committed, [entry.index, entry.term]);
             self.acknowledged.applied(&event);
             let expired = self.sessions.applied(&event, &self.chronicle.state);
             let given = self.locks.applied(&event, &self.chronicle.state);
-            for (what, count) in [(Tried::SessionsExpired, expired), (Tried::LocksGiven, given)] {
+            for (what, count) in [(Counter::SessionsExpired, expired), (Counter::LocksGiven, given)] {
                 for _ in 0..self.judged(count) {
                     self.figures.count(what);
                 }
@@ -278,7 +278,7 @@ impl World {
     /// A restored archive counts as a write to every key. It has no end time, since each server applies it at a
     /// different moment.
     fn restored(&mut self) {
-        self.note(Tried::Restores, [0; 2]);
+        self.note(Counter::Restores, [0; 2]);
         let values: Vec<_> = self.linearizable.keys().map(|key| (key.clone(), self.value(key).0)).collect();
         for (key, value) in values {
             self.operation(&key, self.now, None, Action::Write(value));
@@ -290,8 +290,8 @@ impl World {
         super::clients::look_up(&self.chronicle.state, key)
     }
 
-    fn say(&mut self, at: usize, said: Vec<Said>, appends: u64, takes: u64) {
-        for Said { outgoing, appends: by_then } in said {
+    fn say(&mut self, at: usize, said: Vec<SentMessage>, appends: u64, takes: u64) {
+        for SentMessage { outgoing, appends: by_then } in said {
             let later = if by_then > appends { takes } else { 0 };
             let Some(to) = self.servers.iter().position(|server| number_of(&server.id) == outgoing.number) else {
                 continue;
@@ -353,7 +353,7 @@ impl World {
     fn publish(&mut self, at: usize, unpublished: Unpublished) {
         let Unpublished { mut turn, state, has_caught_up, leads, heard, .. } = unpublished;
         if leads && !self.servers[at].leads {
-            self.note(Tried::Elections, [at as u64, 0]);
+            self.note(Counter::Elections, [at as u64, 0]);
             if self.is_planted(Planted::WildClocks) {
                 let local = self.local(at).0 as f64;
                 self.servers[at].rate = 0.2;
@@ -370,7 +370,7 @@ impl World {
             let woken = server.watches.published(&turn.touched, &state);
             server.published = state;
             for _ in 0..self.judged(woken) {
-                self.figures.count(Tried::Woken);
+                self.figures.count(Counter::Woken);
             }
         }
         self.servers[at].has_caught_up = has_caught_up;
