@@ -26,7 +26,7 @@ use state::acl::{TokenAnswer, TokenRead};
 use state::coordinate::Coordinate;
 use state::prepared_query::{Executed, PreparedQueryExecute};
 use state::session::Session;
-use state::{Command, Index, Outcome, Seen, State, Topic};
+use state::{Command, Index, Outcome, ReadSet, State, Topic};
 use tokio::time::Instant;
 use wire::rpc::Empty;
 
@@ -494,7 +494,7 @@ impl Cluster {
     /// [`Registration::touched`] returns when a restore replaces the state. `None` if there is no local state.
     #[must_use]
     pub fn watch_restore(&self) -> Option<Registration> {
-        let mut seen = Seen::default();
+        let mut seen = ReadSet::default();
         seen.note(Topic::Everything);
         self.server().map(|server| server.watch(&seen, &server.state()))
     }

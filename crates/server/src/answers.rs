@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-use state::{Index, Seen, State};
+use state::{Index, ReadSet, State};
 
 use crate::watch::{Registration, Registry};
 
@@ -85,7 +85,7 @@ impl ResponseCache {
     }
 
     /// Caches a response computed from `state`, unless it is already stale.
-    pub fn put(&self, key: &str, seen: &Seen, state: &State, encoded: Encoded) {
+    pub fn put(&self, key: &str, seen: &ReadSet, state: &State, encoded: Encoded) {
         let size = cost(key, &encoded);
         if size > self.bytes_max / 8 {
             return;
@@ -139,7 +139,7 @@ mod tests {
     use std::sync::Arc;
 
     use bytes::Bytes;
-    use state::{Index, Seen, State, Topic, Touched};
+    use state::{Index, ReadSet, State, Topic, Touched};
 
     use super::{ResponseCache, STALE_MAX, Encoded};
     use crate::watch::Registry;
@@ -164,7 +164,7 @@ mod tests {
     fn stale_responses_are_not_returned() {
         let registry = Arc::new(Registry::default());
         let cache = ResponseCache::new(Arc::clone(&registry), 1 << 20);
-        let mut seen = Seen::default();
+        let mut seen = ReadSet::default();
         seen.note(Topic::Nodes);
         cache.put("nodes", &seen, &state(1), encoded(10));
         assert!(cache.get("nodes").is_some());
@@ -194,7 +194,7 @@ mod tests {
         let registry = Arc::new(Registry::default());
         let cache = ResponseCache::new(Arc::clone(&registry), 1 << 20);
         for at in 0..1000u64 {
-            let mut seen = Seen::default();
+            let mut seen = ReadSet::default();
             seen.note(Topic::Key("k".into()));
             cache.put(&at.to_string(), &seen, &state(at), encoded(10));
             let woken = registry.wake(touch(Topic::Key("k".into())), Index(at + 1));
@@ -208,12 +208,12 @@ mod tests {
     fn cache_size_is_bounded() {
         let cache = ResponseCache::new(Arc::new(Registry::default()), 100_000);
         for at in 0..1000 {
-            cache.put(&at.to_string(), &Seen::default(), &state(1), encoded(1000));
+            cache.put(&at.to_string(), &ReadSet::default(), &state(1), encoded(1000));
             let kept = cache.kept.read();
             let total: usize = kept.by_question.iter().map(|(key, kept)| super::cost(key, &kept.encoded)).sum();
             assert!(total <= 100_000 && total == kept.bytes);
         }
-        cache.put("huge", &Seen::default(), &state(1), encoded(90_000));
+        cache.put("huge", &ReadSet::default(), &state(1), encoded(90_000));
         assert!(cache.get("huge").is_none());
     }
 }

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use acl::{Authorizer, ForwardedToken, Secret};
-use state::Seen;
+use state::ReadSet;
 use state::prepared_query::{Executed, PreparedQueryExecute, PreparedQueryExecuteRemote};
 
 use crate::{QueryResult, Error, ReadOptions, Server};
@@ -58,7 +58,7 @@ impl Server {
         may: &Arc<dyn Authorizer>,
     ) -> Result<Executed, Error> {
         if datacenter.is_empty() {
-            return Ok(self.read(query, options, may, &mut Seen::default()).await?.0.answer);
+            return Ok(self.read(query, options, may, &mut ReadSet::default()).await?.0.answer);
         }
         let datacenters = self.datacenters()?;
         let far = &datacenters.far(datacenter);

@@ -56,7 +56,7 @@ use replica::{Change, Configuration, Lease, LogStore, MemoryLog, Moment, RaftMes
 use state::kv::Key;
 use state::session::Session;
 use state::txn::{TxnRead, TxnResponse};
-use state::{Command, Index, Limits, Outcome, Seen, State};
+use state::{Command, Index, Limits, Outcome, ReadSet, State};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{oneshot, watch as changing};
 
@@ -616,7 +616,7 @@ impl Server {
             // Read-only transactions need no permission, so they must not be able to grow the log.
             self.confirm().await?;
             let read = TxnRead { ops: request.ops.clone() };
-            let found = state::execute(&read, &self.state(), &mut Seen::default(), may)?;
+            let found = state::execute(&read, &self.state(), &mut ReadSet::default(), may)?;
             return Ok(Outcome::Txn(found.answer));
         }
         let started = Instant::now();

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use state::kv::{Entry, Key, KeyQuery, KvList, Op as Verb};
 use state::system_metadata::SystemMetadataRequest;
 use state::txn::{KvOp, Op, TxnRequest};
-use state::{Command, Index, Outcome, Seen, execute};
+use state::{Command, Index, Outcome, ReadSet, execute};
 use tokio::time::Instant;
 use wire::duration::GoDuration;
 
@@ -191,7 +191,7 @@ impl Server {
         let refusal = "the token of the mirror may not read all keys";
         let token = mirror.token.clone();
         let there = self.datacenters()?.read_all(&mirror.datacenter, query, options, token, refusal).await?;
-        let here = execute(query, &self.state(), &mut Seen::default(), &AllowAll)?.answer;
+        let here = execute(query, &self.state(), &mut ReadSet::default(), &AllowAll)?.answer;
         let ops = changes(&here, &there.answer);
         for ops in ops.chunks(BATCH) {
             let request = TxnRequest { ops: ops.to_vec(), ..TxnRequest::default() };

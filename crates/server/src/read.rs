@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use acl::Authorizer;
 use rand::Rng;
-use state::{Found, Index, Query, Seen, State, execute};
+use state::{Found, Index, Query, ReadSet, State, execute};
 use tokio::time::Instant;
 
 use crate::{Encoded, Error, Registration, Server};
@@ -124,7 +124,7 @@ pub enum CacheableResult<A> {
     /// A cached response to an identical request that is still current.
     Kept(Encoded),
     /// A new result, which may be cached: see [`crate::ResponseCache::put`].
-    Fresh { answer: QueryResult<A>, seen: Seen, state: Arc<State> },
+    Fresh { answer: QueryResult<A>, seen: ReadSet, state: Arc<State> },
     /// The response of another server. It cannot be cached, since this server does not see when it changes.
     Remote(QueryResult<A>),
 }
@@ -148,7 +148,7 @@ impl Server {
         query: &Q,
         options: &ReadOptions,
         may: &Arc<dyn Authorizer>,
-        seen: &mut Seen,
+        seen: &mut ReadSet,
     ) -> Result<(QueryResult<Q::Answer>, Arc<State>), Error> {
         match self.read_shared(query, options, may, None).await? {
             CacheableResult::Fresh { answer, seen: noted, state } => {
@@ -203,7 +203,7 @@ impl Server {
                 break CacheableResult::Kept(encoded);
             }
             let registration = {
-                let (state, mut seen) = (self.state(), Seen::default());
+                let (state, mut seen) = (self.state(), ReadSet::default());
                 let mut found = match query.captured_token(&state) {
                     None => execute(query, &state, &mut seen, &*may)?,
                     Some(captured) => {
@@ -247,7 +247,7 @@ impl Server {
 
     /// Watches the topics read from `state`. [`Registration::touched`] returns on the first later change.
     #[must_use]
-    pub fn watch(&self, seen: &Seen, state: &State) -> Registration {
+    pub fn watch(&self, seen: &ReadSet, state: &State) -> Registration {
         self.registry().register(seen, state.applied())
     }
 

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use raft::eraftpb as raft;
 use replica::{LogStore, MemoryLog, SnapshotMeta, StoreError};
 use state::kv::{Entry, KeyQuery, KvGet, KvsRequest, Octets, Op};
-use state::{Command, Index, Outcome, Seen};
+use state::{Command, Index, Outcome, ReadSet};
 
 use crate::{Config, Encoded, Error, ReadMode, ReadOptions, Server, CacheableResult};
 
@@ -41,7 +41,7 @@ impl Server {
     pub(crate) async fn settle_acls(&self, initial_management: &acl::Secret) -> Result<(), Error> {
         let accessor = || uuid::Uuid::new_v4().to_string();
         let now = crate::wall_clock();
-        while let Some(step) = state::acl::duty::owed(&self.state(), initial_management, &accessor(), now) {
+        while let Some(step) = state::acl::duty::next_acl_task(&self.state(), initial_management, &accessor(), now) {
             self.write(Command::Acl(step), &AllowAll).await?;
         }
         Ok(())
@@ -56,7 +56,7 @@ async fn put(server: &Server, key: &str, value: &[u8]) -> Result<Outcome, Error>
 async fn get(server: &Server, key: &str, options: &ReadOptions) -> (Option<Vec<u8>>, Index) {
     let may: Arc<dyn Authorizer> = Arc::new(AllowAll);
     let query = KvGet(KeyQuery { key: key.into() });
-    let (found, _) = server.read(&query, options, &may, &mut Seen::default()).await.unwrap();
+    let (found, _) = server.read(&query, options, &may, &mut ReadSet::default()).await.unwrap();
     (found.answer.map(|entry| entry.value.0.to_vec()), found.meta.index)
 }
 
@@ -417,7 +417,7 @@ async fn server_with_broken_storage_stops_acting_for_the_cluster() {
     let query = KvGet(KeyQuery { key: "a".into() });
     for (mode, serves) in [(ReadMode::Default, false), (ReadMode::Consistent, false), (ReadMode::Stale, true)] {
         let options = ReadOptions { mode, ..ReadOptions::default() };
-        let read = server.read(&query, &options, &may, &mut Seen::default()).await;
+        let read = server.read(&query, &options, &may, &mut ReadSet::default()).await;
         assert_eq!(read.is_ok(), serves, "{mode:?}");
     }
     let renewed = server.renew_session("none", &AllowAll).await;

@@ -13,8 +13,8 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use acl::{AllowAll, Authorizer, DefaultPolicy, Secret, TokenAuthorizer};
 use arc_swap::ArcSwapOption;
 use parking_lot::RwLock;
-use state::acl::{Rights, resolve};
-use state::{Seen, State, Topic};
+use state::acl::{AclVersion, resolve};
+use state::{ReadSet, State, Topic};
 use wire::time::GoTime;
 
 use crate::monitoring::TOKENS;
@@ -49,7 +49,7 @@ pub(crate) struct Tokens {
 /// Resolved tokens by secret, valid for one version of the ACL tables.
 #[derive(Default)]
 struct ResolvedTokens {
-    rights: Rights,
+    rights: AclVersion,
     by_secret: HashMap<Box<str>, Resolved>,
 }
 
@@ -99,7 +99,7 @@ impl Tokens {
     }
 
     /// Like `authorizer`, but also records in `seen` the topics that the result depends on.
-    pub fn watched(&self, state: &State, secret: &str, seen: &mut Seen) -> Result<Arc<dyn Authorizer>, Error> {
+    pub fn watched(&self, state: &State, secret: &str, seen: &mut ReadSet) -> Result<Arc<dyn Authorizer>, Error> {
         let Some(default) = self.default else { return Ok(Arc::clone(&self.everybody)) };
         let resolved = self.resolved(state, secret, default)?;
         resolved.topics.iter().for_each(|topic| seen.note(topic.clone()));
@@ -122,7 +122,7 @@ impl Tokens {
             let may = self.told.read().get(secret).cloned()?;
             Some(Resolved { may, ends: None, topics: Arc::default() })
         };
-        let mut seen = Seen::default();
+        let mut seen = ReadSet::default();
         let found = match resolve(state, secret, &self.datacenter, wall_clock(), &mut seen) {
             Ok(found)
                 if found.token.is_none()
@@ -147,7 +147,7 @@ impl Tokens {
         };
         let mut kept = self.kept.write();
         if !kept.rights.are_of(state) || kept.by_secret.len() >= CACHED_TOKENS_MAX {
-            *kept = ResolvedTokens { rights: state.acl_rights(), by_secret: HashMap::new() };
+            *kept = ResolvedTokens { rights: state.acl_version(), by_secret: HashMap::new() };
         }
         kept.by_secret.insert(secret.into(), resolved.clone());
         Ok(resolved)
@@ -182,7 +182,7 @@ mod tests {
 
     use acl::{DefaultPolicy, Grants, Named, Need, Resource, Rules, Secret, TokenAuthorizer};
     use state::acl::{AclCommand, Token, TokenBatchDelete, TokenBatchSet};
-    use state::{Command, Index, Seen, State};
+    use state::{Command, Index, ReadSet, State};
     use wire::time::GoTime;
 
     use super::Tokens;
@@ -207,7 +207,7 @@ mod tests {
         assert!(!tokens.authorizer(&state, "").unwrap().allows(Need::read(Resource::Key(b"a"))));
         state.apply(Index(1), management("s", None));
         let before = state.clone();
-        let mut seen = Seen::default();
+        let mut seen = ReadSet::default();
         tokens.watched(&state, "s", &mut seen).unwrap();
         let token_ids = vec!["00000000-1111-0000-0000-000000000000".to_owned()];
         let deleted = state.apply(Index(2), Command::Acl(AclCommand::TokenDelete(TokenBatchDelete { token_ids })));

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use state::kv::Key;
-use state::{Index, Seen, Topic, Touched};
+use state::{Index, ReadSet, Topic, Touched};
 use tokio::sync::Notify;
 
 /// How many touched topics are remembered, for watchers that register after the change.
@@ -150,16 +150,16 @@ pub struct Registration {
 impl Registry {
     /// Registers a watcher for the data in `seen`, which was read from the state at index `evaluated`.
     #[must_use]
-    pub fn register(self: &Arc<Self>, seen: &Seen, evaluated: Index) -> Registration {
+    pub fn register(self: &Arc<Self>, seen: &ReadSet, evaluated: Index) -> Registration {
         self.enter(seen, evaluated, false)
     }
 
     /// Like `register`, for a cached response, which does not count as a watcher.
-    pub(crate) fn register_answer(self: &Arc<Self>, seen: &Seen, evaluated: Index) -> Registration {
+    pub(crate) fn register_answer(self: &Arc<Self>, seen: &ReadSet, evaluated: Index) -> Registration {
         self.enter(seen, evaluated, true)
     }
 
-    fn enter(self: &Arc<Self>, seen: &Seen, evaluated: Index, is_answer: bool) -> Registration {
+    fn enter(self: &Arc<Self>, seen: &ReadSet, evaluated: Index, is_answer: bool) -> Registration {
         let signal = Signal { evaluated, is_answer, touched: AtomicU8::new(UNTOUCHED), wake: Notify::new() };
         let signal = Arc::new(signal);
         let topics: Box<[Topic]> = seen.topics().cloned().collect();
@@ -285,7 +285,7 @@ impl Table {
     }
 
     /// Whether watched data has changed after `evaluated`. If that is no longer known, it counts as a change.
-    fn missed(&self, seen: &Seen, evaluated: Index) -> Option<u8> {
+    fn missed(&self, seen: &ReadSet, evaluated: Index) -> Option<u8> {
         if evaluated < self.forgotten {
             return Some(TOUCHED);
         }
@@ -337,12 +337,12 @@ impl Drop for Registration {
 mod tests {
     use std::sync::Arc;
 
-    use state::{Index, Seen, Topic, Touched};
+    use state::{Index, ReadSet, Topic, Touched};
 
     use super::{RECENT_TOPICS_MAX, Registration, Registry};
 
-    fn seen(topics: &[Topic]) -> Seen {
-        let mut seen = Seen::default();
+    fn seen(topics: &[Topic]) -> ReadSet {
+        let mut seen = ReadSet::default();
         topics.iter().cloned().for_each(|topic| seen.note(topic));
         seen
     }

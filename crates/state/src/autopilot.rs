@@ -4,7 +4,7 @@ use acl::{Authorizer, Need, Resource};
 use serde::{Deserialize, Serialize};
 use wire::duration::GoDuration;
 
-use crate::{Apply, Error, Found, Index, Indexes, Outcome, Query, Seen, State, Topic};
+use crate::{Apply, Error, Found, Index, Indexes, Outcome, Query, ReadSet, State, Topic};
 
 /// The settings of autopilot (`structs.AutopilotConfig`). Durations are strings in JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -122,7 +122,7 @@ impl Query for AutopilotGet {
         Ok(may.require(Need::read(Resource::Operator))?)
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         seen.note(Topic::Autopilot);
         Ok(Found::new(state.indexes.get("autopilot-config"), state.autopilot.get().cloned()))
     }

@@ -12,7 +12,7 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{NodeQuery, NodesQuery, Pair, Permit, fold};
-use crate::{Apply, Error, Found, Indexes, Outcome, Query, Seen, State, Topic};
+use crate::{Apply, Error, Found, Indexes, Outcome, Query, ReadSet, State, Topic};
 
 /// The coordinate of a node (`structs.Coordinate`); one element of log message type 6.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -184,7 +184,7 @@ impl State {
 /// distance keep their order. Does nothing when the source is not given or has no coordinate.
 pub(crate) fn sort_by_distance<T>(
     state: &State,
-    seen: &mut Seen,
+    seen: &mut ReadSet,
     source: &Source,
     rows: &mut [T],
     node_of: impl Fn(&T) -> &str,
@@ -229,7 +229,7 @@ impl Query for CoordinateListNodes {
         Ok(())
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         seen.note(Topic::Coordinates);
         Ok(Found::new(state.indexes.get(TABLE), state.coordinate.by_place.values().cloned().collect()))
     }
@@ -254,7 +254,7 @@ impl Query for CoordinateNode {
         Ok(may.require(Need::read(Resource::Node(&self.0.node)))?)
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         let key = fold(&self.0.node);
         // Compat: the name is shown as spelled in the request.
         let rows = state

@@ -13,7 +13,7 @@ use acl::{Authorizer, Need, Resource};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{CatalogServiceNodes, ServiceQuery};
-use crate::{Apply, Error, Found, Index, Outcome, Query, Seen, State, Topic};
+use crate::{Apply, Error, Found, Index, Outcome, Query, ReadSet, State, Topic};
 
 /// Name, owner and description of each gate. All are off by default.
 const GATES: [(&str, &str, &str); 4] = [
@@ -166,7 +166,7 @@ impl Query for FeatureGateGet {
         Ok(may.require(Need::read(Resource::Operator))?)
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<FeatureGates>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<FeatureGates>, Error> {
         if !self.name.is_empty() && !is_known(&self.name) {
             return Err(Error::failed(format!("unknown feature gate {}", go::quote(&self.name))));
         }
@@ -216,7 +216,7 @@ fn resolved(setting: Option<&Setting>, eligible: bool) -> FeatureGate {
 }
 
 /// Whether no server in the catalog is older than feature gates. Such a server would skip their log entries.
-pub fn servers_are_eligible(state: &State, seen: &mut Seen) -> Result<Found<bool>, Error> {
+pub fn servers_are_eligible(state: &State, seen: &mut ReadSet) -> Result<Found<bool>, Error> {
     let query = CatalogServiceNodes(ServiceQuery { service_name: "consul".to_owned(), ..ServiceQuery::default() });
     let servers = query.run(state, seen)?;
     let mut versions = servers.answer.iter().filter_map(|server| {

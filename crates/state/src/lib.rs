@@ -2,7 +2,7 @@
 //!
 //! A [`State`] is an immutable value. A single writer produces the next one by applying [`Command`]s in log order,
 //! while readers can keep an old one indefinitely. A [`Query`] runs against one state and records the topics it read in
-//! [`Seen`]. It only needs to run again when one of them is [`Touched`].
+//! [`ReadSet`]. It only needs to run again when one of them is [`Touched`].
 //!
 //! Always true:
 //! - `apply` is total and deterministic: commands carry their ids and timestamps, a committed command never panics, and
@@ -47,7 +47,7 @@ pub use command::{Applied, Apply, Command, Effect, Outcome};
 pub use error::Error;
 pub use index::{Index, Indexes};
 pub use query::{Found, Query, execute};
-pub use topic::{Seen, Topic, Touched};
+pub use topic::{ReadSet, Topic, Touched};
 
 /// Everything that is replicated, as one immutable value. Cloning copies a few pointers.
 #[derive(Debug, Clone, Default)]

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::CompoundName;
 use crate::virtual_ip::PeeredName;
-use crate::{Error, Found, Index, Query, Seen, State};
+use crate::{Error, Found, Index, Query, ReadSet, State};
 
 fn none<A: Default>() -> Found<A> {
     Found::new(Index(1), A::default())
@@ -28,7 +28,7 @@ impl Query for ImportedServices {
         Ok(may.require(Need::write(Resource::AnyService))?)
     }
 
-    fn run(&self, _state: &State, _seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, _state: &State, _seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         Ok(none())
     }
 
@@ -49,7 +49,7 @@ impl Query for ExportsByPeer {
         Ok(())
     }
 
-    fn run(&self, _state: &State, _seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, _state: &State, _seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         Ok(none())
     }
 
@@ -72,7 +72,7 @@ impl Query for TrustBundles {
         Ok(may.require(Need::write(Resource::Service(&self.service_name)))?)
     }
 
-    fn run(&self, _state: &State, _seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, _state: &State, _seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         Ok(none())
     }
 

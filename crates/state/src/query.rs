@@ -4,7 +4,7 @@ use acl::{Authorizer, Secret};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::{Error, Index, Seen, State};
+use crate::{Error, Index, ReadSet, State};
 
 /// A response with the index at which it last changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub trait Query: Clone + Send + Sync + Serialize + DeserializeOwned + 'static {
     fn authorize(&self, state: &State, may: &dyn Authorizer) -> Result<(), Error>;
 
     /// Evaluates on one state. Everything that the response depends on is noted in `seen`.
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error>;
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error>;
 
     /// The token to use instead of the client's, if the state has one for this query.
     fn captured_token(&self, _state: &State) -> Option<Secret> {
@@ -52,7 +52,7 @@ pub trait Query: Clone + Send + Sync + Serialize + DeserializeOwned + 'static {
 pub fn execute<Q: Query>(
     query: &Q,
     state: &State,
-    seen: &mut Seen,
+    seen: &mut ReadSet,
     may: &dyn Authorizer,
 ) -> Result<Found<Q::Answer>, Error> {
     query.authorize(state, may)?;

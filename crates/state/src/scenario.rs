@@ -4,7 +4,7 @@ use acl::AllowAll;
 use serde_json::{Value, json};
 
 use crate::config_entry::{ConfigEntryRequest, Entry, Op};
-use crate::{Command, Index, Outcome, Query, Seen, State, Touched, execute};
+use crate::{Command, Index, Outcome, Query, ReadSet, State, Touched, execute};
 
 impl State {
     pub(crate) fn commit(&mut self, mut command: Command) -> Result<Touched, String> {
@@ -33,6 +33,6 @@ impl State {
     }
 
     pub(crate) fn answer<Q: Query>(&self, query: &Q) -> Q::Answer {
-        execute(query, self, &mut Seen::default(), &AllowAll).unwrap().answer
+        execute(query, self, &mut ReadSet::default(), &AllowAll).unwrap().answer
     }
 }

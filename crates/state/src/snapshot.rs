@@ -54,7 +54,7 @@ pub enum Record {
     /// Type 33.
     FreeVirtualIp(virtual_ip::FreeAddress),
     /// Type 31.
-    SystemMetadata(system_metadata::Fact),
+    SystemMetadata(system_metadata::MetadataEntry),
     /// Type 45.
     FeatureGates(feature_gate::Table),
     /// A key whose last holder's session ended. Only our own snapshots have it.
@@ -100,7 +100,7 @@ impl State {
         let autopilot = self.autopilot.get().cloned().map(Record::Autopilot);
         let entries = self.config_entry.iter();
         let entries = entries.map(|entry| Record::ConfigEntry(Box::new(config_entry::Entry::clone(entry))));
-        let facts = self.system_metadata.iter().map(|fact| Record::SystemMetadata(system_metadata::Fact::clone(fact)));
+        let facts = self.system_metadata.iter().map(|fact| Record::SystemMetadata(system_metadata::MetadataEntry::clone(fact)));
         let foreign = self.foreign.iter().cloned().map(Record::Foreign);
         let indexes = self.indexes.iter();
         let indexes = indexes.map(|(name, value)| Record::Index { name: name.to_owned(), value });

@@ -13,7 +13,7 @@ use crate::{Apply, Error, Index, Indexes, Outcome, State, virtual_ip};
 /// A metadata entry (`structs.SystemMetadataEntry`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Fact {
+pub struct MetadataEntry {
     pub key: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub value: String,
@@ -28,7 +28,7 @@ pub struct SystemMetadataRequest {
     pub datacenter: String,
     /// `upsert` or `delete`.
     pub op: String,
-    pub entry: Fact,
+    pub entry: MetadataEntry,
 }
 
 /// A value of [`SystemMetadataRequest::op`].
@@ -39,15 +39,15 @@ const INDEX: &str = "system-metadata";
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Table {
-    facts: OrdMap<String, Arc<Fact>>,
+    facts: OrdMap<String, Arc<MetadataEntry>>,
 }
 
 impl Table {
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<Fact>> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<MetadataEntry>> {
         self.facts.values()
     }
 
-    pub(crate) fn restore(&mut self, fact: Fact, indexes: &mut Indexes) {
+    pub(crate) fn restore(&mut self, fact: MetadataEntry, indexes: &mut Indexes) {
         indexes.raise(INDEX, fact.modify_index);
         self.facts.insert(fact.key.clone(), Arc::new(fact));
     }
@@ -57,7 +57,7 @@ impl SystemMetadataRequest {
     /// A request that sets an entry.
     #[must_use]
     pub fn set(key: &str, value: String) -> Self {
-        let entry = Fact { key: key.to_owned(), value, ..Fact::default() };
+        let entry = MetadataEntry { key: key.to_owned(), value, ..MetadataEntry::default() };
         SystemMetadataRequest { op: UPSERT.to_owned(), entry, ..SystemMetadataRequest::default() }
     }
 
@@ -75,7 +75,7 @@ pub(crate) fn apply(state: &mut State, apply: &mut Apply, request: SystemMetadat
         UPSERT if existing.as_ref().is_some_and(|existing| existing.value == entry.value) => return Outcome::Done,
         UPSERT => {
             let create_index = existing.map_or(apply.index, |existing| existing.create_index);
-            let fact = Fact { create_index, modify_index: apply.index, ..entry };
+            let fact = MetadataEntry { create_index, modify_index: apply.index, ..entry };
             let starts_virtual_ips = fact.key == virtual_ip::ENABLED;
             state.system_metadata.facts.insert(fact.key.clone(), Arc::new(fact));
             if starts_virtual_ips {
@@ -106,7 +106,7 @@ mod tests {
     use crate::{Command, Index, Outcome, State};
 
     #[test]
-    fn facts_are_set_once_and_deleted() {
+    fn entries_are_set_once_and_deleted() {
         let mut state = State::default();
         let mut apply = |index, request| state.apply(Index(index), Command::SystemMetadata(request)).outcome;
         assert_eq!(apply(1, SystemMetadataRequest::set("a", "1".into())), Outcome::Done);

@@ -86,11 +86,11 @@ pub enum Topic {
 
 /// The topics that a query has read.
 #[derive(Debug, Clone, Default)]
-pub struct Seen {
+pub struct ReadSet {
     topics: BTreeSet<Topic>,
 }
 
-impl Seen {
+impl ReadSet {
     /// Notes that the response depends on `topic`.
     pub fn note(&mut self, topic: Topic) {
         self.topics.insert(topic);

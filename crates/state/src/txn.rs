@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::catalog::{Node, NodeService, Permit};
 use crate::health::HealthCheck;
 use crate::session::Session;
-use crate::{Apply, Error, Found, Outcome, Query, Seen, State, Topic, catalog, health, kv, session};
+use crate::{Apply, Error, Found, Outcome, Query, ReadSet, State, Topic, catalog, health, kv, session};
 
 /// An operation on a node, service or check.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -135,7 +135,7 @@ impl TxnRequest {
     pub(crate) fn prepare(&mut self, state: &State) -> Result<(), Error> {
         for op in &mut self.ops {
             if let Some(op) = &mut op.kv {
-                kv::note_asked(op.verb, &mut op.dir_ent, state);
+                kv::record_request_index(op.verb, &mut op.dir_ent, state);
             }
             if let Some(op) = &mut op.service {
                 default_id(&mut op.service);
@@ -378,7 +378,7 @@ fn run_kv(state: &mut State, apply: &mut Apply, op: KvOp) -> Result<Vec<TxnResul
         | kv::Op::CheckNotExists => return read_kv(state, op.verb, &entry),
         kv::Op::Unknown => return Err(Error::failed("unknown KV verb")),
     };
-    Ok(vec![kv_result(&stored, Show::Head)])
+    Ok(vec![kv_result(&stored, ResultDetail::Head)])
 }
 
 fn read_kv(state: &State, verb: kv::Op, asked: &kv::Entry) -> Result<Vec<TxnResult>, Error> {
@@ -386,12 +386,12 @@ fn read_kv(state: &State, verb: kv::Op, asked: &kv::Entry) -> Result<Vec<TxnResu
     let existing = state.kv.get(key);
     let missing = || Error::failed(format!("key {key:?} doesn't exist"));
     match verb {
-        kv::Op::Get => Ok(vec![kv_result(existing.ok_or_else(missing)?, Show::Whole)]),
+        kv::Op::Get => Ok(vec![kv_result(existing.ok_or_else(missing)?, ResultDetail::Whole)]),
         kv::Op::GetOrEmpty => {
             let empty = || Arc::new(kv::Entry { value: kv::Octets::default(), ..asked.clone() });
-            Ok(vec![kv_result(&existing.cloned().unwrap_or_else(empty), Show::Whole)])
+            Ok(vec![kv_result(&existing.cloned().unwrap_or_else(empty), ResultDetail::Whole)])
         }
-        kv::Op::GetTree => Ok(state.kv.below(key).map(|entry| kv_result(entry, Show::Whole)).collect()),
+        kv::Op::GetTree => Ok(state.kv.below(key).map(|entry| kv_result(entry, ResultDetail::Whole)).collect()),
         kv::Op::CheckIndex => {
             let entry =
                 existing.ok_or_else(|| Error::failed(format!("failed to check index, key {key:?} doesn't exist")))?;
@@ -401,7 +401,7 @@ fn read_kv(state: &State, verb: kv::Op, asked: &kv::Entry) -> Result<Vec<TxnResu
                     "failed index check for key {key:?}, current modify index {current} != {expected}"
                 )));
             }
-            Ok(vec![kv_result(entry, Show::Head)])
+            Ok(vec![kv_result(entry, ResultDetail::Head)])
         }
         kv::Op::CheckSession => {
             let entry =
@@ -412,24 +412,24 @@ fn read_kv(state: &State, verb: kv::Op, asked: &kv::Entry) -> Result<Vec<TxnResu
                     "failed session check for key {key:?}, current session {current:?} != {expected:?}"
                 )));
             }
-            Ok(vec![kv_result(entry, Show::Head)])
+            Ok(vec![kv_result(entry, ResultDetail::Head)])
         }
         kv::Op::CheckNotExists if existing.is_some() => Err(Error::failed(format!("key {key:?} exists"))),
         _ => Ok(Vec::new()),
     }
 }
 
-enum Show {
+enum ResultDetail {
     /// With its value.
     Whole,
     /// Without the value, as returned by writes and checks.
     Head,
 }
 
-fn kv_result(entry: &Arc<kv::Entry>, show: Show) -> TxnResult {
+fn kv_result(entry: &Arc<kv::Entry>, show: ResultDetail) -> TxnResult {
     let entry = match show {
-        Show::Whole => Arc::clone(entry),
-        Show::Head => Arc::new(kv::Entry { value: kv::Octets::default(), ..kv::Entry::clone(entry) }),
+        ResultDetail::Whole => Arc::clone(entry),
+        ResultDetail::Head => Arc::new(kv::Entry { value: kv::Octets::default(), ..kv::Entry::clone(entry) }),
     };
     TxnResult { kv: Some(entry), ..TxnResult::default() }
 }
@@ -556,7 +556,7 @@ impl Query for TxnRead {
         }
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         // This query never blocks, so the exact topics do not matter.
         seen.note(Topic::Everything);
         let mut scratch = state.clone();

@@ -6,7 +6,7 @@ use acl::{Authorizer, Need, Resource};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{NodesQuery, index};
-use crate::{Error, Found, Query, Seen, State, Topic};
+use crate::{Error, Found, Query, ReadSet, State, Topic};
 
 /// The object counts of one datacenter (`structs.ServiceUsage`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,7 +74,7 @@ impl Query for OperatorUsage {
         Ok(may.require(Need::read(Resource::Operator))?)
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         seen.note(Topic::Nodes);
         seen.note(Topic::Services);
         // Compat: uses only the services index, so a node change alone does not end a blocking query.

@@ -155,7 +155,7 @@ impl Context<'_> {
         match self.fetched {
             Some(fetched) => fetched.ask(None, query),
             None if !self.is_loaded => Err(Error::failed("the state is not loaded yet")),
-            None => state::execute(query, self.state, &mut state::Seen::default(), self.may),
+            None => state::execute(query, self.state, &mut state::ReadSet::default(), self.may),
         }
     }
 

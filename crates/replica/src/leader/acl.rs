@@ -4,7 +4,7 @@
 
 use acl::Secret;
 use state::Command;
-use state::acl::duty::{builtin_policies, expired, owed};
+use state::acl::duty::{builtin_policies, expired, next_acl_task};
 
 use super::TaskContext;
 
@@ -20,7 +20,7 @@ pub(super) fn missing(look: &TaskContext<'_>, initial_management: &Secret) -> Op
         return builtin_policies(look.state).or_else(|| expired(look.state, true, look.wall)).map(Command::Acl);
     }
     let accessor = new_id(look.seed, look.state.applied().0);
-    let step = owed(look.state, initial_management, &accessor, look.wall)
+    let step = next_acl_task(look.state, initial_management, &accessor, look.wall)
         .or_else(|| expired(look.state, false, look.wall))
         .or_else(|| expired(look.state, true, look.wall));
     step.map(Command::Acl)

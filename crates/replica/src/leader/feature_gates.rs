@@ -1,7 +1,7 @@
 //! Stores `feature_gates.bootstrap` as the first policy, once all servers know feature gates.
 
 use state::feature_gate::{FeatureGateUpdate, servers_are_eligible};
-use state::{Command, Seen};
+use state::{Command, ReadSet};
 
 use super::{TaskContext, Notice, RETRY_NS};
 
@@ -20,7 +20,7 @@ pub(super) fn bootstrap(look: &TaskContext<'_>, notices: &mut Vec<Notice>) -> (O
         }
         return (None, i64::MAX);
     }
-    if !servers_are_eligible(look.state, &mut Seen::default()).is_ok_and(|found| found.answer) {
+    if !servers_are_eligible(look.state, &mut ReadSet::default()).is_ok_and(|found| found.answer) {
         return (None, RETRY_NS);
     }
     (Some(Command::FeatureGate(FeatureGateUpdate::new(look.state, "bootstrap", configured.clone()))), i64::MAX)

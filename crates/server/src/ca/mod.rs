@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use acl::{AllowAll, Authorizer, Secret};
 use parking_lot::Mutex;
-use state::Seen;
+use state::ReadSet;
 use state::ca::{CaRoots, Config, Roots};
 use tokio::sync::Notify;
 
@@ -81,7 +81,7 @@ impl Server {
     /// Fails if the service mesh is off. In a new cluster, waits briefly for the first root.
     pub async fn await_ca(&self) -> Result<(), Error> {
         self.require_connect()?;
-        let (state, mut seen) = (self.state(), Seen::default());
+        let (state, mut seen) = (self.state(), ReadSet::default());
         if state.trust_domain(&mut seen).is_none() && self.ca_settings().is_ok() {
             let registration = self.watch(&seen, &state);
             drop(state);
@@ -95,7 +95,7 @@ impl Server {
     pub(crate) async fn ca_roots(&self, options: &ReadOptions) -> Result<QueryResult<Roots>, Error> {
         self.await_ca().await?;
         let may: Arc<dyn Authorizer> = Arc::new(AllowAll);
-        Ok(self.read(&CaRoots {}, options, &may, &mut Seen::default()).await?.0)
+        Ok(self.read(&CaRoots {}, options, &may, &mut ReadSet::default()).await?.0)
     }
 
     fn ca_settings(&self) -> Result<&CaSettings, Error> {

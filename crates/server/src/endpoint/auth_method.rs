@@ -9,7 +9,7 @@ use state::acl::{
     AclCommand, AuthMethod, AuthMethodBatchDelete, AuthMethodBatchSet, BindingRule, BindingRuleBatchDelete,
     BindingRuleBatchSet, BindingRuleRead,
 };
-use state::{Seen, execute};
+use state::{ReadSet, execute};
 
 use super::{Endpoint, fresh_id};
 use crate::auth_method::{binding_rule, token_name_format};
@@ -121,7 +121,7 @@ impl Endpoint for BindingRuleDelete {
     async fn run(self, server: &Server, may: &Arc<dyn Authorizer>) -> Result<bool, Error> {
         let state = server.permit_acl_change(&**may)?;
         let known = BindingRuleRead { binding_rule_id: self.binding_rule_id.clone() };
-        let known = execute(&known, &state, &mut Seen::default(), &**may)?.answer;
+        let known = execute(&known, &state, &mut ReadSet::default(), &**may)?.answer;
         known.ok_or_else(|| missing("binding rule"))?;
         let binding_rule_ids = vec![self.binding_rule_id];
         server.change_acls(AclCommand::BindingRuleDelete(BindingRuleBatchDelete { binding_rule_ids })).await?;

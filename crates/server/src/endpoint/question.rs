@@ -6,7 +6,7 @@ use acl::{Authorizer, Because, DefaultPolicy, Denied, Explanation, Need, Resourc
 use serde::{Deserialize, Serialize};
 use state::acl::replication::Table;
 use state::acl::{Expanded, Policy, Role, TokenRead, resolve};
-use state::{Seen, execute};
+use state::{ReadSet, execute};
 use wire::time::GoTime;
 
 use super::Endpoint;
@@ -71,7 +71,7 @@ fn own(server: &Server, may: &dyn Authorizer) -> Result<Expanded, Error> {
     server.permit_acls()?;
     let token_id = may.secret().map_or("", Secret::expose).to_owned();
     let query = TokenRead { token_id, token_id_type: "secret".to_owned(), expanded: true };
-    let found = execute(&query, &server.state(), &mut Seen::default(), may)?;
+    let found = execute(&query, &server.state(), &mut ReadSet::default(), may)?;
     found.answer.expanded.ok_or_else(|| state::Error::from(Denied::unknown_token()).into())
 }
 
@@ -283,7 +283,7 @@ impl Endpoint for Explain {
             token.ok_or_else(missing)?.secret_id.clone()
         };
         let datacenter = &server.shared.config.datacenter;
-        let resolved = resolve(&state, secret.expose(), datacenter, wall_clock(), &mut Seen::default());
+        let resolved = resolve(&state, secret.expose(), datacenter, wall_clock(), &mut ReadSet::default());
         let resolved = resolved.map_err(state::Error::from)?;
         let default = server.shared.config.acls.unwrap_or(DefaultPolicy::Deny);
         let explained = resolved.authorizer(default).grants().explain(need);

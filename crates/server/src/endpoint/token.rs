@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use acl::{Authorizer, Secret};
 use serde::{Deserialize, Serialize};
-use state::acl::admit::{Fresh, Lifetimes, Origin};
+use state::acl::admit::{FreshIds, Lifetimes, Origin};
 use state::acl::{AclCommand, Token, TokenBatchDelete, TokenBatchSet, admit};
 
 use super::{Endpoint, fresh_id};
@@ -98,15 +98,15 @@ impl Endpoint for TokenDelete {
 impl Server {
     /// Creates the token of an enrolled agent. Unlike in a request, its node name may contain capitals and dots.
     pub async fn create_agent_token(&self, token: Token) -> Result<Token, Error> {
-        let Fresh { accessor_id, secret_id } = fresh();
+        let FreshIds { accessor_id, secret_id } = fresh();
         let mut token = Token { accessor_id, secret_id, create_time: wall_clock(), ..token };
         token.set_hash();
         store(self, token, Origin::Request).await
     }
 }
 
-pub(super) fn fresh() -> Fresh {
-    Fresh { accessor_id: fresh_id(), secret_id: Secret::new(fresh_id()) }
+pub(super) fn fresh() -> FreshIds {
+    FreshIds { accessor_id: fresh_id(), secret_id: Secret::new(fresh_id()) }
 }
 
 /// Replicates a validated token and returns it in its response form.

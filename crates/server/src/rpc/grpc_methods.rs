@@ -14,7 +14,7 @@ use net::rpc::BoxedStream;
 use prost::Message;
 use state::config_entry::ConfigEntryResolvedExports;
 use state::peering::TrustBundles;
-use state::{Query as _, Seen};
+use state::{Query as _, ReadSet};
 use wire::duration::GoDuration;
 use wire::msgpack;
 
@@ -123,7 +123,7 @@ impl Dispatcher {
         self.server.learn(&options.token).await;
         let may = self.server.authorizer(options.token.expose()).map_err(failed)?;
         let options = ReadOptions { mode: ReadMode::Stale, ..options.read_options() };
-        let read = self.server.read(&TrustBundles { service_name }, &options, &may, &mut Seen::default()).await;
+        let read = self.server.read(&TrustBundles { service_name }, &options, &may, &mut ReadSet::default()).await;
         Ok(Reply { metadata: facts(&read.map_err(failed)?.0.meta.into()), ..Reply::from(Ok(Bytes::new())) })
     }
 

@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use state::ca::CaRoots;
 use state::prepared_query::PreparedQueryExecute;
-use state::{Command, Query, Seen};
+use state::{Command, Query, ReadSet};
 use wire::duration::GoDuration;
 use wire::rpc::Empty;
 
@@ -151,7 +151,7 @@ fn query<Q: RpcQuery + DeserializeOwned>() -> Method {
     Method::packed(Q::METHOD, HandledBy::AnyServerIfStale, |call| async move {
         let query: Q = call.read()?;
         let (may, options) = (call.may()?, &call.options);
-        let (mut answer, _) = call.server.read(&query, &options.read_options(), &may, &mut Seen::default()).await?;
+        let (mut answer, _) = call.server.read(&query, &options.read_options(), &may, &mut ReadSet::default()).await?;
         query.refuse(&answer.answer)?;
         if !options.filter.is_empty() {
             query.filter(&mut answer.answer, &options.filter)?;
@@ -164,7 +164,7 @@ fn query<Q: RpcQuery + DeserializeOwned>() -> Method {
 async fn execute(call: Call) -> Result<Vec<u8>, Error> {
     let query: PreparedQueryExecute = call.read()?;
     let (may, options) = (call.may()?, call.options.read_options());
-    let (answer, _) = call.server.read(&query, &options, &may, &mut Seen::default()).await?;
+    let (answer, _) = call.server.read(&query, &options, &may, &mut ReadSet::default()).await?;
     let answer = call.server.fail_over(answer, &query, &options, &may).await;
     pack_answer(&query, answer, &call.datacenter).map_err(|error| unreadable(&error))
 }

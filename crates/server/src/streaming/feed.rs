@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use state::catalog::{CheckServiceNode, ServiceQuery};
 use state::health::HealthServiceNodes;
-use state::{Index, Seen, execute};
+use state::{Index, ReadSet, execute};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -185,7 +185,7 @@ impl Feeds {
 
 /// Evaluates the query and registers for the next change.
 fn look(server: &Server, subject: &Subject, before: &Revision, generation: u64) -> Result<(Revision, Registration), Error> {
-    let (state, mut seen) = (server.state(), Seen::default());
+    let (state, mut seen) = (server.state(), ReadSet::default());
     let found = execute(&subject.query(), &state, &mut seen, &AllowAll)?;
     // Compat: zero would tell clients that there is no response yet.
     let index = Index(found.index.0.max(1));

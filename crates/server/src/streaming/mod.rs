@@ -27,7 +27,7 @@ use bytes::Bytes;
 use futures_util::{TryFutureExt as _, stream};
 use net::grpc::{Code, Messages, Status};
 use prost::Message as _;
-use state::Seen;
+use state::ReadSet;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -225,7 +225,7 @@ impl Subscription {
 
 /// Resolves a token and watches for changes to its permissions.
 fn rights(server: &Server, token: &str) -> Result<(Arc<dyn Authorizer>, Registration), Error> {
-    let (state, mut seen) = (server.state(), Seen::default());
+    let (state, mut seen) = (server.state(), ReadSet::default());
     let may = server.shared.tokens.watched(&state, token, &mut seen)?;
     Ok((may, server.watch(&seen, &state)))
 }

@@ -12,7 +12,7 @@ use prost::Message as _;
 use state::acl::{AclCommand, Policy, PolicyBatchSet, Token, TokenBatchSet};
 use state::catalog::{DeregisterRequest, NodeService, RegisterRequest, ServiceQuery};
 use state::health::{HealthCheck, HealthServiceNodes};
-use state::{Command, Index, Seen, execute};
+use state::{Command, Index, ReadSet, execute};
 use tokio::time::timeout;
 
 use super::message::{CheckServiceNode, Event, NamedSubject, Payload, SERVICE_HEALTH, Subject, SubscribeRequest};
@@ -57,7 +57,7 @@ async fn remove(server: &Server, node: &str, service: &str) {
 
 fn index_of_web(server: &Server) -> u64 {
     let query = HealthServiceNodes(ServiceQuery { service_name: "web".into(), ..ServiceQuery::default() });
-    execute(&query, &server.state(), &mut Seen::default(), &AllowAll).unwrap().index.0
+    execute(&query, &server.state(), &mut ReadSet::default(), &AllowAll).unwrap().index.0
 }
 
 fn request_of(topic: i32) -> SubscribeRequest {

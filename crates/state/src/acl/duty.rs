@@ -24,7 +24,7 @@ pub fn builtin_policies(state: &State) -> Option<AclCommand> {
 /// The next command for the leader of the primary datacenter. `initial_management` is the configured token, if any; it
 /// gets `fresh_accessor` as its accessor id if it has to be created.
 #[must_use]
-pub fn owed(state: &State, initial_management: &Secret, fresh_accessor: &str, now: GoTime) -> Option<AclCommand> {
+pub fn next_acl_task(state: &State, initial_management: &Secret, fresh_accessor: &str, now: GoTime) -> Option<AclCommand> {
     if let Some(command) = builtin_policies(state) {
         return Some(command);
     }
@@ -68,14 +68,14 @@ mod tests {
     use acl::Secret;
     use wire::time::GoTime;
 
-    use super::{expired, owed};
+    use super::{expired, next_acl_task};
     use crate::acl::{AclCommand, MANAGEMENT_ID, Policy, PolicyBatchSet, Token, TokenBatchSet};
     use crate::{Command, Index, Outcome, State};
 
     fn settle(state: &mut State, from: u64, secret: &str) -> u64 {
         let mut index = from;
         let accessor = format!("11111111-0000-0000-0000-{from:012}");
-        while let Some(command) = owed(state, &Secret::new(secret), &accessor, now()) {
+        while let Some(command) = next_acl_task(state, &Secret::new(secret), &accessor, now()) {
             index += 1;
             assert_eq!(state.apply(Index(index), Command::Acl(command)).outcome, Outcome::Done);
             assert!(index < from + 10, "comes to an end");
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_end() {
+    fn expired_tokens_are_deleted() {
         let mut state = State::default();
         let token = |id: &str, end, local| Token {
             accessor_id: id.to_owned(),

@@ -113,7 +113,7 @@ fn convert(state: &State, apply: &Apply, request: LegacyRequest) -> Result<Token
     }
     let accessor_id = match existing {
         Some(existing) => existing.accessor_id.clone(),
-        None if request.accessor_id.is_empty() => token::invented_accessor(state, apply.index),
+        None if request.accessor_id.is_empty() => token::generate_accessor(state, apply.index),
         None => request.accessor_id,
     };
     let mut token = Token {

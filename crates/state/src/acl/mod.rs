@@ -454,13 +454,13 @@ pub(crate) fn restore_binding_rule(state: &mut State, rule: BindingRule) {
 /// Identifies a version of the tables that token resolution depends on, for validating caches of resolved tokens. An
 /// index is not enough, because a restore can produce the same index with different rules.
 #[derive(Clone, Default)]
-pub struct Rights {
+pub struct AclVersion {
     tokens: OrdMap<Arc<str>, Arc<Token>>,
     policies: OrdMap<Arc<str>, policy::Stored>,
     roles: OrdMap<Arc<str>, Arc<Role>>,
 }
 
-impl Rights {
+impl AclVersion {
     /// Whether `state` has this version of the tables. Costs three pointer comparisons.
     #[must_use]
     pub fn are_of(&self, state: &State) -> bool {
@@ -471,10 +471,10 @@ impl Rights {
 }
 
 impl State {
-    /// See [`Rights`].
+    /// See [`AclVersion`].
     #[must_use]
-    pub fn acl_rights(&self) -> Rights {
+    pub fn acl_version(&self) -> AclVersion {
         let Table { tokens, policies, roles, .. } = &self.acl;
-        Rights { tokens: tokens.clone(), policies: policies.clone(), roles: roles.clone() }
+        AclVersion { tokens: tokens.clone(), policies: policies.clone(), roles: roles.clone() }
     }
 }

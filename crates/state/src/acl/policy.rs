@@ -145,7 +145,7 @@ impl Policy {
 
     /// Whether it applies in this datacenter.
     #[must_use]
-    pub fn holds_in(&self, datacenter: &str) -> bool {
+    pub fn applies_in(&self, datacenter: &str) -> bool {
         self.datacenters.is_empty() || self.datacenters.iter().any(|known| known == datacenter)
     }
 }

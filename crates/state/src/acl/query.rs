@@ -12,7 +12,7 @@ use super::resolve::synthetic;
 use super::token::{HIDDEN_SECRET, Token};
 use super::{AUTH_METHODS, AuthMethod, BINDING_RULES, BindingRule, POLICIES, Policy, ROLES, Role, TOKENS, fold};
 use crate::prepared_query::check_uuid;
-use crate::{Error, Found, Query, Seen, State, Topic};
+use crate::{Error, Found, Query, ReadSet, State, Topic};
 
 fn may_read(may: &dyn Authorizer) -> Result<(), Error> {
     Ok(may.require(Need::read(Resource::Acl))?)
@@ -41,7 +41,7 @@ fn hide_settings<'a>(methods: impl IntoIterator<Item = &'a mut Arc<AuthMethod>>,
 }
 
 /// A token with the current names of its policies and roles. The response then depends on these, too.
-fn linked(state: &State, token: &Arc<Token>, seen: &mut Seen) -> Arc<Token> {
+fn linked(state: &State, token: &Arc<Token>, seen: &mut ReadSet) -> Arc<Token> {
     for link in &token.policies {
         seen.note(Topic::AclPolicy(fold(&link.id)));
     }
@@ -51,7 +51,7 @@ fn linked(state: &State, token: &Arc<Token>, seen: &mut Seen) -> Arc<Token> {
     state.acl.linked_token(token)
 }
 
-fn linked_role(state: &State, role: &Arc<Role>, seen: &mut Seen) -> Arc<Role> {
+fn linked_role(state: &State, role: &Arc<Role>, seen: &mut ReadSet) -> Arc<Role> {
     for link in &role.policies {
         seen.note(Topic::AclPolicy(fold(&link.id)));
     }
@@ -97,7 +97,7 @@ impl Query for TokenRead {
         if self.token_id_type == BY_ACCESSOR { may_read(may) } else { Ok(()) }
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         let token = if self.token_id_type == BY_ACCESSOR {
             check_id(&self.token_id, "token")?;
             seen.note(Topic::AclToken(fold(&self.token_id)));
@@ -120,7 +120,7 @@ impl Query for TokenRead {
     }
 }
 
-fn expand(state: &State, token: &Token, seen: &mut Seen) -> Expanded {
+fn expand(state: &State, token: &Token, seen: &mut ReadSet) -> Expanded {
     let stored: Vec<&Arc<Role>> = token.roles.iter().filter_map(|link| state.acl.stored_role(&link.id)).collect();
     let mut ids: Vec<&str> = Vec::new();
     for link in token.policies.iter().chain(stored.iter().flat_map(|role| &role.policies)) {
@@ -159,7 +159,7 @@ impl Query for TokenList {
         may_read(may)
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         let filters = [&self.policy, &self.role, &self.auth_method, &self.service_name];
         if filters.iter().filter(|filter| !filter.is_empty()).count() > 1 {
             return Err(Error::failed("can only filter by one of policy, role, serviceName, or methodName at a time"));
@@ -205,7 +205,7 @@ impl Query for TokenBatchRead {
         Ok(())
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         let mut tokens = Vec::new();
         for accessor in &self.accessor_ids {
             check_id(accessor, "token")?;
@@ -251,7 +251,7 @@ impl Query for PolicyRead {
         may_read(may)
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         let policy = if self.policy_id.is_empty() {
             seen.note(Topic::AclPolicies);
             state.acl.policy_named(&self.policy_name)
@@ -280,7 +280,7 @@ impl Query for PolicyList {
         may_read(may)
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         seen.note(Topic::AclPolicies);
         Ok(Found::new(state.indexes.get(POLICIES), state.acl.policies().cloned().collect()))
     }
@@ -306,7 +306,7 @@ impl Query for PolicyBatchRead {
         Ok(())
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         let mut policies = Vec::new();
         for id in &self.policy_ids {
             check_id(id, "policy")?;
@@ -339,7 +339,7 @@ impl Query for RoleRead {
         may_read(may)
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         let role = if self.role_id.is_empty() {
             seen.note(Topic::AclRoles);
             state.acl.role_named(&self.role_name)
@@ -373,7 +373,7 @@ impl Query for RoleList {
         may_read(may)
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         seen.note(Topic::AclRoles);
         if !self.policy.is_empty() {
             check_id(&self.policy, "role")?;
@@ -405,7 +405,7 @@ impl Query for RoleBatchRead {
         Ok(())
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         let mut roles = Vec::new();
         for id in &self.role_ids {
             check_id(id, "role")?;
@@ -436,7 +436,7 @@ impl Query for BindingRuleRead {
         may_read(may)
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         check_id(&self.binding_rule_id, "binding rule")?;
         seen.note(Topic::AclBindingRules);
         Ok(Found::new(state.indexes.get(BINDING_RULES), state.acl.binding_rule(&self.binding_rule_id).cloned()))
@@ -462,7 +462,7 @@ impl Query for BindingRuleList {
         may_read(may)
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         seen.note(Topic::AclBindingRules);
         let method = fold(&self.auth_method);
         let all = state.acl.binding_rules.values();
@@ -490,7 +490,7 @@ impl Query for AuthMethodRead {
         may_read(may)
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         seen.note(Topic::AclAuthMethods);
         Ok(Found::new(state.indexes.get(AUTH_METHODS), state.acl.auth_method(&self.auth_method_name).cloned()))
     }
@@ -513,7 +513,7 @@ impl Query for AuthMethodList {
         may_read(may)
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         seen.note(Topic::AclAuthMethods);
         Ok(Found::new(state.indexes.get(AUTH_METHODS), state.acl.auth_methods.values().cloned().collect()))
     }

@@ -15,7 +15,7 @@ use wire::time::GoTime;
 use super::identity::{distinct_nodes, distinct_services, distinct_templated};
 use super::token::{ANONYMOUS_ID, ANONYMOUS_SECRET, Token};
 use super::{Policy, Role, TokenAnswer, fold};
-use crate::{Error, Seen, State, Topic};
+use crate::{Error, ReadSet, State, Topic};
 
 /// The token of a secret, and its rules.
 #[derive(Debug, Clone)]
@@ -70,7 +70,7 @@ impl Resolved {
         let token = answer.token.filter(|token| !token.is_expired(now)).ok_or(Refused::NotFound)?;
         let mut policies = Vec::new();
         let expanded = answer.expanded.unwrap_or_default();
-        for policy in expanded.policies.iter().filter(|policy| policy.holds_in(datacenter)) {
+        for policy in expanded.policies.iter().filter(|policy| policy.applies_in(datacenter)) {
             let unreadable = |error| Refused::BadPolicy(format!("failed to parse {:?}: {error}", policy.name));
             let rules = Rules::parse_stored(&policy.rules, Syntax::Current).map_err(unreadable)?;
             policies.push(Named { name: policy.name.as_str().into(), rules: Arc::new(rules) });
@@ -96,7 +96,7 @@ pub fn resolve(
     secret: &str,
     datacenter: &str,
     now: GoTime,
-    seen: &mut Seen,
+    seen: &mut ReadSet,
 ) -> Result<Resolved, Refused> {
     if matches!(secret, "allow" | "deny" | "manage") {
         return Err(Refused::Root);
@@ -117,7 +117,7 @@ pub fn resolve(
     Ok(Resolved { token: Some(state.acl.linked_token(token)), policies })
 }
 
-fn policies(state: &State, token: &Token, datacenter: &str, seen: &mut Seen) -> Result<Vec<Named>, Refused> {
+fn policies(state: &State, token: &Token, datacenter: &str, seen: &mut ReadSet) -> Result<Vec<Named>, Refused> {
     let mut named = Vec::new();
     let mut roles: Vec<&Arc<Role>> = Vec::new();
     for link in &token.roles {
@@ -132,14 +132,14 @@ fn policies(state: &State, token: &Token, datacenter: &str, seen: &mut Seen) -> 
     for id in ids {
         let stored = state.acl.stored_policy(&id);
         seen.note(Topic::AclPolicy(id));
-        let Some(stored) = stored.filter(|stored| stored.policy.holds_in(datacenter)) else { continue };
+        let Some(stored) = stored.filter(|stored| stored.policy.applies_in(datacenter)) else { continue };
         let name = &stored.policy.name;
         let unreadable = |error| Refused::BadPolicy(format!("failed to parse {name:?}: {error}"));
         let rules = stored.rules.clone().map_err(unreadable)?;
         named.push(Named { name: name.as_str().into(), rules });
     }
 
-    for policy in synthetic(token, &roles).filter(|policy| policy.holds_in(datacenter)) {
+    for policy in synthetic(token, &roles).filter(|policy| policy.applies_in(datacenter)) {
         let unreadable = |error| Refused::BadPolicy(format!("failed to parse {:?}: {error}", policy.name));
         let rules = Rules::parse_stored(&policy.rules, Syntax::Current).map_err(unreadable)?;
         // The policy's name is its whole text in hexadecimal digits, so errors show its description instead.

@@ -395,7 +395,7 @@ fn touch(state: &mut State, apply: &mut Apply, accessor: &str) {
 }
 
 /// Creates an accessor for a legacy token, which had only a secret. It reveals nothing about the secret.
-pub(super) fn invented_accessor(state: &State, index: Index) -> String {
+pub(super) fn generate_accessor(state: &State, index: Index) -> String {
     let mut attempt = 0u32;
     loop {
         let digest = blake2b_256(format!("accessor of a legacy token {index} {attempt}").as_bytes());
@@ -411,7 +411,7 @@ pub(super) fn invented_accessor(state: &State, index: Index) -> String {
 
 pub(super) fn restore(state: &mut State, mut token: Token) {
     if token.accessor_id.is_empty() {
-        token.accessor_id = invented_accessor(state, token.create_index);
+        token.accessor_id = generate_accessor(state, token.create_index);
     }
     state.indexes.raise(TOKENS, token.modify_index);
     state.acl.put_token(token);

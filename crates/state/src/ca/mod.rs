@@ -24,7 +24,7 @@ pub use self::root::{Root, Roots};
 pub(crate) use self::write::apply;
 pub use self::write::{CaCommand, CaRequest, LeafRequest};
 use crate::snapshot::Record;
-use crate::{Error, Found, Index, Query, Seen, State, Topic};
+use crate::{Error, Found, Index, Query, ReadSet, State, Topic};
 
 const ROOTS_INDEX: &str = "connect-ca-roots";
 const KEYS_INDEX: &str = "connect-ca-builtin";
@@ -115,7 +115,7 @@ impl State {
     }
 
     /// The trust domain, for queries whose answer contains it.
-    pub fn trust_domain(&self, seen: &mut Seen) -> Option<String> {
+    pub fn trust_domain(&self, seen: &mut ReadSet) -> Option<String> {
         seen.note(Topic::Ca);
         self.ca.trust_domain()
     }
@@ -133,7 +133,7 @@ impl Query for CaRoots {
         Ok(())
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Roots>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Roots>, Error> {
         let trust_domain = state.trust_domain(seen).ok_or(Error::failed("CA has not finished initializing"))?;
         let active_root_id = state.ca.active_root().map(|root| root.id.clone()).unwrap_or_default();
         let roots = state.ca.roots.values().map(Root::published).collect();

@@ -11,7 +11,7 @@ use super::query::{NodeQuery, NodesQuery, may_read, no_peer};
 use super::row::CheckServiceNode;
 use super::service::NodeService;
 use crate::health::{HealthCheck, with_checks};
-use crate::{Error, Found, Index, Query, Seen, State, Topic};
+use crate::{Error, Found, Index, Query, ReadSet, State, Topic};
 
 /// A node with everything on it (`structs.NodeInfo`).
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -81,7 +81,7 @@ impl Query for InternalNodeInfo {
         Ok(())
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         let key = fold(&self.0.node);
         seen.note(Topic::Node(Arc::clone(&key)));
         seen.note(Topic::NodeChecks(Arc::clone(&key)));
@@ -108,7 +108,7 @@ impl Query for InternalNodeDump {
         Ok(())
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         if let Err(()) = no_peer(&self.0.peer_name) {
             let peer = &self.0.peer_name;
             return Err(Error::failed(format!("this endpoint does not support specifying a peer: {peer:?}")));
@@ -147,7 +147,7 @@ impl Query for InternalServiceDump {
         Ok(())
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         note_everything(seen);
         let query = &self.0;
         let kind = query.use_service_kind.then(|| fold(&query.service_kind));
@@ -172,7 +172,7 @@ pub(super) fn of_everything(state: &State) -> Index {
     state.indexes.max(&[index::CHECKS, index::SERVICES, index::NODES])
 }
 
-pub(super) fn note_everything(seen: &mut Seen) {
+pub(super) fn note_everything(seen: &mut ReadSet) {
     seen.note(Topic::Nodes);
     seen.note(Topic::Services);
     seen.note(Topic::Checks);

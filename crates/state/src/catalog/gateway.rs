@@ -14,7 +14,7 @@ use super::node::fold;
 use super::query::{ServiceQuery, may_read_service};
 use super::table::Instance;
 use crate::config_entry::{self, Body, LinkedService, Listener};
-use crate::{Error, Found, Index, Query, Seen, State, Topic};
+use crate::{Error, Found, Index, Query, ReadSet, State, Topic};
 
 pub(crate) const INGRESS: &str = "ingress-gateway";
 pub(crate) const TERMINATING: &str = "terminating-gateway";
@@ -76,7 +76,7 @@ impl Query for CatalogGatewayServices {
         Ok(may.require(Need::read(Resource::Service(&self.0.service_name)))?)
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         let gateway = &self.0.service_name;
         let mut rows = BTreeMap::new();
         let mut at = state.indexes.get(config_entry::GATEWAY_SERVICES);
@@ -142,7 +142,7 @@ fn of_linked(service: &LinkedService) -> GatewayService {
 }
 
 /// Replaces `*` by all services that can be behind this kind of gateway.
-fn expanded(state: &State, seen: &mut Seen, every: &GatewayService) -> Vec<GatewayService> {
+fn expanded(state: &State, seen: &mut ReadSet, every: &GatewayService) -> Vec<GatewayService> {
     seen.note(Topic::Services);
     let typical = state.catalog.instances_by_name().filter(|(_, instance)| instance.service.kind.is_empty());
     let names: BTreeSet<&str> = typical.map(|(_, instance)| instance.service.service.as_str()).collect();
@@ -172,7 +172,7 @@ fn expanded(state: &State, seen: &mut Seen, every: &GatewayService) -> Vec<Gatew
 
 /// Whether `*` includes this service. For ingress gateways, it must have mesh instances; for terminating gateways, it
 /// must have an instance outside the mesh.
-fn is_behind(state: &State, seen: &mut Seen, name: &str, gateway_kind: &str) -> bool {
+fn is_behind(state: &State, seen: &mut ReadSet, name: &str, gateway_kind: &str) -> bool {
     let key = fold(name);
     seen.note(Topic::Service(Arc::clone(&key)));
     let mut typical = state.catalog.instances_of(&key).filter(|one| one.service.kind.is_empty()).peekable();
@@ -187,7 +187,7 @@ fn is_behind(state: &State, seen: &mut Seen, name: &str, gateway_kind: &str) -> 
 }
 
 /// Whether a linked name is a service, a destination, or neither.
-fn kind_of(state: &State, seen: &mut Seen, name: &str) -> &'static str {
+fn kind_of(state: &State, seen: &mut ReadSet, name: &str) -> &'static str {
     let key = fold(name);
     seen.note(Topic::Service(Arc::clone(&key)));
     if state.catalog.instances_of(&key).next().is_some() {
@@ -203,7 +203,7 @@ fn kind_of(state: &State, seen: &mut Seen, name: &str) -> &'static str {
 /// was read.
 pub(crate) fn before<'a>(
     state: &'a State,
-    seen: &mut Seen,
+    seen: &mut ReadSet,
     service: &str,
     kind: &'static str,
 ) -> (Index, Vec<&'a Arc<Instance>>) {

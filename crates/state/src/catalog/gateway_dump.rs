@@ -9,7 +9,7 @@ use super::gateway::{self, CatalogGatewayServices, GatewayService};
 use super::query::{ServiceQuery, may_read, may_read_service};
 use super::{CheckServiceNode, Node, NodeService};
 use crate::health::{HealthCheck, HealthServiceNodes, with_checks};
-use crate::{Error, Found, Query, Seen, State};
+use crate::{Error, Found, Query, ReadSet, State};
 
 /// An instance of a service behind a gateway; if the service has none, only the gateway's data (`structs.ServiceInfo`).
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -39,7 +39,7 @@ impl Query for InternalGatewayServiceDump {
         Ok(may.require(Need::read(Resource::Service(&self.0.service_name)))?)
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         let Found { index: mut at, answer: behind, .. } = CatalogGatewayServices(self.0.clone()).run(state, seen)?;
         let mut rows = Vec::new();
         for gateway_service in behind {
@@ -92,7 +92,7 @@ impl Query for InternalServiceGateways {
         Ok(may.require(Need::read(Resource::Service(&self.service_name)))?)
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         let kind = [gateway::INGRESS, gateway::TERMINATING].into_iter().find(|kind| *kind == self.service_kind);
         let Some(kind) = kind else { return Ok(Found::new(state.applied(), Vec::new())) };
         let (at, instances) = gateway::before(state, seen, &self.service_name, kind);

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::dump::{note_everything, of_everything};
 use crate::health::{CRITICAL, HealthCheck, PASSING, WARNING};
-use crate::{Error, Found, Query, Seen, State};
+use crate::{Error, Found, Query, ReadSet, State};
 
 /// How many nodes, instances or checks are in each state (`structs.HealthSummary`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,7 +80,7 @@ impl Query for InternalCatalogOverview {
         Ok(may.require(Need::read(Resource::Operator))?)
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         note_everything(seen);
         let no_service: Arc<str> = Arc::default();
         let nodes = state.catalog.nodes().map(|(key, _)| ("", worst(state.health.of_instance(key, &no_service))));

@@ -137,7 +137,7 @@ impl Permit<'_> {
         for replaced in self.records.checks(self.node, check_id(check)) {
             self.remove_check(&replaced)?;
         }
-        self.speak_for(&fold(check_id(check)))
+        self.check_reserved_id(&fold(check_id(check)))
     }
 
     /// Removing a stored check, or replacing it by another one. Permission to change the node is enough for all of its
@@ -159,7 +159,7 @@ impl Permit<'_> {
 
     /// Some check ids are special on any service: they mark node liveness or maintenance mode. Writing them needs
     /// permission for the affected node or service.
-    fn speak_for(&self, check_id: &str) -> Result<(), Denied> {
+    fn check_reserved_id(&self, check_id: &str) -> Result<(), Denied> {
         if *check_id == *fold(SERF_HEALTH) || check_id == NODE_MAINTENANCE {
             return self.change_node();
         }

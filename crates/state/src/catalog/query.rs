@@ -14,7 +14,7 @@ use super::{gateway, index};
 use crate::config_entry;
 use crate::coordinate::{self, Source};
 use crate::health::HealthFilter;
-use crate::{Error, Found, Index, Query, Seen, State, Topic};
+use crate::{Error, Found, Index, Query, ReadSet, State, Topic};
 
 /// The fields of `structs.DCSpecificRequest`, without the common read options.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,7 +77,7 @@ impl ServiceQuery {
     }
 
     /// The instances that match the name, before any filter. Notes them as seen.
-    pub(crate) fn instances<'a>(&self, state: &'a State, seen: &mut Seen) -> Vec<&'a Arc<Instance>> {
+    pub(crate) fn instances<'a>(&self, state: &'a State, seen: &mut ReadSet) -> Vec<&'a Arc<Instance>> {
         if no_peer(&self.peer_name).is_err() {
             return Vec::new();
         }
@@ -113,7 +113,7 @@ impl Query for CatalogListNodes {
         Ok(())
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         seen.note(Topic::Nodes);
         let mut nodes: Vec<_> = state
             .catalog
@@ -145,7 +145,7 @@ impl Query for CatalogListServices {
         Ok(())
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         if no_peer(&self.0.peer_name).is_err() {
             return Err(Error::failed("listing service names imported from a peer is not supported"));
         }
@@ -187,7 +187,7 @@ impl Query for CatalogServiceList {
         Ok(())
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         seen.note(Topic::Services);
         let names = state.catalog.instances().filter(|_| self.0.peer_name.is_empty());
         let names = names.map(|instance| instance.service.service.clone()).collect();
@@ -214,7 +214,7 @@ impl Query for CatalogServiceNodes {
         Ok(())
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         let query = &self.0;
         if query.service_name.is_empty() && query.service_address.is_empty() {
             return Err(Error::failed("Must provide service name"));
@@ -261,7 +261,7 @@ impl CatalogServiceNodes {
 }
 
 /// Adds central defaults to proxies and gateways. Returns the highest index of the defaults.
-fn merge_rows(state: &State, seen: &mut Seen, rows: &mut [ServiceNode]) -> Index {
+fn merge_rows(state: &State, seen: &mut ReadSet, rows: &mut [ServiceNode]) -> Index {
     let mut highest = Index::default();
     for row in rows {
         if let Some((service, index)) = config_entry::merged(state, seen, row.service()) {
@@ -274,7 +274,7 @@ fn merge_rows(state: &State, seen: &mut Seen, rows: &mut [ServiceNode]) -> Index
     highest
 }
 
-fn at_address(state: &State, seen: &mut Seen, query: &ServiceQuery) -> Vec<ServiceNode> {
+fn at_address(state: &State, seen: &mut ReadSet, query: &ServiceQuery) -> Vec<ServiceNode> {
     if no_peer(&query.peer_name).is_err() {
         return Vec::new();
     }
@@ -304,7 +304,7 @@ impl Query for CatalogNodeServices {
         Ok(())
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         let (at, found) = node_with_services(state, seen, &self.0)?;
         let answer = found.map(|(node, instances)| NodeServices {
             node: Arc::clone(node),
@@ -338,7 +338,7 @@ impl Query for CatalogNodeServiceList {
         Ok(())
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         let (mut at, found) = node_with_services(state, seen, &self.0)?;
         let mut answer = found.map(|(node, instances)| NodeServiceList {
             node: Some(Arc::clone(node)),
@@ -375,7 +375,7 @@ const MAX_ID_PREFIX_BYTES: usize = 36;
 /// Looks up a node by name, falling back to an id prefix.
 fn node_with_services<'a>(
     state: &'a State,
-    seen: &mut Seen,
+    seen: &mut ReadSet,
     query: &NodeQuery,
 ) -> Result<(Index, Option<NodeWithInstances<'a>>), Error> {
     if query.node.is_empty() {

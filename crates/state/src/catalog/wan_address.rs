@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn services_bring_their_port_along() {
+    fn service_ports_are_translated_too() {
         let wan = ServiceAddress { address: "1.1.1.1".into(), port: 8080 };
         let tagged = Some([("wan".to_owned(), wan)].into());
         let mut service = Arc::new(NodeService { port: 80, tagged_addresses: tagged, ..NodeService::default() });

@@ -8,7 +8,7 @@ use super::api_gateway::{ApiGateway, BoundApiGateway, HttpRoute, Status, TcpRout
 use super::{
     ExportedServices, FileSystemCertificate, IngressGateway, InlineCertificate, JwtProvider, Mesh, ProxyDefaults,
     Rules, SamenessGroup, ServiceDefaults, ServiceIntentions, ServiceResolver, ServiceRouter, ServiceSplitter,
-    TerminatingGateway, Written,
+    TerminatingGateway, CommonInput,
 };
 
 /// The content of an entry, by kind.
@@ -189,8 +189,8 @@ impl Body {
     }
 
     /// Reads a body and the common fields from a tree. Also returns the unknown keys.
-    pub(super) fn from_tree(kind: &str, tree: &Value) -> Result<(Body, Written, Vec<String>), String> {
-        let (mut written, mut unused) = (Written::default(), Vec::new());
+    pub(super) fn from_tree(kind: &str, tree: &Value) -> Result<(Body, CommonInput, Vec<String>), String> {
+        let (mut written, mut unused) = (CommonInput::default(), Vec::new());
         let body = Body::read(kind, Tree { tree, written: &mut written, unused: &mut unused })?;
         let body = body.ok_or_else(|| unknown_kind(kind))?;
         Ok((body, written, unused))
@@ -204,7 +204,7 @@ impl Body {
 
 struct Tree<'a> {
     tree: &'a Value,
-    written: &'a mut Written,
+    written: &'a mut CommonInput,
     unused: &'a mut Vec<String>,
 }
 

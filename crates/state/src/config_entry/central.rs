@@ -16,7 +16,7 @@ use super::{Body, EnvoyExtension, INDEX, Meta, ProxyDefaults, ServiceDefaults};
 use crate::catalog::{
     AccessLogs, CONNECT_PROXY, CompoundName, Expose, MeshGateway, NodeService, Proxy, TransparentProxy, Upstream,
 };
-use crate::{Error, Found, Index, Query, Seen, State, Topic};
+use crate::{Error, Found, Index, Query, ReadSet, State, Topic};
 
 type Config = Map<String, Value>;
 /// Peer and name of an upstream.
@@ -28,7 +28,7 @@ const MESH_GATEWAY: &str = "mesh_gateway";
 const PROTOCOL: &str = "protocol";
 
 /// The instance with central defaults, and their index; `None` if they do not apply to it.
-pub(crate) fn merged(state: &State, seen: &mut Seen, service: &NodeService) -> Option<(Arc<NodeService>, Index)> {
+pub(crate) fn merged(state: &State, seen: &mut ReadSet, service: &NodeService) -> Option<(Arc<NodeService>, Index)> {
     if !is_completed(service) {
         return None;
     }
@@ -92,7 +92,7 @@ impl Query for ConfigEntryResolveServiceConfig {
         Ok(may.require(Need::read(Resource::Service(&self.name)))?)
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         Ok(Found::new(state.indexes.get(INDEX), ServiceConfig::of(state, seen, self)))
     }
 
@@ -101,7 +101,7 @@ impl Query for ConfigEntryResolveServiceConfig {
     }
 }
 
-fn proxy_defaults<'a>(state: &'a State, seen: &mut Seen) -> Option<&'a ProxyDefaults> {
+fn proxy_defaults<'a>(state: &'a State, seen: &mut ReadSet) -> Option<&'a ProxyDefaults> {
     seen.note(Topic::ConfigEntry("proxy-defaults", GLOBAL.into()));
     match &state.config_entry.get("proxy-defaults", GLOBAL)?.body {
         Body::ProxyDefaults(defaults) => Some(defaults),
@@ -109,7 +109,7 @@ fn proxy_defaults<'a>(state: &'a State, seen: &mut Seen) -> Option<&'a ProxyDefa
     }
 }
 
-fn service_defaults<'a>(state: &'a State, seen: &mut Seen, name: &str) -> Option<&'a ServiceDefaults> {
+fn service_defaults<'a>(state: &'a State, seen: &mut ReadSet, name: &str) -> Option<&'a ServiceDefaults> {
     seen.note(Topic::ConfigEntry("service-defaults", name.to_lowercase().into()));
     match &state.config_entry.get("service-defaults", name)?.body {
         Body::ServiceDefaults(defaults) => Some(defaults),
@@ -169,7 +169,7 @@ mod upstream_list {
 }
 
 impl ServiceConfig {
-    fn of(state: &State, seen: &mut Seen, asked: &ConfigEntryResolveServiceConfig) -> Self {
+    fn of(state: &State, seen: &mut ReadSet, asked: &ConfigEntryResolveServiceConfig) -> Self {
         let mut resolved = ServiceConfig::default();
         let mut for_all_upstreams = Config::new();
         let mut global_protocol = String::new();
@@ -239,7 +239,7 @@ impl ServiceConfig {
     fn resolve_upstreams(
         &mut self,
         state: &State,
-        seen: &mut Seen,
+        seen: &mut ReadSet,
         asked: &ConfigEntryResolveServiceConfig,
         own: Option<&ServiceDefaults>,
         mut for_all: Config,
@@ -462,10 +462,10 @@ mod tests {
 
     use super::{ConfigEntryResolveServiceConfig, ServiceConfig};
     use crate::config_entry::{ConfigEntryRequest, Entry, Op};
-    use crate::{Command, Index, Query, Seen, State};
+    use crate::{Command, Index, Query, ReadSet, State};
 
     #[test]
-    fn what_is_resolved_can_be_sent() {
+    fn resolved_config_can_be_encoded() {
         let mut state = State::default();
         for (at, entry) in [
             json!({"Kind": "proxy-defaults", "Name": "global", "Config": {"a": 1.5}, "Mode": "transparent"}),
@@ -480,7 +480,7 @@ mod tests {
             state.apply(Index(at as u64 + 1), Command::ConfigEntry(request));
         }
         let asked = ConfigEntryResolveServiceConfig { name: "web".into(), ..Default::default() };
-        let mut seen = Seen::default();
+        let mut seen = ReadSet::default();
         let found = asked.run(&state, &mut seen).unwrap().answer;
         assert_eq!(found.config, *json!({"a": 1.5, "protocol": "http"}).as_object().unwrap());
         assert_eq!(found.upstreams.len(), 1);

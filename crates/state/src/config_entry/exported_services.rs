@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Body, INDEX, Meta, Rules, check_meta, look_up};
 use crate::catalog::index;
-use crate::{Error, Found, Query, Seen, State, Topic};
+use crate::{Error, Found, Query, ReadSet, State, Topic};
 
 /// The services that are exported. There is one such entry, named `default`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -118,7 +118,7 @@ impl Query for ConfigEntryResolvedExports {
         Ok(may.require(Need::read(Resource::Mesh))?)
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         let mut at = state.indexes.get(INDEX);
         let mut exports: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         let entry = look_up(state, seen, "exported-services", "default");
@@ -146,7 +146,7 @@ impl Query for ConfigEntryResolvedExports {
 }
 
 /// The names of services that are neither proxies nor gateways.
-fn typical<'a>(state: &'a State, seen: &mut Seen) -> BTreeSet<&'a str> {
+fn typical<'a>(state: &'a State, seen: &mut ReadSet) -> BTreeSet<&'a str> {
     seen.note(Topic::Services);
     let instances = state.catalog.instances_by_name().map(|(_, instance)| &instance.service);
     instances.filter(|service| service.kind.is_empty()).map(|service| service.service.as_str()).collect()

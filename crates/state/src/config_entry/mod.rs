@@ -62,7 +62,7 @@ pub use self::service_router::ServiceRouter;
 pub use self::service_splitter::ServiceSplitter;
 use crate::catalog::{Records, faults_text};
 use crate::discovery_chain::{Entries as _, Watched};
-use crate::{Apply, Error, Index, Indexes, Outcome, Seen, State, Topic, virtual_ip};
+use crate::{Apply, Error, Index, Indexes, Outcome, ReadSet, State, Topic, virtual_ip};
 
 /// Index of all entries.
 pub(crate) const INDEX: &str = "config-entries";
@@ -105,7 +105,7 @@ struct Common {
 /// The common fields that users may write.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct Written {
+struct CommonInput {
     meta: Meta,
     /// Accepted but recomputed.
     #[serde(rename = "Hash")]
@@ -148,7 +148,7 @@ impl Entry {
         let kind = tree.get("Kind").or_else(|| tree.get("kind"));
         let kind = kind.ok_or("Payload does not contain a kind/Kind key at the top level")?;
         let kind = kind.as_str().ok_or("Kind value in payload is not a string")?;
-        let (body, Written { meta, .. }, unused) = Body::from_tree(kind, tree)?;
+        let (body, CommonInput { meta, .. }, unused) = Body::from_tree(kind, tree)?;
         check_unused(&unused)?;
         Ok(Entry { meta, ..Entry::new(body) })
     }
@@ -209,7 +209,7 @@ impl Entry {
     }
 
     /// Whether both have the same content.
-    fn says_what(&self, other: &Entry) -> bool {
+    fn has_same_content(&self, other: &Entry) -> bool {
         self.body == other.body && self.meta == other.meta
     }
 
@@ -427,7 +427,7 @@ fn upsert(state: &mut State, apply: &mut Apply, op: Op, existing: Option<&Entry>
     let entry =
         if matches!(op, Op::UpsertWithStatusCas | Op::StatusCas) { entry } else { entry.with_status_of(existing) };
     // Compat: writing the same content succeeds, whatever index was expected.
-    if existing.is_some_and(|existing| existing.says_what(&entry)) {
+    if existing.is_some_and(|existing| existing.has_same_content(&entry)) {
         return Ok(true);
     }
     let found = existing.map(|existing| existing.modify_index).unwrap_or_default();
@@ -468,19 +468,19 @@ fn delete(
 }
 
 /// The entry of this kind and name, noted as seen.
-pub(crate) fn look_up<'a>(state: &'a State, seen: &mut Seen, kind: &'static str, name: &str) -> Option<&'a Entry> {
+pub(crate) fn look_up<'a>(state: &'a State, seen: &mut ReadSet, kind: &'static str, name: &str) -> Option<&'a Entry> {
     seen.note(Topic::ConfigEntry(kind, name.to_lowercase().into()));
     state.config_entry.get(kind, name).map(|entry| &**entry)
 }
 
 /// Whether a name is a destination outside the mesh.
-pub(crate) fn is_destination(state: &State, seen: &mut Seen, name: &str) -> bool {
+pub(crate) fn is_destination(state: &State, seen: &mut ReadSet, name: &str) -> bool {
     let entry = look_up(state, seen, "service-defaults", name);
     matches!(entry.map(|entry| &entry.body), Some(Body::ServiceDefaults(defaults)) if defaults.destination.is_some())
 }
 
 /// All names that are destinations outside the mesh.
-pub(crate) fn destinations(state: &State, seen: &mut Seen) -> Vec<String> {
+pub(crate) fn destinations(state: &State, seen: &mut ReadSet) -> Vec<String> {
     seen.note(Topic::ConfigKind("service-defaults"));
     let entries = state.config_entry.of_kind("service-defaults");
     let outside = entries
@@ -489,7 +489,7 @@ pub(crate) fn destinations(state: &State, seen: &mut Seen) -> Vec<String> {
 }
 
 /// The protocol of a service, from its own defaults or those of all proxies.
-pub(crate) fn protocol(state: &State, seen: &mut Seen, service: &str) -> String {
+pub(crate) fn protocol(state: &State, seen: &mut ReadSet, service: &str) -> String {
     Watched { state, seen }.protocol(service)
 }
 

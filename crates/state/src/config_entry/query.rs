@@ -6,7 +6,7 @@ use acl::Authorizer;
 use serde::{Deserialize, Serialize};
 
 use super::{Entry, INDEX, KINDS};
-use crate::{Error, Found, Query, Seen, State, Topic};
+use crate::{Error, Found, Query, ReadSet, State, Topic};
 
 /// One entry.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -29,7 +29,7 @@ impl Query for ConfigEntryGet {
         }
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         let kind = Entry::named(&self.kind, &self.name)?.kind();
         seen.note(Topic::ConfigEntry(kind, self.name.to_lowercase().into()));
         let entry = state.config_entry.get(kind, &self.name).cloned();
@@ -59,7 +59,7 @@ impl Query for ConfigEntryList {
         Entry::named(&self.kind, "").map(|_| ())
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         let index = state.indexes.get(INDEX);
         if self.kind.is_empty() {
             seen.note(Topic::ConfigEntries);
@@ -102,7 +102,7 @@ impl Query for ConfigEntryListAll {
         Ok(())
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         let asked = |kind: &str| match self.kinds.as_slice() {
             [] => FIRST_KINDS.contains(&kind),
             kinds => kinds.iter().any(|asked| asked == kind),

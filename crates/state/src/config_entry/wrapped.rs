@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_come_back_as_they_were() {
+    fn requests_round_trip() {
         for json in [
             r#"{"Kind":"exported-services","Name":"default","Services":[{"Name":"a","Consumers":[{"Peer":"p"}]}]}"#,
             r#"{"Kind":"proxy-defaults","Name":"global","Config":{"a":1.5,"b":{"c":["d",null,true,7.0]}}}"#,
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn the_kind_stands_before_the_request_in_one_string() {
+    fn kind_precedes_the_request_in_one_byte_string() {
         let bytes = wire::msgpack::to_vec(&request(r#"{"Kind":"mesh"}"#)).unwrap();
         // Consul's msgpack dialect has no 8-bit string lengths, so this length has 16 bits.
         assert_eq!(bytes[0], 0xda);

@@ -8,7 +8,7 @@ use super::flatten::flatten;
 use super::{Chain, Entries, Overrides, Scope, compile};
 use crate::catalog::MeshGateway;
 use crate::config_entry::{self, Entry};
-use crate::{Error, Found, Query, Seen, State, virtual_ip};
+use crate::{Error, Found, Query, ReadSet, State, virtual_ip};
 
 /// The chain of one service (`structs.DiscoveryChainRequest`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,7 +40,7 @@ impl DiscoveryChainGet {
     }
 
     /// The chain in a mesh with this trust domain.
-    pub fn compile(&self, state: &State, seen: &mut Seen, trust_domain: &str) -> Result<Chain, String> {
+    pub fn compile(&self, state: &State, seen: &mut ReadSet, trust_domain: &str) -> Result<Chain, String> {
         let overrides = Overrides {
             mesh_gateway: self.override_mesh_gateway.clone(),
             protocol: self.override_protocol.clone(),
@@ -68,7 +68,7 @@ impl Query for DiscoveryChainGet {
         Ok(may.require(Need::read(Resource::Service(&self.name)))?)
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Chain>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Chain>, Error> {
         if self.name.is_empty() {
             return Err(Error::failed("Must provide service name"));
         }
@@ -86,7 +86,7 @@ impl Query for DiscoveryChainGet {
 /// The stored entries. Each lookup is noted, so that a watcher wakes only for entries of its own chain.
 pub(crate) struct Watched<'a, 's> {
     pub state: &'a State,
-    pub seen: &'s mut Seen,
+    pub seen: &'s mut ReadSet,
 }
 
 impl<'a> Entries<'a> for Watched<'a, '_> {

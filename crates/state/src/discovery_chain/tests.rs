@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{Chain, DiscoveryChainGet, Overrides};
-use crate::{Seen, State};
+use crate::{ReadSet, State};
 
 fn http() -> State {
     let mut state = State::default();
@@ -21,7 +21,7 @@ fn redirect(name: &str, to: &str) -> Value {
     json!({"Kind": "service-resolver", "Name": name, "Redirect": {"Service": to}})
 }
 
-fn chain(state: &State, seen: &mut Seen, name: &str) -> Result<Chain, String> {
+fn chain(state: &State, seen: &mut ReadSet, name: &str) -> Result<Chain, String> {
     DiscoveryChainGet::new(name, "dc1", Overrides::default()).compile(state, seen, "mesh.consul")
 }
 
@@ -30,7 +30,7 @@ fn nested_splitters_are_merged() {
     let mut state = http();
     state.put_entry(&halves("outer", "inner", "c")).unwrap();
     state.put_entry(&halves("inner", "a", "b")).unwrap();
-    let chain = chain(&state, &mut Seen::default(), "outer").unwrap();
+    let chain = chain(&state, &mut ReadSet::default(), "outer").unwrap();
     let splits = &chain.start().unwrap().splits;
     let shares: Vec<_> = splits.iter().map(|split| format!("{} {}", split.weight, split.definition.service)).collect();
     assert_eq!(shares, ["25 a", "25 b", "50 c"]);
@@ -41,7 +41,7 @@ fn nested_splitters_are_merged() {
 
 #[test]
 fn a_chain_wakes_only_for_its_own_entries() {
-    let (mut state, mut seen) = (http(), Seen::default());
+    let (mut state, mut seen) = (http(), ReadSet::default());
     state.put_entry(&redirect("a", "b")).unwrap();
     chain(&state, &mut seen, "a").unwrap();
     let mut wakes = |name| state.put_entry(&redirect(name, "z")).unwrap().topics().any(|topic| seen.concerns(topic));
@@ -60,7 +60,7 @@ fn the_work_does_not_grow_with_the_number_of_paths() {
     let error = state.put_entry(&halves("l40", "l0", "x")).unwrap_err();
     assert!(error.starts_with("detected circular reference: [splitter:"), "{error}");
     assert_eq!(
-        chain(&state, &mut Seen::default(), "l0").unwrap_err(),
+        chain(&state, &mut ReadSet::default(), "l0").unwrap_err(),
         "discovery chain \"l0\" has more than 10000 splits"
     );
 }

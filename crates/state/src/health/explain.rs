@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn there_are_none_against_an_instance_that_is_returned() {
+    fn returned_instance_has_no_exclusion_reasons() {
         let query = ServiceQuery { health_filter_type: HealthFilter::NotCritical, ..ServiceQuery::default() };
         assert!(reasons_against(&query, &instance("warning")).is_empty());
         assert_eq!(reasons_against(&query, &instance("critical")).len(), 1);

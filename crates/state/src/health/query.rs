@@ -12,7 +12,7 @@ use crate::catalog::{
 };
 use crate::config_entry;
 use crate::coordinate::{self, Source};
-use crate::{Error, Found, Index, Query, Seen, State, Topic};
+use crate::{Error, Found, Index, Query, ReadSet, State, Topic};
 
 /// Which instances to leave out by their health (`structs.HealthFilterType`).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,7 +80,7 @@ impl Query for ChecksInState {
         Ok(())
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         let query = &self.0;
         seen.note(Topic::Checks);
         let mut checks: Vec<_> = if no_peer(&query.peer_name).is_err() {
@@ -113,7 +113,7 @@ impl Query for HealthNodeChecks {
         Ok(())
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         let node = fold(&self.0.node);
         let checks = state.health.on_node(&node).filter(|_| self.0.peer_name.is_empty()).cloned().collect();
         seen.note(Topic::NodeChecks(node));
@@ -138,7 +138,7 @@ impl Query for HealthServiceChecks {
         Ok(())
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         let query = &self.0;
         if query.tag_filter {
             return Err(Error::failed("Tag filtering is not supported"));
@@ -179,7 +179,7 @@ impl Query for HealthServiceNodes {
         Ok(())
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         let query = &self.0;
         if query.service_name.is_empty() {
             return Err(Error::failed("Must provide service name"));
@@ -261,7 +261,7 @@ pub(crate) fn with_checks<'a>(
     rows
 }
 
-fn keep_by_node_meta(state: &State, seen: &mut Seen, wanted: &StringMap, checks: &mut Vec<Arc<HealthCheck>>) {
+fn keep_by_node_meta(state: &State, seen: &mut ReadSet, wanted: &StringMap, checks: &mut Vec<Arc<HealthCheck>>) {
     if wanted.is_empty() {
         return;
     }

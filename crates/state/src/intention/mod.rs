@@ -33,7 +33,7 @@ use crate::acl::hash::Content;
 use crate::config_entry::service_intentions::{JwtRequirement, Permission, Source};
 use crate::config_entry::{self, Body, Entry, ServiceIntentions, unset};
 use crate::octets::Octets;
-use crate::{Error, Index, Seen, State, Topic};
+use crate::{Error, Index, ReadSet, State, Topic};
 
 /// The name that matches every service.
 pub const WILDCARD: &str = "*";
@@ -243,23 +243,23 @@ fn sources(entry: &Entry) -> impl Iterator<Item = Stored<'_>> {
     body(entry).into_iter().flat_map(|body| body.sources.iter().flatten()).map(move |source| (entry, source))
 }
 
-fn all<'a>(state: &'a State, seen: &mut Seen) -> impl Iterator<Item = Stored<'a>> + use<'a> {
+fn all<'a>(state: &'a State, seen: &mut ReadSet) -> impl Iterator<Item = Stored<'a>> + use<'a> {
     seen.note(Topic::ConfigKind(KIND));
     state.config_entry.of_kind(KIND).flat_map(|entry| sources(entry))
 }
 
 /// The intentions that apply to a destination, highest precedence first.
-fn to_destination<'a>(state: &'a State, seen: &mut Seen, name: &str) -> impl Iterator<Item = Stored<'a>> + use<'a> {
+fn to_destination<'a>(state: &'a State, seen: &mut ReadSet, name: &str) -> impl Iterator<Item = Stored<'a>> + use<'a> {
     let own = config_entry::look_up(state, seen, KIND, name).filter(|_| name != WILDCARD);
     own.into_iter().chain(config_entry::look_up(state, seen, KIND, WILDCARD)).flat_map(sources)
 }
 
 /// The intention that decides a connection between two services of the local cluster.
-fn deciding<'a>(state: &'a State, seen: &mut Seen, from: &str, to: &str) -> Option<Stored<'a>> {
+fn deciding<'a>(state: &'a State, seen: &mut ReadSet, from: &str, to: &str) -> Option<Stored<'a>> {
     to_destination(state, seen, to).find(|(_, source)| source.peer.is_empty() && covers(&source.name, from))
 }
 
-fn with_id<'a>(state: &'a State, seen: &mut Seen, id: &str) -> Option<Stored<'a>> {
+fn with_id<'a>(state: &'a State, seen: &mut ReadSet, id: &str) -> Option<Stored<'a>> {
     all(state, seen).find(|(_, source)| !id.is_empty() && source.legacy_id == id)
 }
 

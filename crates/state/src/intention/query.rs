@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     Intention, KIND, Stored, all, by_precedence, check_tenant, covers, deciding, sources, to_destination, with_id,
 };
-use crate::{Error, Found, Query, Seen, State, config_entry};
+use crate::{Error, Found, Query, ReadSet, State, config_entry};
 
 /// The error for an intention that does not exist. Agents recognize it by this text.
 pub const NOT_FOUND: &str = "Intention not found";
@@ -27,7 +27,7 @@ impl Query for IntentionList {
         state.require_mesh()
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         Ok(found(state, by_precedence(all(state, seen))))
     }
 
@@ -64,7 +64,7 @@ pub struct IntentionGet {
 }
 
 impl IntentionGet {
-    fn find(&self, state: &State, seen: &mut Seen) -> Result<Intention, Error> {
+    fn find(&self, state: &State, seen: &mut ReadSet) -> Result<Intention, Error> {
         let stored = match &self.exact {
             _ if !self.id.is_empty() => {
                 check_id(&self.id).map_err(Error::invalid)?;
@@ -85,7 +85,7 @@ pub(super) fn check_id(id: &str) -> Result<(), String> {
     })
 }
 
-fn with_names<'a>(state: &'a State, seen: &mut Seen, exact: &Connection) -> Result<Option<Stored<'a>>, Error> {
+fn with_names<'a>(state: &'a State, seen: &mut ReadSet, exact: &Connection) -> Result<Option<Stored<'a>>, Error> {
     check_tenant("Namespaces", "SourceNS", &exact.source_ns)?;
     check_tenant("Namespaces", "DestinationNS", &exact.destination_ns)?;
     let names = [("SourceName", &exact.source_name), ("DestinationName", &exact.destination_name)];
@@ -101,13 +101,13 @@ impl Query for IntentionGet {
 
     fn authorize(&self, state: &State, may: &dyn Authorizer) -> Result<(), Error> {
         state.require_mesh()?;
-        if may.allows_everything() || self.find(state, &mut Seen::default())?.is_readable(may) {
+        if may.allows_everything() || self.find(state, &mut ReadSet::default())?.is_readable(may) {
             return Ok(());
         }
         Err(denied())
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Intention>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Intention>, Error> {
         Ok(found(state, self.find(state, seen)?))
     }
 
@@ -192,7 +192,7 @@ impl Query for IntentionMatch {
         Ok(())
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         let matches = self.r#match.entries.iter().map(|MatchEntry { name, .. }| match self.r#match.r#type {
             MatchSide::Destination => by_precedence(to_destination(state, seen, name)),
             MatchSide::Source => by_precedence(
@@ -235,7 +235,7 @@ impl Query for IntentionCheck {
         Ok(may.require(Need::read(Resource::Service(&self.check.destination_name)))?)
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Decision>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Decision>, Error> {
         let (check, default) = (&self.check, state.limits.default_intention);
         check_tenant("Namespaces", "source namespace", &check.source_ns)?;
         check_tenant("Namespaces", "destination namespace", &check.destination_ns)?;

@@ -9,7 +9,7 @@ use super::write::{Mutation, missing};
 use super::{Intention, IntentionRequest, KIND, Op, WILDCARD, check_tenant, with_id};
 use crate::catalog::CompoundName;
 use crate::config_entry::{META_VALUE_MAX_BYTES, meta_faults, several};
-use crate::{Error, Seen, State};
+use crate::{Error, ReadSet, State};
 
 /// `structs.IntentionRequest` as agents send it.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -40,7 +40,7 @@ impl IntentionApply {
         if op == Op::Update || (op == Op::Delete && !intention.id.is_empty()) {
             check_id(&intention.id).map_err(|error| Error::failed(format!("Intention lookup failed: {error}")))?;
             let (entry, _) =
-                with_id(state, &mut Seen::default(), &intention.id).ok_or_else(|| missing(op, &intention.id))?;
+                with_id(state, &mut ReadSet::default(), &intention.id).ok_or_else(|| missing(op, &intention.id))?;
             (mutation.id, mutation.destination) = (intention.id.clone(), name(entry.name()));
         }
         mutation.authorize(state, may)?;

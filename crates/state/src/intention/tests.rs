@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::{Connection, Intention, IntentionCheck, IntentionList, IntentionMatch, IntentionUpstreams};
 use crate::snapshot::{Record, Restore};
-use crate::{Index, Limits, Query, Seen, State, Touched};
+use crate::{Index, Limits, Query, ReadSet, State, Touched};
 
 fn put(state: &mut State, destination: &str, sources: &[(&str, &str)]) -> Touched {
     let sources: Vec<_> = sources.iter().map(|(name, action)| json!({"Name": name, "Action": action})).collect();
@@ -41,7 +41,7 @@ fn an_intention_for_a_peer_does_not_apply_to_a_local_service() {
 
 #[test]
 fn a_match_wakes_only_for_its_destination() {
-    let (mut state, mut seen) = (State::default(), Seen::default());
+    let (mut state, mut seen) = (State::default(), ReadSet::default());
     IntentionMatch::destination("db").run(&state, &mut seen).unwrap();
     let mut wakes = |name| put(&mut state, name, &[("web", "allow")]).topics().any(|topic| seen.concerns(topic));
     assert_eq!([wakes("other"), wakes("db"), wakes("db"), wakes("*")], [false, true, false, true]);

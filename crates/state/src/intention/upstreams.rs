@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::deciding;
 use crate::catalog::{CompoundName, index};
-use crate::{Error, Found, Query, Seen, State, Topic, config_entry, virtual_ip};
+use crate::{Error, Found, Query, ReadSet, State, Topic, config_entry, virtual_ip};
 
 /// The allowed services that have instances or a virtual IP.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,7 +23,7 @@ pub struct IntentionDestinations(pub IntentionUpstreams);
 
 impl IntentionUpstreams {
     /// A service with HTTP permissions is included, because some of the requests may be allowed.
-    fn allowed(&self, state: &State, seen: &mut Seen, candidates: BTreeSet<&str>) -> Vec<CompoundName> {
+    fn allowed(&self, state: &State, seen: &mut ReadSet, candidates: BTreeSet<&str>) -> Vec<CompoundName> {
         let others = candidates.into_iter().filter(|name| *name != self.service_name && *name != "consul");
         let allowed = others.filter(|name| match deciding(state, seen, &self.service_name, name) {
             Some((_, source)) => source.action != "deny",
@@ -42,7 +42,7 @@ impl Query for IntentionUpstreams {
         if self.service_name.is_empty() { Err(Error::failed("Must provide a service name")) } else { Ok(()) }
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         seen.note(Topic::Services);
         let services = state.catalog.instances().map(|instance| &instance.service);
         let registered = services.filter(|service| service.kind.is_empty()).map(|service| service.service.as_str());
@@ -66,7 +66,7 @@ impl Query for IntentionDestinations {
         self.0.authorize(state, may)
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         let destinations = config_entry::destinations(state, seen);
         let allowed = self.0.allowed(state, seen, destinations.iter().map(String::as_str).collect());
         Ok(Found::new(state.indexes.get(config_entry::INDEX), allowed))

@@ -10,7 +10,7 @@ use super::{Intention, KIND, body, with_id};
 use crate::catalog::CompoundName;
 use crate::config_entry::service_intentions::Source;
 use crate::config_entry::{self, Body, ConfigEntryRequest, Entry, ServiceIntentions};
-use crate::{Apply, Error, Outcome, Seen, State};
+use crate::{Apply, Error, Outcome, ReadSet, State};
 
 /// Log message type 12.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,7 +71,7 @@ impl Mutation {
     fn entry<'a>(&self, state: &'a State) -> Option<&'a Entry> {
         match self.id.as_str() {
             "" => state.config_entry.get(KIND, &self.destination.name).map(|entry| &**entry),
-            id => with_id(state, &mut Seen::default(), id).map(|(entry, _)| entry),
+            id => with_id(state, &mut ReadSet::default(), id).map(|(entry, _)| entry),
         }
     }
 

@@ -9,7 +9,7 @@ use super::{Entry, Key, KeyQuery, KvList, KvsRequest, Octets, Op};
 use crate::catalog::RegisterRequest;
 use crate::session::{CREATE, DESTROY, Session, SessionRequest};
 use crate::txn::{KvOp, Op as TxnOp, TxnRequest};
-use crate::{Command, Index, Outcome, Seen, State, Topic, execute};
+use crate::{Command, Index, Outcome, ReadSet, State, Topic, execute};
 
 const KEYS: [&str; 7] = ["a/1", "a/2", "a/b/1", "ab", "b/1", "c", "c/1"];
 const PREFIXES: [&str; 8] = ["", "a", "a/", "a/b/", "a/b/1/x/", "b/", "c/", "none/"];
@@ -64,17 +64,17 @@ impl Dice {
 struct Listed {
     index: Index,
     entries: Vec<Arc<Entry>>,
-    seen: Seen,
+    seen: ReadSet,
 }
 
 fn list(state: &State, prefix: &str) -> Listed {
-    let mut seen = Seen::default();
+    let mut seen = ReadSet::default();
     let found = execute(&KvList(KeyQuery { key: prefix.into() }), state, &mut seen, &AllowAll).unwrap();
     Listed { index: found.index, entries: found.answer, seen }
 }
 
 #[test]
-fn whoever_watches_a_prefix_misses_nothing() {
+fn prefix_watchers_miss_no_change() {
     for seed in 1..=HISTORIES {
         let mut dice = Dice(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
         let mut state = State::default();
@@ -132,7 +132,7 @@ fn locks_are_held_by_living_sessions_and_counted() {
 
 /// When a session deletes its keys, a client that knew a key cannot recreate it by check-and-set.
 #[test]
-fn a_key_that_went_with_its_session_stays_away() {
+fn cas_cannot_recreate_a_key_deleted_with_its_session() {
     let mut state = State::default();
     let node = RegisterRequest { node: "n".into(), address: "10.0.0.1".into(), ..RegisterRequest::default() };
     state.apply(Index(1), Command::Register(node));

@@ -107,7 +107,7 @@ pub struct KvsRequest {
     pub datacenter: String,
     pub op: Op,
     /// For `Cas` and `DeleteCas`, its `modify_index` is the expected one. For `Lock`, it is the index at which the lock
-    /// was requested (see [`note_asked`]).
+    /// was requested (see [`record_request_index`]).
     pub dir_ent: Entry,
 }
 
@@ -121,7 +121,7 @@ impl KvsRequest {
         if !writes.contains(&self.op) {
             return Err(Error::failed("Invalid KVS operation"));
         }
-        note_asked(self.op, &mut self.dir_ent, state);
+        record_request_index(self.op, &mut self.dir_ent, state);
         Ok(())
     }
 
@@ -136,7 +136,7 @@ impl KvsRequest {
 
 /// Stores the index at which a lock is requested, so that the lock is refused if a lock-delay for its key begins before
 /// it is applied.
-pub(crate) fn note_asked(op: Op, entry: &mut Entry, state: &State) {
+pub(crate) fn record_request_index(op: Op, entry: &mut Entry, state: &State) {
     if op == Op::Lock {
         // Zero means that the index is unknown.
         entry.modify_index = state.applied().max(Index(1));

@@ -6,7 +6,7 @@ use acl::{Authorizer, Need, Resource};
 use serde::{Deserialize, Serialize};
 
 use super::{Entry, Key};
-use crate::{Error, Found, Index, Query, Seen, State, Topic};
+use crate::{Error, Found, Index, Query, ReadSet, State, Topic};
 
 /// The fields of `structs.KeyRequest`, without the common read options.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,7 +41,7 @@ impl Query for KvGet {
         Ok(may.require(Need::read(Resource::Key(&self.0.key)))?)
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         seen.note(Topic::Key(self.0.key.clone()));
         let entry = state.kv.get(&self.0.key).cloned();
         let index = entry.as_ref().map_or_else(|| table_index(state), |entry| entry.modify_index);
@@ -66,7 +66,7 @@ impl Query for KvList {
         Ok(())
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         let (index, entries) = list(state, seen, &self.0.key);
         Ok(Found::new(index, entries))
     }
@@ -93,7 +93,7 @@ impl Query for KvKeys {
         Ok(())
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         let (index, entries) = list(state, seen, &self.0.prefix);
         Ok(Found::new(index, entries))
     }
@@ -130,7 +130,7 @@ fn find(key: &[u8], separator: &[u8]) -> Option<usize> {
     if separator.is_empty() { None } else { key.windows(separator.len()).position(|part| part == separator) }
 }
 
-fn list(state: &State, seen: &mut Seen, prefix: &Key) -> (Index, Vec<Arc<Entry>>) {
+fn list(state: &State, seen: &mut ReadSet, prefix: &Key) -> (Index, Vec<Arc<Entry>>) {
     let entries: Vec<_> = state.kv.below(prefix).cloned().collect();
     let highest = entries.iter().map(|entry| entry.modify_index).max().unwrap_or_default();
     let below = highest.max(state.tombstone.highest(prefix));

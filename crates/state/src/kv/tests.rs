@@ -4,7 +4,7 @@ use std::sync::Arc;
 use super::{Entry, Key, KeyList, KeyQuery, KvGet, KvKeys, KvList, KvsRequest, Octets, Op};
 use crate::catalog::RegisterRequest;
 use crate::session::{CREATE, Session, SessionRequest};
-use crate::{Command, Found, Index, Outcome, Query, Seen, State, Topic};
+use crate::{Command, Found, Index, Outcome, Query, ReadSet, State, Topic};
 
 fn put(state: &mut State, index: u64, op: Op, key: &str, value: &str, expected: u64) -> Outcome {
     let dir_ent = Entry {
@@ -18,11 +18,11 @@ fn put(state: &mut State, index: u64, op: Op, key: &str, value: &str, expected: 
 }
 
 fn get(state: &State, key: &str) -> Found<Option<Arc<Entry>>> {
-    KvGet(KeyQuery { key: key.into() }).run(state, &mut Seen::default()).unwrap()
+    KvGet(KeyQuery { key: key.into() }).run(state, &mut ReadSet::default()).unwrap()
 }
 
 fn list(state: &State, prefix: &str) -> (u64, Vec<String>) {
-    let found = KvList(KeyQuery { key: prefix.into() }).run(state, &mut Seen::default()).unwrap();
+    let found = KvList(KeyQuery { key: prefix.into() }).run(state, &mut ReadSet::default()).unwrap();
     (found.index.0, found.answer.iter().map(|entry| entry.key.to_string()).collect())
 }
 
@@ -73,7 +73,7 @@ fn keys_are_cut_after_the_separator() {
         put(&mut state, 5 + at as u64, Op::Set, key, "1", 0);
     }
     let query = KeyList { prefix: "a/".into(), separator: "/".into(), list_policy: false };
-    let found = KvKeys(query.clone()).run(&state, &mut Seen::default()).unwrap();
+    let found = KvKeys(query.clone()).run(&state, &mut ReadSet::default()).unwrap();
     assert_eq!(query.cut(&found.answer), ["a/x", "a/x/", "a/y/"].map(Key::from));
 }
 
@@ -84,7 +84,7 @@ fn check_wakes(keys: &[&str], prefix: &str, woken_by: &[&str], not_by: &[&str]) 
     for (at, key) in keys.iter().enumerate() {
         put(&mut state, 5 + at as u64, Op::Set, key, "1", 0);
     }
-    let mut seen = Seen::default();
+    let mut seen = ReadSet::default();
     KvList(KeyQuery { key: prefix.into() }).run(&state, &mut seen).unwrap();
     for (changed, expect) in woken_by.iter().map(|key| (key, true)).chain(not_by.iter().map(|key| (key, false))) {
         assert_eq!(seen.concerns(&Topic::Key((*changed).into())), expect, "{prefix} and {changed}, among {keys:?}");
@@ -119,7 +119,7 @@ fn a_watcher_of_a_folder_with_keys_or_deletions_sleeps_through_the_rest() {
     let mut state = State::default();
     put(&mut state, 5, Op::Set, "a/1", "1", 0);
     put(&mut state, 6, Op::Delete, "a/1", "", 0);
-    let mut seen = Seen::default();
+    let mut seen = ReadSet::default();
     KvList(KeyQuery { key: "a/".into() }).run(&state, &mut seen).unwrap();
     assert!(!seen.concerns(&Topic::Key("b".into())));
 }
@@ -135,14 +135,14 @@ fn keys_are_bytes() {
     set(&mut state, 6, Op::Set, b"caf\xe8", "2");
     set(&mut state, 7, Op::Set, "café".as_bytes(), "3");
     let found = |state: &State, prefix: &[u8]| {
-        let found = KvList(KeyQuery { key: prefix.into() }).run(state, &mut Seen::default()).unwrap();
+        let found = KvList(KeyQuery { key: prefix.into() }).run(state, &mut ReadSet::default()).unwrap();
         found.answer.iter().map(|entry| String::from_utf8_lossy(&entry.value.0).into_owned()).collect::<String>()
     };
     // In the order of their bytes; a prefix may end within a character.
     assert_eq!(found(&state, b"caf"), "321");
     assert_eq!(found(&state, b"caf\xc3"), "3");
     let query = KeyList { prefix: b"c"[..].into(), separator: b"\xe8"[..].into(), list_policy: false };
-    let keys = KvKeys(query.clone()).run(&state, &mut Seen::default()).unwrap();
+    let keys = KvKeys(query.clone()).run(&state, &mut ReadSet::default()).unwrap();
     assert_eq!(query.cut(&keys.answer), ["café".into(), Key::from(&b"caf\xe8"[..]), Key::from(&b"caf\xe9"[..])]);
     set(&mut state, 8, Op::Delete, b"caf\xe9", "");
     assert_eq!(found(&state, b""), "32");

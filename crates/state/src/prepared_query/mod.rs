@@ -21,7 +21,7 @@ pub use self::remote::PreparedQueryExecuteRemote;
 use crate::catalog::{CheckServiceNode, ServiceQuery as InstanceQuery};
 use crate::coordinate::{self, Source};
 use crate::health::HealthServiceNodes;
-use crate::{Apply, Error, Found, Index, Indexes, Outcome, Query, Seen, State, Topic};
+use crate::{Apply, Error, Found, Index, Indexes, Outcome, Query, ReadSet, State, Topic};
 
 /// A stored query (`structs.PreparedQuery`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -391,7 +391,7 @@ impl Query for PreparedQueryGet {
         }
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         seen.note(Topic::PreparedQueries);
         check_uuid(&self.query_id)
             .map_err(|reason| Error::failed(format!("failed prepared query lookup: index error: {reason}")))?;
@@ -435,7 +435,7 @@ impl Query for PreparedQueryList {
         Ok(())
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         seen.note(Topic::PreparedQueries);
         let queries = state.prepared_query.iter().map(|query| PreparedQuery::clone(query)).collect();
         Ok(Found::new(state.indexes.get("prepared-queries"), queries))
@@ -497,7 +497,7 @@ impl Query for PreparedQueryExecute {
         Ok(())
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         seen.note(Topic::PreparedQueries);
         let query = state.prepared_query.resolve(&self.query_id_or_name)?;
         let Some(query) = query else { return Err(Error::not_found("Query not found")) };
@@ -524,7 +524,7 @@ fn select(
     query: &PreparedQuery,
     connect: bool,
     state: &State,
-    seen: &mut Seen,
+    seen: &mut ReadSet,
 ) -> Result<Found<Vec<CheckServiceNode>>, Error> {
     if query.service.service.is_empty() {
         // A template may render to an empty service name, which has no instances.
@@ -598,7 +598,7 @@ impl Query for PreparedQueryExplain {
         Ok(())
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         seen.note(Topic::PreparedQueries);
         let query = state.prepared_query.resolve(&self.query_id_or_name)?;
         let Some(query) = query else { return Err(Error::not_found("Query not found")) };

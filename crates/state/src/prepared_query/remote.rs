@@ -4,7 +4,7 @@ use acl::{Authorizer, Secret};
 use serde::{Deserialize, Serialize};
 
 use super::{Executed, PreparedQuery, keep_readable, select};
-use crate::{Error, Found, Query, Seen, State};
+use crate::{Error, Found, Query, ReadSet, State};
 
 /// The query fields of `structs.PreparedQueryExecuteRemoteRequest`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -26,7 +26,7 @@ impl Query for PreparedQueryExecuteRemote {
         Ok(())
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         let Found { index, answer: nodes, .. } = select(&self.query, self.connect, state, seen)?;
         // No sorting: all nodes are equally far from another datacenter.
         Ok(Found::new(index, Executed { query: self.query.clone(), nodes, ..Executed::default() }))

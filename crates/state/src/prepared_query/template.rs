@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_rendered_is_refused() {
+    fn invalid_templates_are_rejected() {
         check(
             "${zork}",
             "",

@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_delay_or_after_a_release_nobody_waits() {
+    fn lock_is_free_after_a_release_or_without_a_delay() {
         let mut state = held(0);
         let early = asked(&state, plain(lock("b")));
         state.apply(Index(5), session(DESTROY, "a", 0));
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_older_than_any_delay_is_reaped() {
+    fn expired_delays_are_reaped() {
         let mut state = held(1);
         state.apply(Index(5), session(DESTROY, "a", 0));
         let reap = |index| {

@@ -6,7 +6,7 @@ use acl::{Authorizer, Need, Resource};
 use serde::{Deserialize, Serialize};
 
 use super::Session;
-use crate::{Error, Found, Query, Seen, State, Topic};
+use crate::{Error, Found, Query, ReadSet, State, Topic};
 
 /// One session, or an empty list if it does not exist.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -24,7 +24,7 @@ impl Query for SessionGet {
         Ok(())
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         seen.note(Topic::Session(self.session_id.as_str().into()));
         let session = state.session.get(&self.session_id);
         // Compat: the index of one session is that of the whole table when it does not exist.
@@ -49,7 +49,7 @@ impl Query for SessionList {
         Ok(())
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         seen.note(Topic::Sessions);
         Ok(Found::new(state.indexes.get("sessions"), state.session.iter().cloned().collect()))
     }
@@ -74,7 +74,7 @@ impl Query for NodeSessions {
         Ok(())
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         seen.note(Topic::NodeSessions(self.node.to_lowercase().into()));
         Ok(Found::new(state.indexes.get("sessions"), state.session.of_node(&self.node).cloned().collect()))
     }

@@ -9,7 +9,7 @@ use acl::{Authorizer, Need, Resource};
 use serde::{Deserialize, Serialize};
 
 use super::{Assignment, PeeredName, look_up, store};
-use crate::{Apply, Error, Outcome, Seen, State};
+use crate::{Apply, Error, Outcome, ReadSet, State};
 
 const PER_SERVICE_MAX: usize = 8;
 
@@ -72,7 +72,7 @@ impl ManualIpsRequest {
     }
 
     fn own<'a>(&self, state: &'a State) -> Option<&'a Assignment> {
-        look_up(state, &mut Seen::default(), &self.service.service_name.name)
+        look_up(state, &mut ReadSet::default(), &self.service.service_name.name)
     }
 
     fn conflicts(&self, state: &State) -> Vec<Assignment> {

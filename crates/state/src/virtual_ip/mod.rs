@@ -29,7 +29,7 @@ use crate::config_entry::{Body, Entry};
 use crate::octets::Octets;
 use crate::snapshot::Record;
 use crate::system_metadata::SystemMetadataRequest;
-use crate::{Apply, Command, Index, Seen, State, Topic};
+use crate::{Apply, Command, Index, ReadSet, State, Topic};
 
 pub(crate) const INDEX: &str = "service-virtual-ips";
 /// The key in the system metadata that turns assignment on.
@@ -164,14 +164,14 @@ fn is_enabled(state: &State) -> bool {
     state.system_metadata(ENABLED).is_some()
 }
 
-pub(crate) fn look_up<'a>(state: &'a State, seen: &mut Seen, service: &str) -> Option<&'a Assignment> {
+pub(crate) fn look_up<'a>(state: &'a State, seen: &mut ReadSet, service: &str) -> Option<&'a Assignment> {
     let key = fold(service);
     seen.note(Topic::VirtualIp(Arc::clone(&key)));
     state.virtual_ip.assigned.get(&key).map(|assignment| &**assignment)
 }
 
 /// The services that have an address.
-pub(crate) fn services<'a>(state: &'a State, seen: &mut Seen) -> impl Iterator<Item = &'a str> + use<'a> {
+pub(crate) fn services<'a>(state: &'a State, seen: &mut ReadSet) -> impl Iterator<Item = &'a str> + use<'a> {
     seen.note(Topic::VirtualIps);
     state.virtual_ip.assigned.values().map(|assignment| assignment.name())
 }

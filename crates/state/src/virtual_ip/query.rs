@@ -6,7 +6,7 @@ use acl::{Authorizer, Need, Resource};
 use serde::{Deserialize, Serialize};
 
 use super::{Assignment, INDEX, look_up};
-use crate::{Error, Found, Query, Seen, State};
+use crate::{Error, Found, Query, ReadSet, State};
 
 /// The virtual IP of a service, if it has one.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -23,11 +23,11 @@ impl Query for VirtualIpGet {
     fn authorize(&self, state: &State, may: &dyn Authorizer) -> Result<(), Error> {
         // Lookups ignore case, and rules do not.
         let name =
-            look_up(state, &mut Seen::default(), &self.service_name).map_or(&*self.service_name, Assignment::name);
+            look_up(state, &mut ReadSet::default(), &self.service_name).map_or(&*self.service_name, Assignment::name);
         Ok(may.require(Need::read(Resource::Service(name)))?)
     }
 
-    fn run(&self, state: &State, seen: &mut Seen) -> Result<Found<Self::Answer>, Error> {
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         let assignment = look_up(state, seen, &self.service_name).filter(|_| self.peer_name.is_empty());
         Ok(Found::new(state.indexes.get(INDEX), assignment.map(Assignment::address)))
     }

@@ -6,7 +6,7 @@ use proptest::prelude::{ProptestConfig, proptest};
 use serde_json::{Value, json};
 
 use super::{AssignManualIps, GATEWAY_TAG_PREFIX, TAG, VirtualIpGet, enabling, look_up};
-use crate::{Command, Seen, State};
+use crate::{Command, ReadSet, State};
 
 fn enabled(mut state: State) -> State {
     state.commit(enabling(&state).unwrap()).unwrap();
@@ -41,7 +41,7 @@ fn a_manual_address_moves_to_the_last_service_that_asked() {
         let request = AssignManualIps { service: service.into(), addresses: addresses.map(String::from).into() };
         state.commit(Command::ManualIps(request.into())).unwrap();
     }
-    let manual = |service| look_up(&state, &mut Seen::default(), service).unwrap().manual_ips.join(" ");
+    let manual = |service| look_up(&state, &mut ReadSet::default(), service).unwrap().manual_ips.join(" ");
     assert_eq!([manual("a"), manual("b")], ["10.0.0.1", "10.0.0.2 10.0.0.3"]);
 }
 

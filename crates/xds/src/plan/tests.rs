@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use state::discovery_chain::{DiscoveryChainGet, Overrides};
-use state::{Seen, State};
+use state::{ReadSet, State};
 
 use super::{Plan, Registration, Settings};
 use crate::input::{Content, Input, Reading, Readings};
@@ -24,7 +24,7 @@ fn known(input: &Input) -> Reading {
         Input::Intentions { .. } => Content::Intentions(Vec::new()),
         Input::Chain { service, .. } => {
             let query = DiscoveryChainGet::new(service, "dc1", Overrides::default());
-            Content::Chain(Box::new(query.compile(&State::default(), &mut Seen::default(), "x.consul").unwrap()))
+            Content::Chain(Box::new(query.compile(&State::default(), &mut ReadSet::default(), "x.consul").unwrap()))
         }
         _ => Content::Instances(Vec::new()),
     }))

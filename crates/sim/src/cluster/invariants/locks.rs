@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use state::kv::{Entry, Key, KeyQuery, KvGet};
-use state::{Effect, Query, Seen, State};
+use state::{Effect, Query, ReadSet, State};
 
 use super::at_least;
 use crate::cluster::chronicle::Event;
@@ -16,7 +16,7 @@ pub struct Locks {
 }
 
 fn entry(state: &State, key: &Key) -> Entry {
-    let found = KvGet(KeyQuery { key: key.clone() }).run(state, &mut Seen::default());
+    let found = KvGet(KeyQuery { key: key.clone() }).run(state, &mut ReadSet::default());
     found.ok().and_then(|found| found.answer).map(|entry| Entry::clone(&entry)).unwrap_or_default()
 }
 

@@ -6,7 +6,7 @@ use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use state::kv::{self, KeyQuery, KvGet, KvList};
-use state::{Found, Index, Query, Seen, State, Topic, Touched};
+use state::{Found, Index, Query, ReadSet, State, Topic, Touched};
 
 use super::Verdict;
 
@@ -21,11 +21,11 @@ pub enum WatchedQuery {
 struct LastResult {
     answer: Vec<Arc<kv::Entry>>,
     index: Index,
-    seen: Seen,
+    seen: ReadSet,
 }
 
 fn ask(question: &WatchedQuery, state: &State) -> Result<LastResult, String> {
-    let mut seen = Seen::default();
+    let mut seen = ReadSet::default();
     let found = match question {
         WatchedQuery::Key(key) => KvGet(KeyQuery { key: key.as_str().into() }).run(state, &mut seen).map(|found| {
             let answer = found.answer.into_iter().collect();

@@ -7,7 +7,7 @@ use state::health::HealthCheck;
 use state::kv::{Entry, KeyQuery, KvGet, KvsRequest, Octets, Op};
 use state::session::{CREATE, Session, SessionRequest};
 use state::txn::{KvOp, Op as TxnOp, TxnRequest};
-use state::{Command, Index, Outcome, Query, Seen, State};
+use state::{Command, Index, Outcome, Query, ReadSet, State};
 
 use super::{QueuedRequest, Held, LOCKS, REQUEST_TIMEOUT, Pending, Request, SECOND, TTL_NS, Ticket, Waiting, RequestKind, World, value_of};
 use crate::cluster::figures::Counter;
@@ -22,7 +22,7 @@ const CHECK: &str = "alive";
 
 /// The value of a key and its `ModifyIndex`.
 pub(super) fn look_up(state: &State, key: &str) -> (Option<u64>, u64) {
-    let found = KvGet(KeyQuery { key: key.into() }).run(state, &mut Seen::default());
+    let found = KvGet(KeyQuery { key: key.into() }).run(state, &mut ReadSet::default());
     let entry = found.ok().and_then(|found| found.answer);
     entry.map_or((None, 0), |entry| (value_of(&entry.value), entry.modify_index.0))
 }

@@ -23,7 +23,7 @@ pub use self::binding_rule::{binding_rule, interpolated};
 pub use self::login::{description, login};
 pub use self::policy::{deletable_policy, policy};
 pub use self::role::{deletable_role, role};
-pub use self::token::{Fresh, Origin, changed_token, cloned_token, deletable_token, logout, new_token};
+pub use self::token::{FreshIds, Origin, changed_token, cloned_token, deletable_token, logout, new_token};
 pub use self::token_name::{token_name, token_name_format};
 use super::identity::{Link, NODE_TEMPLATE, NodeIdentity, SERVICE_TEMPLATE, Template, TemplatedPolicy};
 use crate::prepared_query::check_uuid;

@@ -8,7 +8,7 @@ use wire::time::GoTime;
 use super::super::{AuthMethod, BindingRule, Policy, Role, Token, anonymous, builtin};
 use super::binding_rule::bound;
 use super::{
-    Fresh, Lifetimes, Origin, auth_method, binding_rule, changed_token, cloned_token, deletable_policy, deletable_role,
+    FreshIds, Lifetimes, Origin, auth_method, binding_rule, changed_token, cloned_token, deletable_policy, deletable_role,
     deletable_token, description, interpolated, is_role_name, login, logout, new_token, policy, role, uuid,
 };
 use crate::acl::{AclCommand, AuthMethodBatchSet, PolicyBatchSet, RoleBatchSet, TokenBatchSet};
@@ -57,8 +57,8 @@ fn state() -> State {
     state
 }
 
-fn fresh() -> Fresh {
-    Fresh { accessor_id: OTHER.to_owned(), secret_id: ::acl::Secret::new(OTHER) }
+fn fresh() -> FreshIds {
+    FreshIds { accessor_id: OTHER.to_owned(), secret_id: ::acl::Secret::new(OTHER) }
 }
 
 fn create(request: &Value) -> Result<Token, Error> {
@@ -145,7 +145,7 @@ fn templates_of_new_tokens() {
 }
 
 #[test]
-fn lives_of_new_tokens() {
+fn lifetimes_of_new_tokens() {
     let refuses = |request: Value, expected: &str| refuses(&request, create, expected);
     refuses(json!({"ExpirationTTL": "1s"}), "ExpirationTime cannot be less than 1m0s in the future (was 1s)");
     refuses(json!({"ExpirationTTL": "-1s"}), "Token Expiration TTL '-1s' should be > 0");
@@ -160,7 +160,7 @@ fn lives_of_new_tokens() {
 }
 
 #[test]
-fn what_a_new_token_is_given() {
+fn defaults_of_new_tokens() {
     let token = create(&json!({
         "Policies": [{"Name": "P2"}, {"ID": POLICY}, {"Name": "global-management"}], "Roles": [{"Name": "r1"}],
         "ServiceIdentities": [{"ServiceName": "web", "Datacenters": ["b"]}, {"ServiceName": "web", "Datacenters": ["a"]}],

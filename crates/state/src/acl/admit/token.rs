@@ -17,7 +17,7 @@ use crate::{Error, State};
 
 /// Generated ids for a new token that does not specify its own.
 #[derive(Debug, Clone)]
-pub struct Fresh {
+pub struct FreshIds {
     pub accessor_id: String,
     pub secret_id: Secret,
 }
@@ -36,7 +36,7 @@ pub enum Origin {
 pub fn new_token(
     state: &State,
     mut token: Token,
-    fresh: Fresh,
+    fresh: FreshIds,
     now: GoTime,
     lifetimes: Lifetimes,
     origin: Origin,

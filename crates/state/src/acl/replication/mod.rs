@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn local_tokens_are_nobody_elses_business() {
+    fn local_tokens_are_not_replicated() {
         let token = |id: &str, local| Token {
             accessor_id: id.to_owned(),
             secret_id: Secret::new(id),
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_known_who_is_followed() {
+    fn replication_source_is_recorded() {
         let mut state = State::default();
         for (index, primary) in [(1, "dc1"), (2, "dc3")] {
             state.apply(Index(index), follow(primary));

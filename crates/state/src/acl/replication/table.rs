@@ -110,7 +110,7 @@ impl Table {
     /// The commands that sync the local table by deleting `surplus` and writing `objects`.
     #[must_use]
     pub fn changes(self, here: &State, mut surplus: Vec<String>, mut objects: Vec<Object>) -> Vec<Command> {
-        surplus.extend(objects.iter().filter_map(|object| in_the_way(here, object)));
+        surplus.extend(objects.iter().filter_map(|object| conflicting_row(here, object)));
         surplus.sort_unstable();
         surplus.dedup();
         let mut commands = self.deletions(&surplus);
@@ -149,7 +149,7 @@ fn config_entry(op: Op, entry: Entry) -> Command {
 
 /// The local row that conflicts with this object: one that still has its name, or a token that was recreated with the
 /// same accessor and a new secret. The row is written again if it is still needed. Local tokens are never returned.
-fn in_the_way(here: &State, object: &Object) -> Option<String> {
+fn conflicting_row(here: &State, object: &Object) -> Option<String> {
     let (found, own) = match object {
         Object::Policy(policy) => (here.acl.policy_named(&policy.name)?.id.as_str(), &policy.id),
         Object::Role(role) => (here.acl.role_named(&role.name)?.id.as_str(), &role.id),

@@ -11,7 +11,7 @@ use crate::acl::{
     TokenList, TokenRead, resolve,
 };
 use crate::snapshot::Restore;
-use crate::{Index, Limits, Query, Seen, State, Topic};
+use crate::{Index, Limits, Query, ReadSet, State, Topic};
 
 fn id(kind: char, number: u8) -> String {
     format!("{}-0000-0000-0000-00000000000{number}", kind.to_string().repeat(8))
@@ -59,9 +59,9 @@ fn command() -> impl Strategy<Value = AclCommand> {
 }
 
 /// Runs many queries on a state: for each, the response as text, its index, and the topics that it depends on.
-fn asked(state: &State) -> Vec<(String, Index, Seen)> {
-    fn ask<Q: Query>(state: &State, query: &Q, show: impl Fn(&Q::Answer) -> String) -> (String, Index, Seen) {
-        let mut seen = Seen::default();
+fn asked(state: &State) -> Vec<(String, Index, ReadSet)> {
+    fn ask<Q: Query>(state: &State, query: &Q, show: impl Fn(&Q::Answer) -> String) -> (String, Index, ReadSet) {
+        let mut seen = ReadSet::default();
         let found = query.run(state, &mut seen).unwrap();
         (show(&found.answer), found.index, seen)
     }
@@ -88,7 +88,7 @@ fn asked(state: &State) -> Vec<(String, Index, Seen)> {
         all.push(ask(state, &read("secret", id('d', n), true), show));
         all.push(ask(state, &PolicyRead { policy_id: id('a', n), ..PolicyRead::default() }, show));
         all.push(ask(state, &RoleRead { role_id: id('b', n), ..RoleRead::default() }, show));
-        let mut seen = Seen::default();
+        let mut seen = ReadSet::default();
         let resolved = resolve(state, &id('d', n), "dc1", at(0), &mut seen);
         all.push((format!("{resolved:?}"), RESOLVED, seen));
     }
@@ -100,11 +100,11 @@ const RESOLVED: Index = Index(u64::MAX);
 
 proptest! {
     #[test]
-    fn who_asked_hears_of_what_changed(commands in prop::collection::vec(command(), 1..25)) {
+    fn watchers_see_every_change(commands in prop::collection::vec(command(), 1..25)) {
         let mut world = World::new();
         let mut before = asked(&world.state);
         for command in commands {
-            let rights = world.state.acl_rights();
+            let rights = world.state.acl_version();
             let applied = world.apply(command.clone());
             let after = asked(&world.state);
             for ((old, old_index, seen), (new, new_index, _)) in before.iter().zip(&after) {

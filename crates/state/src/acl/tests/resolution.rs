@@ -9,11 +9,11 @@ use crate::acl::{
     AclCommand, CLIENT, LegacyRequest, LegacyToken, NodeIdentity, Policy, Refused, ServiceIdentity, TemplatedPolicy,
     Token, TokenBootstrap, TokenRead, Variables, anonymous, resolve,
 };
-use crate::{Index, Seen, execute};
+use crate::{Index, ReadSet, execute};
 
 #[track_caller]
 fn may(world: &World, secret: &str, datacenter: &str, need: Need<'_>) -> bool {
-    let resolved = resolve(&world.state, secret, datacenter, at(0), &mut Seen::default()).unwrap();
+    let resolved = resolve(&world.state, secret, datacenter, at(0), &mut ReadSet::default()).unwrap();
     resolved.authorizer(DefaultPolicy::Deny).allows(need)
 }
 
@@ -30,7 +30,7 @@ fn policies_of_token_and_roles_count_together() {
     assert!(may(&world, S1, "dc1", KEY) && may(&world, S1, "dc1", node));
     assert!(!may(&world, S1, "dc1", Need::read(Resource::Acl)));
 
-    let mut seen = Seen::default();
+    let mut seen = ReadSet::default();
     let resolved = resolve(&world.state, S1, "dc1", at(0), &mut seen).unwrap();
     let explained = resolved.authorizer(DefaultPolicy::Deny).grants().explain(node);
     let rule = "node \"n\" { policy = \"write\" }".to_owned();
@@ -41,16 +41,16 @@ fn policies_of_token_and_roles_count_together() {
 }
 
 #[test]
-fn what_is_shown_instead_of_secrets_gives_nothing_even_if_a_token_has_it() {
+fn placeholder_secrets_never_resolve() {
     // Archives, older versions and replication may bring such tokens.
     let mut world = World::new();
     world.done(set_policy(policy(P1, "one", "key_prefix \"\" { policy = \"read\" }")));
     for (accessor, shown) in [(T1, "<hidden>"), (T2, "hidden")] {
         world.done(set_token(token(accessor, shown, &[P1])));
-        let refused = resolve(&world.state, shown, "dc1", at(0), &mut Seen::default()).unwrap_err();
+        let refused = resolve(&world.state, shown, "dc1", at(0), &mut ReadSet::default()).unwrap_err();
         assert!(matches!(refused, Refused::NotFound | Refused::NotBootstrapped), "{refused:?}");
         let asked = TokenRead { token_id: shown.to_owned(), token_id_type: "secret".to_owned(), expanded: true };
-        let told = execute(&asked, &world.state, &mut Seen::default(), &AllowAll).unwrap();
+        let told = execute(&asked, &world.state, &mut ReadSet::default(), &AllowAll).unwrap();
         assert_eq!(told.answer.token, None, "a client agent would go by it");
     }
 }
@@ -102,7 +102,7 @@ fn identities_and_templates_are_policies() {
     assert!(!may(&world, S1, "dc1", Need::write(Resource::Service("db"))));
 
     let query = TokenRead { token_id: T1.to_owned(), token_id_type: "accessor".to_owned(), expanded: true };
-    let answer = execute(&query, &world.state, &mut Seen::default(), &AllowAll).unwrap().answer;
+    let answer = execute(&query, &world.state, &mut ReadSet::default(), &AllowAll).unwrap().answer;
     let expanded = answer.expanded.unwrap();
     assert_eq!((expanded.policies.len(), expanded.roles.len()), (3, 1));
     let dns = &expanded.policies[2];
@@ -112,16 +112,16 @@ fn identities_and_templates_are_policies() {
 }
 
 #[test]
-fn who_is_refused() {
+fn invalid_tokens_are_rejected() {
     let mut world = World::new();
     let refused = |world: &World, secret: &str, now| {
-        resolve(&world.state, secret, "dc1", at(now), &mut Seen::default()).map(|_| ()).unwrap_err()
+        resolve(&world.state, secret, "dc1", at(now), &mut ReadSet::default()).map(|_| ()).unwrap_err()
     };
     assert_eq!(refused(&world, S1, 0), Refused::NotBootstrapped);
     world.apply(AclCommand::Bootstrap(TokenBootstrap { token: token(T2, S2, &[]), reset_index: Index(0) }));
     assert_eq!(refused(&world, S1, 0), Refused::NotFound);
     world.done(set_token(Token { expiration_time: Some(at(10)), ..token(T1, S1, &[]) }));
-    assert!(resolve(&world.state, S1, "dc1", at(10), &mut Seen::default()).is_ok());
+    assert!(resolve(&world.state, S1, "dc1", at(10), &mut ReadSet::default()).is_ok());
     assert_eq!(refused(&world, S1, 11).to_string(), "ACL not found");
     assert_eq!(refused(&world, "manage", 0).to_string(), "Cannot resolve root ACL");
     world.done(set_policy(policy(P1, "broken", "key \"a\" {")));
@@ -134,19 +134,19 @@ fn who_is_refused() {
 }
 
 #[test]
-fn who_gives_no_token_is_the_anonymous_one() {
+fn empty_secret_resolves_to_the_anonymous_token() {
     let mut world = World::new();
     assert!(!may(&world, "", "dc1", KEY));
     world.done(set_policy(policy(P1, "one", "key \"a\" { policy = \"read\" }")));
     world.done(set_token(Token { policies: links(&[P1]), ..anonymous(at(0)) }));
     assert!(may(&world, "", "dc1", KEY));
-    let resolved = resolve(&world.state, "", "dc1", at(0), &mut Seen::default()).unwrap();
+    let resolved = resolve(&world.state, "", "dc1", at(0), &mut ReadSet::default()).unwrap();
     let refusal = resolved.authorizer(DefaultPolicy::Deny).require(Need::read(Resource::Acl)).unwrap_err();
     assert!(refusal.to_string().starts_with("Permission denied: anonymous token lacks"), "{refusal}");
 }
 
 #[test]
-fn legacy_rules_speak_of_prefixes() {
+fn legacy_rules_match_prefixes() {
     let mut world = World::new();
     world.done(AclCommand::Legacy(LegacyRequest {
         op: "set".to_owned(),

@@ -14,7 +14,7 @@ use crate::acl::{
 };
 use crate::octets::Octets;
 use crate::snapshot::Restore;
-use crate::{Command, Error, Index, Limits, Query, Seen, Topic, execute};
+use crate::{Command, Error, Index, Limits, Query, ReadSet, Topic, execute};
 
 fn text(hash: &Octets) -> String {
     base64::engine::general_purpose::STANDARD.encode(&hash.0)
@@ -22,7 +22,7 @@ fn text(hash: &Octets) -> String {
 
 #[track_caller]
 fn ask<Q: Query>(world: &World, query: &Q) -> (Index, Q::Answer) {
-    let found = execute(query, &world.state, &mut Seen::default(), &AllowAll).unwrap();
+    let found = execute(query, &world.state, &mut ReadSet::default(), &AllowAll).unwrap();
     (found.index, found.answer)
 }
 
@@ -86,7 +86,7 @@ fn links_follow_what_they_point_at() {
     };
     assert_eq!(names(&world), "one global-management | role | one");
 
-    let mut seen = Seen::default();
+    let mut seen = ReadSet::default();
     execute(&by_accessor(T1), &world.state, &mut seen, &AllowAll).unwrap();
     let renamed = world.done(set_policy(policy(P1, "first", "")));
     assert!(renamed.touched.topics().any(|topic| seen.concerns(topic)), "a watcher of the token sees the new name");
@@ -150,7 +150,7 @@ fn builtin_policies_and_the_anonymous_token_stay() {
 }
 
 #[test]
-fn a_secret_is_one_tokens_for_ever() {
+fn secrets_are_unique_and_immutable() {
     let mut world = World::new();
     world.done(set_token(token(T1, S1, &[])));
     world.refused(
@@ -200,7 +200,7 @@ fn bootstrapping_happens_once_unless_reset() {
 }
 
 #[test]
-fn tokens_that_end_are_listed_in_time() {
+fn expired_tokens_are_listed_when_due() {
     let mut world = World::new();
     for (accessor, secret, end, local) in [(T1, S1, 50, false), (T2, S2, 40, true)] {
         let token = Token { expiration_time: Some(at(end)), local, ..token(accessor, secret, &[]) };
@@ -219,7 +219,7 @@ fn tokens_that_end_are_listed_in_time() {
 }
 
 #[test]
-fn an_auth_method_takes_its_rules_and_tokens_along() {
+fn deleting_an_auth_method_deletes_its_rules_and_tokens() {
     let mut world = World::new();
     world.done(set_method("jwt"));
     world.done(set_binding(P1, "jwt"));
@@ -259,12 +259,12 @@ fn lists_and_what_readers_see_of_them() {
     let bad = TokenList { policy: "abc".to_owned(), ..all.clone() };
     let failed = |error: Result<_, Error>| error.map(|_: crate::Found<_>| ()).unwrap_err().to_string();
     assert_eq!(
-        failed(execute(&bad, &world.state, &mut Seen::default(), &AllowAll)),
+        failed(execute(&bad, &world.state, &mut ReadSet::default(), &AllowAll)),
         "failed acl token lookup: index error: UUID must be 36 characters"
     );
     let two = TokenList { policy: P1.to_owned(), role: R1.to_owned(), ..all.clone() };
     assert_eq!(
-        failed(execute(&two, &world.state, &mut Seen::default(), &AllowAll)),
+        failed(execute(&two, &world.state, &mut ReadSet::default(), &AllowAll)),
         "can only filter by one of policy, role, serviceName, or methodName at a time"
     );
 
@@ -272,17 +272,17 @@ fn lists_and_what_readers_see_of_them() {
     assert_eq!(names, ["a", "builtin/global-read-only", "global-management"]);
 
     let reader = reader();
-    let shown = execute(&all, &world.state, &mut Seen::default(), &reader).unwrap().answer;
+    let shown = execute(&all, &world.state, &mut ReadSet::default(), &reader).unwrap().answer;
     assert!(shown.iter().all(|token| token.secret_id.matches(HIDDEN_SECRET)));
     assert!(world.state.acl_token(T1).unwrap().secret_id.matches(S2), "the stored one is another");
     let own = TokenRead { token_id: S1.to_owned(), token_id_type: "secret".to_owned(), expanded: false };
     let nobody = TokenAuthorizer::new(Secret::default(), None, Grants::compile(&[], DefaultPolicy::Deny).into());
-    let own = execute(&own, &world.state, &mut Seen::default(), &nobody).unwrap().answer.token.unwrap();
+    let own = execute(&own, &world.state, &mut ReadSet::default(), &nobody).unwrap().answer.token.unwrap();
     assert!(own.secret_id.matches(S1), "who knows a secret may read its token");
-    let refusal = execute(&all, &world.state, &mut Seen::default(), &nobody).unwrap_err();
+    let refusal = execute(&all, &world.state, &mut ReadSet::default(), &nobody).unwrap_err();
     assert!(refusal.to_string().contains("lacks permission 'acl:read'"), "{refusal}");
     let batch = TokenBatchRead { accessor_ids: vec![T1.to_owned()] };
-    let found = execute(&batch, &world.state, &mut Seen::default(), &nobody).unwrap();
+    let found = execute(&batch, &world.state, &mut ReadSet::default(), &nobody).unwrap();
     assert!(found.answer.is_empty() && found.filtered);
 }
 
@@ -370,7 +370,7 @@ fn everything_survives_a_snapshot() {
     assert!(restored.records().eq(world.state.records()));
     assert_eq!(restored.acl_tokens_next_due(true), Some(at(9)));
     assert_eq!(restored.acl_token_by_secret(S1), world.state.acl_token_by_secret(S1));
-    assert!(!world.state.acl_rights().are_of(&restored), "equal, and yet not the same");
+    assert!(!world.state.acl_version().are_of(&restored), "equal, and yet not the same");
     let mut world = World { state: restored, index: world.index };
     let touched = world.done(delete_method("jwt")).touched;
     assert!(touched.topics().any(|topic| *topic == Topic::AclToken(T1.into())));

@@ -18,7 +18,7 @@ use crate::health::{
     ChecksInState, HealthCheck, HealthNodeChecks, HealthServiceChecks, HealthServiceNodes, StateQuery,
 };
 use crate::usage::OperatorUsage;
-use crate::{Command, Index, Outcome, Query, Seen, State};
+use crate::{Command, Index, Outcome, Query, ReadSet, State};
 
 const NODES: [&str; 3] = ["a", "B", "b"];
 const SERVICES: [&str; 3] = ["web", "Web", "db"];
@@ -96,14 +96,14 @@ struct Watched {
     name: String,
     index: Index,
     answer: String,
-    seen: Seen,
+    seen: ReadSet,
 }
 
 fn watch<Q: Query>(state: &State, query: &Q) -> Watched
 where
     Q::Answer: std::fmt::Debug,
 {
-    let mut seen = Seen::default();
+    let mut seen = ReadSet::default();
     let found = query.run(state, &mut seen).unwrap();
     let name = format!("{} {}", Q::METHOD, serde_json::to_string(query).unwrap());
     Watched { name, index: found.index, answer: format!("{:?}", found.answer), seen }

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::health::{ChecksInState, HealthNodeChecks, HealthServiceChecks, HealthServiceNodes, StateQuery};
 use crate::usage::OperatorUsage;
-use crate::{Applied, Command, Error, Index, Outcome, Query, Seen, State};
+use crate::{Applied, Command, Error, Index, Outcome, Query, ReadSet, State};
 
 /// Prepares and applies a registration, as an endpoint would. `Err` is the text of the refusal.
 fn try_register(state: &mut State, index: u64, request: &str) -> Result<Applied, String> {
@@ -41,7 +41,7 @@ fn deregister(state: &mut State, index: u64, request: &str) -> Applied {
 }
 
 fn run<Q: Query>(state: &State, query: &Q) -> (Index, Q::Answer) {
-    let found = query.run(state, &mut Seen::default()).unwrap();
+    let found = query.run(state, &mut ReadSet::default()).unwrap();
     (found.index, found.answer)
 }
 

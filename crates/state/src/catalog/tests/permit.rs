@@ -95,7 +95,7 @@ fn a_registration_needs_what_it_replaces_and_what_it_stores() {
 }
 
 #[test]
-fn a_node_is_renamed_by_who_may_change_both_names() {
+fn renaming_a_node_needs_permission_for_both_names() {
     let state = &world();
     let renamed = r#"{"Node":"n","Address":"1","ID":"00000000-0000-0000-0000-00000000000b"}"#;
     assert_eq!(lacking(state, renamed, NODE), "node:write on other");
@@ -117,7 +117,7 @@ fn names_that_find_the_same_service_need_the_same_permission() {
 }
 
 #[test]
-fn a_transaction_is_held_to_the_stored_records() {
+fn transactions_are_authorized_against_stored_records() {
     let state = &world();
     let service =
         |verb: &str, service: &str| format!(r#"{{"Service":{{"Verb":"{verb}","Node":"n","Service":{service}}}}}"#);
@@ -149,7 +149,7 @@ fn a_transaction_is_held_to_the_stored_records() {
 }
 
 #[test]
-fn an_operation_is_judged_on_what_the_earlier_ones_leave() {
+fn operations_are_authorized_against_the_intermediate_state() {
     let state = &world();
     // The check belongs to the service created by the previous operation.
     let with_check = r#"{"Service":{"Verb":"set","Node":"n","Service":{"ID":"w2","Service":"web"}}},

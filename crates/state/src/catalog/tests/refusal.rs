@@ -5,7 +5,7 @@ use acl::{Access, Authorizer, Need, Resource};
 use super::{deregister, refused, register, run, text, try_register};
 use crate::catalog::{CatalogListNodes, CatalogServiceNodes, NodesQuery, RegisterRequest};
 use crate::health::HealthServiceNodes;
-use crate::{Command, Seen, State, execute};
+use crate::{Command, ReadSet, State, execute};
 
 #[test]
 fn bad_registrations_are_refused_in_the_words_of_the_reference() {
@@ -123,7 +123,7 @@ fn a_registration_needs_the_right_to_everything_it_changes() {
 }
 
 #[test]
-fn a_deregistration_needs_the_right_to_the_node_or_to_what_goes() {
+fn deregistration_needs_access_to_the_node_or_the_removed_object() {
     let state = &mut State::default();
     register(
         state,
@@ -152,14 +152,14 @@ fn answers_leave_out_what_may_not_be_read() {
     register(state, 5, r#"{"Node":"a","Address":"1","Service":{"Service":"web"}}"#);
     register(state, 6, r#"{"Node":"b","Address":"1","Service":{"Service":"web"}}"#);
     let rules = Rules(&[("node", "a", Access::Read), ("service", "web", Access::Read)]);
-    let found = execute(&HealthServiceNodes(super::service("web")), state, &mut Seen::default(), &rules).unwrap();
+    let found = execute(&HealthServiceNodes(super::service("web")), state, &mut ReadSet::default(), &rules).unwrap();
     assert_eq!((found.answer.len(), found.filtered), (1, true));
-    let found = execute(&CatalogListNodes(NodesQuery::default()), state, &mut Seen::default(), &rules).unwrap();
+    let found = execute(&CatalogListNodes(NodesQuery::default()), state, &mut ReadSet::default(), &rules).unwrap();
     assert_eq!((found.answer.len(), found.filtered), (1, true));
     let nobody = Rules(&[]);
-    let proxies = execute(&CatalogServiceNodes(super::connect("web")), state, &mut Seen::default(), &nobody).unwrap();
+    let proxies = execute(&CatalogServiceNodes(super::connect("web")), state, &mut ReadSet::default(), &nobody).unwrap();
     assert_eq!((proxies.answer.len(), proxies.filtered), (0, false));
-    assert!(execute(&HealthServiceNodes(super::connect("web")), state, &mut Seen::default(), &nobody).is_err());
+    assert!(execute(&HealthServiceNodes(super::connect("web")), state, &mut ReadSet::default(), &nobody).is_err());
     assert_eq!(run(state, &CatalogListNodes(NodesQuery::default())).1.len(), 2);
     deregister(state, 7, r#"{"Node":"a"}"#);
     assert_eq!(run(state, &CatalogListNodes(NodesQuery::default())).1.len(), 1);

@@ -10,7 +10,7 @@ use crate::catalog::{
 use crate::coordinate::{Coord, Coordinate, CoordinateNode, Source};
 use crate::health::{HealthFilter, HealthNodeChecks, HealthServiceNodes};
 use crate::usage;
-use crate::{Command, Index, Query, Seen, State, Topic};
+use crate::{Command, Index, Query, ReadSet, State, Topic};
 
 /// The indexes were observed on Consul 1.22 with the same requests at the same log positions, unless noted otherwise.
 #[test]
@@ -197,11 +197,11 @@ fn a_reinstalled_machine_replaces_its_node() {
 }
 
 #[test]
-fn a_watcher_sleeps_through_what_its_answer_does_not_show() {
+fn watchers_ignore_unrelated_changes() {
     let state = &mut State::default();
     register(state, 5, r#"{"Node":"a","Address":"1","Service":{"Service":"web"}}"#);
     register(state, 6, r#"{"Node":"b","Address":"1","Service":{"Service":"db"}}"#);
-    let seen = &mut Seen::default();
+    let seen = &mut ReadSet::default();
     HealthServiceNodes(service("web")).run(state, seen).unwrap();
     let concerned = |state: &mut State, index, request: &str| {
         register(state, index, request).touched.topics().any(|topic| seen.concerns(topic))
@@ -212,7 +212,7 @@ fn a_watcher_sleeps_through_what_its_answer_does_not_show() {
     assert!(concerned(state, 10, r#"{"Node":"a","Address":"2"}"#));
     assert!(concerned(state, 11, r#"{"Node":"b","Address":"2","Service":{"ID":"w","Service":"WEB"}}"#));
     // A list of services does not show which nodes there are.
-    let mut seen = Seen::default();
+    let mut seen = ReadSet::default();
     seen.note(Topic::Services);
     assert!(!register(state, 12, r#"{"Node":"c","Address":"2"}"#).touched.topics().any(|topic| seen.concerns(topic)));
 }

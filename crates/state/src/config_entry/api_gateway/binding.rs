@@ -12,7 +12,7 @@ use wire::time::GoTime;
 use super::{ApiGateway, BOUND, Condition, GATEWAY, Listener, Reference};
 use crate::config_entry::{Body, ConfigEntryRequest, Entry, KINDS, Meta, Op, Rules};
 use crate::discovery_chain::{Scope, Watched, compile};
-use crate::{Seen, State};
+use crate::{ReadSet, State};
 
 /// The routes and certificates that are in effect on a gateway (`structs.BoundAPIGatewayConfigEntry`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -128,7 +128,7 @@ impl<'a> Route<'a> {
             return refused("NoUpstreamServicesTargeted", "route must target at least one upstream service");
         }
         for service in services {
-            match compile(&mut Watched { state, seen: &mut Seen::default() }, service, &Scope::for_validation()) {
+            match compile(&mut Watched { state, seen: &mut ReadSet::default() }, service, &Scope::for_validation()) {
                 Ok(chain) if chain.protocol == self.protocol => {}
                 Ok(_) => {
                     return refused("InvalidDiscoveryChain", "route protocol does not match targeted service protocol");

@@ -8,7 +8,7 @@ use super::EnvoyExtension;
 use crate::catalog::{NodeService, Proxy, effective_id};
 use crate::config_entry::ServiceDefaults;
 use crate::discovery_chain::{Entries as _, Watched};
-use crate::{Seen, State};
+use crate::{ReadSet, State};
 
 /// One such setting: the name of the extension and its arguments, or a key and its value.
 type Code = (String, Value);
@@ -72,7 +72,7 @@ pub(crate) fn is_added_by(state: &State, node: &str, service: &NodeService) -> b
     if code.is_empty() {
         return false;
     }
-    let entries = &mut Watched { state, seen: &mut Seen::default() };
+    let entries = &mut Watched { state, seen: &mut ReadSet::default() };
     let identity = |service: &NodeService| service.mesh_destination().unwrap_or(&service.service).to_owned();
     let mut approved = entries.service_defaults(&identity(service)).map(in_service_defaults).unwrap_or_default();
     if let Some(global) = entries.proxy_defaults() {
