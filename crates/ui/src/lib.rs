@@ -23,7 +23,7 @@ pub fn asset(path: &str) -> Option<File> {
 
 /// The agent's settings that are embedded in the page.
 #[derive(Debug, Clone, Copy)]
-pub struct Place<'a> {
+pub struct PageSettings<'a> {
     /// The UI's base path, such as `/ui/`. Validated to need no escaping.
     pub base: &'a str,
     /// Whether ACLs are enabled.
@@ -36,13 +36,13 @@ pub struct Place<'a> {
 
 /// The index page, which is served for every view.
 #[must_use]
-pub fn page(place: Place<'_>) -> String {
+pub fn page(place: PageSettings<'_>) -> String {
     filled(PAGE, place, &format!("assets/{VERSION}"))
 }
 
 /// Fills in the placeholders of a page.
 #[must_use]
-pub fn filled(page: &str, Place { base, acls, datacenter, node }: Place<'_>, assets: &str) -> String {
+pub fn filled(page: &str, PageSettings { base, acls, datacenter, node }: PageSettings<'_>, assets: &str) -> String {
     let acls = if acls { "on" } else { "off" };
     let page = page.replace("{base}", base).replace("{acls}", acls).replace("{datacenter}", datacenter);
     // Last, so that placeholders in the node name are not expanded.
@@ -55,15 +55,15 @@ fn escaped(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{FILES, Place, asset, page};
+    use super::{FILES, PageSettings, asset, page};
 
-    const PLACE: Place<'_> = Place { base: "/ui/", acls: true, datacenter: "dc1", node: "a\"<b>" };
+    const PLACE: PageSettings<'_> = PageSettings { base: "/ui/", acls: true, datacenter: "dc1", node: "a\"<b>" };
 
     /// The size limit for the page and the files that it loads initially.
     const FIRST_VISIT_MAX: usize = 300 * 1024;
 
     #[test]
-    fn everything_that_the_page_names_is_there() {
+    fn all_referenced_assets_exist() {
         let page = page(PLACE);
         assert!(page.contains("<base href=\"/ui/\" />"), "{page}");
         let named: Vec<&str> = page.split('"').filter(|text| text.starts_with("assets/")).collect();

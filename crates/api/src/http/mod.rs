@@ -152,7 +152,7 @@ async fn page(api: &Api, method: &Method, path: &str, is_gzip: bool) -> Option<W
         return Some(encode::redirect(StatusCode::MOVED_PERMANENTLY, method, base, None));
     }
     let below = path.strip_prefix(base)?;
-    let place = ui::Place {
+    let place = ui::PageSettings {
         base,
         acls: api.settings.acls,
         datacenter: &api.settings.datacenter,

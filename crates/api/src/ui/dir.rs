@@ -7,7 +7,7 @@ use std::path::{Component, Path, PathBuf};
 use bytes::Bytes;
 use http::StatusCode;
 use http::header::{CACHE_CONTROL, HeaderValue};
-use ui::Place;
+use ui::PageSettings;
 
 use crate::http::Reply;
 
@@ -36,7 +36,7 @@ const TYPES: [(&str, &str); 17] = [
 ];
 
 /// Serves the file at `path` below the UI's URL. Unknown paths get `index.html`, for client-side routing.
-pub async fn serve(dir: &Path, place: Place<'_>, path: &str) -> Reply {
+pub async fn serve(dir: &Path, place: PageSettings<'_>, path: &str) -> Reply {
     let file = match inside(dir, path) {
         Some(file) if !path.is_empty() && path != PAGE => {
             read(&file).await.map(|content| (content_type(&file), content))

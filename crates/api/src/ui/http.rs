@@ -9,7 +9,7 @@ use http::header::{
     X_FRAME_OPTIONS,
 };
 use http::{HeaderValue, StatusCode};
-use ui::Place;
+use ui::PageSettings;
 
 use crate::http::Reply;
 
@@ -19,7 +19,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 
 /// Serves `path` below the UI's URL. Paths of views get the index page, for client-side routing.
 #[must_use]
-pub fn serve(place: Place<'_>, path: &str, is_gzip: bool) -> Reply {
+pub fn serve(place: PageSettings<'_>, path: &str, is_gzip: bool) -> Reply {
     let header = HeaderValue::from_static;
     let mut reply = if path.starts_with("assets/") {
         let Some(file) = ui::asset(path) else {
@@ -59,10 +59,10 @@ mod tests {
     use http::StatusCode;
     use http::header::{CACHE_CONTROL, CONTENT_ENCODING, CONTENT_TYPE};
 
-    use super::{Place, serve};
+    use super::{PageSettings, serve};
     use crate::http::Body;
 
-    const PLACE: Place<'_> = Place { base: "/ui/", acls: false, datacenter: "dc1", node: "here" };
+    const PLACE: PageSettings<'_> = PageSettings { base: "/ui/", acls: false, datacenter: "dc1", node: "here" };
 
     #[test]
     fn views_get_the_page_and_files_are_kept_for_ever() {
