@@ -213,7 +213,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_answered(bytes in collection::vec(any::<u8>(), 0..100)) {
+        fn arbitrary_bytes_never_panic(bytes in collection::vec(any::<u8>(), 0..100)) {
             let _ = decode(&bytes);
         }
     }

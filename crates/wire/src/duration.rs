@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn units_are_what_they_say() {
+    fn units_have_the_right_length() {
         assert_eq!(GoDuration::parse("1h1m1s"), Ok(GoDuration(HOUR + MINUTE + SECOND)));
         assert_eq!(GoDuration(-5).to_std(), std::time::Duration::ZERO);
         assert_eq!(GoDuration::from_secs(i64::MAX), GoDuration(i64::MAX));
@@ -274,13 +274,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read_back(nanos in any::<i64>()) {
+        fn durations_round_trip(nanos in any::<i64>()) {
             let span = GoDuration(nanos);
             prop_assert_eq!(GoDuration::parse(&span.to_string()), Ok(span));
         }
 
         #[test]
-        fn any_text_is_answered(text in ".*") {
+        fn arbitrary_text_never_panics(text in ".*") {
             let _ = GoDuration::parse(&text);
         }
     }

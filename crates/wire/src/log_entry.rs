@@ -178,7 +178,7 @@ mod tests {
     use super::{MessageType, Record, encode, join, split};
 
     #[test]
-    fn records_come_apart_as_they_were_joined() {
+    fn split_reverses_join() {
         let record = join(MessageType::KVS, b"body");
         assert_eq!(record, b"\x02body");
         assert_eq!(split(&record), Some(Record { kind: MessageType::KVS, ignorable: false, body: b"body" }));
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn names_stand_at_their_numbers() {
+    fn names_match_their_numbers() {
         for (kind, name) in [
             (MessageType::REGISTER, "Register"),
             (MessageType::INDEX, "Index"),

@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_promises_too_much_is_refused_at_once() {
+    fn oversized_message_is_rejected_from_its_declared_length() {
         let mut buffer = vec![0x80, 0xdb];
         buffer.extend_from_slice(&u32::try_from(MAX_MESSAGE).unwrap().to_be_bytes());
         assert_eq!(MessageScanner::new().advance(&buffer), Err(Error::TooLong));

@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_that_promises_too_much_is_refused_at_once() {
+    fn oversized_record_is_rejected_from_its_declared_length() {
         let bytes = [0x80, 2, 0xdb, 0xff, 0xff, 0xff, 0xff];
         assert!(matches!(Reader::new(&bytes[..]).unwrap().next_record(), Err(Error::TooLarge)));
     }
@@ -247,7 +247,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_answered(bytes in collection::vec(any::<u8>(), 0..200)) {
+        fn arbitrary_bytes_never_panic(bytes in collection::vec(any::<u8>(), 0..200)) {
             if let Ok(mut reader) = Reader::new(bytes.as_slice()) {
                 while let Ok(Some(_)) = reader.next_record() {}
             }

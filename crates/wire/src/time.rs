@@ -405,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn people_read_another_form() {
+    fn display_format_matches_go() {
         let shown = |text: &str| GoTime::parse(text).unwrap().for_people();
         assert_eq!(shown("2023-11-14T22:13:20.5000Z"), "2023-11-14 22:13:20.5 +0000 UTC");
         assert_eq!(shown("2024-02-29T23:59:59-08:30"), "2024-02-29 23:59:59 -0830 -0830");
@@ -502,7 +502,7 @@ mod tests {
         }
 
         #[test]
-        fn any_seconds_are_answered(seconds in any::<i64>(), nanos in any::<u32>()) {
+        fn arbitrary_seconds_never_panic(seconds in any::<i64>(), nanos in any::<u32>()) {
             let time = GoTime::from_unix(seconds, nanos);
             prop_assert_eq!(GoTime::from_binary(&time.to_binary()), Ok(time));
             let _ = time.to_string();
@@ -510,7 +510,7 @@ mod tests {
         }
 
         #[test]
-        fn any_text_is_answered(text in ".*") {
+        fn arbitrary_text_never_panics(text in ".*") {
             let _ = GoTime::parse(&text);
         }
     }

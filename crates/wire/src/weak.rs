@@ -693,7 +693,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_be_taken_is_taken() {
+    fn convertible_values_are_accepted() {
         check(r#"{"name":5,"max_count":"7","ON":"true"}"#, r#"name: "5", max_count: 7, on: true"#);
         check(r#"{"Inner":[{"peer_name":"p"}]}"#, r#"inner: Some(Inner { peer_name: "p" })"#);
         check(r#"{"list":{"PeerName":"p"}}"#, r#"list: [Inner { peer_name: "p" }]"#);
@@ -704,7 +704,7 @@ mod tests {
     }
 
     #[test]
-    fn without_hooks_less_is_taken() {
+    fn decoding_is_stricter_without_hooks() {
         let plain = |json: &str| {
             let value = tree(&Value::parse(json.as_bytes(), Mode::Decoder).unwrap());
             decode_plain::<Outer>(&value).map(|outer| format!("{outer:?}")).unwrap_or_else(|text| text)
@@ -719,7 +719,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_are_told_together() {
+    fn errors_are_reported_together() {
         check(
             r#"{"name":[],"list":[{"peer_name":{}}],"meta":{"a":[1,2]},"timeout":"x","max_count":"y"}"#,
             "5 error(s) decoding:\n\n\

@@ -150,8 +150,8 @@ impl FileHash {
     }
 
     /// Compat: the reference hashes what it saw, so a file that is missing or comes twice fails its hash check.
-    fn finish(self) -> sums::Seen {
-        sums::Seen { name: self.name, hash: (self.times == 1).then(|| self.hash.finalize().into()) }
+    fn finish(self) -> sums::HashedFile {
+        sums::HashedFile { name: self.name, hash: (self.times == 1).then(|| self.hash.finalize().into()) }
     }
 }
 

@@ -17,13 +17,13 @@ impl Sums {
 
 /// A file that was read. `hash` is `None` if the file did not occur exactly once, so that its hash check fails.
 #[derive(Clone, Copy)]
-pub(super) struct Seen {
+pub(super) struct HashedFile {
     pub(super) name: &'static str,
     pub(super) hash: Option<Hash>,
 }
 
 /// Checks that the hash in every line is right, and that both files are listed.
-pub(super) fn verify(sums: &str, meta: Seen, state: Seen) -> Result<(), Error> {
+pub(super) fn verify(sums: &str, meta: HashedFile, state: HashedFile) -> Result<(), Error> {
     let files = [meta, state];
     let mut listed = [false; 2];
     for line in sums.lines() {

@@ -71,7 +71,7 @@ fn check(archive: &[u8], expect: &str) {
 }
 
 #[test]
-fn what_is_written_is_read() {
+fn archives_round_trip() {
     let mut state = Vec::new();
     assert_eq!(read(archive().as_slice(), &mut state, LIMIT).unwrap(), meta());
     assert_eq!(state, CONTENT);
@@ -138,7 +138,7 @@ fn the_tar_is_plain_ustar_without_padding() {
 }
 
 #[test]
-fn what_is_no_archive_is_refused() {
+fn non_archives_are_rejected() {
     check(b"", "failed to decompress snapshot: EOF");
     check(b"garb", "failed to decompress snapshot: unexpected EOF");
     check(b"garbage, not a snapshot at all", "failed to decompress snapshot: gzip: invalid header");
@@ -166,7 +166,7 @@ fn truncated_archives_are_refused() {
 }
 
 #[test]
-fn what_follows_the_end_is_refused() {
+fn trailing_data_is_rejected() {
     let good = archive();
     check(&[good.as_slice(), b"xx"].concat(), "unexpected EOF");
     check(&[good.as_slice(), b"xxxxxxxxxxxx"].concat(), "gzip: invalid header");
@@ -268,7 +268,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_answered(bytes in collection::vec(any::<u8>(), 0..2000)) {
+    fn arbitrary_bytes_never_panic(bytes in collection::vec(any::<u8>(), 0..2000)) {
         let _ = read(bytes.as_slice(), &mut Vec::new(), LIMIT);
         let _ = read(gzip(&bytes).as_slice(), &mut Vec::new(), LIMIT);
     }

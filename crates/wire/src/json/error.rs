@@ -20,13 +20,13 @@ enum Kind {
     /// A string that is printed as it is.
     Message(String),
     /// A value of one kind where another was expected.
-    Mismatch { value: String, go_type: String, place: Option<Place> },
+    Mismatch { value: String, go_type: String, place: Option<FieldPath> },
     /// Not a failure: the name of the type that a seed asked for, see `probe`.
     TypeName(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Place {
+struct FieldPath {
     structure: String,
     /// Innermost first.
     path: Vec<String>,
@@ -68,7 +68,7 @@ impl Error {
             return self;
         };
         let (own_name, embedded_as) = names::context(structure);
-        let place = place.get_or_insert_with(|| Place {
+        let place = place.get_or_insert_with(|| FieldPath {
             structure: own_name.to_owned(),
             path: Vec::new(),
             renamed_by_next: false,

@@ -111,7 +111,7 @@ fn fields_match_whatever_their_case_and_with_aliases_their_underscores() {
 
 /// Seen on Consul 1.22: PUT /v1/agent/service/register, /v1/catalog/deregister, /v1/txn.
 #[test]
-fn places_read_as_the_reference_words_them() {
+fn error_paths_match_consul() {
     #[derive(Debug, Default, Deserialize)]
     #[serde(default, rename = "ServiceDefinition|Alias|struct { X bool }")]
     struct ServiceDefinition {
@@ -290,12 +290,12 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_bytes_are_answered(bytes in collection::vec(any::<u8>(), 0..100)) {
+    fn arbitrary_bytes_never_panic(bytes in collection::vec(any::<u8>(), 0..100)) {
         let _ = from_slice::<Request>(&bytes, Options::LENIENT);
     }
 
     #[test]
-    fn near_json_is_answered_and_accepted_only_if_it_is_json(text in "[\\[\\]{}:,\"a0-9eE+. \\\\un-]{0,20}") {
+    fn json_like_input_is_accepted_only_if_valid(text in "[\\[\\]{}:,\"a0-9eE+. \\\\un-]{0,20}") {
         let ours = Value::parse(text.as_bytes(), Mode::Unmarshal).is_ok();
         let theirs = serde_json::from_str::<serde_json::Value>(&text);
         // Lone surrogates are the one thing that Go accepts and serde_json does not; \u is too rare here to matter.

@@ -191,7 +191,7 @@ fn text_that_is_not_utf8_is_kept_as_bytes_and_replaced_in_strings() {
 }
 
 #[test]
-fn unknown_keys_are_passed_over() {
+fn unknown_keys_are_skipped() {
     let bytes = bytes_of("83a141a178a15893c081a101c70105ff02a142a1ff");
     let inner: Inner = from_slice(&bytes).unwrap();
     assert_eq!(inner, Inner { a: "x".to_owned(), b: Bytes::from_static(&[0xff]) });
@@ -287,7 +287,7 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_bytes_are_answered(bytes in collection::vec(any::<u8>(), 0..400)) {
+    fn arbitrary_bytes_never_panic(bytes in collection::vec(any::<u8>(), 0..400)) {
         let _ = from_slice::<Outer>(&bytes);
         let _ = from_slice::<serde_json::Value>(&bytes);
         let _ = from_slice::<Vec<Option<Inner>>>(&bytes);
@@ -296,7 +296,7 @@ proptest! {
     }
 
     #[test]
-    fn broken_records_are_answered(at in 0usize..200, byte in any::<u8>()) {
+    fn corrupt_records_never_panic(at in 0usize..200, byte in any::<u8>()) {
         let mut bytes = to_vec(&Outer::default()).unwrap();
         let at = at % bytes.len();
         bytes[at] = byte;
