@@ -40,7 +40,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
 ];
 
 /// The crates for tests and measurements. Crates that ship may use them only in their tests.
-const PROOFS: &[(&str, &[&str])] = &[
+const TEST_CRATES: &[(&str, &[&str])] = &[
     ("bench", &["gossip"]),
     // It uses no crate of ours, so that it tests Consul in the same way.
     ("conformance", &[]),
@@ -56,13 +56,13 @@ const PROOFS: &[(&str, &[&str])] = &[
 fn crates_use_only_what_lies_below_them() {
     let mut wrong = Vec::new();
     for package in packages() {
-        let rows = || MAY_USE.iter().chain(PROOFS);
+        let rows = || MAY_USE.iter().chain(TEST_CRATES);
         let Some((_, allowed)) = rows().find(|(name, _)| *name == package.name) else {
             wrong.push(format!("{} is new: give it a row in {}", package.name, file!()));
             continue;
         };
         for used in package.dependencies.iter().filter(|used| used.ours) {
-            let proves = used.dev && PROOFS.iter().any(|(name, _)| *name == used.name);
+            let proves = used.dev && TEST_CRATES.iter().any(|(name, _)| *name == used.name);
             if !proves && !allowed.contains(&used.name.as_str()) {
                 wrong.push(format!("{} must not use {}", package.name, used.name));
             }
@@ -72,7 +72,7 @@ fn crates_use_only_what_lies_below_them() {
 }
 
 #[test]
-fn the_table_of_arrows_is_in_order() {
+fn the_dependency_table_is_in_order() {
     let wrong: Vec<String> = MAY_USE
         .iter()
         .enumerate()

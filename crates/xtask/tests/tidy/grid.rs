@@ -9,7 +9,7 @@ use crate::tree::{root, sources};
 /// Folders of `api` that are not concepts: they process the requests and commands of all concepts.
 const PIPELINES: [&str; 2] = ["cli", "http"];
 /// Concepts without replicated state of their own: they are about the agent, the servers, or other concepts.
-const FACE_ONLY: [&str; 5] = ["agent", "debug", "operator", "status", "ui"];
+const API_ONLY: [&str; 5] = ["agent", "debug", "operator", "status", "ui"];
 /// Concepts with commands only, which send requests that belong to other concepts.
 const CLI_ONLY: [&str; 4] = ["exec", "connect", "lock", "watch"];
 
@@ -29,7 +29,7 @@ fn has(path: &str) -> bool {
 }
 
 #[test]
-fn what_is_spoken_of_has_a_meaning() {
+fn api_concepts_exist_in_state() {
     let mut wrong = Vec::new();
     for concept in folders("crates/api/src") {
         let concept = concept.as_str();
@@ -49,7 +49,7 @@ fn what_is_spoken_of_has_a_meaning() {
             wrong.push(format!("api/src/{concept} has no http"));
         }
         let home = format!("crates/state/src/{concept}");
-        if !FACE_ONLY.contains(&concept) && !has(&home) && !has(&format!("{home}.rs")) {
+        if !API_ONLY.contains(&concept) && !has(&home) && !has(&format!("{home}.rs")) {
             wrong.push(format!("api/src/{concept} has no home of the same name in state"));
         }
     }
@@ -57,7 +57,7 @@ fn what_is_spoken_of_has_a_meaning() {
 }
 
 #[test]
-fn folders_say_what_they_are() {
+fn folders_have_module_docs() {
     let mut wrong = Vec::new();
     for of in ["crates/state/src", "crates/api/src"] {
         for folder in folders(of) {

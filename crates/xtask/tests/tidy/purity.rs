@@ -90,7 +90,7 @@ fn pure_crates_use_libraries_that_only_compute() {
 }
 
 #[test]
-fn pure_crates_ask_nothing_of_the_world() {
+fn pure_crates_do_no_io() {
     let mut wrong = Vec::new();
     for source in pure().flat_map(sources_of).filter(|source| !source.is_test()) {
         for (at, line) in source.code_lines() {

@@ -13,7 +13,7 @@ const EMPTY_NAMES: [&str; 8] = ["common", "helper", "helpers", "misc", "types", 
 const EMPTY_ENDS: [&str; 4] = ["Manager", "Helper", "Util", "Utils"];
 
 #[test]
-fn files_open_with_what_they_are() {
+fn files_start_with_module_docs() {
     let wrong: Vec<String> = sources()
         .iter()
         .filter(|source| !source.text.starts_with("//! "))
@@ -39,7 +39,7 @@ fn files_hold_one_concept() {
 }
 
 #[test]
-fn names_say_something() {
+fn names_are_descriptive() {
     let mut wrong = Vec::new();
     for source in sources().iter().filter(|source| !source.is_test()) {
         let stem = source.path.trim_end_matches(".rs").trim_end_matches("/mod").trim_end_matches("/src/lib");
