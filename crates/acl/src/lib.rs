@@ -4,7 +4,7 @@
 //! request's token grants it. With ACLs on, that is a [`TokenAuthorizer`] over [`Grants`], which are compiled from the
 //! [`Rules`] of the token's policies. With ACLs off, it is [`AllowAll`].
 //!
-//! Always true: access is refused unless a rule or the default policy grants it; adding a `deny` never allows more;
+//! Invariants: access is refused unless a rule or the default policy grants it; adding a `deny` never allows more;
 //! decisions allocate nothing.
 //!
 //! Not here: storage of tokens, policies and roles (`state`), and looking up the token of a request (`server`).

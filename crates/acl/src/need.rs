@@ -1,6 +1,6 @@
 //! A permission that a request needs: a resource and an access.
 //!
-//! Always true: a [`Need`] names exactly one resource; refusals build their text from the need, so callers never do.
+//! Invariants: a [`Need`] names exactly one resource; refusals build their text from the need, so callers never do.
 
 use std::borrow::Cow;
 use std::fmt;

@@ -1,6 +1,6 @@
 //! Text that must not be printed, logged or stored by accident.
 //!
-//! Always true: `Debug` does not show the value of a [`Secret`], and there is no `Display` and no `Serialize`.
+//! Invariants: `Debug` does not show the value of a [`Secret`], and there is no `Display` and no `Serialize`.
 //! Comparisons do not reveal where two secrets differ. The value is available only through [`Secret::expose`] and in
 //! fields with `#[serde(with = "acl::secret::exposed")]`, so a search for `expose` finds every use.
 

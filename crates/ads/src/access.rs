@@ -1,6 +1,6 @@
 //! The tokens of a stream.
 //!
-//! Always true: a proxy gets its configuration only with `service:write` on the service that it acts for.
+//! Invariants: a proxy gets its configuration only with `service:write` on the service that it acts for.
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! The stream of one proxy.
 //!
-//! Always true: the token is checked before anything is sent, and regularly while nothing is. When a stream ends, the
+//! Invariants: the token is checked before anything is sent, and regularly while nothing is. When a stream ends, the
 //! proxy keeps the configuration that it has.
 
 use std::collections::BTreeSet;

@@ -1,6 +1,6 @@
 //! Keeps one input current, with blocking queries where there are any.
 //!
-//! Always true: a value stays while the servers cannot be reached. Subscribers wake only if the value has changed.
+//! Invariants: a value stays while the servers cannot be reached. Subscribers wake only if the value has changed.
 
 use std::convert::Infallible;
 use std::sync::Arc;

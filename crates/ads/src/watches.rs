@@ -1,6 +1,6 @@
 //! The inputs that are being watched.
 //!
-//! Always true: proxies share a watch only if they read with the same token. A watch ends with its last proxy.
+//! Invariants: proxies share a watch only if they read with the same token. A watch ends with its last proxy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

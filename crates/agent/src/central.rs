@@ -1,6 +1,6 @@
 //! Completes this agent's proxies and gateways with central defaults (`enable_central_service_config`).
 //!
-//! Always true: without a proxy or gateway no server is asked; registered definitions are kept separately, so that a
+//! Invariants: without a proxy or gateway no server is asked; registered definitions are kept separately, so that a
 //! default that is removed leaves nothing behind.
 //! Not here: what defaults there are and how they merge (`state::config_entry`).
 

@@ -4,7 +4,7 @@
 //! known server. [`Cluster::of_datacenter`] returns a handle for another datacenter, so callers treat all datacenters
 //! alike.
 //!
-//! Always true: a call waits at most `rpc_hold_timeout` for a leader; on a client agent that cannot reach any server it
+//! Invariants: a call waits at most `rpc_hold_timeout` for a leader; on a client agent that cannot reach any server it
 //! fails immediately. A write is retried only if no server can have received it.
 
 use std::future::Future;
@@ -20,7 +20,7 @@ use server::limits::{CallLimits, Exceeded};
 use server::lookup::{Source, TokenCache};
 use server::rpc::{Datacenters, RetryWindow, RpcClient, RpcQuery, method_of};
 use server::{
-    QueryResult, ResponseCache, Error, QueryMeta, ReadMode, ReadOptions, Registration, Server, CacheableResult, Target,
+    CacheableResult, Error, QueryMeta, QueryResult, ReadMode, ReadOptions, Registration, ResponseCache, Server, Target,
 };
 use state::acl::{TokenAnswer, TokenRead};
 use state::coordinate::Coordinate;
@@ -30,7 +30,7 @@ use state::{Command, Index, Outcome, ReadSet, State, Topic};
 use tokio::time::Instant;
 use wire::rpc::Empty;
 
-use crate::cache::{CacheControl, Cached, CacheRead, ReadCache};
+use crate::cache::{CacheControl, CacheRead, Cached, ReadCache};
 use crate::client::Servers;
 use crate::coordinates::{CoordinateBatches, Coordinates};
 use crate::retry::{Attempts, Next};

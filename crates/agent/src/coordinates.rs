@@ -1,6 +1,6 @@
 //! Collects coordinate updates and writes them to the catalog in batches.
 //!
-//! Always true: only the newest coordinate per node and segment is queued, and the queue holds no more than can be
+//! Invariants: only the newest coordinate per node and segment is queued, and the queue holds no more than can be
 //! written in one period.
 
 use std::collections::BTreeMap;

@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
 use wire::rpc::Empty;
 
-use crate::cluster::{remote_address, had_no_effect};
+use crate::cluster::{had_no_effect, remote_address};
 use crate::rpc_methods::EventFire;
 use crate::{Agent, Cluster, exec};
 

@@ -3,7 +3,7 @@
 //! Each such check gets a port from `ports.expose_min_port` to `ports.expose_max_port`, on which the sidecar forwards the
 //! check's path to the application.
 //!
-//! Always true: a check keeps its port while it is exposed. One that cannot be exposed runs as it was written.
+//! Invariants: a check keeps its port while it is exposed. One that cannot be exposed runs as it was written.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};

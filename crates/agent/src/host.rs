@@ -1,6 +1,6 @@
 //! Facts about this machine and its load, for `/v1/agent/host`, in the format of gopsutil.
 //!
-//! Always true: unknown values are zero, as in the reference. If a whole part cannot be read, it is null, and `Errors`
+//! Invariants: unknown values are zero, as in Consul. If a whole part cannot be read, it is null, and `Errors`
 //! has an entry for it.
 //! Not here: other systems than Linux.
 
@@ -58,7 +58,7 @@ impl Host {
             tracing::debug!(part, %error, "failed to read host information");
             errors.push(OpaqueError {});
         };
-        // Errors are listed in the reference's order, so the parts are read in that order.
+        // Errors are listed in Consul's order, so the parts are read in that order.
         let host = Platform::read(root, now).map_err(|error| note("host", error)).ok();
         let memory = Memory::read(root).map_err(|error| note("memory", error)).ok();
         let disk = Disk::of(DISK_PATH).map_err(|error| note("disk", error)).ok();

@@ -1,7 +1,7 @@
 //! The agent, which runs on every node. It stores the services and checks registered with it, runs the checks, and
 //! keeps the catalog in sync.
 //!
-//! Always true:
+//! Invariants:
 //! - An API registration is on disk before the response is sent, and is restored after a restart.
 //! - Changes are synced to the catalog immediately; a periodic comparison catches any that were missed.
 //! - A deregistered check no longer runs.

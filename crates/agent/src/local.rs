@@ -4,7 +4,7 @@
 //! that remove them, [`Local::settle`] marks a write as done. Anti-entropy (Consul documentation, "Anti-Entropy") calls
 //! these three.
 //!
-//! Always true:
+//! Invariants:
 //! - When nothing differs there are no steps, and so no writes.
 //! - A change of only a check's output waits for `check_update_interval`; a change of status does not.
 //! - Each service and check is written with its own token; one that is refused does not stop the others.

@@ -1,10 +1,10 @@
-//! The agent's log: writes `tracing` events in the reference's format to the terminal, to a file, to syslog, and to
+//! The agent's log: writes `tracing` events in Consul's format to the terminal, to a file, to syslog, and to
 //! clients of `/v1/agent/monitor`.
 //!
 //! Each destination has its own level. An event that no destination wants costs nothing, because its call site is
 //! disabled.
 //!
-//! Always true: a line goes to a destination whole, in the order of the events; a slow watcher loses lines (which are
+//! Invariants: a line goes to a destination whole, in the order of the events; a slow watcher loses lines (which are
 //! counted) and never delays the agent.
 //! Not here: fields of spans (call sites say what a line needs); HTTP (`api`).
 

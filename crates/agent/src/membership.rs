@@ -1,6 +1,6 @@
 //! Reports the members of the LAN pool to the leader's tasks (`server::leader`).
 //!
-//! Always true: only Consul agents are reported. A plain Serf agent may be a member of the pool, but it is not a node
+//! Invariants: only Consul agents are reported. A plain Serf agent may be a member of the pool, but it is not a node
 //! of the datacenter.
 //!
 //! Not here: what the members mean for the catalog and for raft, which the leader's tasks decide.

@@ -12,7 +12,7 @@ use server::leader::Report;
 use server::rpc::Call;
 use server::{Error, RaftServer, Target};
 
-use crate::cluster::{remote_address, had_no_effect};
+use crate::cluster::{had_no_effect, remote_address};
 use crate::pool::{KeyringOperation, KeyringResponse};
 use crate::{Agent, Cluster};
 
@@ -43,7 +43,7 @@ impl Cluster {
                     let asked = TransferLeader { id: id.unwrap_or_default().to_owned() };
                     asked.run(&server, may).await.map(drop)
                 }
-                // Compat: the reference's servers accept this only over gRPC.
+                // Compat: Consul's servers accept this only over gRPC.
                 Target::There(address) => self.far().transfer_leadership(address, id, &**may).await,
             }
         })

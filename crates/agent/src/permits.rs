@@ -1,6 +1,6 @@
 //! Checks permissions for changes to this agent's services and checks.
 //!
-//! Always true: the rules are the catalog's (`state::catalog::Permit`), applied to this agent's records.
+//! Invariants: the rules are the catalog's (`state::catalog::Permit`), applied to this agent's records.
 //!
 //! Not here: definitions in configuration files, which need no permission.
 

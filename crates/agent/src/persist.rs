@@ -1,4 +1,4 @@
-//! Registrations in the data directory, in the reference's own layout, so that Consul and Curule can use each other's
+//! Registrations in the data directory, in Consul's own layout, so that Consul and Curule can use each other's
 //! directories:
 //!
 //! ```text
@@ -7,7 +7,7 @@
 //! checks/state/<sha256 of check id>     {"CheckID","Output","Status","Expires"}
 //! ```
 //!
-//! Always true: a file is complete or absent (written to a temporary file, synced, renamed), and readable by its owner
+//! Invariants: a file is complete or absent (written to a temporary file, synced, renamed), and readable by its owner
 //! only, since it may hold a token. A file that cannot be read is logged and left in place.
 
 use std::fs;

@@ -5,7 +5,7 @@
 //! through this binary again ([`launch`]), which restores the original settings and then executes the program. Doing
 //! that between `fork` and `exec` would need unsafe code, and a fork, which is slow for a server with a large state.
 //!
-//! Always true: `NOTIFY_SOCKET` is removed from a program's environment, or it could send messages to systemd in the
+//! Invariants: `NOTIFY_SOCKET` is removed from a program's environment, or it could send messages to systemd in the
 //! agent's name; starting a program that does not exist fails with the system's own error.
 //! Not here: programs started by the command line (`lock`, `watch`): that process does not change its own settings.
 

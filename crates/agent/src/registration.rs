@@ -481,7 +481,7 @@ impl Agent {
         self.check_bare_sidecars();
     }
 
-    /// Compat: the reference does not store the default checks of sidecars; it creates them again.
+    /// Compat: Consul does not store the default checks of sidecars; it creates them again.
     fn check_bare_sidecars(&self) {
         let bare: Vec<(NodeService, String)> = self.with_local(|local| {
             let sidecars = local.services().filter(|local| local.is_sidecar);

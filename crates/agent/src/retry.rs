@@ -1,6 +1,6 @@
 //! Decides whether and when a client agent retries a failed call.
 //!
-//! Always true: while no server can be reached, a call tries each of them once and fails without waiting. It waits only
+//! Invariants: while no server can be reached, a call tries each of them once and fails without waiting. It waits only
 //! for an election, or for a server that has just closed its connection and is probably restarting.
 //! Not here: the time limit for all attempts (`rpc_hold_timeout`), and which failures may be retried at all.
 
@@ -10,7 +10,7 @@ use server::Error;
 use tokio::time::Instant;
 
 /// A server that closed its connection may need this fraction of `rpc_hold_timeout` to restart. Compat: the longest
-/// first pause of the reference.
+/// first pause of Consul.
 const RESTART_PART: u32 = 16;
 
 /// What to do after a failed attempt.

@@ -3,7 +3,7 @@
 //! The first server of the list is used until it fails or the list is shuffled. So connections are reused, while the
 //! agents of a cluster are still spread over its servers.
 //!
-//! Always true: the list has exactly the servers that [`Routing::follow`] was given last, each once; time and
+//! Invariants: the list has exactly the servers that [`Routing::follow`] was given last, each once; time and
 //! randomness are arguments.
 //! Not here: sending requests. The caller reports the result.
 
@@ -215,7 +215,7 @@ mod tests {
         let (mut routing, mut rng) = knowing("abcde", 1);
         let before = names(routing.servers());
         let order = routing.propose(Instant::now(), 5, &mut rng);
-        assert_eq!(names(routing.servers()), before, "nothing moves before somebody answered");
+        assert_eq!(names(routing.servers()), before, "nothing moves before a peer has answered");
         let proposed = names(&order);
         assert_ne!(proposed, before);
         // Meanwhile, one of the proposed servers is removed and another is added.
@@ -233,7 +233,7 @@ mod tests {
         routing.follow(servers(&left), &mut rng);
         let before = names(routing.servers());
         assert!(!routing.settle(order.clone(), 0));
-        assert!(!routing.settle(order, 3), "nobody answered");
+        assert!(!routing.settle(order, 3), "no peer has answered");
         assert_eq!(names(routing.servers()), before);
     }
 

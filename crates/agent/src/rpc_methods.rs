@@ -6,7 +6,7 @@ use acl::{Need, Resource};
 use gossip::serf::consul;
 use serde::{Deserialize, Serialize};
 use server::Error;
-use server::rpc::{HandledBy, Call, Method};
+use server::rpc::{Call, HandledBy, Method};
 use state::kv::Octets;
 use wire::rpc::Empty;
 

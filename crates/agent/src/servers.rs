@@ -1,6 +1,6 @@
 //! Bootstraps the cluster, reports gossip members to the leader's tasks, and transfers leadership when a server leaves.
 //!
-//! Always true: a server that already belongs to a cluster never bootstraps a new one.
+//! Invariants: a server that already belongs to a cluster never bootstraps a new one.
 //!
 //! Not here: which servers join and vote (`server::leader`).
 

@@ -53,7 +53,7 @@ pub struct Connect {
     pub sidecar_service: Option<Box<ServiceDefinition>>,
 }
 
-/// A separate type, because the reference's errors name it.
+/// A separate type, because Consul's errors name it.
 fn check_types<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Vec<CheckType>, D::Error> {
     #[derive(Deserialize)]
     #[serde(rename = "structs.CheckTypes")]
@@ -67,7 +67,7 @@ const RESERVED_META: &str = "consul-";
 const LABEL_BYTES_MAX: usize = 63;
 
 impl ServiceDefinition {
-    /// Returns the errors that the reference returns before it registers a service over the API.
+    /// Returns the errors that Consul returns before it registers a service over the API.
     pub fn validate(&self) -> Result<(), Error> {
         if self.name.is_empty() {
             return Err(Error::invalid("Missing service name"));

@@ -1,6 +1,6 @@
 //! Sidecar proxies: proxies that are registered as part of a service's definition.
 //!
-//! Always true: a sidecar's id is its service's id with a suffix, so that registering again replaces it; it is removed
+//! Invariants: a sidecar's id is its service's id with a suffix, so that registering again replaces it; it is removed
 //! with its service.
 //! Not here: the proxy itself and its configuration (the mesh).
 

@@ -26,7 +26,7 @@ const RETRY: Duration = Duration::from_secs(15);
 /// When a server comes up, the catalog is compared within this time. The moment is random, so that agents do not all do
 /// it at once.
 const SERVER_UP: Duration = Duration::from_secs(3);
-/// A follower's answer that is older than this is not used for the comparison. Compat: as in the reference.
+/// A follower's answer that is older than this is not used for the comparison. Compat: as in Consul.
 const STALE_MAX: Duration = Duration::from_secs(2);
 /// How often a write is tried while other clients keep changing the catalog.
 const CONFLICTS_MAX: usize = 4;

@@ -1,8 +1,8 @@
 //! The tokens that an agent uses for its own requests (`acl.tokens`, `/v1/agent/token/<name>`).
 //!
-//! Always true: requests for a service use the service's token. If it has none, they use the agent's default token,
+//! Invariants: requests for a service use the service's token. If it has none, they use the agent's default token,
 //! never one with more permissions. Tokens set over the API are stored in `acl-tokens.json` in the data directory if
-//! the configuration says so, in the reference's format, and take precedence over the configured ones.
+//! the configuration says so, in Consul's format, and take precedence over the configured ones.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

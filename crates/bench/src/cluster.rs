@@ -130,7 +130,7 @@ pub async fn leader(servers: &Servers) -> Result<usize> {
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    bail!("nobody leads")
+    bail!("there is no leader")
 }
 
 pub struct Measured {

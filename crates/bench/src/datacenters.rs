@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
-use crate::cluster::{WAIT_TIMEOUT, Row, Servers, VALUE, here, measure};
+use crate::cluster::{Row, Servers, VALUE, WAIT_TIMEOUT, here, measure};
 use crate::load::{Connection, request, request_as};
 use crate::subject::binary;
 

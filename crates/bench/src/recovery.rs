@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 
-use crate::cluster::{WAIT_TIMEOUT, Row, VALUE, ask, leader, measure, ours, ours_at, put, start};
+use crate::cluster::{Row, VALUE, WAIT_TIMEOUT, ask, leader, measure, ours, ours_at, put, start};
 use crate::load::{Connection, request};
 
 /// The data that a new server has to catch up on: this many values, of `LARGE` bytes each.

@@ -1,6 +1,6 @@
 //! Certificate signing requests (PKCS #10).
 //!
-//! Always true: only the key and the names are read from a request. Constraints and key usages that it asks for never
+//! Invariants: only the key and the names are read from a request. Constraints and key usages that it asks for never
 //! reach a certificate.
 
 use std::net::IpAddr;

@@ -1,6 +1,6 @@
 //! A CA certificate with its private key, and the certificates that it signs.
 //!
-//! Always true: no certificate is valid for longer than its issuer, and an expired issuer signs nothing.
+//! Invariants: no certificate is valid for longer than its issuer, and an expired issuer signs nothing.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Certificates of the service mesh as values: SPIFFE IDs, signing requests, and the certificates made from them.
 //!
-//! Always true: keys, serial numbers and times are arguments; times are Unix seconds. A [`Csr`] has a valid signature.
+//! Invariants: keys, serial numbers and times are arguments; times are Unix seconds. A [`Csr`] has a valid signature.
 //! No error contains a private key.
 //!
 //! Not here: what is stored (`state::ca`), who may have a certificate (`state::ca::admit`), key generation and Vault

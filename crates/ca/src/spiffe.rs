@@ -1,6 +1,6 @@
 //! SPIFFE IDs: the URIs that name services, agents and the authority in certificates.
 //!
-//! Always true: parsing a formatted ID gives the same ID, whatever characters its names contain.
+//! Invariants: parsing a formatted ID gives the same ID, whatever characters its names contain.
 
 use std::fmt;
 

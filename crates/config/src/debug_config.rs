@@ -1,7 +1,7 @@
 //! The configuration as `/v1/agent/self` shows it under `DebugConfig`.
 //!
-//! Always true: names and forms are the reference's (durations as text, lists never null, ports `-1` when off); secrets
-//! show as `hidden`. Settings that Curule does not have are absent, or have the reference's default.
+//! Invariants: names and forms are Consul's (durations as text, lists never null, ports `-1` when off); secrets
+//! show as `hidden`. Settings that Curule does not have are absent, or have Consul's default.
 
 mod definitions;
 mod sections;
@@ -200,7 +200,7 @@ fn resolved(runtime: &Runtime) -> Vec<(&'static str, Value)> {
         ("UIConfig.Enabled", json!(runtime.ui.enabled)),
         ("UIConfig.HCPEnabled", json!(false)),
         ("UseStreamingBackend", json!(runtime.merged.bool("use_streaming_backend").unwrap_or(true))),
-        // Compat: the reference shows an empty object for each watch.
+        // Compat: Consul shows an empty object for each watch.
         ("Watches", runtime.watches.iter().map(|_| json!({})).collect()),
     ]
 }

@@ -1,9 +1,9 @@
 //! Converts a parsed file to [`RawConfig`], for both HCL and JSON.
 //!
-//! Always true: all errors of a file are reported together, with Consul's messages and in Consul's order; values are
+//! Invariants: all errors of a file are reported together, with Consul's messages and in Consul's order; values are
 //! never converted between strings, numbers and bools.
 //!
-//! The reference first reads HCL into plain maps and lists, where each block is a list of maps. Where it expects no
+//! Consul first reads HCL into plain maps and lists, where each block is a list of maps. Where it expects no
 //! list, it then unwraps lists with one element. [`Plain`] is that intermediate form: quirks such as `server = [true]`
 //! follow from it.
 
@@ -13,7 +13,7 @@ use hcl::{Kind, Object};
 use serde_json::{Map, Number, Value};
 
 use crate::schema::{AGENT, Schema, Shape};
-use crate::written::{Section, Setting, RawConfig};
+use crate::written::{RawConfig, Section, Setting};
 
 /// What is wrong with a file.
 #[derive(Debug, Clone, PartialEq, Eq)]

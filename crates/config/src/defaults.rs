@@ -1,9 +1,9 @@
 //! The default values of the configuration.
 //!
-//! Always true: defaults are merged like files. The general ones come first and those of `-dev` second, so that files
+//! Invariants: defaults are merged like files. The general ones come first and those of `-dev` second, so that files
 //! and flags override both. Internal settings come last, so that nothing overrides them.
 
-use crate::written::{Setting, RawConfig};
+use crate::written::{RawConfig, Setting};
 
 enum Default {
     Bool(bool),

@@ -1,6 +1,6 @@
 //! Services and checks as configuration files define them, in the form in which the agent's API takes them.
 //!
-//! Always true: a definition contains what was written, and the defaults that the reference sets while reading files;
+//! Invariants: a definition contains what was written, and the defaults that Consul sets while reading files;
 //! empty and zero members are left out, as by Go's client. The agent validates it.
 
 use std::collections::BTreeMap;

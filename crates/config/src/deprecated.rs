@@ -1,10 +1,10 @@
 //! Maps deprecated keys to their replacements, with warnings.
 //!
-//! Always true: after [`migrate`], no deprecated key remains. If both names are set, the current one wins.
+//! Invariants: after [`migrate`], no deprecated key remains. If both names are set, the current one wins.
 
-use crate::written::{Setting, RawConfig};
+use crate::written::{RawConfig, Setting};
 
-/// Keys that were only renamed: older name, current name. In the order of the reference's warnings.
+/// Keys that were only renamed: older name, current name. In the order of Consul's warnings.
 const MOVED: &[(&str, &str)] = &[
     ("acl.tokens.agent_master", "acl.tokens.agent_recovery"),
     ("acl_agent_master_token", "acl.tokens.agent_recovery"),

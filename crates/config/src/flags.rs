@@ -4,7 +4,7 @@ use std::fmt;
 
 use go::flags::{self, Fault, Flag, Kind};
 
-use crate::written::{Setting, RawConfig};
+use crate::written::{RawConfig, Setting};
 
 /// The parsed command line of `agent`.
 #[derive(Clone, Default)]

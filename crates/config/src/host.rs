@@ -1,6 +1,6 @@
 //! What the configuration needs to know about the machine: its name, its addresses, its limits.
 //!
-//! Always true: resolving a configuration reads nothing but this value, so tests can describe any machine.
+//! Invariants: resolving a configuration reads nothing but this value, so tests can describe any machine.
 
 use std::fmt;
 use std::net::IpAddr;

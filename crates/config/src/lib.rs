@@ -3,9 +3,9 @@
 //! Read in this order: [`flags`] (the command line of `agent`), [`sources`] (files and their merge), [`schema`] (all
 //! keys), [`written`] (raw values), [`resolve`] (typed values, with `address_template`), [`runtime`] (the result).
 //!
-//! Always true: [`load`] is a function of its arguments (files are read before, by [`Sources::read`]; the machine is
+//! Invariants: [`load`] is a function of its arguments (files are read before, by [`Sources::read`]; the machine is
 //! a value, [`Host`]); a [`Runtime`] has passed every check that needs no other crate; error and warning texts are those of
-//! the reference.
+//! Consul.
 //!
 //! Not here: validation of service and check definitions (they are carried as written, see [`definition`]), the node ID
 //! file.

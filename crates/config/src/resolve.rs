@@ -1,6 +1,6 @@
 //! Resolves the merged sources to a [`Runtime`].
 //!
-//! Always true: most errors are collected, because Consul reports them together after its other checks. Errors that
+//! Invariants: most errors are collected, because Consul reports them together after its other checks. Errors that
 //! stop Consul immediately are returned immediately. Unset values come from `defaults` or from the machine.
 
 pub(crate) mod addresses;
@@ -15,7 +15,7 @@ use crate::definition;
 use crate::error::Error;
 use crate::host::{Cidr, Host};
 use crate::runtime::{Join, Joining, KvMirror, Runtime, Watch};
-use crate::written::{Section, RawConfig};
+use crate::written::{RawConfig, Section};
 
 /// Errors in individual values, reported together at the end.
 #[derive(Debug, Default)]

@@ -1,6 +1,6 @@
 //! The resolved configuration: typed, with all defaults applied.
 //!
-//! Always true: built only by [`crate::resolve`] and handed out only after validation; secrets in it are never printed.
+//! Invariants: built only by [`crate::resolve`] and handed out only after validation; secrets in it are never printed.
 //! A port of `None` is a listener that is off; a rate of `None` is unlimited.
 
 use std::collections::BTreeMap;

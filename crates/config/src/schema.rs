@@ -1,6 +1,6 @@
 //! Which keys a configuration may contain, and what each may hold.
 //!
-//! Always true: every key that the reference knows is here, including those that Curule does not implement (see
+//! Invariants: every key that Consul knows is here, including those that Curule does not implement (see
 //! [`crate::unbuilt`]); a key that is not here is an error.
 
 mod agent;

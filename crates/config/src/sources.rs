@@ -1,6 +1,6 @@
 //! Reads configuration files, directories, fragments and flags, and merges them into one [`RawConfig`].
 //!
-//! Always true: directories are read in the order of file names and not recursively; files in a directory that are
+//! Invariants: directories are read in the order of file names and not recursively; files in a directory that are
 //! neither `.json` nor `.hcl` are skipped with a warning unless a format was forced (naming such a file explicitly is
 //! an error); a later source overrides an earlier one.
 
@@ -11,7 +11,7 @@ use std::path::Path;
 use crate::decode::{self, Fault, Format};
 use crate::error::{Error, several};
 use crate::flags::Flags;
-use crate::written::{Setting, RawConfig};
+use crate::written::{RawConfig, Setting};
 use crate::{defaults, deprecated, unbuilt};
 
 /// Largest configuration file that is read.

@@ -1,4 +1,4 @@
-//! Loads whole configurations, and checks the result or the messages, which are the reference's.
+//! Loads whole configurations, and checks the result or the messages, which are Consul's.
 
 use std::fs;
 

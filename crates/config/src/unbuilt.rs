@@ -1,10 +1,10 @@
-//! Keys that are understood but do nothing: those not built yet, and those that only the reference's Enterprise edition
+//! Keys that are understood but do nothing: those not built yet, and those that only Consul's Enterprise edition
 //! acts on.
 //!
-//! Always true: the user is warned about a key in [`NO_EFFECT`] if a source turns something on with it, but not if it
+//! Invariants: the user is warned about a key in [`NO_EFFECT`] if a source turns something on with it, but not if it
 //! turns something off. When a feature is built, its lines are removed here.
 
-use crate::written::{Setting, RawConfig};
+use crate::written::{RawConfig, Setting};
 
 /// Keys whose setting changes nothing yet. A section stands for all its keys.
 ///
@@ -56,7 +56,7 @@ pub(crate) fn without_effect(written: &RawConfig) -> Vec<String> {
         .collect()
 }
 
-/// The warnings about Enterprise keys in one source, with Consul's wording and order. Keys that the reference ignores
+/// The warnings about Enterprise keys in one source, with Consul's wording and order. Keys that Consul ignores
 /// after its warning are removed.
 pub(crate) fn enterprise(written: &mut RawConfig) -> Vec<String> {
     let has_text = |path: &str| written.text(path).is_some_and(|text| !text.is_empty());
@@ -124,8 +124,7 @@ fn enables_feature(path: &str, setting: &Setting) -> bool {
         Setting::Float(value) => *value > 0.0,
         Setting::Text(text) => !matches!(text.as_str(), "" | "disabled"),
         Setting::Section(section) => {
-            section.bool("enabled") != Some(false)
-                && section.iter().any(|(name, inner)| enables_feature(name, inner))
+            section.bool("enabled") != Some(false) && section.iter().any(|(name, inner)| enables_feature(name, inner))
         }
         Setting::Texts(list) => !list.is_empty(),
         Setting::Frees(list) => !list.is_empty(),

@@ -1,6 +1,6 @@
 //! Validates a configuration, in the same order as Consul.
 //!
-//! Always true: the first violated rule is reported. Collected errors in individual values are reported at the same
+//! Invariants: the first violated rule is reported. Collected errors in individual values are reported at the same
 //! point as in Consul. Unimplemented security settings are checked last and prevent startup.
 
 use std::collections::BTreeMap;

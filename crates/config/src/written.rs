@@ -1,6 +1,6 @@
 //! The raw configuration: values from the sources, checked against the schema, and the rules for merging them.
 //!
-//! Always true: a [`Section`] holds only keys of its [`Schema`], each with a [`Setting`] of the key's shape; unset keys
+//! Invariants: a [`Section`] holds only keys of its [`Schema`], each with a [`Setting`] of the key's shape; unset keys
 //! are absent. Printing a section for debugging shows names, never values, since any of them may be a secret.
 
 use std::collections::BTreeMap;

@@ -4,7 +4,7 @@
 //! that is already running. Run them against HashiCorp's Consul to prove the expectations themselves. Otherwise each
 //! test binary starts one Curule agent with `-dev` (`CURULE_BIN`, or `curule` beside the test executable's directory).
 //!
-//! Always true: all tests of a binary share one agent and run in parallel, so each uses unique names ([`unique`]); no
+//! Invariants: all tests of a binary share one agent and run in parallel, so each uses unique names ([`unique`]); no
 //! agent outlives its test process, however that ends; every wait has a bound.
 //! This crate uses no other crate of ours, so it tests Consul and Curule in the same way.
 

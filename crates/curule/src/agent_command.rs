@@ -173,7 +173,9 @@ impl Running {
         role.agent().start_sync();
         if let Some(enrollment) = identities.enrollment.clone() {
             let (agent, orders) = (role.agent().clone(), orders.clone());
-            tokio::spawn(async move { enrollment.keep_renewed(&agent, || order(&orders, ControlCommand::Reload)).await });
+            tokio::spawn(
+                async move { enrollment.keep_renewed(&agent, || order(&orders, ControlCommand::Reload)).await },
+            );
         }
 
         let file_watcher = auto_reload::watch(&arguments, &runtime, started, orders);
@@ -389,7 +391,7 @@ fn register_configured(agent: &Agent, runtime: &Runtime) -> Result<(), String> {
     agent.reload_configured(&services, &checks).map_err(|error| error.to_string())
 }
 
-/// Refuses a `protocol` that the compatible version of the reference does not support.
+/// Refuses a `protocol` that the compatible version of Consul does not support.
 fn check_protocol_version(protocol: Option<i64>) -> Result<(), String> {
     let (min, max) = (i64::from(crate::PROTOCOL_MIN), i64::from(crate::PROTOCOL_MAX));
     let wrong = match protocol {

@@ -11,7 +11,7 @@ pub fn print(runtime: &Runtime, node_id: &str) {
     print!("{}", text(runtime, node_id));
 }
 
-/// The reference aligns the names to the right, at this column.
+/// Consul aligns the names to the right, at this column.
 const COLUMN: usize = 22;
 
 fn text(runtime: &Runtime, node_id: &str) -> String {

@@ -82,7 +82,7 @@ pub fn checked(mut loaded: Loaded) -> Result<Loaded, String> {
         // Compat: the API rejects these addresses, but files may use them.
         if matches!(definition.address.as_str(), "0.0.0.0" | "::" | "[::]") {
             warnings.push(format!(
-                "service {name:?}: nobody can connect to the address {}; leave it out to use the node's",
+                "service {name:?}: clients cannot connect to the address {}; leave it out to use the node's",
                 definition.address
             ));
             definition.address.clear();

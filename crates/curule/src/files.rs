@@ -1,6 +1,6 @@
 //! Files that the configuration refers to. They are read at startup and checked by `validate`.
 //!
-//! Always true: an error names the setting, the file and the reason.
+//! Invariants: an error names the setting, the file and the reason.
 
 use std::fs;
 use std::path::Path;

@@ -1,6 +1,6 @@
 //! Opens `ports.grpc` and `ports.grpc_tls`.
 //!
-//! Always true: a port that may have been meant for TLS never serves plain text; a default port that is in use does not
+//! Invariants: a port that may have been meant for TLS never serves plain text; a default port that is in use does not
 //! stop the agent, so that several agents can share a machine without naming gRPC ports.
 
 use std::io;

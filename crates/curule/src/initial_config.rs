@@ -1,7 +1,7 @@
 //! What the leader's tasks need to know of the configuration: this server's node, the initial management token, and what the
 //! state begins with (`config_entries.bootstrap`, `autopilot`, `feature_gates.bootstrap`).
 //!
-//! Always true: what is wrong with an entry is reported before the agent starts.
+//! Invariants: what is wrong with an entry is reported before the agent starts.
 
 use std::collections::BTreeMap;
 

@@ -32,7 +32,7 @@ use api::cli::{Io, Program, Version};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// The release of the reference that this is compatible with. Clients and scripts compare it.
+/// The release of Consul that this is compatible with. Clients and scripts compare it.
 pub const COMPATIBLE_VERSION: &str = "2.1.0";
 /// The range of supported agent protocols.
 pub const PROTOCOL_MIN: u32 = 2;

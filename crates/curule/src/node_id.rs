@@ -1,4 +1,4 @@
-//! The node ID. As in the reference, it is kept in the file `node-id` in the data directory.
+//! The node ID. As in Consul, it is kept in the file `node-id` in the data directory.
 
 use std::fs;
 use std::io;

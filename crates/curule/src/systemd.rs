@@ -1,6 +1,6 @@
 //! Reports the agent's state to systemd, for units with `Type=notify` or `Type=notify-reload` (`sd_notify(3)`).
 //!
-//! Always true: without `NOTIFY_SOCKET` nothing happens; a message that cannot be sent is logged and lost.
+//! Invariants: without `NOTIFY_SOCKET` nothing happens; a message that cannot be sent is logged and lost.
 //! Not here: hiding the variable from programs that the agent starts (`agent::program`).
 
 use std::ffi::OsString;

@@ -1,6 +1,6 @@
 //! The `watches` of the configuration, run by the agent over its own HTTP API.
 //!
-//! Always true: errors in any watch are reported before the first one starts; watches end when [`Running`] is dropped.
+//! Invariants: errors in any watch are reported before the first one starts; watches end when [`Running`] is dropped.
 //! Not here: what a watch is and does (`api::watch`).
 
 use std::net::{IpAddr, SocketAddr};

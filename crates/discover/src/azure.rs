@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 
 use crate::arguments::Arguments;
-use crate::request::{ProviderClient, PAGES_MAX, decode, encoded};
+use crate::request::{PAGES_MAX, ProviderClient, decode, encoded};
 
 const API: &str = "https://management.azure.com";
 const LOGIN: &str = "https://login.microsoftonline.com";

@@ -3,7 +3,7 @@
 use serde::Deserialize;
 
 use crate::arguments::Arguments;
-use crate::request::{ProviderClient, PAGES_MAX, encoded};
+use crate::request::{PAGES_MAX, ProviderClient, encoded};
 
 const API: &str = "https://api.digitalocean.com";
 

@@ -11,7 +11,7 @@ use regex::Regex;
 use serde::Deserialize;
 
 use crate::arguments::Arguments;
-use crate::request::{ProviderClient, PAGES_MAX, decode, encoded};
+use crate::request::{PAGES_MAX, ProviderClient, decode, encoded};
 
 const API: &str = "https://compute.googleapis.com";
 const METADATA: &str = "metadata.google.internal";
@@ -77,7 +77,11 @@ pub fn zone_pattern(arguments: &Arguments) -> Result<Regex, String> {
     Regex::new(arguments.get("zone_pattern")).map_err(|error| format!("zone_pattern: {error}"))
 }
 
-pub async fn addresses(arguments: &Arguments, caller: &ProviderClient<'_>, now: SystemTime) -> Result<Vec<String>, String> {
+pub async fn addresses(
+    arguments: &Arguments,
+    caller: &ProviderClient<'_>,
+    now: SystemTime,
+) -> Result<Vec<String>, String> {
     let (tag, zones) = (arguments.needed("tag_value")?, zone_pattern(arguments)?);
     let file = Some(arguments.get("credentials_file").to_owned()).filter(|file| !file.is_empty());
     let account = match file.or_else(|| caller.variable("GOOGLE_APPLICATION_CREDENTIALS")) {

@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use crate::arguments::Arguments;
 use crate::kubeconfig::{self, Access};
-use crate::request::{ProviderClient, PAGES_MAX, encoded};
+use crate::request::{PAGES_MAX, ProviderClient, encoded};
 
 /// The pod annotation that selects the port to join, by name or number.
 const PORT: &str = "consul.hashicorp.com/auto-join-port";

@@ -3,7 +3,7 @@
 //! One file per provider. The arguments are those of Consul's auto-join. `endpoint` may name another address of the
 //! API, for private clouds and tests. [`aws`] also signs the bearer tokens of `aws-iam` logins.
 //!
-//! Always true: requests go only to the API of the given provider, and to the metadata service of its machines if there
+//! Invariants: requests go only to the API of the given provider, and to the metadata service of its machines if there
 //! are no other credentials. Messages show neither arguments nor responses that may contain a secret.
 
 mod arguments;

@@ -1,6 +1,6 @@
 //! Requests to the APIs of providers.
 //!
-//! Always true: responses are bounded in size and time, and a request that may succeed later is retried a few times.
+//! Invariants: responses are bounded in size and time, and a request that may succeed later is retried a few times.
 //! Metadata services are contacted directly, never through a proxy.
 
 use std::time::Duration;

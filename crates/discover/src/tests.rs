@@ -38,7 +38,7 @@ impl MockServer {
                 let request = String::from_utf8_lossy(&request).into_owned();
                 let answers = script.iter_mut().find(|(part, answers)| request.contains(part) && !answers.is_empty());
                 let (status, body) =
-                    answers.map_or_else(|| (404, "nobody expected this".to_owned()), |(_, answers)| answers.remove(0));
+                    answers.map_or_else(|| (404, "unexpected request".to_owned()), |(_, answers)| answers.remove(0));
                 record.lock().unwrap().push(request);
                 let head =
                     format!("HTTP/1.1 {status} Words\r\nContent-Length: {}\r\nConnection: close\r\n\r\n", body.len());
@@ -227,7 +227,8 @@ async fn kubernetes_lists_pods_that_are_ready() {
     let pods = [pod("10.0.0.1", "True", "{}"), pod("10.0.0.2", "False", "{}"), pod("10.0.0.3", "True", &port("serf"))];
     let page = format!(r#"{{"metadata": {{}}, "items": [{}]}}"#, pods.join(", "));
     let api =
-        MockServer::start(vec![("namespaces/apps/pods?limit=500&labelSelector=app%3Dconsul", ok(&[&page, &page]))]).await;
+        MockServer::start(vec![("namespaces/apps/pods?limit=500&labelSelector=app%3Dconsul", ok(&[&page, &page]))])
+            .await;
     let text = "provider=k8s namespace=apps label_selector=\"app=consul\" endpoint={here}";
     assert_eq!(api.find(text, &[]).await.unwrap(), ["10.0.0.1", "10.0.0.3:8301"]);
     let on_host = api.find(&format!("{text} host_network=true"), &[]).await;

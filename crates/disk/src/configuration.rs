@@ -1,6 +1,6 @@
 //! The configuration of the cluster: one small file, replaced as a whole.
 //!
-//! Always true: the file holds the complete old or the complete new configuration; damage is reported as an error.
+//! Invariants: the file holds the complete old or the complete new configuration; damage is reported as an error.
 
 use std::fs;
 use std::io::{ErrorKind, Write};

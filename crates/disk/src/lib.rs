@@ -9,7 +9,7 @@
 //! raft/snapshots/<term>-<index>-<millis>/    meta.json, state.bin
 //! ```
 //!
-//! Always true:
+//! Invariants:
 //! - `append` returns after `fdatasync`; a new file's directory is synced before the file is relied on.
 //! - A write that runs out of space leaves the log unchanged; a failed sync permanently blocks further writes.
 //! - The tail that a crash left unfinished is cut off at the next start; damage anywhere else is an error that

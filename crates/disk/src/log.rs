@@ -1,6 +1,6 @@
 //! The log: segments of records, appended to and synced, indexed in memory.
 //!
-//! Always true: each segment begins with the hard state at the time of its creation, so that removing old segments
+//! Invariants: each segment begins with the hard state at the time of its creation, so that removing old segments
 //! never removes the newest hard state. The index in that first record is normally zero. After a restore it is the
 //! index at which the log starts again, and older segments no longer count.
 //!
@@ -28,7 +28,7 @@ use raft::eraftpb::{Entry, HardState};
 use replica::{LogStore, Recovered, SnapshotMeta, StoreError};
 
 use crate::files::{self, Files, LogFile};
-use crate::segment::{self, ReadResult, HEADER, Header, Kind};
+use crate::segment::{self, HEADER, Header, Kind, ReadResult};
 use crate::{broken, configuration, failed, make_dir, private, raft_dir, snapshot, sync_dir};
 
 /// A segment is closed when it has grown past this.

@@ -7,7 +7,7 @@
 //! 16 term (8)         24 body length (4)  28 body crc32 (4)     32 crc32 of bytes 0..32 (4)
 //! ```
 //!
-//! Always true:
+//! Invariants:
 //! - The header has its own checksum, so that a damaged length is not taken for a record that was cut short.
 //! - Appends are numbered, and the last record of each is marked: an append is there as a whole or not at all. An
 //!   append starts only after the previous one is synced, so an invalid record before the last append is always damage.
@@ -130,7 +130,11 @@ pub(crate) fn read(bytes: &[u8], at: usize) -> ReadResult<'_> {
         Err(reason) => return ReadResult::Wrong(reason),
     };
     let Some(body) = rest.get(HEADER..HEADER + stored.length) else { return ReadResult::Short };
-    if crc32fast::hash(body) == stored.crc { ReadResult::Record(stored.header, body) } else { ReadResult::Wrong("body") }
+    if crc32fast::hash(body) == stored.crc {
+        ReadResult::Record(stored.header, body)
+    } else {
+        ReadResult::Wrong("body")
+    }
 }
 
 /// Whether the invalid record at `at` in the newest segment is a torn write rather than corruption. That is the case if

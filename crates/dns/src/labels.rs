@@ -1,6 +1,6 @@
 //! Parses the labels of a name below the zone, from right to left.
 //!
-//! Always true: reading a name looks nothing up; text taken from a name is lower case and printable, other
+//! Invariants: reading a name looks nothing up; text taken from a name is lower case and printable, other
 //! bytes are escaped as `\.` or `\123`, which no registered name can look like.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

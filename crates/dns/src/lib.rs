@@ -4,7 +4,7 @@
 //! know by itself it names in its [`Outcome`]. [`serve`] is the shell around it: sockets, time, chance and
 //! upstream resolvers.
 //!
-//! Always true:
+//! Invariants:
 //! - No request makes it panic, loop without a bound, or send more over UDP than the asker said it can take,
 //!   save a single record that is longer than that.
 //! - Everything that is shown was asked for through an [`acl::Authorizer`].
@@ -22,6 +22,6 @@ mod serve;
 mod settings;
 mod truncate;
 
-pub use answer::{Aliases, Handled, Context, Fetched, Outcome, Subject, Transport, answer};
+pub use answer::{Aliases, Context, Fetched, Handled, Outcome, Subject, Transport, answer};
 pub use serve::{Listeners, Sources, bind, serve};
 pub use settings::{BadAddress, RecursorStrategy, ServiceTtls, Settings, Soa, domain, recursor_address};

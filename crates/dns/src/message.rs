@@ -1,6 +1,6 @@
 //! Encodes replies, with name compression.
 //!
-//! Always true: targets of SRV records are written in full (RFC 2782), yet later names may point at them;
+//! Invariants: targets of SRV records are written in full (RFC 2782), yet later names may point at them;
 //! names are compressed only against names of the same letter case.
 
 use bytes::Bytes;

@@ -1,6 +1,6 @@
 //! Builds wire names from text. The parts are joined as labels, never put into a text that is parsed again.
 //!
-//! Always true: the result is a valid wire name, or `None`.
+//! Invariants: the result is a valid wire name, or `None`.
 
 use bytes::Bytes;
 use domain::base::Name;

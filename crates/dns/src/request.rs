@@ -1,6 +1,6 @@
 //! Parses requests.
 //!
-//! Always true: a [`Request`] has exactly one question and was parsed completely.
+//! Invariants: a [`Request`] has exactly one question and was parsed completely.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -61,7 +61,7 @@ pub(crate) struct Head(pub(crate) [u8; 4]);
 /// Code of the client subnet option.
 pub(crate) const CLIENT_SUBNET: u16 = 8;
 
-/// More records than a client has reason to send; the reference's library has the same limits.
+/// More records than a client has reason to send; Consul's library has the same limits.
 const MAX_ANSWER: u16 = 1;
 const MAX_AUTHORITY: u16 = 1;
 const MAX_ADDITIONAL: u16 = 2;

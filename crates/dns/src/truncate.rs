@@ -1,6 +1,6 @@
 //! Truncates replies to the limits of the transport, the client and the configuration.
 //!
-//! Always true: if a reply is longer than the client accepts, additional records are removed; if it has several
+//! Invariants: if a reply is longer than the client accepts, additional records are removed; if it has several
 //! answers, answers are removed too.
 
 use std::collections::{HashMap, HashSet};
@@ -16,7 +16,7 @@ const PLAIN_UDP_BYTES: usize = 512;
 /// The maximum size of a reply over UDP, whatever the client accepts. The sender's address may be forged: a packet of a
 /// few dozen bytes must not send 64 KiB to a third party.
 const MAX_UDP_BYTES: usize = 4096;
-/// The header of UDP, which the reference subtracts from the size that the client accepts.
+/// The header of UDP, which Consul subtracts from the size that the client accepts.
 const UDP_HEADER_BYTES: usize = 8;
 /// Upper bound of `udp_answer_limit`.
 const MAX_UDP_ANSWERS: usize = 8;
@@ -138,7 +138,7 @@ impl Fit<'_> {
 
 /// The additional records that these answers need: one for each target.
 ///
-/// Compat: TXT records are dropped, and so are records for answers that are not SRV records. The reference also drops
+/// Compat: TXT records are dropped, and so are records for answers that are not SRV records. Consul also drops
 /// the OPT record here. We keep it, since without it clients assume that EDNS is not supported.
 fn for_targets(answers: &[Record], additional: &[Record]) -> Vec<Record> {
     if additional.is_empty() {

@@ -1,4 +1,4 @@
-//! The grammar of filter expressions, with the reference's syntax errors.
+//! The grammar of filter expressions, with Consul's syntax errors.
 //!
 //! Consul's parser is generated. Its errors list everything that it looked for at the furthest position it reached, and
 //! clients see them. So this parser is written by hand to look for the same things in the same order, and keeps the
@@ -67,7 +67,7 @@ pub(crate) fn parse(text: &str) -> Result<Expression, Error> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Expected {
     Literal(&'static str),
-    /// A class of characters, as the reference prints it.
+    /// A class of characters, as Consul prints it.
     Class(&'static str),
     Any,
 }
@@ -214,7 +214,7 @@ type Words = (&'static [&'static str], Operator);
 
 impl Parser<'_> {
     fn input(&mut self) -> Option<Expression> {
-        // The reference first tries to read the whole text as one group. `group` would find the same group, but here
+        // Consul first tries to read the whole text as one group. `group` would find the same group, but here
         // the parser looks for other things after it, and errors list them.
         self.text.space();
         if self.text.literal("(") {

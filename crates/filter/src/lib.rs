@@ -3,12 +3,12 @@
 //! A [`Filter`] is parsed once, checked against the [`Shape`] of its rows, and then applied to each [`Record`] without
 //! copying any values.
 //!
-//! Always true:
+//! Invariants:
 //! - A parsed filter cannot fail at evaluation: selectors, operators, numbers and regular expressions are checked up
 //!   front.
 //! - Parsing takes linear time for any text; it never panics, and its depth is bounded.
 //! - The memory for all regular expressions of one filter is bounded.
-//! - Errors are worded like the reference's (`hashicorp/go-bexpr` 0.1), including positions and expected tokens.
+//! - Errors are worded like Consul's (`hashicorp/go-bexpr` 0.1), including positions and expected tokens.
 //!
 //! Not here: which rows an endpoint filters, and which fields a row has.
 
@@ -26,7 +26,7 @@ pub use self::shape::Shape;
 
 /// Longer expressions are refused. Chains of a thousand `or`s, which tools do send, fit well.
 pub const MAX_TEXT_BYTES: usize = 64 * 1024;
-/// Deepest nesting of parentheses and `not`s. The reference's parser takes exponential time for them, so expressions
+/// Deepest nesting of parentheses and `not`s. Consul's parser takes exponential time for them, so expressions
 /// that work there are far from this limit.
 pub const MAX_DEPTH: usize = 64;
 

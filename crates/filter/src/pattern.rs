@@ -5,7 +5,7 @@
 //! Syntax that only the `regex` crate knows (edges of words `\<`, set operations in classes, Unicode `\d`) cannot get
 //! through, since every character of the output is written here.
 //!
-//! Always true:
+//! Invariants:
 //! - Only the result of matching stays the same: groups lose their names, lazy marks are dropped.
 //! - The memory for all patterns of an expression is bounded, no matter how many there are.
 //!

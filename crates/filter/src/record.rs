@@ -16,7 +16,7 @@ pub trait Entries {
     fn entry(&self, key: &str) -> Option<Value<'_>>;
     fn is_empty(&self) -> bool;
 
-    /// Whether regular expressions match a key that does not exist. Compat: in the reference they do.
+    /// Whether regular expressions match a key that does not exist. Compat: in Consul they do.
     fn absent_matches(&self) -> bool {
         true
     }

@@ -4,7 +4,7 @@
 //! test run, so that the targets keep working. Where possible, a target checks more than "does not crash": decoded
 //! values must round-trip, and applying a command must be deterministic.
 //!
-//! Always true: a target depends only on its input; it opens no files or sockets and starts no processes.
+//! Invariants: a target depends only on its input; it opens no files or sockets and starts no processes.
 
 mod bodies;
 mod calls;

@@ -266,7 +266,9 @@ impl ScriptedMember {
                     assert!(!messages.is_empty(), "a packet of nothing");
                     assert!(messages.iter().all(|message| !message.is_empty()), "a message without its type");
                 }
-                Output::KeyringChanged { change, .. } => self.serf.keyring_persisted(self.now, change, Ok(()), &mut more),
+                Output::KeyringChanged { change, .. } => {
+                    self.serf.keyring_persisted(self.now, change, Ok(()), &mut more)
+                }
                 Output::Event(Event::Query(query)) => {
                     // Fails if the deadline has passed or the response is too long.
                     let _ = self.serf.respond(self.now, query.asked, query.payload, &mut more);

@@ -4,8 +4,8 @@ use std::sync::OnceLock;
 
 use raft::eraftpb::{Entry, Message, MessageType};
 use replica::{
-    Configuration, LogStore, MemoryLog, Moment, RaftMessage, Replica, Settings, Timing, Unconnected, NoProbe,
-    message, number_of,
+    Configuration, LogStore, MemoryLog, Moment, NoProbe, RaftMessage, Replica, Settings, Timing, Unconnected, message,
+    number_of,
 };
 use state::Limits;
 

@@ -1,6 +1,6 @@
 //! Durations: nanoseconds in an `i64`, written `1m30s`.
 //!
-//! Always true: [`parse`] accepts exactly what Go's `time.ParseDuration` accepts, with the same errors. It reads back
+//! Invariants: [`parse`] accepts exactly what Go's `time.ParseDuration` accepts, with the same errors. It reads back
 //! what [`show`] writes.
 //!
 //! Not here: day or week units (Go has none), clocks and deadlines.

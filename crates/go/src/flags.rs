@@ -1,6 +1,6 @@
 //! Parses flags like Go's `flag` package, with the same errors.
 //!
-//! Always true: `-x` and `--x` are the same flag. A value follows as `-x v` or `-x=v`, for a bool only as `-x=v`. Flags
+//! Invariants: `-x` and `--x` are the same flag. A value follows as `-x v` or `-x=v`, for a bool only as `-x=v`. Flags
 //! end at the first argument that is not one, or at `--`, which is dropped. Every value is checked when it is read, so
 //! the getters of [`Parsed`] cannot fail.
 //! Not here: which flags a command has, and what they mean.

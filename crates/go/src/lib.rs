@@ -3,7 +3,7 @@
 //!
 //! Users see these strings in responses, in errors and on the command line, and programs compare them.
 //!
-//! Always true: pure functions of their input.
+//! Invariants: pure functions of their input.
 //!
 //! Not here: whole error messages, which are written where the error occurs; Go's JSON and times (`wire`).
 

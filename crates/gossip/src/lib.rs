@@ -8,8 +8,8 @@
 //! net: UDP, TCP ── envelope (label, AES-GCM, CRC, LZW, compound) ── Serf ── memberlist
 //! ```
 //!
-//! Always true: no input makes a machine panic or grow without a bound. The state of a member changes only by a rule of
-//! the papers (SWIM, Das et al. 2002; Lifeguard, Dadgar et al. 2017) or of the reference.
+//! Invariants: no input makes a machine panic or grow without a bound. The state of a member changes only by a rule of
+//! the papers (SWIM, Das et al. 2002; Lifeguard, Dadgar et al. 2017) or of Consul.
 //!
 //! Not here: sockets (`net`), what members mean to the catalog (`agent`).
 

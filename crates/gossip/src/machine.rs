@@ -1,6 +1,6 @@
 //! The interface between a state machine and its driver.
 //!
-//! Always true: a machine has no side effects. It adds actions to `outputs`, in the order in which they are to be done.
+//! Invariants: a machine has no side effects. It adds actions to `outputs`, in the order in which they are to be done.
 
 use crate::io::{self, Input, Now};
 

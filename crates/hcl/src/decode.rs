@@ -1,6 +1,6 @@
 //! Decodes the bytes of a file to text.
 //!
-//! Always true: parsers never see a byte-order mark; UTF-16, which PowerShell's `>` writes, is decoded too; bytes that
+//! Invariants: parsers never see a byte-order mark; UTF-16, which PowerShell's `>` writes, is decoded too; bytes that
 //! are not text are refused with their position, never replaced.
 //!
 //! Not here: legacy code pages such as Latin-1. Which one was meant cannot be known, so they are refused.

@@ -1,6 +1,6 @@
 //! Parses JSON into the same tree as HCL. Supports strict JSON, lenient JSON in files, and JSON where HCL is expected.
 //!
-//! Always true: syntax errors use the words of Go's `encoding/json`, because that is what users and their scripts see;
+//! Invariants: syntax errors use the words of Go's `encoding/json`, because that is what users and their scripts see;
 //! a repeated key stays repeated (the last one counts); nesting is bounded by [`MAX_DEPTH`].
 //!
 //! Numbers without fraction and exponent that fit are [`Kind::Integer`], all others [`Kind::Float`].
@@ -77,7 +77,7 @@ struct Reader<'a> {
     line: usize,
     line_start: usize,
     depth: usize,
-    /// Compat: the reference checks the syntax of the whole text before it looks at any number.
+    /// Compat: Consul checks the syntax of the whole text before it looks at any number.
     out_of_range: Option<Error>,
 }
 

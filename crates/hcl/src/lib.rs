@@ -1,11 +1,11 @@
 //! HCL 1 and JSON, read into one tree with positions.
 //!
 //! Configuration files and ACL rules are both written in this language. [`decode`] turns a file's bytes into text.
-//! [`parse`] reads native HCL and, like the reference, switches to JSON when the first visible character is `{`.
+//! [`parse`] reads native HCL and, like Consul, switches to JSON when the first visible character is `{`.
 //! [`json::parse`] reads strict JSON, [`json::parse_file`] lenient JSON. The errors of both are worded like
 //! those of Go's `encoding/json`.
 //!
-//! Always true: a block with labels (`key "foo" { … }`) and the equivalent nested object (`{"key": {"foo": {…}}}`) give
+//! Invariants: a block with labels (`key "foo" { … }`) and the equivalent nested object (`{"key": {"foo": {…}}}`) give
 //! the same tree; entries stay in the order written, and repeated keys stay repeated; neither the length nor the
 //! nesting of a text can exhaust memory or stack ([`MAX_TEXT_BYTES`], [`MAX_DEPTH`]).
 //!
@@ -68,7 +68,7 @@ pub fn parse(text: &str) -> Result<Object, Error> {
 }
 
 /// Like [`parse`], but assigning the same key twice in one object is an error (blocks may repeat).
-/// Compat: the reference reads ACL rules this way.
+/// Compat: Consul reads ACL rules this way.
 pub fn parse_unique(text: &str) -> Result<Object, Error> {
     read(text, native::Repeats::Refused).map(|(object, _)| object)
 }

@@ -1,6 +1,6 @@
 //! The values of tokens: quoted texts, heredocs, numbers.
 //!
-//! Always true: `${…}` is passed through untouched. Escaped bytes that are not UTF-8 become U+FFFD.
+//! Invariants: `${…}` is passed through untouched. Escaped bytes that are not UTF-8 become U+FFFD.
 
 /// The value of a quoted text (with its quotes), or `None` if it is malformed.
 pub(crate) fn unquote(quoted: &str) -> Option<String> {

@@ -1,6 +1,6 @@
 //! Parses the tokens of native HCL into a tree.
 //!
-//! Always true: nesting is bounded by [`MAX_DEPTH`]; an error of the scanner is reported instead of the parser's own.
+//! Invariants: nesting is bounded by [`MAX_DEPTH`]; an error of the scanner is reported instead of the parser's own.
 
 use crate::scan::{Scanner, Token, TokenKind};
 use crate::tree::{Entry, Kind, Object, Position, Value};

@@ -1,8 +1,8 @@
 //! Splits a text into tokens of native HCL.
 //!
-//! Always true: scanning ends at the end of the text, and every token lies on character boundaries. An error does not
+//! Invariants: scanning ends at the end of the text, and every token lies on character boundaries. An error does not
 //! stop the scanner: it notes the error ([`Scanner::fault`]) and goes on. Compat: the last error that was noted is
-//! reported instead of the parser's, as in the reference.
+//! reported instead of the parser's, as in Consul.
 
 use crate::{Error, Position};
 

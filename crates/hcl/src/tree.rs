@@ -1,6 +1,6 @@
 //! The parsed tree: objects of entries, lists and scalars, each with its position in the text.
 //!
-//! Always true: `entries` keeps the order and the repetitions of the text. Labels of a block are nested objects with
+//! Invariants: `entries` keeps the order and the repetitions of the text. Labels of a block are nested objects with
 //! one entry each.
 
 /// A 1-based line and column. Columns count characters.
@@ -111,7 +111,7 @@ impl Value {
     }
 }
 
-/// Whether two keys are the same key. Compat: the reference folds case (`Name`, `name`, `NAME`).
+/// Whether two keys are the same key. Compat: Consul folds case (`Name`, `name`, `NAME`).
 pub fn same_key(a: &str, b: &str) -> bool {
     a == b || a.eq_ignore_ascii_case(b) || (!a.is_ascii() || !b.is_ascii()) && a.to_lowercase() == b.to_lowercase()
 }

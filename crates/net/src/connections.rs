@@ -1,6 +1,6 @@
 //! Open connections, counted in total and by client address.
 //!
-//! Always true: neither count exceeds its limit; a connection counts until its [`Permit`] is dropped, however it ends;
+//! Invariants: neither count exceeds its limit; a connection counts until its [`Permit`] is dropped, however it ends;
 //! an address without connections takes no memory.
 
 use std::collections::HashMap;

@@ -1,7 +1,7 @@
 //! gRPC over HTTP/2 on a stream of bytes: a server for calls with one request message and any number of answers, and a
 //! client for calls with one answer. [`server`] serves calls that stream in both directions.
 //!
-//! Always true: the size of a request is limited before it is read; the next response is produced only when the last
+//! Invariants: the size of a request is limited before it is read; the next response is produced only when the last
 //! one was taken, so a slow client costs the memory of one message; when the connection ends, or [`serve`] is dropped,
 //! all its calls end.
 //! Not here: what messages mean; compression, which no client of ours needs.

@@ -1,6 +1,6 @@
 //! Listening sockets.
 //!
-//! Always true: a wildcard address listens on IPv4 and IPv6, whichever of the two it is written in, as Go's sockets do;
+//! Invariants: a wildcard address listens on IPv4 and IPv6, whichever of the two it is written in, as Go's sockets do;
 //! on a machine without IPv6, `0.0.0.0` listens on IPv4 alone. Accepted connections send small writes at once and
 //! are probed while they are silent.
 //!

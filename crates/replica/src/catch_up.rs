@@ -60,7 +60,7 @@ mod tests {
         let mut state = CatchUp::new(500);
         // The last snapshot.
         state.look(false, 100, 500);
-        assert!(!state.is_done(), "nobody has said what is committed");
+        assert!(!state.is_done(), "the commit index is unknown");
         // A newly elected leader's commit index may lag.
         state.note_append(100);
         state.look(false, 100, 500);

@@ -11,8 +11,8 @@ use state::{Command, Limits, State};
 
 use crate::founding::Promise;
 use crate::{
-    Change, Configuration, Error, LogStore, MemoryLog, Moment, Outbox, Outgoing, Peer, ProposalId, RaftMessage,
-    Replica, Role, Settings, Timing, Turn, NoProbe, codec, message, number_of,
+    Change, Configuration, Error, LogStore, MemoryLog, Moment, NoProbe, Outbox, Outgoing, Peer, ProposalId,
+    RaftMessage, Replica, Role, Settings, Timing, Turn, codec, message, number_of,
 };
 
 const MILLISECOND: i64 = 1_000_000;
@@ -194,7 +194,7 @@ fn a_leader_that_is_cut_off_gives_up_before_another_one_leads() {
     pool.cut.clear();
     pool.pass(1000);
     assert!(pool.agree());
-    assert_eq!(pool.leaders(), leaders, "who comes back disturbs nobody");
+    assert_eq!(pool.leaders(), leaders, "a returning server causes no election");
 }
 
 #[test]

@@ -14,7 +14,7 @@ use wire::log_entry::{self, MessageType};
 use wire::msgpack::{self, RawValue};
 use wire::state_bin;
 
-/// The highest id that the reference is known to use.
+/// The highest id that Consul is known to use.
 const LAST_KNOWN: u8 = 45;
 /// Feature gates, since Consul 2.1.
 const FEATURE_GATES: MessageType = MessageType::new(45).expect("the highest bit is not set");
@@ -192,7 +192,7 @@ struct IndexRow {
     value: Index,
 }
 
-/// Writes a state as `state.bin` of an archive, which the reference reads as well.
+/// Writes a state as `state.bin` of an archive, which Consul reads as well.
 pub fn write_state(state: &State, out: &mut dyn Write) -> Result<(), Error> {
     write_records(state, state.records(), out)
 }
@@ -390,7 +390,7 @@ mod tests {
             assert_eq!(entry[0], kind);
             assert_eq!(decode(&entry).unwrap(), Some(command));
         }
-        // As the reference writes it: unknown and missing fields do not matter.
+        // As Consul writes it: unknown and missing fields do not matter.
         let delete = b"\x12\x82\xa8TokenIDs\x91\xa1a\xa3New\xc0";
         let expected = AclCommand::TokenDelete(TokenBatchDelete { token_ids: vec!["a".to_owned()] });
         assert_eq!(decode(delete).unwrap(), Some(Command::Acl(expected)));

@@ -1,6 +1,6 @@
 //! The raft log of a Consul server, replayed into a state.
 //!
-//! Always true: no entry is skipped silently. Entries that this version does not support are counted by their kind; a
+//! Invariants: no entry is skipped silently. Entries that this version does not support are counted by their kind; a
 //! gap or an entry that cannot be read is an error.
 //! Not here: the files that hold the log (`disk`).
 

@@ -8,7 +8,7 @@
 //! The caller drives an [`Attempt`]: [`Attempt::step`] returns what to do next, and [`Attempt::told`] takes the result.
 //! [`crate::Replica::promise`] and [`crate::Replica::release`] are the other side: they make and release a promise.
 //!
-//! Always true:
+//! Invariants:
 //! - Attempt numbers increase, and a server only makes a promise for an attempt newer than any it knows. A late promise
 //!   or release has no effect.
 //! - A promise ends only when the founder reports, unprompted or on request, that it has abandoned the attempt. An
@@ -223,7 +223,7 @@ impl Attempt {
 mod tests {
     use std::collections::BTreeMap;
 
-    use super::{Attempt, BootstrapOutcome, Promise, BootstrapStatus, Step, BootstrapRequest, cluster_of};
+    use super::{Attempt, BootstrapOutcome, BootstrapRequest, BootstrapStatus, Promise, Step, cluster_of};
 
     /// Well-behaved servers; `a` to `c` are expected to form a cluster.
     #[derive(Default)]

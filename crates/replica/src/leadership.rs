@@ -1,6 +1,6 @@
 //! Tracks, confirms and transfers leadership.
 //!
-//! Always true:
+//! Invariants:
 //! - Ticks are never closer together than [`Timing`](crate::Timing) says, so that a lease ends before a follower starts
 //!   an election.
 //! - A server that does not lead has no lease, and does not confirm that it leads.

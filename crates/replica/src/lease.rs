@@ -1,6 +1,6 @@
 //! The leader lease: how long a leader may serve reads without contacting its peers.
 //!
-//! Always true: while [`Lease::holds`], no other server leads. A server gives up its lease before it sends any message
+//! Invariants: while [`Lease::holds`], no other server leads. A server gives up its lease before it sends any message
 //! that could let another one lead.
 //!
 //! Raft dissertation, section 6.4.1, with three rules of our own: a lease counts from the moment at which the

@@ -5,7 +5,7 @@
 //! only call that can block, and simulations supply a non-blocking store. Messages go to [`Outbox`] as early as is
 //! safe: a leader sends entries before they are durable locally, while votes and acknowledgements are sent afterwards.
 //!
-//! Always true:
+//! Invariants:
 //! - An entry is durable on a quorum before it is applied, and applied before it is acknowledged.
 //! - Proposals that arrive during an append are batched into the next one, so one sync covers many writes.
 //! - A proposal that failed is not in any log, unless the error is [`Error::Fatal`] or [`Error::Lost`].
@@ -57,7 +57,7 @@ use crate::membership::recover_configuration;
 pub use crate::message::RaftMessage;
 pub use crate::moment::Moment;
 pub use crate::peers::{Outbox, Outgoing, Unconnected};
-pub use crate::probe::{Probe, NoProbe};
+pub use crate::probe::{NoProbe, Probe};
 use crate::storage::leads_to;
 pub use crate::timing::Timing;
 use crate::view::LogView;

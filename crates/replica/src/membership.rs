@@ -1,6 +1,6 @@
 //! Cluster membership, which changes through log entries or by bootstrapping a cluster.
 //!
-//! Always true: a configuration is durable before its votes count; a server belongs to one cluster.
+//! Invariants: a configuration is durable before its votes count; a server belongs to one cluster.
 //!
 //! Not here: the configuration type (`configuration.rs`), the bootstrap protocol (`founding.rs`), and which servers the
 //! leader adds and removes (`leader/`).

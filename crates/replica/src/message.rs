@@ -1,6 +1,6 @@
 //! Our own binary format for raft messages between servers, so that no protobuf from the network is parsed.
 //!
-//! Always true: [`decode`] accepts only types of messages that servers send each other, in a form that does not make
+//! Invariants: [`decode`] accepts only types of messages that servers send each other, in a form that does not make
 //! raft panic. Numbers are little-endian; a length is checked before memory is allocated for it.
 //!
 //! Not here: the meaning of messages, and a snapshot's state, which is sent after the message.

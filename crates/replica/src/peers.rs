@@ -1,6 +1,6 @@
 //! Messages from and to the peers of a replica.
 //!
-//! Always true:
+//! Invariants:
 //! - A message of a peer cannot make raft panic: its type, terms and indexes are checked before raft sees it.
 //! - A server that has just started, or has started raft again, does not vote for as long as a lease could last.
 

@@ -3,7 +3,7 @@
 //! An archive is split into pieces. The entry with the last piece replaces the state. Indexes continue after the
 //! highest one of both states, so the state's index may be ahead of raft's.
 //!
-//! Always true: pieces count only in order, and within one term and one restore; an incomplete restore changes nothing.
+//! Invariants: pieces count only in order, and within one term and one restore; an incomplete restore changes nothing.
 //! No snapshot is taken between the first piece and the last, since the pieces are not in it.
 
 use serde::{Deserialize, Serialize};

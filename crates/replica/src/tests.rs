@@ -11,8 +11,8 @@ use state::session::{Session, SessionRequest};
 use state::{Command, Index, Limits, Outcome, State, Topic};
 
 use crate::{
-    Configuration, Error, LogStore, MemoryLog, Moment, ProposalId, Recovered, Replica, Settings, SnapshotMeta,
-    StoreError, Timing, Turn, Unconnected, NoProbe, codec,
+    Configuration, Error, LogStore, MemoryLog, Moment, NoProbe, ProposalId, Recovered, Replica, Settings, SnapshotMeta,
+    StoreError, Timing, Turn, Unconnected, codec,
 };
 
 const SECOND: i64 = 1_000_000_000;

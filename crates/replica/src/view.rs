@@ -1,6 +1,6 @@
 //! The log as raft reads it: the newest entries from memory, older ones from the store.
 //!
-//! Always true: the cache holds the newest stored entries, without gaps. The last append is always in it, so that
+//! Invariants: the cache holds the newest stored entries, without gaps. The last append is always in it, so that
 //! applying does not read the disk; older entries are kept up to a limit. No storage error reaches raft, which would
 //! panic: see [`LogView::failure`].
 

@@ -141,7 +141,7 @@ mod tests {
     use bytes::Bytes;
     use state::{Index, ReadSet, State, Topic, Touched};
 
-    use super::{ResponseCache, STALE_MAX, Encoded};
+    use super::{Encoded, ResponseCache, STALE_MAX};
     use crate::watch::Registry;
 
     fn encoded(size: usize) -> Encoded {

@@ -16,7 +16,7 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
-use crate::{Config, Error, BootstrapOutcome, Peer, ReadMode, ReadOptions, Server};
+use crate::{BootstrapOutcome, Config, Error, Peer, ReadMode, ReadOptions, Server};
 
 struct Running {
     server: Server,
@@ -102,7 +102,10 @@ async fn found(servers: &[Running]) {
     for running in servers.iter().rev() {
         let founding = running.server.try_bootstrap_cluster(all.clone()).await.unwrap();
         let is_first = running.id == servers[0].id;
-        assert_eq!(founding, if is_first { BootstrapOutcome::Done } else { BootstrapOutcome::LeftTo(servers[0].id.clone()) });
+        assert_eq!(
+            founding,
+            if is_first { BootstrapOutcome::Done } else { BootstrapOutcome::LeftTo(servers[0].id.clone()) }
+        );
     }
     leader(servers).await;
 }
@@ -239,8 +242,10 @@ async fn two_clusters_never_form_that_share_a_server() {
         servers[range].iter().map(|running| (running.id.clone(), running.address.clone())).collect()
     };
     // Two founders that do not know of each other both need server 2.
-    let (one, two) =
-        tokio::join!(servers[0].server.try_bootstrap_cluster(known(0..3)), servers[2].server.try_bootstrap_cluster(known(2..5)));
+    let (one, two) = tokio::join!(
+        servers[0].server.try_bootstrap_cluster(known(0..3)),
+        servers[2].server.try_bootstrap_cluster(known(2..5))
+    );
     let founded = [one.unwrap(), two.unwrap()].into_iter().filter(|done| *done == BootstrapOutcome::Done).count();
     assert!(founded <= 1);
     // The rejected founder discovers the other cluster, or forms one without the shared server.
@@ -252,7 +257,8 @@ async fn two_clusters_never_form_that_share_a_server() {
         ![&again, &theirs].into_iter().any(|done| matches!(done, BootstrapOutcome::NotYet(_)))
     })
     .await;
-    let is_one = [&again, &theirs].into_iter().all(|done| matches!(done, BootstrapOutcome::Done | BootstrapOutcome::Exists(_)));
+    let is_one =
+        [&again, &theirs].into_iter().all(|done| matches!(done, BootstrapOutcome::Done | BootstrapOutcome::Exists(_)));
     assert!(is_one, "{again:?} {theirs:?}");
     let clusters: std::collections::BTreeSet<u64> = servers
         .iter()

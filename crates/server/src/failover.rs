@@ -8,7 +8,7 @@ use acl::{Authorizer, ForwardedToken, Secret};
 use state::ReadSet;
 use state::prepared_query::{Executed, PreparedQueryExecute, PreparedQueryExecuteRemote};
 
-use crate::{QueryResult, Error, ReadOptions, Server};
+use crate::{Error, QueryResult, ReadOptions, Server};
 
 impl Server {
     /// If the local result is empty, fills it from the failover targets.
@@ -21,7 +21,9 @@ impl Server {
     ) -> QueryResult<Executed> {
         let QueryResult { answer: here, meta } = found;
         let is_done = !here.nodes.is_empty() || here.failovers > 0 || here.query.service.failover.is_empty();
-        let Some(federation) = self.federation().filter(|_| !is_done) else { return QueryResult { answer: here, meta } };
+        let Some(federation) = self.federation().filter(|_| !is_done) else {
+            return QueryResult { answer: here, meta };
+        };
         let mut last = here.clone();
         let targets = here.query.service.failover.targets_among(&federation.datacenters.nearest());
         for (target, failovers) in targets.into_iter().zip(1..) {

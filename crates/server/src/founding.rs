@@ -2,7 +2,7 @@
 //!
 //! Invariants: only one attempt runs at a time, so a promise to this server always refers to its latest attempt.
 
-use replica::founding::{Attempt, BootstrapOutcome, BootstrapStatus, Step, BootstrapRequest};
+use replica::founding::{Attempt, BootstrapOutcome, BootstrapRequest, BootstrapStatus, Step};
 use tokio::sync::oneshot;
 
 use crate::transport::ask;

@@ -1,6 +1,6 @@
 //! The runtime around a replica: the thread that drives it, reads that bypass that thread, and blocking watchers.
 //!
-//! Always true:
+//! Invariants:
 //! - Readers work on a published state and take no lock that the writer holds while it writes.
 //! - A state is published before watchers are woken and before writes are acknowledged.
 //! - `default` reads are served only while this server is the leader.
@@ -50,7 +50,7 @@ use bytes::Bytes;
 use net::meter::{millis, record_ms};
 use net::tls::rpc::Policy;
 use parking_lot::Mutex;
-use replica::founding::{BootstrapStatus, BootstrapRequest};
+use replica::founding::{BootstrapRequest, BootstrapStatus};
 use replica::leader::{Member, Report};
 use replica::{Change, Configuration, Lease, LogStore, MemoryLog, Moment, RaftMessage, Replica, Timing, codec};
 use state::kv::Key;
@@ -60,7 +60,7 @@ use state::{Command, Index, Limits, Outcome, ReadSet, State};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{oneshot, watch as changing};
 
-pub use crate::answers::{ResponseCache, Encoded};
+pub use crate::answers::{Encoded, ResponseCache};
 pub use crate::archive::{Extracted, extract_consul_archive};
 pub use crate::change_times::ChangeTimesOf;
 pub use crate::endpoint::RaftServer;
@@ -75,7 +75,7 @@ pub use replica::{Peer, Role, Stats, number_of};
 pub use crate::replication::{ReplicationSettings, TableStatus};
 pub use crate::tokens::wall_clock;
 
-pub use crate::read::{QueryResult, WaitLimits, QueryMeta, ReadMode, ReadOptions, CacheableResult};
+pub use crate::read::{CacheableResult, QueryMeta, QueryResult, ReadMode, ReadOptions, WaitLimits};
 pub use crate::target::Target;
 pub use crate::watch::{Registration, Registry, Signal, Woken};
 
@@ -539,7 +539,10 @@ impl Server {
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let shared = Arc::clone(&self.shared);
-        self.reception.clone().receive(stream, move || BootstrapStatus::of(&shared.position.borrow().configuration)).await
+        self.reception
+            .clone()
+            .receive(stream, move || BootstrapStatus::of(&shared.position.borrow().configuration))
+            .await
     }
 
     /// Records a server's address from gossip. It takes precedence over the address in the raft configuration.

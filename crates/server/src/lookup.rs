@@ -1,7 +1,7 @@
 //! Resolves tokens for agents that do not store them: client agents ask a server, and secondary datacenters ask the
 //! primary. Results are cached, and `acl.down_policy` applies if no server responds.
 //!
-//! Always true: a token that a server does not know grants nothing, whatever was cached; cached responses older than
+//! Invariants: a token that a server does not know grants nothing, whatever was cached; cached responses older than
 //! `acl.token_ttl` are used only while no server answers, and only if the down policy allows it.
 
 use std::collections::HashMap;
@@ -137,7 +137,9 @@ impl TokenCache {
                     Some(known) if *known.said == said => known.number,
                     _ => self.next.fetch_add(1, Ordering::Relaxed),
                 };
-                Ok(LookupResult::Fresh(self.keep(token, CachedToken { may, until: Instant::now(), said: Arc::new(said), number })))
+                Ok(LookupResult::Fresh(
+                    self.keep(token, CachedToken { may, until: Instant::now(), said: Arc::new(said), number }),
+                ))
             }
             // Compat: the error says that this agent denies access, whichever server it asked.
             Err(Error::Refused(_)) => {
@@ -169,7 +171,7 @@ impl TokenCache {
     }
 
     fn while_down(&self, token: &Secret, known: Option<CachedToken>) -> Arc<dyn Authorizer> {
-        // Compat: the accessor id that the reference logs for tokens that cannot be resolved.
+        // Compat: the accessor id that Consul logs for tokens that cannot be resolved.
         let accessor: Option<Arc<str>> = (!token.is_empty()).then(|| "primary-dc-down".into());
         let of = |default| {
             Arc::new(TokenAuthorizer::new(token.clone(), accessor, Arc::new(Grants::compile(&[], default)))) as _

@@ -1,6 +1,6 @@
 //! Runs queries: consistency modes, blocking and response metadata.
 //!
-//! Always true:
+//! Invariants:
 //! - A blocking query is re-evaluated only when its data changes or it times out.
 //! - While it waits it holds neither a response nor a state, so that many waiting queries do not keep old states in
 //!   memory.

@@ -1,6 +1,6 @@
 //! `raft/peers.json`: lets an operator set the list of servers after a majority of them is lost permanently.
 //!
-//! Always true: the file is read once and then deleted. Everything in this server's log is treated as committed. Older
+//! Invariants: the file is read once and then deleted. Everything in this server's log is treated as committed. Older
 //! server lists in the log do not return, since a snapshot replaces the log.
 //!
 //! Not here: choosing the server with the most complete log (all surviving servers get the same file; raft does the
@@ -12,7 +12,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
-use replica::{Configuration, LogStore, PEERS_MAX, Peer, Replica, Settings, Unconnected, NoProbe, codec, number_of};
+use replica::{Configuration, LogStore, NoProbe, PEERS_MAX, Peer, Replica, Settings, Unconnected, codec, number_of};
 use serde::Deserialize;
 
 use crate::now;

@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 
 use crate::monitoring::Saturation;
 use crate::queue::Queue;
-use crate::{Error, Locks, ClusterView, Request, Shared, Write, leadership, now, wall_clock};
+use crate::{ClusterView, Error, Locks, Request, Shared, Write, leadership, now, wall_clock};
 
 /// The longest time that the thread sleeps.
 const IDLE: Duration = Duration::from_secs(30);
@@ -406,7 +406,9 @@ impl ReplicaLoop {
             return Err(failed(error));
         }
         if !replica.is_alone() {
-            return Err(failed(replica::Error::NoChange("cannot restore locally in a multi-server cluster".to_owned())));
+            return Err(failed(replica::Error::NoChange(
+                "cannot restore locally in a multi-server cluster".to_owned(),
+            )));
         }
         let meta = replica.restore_meta(archive);
         if let Some(dir) = &self.shared.config.data_dir {

@@ -13,7 +13,7 @@ use replica::{LogStore, MemoryLog, SnapshotMeta, StoreError};
 use state::kv::{Entry, KeyQuery, KvGet, KvsRequest, Octets, Op};
 use state::{Command, Index, Outcome, ReadSet};
 
-use crate::{Config, Encoded, Error, ReadMode, ReadOptions, Server, CacheableResult};
+use crate::{CacheableResult, Config, Encoded, Error, ReadMode, ReadOptions, Server};
 
 /// One server that leads at once.
 pub(crate) fn config(data_dir: Option<&std::path::Path>) -> Config {
@@ -275,7 +275,7 @@ async fn identical_queries_share_a_response_until_it_changes() {
                 server.answers().put("kv/a", &seen, &state, encoded);
                 (false, answer.meta.index)
             }
-            CacheableResult::Remote(answer) => panic!("nobody else was asked: {:?}", answer.meta),
+            CacheableResult::Remote(answer) => panic!("no other server was asked: {:?}", answer.meta),
         }
     };
     let (kept, index) = ask(Index(0)).await;

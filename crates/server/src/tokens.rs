@@ -211,7 +211,7 @@ mod tests {
         tokens.watched(&state, "s", &mut seen).unwrap();
         let token_ids = vec!["00000000-1111-0000-0000-000000000000".to_owned()];
         let deleted = state.apply(Index(2), Command::Acl(AclCommand::TokenDelete(TokenBatchDelete { token_ids })));
-        assert!(deleted.touched.topics().any(|topic| seen.concerns(topic)), "who waits hears of it");
+        assert!(deleted.touched.topics().any(|topic| seen.concerns(topic)), "the watcher is woken");
         assert!(tokens.authorizer(&state, "s").is_err_and(|error| is_unknown(&error)));
         assert!(tokens.authorizer(&before, "s").is_ok(), "an older state says what it said");
     }

@@ -4,7 +4,7 @@
 //! prefixed with its length and CRC-32, both 32-bit little-endian. A snapshot uses a separate connection: the message,
 //! the state in chunks, then an empty frame. The receiver replies with one byte once the state is on disk.
 //!
-//! Always true: if a message cannot be sent at once, it is dropped; the result of sending a snapshot is always
+//! Invariants: if a message cannot be sent at once, it is dropped; the result of sending a snapshot is always
 //! reported; connections, queues and message sizes are bounded; servers of another cluster are refused.
 //!
 //! Not here: the meaning of messages; access control (the listener).
@@ -19,7 +19,7 @@ use std::time::Duration;
 use net::rpc::{BoxedStream, FirstByte, begin};
 use net::tls::rpc::Policy;
 use parking_lot::Mutex;
-use replica::founding::{Promise, BootstrapStatus, BootstrapRequest};
+use replica::founding::{BootstrapRequest, BootstrapStatus, Promise};
 use replica::{Outbox, Outgoing, RaftMessage, SnapshotMeta, codec, message};
 use serde::{Deserialize, Serialize};
 use state::{Limits, State};
@@ -402,7 +402,12 @@ impl RaftReceiver {
     }
 
     /// Handles a bootstrap request and replies with this server's status.
-    async fn answer<S>(self, mut stream: S, greeting: &Handshake, standing: impl Fn() -> BootstrapStatus) -> Result<(), Error>
+    async fn answer<S>(
+        self,
+        mut stream: S,
+        greeting: &Handshake,
+        standing: impl Fn() -> BootstrapStatus,
+    ) -> Result<(), Error>
     where
         S: AsyncWrite + Unpin,
     {

@@ -1,6 +1,6 @@
 //! Wakes blocking queries and other watchers when their data changes.
 //!
-//! Always true:
+//! Invariants:
 //! - A watcher is woken by the first change after the state that it has read, even if the change comes before its
 //!   registration.
 //! - A change wakes only the watchers of a topic that it touched.

@@ -8,7 +8,9 @@ use anyhow::{Context as _, Result, bail};
 use sim::cluster::figures::run_seeds;
 use sim::cluster::plan::{Plan as ClusterPlan, Planted};
 use sim::cluster::{find_breach, founding, upkeep, world};
-use sim::gossip::experiment::{Anomaly, Detection, FalsePositives, detect, count_false_positives, with_lifeguard, without_lifeguard};
+use sim::gossip::experiment::{
+    Anomaly, Detection, FalsePositives, count_false_positives, detect, with_lifeguard, without_lifeguard,
+};
 
 const USAGE: &str = "\
 Usage: sim detection [--seeds N] [--members N,N,...] [--loss PERCENT]
@@ -171,7 +173,8 @@ fn anomalies() -> Vec<Anomaly> {
 fn lifeguard(plan: &Plan) {
     let members = plan.members.first().copied().unwrap_or(128);
     let anomalies = anomalies();
-    let counts = LIFEGUARD.map(|(_, configure)| count_false_positives(plan.seeds.unwrap_or(1), members, &anomalies, configure));
+    let counts =
+        LIFEGUARD.map(|(_, configure)| count_false_positives(plan.seeds.unwrap_or(1), members, &anomalies, configure));
     println!("{members} members; off -> on. FP: the healthy declared dead by anybody; FP-: by the healthy.\n");
     println!("| slow | stop s | run s | FP | FP- | the slow, by the healthy |");
     println!("|---|---|---|---|---|---|");

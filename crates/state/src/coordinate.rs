@@ -1,6 +1,6 @@
 //! Network coordinates of nodes (`/v1/coordinate`), and distance for `?near=`.
 //!
-//! Always true: only nodes that exist have coordinates, one for each network segment.
+//! Invariants: only nodes that exist have coordinates, one for each network segment.
 //!
 //! Not here: batching updates, which needs a clock, and datacenter coordinates.
 
@@ -192,7 +192,7 @@ pub(crate) fn sort_by_distance<T>(
     if source.node.is_empty() {
         return;
     }
-    // New coordinates change the order, but not the index: as in the reference, this does not end a blocking query.
+    // New coordinates change the order, but not the index: as in Consul, this does not end a blocking query.
     seen.note(Topic::Coordinates);
     let from: Vec<_> = state.coordinate.of_node(&fold(&source.node)).collect();
     if !from.is_empty() {

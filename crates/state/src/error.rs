@@ -1,4 +1,4 @@
-//! Errors of commands and queries, with the reference's texts.
+//! Errors of commands and queries, with Consul's texts.
 
 use std::borrow::Cow;
 use std::fmt;

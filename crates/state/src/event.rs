@@ -33,7 +33,7 @@ pub struct UserEvent {
     pub lamport_time: u64,
 }
 
-/// Checks an event before it is fired. Errors are the reference's texts.
+/// Checks an event before it is fired. Errors are Consul's texts.
 pub fn validate(event: &UserEvent) -> Result<(), String> {
     if event.name.is_empty() {
         return Err("User event missing name".to_owned());

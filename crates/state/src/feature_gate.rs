@@ -1,6 +1,6 @@
 //! Feature gates: switches for experimental features of Consul, which hold for a whole datacenter.
 //!
-//! Always true: only the settings are stored. Whether a gate is effective is derived from them and from the versions of
+//! Invariants: only the settings are stored. Whether a gate is effective is derived from them and from the versions of
 //! the servers in the catalog. Nothing is stored before a gate is set, so that archives still restore into Consul 1.22,
 //! which refuses the record.
 //!

@@ -1,6 +1,6 @@
 //! Log indexes, and the table of the highest index per table and per service.
 //!
-//! The names in [`Indexes`] are those of the reference's own `index` table (`kvs`, `nodes`,
+//! The names in [`Indexes`] are those of Consul's own `index` table (`kvs`, `nodes`,
 //! `service.web` …), because snapshot archives carry them.
 
 use std::fmt;

@@ -4,7 +4,7 @@
 //! while readers can keep an old one indefinitely. A [`Query`] runs against one state and records the topics it read in
 //! [`ReadSet`]. It only needs to run again when one of them is [`Touched`].
 //!
-//! Always true:
+//! Invariants:
 //! - `apply` is total and deterministic: commands carry their ids and timestamps, a committed command never panics, and
 //!   the same command on the same state always has the same result.
 //! - Writing unchanged data advances no index and touches no topic.
@@ -56,7 +56,7 @@ pub struct State {
     applied: Index,
     /// The index of the last restore from an archive; zero if there was none.
     restored: Index,
-    /// The reference's `index` table: highest index per table and per service.
+    /// Consul's `index` table: highest index per table and per service.
     pub(crate) indexes: Indexes,
     pub(crate) catalog: catalog::Table,
     pub(crate) health: health::Table,

@@ -1,4 +1,4 @@
-//! A byte string as the reference treats `[]byte`: raw in stored and sent bytes, standard base64 in JSON,
+//! A byte string as Consul treats `[]byte`: raw in stored and sent bytes, standard base64 in JSON,
 //! `null` when empty.
 
 use base64::Engine;

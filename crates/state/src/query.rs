@@ -23,7 +23,7 @@ impl<A> Found<A> {
     }
 }
 
-/// A query. Its fields are those of the reference's RPC method, without the common read options, which the executor
+/// A query. Its fields are those of Consul's RPC method, without the common read options, which the executor
 /// handles.
 ///
 /// Both parts of authorization are required methods, so that no query can lack them: `authorize` refuses the query as a

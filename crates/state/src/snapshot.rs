@@ -63,7 +63,7 @@ pub enum Record {
     Restored(Index),
     /// Type 16: one row of the index table.
     Index { name: String, value: Index },
-    /// Anything else that the reference is known to write.
+    /// Anything else that Consul is known to write.
     Foreign(Foreign),
 }
 
@@ -100,7 +100,8 @@ impl State {
         let autopilot = self.autopilot.get().cloned().map(Record::Autopilot);
         let entries = self.config_entry.iter();
         let entries = entries.map(|entry| Record::ConfigEntry(Box::new(config_entry::Entry::clone(entry))));
-        let facts = self.system_metadata.iter().map(|fact| Record::SystemMetadata(system_metadata::MetadataEntry::clone(fact)));
+        let facts =
+            self.system_metadata.iter().map(|fact| Record::SystemMetadata(system_metadata::MetadataEntry::clone(fact)));
         let foreign = self.foreign.iter().cloned().map(Record::Foreign);
         let indexes = self.indexes.iter();
         let indexes = indexes.map(|(name, value)| Record::Index { name: name.to_owned(), value });

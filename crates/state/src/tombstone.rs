@@ -1,6 +1,6 @@
 //! Tombstones: they record deletions of keys, so that the index of a prefix never goes back.
 //!
-//! Always true: the highest tombstone below a prefix is at least the index of the last deletion there, until the leader
+//! Invariants: the highest tombstone below a prefix is at least the index of the last deletion there, until the leader
 //! reaps it (tombstone TTL, 15 minutes). After that, the table's own index is used.
 
 use std::ops::Bound;

@@ -1,10 +1,10 @@
 //! Topics: what a query has read and what a command has changed, in the same terms, so that a command can wake the
 //! right watchers.
 //!
-//! A topic is as narrow as the reference's indexes allow: a watcher of one key is not woken by writes to other keys,
+//! A topic is as narrow as Consul's indexes allow: a watcher of one key is not woken by writes to other keys,
 //! and a watcher of one service is not woken by writes to other services.
 //!
-//! Always true: if a response could differ between two states, some topic that its query noted in the first is touched
+//! Invariants: if a response could differ between two states, some topic that its query noted in the first is touched
 //! by a command in between. A registry matches `Key` against `KeyPrefix` ("touched key starts with watched prefix");
 //! all other topics match when equal.
 

@@ -1,6 +1,6 @@
 //! Transactions: several operations on keys, nodes, services, checks and sessions, all or none (`/v1/txn`).
 //!
-//! Always true: if an operation fails while the transaction is applied, all changes and touched topics are dropped, and
+//! Invariants: if an operation fails while the transaction is applied, all changes and touched topics are dropped, and
 //! the response lists every operation that failed. Since the state is a value, the old one is simply kept.
 
 use std::sync::Arc;
@@ -347,7 +347,7 @@ fn run_kv(state: &mut State, apply: &mut Apply, op: KvOp) -> Result<Vec<TxnResul
     let stored = match op.verb {
         kv::Op::Set => kv::set(state, apply, entry, kv::Holder::Keep),
         kv::Op::Cas => kv::check_and_set(state, apply, entry).ok_or_else(|| stale("set"))?,
-        // Compat: the reference returns this error before it proposes the transaction.
+        // Compat: Consul returns this error before it proposes the transaction.
         kv::Op::Lock if kv::is_delayed(state, &entry) => {
             return Err(Error::failed(format!("failed to lock key {key:?} due to lock delay")));
         }

@@ -86,7 +86,7 @@ impl MessageType {
     }
 }
 
-/// In order of number. Compat: the reference has no name for 37.
+/// In order of number. Compat: Consul has no name for 37.
 const NAMES: [&str; 44] = [
     "Register",
     "Deregister",

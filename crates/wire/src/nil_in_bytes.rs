@@ -1,7 +1,7 @@
 //! For `#[serde(serialize_with = "wire::nil_in_bytes::serialize")]` on a list: an empty list is nil in msgpack and `[]`
 //! in JSON.
 //!
-//! Compat: the reference's agents compare their records with those of the servers. To them nil and an empty list
+//! Compat: Consul's agents compare their records with those of the servers. To them nil and an empty list
 //! differ, and a list that was never set is nil, although JSON shows it as empty.
 
 use serde::{Serialize, Serializer};

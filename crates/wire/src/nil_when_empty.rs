@@ -1,7 +1,7 @@
 //! For `#[serde(with = "wire::nil_when_empty")]` on a list or map: an empty one is written as null.
 //!
 //! Go distinguishes a slice or map that was never set (null) from an empty one (`[]`, `{}`). Use this module for fields
-//! that the reference leaves unset, but not for those that it sets to an empty value. Both are read as empty.
+//! that Consul leaves unset, but not for those that it sets to an empty value. Both are read as empty.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

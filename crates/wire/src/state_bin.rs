@@ -180,7 +180,7 @@ mod tests {
     use proptest::collection;
     use proptest::prelude::{any, prop_assert_eq, proptest};
 
-    /// The beginning of a state that the reference wrote.
+    /// The beginning of a state that Consul wrote.
     const GOLDEN: &str =
         concat!("81a94c617374496e646578ccd5", "10", "82a34b6579a56e6f646573a556616c756505", "02", "81a34b6579a178");
 

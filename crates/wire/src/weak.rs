@@ -7,7 +7,7 @@
 //! In a struct whose serde name ends in `!`, keys with underscores do not match. [`decode_plain`] works without the
 //! hooks: it refuses a one-element list for a single value, and a string for a duration.
 //!
-//! Always true: a mismatch never stops the decoding. The field keeps its zero value, and the error is noted.
+//! Invariants: a mismatch never stops the decoding. The field keeps its zero value, and the error is noted.
 //! Not here: what the values mean. Recursion is bounded by the depth of the tree, which its parser bounds.
 
 use std::cell::RefCell;

@@ -1,6 +1,6 @@
 //! Encodes the JSON form of Envoy's messages as protobuf, using the definitions in `api/envoy.binpb`.
 //!
-//! Always true: an unknown field is an error, never dropped. The definitions are loaded when they are first needed.
+//! Invariants: an unknown field is an error, never dropped. The definitions are loaded when they are first needed.
 
 use std::sync::LazyLock;
 

@@ -1,6 +1,6 @@
 //! The resources that a proxy should have.
 //!
-//! Always true: a version depends only on the content, so an agent that restarts resends nothing that is unchanged.
+//! Invariants: a version depends only on the content, so an agent that restarts resends nothing that is unchanged.
 
 use std::collections::BTreeMap;
 

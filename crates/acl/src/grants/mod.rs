@@ -1,6 +1,6 @@
 //! The combined permissions of a token's policies, compiled for fast lookups.
 //!
-//! Always true:
+//! Invariants:
 //! - If several rules name the same resource, the highest level counts, in this order: deny, write, list, read.
 //! - An exact rule wins over prefix rules, a longer prefix over a shorter one.
 //! - Mesh and peering without a rule follow the operator's rule; intentions without one follow the service's.
@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use go::{quote, quote_bytes};
 
-use crate::rules::{Kind, Level, Rules, Single, ParsedLevel};
+use crate::rules::{Kind, Level, ParsedLevel, Rules, Single};
 use crate::{Access, Authorizer, Need, Resource, Secret};
 
 /// The decision when no rule applies (`acl.default_policy`).

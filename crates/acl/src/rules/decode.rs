@@ -1,13 +1,13 @@
 //! Reads [`Rules`] from the parsed tree of a policy.
 //!
-//! Always true: what Consul's decoder accepts is accepted here with the same meaning, and everything else is refused
+//! Invariants: what Consul's decoder accepts is accepted here with the same meaning, and everything else is refused
 //! with the same error. To report the same error first, this takes the same two steps: it checks the type of every
 //! value, in the order of Consul's fields, and then the level of every rule, in the order of Consul's checks.
 
 use go::quote;
 use hcl::{Entry, Kind as Shape, Object, Position, Value};
 
-use super::{BadRules, Kind, Rule, Rules, Single, Syntax, ParsedLevel};
+use super::{BadRules, Kind, ParsedLevel, Rule, Rules, Single, Syntax};
 
 /// A rule as written, its levels unchecked.
 struct Raw<'a> {

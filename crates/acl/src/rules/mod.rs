@@ -1,6 +1,6 @@
 //! The policy language: parses and checks the rules of a policy.
 //!
-//! Always true: [`Rules`] hold only levels that are valid for their resource; errors are worded like Consul's; unknown
+//! Invariants: [`Rules`] hold only levels that are valid for their resource; errors are worded like Consul's; unknown
 //! keys are ignored as in Consul (including `namespace` and `partition` blocks, which the community edition does not
 //! have).
 //!

@@ -1,6 +1,6 @@
 //! The cache of leaf certificates. Each entry has a task that renews it (`renewal`).
 //!
-//! Always true: a certificate is given only to the token that it was signed for. Concurrent requests share one signing
+//! Invariants: a certificate is given only to the token that it was signed for. Concurrent requests share one signing
 //! request. An entry that is watched is never evicted.
 
 use std::collections::HashMap;

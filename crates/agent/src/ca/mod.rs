@@ -1,6 +1,6 @@
 //! The agent's side of the certificate authority: it follows the roots, and keeps leaf certificates fresh.
 //!
-//! Always true: private keys are generated here and never sent to a server. Nothing runs until it is first needed.
+//! Invariants: private keys are generated here and never sent to a server. Nothing runs until it is first needed.
 
 mod leaves;
 mod renewal;

@@ -1,6 +1,6 @@
 //! Keeps one leaf certificate fresh.
 //!
-//! Always true: renewal depends on no request, only on the clock and the roots. If it fails, the old certificate is
+//! Invariants: renewal depends on no request, only on the clock and the roots. If it fails, the old certificate is
 //! served until it expires and not longer. Each certificate has a new key.
 
 use std::sync::Arc;

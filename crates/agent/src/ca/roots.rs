@@ -1,12 +1,12 @@
 //! Follows the trusted roots with a blocking query.
 //!
-//! Always true: the last known roots stay available while no server can be reached.
+//! Invariants: the last known roots stay available while no server can be reached.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use acl::{AllowAll, Authorizer};
-use server::{QueryResult, Error, ReadMode, ReadOptions};
+use server::{Error, QueryResult, ReadMode, ReadOptions};
 use state::Index;
 use state::ca::{CaRoots, Roots};
 use tokio::sync::watch;

@@ -1,10 +1,10 @@
 //! A client agent's cache of server responses: for `?cached`, and for DNS with `dns_config.use_cache`.
 //!
-//! There are two modes, as in the reference (Consul documentation, "Agent Caching"). Most responses are refreshed in
+//! There are two modes, as in Consul (Consul documentation, "Agent Caching"). Most responses are refreshed in
 //! the background by a blocking query, so that they are up to date while a server can be reached. Executed prepared
 //! queries are fetched only on request, and `Cache-Control` says how old they may be.
 //!
-//! Always true: a response is served only to the token that it was fetched with, and only while that token has the same
+//! Invariants: a response is served only to the token that it was fetched with, and only while that token has the same
 //! permissions (this agent learns of changes within `acl.token_ttl`); a query that the servers reject is evicted
 //! immediately.
 //! Not here: servers. They answer from their own state, which is never older than this cache.
@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use rand::Rng;
 use server::limits::Bucket;
 use server::rpc::{RpcQuery, unpack};
-use server::{QueryResult, Error, ReadMode, ReadOptions};
+use server::{Error, QueryResult, ReadMode, ReadOptions};
 use state::Index;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
@@ -171,7 +171,8 @@ impl ReadCache {
                 }
             }
             has_waited = true;
-            let changed = async { if news.changed().await.is_err() { EntryUpdate::Dropped } else { news.borrow().clone() } };
+            let changed =
+                async { if news.changed().await.is_err() { EntryUpdate::Dropped } else { news.borrow().clone() } };
             // Without a cached answer, wait for the first attempt, which has its own time limit.
             let changed = match &kept {
                 Some(_) => tokio::time::timeout_at(deadline, changed).await.unwrap_or_default(),

@@ -188,7 +188,7 @@ mod tests {
     use state::Index;
     use tokio::time::Instant;
 
-    use super::{BoundedEntries, ENTRY_BYTES, CachedResponse, Key, TTL};
+    use super::{BoundedEntries, CachedResponse, ENTRY_BYTES, Key, TTL};
 
     fn key(name: &str) -> Key {
         Key::of(&[name.as_bytes()], None)

@@ -1,6 +1,6 @@
 //! Alias checks: they copy the health of another service or node.
 //!
-//! Always true: the verdict is the worst status among the target's own checks and its node's; a change is noticed at
+//! Invariants: the verdict is the worst status among the target's own checks and its node's; a change is noticed at
 //! once when it is announced, and within [`REFRESH`] when the announcement was lost.
 //! Not here: reading the local state and the catalog; both are passed in as functions.
 

@@ -1,7 +1,7 @@
 //! A check as users write it.
 //!
-//! Always true: decoding keeps every field, so that a definition written to disk and read back is the same; `validate`
-//! returns the reference's error texts.
+//! Invariants: decoding keeps every field, so that a definition written to disk and read back is the same; `validate`
+//! returns Consul's error texts.
 //! Not here: whether the check's service exists, and permission to run scripts (`script::permission`).
 
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize, Serializer};
 use wire::duration::GoDuration;
 
-/// What to check and how often. It decodes from JSON as the reference reads it: `Args` and `ScriptArgs` are synonyms,
+/// What to check and how often. It decodes from JSON as Consul reads it: `Args` and `ScriptArgs` are synonyms,
 /// and a check over `H2PING` uses TLS by default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", from = "RawCheck")]
@@ -145,7 +145,7 @@ impl CheckType {
         !self.script_args.is_empty()
     }
 
-    /// The kind of check that the reference would start. `None` means `Check type is not valid`.
+    /// The kind of check that Consul would start. `None` means `Check type is not valid`.
     pub fn kind(&self) -> Option<Kind> {
         let interval = self.interval > GoDuration::ZERO;
         let named = |target: &String| interval && !target.is_empty();
@@ -166,7 +166,7 @@ impl CheckType {
 
     /// The value of `HealthCheck.Type`.
     ///
-    /// Compat: with several targets in one definition the reference may report one kind and run another.
+    /// Compat: with several targets in one definition Consul may report one kind and run another.
     pub fn type_name(&self) -> &'static str {
         let interval = self.interval > GoDuration::ZERO;
         let named = |target: &String| interval && !target.is_empty();

@@ -1,9 +1,9 @@
 //! Docker checks: a program run inside a container through the engine's exec API; its exit code is the status.
 //!
-//! Always true: three requests (create, start, inspect), each on its own connection and all within one timeout; only
+//! Invariants: three requests (create, start, inspect), each on its own connection and all within one timeout; only
 //! the tail of each response is kept.
 //!
-//! Compat: the reference has no timeout here and would wait for a hung engine forever.
+//! Compat: Consul has no timeout here and would wait for a hung engine forever.
 
 use std::time::Duration;
 
@@ -184,7 +184,13 @@ impl Docker {
         }
     }
 
-    async fn call(&self, method: Method, path: &str, body: Bytes, deadline: Instant) -> Result<EngineResponse, HttpError> {
+    async fn call(
+        &self,
+        method: Method,
+        path: &str,
+        body: Bytes,
+        deadline: Instant,
+    ) -> Result<EngineResponse, HttpError> {
         let left = deadline.saturating_duration_since(Instant::now());
         let mut request = Request::new(method, self.engine.url(path)?);
         if let Engine::Unix(_) = self.engine {
@@ -350,7 +356,7 @@ mod tests {
         .await;
     }
 
-    /// The expected output was recorded from the reference on a machine without an engine.
+    /// The expected output was recorded from Consul on a machine without an engine.
     #[tokio::test]
     async fn a_missing_engine_is_named() {
         let engine = Engine::Unix("/no/docker.sock".to_owned());

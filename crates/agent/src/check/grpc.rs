@@ -1,6 +1,6 @@
 //! gRPC checks: the standard health service, `grpc.health.v1.Health/Check`.
 //!
-//! Always true: one run is one call on a new connection, bounded by its timeout; oversized responses are rejected.
+//! Invariants: one run is one call on a new connection, bounded by its timeout; oversized responses are rejected.
 
 use std::time::Duration;
 
@@ -125,7 +125,8 @@ async fn call(
     let (response, mut body) = sender.send_request(request, false)?;
     body.send_data(framed(&message), true)?;
     let (head, mut body) = response.await?.into_parts();
-    let mut answer = GrpcResponse { http_status: head.status, headers: head.headers, trailers: None, body: BytesMut::new() };
+    let mut answer =
+        GrpcResponse { http_status: head.status, headers: head.headers, trailers: None, body: BytesMut::new() };
     while let Some(piece) = body.data().await {
         let piece = piece?;
         body.flow_control().release_capacity(piece.len())?;

@@ -1,6 +1,6 @@
 //! Drives the HTTP/2 connection of a check and formats its errors as Go does.
 //!
-//! Always true: the connection lives as long as the work done on it and no longer.
+//! Invariants: the connection lives as long as the work done on it and no longer.
 
 use std::io;
 use std::pin::Pin;

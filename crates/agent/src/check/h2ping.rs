@@ -1,6 +1,6 @@
 //! HTTP/2 ping checks: passing when a PING frame is answered.
 //!
-//! Always true: connecting, the handshake and the ping share one timeout.
+//! Invariants: connecting, the handshake and the ping share one timeout.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! HTTP checks: passing for 2xx, warning for 429, critical for everything else.
 //!
-//! Always true: one run is bounded by its timeout, redirects and body included; no more than [`BODY_BYTES_MAX`] of a
+//! Invariants: one run is bounded by its timeout, redirects and body included; no more than [`BODY_BYTES_MAX`] of a
 //! body is read and no more than the output's limit is kept; each run has its own connection.
 
 use std::collections::BTreeMap;

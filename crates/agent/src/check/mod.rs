@@ -4,8 +4,8 @@
 //! [`alias::Alias`]), is run by a [`runner::Runner`], and its results pass [`thresholds::Thresholds`] before they are
 //! reported.
 //!
-//! Always true: a run ends within its check's timeout, keeps no more output than its limit, and leaves nothing behind
-//! when its future is dropped; output texts are the reference's.
+//! Invariants: a run ends within its check's timeout, keeps no more output than its limit, and leaves nothing behind
+//! when its future is dropped; output texts are Consul's.
 //! Not here: which checks exist, where they are stored, and notifications of changes (see `local`).
 
 pub mod alias;

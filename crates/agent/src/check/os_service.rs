@@ -1,9 +1,9 @@
 //! OS service checks: whether the machine's service manager (systemd) reports a unit as active.
 //!
-//! Always true: the manager is queried with `systemctl is-active`, which needs no privilege. If the query fails, the
+//! Invariants: the manager is queried with `systemctl is-active`, which needs no privilege. If the query fails, the
 //! check is a warning with the error text, because the state of the service is unknown.
 //!
-//! Compat: the reference implements this kind on Windows only and refuses it elsewhere with `not implemented`; texts
+//! Compat: Consul implements this kind on Windows only and refuses it elsewhere with `not implemented`; texts
 //! and statuses are those of its Windows form.
 
 use std::ffi::OsString;

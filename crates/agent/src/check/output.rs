@@ -1,6 +1,6 @@
 //! Limits how much of a check's output is kept.
 //!
-//! Always true: memory is bounded by the limit, however much is written. The tail is kept, because that is where
+//! Invariants: memory is bounded by the limit, however much is written. The tail is kept, because that is where
 //! programs report what went wrong.
 
 use std::collections::VecDeque;

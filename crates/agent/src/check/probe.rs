@@ -1,6 +1,6 @@
 //! The kinds of checks that run at intervals, behind one type.
 //!
-//! Always true: making a probe touches neither the network nor files; certificates are read at the first handshake.
+//! Invariants: making a probe touches neither the network nor files; certificates are read at the first handshake.
 
 use std::ffi::OsString;
 

@@ -1,6 +1,6 @@
 //! Runs checks at their intervals: each check one run at a time, and a limited number of checks at once.
 //!
-//! Always true: after the first runs, each run starts one interval after the last one ended; a killed program is waited
+//! Invariants: after the first runs, each run starts one interval after the last one ended; a killed program is waited
 //! for before the check runs again; dropping a runner stops its check and kills the program it was running; when the
 //! receiver of reports is slow, checks wait, so that no report is lost and none pile up.
 //! Not here: choosing random numbers.

@@ -209,7 +209,12 @@ impl Agent {
     }
 }
 
-async fn seen_remotely(agent: Agent, node: String, token: String, index: u64) -> Result<(u64, Vec<TargetCheck>), String> {
+async fn seen_remotely(
+    agent: Agent,
+    node: String,
+    token: String,
+    index: u64,
+) -> Result<(u64, Vec<TargetCheck>), String> {
     let may = agent.acting_with(&token).map_err(|error| error.to_string())?;
     let options = ReadOptions::blocking(state::Index(index), None, ReadMode::Stale, &mut rand::rng());
     let query = HealthNodeChecks(NodeQuery { node, ..NodeQuery::default() });

@@ -1,6 +1,6 @@
 //! Script checks: a program's exit code is the status, what it prints is the output.
 //!
-//! Always true: a program runs in its own process group, and the whole group is killed on timeout or when the check is
+//! Invariants: a program runs in its own process group, and the whole group is killed on timeout or when the check is
 //! stopped; standard input is empty; the environment and directory are the agent's.
 //! Not here: shells (users name one in `Args` if they want it).
 

@@ -1,6 +1,6 @@
 //! TCP checks: passing when a connection (and, if configured, a TLS session) is established.
 //!
-//! Always true: connecting and the handshake share one timeout; nothing is sent beyond the handshake.
+//! Invariants: connecting and the handshake share one timeout; nothing is sent beyond the handshake.
 
 use std::time::Duration;
 

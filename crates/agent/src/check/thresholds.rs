@@ -1,6 +1,6 @@
 //! How many results in a row it takes before a status changes.
 //!
-//! Always true: a success resets the failures and the other way round; failures count from zero, also after a
+//! Invariants: a success resets the failures and the other way round; failures count from zero, also after a
 //! registration or a start; the first success applies at once; a failure never makes a critical check look better.
 
 use super::{Status, Verdict};

@@ -1,6 +1,6 @@
 //! TTL checks: the service must report its status within the TTL, or the check becomes critical.
 //!
-//! Always true: time is passed in; one missed deadline expires once, and only an update starts the next one.
+//! Invariants: time is passed in; one missed deadline expires once, and only an update starts the next one.
 //! Not here: files; the local state writes [`PersistedState`] to `checks/state`.
 
 use std::time::{Duration, Instant};
@@ -56,7 +56,7 @@ impl Ttl {
     }
 }
 
-/// The state of a TTL check on disk, in the reference's format.
+/// The state of a TTL check on disk, in Consul's format.
 ///
 /// Compat: the file is named after the SHA-256 of the check id in hexadecimal. Older agents used the MD5; such a file
 /// is renamed when it is found.

@@ -1,8 +1,8 @@
 //! UDP checks: critical when the port is reported as closed, passing otherwise.
 //!
-//! Always true: silence is not a failure, because a UDP service need not answer.
+//! Invariants: silence is not a failure, because a UDP service need not answer.
 //!
-//! Compat: the reference waits for an answer forever, so that a silent server never gets a status. It was meant to pass
+//! Compat: Consul waits for an answer forever, so that a silent server never gets a status. It was meant to pass
 //! after the timeout, which is what happens here.
 
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! The client agent's side of enrollment: it gets the first certificate, and renews it.
 //!
-//! Always true: an agent whose certificate has expired enrolls again, without a restart.
+//! Invariants: an agent whose certificate has expired enrolls again, without a restart.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

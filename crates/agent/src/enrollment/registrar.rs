@@ -1,6 +1,6 @@
 //! The servers' side of enrollment.
 //!
-//! Always true: only certificates for client agents are signed. A JWT gets a certificate and a token only for the node
+//! Invariants: only certificates for client agents are signed. A JWT gets a certificate and a token only for the node
 //! that it was verified for. Enrolling a node again creates no further token.
 
 use std::sync::Arc;

@@ -4,7 +4,7 @@
 //! the event selects runs the job and writes its progress next to it. All keys are locked by the session, so they are
 //! deleted when the command ends.
 //!
-//! Always true: an agent runs nothing unless `disable_remote_exec` is false, and it has acknowledged the job under a
+//! Invariants: an agent runs nothing unless `disable_remote_exec` is false, and it has acknowledged the job under a
 //! live session.
 
 mod run;

@@ -1,6 +1,6 @@
 //! The processors, from `/proc/cpuinfo`.
 //!
-//! Always true: one entry for each logical processor, in the kernel's order.
+//! Invariants: one entry for each logical processor, in the kernel's order.
 //! Not here: load and times.
 
 use std::io;
@@ -50,7 +50,7 @@ const IMPLEMENTERS: [(&str, &str); 15] = [
     ("0xc0", "Ampere"),
 ];
 
-/// `None` when no processor is listed, which the reference reports as null.
+/// `None` when no processor is listed, which Consul reports as null.
 pub(super) fn read(root: &Root) -> io::Result<Option<Vec<Cpu>>> {
     let mut cpus: Vec<Cpu> = Vec::new();
     // Old ARM kernels name the processor once, before the first entry.

@@ -1,6 +1,6 @@
 //! The file system that holds a path.
 //!
-//! Always true: `free` is what an ordinary user can still use; the percentage is `used` out of `used` and `free`.
+//! Invariants: `free` is what an ordinary user can still use; the percentage is `used` out of `used` and `free`.
 //! Not here: other mounts, transfer counts.
 
 use std::io;

@@ -1,6 +1,6 @@
 //! Memory, from `/proc/meminfo`.
 //!
-//! Always true: sizes are bytes; a line that the kernel does not write is 0.
+//! Invariants: sizes are bytes; a line that the kernel does not write is 0.
 //! Not here: memory of processes.
 
 use std::collections::HashMap;
@@ -83,7 +83,7 @@ impl Memory {
             inactive: bytes("Inactive"),
             buffers,
             cached,
-            // Compat: the reference looks for these two under misspelled names, so they are always 0.
+            // Compat: Consul looks for these two under misspelled names, so they are always 0.
             write_back: bytes("WriteBack"),
             write_back_tmp: bytes("WriteBackTmp"),
             dirty: bytes("Dirty"),

@@ -1,6 +1,6 @@
 //! The `consul.host.*` gauges (`telemetry.enable_host_metrics`).
 //!
-//! Always true: a value that cannot be read is left out, never shown as zero.
+//! Invariants: a value that cannot be read is left out, never shown as zero.
 
 use std::collections::BTreeMap;
 use std::path::Path;

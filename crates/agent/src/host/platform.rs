@@ -1,6 +1,6 @@
 //! The operating system: its name, its distribution, its uptime, and whether it runs in a virtual machine.
 //!
-//! Always true: only files are read, no command is run.
+//! Invariants: only files are read, no command is run.
 //! Not here: distributions that their release files do not identify.
 
 use std::fs;

@@ -3,7 +3,7 @@
 //! The current file always has the configured name; when it is old or large enough it is renamed to
 //! `name-<nanoseconds>.ext` and a new one begins, and the oldest renamed ones are removed.
 //!
-//! Always true: each line is in one file, and whole. An existing file is appended to.
+//! Invariants: each line is in one file, and whole. An existing file is appended to.
 //! Not here: the clock; the caller passes the time.
 
 use std::fs::{self, File, OpenOptions};
@@ -28,7 +28,7 @@ pub(super) struct LogFile {
     rotate_bytes: u64,
     keep: i64,
     file: File,
-    /// Bytes written since this process opened it: like the reference, earlier content is not counted.
+    /// Bytes written since this process opened it: like Consul, earlier content is not counted.
     written: u64,
     created: SystemTime,
 }
@@ -42,7 +42,7 @@ impl LogFile {
         let name = if name.is_empty() { DEFAULT_NAME } else { name }.to_owned();
         let directory = if directory.is_empty() { PathBuf::from(".") } else { PathBuf::from(directory) };
         let path = directory.join(&name);
-        // Compat: the reference's error texts, which contain the path.
+        // Compat: Consul's error texts, which contain the path.
         let fault = |what: &str, path: &Path, error: &io::Error| {
             io::Error::new(error.kind(), format!("{what} {}: {}", path.display(), go::reason(error)))
         };

@@ -3,9 +3,9 @@
 //! Text: `2006-01-02T15:04:05.000Z [INFO]  agent.http: message: key=value`. JSON: an object with `@level`, `@message`,
 //! `@module`, `@timestamp` and the fields.
 //!
-//! Always true: a field's value cannot end a line or look like another field. Values that need it are quoted, and
+//! Invariants: a field's value cannot end a line or look like another field. Values that need it are quoted, and
 //! multi-line values are indented behind a bar.
-//! Not here: where lines go. Times are in UTC, also where the reference would use the local time zone.
+//! Not here: where lines go. Times are in UTC, also where Consul would use the local time zone.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};

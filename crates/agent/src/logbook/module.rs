@@ -1,15 +1,15 @@
-//! Maps the source of an event to the module name that the reference uses in its log.
+//! Maps the source of an event to the module name that Consul uses in its log.
 //!
 //! Operators search logs by these names. A call site may also name its module itself with `target: "agent.leader"`.
 //!
-//! Always true: the first matching row wins, so longer paths come before their parents.
+//! Invariants: the first matching row wins, so longer paths come before their parents.
 //! Not here: levels that an operator chooses.
 
 use std::borrow::Cow;
 
 use super::Level;
 
-/// Our module paths, and the reference's names for the same parts.
+/// Our module paths, and Consul's names for the same parts.
 const MODULES: [(&str, &str); 27] = [
     ("server::turn", "agent.server.raft"),
     ("server::raft", "agent.server.raft"),

@@ -1,6 +1,6 @@
 //! Sends log lines to the local syslog daemon (RFC 3164).
 //!
-//! Always true: if the daemon is slow or gone, lines are lost, but the agent is not delayed. The daemon adds the time,
+//! Invariants: if the daemon is slow or gone, lines are lost, but the agent is not delayed. The daemon adds the time,
 //! in its own zone.
 //! Not here: remote daemons.
 
@@ -105,7 +105,7 @@ fn connect(path: &Path, kind: Type) -> io::Result<Socket> {
 }
 
 fn packet(facility: usize, line: &Line) -> String {
-    // Compat: `DEBUG` and `INFO` are sent with the next higher severity, as the reference does.
+    // Compat: `DEBUG` and `INFO` are sent with the next higher severity, as Consul does.
     let severity = match line.level {
         Level::Trace => 7,
         Level::Debug => 6,
@@ -175,7 +175,7 @@ mod tests {
         let subscriber = tracing_subscriber::registry().with(ToDaemon(Mutex::new(syslog)));
         let line = |text: &str| format!("<133>consul[{}]: agent: {text}\n", std::process::id());
         tracing::subscriber::with_default(subscriber, || {
-            tracing::info!(target: "agent", "nobody listens");
+            tracing::info!(target: "agent", "nothing listens");
             let listener = UnixListener::bind(&old).unwrap();
             tracing::info!(target: "agent", "one");
             tracing::info!(target: "agent", "two");

@@ -3,7 +3,7 @@
 //! The state machines are in `gossip` and the sockets in `net`. This module handles joining, leaving, keyrings, and the
 //! member list that the rest of the agent reads.
 //!
-//! Always true: reading the member list never blocks, and every member event updates it. A keyring change is written to
+//! Invariants: reading the member list never blocks, and every member event updates it. A keyring change is written to
 //! its file before it is acknowledged.
 
 mod join;
@@ -275,7 +275,7 @@ impl Agent {
     ) -> Vec<KeyringResponse> {
         let Some(pools) = self.shared.pools.get() else { return Vec::new() };
         let mut answers = Vec::new();
-        // The WAN pool first, as the reference lists them.
+        // The WAN pool first, as Consul lists them.
         for pool in pools.wan.iter().filter(|_| !local_only).chain([&pools.lan]) {
             answers.push(pool.keys(&operation, relay_factor, &self.settings().datacenter).await);
         }

@@ -1,6 +1,6 @@
 //! The snapshot file of a pool, from which a restarted agent rejoins. Its format and location are Serf's.
 //!
-//! Always true: a line that must not be lost is on disk before the next one is written; write errors are logged and do
+//! Invariants: a line that must not be lost is on disk before the next one is written; write errors are logged and do
 //! not end the pool.
 
 use std::fs::{self, OpenOptions};

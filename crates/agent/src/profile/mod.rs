@@ -1,6 +1,6 @@
 //! Profiles of this process, for `/debug/pprof`: CPU time, memory, threads, and a timeline of scheduling.
 //!
-//! Always true: nothing is measured until a profile is requested.
+//! Invariants: nothing is measured until a profile is requested.
 //! Not here: call stacks of allocations and of waiting tasks. Recording them would slow down every request.
 
 mod cpu;

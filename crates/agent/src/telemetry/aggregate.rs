@@ -1,6 +1,6 @@
 //! Aggregates recorded values: count, sum, minimum, maximum and deviation, and a sketch for quantiles.
 //!
-//! Always true: adding a value takes constant time, and a sketch has a bounded size; merging two aggregates gives the
+//! Invariants: adding a value takes constant time, and a sketch has a bounded size; merging two aggregates gives the
 //! aggregate of all their values (up to rounding).
 //! Not here: clocks and locks; the owner decides when an interval ends.
 

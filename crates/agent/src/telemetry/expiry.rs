@@ -1,6 +1,6 @@
 //! Logs that a certificate expires soon (`telemetry.certificate`).
 //!
-//! Always true: a message is logged when it becomes more urgent, and otherwise at most once an hour.
+//! Invariants: a message is logged when it becomes more urgent, and otherwise at most once an hour.
 
 use std::ops::Range;
 

@@ -1,7 +1,7 @@
 //! Gauges about this process.
 //!
-//! Always true: unknown values are left out, never shown as zero.
-//! Not here: the reference's gauges about its garbage collector and heap objects, which have no meaning here.
+//! Invariants: unknown values are left out, never shown as zero.
+//! Not here: Consul's gauges about its garbage collector and heap objects, which have no meaning here.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! Records the agent's metrics in intervals, as the reference does, and returns them as a summary or as Prometheus
+//! Records the agent's metrics in intervals, as Consul does, and returns them as a summary or as Prometheus
 //! text.
 //!
 //! [`Telemetry`] is a recorder for the `metrics` crate. Call sites use `counter!("consul.raft.apply")`,
@@ -6,7 +6,7 @@
 //! the last complete interval of ten seconds is what `/v1/agent/metrics` returns, and the same series are written as
 //! Prometheus text.
 //!
-//! Always true: recording reads no clock and takes no lock that is held longer than a few additions; intervals start at
+//! Invariants: recording reads no clock and takes no lock that is held longer than a few additions; intervals start at
 //! multiples of ten seconds; the number of series, intervals and waiting stream items is bounded.
 //! Not here: HTTP (`api`).
 

@@ -3,7 +3,7 @@
 //! Call sites say `consul.raft.apply`; the configured prefix replaces `consul`, and gauges carry the host's name after
 //! it unless that is disabled.
 //!
-//! Always true: naming depends only on the rules and the key.
+//! Invariants: naming depends only on the rules and the key.
 //! Not here: the values.
 
 use std::collections::BTreeMap;

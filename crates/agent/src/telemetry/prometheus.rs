@@ -1,6 +1,6 @@
-//! The Prometheus text format, as the reference's sink writes it.
+//! The Prometheus text format, as Consul's sink writes it.
 //!
-//! Always true: families are sorted by name and have one kind each; within a family every set of labels appears once.
+//! Invariants: families are sorted by name and have one kind each; within a family every set of labels appears once.
 //! Not here: which series are recent enough to be shown.
 
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! Pushing: every value goes to statsd, statsite and DogStatsD as it is recorded.
 //!
-//! Always true: recording never blocks. If a receiver's queue is full, values are dropped; if a receiver cannot be
+//! Invariants: recording never blocks. If a receiver's queue is full, values are dropped; if a receiver cannot be
 //! reached, connecting is retried.
 //! Not here: Circonus.
 

@@ -3,7 +3,7 @@
 //! Recording is an uncontended lock on one of a few stripes and a handful of additions, without a clock: an interval
 //! ends when its owner drains the stripes, and whatever is recorded after that belongs to the next.
 //!
-//! Always true: a value is counted in exactly one interval; there are at most [`MAX_SERIES`] series of each kind, and
+//! Invariants: a value is counted in exactly one interval; there are at most [`MAX_SERIES`] series of each kind, and
 //! values for further ones are dropped and counted.
 //! Not here: when intervals end (`Telemetry::advance`).
 
@@ -20,7 +20,7 @@ use super::aggregate::{Aggregate, Sketch};
 use super::name::{Kind, Name};
 use super::push::MetricSink;
 
-/// How many series of one kind are kept. The reference's agent has about 400. The limit protects memory from labels
+/// How many series of one kind are kept. Consul's agent has about 400. The limit protects memory from labels
 /// with arbitrary values.
 pub const MAX_SERIES: usize = 8192;
 /// Threads record into different stripes, so that a hot timer is no point of contention. Power of two.
@@ -82,7 +82,7 @@ impl Sampled {
         if !self.kept.load(Ordering::Relaxed) {
             return;
         }
-        // Compat: the reference carries all values in single precision.
+        // Compat: Consul carries all values in single precision.
         let value = f64::from(value as f32);
         self.outlets.iter().for_each(|outlet| outlet.push(value));
         let mut collected = self.stripes[stripe_of_thread()].0.lock();

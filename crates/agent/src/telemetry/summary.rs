@@ -1,6 +1,6 @@
 //! The `/v1/agent/metrics` response for one interval: plain values with Go's field names.
 //!
-//! Always true: the lists are sorted by name and labels, and are never null, nor are the labels.
+//! Invariants: the lists are sorted by name and labels, and are never null, nor are the labels.
 //! Not here: how values are collected (`series`), how they become text (the caller encodes with `wire::json`).
 
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ pub struct MetricsSummary {
     /// The start of the interval, as Go prints a time in UTC.
     pub timestamp: String,
     pub gauges: Vec<GaugeValue>,
-    /// Compat: nothing records points, neither here nor in the reference; the empty list is part of the answer.
+    /// Compat: nothing records points, neither here nor in Consul; the empty list is part of the answer.
     pub points: Vec<PointValue>,
     pub counters: Vec<SampledValue>,
     pub samples: Vec<SampledValue>,
@@ -24,7 +24,7 @@ pub struct MetricsSummary {
 #[serde(rename_all = "PascalCase")]
 pub struct GaugeValue {
     pub name: String,
-    /// Compat: single precision, as the reference keeps and prints it.
+    /// Compat: single precision, as Consul keeps and prints it.
     pub value: f32,
     pub labels: BTreeMap<String, String>,
 }

@@ -11,7 +11,7 @@ use state::ca::{CaRoots, Config};
 
 use crate::Api;
 use crate::http::{
-    Rendered, Caller, Failure, Guard, Reply, Request, Route, decode, read_options, serve_query, set_cache,
+    Caller, Failure, Guard, Rendered, Reply, Request, Route, decode, read_options, serve_query, set_cache,
 };
 
 const LEAF: &str = "/v1/agent/connect/ca/leaf/";

@@ -9,7 +9,7 @@ use state::catalog::{
 
 use crate::Api;
 use crate::http::{
-    Rendered, Caller, Failure, Filtering, Guard, Reply, Request, Route, answer_key, decode, node_meta, read_options,
+    Caller, Failure, Filtering, Guard, Rendered, Reply, Request, Route, answer_key, decode, node_meta, read_options,
     serve_query, source,
 };
 

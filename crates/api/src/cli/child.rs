@@ -1,6 +1,6 @@
 //! Child processes of `lock` and `watch`, and the signals that end them.
 //!
-//! Always true: a child inherits our streams unless the caller changes them; errors and exit statuses are worded as in
+//! Invariants: a child inherits our streams unless the caller changes them; errors and exit statuses are worded as in
 //! Go.
 //! Not here: when to start or kill one.
 

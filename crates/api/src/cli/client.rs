@@ -1,6 +1,6 @@
 //! The HTTP client of the command line: finds the agent, adds the token, and interprets responses.
 //!
-//! Always true: flags take precedence over the environment, and a token file over a token; errors are worded as by Go's
+//! Invariants: flags take precedence over the environment, and a token file over a token; errors are worded as by Go's
 //! client; tokens and passwords are sent in headers only, and are never printed.
 //! Not here: the requests of each command (each concept's `cli.rs`), connecting and TLS (`net`).
 
@@ -159,7 +159,7 @@ impl Settings {
             read.ok()
         };
         let mut encrypted = switch("CONSUL_HTTP_SSL").unwrap_or(false);
-        // Compat: an unreadable CONSUL_HTTP_SSL_VERIFY would switch verification off in the reference. We warn and keep
+        // Compat: an unreadable CONSUL_HTTP_SSL_VERIFY would switch verification off in Consul. We warn and keep
         // verifying: a typing mistake must not make a connection unsafe.
         let skip_verify = switch("CONSUL_HTTP_SSL_VERIFY") == Some(false);
 
@@ -247,7 +247,7 @@ enum Body {
 
 /// The path of a request: fixed text, and names given by users.
 ///
-/// Always true: a name cannot lead to another route, whatever it contains. Only fixed text converts into a path
+/// Invariants: a name cannot lead to another route, whatever it contains. Only fixed text converts into a path
 /// directly; names must go through the methods below, which escape them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Path {
@@ -708,7 +708,7 @@ impl Client {
     }
 }
 
-/// Compat: the reference reports a CA file or directory without a certificate as a failure to load it.
+/// Compat: Consul reports a CA file or directory without a certificate as a failure to load it.
 fn tls_refusal(settings: &tls::Settings, error: tls::SettingsError) -> String {
     match error {
         tls::SettingsError::CaPem(path) => {

@@ -1,6 +1,6 @@
 //! The list of all commands.
 //!
-//! Always true: a command exists only if it is listed here, and it is listed only if the routes that it needs are
+//! Invariants: a command exists only if it is listed here, and it is listed only if the routes that it needs are
 //! built.
 
 use crate::cli::{Command, import, keygen, tls, validate, version};
@@ -32,10 +32,10 @@ const TABLE: &[&[Command]] = &[
     crate::watch::cli::COMMANDS,
 ];
 
-/// Commands of the reference that are not supported yet.
+/// Commands of Consul that are not supported yet.
 const UNSUPPORTED: &[&str] = &["peering", "resource", "troubleshoot"];
 
-/// Whether this is an unsupported command of the reference, rather than a typing mistake.
+/// Whether this is an unsupported command of Consul, rather than a typing mistake.
 pub fn is_unsupported(path: &str) -> bool {
     path.split(' ').next().is_some_and(|group| UNSUPPORTED.contains(&group))
 }
@@ -52,7 +52,7 @@ pub fn find(path: &str) -> Option<&'static Command> {
 
 /// The second copy of a flag error, which some commands print below the list of flags.
 ///
-/// Compat: an accident of the reference that scripts comparing stderr would notice.
+/// Compat: an accident of Consul that scripts comparing stderr would notice.
 pub fn flag_error_echo(path: &str, error: &str) -> Option<String> {
     match path {
         "validate" | "snapshot inspect" => Some(error.to_owned()),

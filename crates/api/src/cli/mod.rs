@@ -1,6 +1,6 @@
 //! The command line: from arguments to an exit code, for every command but `agent`.
 //!
-//! Always true: output goes to `Io::out`, errors to `Io::err`; unknown commands print the usage and exit 127, a group
+//! Invariants: output goes to `Io::out`, errors to `Io::err`; unknown commands print the usage and exit 127, a group
 //! without a subcommand prints its help and exits 1, `-h` prints help and exits 0.
 //! Not here: the commands themselves (each concept's `cli.rs`), reading configuration (injected through [`Program`]).
 
@@ -72,7 +72,7 @@ impl Io {
         let _ = self.out.flush();
     }
 
-    /// Prints a message to stderr as a log line, as the reference's client library does.
+    /// Prints a message to stderr as a log line, as Consul's client library does.
     pub fn log(&mut self, level: &str, from: &str, what: impl std::fmt::Display) {
         let time = timestamp(SystemTime::now(), MILLISECONDS);
         let level = format!("[{level}]");
@@ -346,7 +346,7 @@ impl Invocation<'_> {
 /// The most bytes that are read from stdin as data.
 const DATA_BYTES_MAX: u64 = 1 << 30;
 
-/// The command line, split as the reference does it.
+/// The command line, split as Consul does it.
 #[derive(Debug, Default)]
 struct CommandLine {
     help: bool,

@@ -1,7 +1,7 @@
 //! The command line as a whole: commands, flags, help, failures, exit codes.
 
 use crate::cli::client::{Failure, Path};
-use crate::cli::stand_in::{Outcome, Reply, FakeAgent, run_in};
+use crate::cli::stand_in::{FakeAgent, Outcome, Reply, run_in};
 use crate::cli::{Environment, commands};
 
 fn offline(arguments: &[&str]) -> Outcome {

@@ -1,6 +1,6 @@
-//! Text laid out as the reference's libraries lay it out: padded columns, elastic tabs, indented JSON.
+//! Text laid out as Consul's libraries lay it out: padded columns, elastic tabs, indented JSON.
 //!
-//! Always true: widths are counted in characters, the last cell of a line is never padded.
+//! Invariants: widths are counted in characters, the last cell of a line is never padded.
 //! Not here: what goes into the cells.
 
 use std::fmt::Write as _;
@@ -166,7 +166,7 @@ mod tests {
         assert_eq!(columns(&rows), "Node    ID        DC\nvm      530c0da7  dc1\ngrößer            x");
     }
 
-    /// The reference's own output of `operator usage instances`.
+    /// Consul's own output of `operator usage instances`.
     #[test]
     fn tabs_reach_over_consecutive_lines_only() {
         assert_eq!(

@@ -1,6 +1,6 @@
 //! `tls`: creates a certificate authority for a cluster, and certificates that it signs. Works without an agent.
 //!
-//! Always true: no file is overwritten; only their owner can read keys; a certificate is written only after it was
+//! Invariants: no file is overwritten; only their owner can read keys; a certificate is written only after it was
 //! verified for its name against its authority.
 
 use std::net::IpAddr;

@@ -31,7 +31,7 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
         return Err("Must specify at least one config file or directory".into());
     }
     if !matches!(what.format.as_str(), "" | "json" | "hcl") {
-        // Compat: the reference leaves this quote open.
+        // Compat: Consul leaves this quote open.
         return Err("-config-format must be either 'hcl' or 'json".into());
     }
     let warnings =

@@ -142,7 +142,7 @@ fn parse(text: &str) -> Result<Loaded, String> {
     if text.len() > FILE_BYTES_MAX {
         return Err(format!("more than {FILE_BYTES_MAX} bytes"));
     }
-    // Compat: the reference repeats this prefix.
+    // Compat: Consul repeats this prefix.
     let object = hcl::parse(text).map_err(|error| format!("Failed to decode config entry input: {error}"))?;
     let mut tree = tree(&object);
     // Compat: `Entry` does not have these fields, but the agent receives and validates them.
@@ -259,7 +259,7 @@ fn read(invocation: &mut Invocation<'_>) -> Exit {
     Ok(0)
 }
 
-/// Compat: the reference decodes an entry into its client types before it prints it. They differ from the agent's
+/// Compat: Consul decodes an entry into its client types before it prints it. They differ from the agent's
 /// response in the order of fields and in which empty fields are left out.
 fn reshaped(document: Document<'_>) -> Document<'_> {
     let Document::Object(mut members) = document else { return document };

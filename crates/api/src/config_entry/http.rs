@@ -14,7 +14,7 @@ use wire::json::{Mode, Value as Document};
 
 use crate::Api;
 use crate::http::{
-    Rendered, Caller, Failure, Filtering, Guard, Reply, Request, Route, decode, read_options, serve_query,
+    Caller, Failure, Filtering, Guard, Rendered, Reply, Request, Route, decode, read_options, serve_query,
 };
 
 /// The routes of this module.

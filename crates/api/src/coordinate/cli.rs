@@ -145,7 +145,7 @@ fn is_same(one: &str, other: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use crate::cli::stand_in::{Reply, FakeAgent};
+    use crate::cli::stand_in::{FakeAgent, Reply};
 
     const NODES: &str = r#"[
         {"Node":"A","Segment":"","Coord":{"Vec":[0,0,0,0,0,0,0,0],"Error":1.5,"Adjustment":0,"Height":1e-5}},

@@ -6,7 +6,7 @@ use state::catalog::{NodeQuery, NodesQuery};
 use state::coordinate::{Coord, Coordinate, CoordinateListNodes, CoordinateNode};
 
 use crate::Api;
-use crate::http::{Rendered, Caller, Failure, Guard, Reply, Request, Route, decode, read_options, serve_query};
+use crate::http::{Caller, Failure, Guard, Rendered, Reply, Request, Route, decode, read_options, serve_query};
 
 /// The routes of this module.
 #[must_use]

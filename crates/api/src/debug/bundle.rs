@@ -1,6 +1,6 @@
 //! The files that `debug` records: a directory, which is packed into an archive at the end.
 //!
-//! Always true: only the owner can read them, and nothing that existed before is overwritten or deleted.
+//! Invariants: only the owner can read them, and nothing that existed before is overwritten or deleted.
 
 use std::fs::{self, DirBuilder, File};
 use std::io;

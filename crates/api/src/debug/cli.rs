@@ -1,6 +1,6 @@
 //! `debug`: records an agent's configuration, logs, metrics and profiles, in the layout of Consul's debug archives.
 //!
-//! Always true: a part that fails is reported and does not stop the others. An interrupt saves what has been recorded.
+//! Invariants: a part that fails is reported and does not stop the others. An interrupt saves what has been recorded.
 
 use std::cell::RefCell;
 use std::error::Error;

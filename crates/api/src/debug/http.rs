@@ -1,6 +1,6 @@
 //! `/debug/pprof`: profiles of the agent, under the names that Go programs use.
 //!
-//! Always true: with ACLs they need `operator:read`; without ACLs they exist only with `enable_debug`.
+//! Invariants: with ACLs they need `operator:read`; without ACLs they exist only with `enable_debug`.
 
 use std::io::{self, Write as _};
 use std::time::Duration;

@@ -7,7 +7,7 @@ use wire::json::{Mode, Value};
 
 use crate::Api;
 use crate::http::{
-    Rendered, Caller, Failure, Guard, Reply, Request, Route, decode, elsewhere, read_options, serve_query,
+    Caller, Failure, Guard, Rendered, Reply, Request, Route, decode, elsewhere, read_options, serve_query,
 };
 
 const PATH: &str = "/v1/discovery-chain/";

@@ -9,7 +9,7 @@ use crate::cli::text::regex_refusal;
 use crate::cli::{Command, CommandError, Exit, Invocation};
 
 const FLAGS: &[Flag] = &[
-    // The reference's command reaches its own datacenter only.
+    // Consul's command reaches its own datacenter only.
     Flag::new("datacenter", Kind::MaybeText, "Datacenter whose nodes receive it; otherwise the agent's own."),
     Flag::new("name", Kind::Text, "Name of the event."),
 ];

@@ -1,6 +1,6 @@
 //! `exec`: runs a command on many nodes and prints their output.
 //!
-//! Always true: a node's output is printed in order, before its exit code. The job's keys are deleted at the end, also
+//! Invariants: a node's output is printed in order, before its exit code. The job's keys are deleted at the end, also
 //! after an interrupt.
 
 use std::collections::BTreeSet;

@@ -66,7 +66,8 @@ fn list(invocation: &mut Invocation<'_>) -> Exit {
 fn get(invocation: &mut Invocation<'_>) -> Exit {
     const ERROR_PREFIX: &str = "Error reading feature gate";
     let [name] = arguments(invocation, &GET, "Exactly one feature name is required")?;
-    let answer = invocation.ask(Request::get(Path::to(ONE, &name)).with_if(invocation.stale(), "stale"), ERROR_PREFIX)?;
+    let answer =
+        invocation.ask(Request::get(Path::to(ONE, &name)).with_if(invocation.stale(), "stale"), ERROR_PREFIX)?;
     show(invocation, &[answer.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?])
 }
 

@@ -7,7 +7,7 @@ use state::Index;
 use state::feature_gate::{FeatureGateGet, UNINITIALIZED};
 
 use crate::Api;
-use crate::http::{Rendered, Caller, Failure, Guard, Reply, Request, Route, decode, read_options, serve_query};
+use crate::http::{Caller, Failure, Guard, Rendered, Reply, Request, Route, decode, read_options, serve_query};
 
 pub(super) const ALL: &str = "/v1/operator/features";
 pub(super) const ONE: &str = "/v1/operator/feature/";

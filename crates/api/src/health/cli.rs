@@ -1,4 +1,4 @@
-//! `catalog explain`: why clients get an instance of a service, or don't. The reference has no such command.
+//! `catalog explain`: why clients get an instance of a service, or don't. Consul has no such command.
 
 use go::flags::{Flag, Kind};
 use serde::{Deserialize, Serialize};
@@ -91,7 +91,8 @@ fn explain(invocation: &mut Invocation<'_>) -> Exit {
             returned: *returned,
             reasons,
         });
-        let compact = wire::json::to_string(&shown.collect::<Vec<_>>()).map_err(|error| format!("{ERROR_PREFIX}: {error}"))?;
+        let compact =
+            wire::json::to_string(&shown.collect::<Vec<_>>()).map_err(|error| format!("{ERROR_PREFIX}: {error}"))?;
         invocation.io.say(indented(&compact, "    "));
     } else if rows.is_empty() {
         invocation.io.complain("No instance of this service is registered, or the token may not see any.");
@@ -112,7 +113,7 @@ fn table(rows: &[Explained]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use crate::cli::stand_in::{Reply, FakeAgent};
+    use crate::cli::stand_in::{FakeAgent, Reply};
 
     #[test]
     fn each_instance_is_explained_and_the_exit_code_says_whether_clients_get_one() {

@@ -7,7 +7,7 @@ use state::health::{HealthServiceNodes, reasons_against};
 
 use super::http::service_query;
 use crate::Api;
-use crate::http::{Rendered, Caller, Failure, Filtering, Reply, Request, answer_key, read_options, serve_query};
+use crate::http::{Caller, Failure, Filtering, Rendered, Reply, Request, answer_key, read_options, serve_query};
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]

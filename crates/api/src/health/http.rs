@@ -8,7 +8,7 @@ use state::health::{
 use super::{explain, summary};
 use crate::Api;
 use crate::http::{
-    Rendered, Caller, Failure, Filtering, Guard, Reply, Request, Route, answer_key, node_meta, read_options,
+    Caller, Failure, Filtering, Guard, Rendered, Reply, Request, Route, answer_key, node_meta, read_options,
     serve_query, source,
 };
 

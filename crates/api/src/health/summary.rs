@@ -12,7 +12,7 @@ use state::catalog::{
 use state::health::{CRITICAL, HealthCheck, WARNING, is_maintenance};
 
 use crate::Api;
-use crate::http::{Rendered, Caller, Failure, Filtering, Reply, Request, answer_key, read_options, serve_query};
+use crate::http::{Caller, Failure, Filtering, Rendered, Reply, Request, answer_key, read_options, serve_query};
 
 /// The most values that are listed for one metadata key; more do not help to find a service.
 const VALUES_MAX: usize = 16;

@@ -1,7 +1,7 @@
 //! The size limit of bodies that are decoded before the request can be authorized, because the permission depends on
 //! their content.
 //!
-//! Always true: the limit is enforced before the token is resolved, with or without `Content-Length`.
+//! Invariants: the limit is enforced before the token is resolved, with or without `Content-Length`.
 
 use super::{Failure, Request, decode};
 

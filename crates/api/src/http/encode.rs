@@ -52,7 +52,7 @@ impl http_body::Body for Contents {
     }
 }
 
-/// Smaller bodies are not worth compressing (the reference's gzip handler uses the same size).
+/// Smaller bodies are not worth compressing (Consul's gzip handler uses the same size).
 const GZIP_MIN: usize = 1400;
 
 /// Turns a handler's reply into bytes.

@@ -18,9 +18,9 @@ use tokio_rustls::server::TlsStream;
 
 use super::lenient::Lenient;
 use super::log::Origin;
-use super::pace::{STALL_TIMEOUT, Paced};
+use super::pace::{Paced, STALL_TIMEOUT};
 use super::progress::Progress;
-use super::serve::{contents, may_wait, http1_builder, stopped};
+use super::serve::{contents, http1_builder, may_wait, stopped};
 use super::socket::Socket;
 use super::{answer, farewell, http2};
 use crate::Api;

@@ -35,7 +35,7 @@ impl Failure {
         Failure::new(StatusCode::INTERNAL_SERVER_ERROR, text)
     }
 
-    /// 413 with the reference's message for a body over its limit.
+    /// 413 with Consul's message for a body over its limit.
     #[must_use]
     pub fn body_too_large(size: u64, limit: usize, see: &str) -> Self {
         Failure::new(

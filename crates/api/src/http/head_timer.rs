@@ -4,7 +4,7 @@
 //! a moment later, and adding and removing a timer each time would be expensive. Instead, the timer of an earlier wait
 //! stays set. When it fires, it is set to the deadline of the current wait.
 //!
-//! Always true: the timer fires no later than the deadline of the current wait. The library only knows the timeout for
+//! Invariants: the timer fires no later than the deadline of the current wait. The library only knows the timeout for
 //! the next request. When that request begins to arrive, the timeout for its head replaces it.
 
 use std::future::Future;

@@ -1,6 +1,6 @@
 //! HTTP/2, for clients that choose it in the TLS handshake.
 //!
-//! Always true: each stream has the limits and timeouts of an HTTP/1 request; a stream that the client resets stops its
+//! Invariants: each stream has the limits and timeouts of an HTTP/1 request; a stream that the client resets stops its
 //! handler; a connection without streams is closed after the idle timeout.
 //!
 //! This uses `h2` directly, because `hyper` has no timeout for idle connections or for a stream that is not being read.
@@ -25,7 +25,7 @@ use tokio_rustls::server::TlsStream;
 
 use super::encode::Contents;
 use super::http2_fallback::Fallback;
-use super::pace::{STALL_TIMEOUT, Pace, Paced};
+use super::pace::{Pace, Paced, STALL_TIMEOUT};
 use super::serve::{contents, may_wait, stopped};
 use super::socket::Socket;
 use super::upload::RequestBody;

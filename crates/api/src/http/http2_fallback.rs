@@ -4,7 +4,7 @@
 //! HTTP/1 (`lenient.rs`). The HTTP/2 library resets such a stream with `PROTOCOL_ERROR` before we see it. [`Fallback`]
 //! changes that code to `HTTP_1_1_REQUIRED`, which makes `curl` and browsers retry (RFC 9113, 7).
 //!
-//! Always true: only the last byte of an outgoing `RST_STREAM` frame is ever changed.
+//! Invariants: only the last byte of an outgoing `RST_STREAM` frame is ever changed.
 
 use std::io;
 use std::pin::Pin;

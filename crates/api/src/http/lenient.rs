@@ -1,9 +1,9 @@
 //! Accepts request targets as people type them: `curl 'http://…/v1/agent/checks?filter=Status=="passing"'`.
 //!
-//! The HTTP library refuses targets with raw quotes, angle brackets and the like; the reference's server takes them.
+//! The HTTP library refuses targets with raw quotes, angle brackets and the like; Consul's server takes them.
 //! [`Lenient`] percent-encodes such bytes of a request's first line on their way in.
 //!
-//! Always true: only the first line of a request is changed. Its position is known: the end of the head is found here,
+//! Invariants: only the first line of a request is changed. Its position is known: the end of the head is found here,
 //! and the HTTP library reports the length of the body. After bytes that do not fit (pipelined requests, bodies of
 //! unknown length), the rest of the connection is passed on unchanged.
 

@@ -1,6 +1,6 @@
-//! Log lines about requests. They are worded as in the reference, because operators search for them.
+//! Log lines about requests. They are worded as in Consul, because operators search for them.
 //!
-//! Always true: secrets are hidden wherever they appear in a request; lines below the log level are not formatted.
+//! Invariants: secrets are hidden wherever they appear in a request; lines below the log level are not formatted.
 
 use std::fmt;
 use std::net::SocketAddr;

@@ -1,6 +1,6 @@
 //! The HTTP request pipeline.
 //!
-//! One pipeline for every route, in the reference's order: printable path, canonical path, route, blocked
+//! One pipeline for every route, in Consul's order: printable path, canonical path, route, blocked
 //! prefixes, OPTIONS, method, write access, tenancy, body limit, token, guard, handler, encoding. What a handler returns
 //! is either a [`Reply`] or a [`Failure`]; it never touches the connection.
 
@@ -39,7 +39,7 @@ pub use self::failure::Failure;
 use self::log::Logged;
 pub use self::options::{Options, elsewhere, read_options, token};
 pub use self::path::{cleaned, is_printable};
-pub use self::read::{Rendered, BodyMeta, FILTERED, X_CACHE, failed, serve_query, set_cache, set_meta, set_txn_meta};
+pub use self::read::{BodyMeta, FILTERED, Rendered, X_CACHE, failed, serve_query, set_cache, set_meta, set_txn_meta};
 pub use self::reply::{Body, JSON, PLAIN, Reply};
 pub use self::request::{Incoming, Request};
 pub use self::route::{Answer, Caller, Decides, Guard, Handler, Route, Routes};
@@ -239,7 +239,7 @@ fn write_access(api: &Api, req: &Request) -> Result<(), Failure> {
         return Ok(());
     }
     let allowed = match req.remote {
-        // A unix socket has no address; the reference allows it.
+        // A unix socket has no address; Consul allows it.
         None => true,
         Some(remote) => networks.iter().any(|network| network.contains(remote.ip())),
     };

@@ -1,6 +1,6 @@
 //! Timeouts for clients that send a request body or read a response too slowly.
 //!
-//! Always true: a client that transfers nothing is dropped after [`STALL_TIMEOUT`]. One that is slower than
+//! Invariants: a client that transfers nothing is dropped after [`STALL_TIMEOUT`]. One that is slower than
 //! [`BYTES_PER_SECOND`] uses up that time bit by bit, so that no client can hold a connection forever by sending a byte
 //! now and then. At any speed, a transfer fails after `http_config.read_timeout` or `write_timeout`, counted from the
 //! first time that we wait for the client.

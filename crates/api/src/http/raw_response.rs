@@ -3,7 +3,7 @@
 //! To write a response, the library needs its buffers and must have read a request. When a change wakes many blocking
 //! queries, that would cost memory and time for all of them at once.
 //!
-//! Always true: the bytes are the same as those from the library. In cases of doubt, `written` returns `None`.
+//! Invariants: the bytes are the same as those from the library. In cases of doubt, `written` returns `None`.
 
 use bytes::Bytes;
 use http::header::{CONNECTION, CONTENT_LENGTH, DATE, TRAILER, TRANSFER_ENCODING};

@@ -8,7 +8,7 @@ use http::HeaderMap;
 use http::header::{HeaderName, HeaderValue};
 use serde::Serialize;
 use server::rpc::RpcQuery;
-use server::{QueryResult, Encoded, QueryMeta, ReadMode, ReadOptions, CacheableResult};
+use server::{CacheableResult, Encoded, QueryMeta, QueryResult, ReadMode, ReadOptions};
 use state::catalog::WanAddress;
 
 use super::{Caller, Failure, Options, Reply, Request};

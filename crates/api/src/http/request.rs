@@ -1,6 +1,6 @@
 //! One request, parsed once: canonical path, decoded query, capped body.
 //!
-//! Always true: the path is decoded here and nowhere else; routing, authorization and logging see the same
+//! Invariants: the path is decoded here and nowhere else; routing, authorization and logging see the same
 //! text (CVE-2025-11392, CVE-2021-28156). A body is capped before it is read, with or without a length.
 
 use std::net::SocketAddr;

@@ -19,7 +19,7 @@ impl Filtering {
         Filtering(None)
     }
 
-    /// Like [`Filtering::of`], where the reference checks selectors only when it evaluates a row. Without rows, unknown
+    /// Like [`Filtering::of`], where Consul checks selectors only when it evaluates a row. Without rows, unknown
     /// selectors are not an error; with rows, the error lacks its usual prefix.
     pub fn of_rows(req: &Request, shape: &'static Shape, any_rows: bool) -> Result<Self, Failure> {
         let Some(text) = req.filled("filter") else { return Ok(Filtering(None)) };

@@ -1,6 +1,6 @@
 //! The HTTP server: accepts connections, and limits everything that a client can hold.
 //!
-//! Always true: the number of connections is limited for each client address and in total; a client that neither sends
+//! Invariants: the number of connections is limited for each client address and in total; a client that neither sends
 //! nor reads anything is disconnected (`head_timer.rs`, `pace.rs`), unless it waits for a response.
 
 use std::convert::Infallible;
@@ -29,14 +29,14 @@ use tokio::sync::{Notify, Semaphore, watch};
 use super::head_timer::HeadTimer;
 use super::lenient::Lenient;
 use super::log::Origin;
-use super::pace::{STALL_TIMEOUT, Paced};
+use super::pace::{Paced, STALL_TIMEOUT};
 use super::progress::Progress;
 use super::socket::Socket;
 use super::upload::{RequestBody, Upload};
 use super::{Incoming, Wire, answer, encrypted, farewell, raw_response};
 use crate::Api;
 
-/// The interval of TCP keep-alive probes, as in the reference. Firewalls and load balancers forget connections that are
+/// The interval of TCP keep-alive probes, as in Consul. Firewalls and load balancers forget connections that are
 /// silent for some minutes, and a blocking query may wait longer.
 const TCP_KEEP_ALIVE: Duration = Duration::from_secs(30);
 /// The pause after a failed accept (no file descriptors left).
@@ -66,7 +66,7 @@ pub struct SocketOwner {
 }
 
 impl SocketOwner {
-    /// Applies owner and permissions to a socket. Errors are worded as in the reference.
+    /// Applies owner and permissions to a socket. Errors are worded as in Consul.
     pub fn own(&self, path: &Path) -> Result<(), String> {
         let SocketOwner { user, group, mode } = *self;
         let quoted = || go::quote(&path.display().to_string());
@@ -236,7 +236,8 @@ type Stream = Lenient<Paced<Socket>>;
 /// request.
 async fn connection(api: Arc<Api>, socket: Socket, remote: Option<SocketAddr>, mut stop: watch::Receiver<bool>) {
     let progress = Progress::default();
-    let mut stream = Lenient::new(Paced::new(socket.clone(), STALL_TIMEOUT, api.settings.write_timeout), progress.clone());
+    let mut stream =
+        Lenient::new(Paced::new(socket.clone(), STALL_TIMEOUT, api.settings.write_timeout), progress.clone());
     let client = Arc::new(Client { api, socket, remote, progress });
     let mut ready = None;
     // Boxed, so that a waiting connection does not keep the memory of this future.

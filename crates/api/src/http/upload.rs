@@ -1,6 +1,6 @@
 //! An incoming request body.
 //!
-//! Always true: a body that arrives too slowly fails. If the response is ready before the body was read, the rest is
+//! Invariants: a body that arrives too slowly fails. If the response is ready before the body was read, the rest is
 //! read and discarded, within limits, while the response is sent. Closing a connection with unread data resets it, and
 //! a client that is still sending would see a broken pipe instead of the response.
 
@@ -13,7 +13,7 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
 
-use super::pace::{STALL_TIMEOUT, Pace};
+use super::pace::{Pace, STALL_TIMEOUT};
 
 /// How long the rest of a body is read and discarded.
 const DRAIN_TIME: Duration = Duration::from_secs(30);

@@ -14,7 +14,7 @@ use super::authorize::authorize;
 use super::name::{ServiceName, intention_for};
 use crate::Api;
 use crate::http::{
-    Rendered, Caller, Failure, Filtering, Guard, Handler, Reply, Request, Route, answer_key, decode, read_options,
+    Caller, Failure, Filtering, Guard, Handler, Rendered, Reply, Request, Route, answer_key, decode, read_options,
     serve_query,
 };
 

@@ -1,7 +1,7 @@
 //! `kv`: reading, writing and moving entries of the key-value store.
 //!
-//! Always true: names and values are raw bytes, sent and printed as they are; a leading slash is dropped where
-//! the reference drops it. JSON cannot hold such a name: lists and exports replace invalid UTF-8 with U+FFFD.
+//! Invariants: names and values are raw bytes, sent and printed as they are; a leading slash is dropped where
+//! Consul drops it. JSON cannot hold such a name: lists and exports replace invalid UTF-8 with U+FFFD.
 //! Not here: what the operations mean (`state::kv`).
 
 use bytes::Bytes;
@@ -210,7 +210,7 @@ fn delete(invocation: &mut Invocation<'_>) -> Exit {
         return Err("Error! Missing KEY argument".into());
     }
     if cas && modify_index == 0 {
-        // Compat: "than than" is the reference's.
+        // Compat: "than than" is Consul's.
         return Err("Cannot delete a key that does not exist. Provide a -modify-index greater than than 0.".into());
     }
     if modify_index != 0 && !cas {
@@ -388,7 +388,7 @@ fn put(invocation: &mut Invocation<'_>) -> Exit {
         invocation.octets(1).to_vec()
     };
     if invocation.parsed.bool("base64") {
-        // Compat: the reference goes on after this message and writes what it could decode; we stop.
+        // Compat: Consul goes on after this message and writes what it could decode; we stop.
         value = wire::base64::decode(&value).map_err(|error| format!("Error! Cannot base 64 decode data: {error}"))?;
     }
     let flag = |name: &str| invocation.parsed.bool(name);
@@ -417,7 +417,7 @@ fn put(invocation: &mut Invocation<'_>) -> Exit {
     };
     let answer = match outcome {
         Ok(answer) => answer,
-        // Compat: for `-release`, the reference prints the key instead of the reason.
+        // Compat: for `-release`, Consul prints the key instead of the reason.
         Err(_) if release && !cas && !acquire => return Err(format!("{words}: {key}").into()),
         Err(failure) => return Err(format!("{words}: {failure}").into()),
     };

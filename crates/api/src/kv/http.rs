@@ -10,7 +10,7 @@ use state::{Command, Index, Outcome};
 use super::key_name;
 use super::search::Search;
 use crate::Api;
-use crate::http::{Answer, Rendered, Caller, Body, Failure, Guard, Reply, Request, Route, read_options, serve_query};
+use crate::http::{Answer, Body, Caller, Failure, Guard, Rendered, Reply, Request, Route, read_options, serve_query};
 
 const LIMIT_PAGE: &str = "https://developer.hashicorp.com/docs/agent/config/config-files#kv_max_value_size";
 

@@ -1,6 +1,6 @@
 //! Validates the names of keys (`disable_kv_key_validation`).
 //!
-//! Always true: only a write that could create a key is refused. An existing key with an invalid name can still be read,
+//! Invariants: only a write that could create a key is refused. An existing key with an invalid name can still be read,
 //! deleted, released, and updated with check-and-set.
 
 use std::borrow::Cow;

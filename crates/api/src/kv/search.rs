@@ -1,6 +1,6 @@
 //! Case-insensitive text search in keys and values.
 //!
-//! Always true: a search reads and returns a bounded amount, and says when there is more.
+//! Invariants: a search reads and returns a bounded amount, and says when there is more.
 
 use std::sync::Arc;
 

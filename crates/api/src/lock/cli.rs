@@ -1,6 +1,6 @@
 //! `lock`: runs a program while holding a lock or a slot of a semaphore.
 //!
-//! Always true: the program is stopped as soon as we know that the lock is lost; the session is destroyed in any case
+//! Invariants: the program is stopped as soon as we know that the lock is lost; the session is destroyed in any case
 //! before this returns. A signal that would end us ends the program first.
 
 use std::process::Stdio;
@@ -13,7 +13,7 @@ use tokio::process::Child;
 use tokio::time::timeout;
 use wire::duration::GoDuration;
 
-use super::{KEY, Lock, Mutex, Semaphore, Session, LockOptions};
+use super::{KEY, Lock, LockOptions, Mutex, Semaphore, Session};
 use crate::cli::client::{CLIENT, Client, Request, SERVER};
 use crate::cli::{Command, Exit, Invocation, Io, child};
 use crate::kv::cli::joined;

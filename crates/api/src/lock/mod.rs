@@ -1,7 +1,7 @@
 //! Locks and semaphores made of sessions and keys. Their layout is that of Go's client, so that both can contend for
 //! the same lock.
 //!
-//! Always true: each holder has a session, which is renewed while the lock is held and destroyed afterwards; keys that
+//! Invariants: each holder has a session, which is renewed while the lock is held and destroyed afterwards; keys that
 //! are used for something else are recognised by their flags and left alone.
 //! Not here: running something while holding one (`cli`).
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use state::kv::Key;
 
-use super::{LockError, LockWaits, MONITOR_RETRY, RETRY, LockOptions, doing, milliseconds};
+use super::{LockError, LockOptions, LockWaits, MONITOR_RETRY, RETRY, doing, milliseconds};
 use crate::cli::client::{Client, Failure, Request};
 use crate::kv::cli::{Entry, entries, path, read, write};
 

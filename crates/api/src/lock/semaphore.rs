@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use state::kv::Key;
 
-use super::{KEY, LockError, LockWaits, MONITOR_RETRY, LockOptions, doing, milliseconds};
+use super::{KEY, LockError, LockOptions, LockWaits, MONITOR_RETRY, doing, milliseconds};
 use crate::cli::client::{Client, Failure, Request};
 use crate::kv::cli::{Entry, entries, joined, list, path, read, write};
 

@@ -5,8 +5,8 @@ use std::sync::{Arc, Condvar, Mutex as Guard};
 use std::time::Duration;
 
 use super::semaphore::Holders;
-use super::{LockWaits, LockOptions, milliseconds, mutex, semaphore};
-use crate::cli::stand_in::{Asked, Outcome, Reply, FakeAgent};
+use super::{LockOptions, LockWaits, milliseconds, mutex, semaphore};
+use crate::cli::stand_in::{Asked, FakeAgent, Outcome, Reply};
 use crate::kv::cli::Entry;
 
 /// A minimal key-value store with sessions.

@@ -19,7 +19,7 @@ use wire::duration::GoDuration;
 use wire::time::GoTime;
 
 use crate::Api;
-use crate::http::{Caller, BodyMeta, Failure, Guard, Reply, Request, Route, decode, failed, read_options, set_meta};
+use crate::http::{BodyMeta, Caller, Failure, Guard, Reply, Request, Route, decode, failed, read_options, set_meta};
 
 /// The routes of this module.
 #[must_use]

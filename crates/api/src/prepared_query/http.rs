@@ -17,7 +17,7 @@ use state::{Command, Outcome};
 
 use crate::Api;
 use crate::http::{
-    Rendered, Caller, BodyMeta, Failure, Guard, Reply, Request, Route, allow, decode, failed, method_not_allowed,
+    BodyMeta, Caller, Failure, Guard, Rendered, Reply, Request, Route, allow, decode, failed, method_not_allowed,
     read_options, serve_query, set_cache, set_meta,
 };
 

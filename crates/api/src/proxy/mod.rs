@@ -2,7 +2,7 @@
 //!
 //! It uses only the agent's HTTP API, so it also works with Consul's agents.
 //!
-//! Always true: no data passes before the peer's identity is verified; a connection is refused if the agent cannot be
+//! Invariants: no data passes before the peer's identity is verified; a connection is refused if the agent cannot be
 //! asked; open connections survive new certificates, new settings and restarts of the agent.
 //! Not here: HTTP routing, the discovery chain and gateways, which need Envoy.
 

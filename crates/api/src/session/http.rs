@@ -8,7 +8,7 @@ use wire::duration::GoDuration;
 use wire::json;
 
 use crate::Api;
-use crate::http::{Rendered, Caller, Failure, Guard, Reply, Request, Route, read_options, serve_query};
+use crate::http::{Caller, Failure, Guard, Rendered, Reply, Request, Route, read_options, serve_query};
 
 /// Bodies of session requests are small.
 const BODY_MAX: usize = 64 * 1024;
@@ -205,7 +205,8 @@ async fn node(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Fa
     if node.is_empty() {
         return Err(Failure::bad_request("Missing node name"));
     }
-    serve_query(api, req, caller, &options, &NodeSessions { node }, None, |sessions| Ok(Rendered::json(&sessions))).await
+    serve_query(api, req, caller, &options, &NodeSessions { node }, None, |sessions| Ok(Rendered::json(&sessions)))
+        .await
 }
 
 async fn list(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {

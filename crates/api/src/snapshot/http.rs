@@ -5,7 +5,7 @@ use bytes::Bytes;
 use server::ReadMode;
 
 use crate::Api;
-use crate::http::{Caller, Body, Failure, Guard, Reply, Request, Route, set_meta};
+use crate::http::{Body, Caller, Failure, Guard, Reply, Request, Route, set_meta};
 
 /// Larger archives are rejected: their state would not fit in a server's memory.
 const ARCHIVE_MAX: usize = 4 << 30;

@@ -168,8 +168,8 @@ async fn read(
         // Compat: a failed read has no leader information in its body or headers.
         let meta = crate::http::BodyMeta::default();
         let refused = TxnResponse::failed(refusals);
-        let mut reply =
-            Reply::json(&ReadResponse { shown: TxnResponseJson::new(&refused), meta }).with_status(StatusCode::CONFLICT);
+        let mut reply = Reply::json(&ReadResponse { shown: TxnResponseJson::new(&refused), meta })
+            .with_status(StatusCode::CONFLICT);
         set_txn_meta(&mut reply.headers, &server::QueryMeta::default());
         return Ok(reply);
     }
@@ -177,7 +177,8 @@ async fn read(
     let status = status(&answer.answer);
     // Compat: Consul does not set the index here, so it has the minimum value of 1.
     let meta = crate::http::BodyMeta { index: 1, consistency_level: "", ..crate::http::BodyMeta::new(&answer.meta) };
-    let mut reply = Reply::json(&ReadResponse { shown: TxnResponseJson::new(&answer.answer), meta }).with_status(status);
+    let mut reply =
+        Reply::json(&ReadResponse { shown: TxnResponseJson::new(&answer.answer), meta }).with_status(status);
     set_txn_meta(&mut reply.headers, &answer.meta);
     Ok(reply)
 }

@@ -1,4 +1,4 @@
-//! Transactions as clients send them (`api.TxnOps`). The types are those of the reference's client library, which have
+//! Transactions as clients send them (`api.TxnOps`). The types are those of Consul's client library, which have
 //! a few more fields than those of the catalog.
 
 use std::collections::BTreeMap;
@@ -50,7 +50,7 @@ pub(super) struct ApiKvOp {
     partition: String,
 }
 
-/// Verbs are separate types because the reference's errors name them.
+/// Verbs are separate types because Consul's errors name them.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename = "api.KVOp")]
 pub(super) struct KvVerb(pub String);

@@ -1,4 +1,4 @@
-//! Services and checks in the reference's internal JSON form, which only transactions return.
+//! Services and checks in Consul's internal JSON form, which only transactions return.
 //!
 //! Compat: a service without tags has `null` here, and an empty list elsewhere.
 

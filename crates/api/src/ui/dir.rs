@@ -1,6 +1,6 @@
 //! `ui_config.dir`: the files of a directory instead of the built-in web UI.
 //!
-//! Always true: nothing outside the directory is served, unless a link in it leads there.
+//! Invariants: nothing outside the directory is served, unless a link in it leads there.
 
 use std::path::{Component, Path, PathBuf};
 
@@ -45,7 +45,7 @@ pub async fn serve(dir: &Path, place: PageSettings<'_>, path: &str) -> Reply {
     };
     let file = match file {
         Some(file) => Some(file),
-        // Compat: the reference fills in its index file, too.
+        // Compat: Consul fills in its index file, too.
         None => read(&dir.join(PAGE)).await.map(|page| match std::str::from_utf8(&page) {
             Ok(text) => (HTML, ui::filled(text, place, ".").into()),
             Err(_) => (HTML, page),

@@ -13,7 +13,7 @@ use wire::duration::GoDuration;
 use crate::cli::client::{CLIENT, Client, Request, SERVER};
 use crate::cli::text::indented;
 use crate::cli::{Command, CommandError, Exit, Invocation, Io, child};
-use crate::watch::{Cursor, WatchUpdate, Parameters, Plan, Reply};
+use crate::watch::{Cursor, Parameters, Plan, Reply, WatchUpdate};
 
 const FLAGS: &[Flag] = &[
     Flag::new("type", Kind::Text, "What to watch: key, keyprefix, services, nodes, service, checks or event."),

@@ -1,6 +1,6 @@
 //! A watch from a configuration: a plan, and the handler for its updates.
 //!
-//! Always true: there is exactly one handler; errors have the texts and the order of the reference; the token is
+//! Invariants: there is exactly one handler; errors have the texts and the order of Consul; the token is
 //! removed from the parameters before an error shows them.
 //! Not here: running it (`run`).
 
@@ -187,7 +187,7 @@ fn go_kind(value: &Value) -> &'static str {
     }
 }
 
-/// Formats a value as a Go literal, which is how the reference shows parameters.
+/// Formats a value as a Go literal, which is how Consul shows parameters.
 fn go_syntax(value: &Value) -> String {
     match value {
         Value::Null => "interface {}(nil)".to_owned(),

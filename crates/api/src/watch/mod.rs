@@ -4,7 +4,7 @@
 //! [`Plan::failed`], and runs a handler for each update. The callers are the `watch` command and the agent, for the
 //! `watches` of its configuration ([`Configured`]).
 //!
-//! Always true: the first response is an update; after that, only one whose index and content have both changed.
+//! Invariants: the first response is an update; after that, only one whose index and content have both changed.
 //! Not here: handlers, sockets, clocks.
 
 pub mod cli;

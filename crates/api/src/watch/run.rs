@@ -1,6 +1,6 @@
 //! Runs a watch from a configuration: queries the agent and passes updates to the handler, until it is stopped.
 //!
-//! Always true: one request or one handler runs at a time; the last few KiB of a handler's output are kept; the watch
+//! Invariants: one request or one handler runs at a time; the last few KiB of a handler's output are kept; the watch
 //! goes on if a handler or a request fails. Stopping cancels a request at once, and lets a running handler finish.
 //! Not here: what counts as an update (the plan).
 

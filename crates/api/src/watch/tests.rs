@@ -6,8 +6,8 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::view::event_index;
-use super::{Cursor, WatchUpdate, Parameters, Plan, Reply};
-use crate::cli::stand_in::{Reply as Answer, FakeAgent};
+use super::{Cursor, Parameters, Plan, Reply, WatchUpdate};
+use crate::cli::stand_in::{FakeAgent, Reply as Answer};
 
 fn compiled(parameters: Value) -> Result<Plan, String> {
     let Value::Object(parameters) = parameters else { panic!("no parameters") };
@@ -112,7 +112,7 @@ fn failures_back_off_and_forget_the_index() {
     let waits: Vec<u64> = (0..8).map(|_| plan.failed().as_secs()).collect();
     assert_eq!(waits, [5, 20, 45, 80, 125, 180, 180, 180]);
     assert_eq!(asked(&plan), "/v1/catalog/nodes?");
-    assert_eq!(answer(&mut plan, 9, "[]").as_deref(), Some("[]"), "who was away is told again");
+    assert_eq!(answer(&mut plan, 9, "[]").as_deref(), Some("[]"), "it is reported again after its return");
     assert_eq!(plan.failed(), Duration::from_secs(5));
     let reply = Reply { missing: false, index: 1, hash: "", body: b"<html>" };
     assert!(plan.answered(&reply).is_err());

@@ -1,6 +1,6 @@
 //! The JSON that a handler gets: the API's responses with the fields, order and defaults of Go's client.
 //!
-//! Always true: fields that the API adds later and Go's client does not know are left out.
+//! Invariants: fields that the API adds later and Go's client does not know are left out.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! One address of an interface, with its network and its attributes.
 //!
-//! Always true: masks are contiguous; arithmetic wraps within the address family.
+//! Invariants: masks are contiguous; arithmetic wraps within the address family.
 
 use std::fmt;
 use std::net::IpAddr;

@@ -4,7 +4,7 @@
 //! The language is Go's `text/template` with the functions of go-sockaddr. In reading order: `scan` (text to tokens), `parse`
 //! (tokens to `syntax`), `run` (evaluation), `functions`, and below them `select`, `address` and `blocks`.
 //!
-//! Always true: the result depends only on the text and the [`Machine`]; every text gets a result or an error, in
+//! Invariants: the result depends only on the text and the [`Machine`]; every text gets a result or an error, in
 //! bounded time.
 
 mod address;

@@ -1,6 +1,6 @@
 //! Parses the pieces of a template into a tree.
 //!
-//! Always true: nesting is bounded by [`DEPTH_MAX`]; a function or variable that does not exist is found here, before
+//! Invariants: nesting is bounded by [`DEPTH_MAX`]; a function or variable that does not exist is found here, before
 //! anything is evaluated.
 
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! Evaluates the tree of a template.
 //!
-//! Always true: evaluation ends. Steps, output and calls of templates by templates are bounded.
+//! Invariants: evaluation ends. Steps, output and calls of templates by templates are bounded.
 
 use super::Machine;
 use super::functions;

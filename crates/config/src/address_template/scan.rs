@@ -1,6 +1,6 @@
 //! Splits a template into pieces: plain text, and the tokens of actions.
 //!
-//! Always true: comments are removed, and so are the spaces next to `{{- ` and ` -}}`.
+//! Invariants: comments are removed, and so are the spaces next to `{{- ` and ` -}}`.
 
 const LEFT: &str = "{{";
 const RIGHT: &str = "}}";

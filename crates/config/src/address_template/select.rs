@@ -1,6 +1,6 @@
 //! Filters, sorts and slices lists of addresses: `include`, `exclude`, `sort`, `unique`, `limit`, `offset`.
 //!
-//! Always true: equal addresses keep their order.
+//! Invariants: equal addresses keep their order.
 
 use std::cmp::Ordering;
 
@@ -203,7 +203,7 @@ pub(super) fn sort(clauses: &str, default_interface: Option<&str>, list: Vec<Add
         compared.fold(Ordering::Equal, Ordering::then) == Ordering::Less
     };
     let mut sorted: Vec<Sortable> = Vec::with_capacity(list.len());
-    // Compat: addresses of different families have no order, so a library cannot sort them. Like the reference, insert
+    // Compat: addresses of different families have no order, so a library cannot sort them. Like Consul, insert
     // each address before those that come after it.
     for address in list {
         let is_default = default_interface == Some(address.interface.as_str());

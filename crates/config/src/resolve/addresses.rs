@@ -147,7 +147,7 @@ impl Reader<'_> {
             Some(Address::Ip(address)) => Ok(address),
             Some(Address::Unix(_)) => Err(Error::new("bind_addr cannot be a unix socket")),
             None => {
-                // The reference says only this, even if the reason is a template that it could not expand. We add the
+                // Consul says only this, even if the reason is a template that it could not expand. We add the
                 // reason.
                 let reason = self.faults.list.pop().filter(|fault| fault.starts_with("bind_addr: "));
                 let reason = reason.map(|fault| format!(" ({fault})")).unwrap_or_default();
@@ -190,7 +190,7 @@ impl Reader<'_> {
             }
         }
         let mut advertise_lan = self.single_ip("advertise_addr").unwrap_or(bind);
-        // Compat: the reference reads this address twice, and reports an error in it twice.
+        // Compat: Consul reads this address twice, and reports an error in it twice.
         self.single_ip("advertise_addr");
         if advertise_lan.is_unspecified() {
             advertise_lan = self.detected(advertise_lan)?;

@@ -1,6 +1,6 @@
 //! `tls_cipher_suites`: the names that are accepted.
 //!
-//! Always true: a list that leaves no suite for TLS 1.2 is an error, because clients would be refused without an
+//! Invariants: a list that leaves no suite for TLS 1.2 is an error, because clients would be refused without an
 //! explanation. Suites of TLS 1.3 cannot be chosen.
 
 use super::Reader;
@@ -15,7 +15,7 @@ const USABLE: [&str; 6] = [
     "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256",
 ];
 
-/// Suites that the reference accepts and our TLS library does not have.
+/// Suites that Consul accepts and our TLS library does not have.
 const UNSUPPORTED: [&str; 4] = [
     "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA",
     "TLS_ECDHE_ECDSA_WITH_AES_256_CBC_SHA",

@@ -17,7 +17,7 @@ use acl::Secret;
 /// Largest `performance.raft_multiplier`.
 const MAX_RAFT_MULTIPLIER: i64 = 10;
 
-/// Compat: the reference hides this metric unless a filter names it.
+/// Compat: Consul hides this metric unless a filter names it.
 const METRIC_HIDDEN_BY_DEFAULT: &str = "rpc.server.call";
 
 const KEEPALIVE_MIN: GoDuration = GoDuration(1_000_000_000);
@@ -150,7 +150,7 @@ impl Reader<'_> {
     }
 
     pub(super) fn gossip(&mut self, section: &str, reconnect: &str) -> Gossip {
-        // Compat: the doubled dot is in the reference's error texts.
+        // Compat: the doubled dot is in Consul's error texts.
         let mut duration = |key: &str| self.duration_named(&format!("{section}..{key}"), &format!("{section}.{key}"));
         let (gossip_interval, probe_interval) = (duration("gossip_interval"), duration("probe_interval"));
         let probe_timeout = duration("probe_timeout");
@@ -186,8 +186,7 @@ impl Reader<'_> {
         let response_headers = self.merged.text_map("http_config.response_headers");
         let is_name = |c: char| c.is_ascii_alphanumeric() || "!#$%&'*+-.^_`|~".contains(c);
         for name in response_headers.keys().filter(|name| name.is_empty() || !name.chars().all(is_name)) {
-            self.warnings
-                .push(format!("http_config.response_headers: {name:?} is not a valid header name; ignored"));
+            self.warnings.push(format!("http_config.response_headers: {name:?} is not a valid header name; ignored"));
         }
         Http {
             block_endpoints: self.merged.texts("http_config.block_endpoints").to_vec(),

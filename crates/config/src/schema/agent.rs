@@ -149,7 +149,7 @@ pub static AGENT: Schema = Schema {
         text("version_prerelease"),
         text("version_metadata"),
         Key::of("build_date", Shape::Free),
-        // Only the reference's Enterprise edition acts on these.
+        // Only Consul's Enterprise edition acts on these.
         section("audit", &AUDIT),
         Key::of("global_registry", Shape::Free),
         boolean("read_replica").alias(&["non_voting_server"]),

@@ -1,6 +1,6 @@
 //! Black-box ACL tests: calls every route with tokens that lack permission.
 //!
-//! Always true: the test iterates over the route table, so every new route needs a sample request here. All test data
+//! Invariants: the test iterates over the route table, so every new route needs a sample request here. All test data
 //! contains a marker that must not appear in an unauthorized response, and a denied request must not append to the raft
 //! log.
 
@@ -34,7 +34,7 @@ enum Reader {
     /// An endless stream, which is not requested.
     Endless,
 }
-use Reader::{Endless, OtherData, Refused, ProtectedData};
+use Reader::{Endless, OtherData, ProtectedData, Refused};
 
 /// A valid request for a route.
 struct SampleRequest {
@@ -59,8 +59,12 @@ fn sample_request(method: &str, pattern: &str, known: &CreatedIds) -> SampleRequ
     let read_only = if method == "GET" { ProtectedData } else { Refused };
     match (method, pattern) {
         ("GET", "/v1/acl/auth-method/") => ask("/v1/acl/auth-method/*", "", OtherData),
-        ("GET", "/v1/acl/auth-methods" | "/v1/acl/binding-rules" | "/v1/acl/replication") => ask(pattern, "", OtherData),
-        ("GET", "/v1/acl/binding-rule/") => ask("/v1/acl/binding-rule/99999999-0000-0000-0000-000000000000", "", OtherData),
+        ("GET", "/v1/acl/auth-methods" | "/v1/acl/binding-rules" | "/v1/acl/replication") => {
+            ask(pattern, "", OtherData)
+        }
+        ("GET", "/v1/acl/binding-rule/") => {
+            ask("/v1/acl/binding-rule/99999999-0000-0000-0000-000000000000", "", OtherData)
+        }
         ("GET", "/v1/acl/explain") => ask("/v1/acl/explain?resource=key&segment=a&access=read", "", OtherData),
         ("PUT", "/v1/acl/explain") => {
             ask("/v1/acl/explain?resource=key&segment=a&access=read", r#"key "a" { policy = "read" }"#, OtherData)
@@ -73,7 +77,9 @@ fn sample_request(method: &str, pattern: &str, known: &CreatedIds) -> SampleRequ
         ("GET", "/v1/acl/policy/name/") => ask("/v1/acl/policy/name/*", "", ProtectedData),
         ("GET", "/v1/acl/role/") => ask("/v1/acl/role/99999999-0000-0000-0000-000000000000", "", OtherData),
         ("GET", "/v1/acl/role/name/") => ask("/v1/acl/role/name/*", "", ProtectedData),
-        ("GET", "/v1/acl/rules/translate/") => ask(&format!("/v1/acl/rules/translate/{}", known.accessor), "", OtherData),
+        ("GET", "/v1/acl/rules/translate/") => {
+            ask(&format!("/v1/acl/rules/translate/{}", known.accessor), "", OtherData)
+        }
         ("GET", "/v1/acl/templated-policies") => ask(pattern, "", OtherData),
         ("GET", "/v1/acl/templated-policy/name/") => ask("/v1/acl/templated-policy/name/builtin/dns", "", OtherData),
         ("GET", "/v1/acl/token/") => ask(&format!("/v1/acl/token/{}", known.accessor), "", ProtectedData),
@@ -312,9 +318,12 @@ fn every_route_enforces_acls() {
                 "{what} tells {token:?}: {}",
                 answer.text()
             );
-            assert!(is_refused || is_open || (token.is_none() && *method == "GET") || ask.reader == OtherData, "{what}");
+            assert!(
+                is_refused || is_open || (token.is_none() && *method == "GET") || ask.reader == OtherData,
+                "{what}"
+            );
             if token.is_some() && !is_open {
-                assert_eq!(answer.code, 403, "{what} knows a token that nobody has: {}", answer.text());
+                assert_eq!(answer.code, 403, "{what} accepts an unknown token: {}", answer.text());
             }
         }
         if ask.reader == Endless {
@@ -328,7 +337,7 @@ fn every_route_enforces_acls() {
                 assert!((400..=499).contains(&answer.code), "{what}: {} {}", answer.code, answer.text());
             }
         }
-        assert!(!answer.text().contains(ROOT), "{what} tells a secret to who may only read");
+        assert!(!answer.text().contains(ROOT), "{what} shows a secret to a read-only token");
         // Retry, since the agent may have written something itself. A request that writes does so every time.
         let mut tries = 0..5;
         while written(&agent) != before {

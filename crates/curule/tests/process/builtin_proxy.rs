@@ -7,7 +7,7 @@ use std::process::Command;
 use conformance::{Agent, free_port, json};
 use nix::sys::signal::Signal;
 
-use crate::harness::{Home, WAIT_TIMEOUT, Process, wait_until};
+use crate::harness::{Home, Process, WAIT_TIMEOUT, wait_until};
 
 /// Starts a service that returns what it receives, and returns its port.
 fn echo_service() -> u16 {

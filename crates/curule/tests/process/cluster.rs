@@ -74,7 +74,7 @@ pub(crate) fn all_know_the_leader(servers: &[(Home, Process)]) {
 /// The index of the leader.
 pub(crate) fn leading(servers: &[(Home, Process)]) -> usize {
     let mut found = 0;
-    wait_until("somebody leads", || {
+    wait_until("there is a leader", || {
         let place = servers.iter().position(|(_, process)| this(process)["Stats"]["consul"]["leader"] == "true");
         found = place.unwrap_or_default();
         place.is_some()

@@ -36,7 +36,7 @@ pub(crate) fn token(agent: &Agent, name: &str, rules: &str) -> String {
 fn cluster() -> (Vec<(Home, Process)>, (Home, Process)) {
     let servers = three_with(ACL);
     let client = client("c1", ACL, &servers);
-    wait_until("everybody knows the first token", || {
+    wait_until("all agents know the first token", || {
         let agents = servers.iter().map(|(_, server)| server).chain([&client.1]);
         agents
             .into_iter()

@@ -82,7 +82,7 @@ fn a_leader_that_is_cut_off_speaks_for_nobody() {
         wait_until("it has caught up", || all[old].process.get("/v1/kv/a?raw").send().text() == "new");
         for server in &all {
             server.process.get("/v1/kv/lost").status(404);
-            wait_until("everybody writes", || write(&server.process, "after", "v"));
+            wait_until("every agent accepts writes", || write(&server.process, "after", "v"));
         }
     });
 }

@@ -17,7 +17,7 @@ pub(crate) fn run(agent: &Process, token: &str, arguments: &[&str]) -> (i32, Str
         .output()
         .expect("the binary runs");
     let said = [output.stdout, output.stderr].concat();
-    (output.status.code().expect("nobody kills it"), String::from_utf8_lossy(&said).into_owned())
+    (output.status.code().expect("it is not killed by a signal"), String::from_utf8_lossy(&said).into_owned())
 }
 
 #[test]

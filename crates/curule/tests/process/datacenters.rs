@@ -61,7 +61,7 @@ fn one_join_brings_all_servers_together() {
     let (_home, other) = server("dc2", "b1", &format!("{key} start_join_wan = [{:?}]", pool(&second, true)), None);
     let all = ["a1.dc1", "a2.dc1", "b1.dc2"];
     for agent in [&first, &second, &other] {
-        wait_until("everybody is there", || members(agent) == all);
+        wait_until("all members have joined", || members(agent) == all);
     }
     // Each server lists its own datacenter first.
     assert_eq!(datacenters(&first), serde_json::json!(["dc1", "dc2"]));
@@ -200,7 +200,7 @@ fn run_on(agent: &Agent, arguments: &[&str]) -> (i32, String) {
         .output()
         .expect("the binary runs");
     let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    (output.status.code().expect("nobody kills it"), said)
+    (output.status.code().expect("it is not killed by a signal"), said)
 }
 
 #[test]

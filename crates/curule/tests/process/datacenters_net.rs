@@ -70,7 +70,7 @@ fn three_datacenters_go_through_partitions_and_losses() {
         let all: [&Process; 4] = [&first, &second, &second_too, &third];
         for agent in all {
             for datacenter in ["dc1", "dc2", "dc3"] {
-                wait_until("everybody writes everywhere", || writes(agent, &format!("k?dc={datacenter}")));
+                wait_until("writes work in every datacenter", || writes(agent, &format!("k?dc={datacenter}")));
             }
         }
         for agent in [&second, &third] {

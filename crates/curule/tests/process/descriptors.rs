@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
 
-use crate::harness::{Home, WAIT_TIMEOUT, Process};
+use crate::harness::{Home, Process, WAIT_TIMEOUT};
 
 /// More than fits into the current segment of the log.
 const VALUES: usize = 40;

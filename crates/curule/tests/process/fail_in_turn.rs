@@ -56,7 +56,7 @@ fn kill_in_turn(net: &Net, pause: Duration) {
         stop.store(true, Ordering::Relaxed);
         writer.join().expect("it writes on")
     });
-    assert_eq!(voters(&servers[0].process).len(), 3, "nobody has lost its vote");
+    assert_eq!(voters(&servers[0].process).len(), 3, "no server has lost its vote");
     let kept = client.get("/v1/kv/load?keys").json();
     let kept: HashSet<&str> = kept.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
     let lost: Vec<&String> = written.iter().filter(|key| !kept.contains(key.as_str())).collect();

@@ -37,7 +37,7 @@ fn a_small_fault_in_a_definition_is_no_reason_not_to_start() {
     assert_eq!(checks["disk"]["CheckID"], "disk");
     let log = home.log();
     for words in [
-        "service \"everywhere\": nobody can connect to the address 0.0.0.0",
+        "service \"everywhere\": clients cannot connect to the address 0.0.0.0",
         "service \"shouting\": the status \"Passing\" is none of passing, warning and critical",
     ] {
         assert!(log.contains(words), "{words} is not in\n{log}");

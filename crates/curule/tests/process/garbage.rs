@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use conformance::Agent;
 
-use crate::harness::{SeededRng, Home, Process};
+use crate::harness::{Home, Process, SeededRng};
 
 /// How long each kind of garbage is sent.
 const SPAN: Duration = Duration::from_secs(4);

@@ -238,7 +238,7 @@ impl Process {
 
     fn has_ended(&mut self) -> Option<i32> {
         let status = self.leash.try_wait().expect("the leash is our child")?;
-        Some(status.code().expect("nobody kills the leash"))
+        Some(status.code().expect("the shell is not killed by a signal"))
     }
 
     pub(crate) fn signal(&self, signal: Signal) {

@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use crate::harness::{Home, WAIT_TIMEOUT, Process, wait_until};
+use crate::harness::{Home, Process, WAIT_TIMEOUT, wait_until};
 
 fn agent(timeout: &str) -> (Home, Process) {
     let home = Home::dev()

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use conformance::base64;
 
-use crate::harness::{SeededRng, Home, files_in};
+use crate::harness::{Home, SeededRng, files_in};
 
 const WRITERS: u64 = 4;
 const ROUNDS: u64 = 8;

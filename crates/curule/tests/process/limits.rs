@@ -189,7 +189,7 @@ fn slow_clients_time_out_but_blocking_queries_do_not() {
         }
         assert!(idle.join().expect("it does not panic"), "an idle connection was closed");
         let taken = deaf.join().expect("it does not panic");
-        assert!(taken < LARGE_VALUES * LARGE_VALUE, "who takes nothing was waited for");
+        assert!(taken < LARGE_VALUES * LARGE_VALUE, "a client that does not read was waited for");
         // By now, the blocking query has waited longer than the clients that were dropped. Its thread may have started
         // a little later than they did.
         std::thread::sleep((LONG + Duration::from_secs(1)).saturating_sub(start.elapsed()));

@@ -1,7 +1,7 @@
 //! Tests of the whole process: it is started, killed, starved of resources and misconfigured, and queried over its
 //! sockets.
 //!
-//! Always true: each test has its own agents and directories; agents exit when their test ends, even on failure; random
+//! Invariants: each test has its own agents and directories; agents exit when their test ends, even on failure; random
 //! values come from a seed that is printed on failure. Tests wait for conditions, with a timeout.
 
 mod acl;

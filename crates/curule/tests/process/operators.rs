@@ -25,7 +25,7 @@ fn every_server_lists_the_peers_as_the_leader_sees_them() {
     let at = leading(&servers);
     servers[at].1.put("/v1/kv/a", "v").status(200);
     for (_, server) in &servers {
-        wait_until("nobody trails", || {
+        wait_until("no server trails", || {
             let output = run(server, &["operator", "raft", "list-peers"]);
             let text = String::from_utf8_lossy(&output.stdout).into_owned();
             // Name, id, address, state, voter, protocol, index, and by how many commits it trails.

@@ -1,6 +1,6 @@
 //! No token can change a record that belongs to others, whichever interface it uses.
 //!
-//! Always true: each request that is refused for another's record is allowed for the token's own record. So the owner
+//! Invariants: each request that is refused for another's record is allowed for the token's own record. So the owner
 //! of the record is the only reason for the refusal.
 
 use std::net::SocketAddr;

@@ -124,7 +124,7 @@ fn agents_without_a_valid_certificate_are_rejected() {
         agent.signal(Signal::SIGHUP);
     }
     let (_late_home, late) = agent("c4", &[], &ours.config("client", STRICT), Some(first));
-    wait_until("who comes now is known by the new ones", || reads(&late, "a"));
+    wait_until("new connections use the new certificates", || reads(&late, "a"));
     wait_until("the others stay", || client.put("/v1/kv/b", "1").send().code == 200);
 }
 

@@ -143,7 +143,12 @@ fn of_profile(caller: &ProviderClient<'_>) -> Result<Option<Credentials>, String
 }
 
 /// Credentials of a role, for the token that a Kubernetes cluster has written into a file.
-async fn of_web_identity(sts: &str, caller: &ProviderClient<'_>, file: &str, role: &str) -> Result<Credentials, String> {
+async fn of_web_identity(
+    sts: &str,
+    caller: &ProviderClient<'_>,
+    file: &str,
+    role: &str,
+) -> Result<Credentials, String> {
     let token = std::fs::read_to_string(file).map_err(|error| format!("{file}: {error}"))?;
     let body = format!(
         "Action=AssumeRoleWithWebIdentity&Version=2011-06-15&RoleSessionName=auto-join&RoleArn={}&WebIdentityToken={}",

@@ -4,7 +4,7 @@ use roxmltree::{Document, Node};
 
 use super::Service;
 use crate::arguments::Arguments;
-use crate::request::{ProviderClient, PAGES_MAX, encoded};
+use crate::request::{PAGES_MAX, ProviderClient, encoded};
 
 pub async fn addresses(arguments: &Arguments, caller: &ProviderClient<'_>) -> Result<Vec<String>, String> {
     let (key, value) = (arguments.needed("tag_key")?, arguments.get("tag_value"));

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::Service;
 use crate::arguments::Arguments;
-use crate::request::{ProviderClient, PAGES_MAX, decode};
+use crate::request::{PAGES_MAX, ProviderClient, decode};
 
 /// The most tasks that `DescribeTasks` accepts.
 const TASKS_PER_REQUEST: usize = 100;

@@ -51,7 +51,11 @@ impl Login {
 }
 
 /// Asks STS for our own role or user, and signs the request that describes it.
-async fn entity_request(sts: &Service, headers: &[(&str, &str)], caller: &ProviderClient<'_>) -> Result<SignedRequest, String> {
+async fn entity_request(
+    sts: &Service,
+    headers: &[(&str, &str)],
+    caller: &ProviderClient<'_>,
+) -> Result<SignedRequest, String> {
     let arn = sts_field(&sts.sign(&[], GET_CALLER_IDENTITY.to_owned())?.send(caller).await?, "Arn")?;
     let Principal { partition, kind, name, .. } = Principal::parse(&arn)?;
     // IAM has one endpoint for all regions of a partition.

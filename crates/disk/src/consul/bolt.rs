@@ -3,7 +3,7 @@
 //! A file is a tree of pages. The root names buckets, each of which is a tree of its own, or, if it is small, a single
 //! page inside the root's value. Two meta pages are written alternately; the newest intact one is valid.
 //!
-//! Always true: nothing is written, and a file that a running Consul holds is refused. Damage ends in an error, not in
+//! Invariants: nothing is written, and a file that a running Consul holds is refused. Damage ends in an error, not in
 //! a loop or a panic.
 
 use std::fs::{File, TryLockError};

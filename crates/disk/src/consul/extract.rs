@@ -1,6 +1,6 @@
 //! The state that a stopped Consul server has left in its data directory: its newest snapshot, and the log after it.
 //!
-//! Always true: the directory is only read.
+//! Invariants: the directory is only read.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read};

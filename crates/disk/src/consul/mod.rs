@@ -1,7 +1,7 @@
 //! Detects the data directory of a HashiCorp Consul server. Starting there without its data would look like data loss,
 //! so the agent refuses to start; `import` and `snapshot extract` read the data.
 //!
-//! Always true: nothing is written before the check. The directory of a Consul client agent holds no raft state and is
+//! Invariants: nothing is written before the check. The directory of a Consul client agent holds no raft state and is
 //! taken over.
 
 mod bolt;
@@ -69,7 +69,7 @@ mod tests {
 
     use super::refuse_consul_state;
 
-    /// What the reference's file snapshot store writes.
+    /// What Consul's file snapshot store writes.
     const CONSUL_META: &str = r#"{"Version":1,"ID":"2-18-1700000000000","Index":18,"Term":2,"Peers":"","Configuration":
         {"Servers":[]},"ConfigurationIndex":1,"Size":5,"CRC":"AAAAAAAAAAA="}"#;
 

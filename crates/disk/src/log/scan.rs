@@ -12,7 +12,7 @@ use replica::{SnapshotMeta, StoreError};
 use super::{EntryLocation, decode, path_of};
 use crate::broken;
 use crate::files;
-use crate::segment::{self, ReadResult, HEADER, Header, Kind};
+use crate::segment::{self, HEADER, Header, Kind, ReadResult};
 
 /// The content of all segments.
 pub(super) struct Scanned {

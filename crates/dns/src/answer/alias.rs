@@ -1,6 +1,6 @@
 //! Aliases: names that point to other names, such as the targets of CNAME records.
 //!
-//! Always true: from the answers of upstream resolvers only addresses and aliases are used, and only a bounded number.
+//! Invariants: from the answers of upstream resolvers only addresses and aliases are used, and only a bounded number.
 
 use std::collections::HashMap;
 
@@ -11,7 +11,7 @@ use domain::base::{Message, Name};
 use domain::rdata::{A, Aaaa, Cname};
 use rand::Rng;
 
-use super::{Answerer, ZoneQuestion, Found, Zone};
+use super::{Answerer, Found, Zone, ZoneQuestion};
 use crate::record::{Content, Record};
 use crate::request::Question;
 

@@ -1,6 +1,6 @@
 //! Caches replies that differ only in the order and choice of their addresses, and shuffles these for each request.
 //!
-//! Always true: a cached reply is used only for a request with the same bytes (except the id), and only while state and
+//! Invariants: a cached reply is used only for a request with the same bytes (except the id), and only while state and
 //! settings are the ones that it was made from; the addresses are chosen as randomly as in a new reply; the size of the
 //! cache is bounded.
 //!

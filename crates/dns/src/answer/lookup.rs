@@ -13,7 +13,7 @@ use state::virtual_ip::VirtualIpGet;
 use super::address::{self, ip};
 use super::service::{by_tag, ingress, mesh};
 use super::source::LookupError;
-use super::{Answerer, ZoneQuestion, Found, Miss};
+use super::{Answerer, Found, Miss, ZoneQuestion};
 use crate::labels::{self, Labels, Lookup, Scope};
 use crate::name;
 use crate::record::{Content, Record, wants};

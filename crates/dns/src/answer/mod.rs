@@ -1,6 +1,6 @@
 //! Builds the reply to a DNS request from one snapshot of the state.
 //!
-//! Always true: either the reply is complete, or the [`Outcome`] says what is missing and nothing is sent yet; CNAME
+//! Invariants: either the reply is complete, or the [`Outcome`] says what is missing and nothing is sent yet; CNAME
 //! chains are followed to a limited depth.
 //!
 //! Not here: sockets and upstream resolvers.

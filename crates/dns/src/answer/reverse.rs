@@ -8,7 +8,7 @@ use state::catalog::{CatalogListNodes, CatalogServiceNodes, NodesQuery, ServiceQ
 
 use super::address::ip;
 use super::lookup::miss;
-use super::{Handled, Answerer, Miss, Outcome, Subject, Zone, fail_recursion};
+use super::{Answerer, Handled, Miss, Outcome, Subject, Zone, fail_recursion};
 use crate::labels;
 use crate::message::Reply;
 use crate::name::{self, Starts};

@@ -17,7 +17,7 @@ use wire::duration::GoDuration;
 
 use super::address::{self, Address};
 use super::lookup::push_metadata;
-use super::{Answerer, ZoneQuestion, Found, Miss, Zone};
+use super::{Answerer, Found, Miss, Zone, ZoneQuestion};
 use crate::labels::Scope;
 use crate::name;
 use crate::record::{Content, Record, wants};

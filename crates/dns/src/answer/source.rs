@@ -2,7 +2,7 @@
 //! state, and a server has none of other datacenters. They make a first attempt at a reply to find out which queries are
 //! needed, send them, and try again.
 //!
-//! Always true: fetched answers are used for one request only. Older answers come only from the agent's cache, if
+//! Invariants: fetched answers are used for one request only. Older answers come only from the agent's cache, if
 //! `dns_config.use_cache` is set.
 
 use std::any::Any;

@@ -20,7 +20,7 @@ use state::health::HealthCheck;
 use state::prepared_query::{DnsOptions, PreparedQuery, PreparedQueryRequest, ServiceQuery};
 use state::{Command, Index, State};
 
-use super::{Aliases, Handled, Context, ReplyCache, Outcome, Transport, answer, answer_and_cache};
+use super::{Aliases, Context, Handled, Outcome, ReplyCache, Transport, answer, answer_and_cache};
 use crate::settings::{ServiceTtls, Settings, domain};
 
 type Text = &'static str;
@@ -802,13 +802,13 @@ fn replies_without_a_template_are_not_cached() {
     let mut is_kept = |name: &str, rtype, may: &dyn Authorizer| is_kept_as(&ask.request(name, rtype), may);
     assert!(is_kept("crowd.service.consul", Rtype::A, &AllowAll));
     assert!(is_kept("mix.service.consul", Rtype::AAAA, &AllowAll));
-    assert!(!is_kept("crowd.service.consul", Rtype::A, &Without("one")), "not everybody may see it");
+    assert!(!is_kept("crowd.service.consul", Rtype::A, &Without("one")), "some tokens may not see it");
     assert!(!is_kept("web.service.consul", Rtype::ANY, &AllowAll), "two families");
     assert!(!is_kept("web.service.consul", Rtype::SRV, &AllowAll));
     assert!(!is_kept("ext.service.consul", Rtype::A, &AllowAll), "an alias");
     assert!(!is_kept("loop.service.consul", Rtype::A, &AllowAll), "an alias within the zone");
     assert!(!is_kept("nope.service.consul", Rtype::A, &AllowAll), "the zone's serial number is the time");
-    assert!(!is_kept("pq.query.consul", Rtype::A, &AllowAll), "depends on who asks");
+    assert!(!is_kept("pq.query.consul", Rtype::A, &AllowAll), "depends on the client");
 }
 
 /// Names made of both meaningful and arbitrary labels.

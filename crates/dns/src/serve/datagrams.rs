@@ -4,7 +4,7 @@
 //! from an address that they did not query. So the kernel reports the destination of each packet, and is given it back as
 //! the source of the reply.
 //!
-//! Always true: this takes no additional system call.
+//! Invariants: this takes no additional system call.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6, UdpSocket};

@@ -1,6 +1,6 @@
-//! Metrics about requests, with the reference's names, in milliseconds.
+//! Metrics about requests, with Consul's names, in milliseconds.
 //!
-//! Always true: counting a request of a usual type allocates nothing.
+//! Invariants: counting a request of a usual type allocates nothing.
 
 use std::time::{Duration, Instant};
 

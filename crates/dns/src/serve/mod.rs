@@ -1,6 +1,6 @@
 //! The I/O around [`answer`](crate::answer): sockets, clock, randomness and upstream resolvers.
 //!
-//! Always true: the receiving loop answers a packet itself if the local state is enough. Requests that must wait run in
+//! Invariants: the receiving loop answers a packet itself if the local state is enough. Requests that must wait run in
 //! a limited number of separate tasks. Shutdown stops all of them.
 
 mod datagrams;
@@ -32,7 +32,7 @@ pub use self::datagrams::Datagrams;
 use self::meter::Meter;
 pub(crate) use self::meter::count_if_stale;
 use crate::answer::{
-    Aliases, Handled, Context, Fetched, Freshness, ReplyCache, Outcome, Subject, Transport, answer, answer_and_cache,
+    Aliases, Context, Fetched, Freshness, Handled, Outcome, ReplyCache, Subject, Transport, answer, answer_and_cache,
 };
 use crate::settings::Settings;
 

@@ -1,6 +1,6 @@
 //! Forwards requests to upstream resolvers, and resolves aliases outside the zone.
 //!
-//! Always true: port and id of a question are unpredictable; only a message that repeats both id and question is
+//! Invariants: port and id of a question are unpredictable; only a message that repeats both id and question is
 //! accepted as the answer; each resolver has its own timeout.
 
 use std::io;

@@ -1,6 +1,6 @@
 //! Accepts TCP connections and answers their requests in order.
 //!
-//! Always true: the number of connections, the requests of a connection, and the time for each are limited.
+//! Invariants: the number of connections, the requests of a connection, and the time for each are limited.
 
 use std::io;
 use std::net::SocketAddr;

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Responder;
 use super::datagrams::{Client, Datagrams, control_buffer};
-use crate::answer::{Aliases, ReplyCache, Outcome, Transport};
+use crate::answer::{Aliases, Outcome, ReplyCache, Transport};
 
 const MAX_PACKET_BYTES: usize = 65535;
 

@@ -1,10 +1,10 @@
 //! Network coordinates: a position for each member, such that distances predict round trips.
 //!
 //! Vivaldi (Dabek et al., SIGCOMM 2004) in eight dimensions with a height, its latency filter and gravity after Ledlie
-//! et al. (NSDI 2007), the adjustment term after Lee et al. (2010). Constants and order of operations are those of the
-//! reference, so that both compute the same numbers.
+//! et al. (NSDI 2007), the adjustment term after Lee et al. (2010). Constants and order of operations are those of
+//! Consul, so that both compute the same numbers.
 //!
-//! Always true: a client's own coordinate is finite; what a peer sends is checked before it moves ours.
+//! Invariants: a client's own coordinate is finite; what a peer sends is checked before it moves ours.
 //! Not here: choosing whom to ping, storing coordinates for queries.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -282,7 +282,7 @@ impl Client {
     }
 }
 
-/// Compat: the reference passes distances through its duration type and loses what is below a nanosecond.
+/// Compat: Consul passes distances through its duration type and loses what is below a nanosecond.
 fn whole_nanoseconds(seconds: f64) -> f64 {
     let nanoseconds = (seconds * 1.0e9) as i64;
     (nanoseconds / 1_000_000_000) as f64 + (nanoseconds % 1_000_000_000) as f64 / 1.0e9

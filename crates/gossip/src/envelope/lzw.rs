@@ -1,6 +1,6 @@
 //! Compression: a message `{Algo, Buf}` around LZW with GIF's bit order and eight-bit literals.
 //!
-//! Always true: decompression stops at the bound that it is given, before it has allocated more.
+//! Invariants: decompression stops at the bound that it is given, before it has allocated more.
 //! Not here: whether compressing was worth it.
 
 use bytes::Bytes;

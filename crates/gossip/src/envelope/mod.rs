@@ -262,7 +262,10 @@ fn unpack_kind(part: Bytes, room: &mut UnpackBudget, opened: &mut Opened) -> Res
     }
 }
 
-fn nested(room: &mut UnpackBudget, within: impl FnOnce(&mut UnpackBudget) -> Result<(), Refusal>) -> Result<(), Refusal> {
+fn nested(
+    room: &mut UnpackBudget,
+    within: impl FnOnce(&mut UnpackBudget) -> Result<(), Refusal>,
+) -> Result<(), Refusal> {
     room.depth = room.depth.checked_sub(1).ok_or(Refusal::Depth)?;
     let result = within(room);
     room.depth += 1;

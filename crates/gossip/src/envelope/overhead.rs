@@ -1,7 +1,7 @@
 //! Sizes of packet framing, to calculate what still fits into a packet.
 //!
-//! Always true: these are upper bounds, except for the checksum and for packets of more than 255 messages, which the
-//! reference leaves out of its budget too.
+//! Invariants: these are upper bounds, except for the checksum and for packets of more than 255 messages, which
+//! Consul leaves out of its budget too.
 //! Not here: the framing itself.
 
 /// Protocol limit of a packet: fits into an Ethernet frame with room for tunnels. `gossip_*` settings do not change it.

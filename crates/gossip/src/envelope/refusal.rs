@@ -1,6 +1,6 @@
 //! Why a packet or a stream of another member was refused.
 //!
-//! Always true: the texts are those of the reference: operators know them from their logs, and some are sent back to
+//! Invariants: the texts are those of Consul: operators know them from their logs, and some are sent back to
 //! the member that opened a stream. No text holds a key or a payload.
 
 use std::fmt;
@@ -52,7 +52,7 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// Whether the other side of a stream is sent this error. The reference does so for encryption and compression.
+    /// Whether the other side of a stream is sent this error. Consul does so for encryption and compression.
     pub fn is_answered(&self) -> bool {
         matches!(
             self,

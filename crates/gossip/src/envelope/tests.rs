@@ -79,7 +79,7 @@ fn lzw_matches_memberlist_in_both_directions() {
         let number = |at: usize| fields[at].parse::<usize>().unwrap();
         let input = sample(number(0), number(1) as u32, number(2) as u32);
         assert_eq!(format!("{:08x}", crc32fast::hash(&input)), fields[5], "{line}");
-        // Our encoder clears a full code table one code later than the reference does. The reference's decoder accepts
+        // Our encoder clears a full code table one code later than Consul does. Consul's decoder accepts
         // that (tried by hand with all these inputs); until then the bytes are the same.
         let coded = weezl::encode::Encoder::new(weezl::BitOrder::Lsb, 8).encode(&input).unwrap();
         if input.len() < 3839 {

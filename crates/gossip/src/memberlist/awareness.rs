@@ -3,7 +3,7 @@
 //! A member that misses acks or nacks, or has to refute its own failure, is probably slow or badly connected. It gives
 //! others more time to answer.
 //!
-//! Always true: 0 (all is well) ≤ score < max.
+//! Invariants: 0 (all is well) ≤ score < max.
 
 use std::time::Duration;
 

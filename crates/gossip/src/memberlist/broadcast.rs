@@ -1,9 +1,9 @@
 //! The queue of broadcasts about members. They are sent along with gossip, each a limited number of times.
 //!
 //! Broadcasts sent least often go first, among these the longest that fits, then the newest. So new ones spread
-//! fastest, and packets are filled (SWIM section 4.1; the order is the reference's).
+//! fastest, and packets are filled (SWIM section 4.1; the order is Consul's).
 //!
-//! Always true: the queue has at most one broadcast about each member, the newest; it is removed after `transmit_limit`
+//! Invariants: the queue has at most one broadcast about each member, the newest; it is removed after `transmit_limit`
 //! transmissions.
 
 use std::cmp::Reverse;
@@ -100,7 +100,7 @@ impl BroadcastQueue {
 
 #[cfg(test)]
 mod tests {
-    use super::{Bytes, BroadcastQueue, AnnouncementId, transmit_limit};
+    use super::{AnnouncementId, BroadcastQueue, Bytes, transmit_limit};
 
     fn news(pieces: &[(&str, &str)]) -> BroadcastQueue {
         let mut news = BroadcastQueue::default();

@@ -3,7 +3,7 @@
 //! A packet that is split into IP fragments is lost when one of them is, so packets stay smaller than what any path
 //! carries. `envelope` never adds more than is counted here: it uses compression only if that makes a packet smaller.
 
-/// Maximum number of bytes in a packet (the reference's `UDPBufferSize`).
+/// Maximum number of bytes in a packet (Consul's `UDPBufferSize`).
 pub const PACKET_MAX: usize = 1400;
 /// Type byte and count of a compound message.
 pub const COMPOUND_HEADER: usize = 2;

@@ -1,4 +1,4 @@
-//! The configuration of memberlist, and the three sets of defaults of the reference.
+//! The configuration of memberlist, and the three sets of defaults of Consul.
 //!
 //! Fields that an operator can set have the names that they have in Consul's `gossip_lan` and `gossip_wan`.
 

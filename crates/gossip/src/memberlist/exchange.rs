@@ -1,6 +1,6 @@
 //! Exchanges over streams: push/pull, joins, pings, long messages.
 //!
-//! Always true: at most [`EXCHANGES_MAX`] of our exchanges are running, and at most as many join results are kept. The
+//! Invariants: at most [`EXCHANGES_MAX`] of our exchanges are running, and at most as many join results are kept. The
 //! peers of a join are contacted one after another, so each gets what we learned from the ones before it.
 
 use std::collections::{BTreeMap, VecDeque};

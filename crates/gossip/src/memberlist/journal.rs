@@ -1,6 +1,6 @@
 //! Limits the number of log lines.
 //!
-//! Always true: in each period of [`EVERY`] there are at most [`COMPLAINTS_MAX`] lines about what others send and at
+//! Invariants: in each period of [`EVERY`] there are at most [`COMPLAINTS_MAX`] lines about what others send and at
 //! most [`STATE_CHANGES_MAX`] about members that changed state, so that the former do not hide the latter.
 
 use std::time::Duration;

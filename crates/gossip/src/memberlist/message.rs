@@ -1,11 +1,11 @@
-//! Messages between members: a type byte and a msgpack map with the field names of the reference.
+//! Messages between members: a type byte and a msgpack map with the field names of Consul.
 //!
 //! A [`Packet`] is a message sent over UDP, alone or in a compound. A [`Stream`] is the single message in either
 //! direction of a TCP stream. `envelope` handles framing (compound, checksum, compression, encryption, labels).
 //!
-//! Always true: decoding accepts any bytes without a panic, allocates at most a small multiple of their number, and
+//! Invariants: decoding accepts any bytes without a panic, allocates at most a small multiple of their number, and
 //! skips unknown fields. Names, metadata and counts of decoded messages are within the bounds below. Encoding writes
-//! the same bytes as the reference.
+//! the same bytes as Consul.
 //! Not here: what the messages do (`rules`, `probe`, `exchange`).
 
 use std::fmt;
@@ -470,7 +470,7 @@ mod versions {
         }
         match bytes.first_chunk() {
             Some(versions) => Ok(Some(*versions)),
-            // The reference stops the whole process here.
+            // Consul stops the whole process here.
             None => Err(D::Error::custom(format_args!("{} of 6 versions", bytes.len()))),
         }
     }

@@ -3,12 +3,12 @@
 //! Each member probes another one every second, in a shuffled order. If that one does not answer, neither through other
 //! members nor over TCP, it is suspected; if it does not refute that in time, it is declared dead. News is sent along
 //! with probes and with gossip to a few random members. From time to time two members exchange their full state (SWIM,
-//! Lifeguard, and the additional rules of the reference).
+//! Lifeguard, and the additional rules of Consul).
 //!
 //! Reading order: `message`, `roster`, `rules` (what news does to a member), `probe` and `relay`, `suspicion` and
 //! `awareness`, `gossip` (packets), `exchange` (streams).
 //!
-//! Always true: only the member itself raises its incarnation; news of an incarnation below the one that is known
+//! Invariants: only the member itself raises its incarnation; news of an incarnation below the one that is known
 //! changes nothing; every table and queue is bounded by [`message::MEMBERS_MAX`] or a bound of its own; the same seed
 //! and the same inputs give the same outputs.
 //!
@@ -206,7 +206,12 @@ impl Memberlist {
     }
 
     /// Announces our current metadata.
-    pub fn update_node<D: Delegate>(&mut self, delegate: &mut D, now: Now, outputs: &mut Vec<Output>) -> AnnouncementId {
+    pub fn update_node<D: Delegate>(
+        &mut self,
+        delegate: &mut D,
+        now: Now,
+        outputs: &mut Vec<Output>,
+    ) -> AnnouncementId {
         let turn = &mut Turn { delegate, now, outputs };
         self.begin(turn);
         let tell = self.next_tell();

@@ -1,6 +1,6 @@
 //! Probes members on behalf of others.
 //!
-//! Always true: at most [`RELAYS_MAX`] at a time; each ends after the probe timeout, with a nack if one was asked for.
+//! Invariants: at most [`RELAYS_MAX`] at a time; each ends after the probe timeout, with a nack if one was asked for.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, SocketAddr};

@@ -1,6 +1,6 @@
 //! The members, in the order in which they are probed.
 //!
-//! Always true: names are unique; `places` has the position of each member; there are at most [`MEMBERS_MAX`]; at the
+//! Invariants: names are unique; `places` has the position of each member; there are at most [`MEMBERS_MAX`]; at the
 //! end of a round, members that left or died long ago are forgotten.
 //!
 //! Not here: the rules for state changes (`rules`).

@@ -9,14 +9,14 @@
 //! We refute wrong news about ourselves with a higher incarnation. A member that reports its own death has left. No
 //! member can take the name of another one that is alive.
 //!
-//! Always true: news is passed on if it changed something, and only then.
+//! Invariants: news is passed on if it changed something, and only then.
 
 use bytes::Bytes;
 
 use super::message::{Alive, Dead, Packet, PushedNode, Suspect};
 use super::roster::Entry;
 use super::suspicion::{Suspicion, SuspicionParams};
-use super::{Level, Memberlist, AnnouncementId, Turn};
+use super::{AnnouncementId, Level, Memberlist, Turn};
 use crate::delegate::{Delegate, Node, NodeState};
 use crate::io::Now;
 

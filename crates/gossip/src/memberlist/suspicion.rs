@@ -3,7 +3,7 @@
 //! It starts with the longest timeout, in case only our own connection is bad. Each other member that suspects
 //! independently shortens it, logarithmically, down to the shortest timeout after `wanted` confirmations.
 //!
-//! Always true: `shortest` ≤ the time it lasts ≤ `longest`; one member confirms once, and at most `wanted` are kept.
+//! Invariants: `shortest` ≤ the time it lasts ≤ `longest`; one member confirms once, and at most `wanted` are kept.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -36,7 +36,7 @@ impl SuspicionParams {
     pub(super) fn shortest(&self) -> Duration {
         let members = u32::try_from(self.members.max(1)).unwrap_or(u32::MAX);
         let scale = f64::from(members).log10().max(1.0);
-        // The reference rounds down to thousandths.
+        // Consul rounds down to thousandths.
         let thousandths = (scale * 1000.0).floor() / 1000.0;
         part(self.probe_interval.saturating_mul(self.mult), thousandths)
     }

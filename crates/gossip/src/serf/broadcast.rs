@@ -1,9 +1,9 @@
 //! The queue of messages that are sent along with gossip, each a limited number of times.
 //!
 //! Messages sent least often go first, among these the longest that fits, then the newest. So new messages spread
-//! fastest, and packets are filled (SWIM section 4.1; the order is the reference's).
+//! fastest, and packets are filled (SWIM section 4.1; the order is Consul's).
 //!
-//! Always true: a message leaves the queue after `transmit_limit` transmissions or when it is pruned, and its ticket is
+//! Invariants: a message leaves the queue after `transmit_limit` transmissions or when it is pruned, and its ticket is
 //! reported exactly once.
 
 use std::cmp::Reverse;

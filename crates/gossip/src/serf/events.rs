@@ -1,6 +1,6 @@
 //! Recent user events. They are kept so that each is delivered once, and are sent to members that join.
 //!
-//! Always true: an event (time, name, payload) is new at most once; no more than [`TIMES_MAX`] times and [`BYTES_MAX`]
+//! Invariants: an event (time, name, payload) is new at most once; no more than [`TIMES_MAX`] times and [`BYTES_MAX`]
 //! bytes of events are kept.
 
 use super::lamport::{LamportClock, LamportTime};
@@ -153,7 +153,7 @@ mod tests {
     use bytes::Bytes;
     use proptest::prelude::{any, proptest};
 
-    use super::{BYTES_MAX, EVENTS_PER_TIME_MAX, EventLog, QueryLog, DedupResult, TIMES_MAX};
+    use super::{BYTES_MAX, DedupResult, EVENTS_PER_TIME_MAX, EventLog, QueryLog, TIMES_MAX};
     use crate::serf::lamport::LamportTime;
     use crate::serf::message::UserEventMessage;
 
@@ -167,7 +167,10 @@ mod tests {
         assert_eq!(log.observe(&event(3, "a")), DedupResult::New);
         assert_eq!(log.observe(&event(3, "a")), DedupResult::Before);
         assert_eq!(log.observe(&event(3, "b")), DedupResult::New);
-        assert_eq!(log.observe(&UserEventMessage { payload: Bytes::from_static(b"x"), ..event(3, "a") }), DedupResult::New);
+        assert_eq!(
+            log.observe(&UserEventMessage { payload: Bytes::from_static(b"x"), ..event(3, "a") }),
+            DedupResult::New
+        );
         assert_eq!(log.observe(&event(2, "a")), DedupResult::New);
         assert_eq!(log.clock.time(), LamportTime(4));
         assert_eq!(log.recent().len(), 2);

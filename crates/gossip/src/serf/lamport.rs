@@ -1,6 +1,6 @@
 //! Lamport times: they order intents, events and queries across a pool without synchronized clocks.
 //!
-//! Always true: a clock never runs backwards and never wraps, whatever it witnesses.
+//! Invariants: a clock never runs backwards and never wraps, whatever it witnesses.
 
 use std::fmt;
 

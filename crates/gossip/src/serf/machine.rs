@@ -1,6 +1,6 @@
 //! A Serf member: [`Pool`] and memberlist together.
 //!
-//! Always true: all outputs of a call are in `out` when it returns; a leave goes through its three phases in order and
+//! Invariants: all outputs of a call are in `out` when it returns; a leave goes through its three phases in order and
 //! ends in [`Output::Left`], whatever happens meanwhile.
 
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ use crate::coordinate::Coordinate;
 use crate::io::{self, Input, Level, Now, Peer};
 use crate::keyring::Keyring;
 use crate::machine::{Machine, Route};
-use crate::memberlist::{self, Joined, Memberlist, AnnouncementId};
+use crate::memberlist::{self, AnnouncementId, Joined, Memberlist};
 
 /// The supported Serf protocol versions.
 pub const PROTOCOL_MIN: u8 = 2;
@@ -225,7 +225,7 @@ impl Serf {
     /// Announces that `node` leaves. Returns `None` if there is no other member to tell.
     fn announce_leave(&mut self, now: Now, node: String, prune: bool) -> Option<BroadcastId> {
         let leave = Leave { time: self.pool.clock.stamp(), node, prune };
-        // The reference checks this afterwards, and so never tells the only other member that it is marked as leaving.
+        // Consul checks this afterwards, and so never tells the only other member that it is marked as leaving.
         let heard_by_others = self.pool.roster.any_alive_but(&self.pool.config.name);
         self.pool.leave_heard(now, &leave);
         if !heard_by_others {
@@ -287,7 +287,13 @@ impl Serf {
     }
 
     /// To be called when a changed keyring was written to its file, or could not be.
-    pub fn keyring_persisted(&mut self, now: Now, change: KeyringChange, result: Result<(), String>, out: &mut Vec<Output>) {
+    pub fn keyring_persisted(
+        &mut self,
+        now: Now,
+        change: KeyringChange,
+        result: Result<(), String>,
+        out: &mut Vec<Output>,
+    ) {
         self.pool.keyring_persisted(now, change, result);
         self.settle(now, Vec::new(), out);
     }

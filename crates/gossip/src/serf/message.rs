@@ -3,8 +3,8 @@
 //! These bytes are the bodies of memberlist's user messages, except push/pull, which is the state that memberlist's
 //! own push/pull carries along.
 //!
-//! Always true: decoding accepts any bytes without a panic, allocates at most a small multiple of their number, and
-//! returns no Lamport time past [`LamportTime::LIMIT`]. Encoding writes the same bytes as the reference, with two
+//! Invariants: decoding accepts any bytes without a panic, allocates at most a small multiple of their number, and
+//! returns no Lamport time past [`LamportTime::LIMIT`]. Encoding writes the same bytes as Consul, with two
 //! differences that do not matter to receivers: empty slots of the event buffer are left out of a push/pull, and maps
 //! are in the order of their keys.
 //! Not here: what the messages do (`pool`, `events`, `queries`, `key`).
@@ -86,7 +86,7 @@ pub struct PushPull {
     pub left_members: Vec<String>,
     #[serde(rename = "EventLTime")]
     pub event_time: LamportTime,
-    /// Recent user events. The reference sends the empty slots of its buffer too.
+    /// Recent user events. Consul sends the empty slots of its buffer too.
     #[serde(deserialize_with = "wire::nil_when_empty::deserialize")]
     pub events: Vec<Option<EventsAt>>,
     #[serde(rename = "QueryLTime")]

@@ -34,7 +34,7 @@ use bytes::Bytes;
 pub use self::broadcast::BroadcastId;
 pub use self::coalesce::Window;
 pub use self::config::Config;
-pub use self::event::{IncomingQueryId, Event, MemberEvent, MemberEventKind, QueryEvent, QueryId, UserEvent};
+pub use self::event::{Event, IncomingQueryId, MemberEvent, MemberEventKind, QueryEvent, QueryId, UserEvent};
 pub use self::key::{KeyAnswer, KeyOperation};
 pub use self::machine::{PROTOCOL_MAX, PROTOCOL_MIN, Serf, Setup};
 use self::member::Member;

@@ -14,7 +14,7 @@ use rand::seq::IndexedRandom as _;
 use regex::RegexBuilder;
 
 use super::broadcast::digits;
-use super::event::{IncomingQueryId, Event, QueryEvent, QueryId};
+use super::event::{Event, IncomingQueryId, QueryEvent, QueryId};
 use super::events::DedupResult;
 use super::key::KeyAnswer;
 use super::lamport::LamportTime;
@@ -159,7 +159,7 @@ impl Pool {
         let local = self.local_address();
         let query = QueryMessage {
             time: self.queries.clock.time(),
-            // The reference takes 31 bits.
+            // Consul takes 31 bits.
             id: self.random_u32() >> 1,
             addr: ip_to_bytes(local.ip()),
             port: local.port(),

@@ -4,7 +4,7 @@
 //! a member that vanishes has left if it had announced that, else it has failed. An intent may arrive before the member
 //! that it is about, so it is kept for a while.
 //!
-//! Always true: of two intents for a member the one with the later time wins, in whatever order they come; a member is
+//! Invariants: of two intents for a member the one with the later time wins, in whatever order they come; a member is
 //! in `failed` exactly if its status is failed, and in `left` exactly if its status is left; no more than
 //! [`INTENTS_MAX`] intents for unknown nodes are kept.
 //! Not here: what is sent (`pool`).
@@ -185,7 +185,11 @@ impl Roster {
         prune_at: Option<Now>,
     ) -> LeaveIntent {
         let Some(entry) = self.entries.get_mut(name) else {
-            return if self.keep_intent(now, name, IntentKind::Leave, time) { LeaveIntent::News } else { LeaveIntent::Old };
+            return if self.keep_intent(now, name, IntentKind::Leave, time) {
+                LeaveIntent::News
+            } else {
+                LeaveIntent::Old
+            };
         };
         // Refute at equal times too: other members may have received the leave first and keep it until a later intent.
         if refute && time >= entry.status_time {

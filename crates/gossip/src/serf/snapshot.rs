@@ -13,7 +13,7 @@
 //! leave
 //! ```
 //!
-//! Always true: [`replay`] of what a [`Recorder`] wrote gives what the recorder holds; replay takes any bytes.
+//! Invariants: [`replay`] of what a [`Recorder`] wrote gives what the recorder holds; replay takes any bytes.
 //! Not here: writing the file, which is up to the driver of Serf.
 
 use std::collections::BTreeMap;

@@ -10,7 +10,7 @@ use wire::msgpack::{self, ValueScanner};
 
 use crate::envelope::{Envelope, NONCE, Refusal, compress, decompress, kind, open_sealed, seal, sealed_len};
 
-/// Maximum number of bytes of one stream, encrypted or unpacked. Compat: the reference has this limit for encrypted
+/// Maximum number of bytes of one stream, encrypted or unpacked. Compat: Consul has this limit for encrypted
 /// data, and none for the rest.
 pub const MESSAGE_MAX: usize = 20 * 1024 * 1024;
 /// Type and length in front of what is encrypted; authenticated with it.

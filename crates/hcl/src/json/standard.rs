@@ -1,6 +1,6 @@
 //! Converts lenient JSON, with comments and trailing commas, to standard JSON.
 //!
-//! Always true: removed text is replaced by spaces, so positions stay the same; standard JSON is not changed.
+//! Invariants: removed text is replaced by spaces, so positions stay the same; standard JSON is not changed.
 
 /// Removes comments (`//`, `#`, `/* */`) and the comma after the last member of a list or object.
 #[must_use]

@@ -1,4 +1,4 @@
-//! JSON with common mistakes that the reference accepts, or whose meaning is obvious.
+//! JSON with common mistakes that Consul accepts, or whose meaning is obvious.
 
 use crate::{Entry, Kind, Object, json, parse, parse_noting_rest};
 

@@ -3,10 +3,10 @@
 //! Compat: this copies what `hclfmt` does, including its bugs. Comments are placed relative to the item that was
 //! printed last. Items on neighbouring lines are aligned in runs, and a run may begin or end in unexpected places.
 
-use super::syntax::{Comment, Document, Group, GroupId, Item, Literal, LiteralKind, Node, Location};
+use super::syntax::{Comment, Document, Group, GroupId, Item, Literal, LiteralKind, Location, Node};
 
 const INDENT: &str = "  ";
-/// Marks a line that must not be indented, until everything is printed. A private-use character as in the reference,
+/// Marks a line that must not be indented, until everything is printed. A private-use character as in Consul,
 /// because it counts in the lengths that decide about alignment.
 const UNINDENTED: char = '\u{e123}';
 const END: Location = Location { offset: usize::MAX, line: usize::MAX };

@@ -1,6 +1,6 @@
 //! Formats a text like `hclfmt` and renames some keys. This is how legacy ACL rules are translated.
 //!
-//! Always true: comments and values stay as they were written, and the output equals the reference's byte for byte,
+//! Invariants: comments and values stay as they were written, and the output equals Consul's byte for byte,
 //! oddities included, since people compare the two. Texts nested deeper than [`MAX_PRINT_DEPTH`] are refused: each
 //! level prints the items below it more than once.
 
@@ -10,7 +10,7 @@ mod syntax;
 mod tests;
 
 use self::layout::Printer;
-use self::syntax::{Document, Item, Key, Literal, LiteralKind, Node, Location};
+use self::syntax::{Document, Item, Key, Literal, LiteralKind, Location, Node};
 use crate::tree::{Entry, Kind, Object, Value};
 use crate::{Error, Position, is_json, json, literal, native};
 

@@ -1,7 +1,7 @@
 //! A syntax tree for printing: it keeps the positions of items and their comments.
 //!
-//! Always true: the native parser has accepted the text before, so it is well formed; a comment belongs to the item
-//! below it (lead), to the item on its line (line), or to none. This is decided token by token, as in the reference's
+//! Invariants: the native parser has accepted the text before, so it is well formed; a comment belongs to the item
+//! below it (lead), to the item on its line (line), or to none. This is decided token by token, as in Consul's
 //! parser.
 
 use crate::scan::{Scanner, Token, TokenKind};
@@ -14,7 +14,7 @@ pub(super) struct Location {
 }
 
 impl Location {
-    /// Compat: a smaller offset or a smaller line is enough, as in the reference.
+    /// Compat: a smaller offset or a smaller line is enough, as in Consul.
     pub(super) fn is_before(self, other: Location) -> bool {
         other.offset > self.offset || other.line > self.line
     }

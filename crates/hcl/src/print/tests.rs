@@ -1,4 +1,4 @@
-//! Texts as the reference's `hclfmt` formats them (the output of a real run), and properties that hold for any text.
+//! Texts as Consul's `hclfmt` formats them (the output of a real run), and properties that hold for any text.
 
 use proptest::prelude::{ProptestConfig, prop, prop_assert, prop_assert_eq, proptest};
 

@@ -32,7 +32,7 @@ use crate::meter::Timer;
 const PACKETS_AT_ONCE: usize = 64;
 /// The maximum size of a UDP packet.
 const PACKET_MAX: usize = 65_536;
-/// Streams that other members may have open to us; more are closed at once. The reference has this limit for
+/// Streams that other members may have open to us; more are closed at once. Consul has this limit for
 /// push/pulls.
 pub const STREAMS_MAX: usize = 128;
 /// The maximum number of outgoing streams. Further ones fail immediately.

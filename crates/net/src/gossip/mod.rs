@@ -1,6 +1,6 @@
 //! Connects a gossip state machine to UDP packets, TCP messages, timers and external commands.
 //!
-//! Always true: a machine gets only messages whose envelope was opened, and everything that is sent is sealed with the
+//! Invariants: a machine gets only messages whose envelope was opened, and everything that is sent is sealed with the
 //! current envelope.
 //! Not here: what messages mean (`gossip`), keyring and snapshot files (the layer above).
 
@@ -9,7 +9,7 @@ mod driver;
 mod sockets;
 mod streams;
 
-pub use driver::{Clock, EXCHANGES_MAX, Handle, Member, CommandError, STREAM_TIMEOUT, STREAMS_MAX, Stopped, drive};
+pub use driver::{Clock, CommandError, EXCHANGES_MAX, Handle, Member, STREAM_TIMEOUT, STREAMS_MAX, Stopped, drive};
 pub use sockets::{Sockets, bind};
 
 /// A fresh 96-bit nonce from the thread's cryptographic random generator.

@@ -1,6 +1,6 @@
 //! A UDP socket and a TCP listener bound to the same address.
 //!
-//! Always true: an IPv4 peer is addressed by its IPv4 address, even if the socket uses IPv6.
+//! Invariants: an IPv4 peer is addressed by its IPv4 address, even if the socket uses IPv6.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};

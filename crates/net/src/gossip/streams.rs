@@ -1,6 +1,6 @@
 //! Sends and receives single messages over TCP.
 //!
-//! Always true: every stream ends by a deadline; all streams together keep at most [`BYTES_MAX`] of what they read.
+//! Invariants: every stream ends by a deadline; all streams together keep at most [`BYTES_MAX`] of what they read.
 //! Not here: the number of streams.
 
 use std::io;
@@ -63,7 +63,11 @@ impl Share<'_> {
         let before = std::mem::replace(&mut self.mine, now);
         let grown = now.saturating_sub(before);
         self.kept.fetch_sub(before.saturating_sub(now), Ordering::Relaxed);
-        if self.kept.fetch_add(grown, Ordering::Relaxed) + grown > BYTES_MAX { Err(ReceiveError::Crowded) } else { Ok(()) }
+        if self.kept.fetch_add(grown, Ordering::Relaxed) + grown > BYTES_MAX {
+            Err(ReceiveError::Crowded)
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -78,7 +82,7 @@ impl Shared {
         Shared { envelope, network, kept: Arc::default() }
     }
 
-    /// Reads the message of a stream that was opened to us. Errors are sent back if the reference does so, too.
+    /// Reads the message of a stream that was opened to us. Errors are sent back if Consul does so, too.
     pub(super) async fn accept(&self, stream: &mut TcpStream, deadline: Instant) -> Result<Bytes, ReceiveError> {
         let reader = StreamReader::incoming(self.envelope.load().as_ref().clone());
         let read = self.read(stream, reader, deadline).await;

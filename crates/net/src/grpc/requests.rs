@@ -1,6 +1,6 @@
 //! The messages that a client sends during a streaming call.
 //!
-//! Always true: a message that is too long is refused by its prefix, before it is read.
+//! Invariants: a message that is too long is refused by its prefix, before it is read.
 
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt as _;

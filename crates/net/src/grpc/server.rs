@@ -1,6 +1,6 @@
 //! Serves streaming calls on sockets that speak only gRPC.
 //!
-//! Always true: connections are limited in total and for each client address, and calls for each connection; a client
+//! Invariants: connections are limited in total and for each client address, and calls for each connection; a client
 //! that does not finish its handshakes in time is disconnected.
 
 use std::io;

@@ -1,7 +1,7 @@
 //! Errors of HTTP requests with Go's texts, for example
 //! `Get "http://127.0.0.1:1/": dial tcp 127.0.0.1:1: connect: connection refused`.
 //!
-//! Always true: the text names the operation and the address, never a password.
+//! Invariants: the text names the operation and the address, never a password.
 
 use std::error::Error as StdError;
 use std::fmt;

@@ -1,7 +1,7 @@
 //! A small HTTP client that behaves like Go's. It supports `http://`, `https://` and Unix sockets, HTTP/2 if the server
 //! chooses it, and the environment's proxies, and has Go's redirect rules and error messages.
 //!
-//! Always true: one request is bounded by its client's timeout, body included; each request has a connection of its
+//! Invariants: one request is bounded by its client's timeout, body included; each request has a connection of its
 //! own, which ends when its response is dropped.
 //! Not here: cookies, transparent decompression.
 

@@ -1,6 +1,6 @@
 //! Following redirects by the rules of Go's `http.Client`.
 //!
-//! Always true: 301, 302 and 303 turn everything but GET and HEAD into a GET without body; 307 and 308 repeat the
+//! Invariants: 301, 302 and 303 turn everything but GET and HEAD into a GET without body; 307 and 308 repeat the
 //! request; credentials do not follow to another host; no redirect leads to another host with a link-local
 //! address.
 

@@ -1,4 +1,4 @@
-//! Tests against servers that answer raw bytes. The expected texts are from the reference's HTTP checks, except for
+//! Tests against servers that answer raw bytes. The expected texts are from Consul's HTTP checks, except for
 //! those of a body that times out or is too large, which no check shows.
 
 use std::time::Duration;

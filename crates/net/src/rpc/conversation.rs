@@ -15,7 +15,7 @@ use tracing::debug;
 use wire::msgpack;
 use wire::rpc::{Empty, RequestHeader, ResponseHeader};
 
-use super::inbox::{Budget, Inbox, Message, ReceiveError, ReadTimeout};
+use super::inbox::{Budget, Inbox, Message, ReadTimeout, ReceiveError};
 use super::serve::{Handler, Limits};
 use crate::tls::rpc::Policy;
 

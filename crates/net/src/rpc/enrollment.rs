@@ -1,6 +1,6 @@
 //! Connections of client agents that have no certificate yet: TLS without a client certificate, for asking for one.
 //!
-//! Always true: such a connection reaches only [`super::Handler::enroll`], and is limited in time and in bytes.
+//! Invariants: such a connection reaches only [`super::Handler::enroll`], and is limited in time and in bytes.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Reads messages from a stream of bytes.
 //!
-//! Always true: memory grows with the bytes that arrived, not with announced lengths, and is freed between messages;
+//! Invariants: memory grows with the bytes that arrived, not with announced lengths, and is freed between messages;
 //! all inboxes that share a [`Budget`] hold no more than it allows.
 //! Not here: decoding a message's header and body.
 

@@ -1,7 +1,7 @@
 //! The transport of the servers' RPC port: the first byte of a connection, sessions of many streams, conversations of
 //! calls and answers, and a pool of sessions for clients.
 //!
-//! Always true: a conversation answers one call at a time, in the order they came, so a blocking query holds only its
+//! Invariants: a conversation answers one call at a time, in the order they came, so a blocking query holds only its
 //! own stream; the memory for each client is limited, and a call that it stalls is dropped; a cancelled call leaves no
 //! half-used stream behind.
 //! Not here: what methods and bodies mean, who may call them, the content of raft and snapshot streams.

@@ -34,7 +34,7 @@ use yamux::Mode;
 use super::first_byte::{FirstByte, begin};
 use super::inbox::{Budget, Inbox, Message};
 use super::serve::prepare;
-use super::session::{SessionEvent, Session};
+use super::session::{Session, SessionEvent};
 use super::stream::{BoxedStream, MuxStream};
 use crate::tls::TlsError;
 use crate::tls::rpc::Policy;
@@ -347,7 +347,8 @@ impl Address {
         let pause = PAUSE_FIRST.saturating_mul(1 << trouble.failures.min(FAILURES_MAX)).min(PAUSE_MAX);
         // Add jitter, so that callers do not all retry at once.
         let pause = pause.mul_f64(rand::random_range(0.5..=1.0));
-        *trouble = DialFailures { failures: trouble.failures.saturating_add(1), text, until: Some(Instant::now() + pause) };
+        *trouble =
+            DialFailures { failures: trouble.failures.saturating_add(1), text, until: Some(Instant::now() + pause) };
     }
 
     fn is_of_use(&self) -> bool {

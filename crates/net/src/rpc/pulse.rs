@@ -1,7 +1,7 @@
 //! Tracks whether the other side of a session is alive: whether it sends anything, and for how long it has read
 //! nothing.
 //!
-//! Always true: time comes from the clock of the runtime, which tests can move.
+//! Invariants: time comes from the clock of the runtime, which tests can move.
 //! Not here: pings. The multiplexing library sends them when it is polled and ten seconds have passed.
 
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,6 +1,6 @@
 //! The RPC port: accepts connections, checks them, and passes them to their handler.
 //!
-//! Always true: a connection sends its first byte within the handshake time or is closed; the number of connections is
+//! Invariants: a connection sends its first byte within the handshake time or is closed; the number of connections is
 //! limited, for each address and in total; a connection that fails, panics or stalls does not affect others; when
 //! cancelled, no task of the port is left running; where certificates are required, only enrollment works without
 //! one, and raft is spoken with servers only.

@@ -1,7 +1,7 @@
 //! A session of many streams on one connection, for both sides. The owner must keep calling [`Session::next`], which
 //! drives the connection.
 //!
-//! Always true: a session ends, and its streams with it, if the other side sends or reads nothing for too long; the
+//! Invariants: a session ends, and its streams with it, if the other side sends or reads nothing for too long; the
 //! windows of streams do not grow, so a session buffers at most 256 KiB for each stream, and nothing for unused ones.
 //! Not here: the content of the streams.
 
@@ -109,11 +109,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         let now = Instant::now();
         match self.next {
             // The next poll of the connection sends a ping, because the last one was long ago.
-            KeepAliveStep::Ask(_) => self.next = KeepAliveStep::Heard { before: self.pulse.beats(), by: now + self.timeout },
+            KeepAliveStep::Ask(_) => {
+                self.next = KeepAliveStep::Heard { before: self.pulse.beats(), by: now + self.timeout }
+            }
             KeepAliveStep::Heard { before, .. } if self.pulse.beats() == before => {
                 return SessionEvent::Over("keepalive timeout".to_owned());
             }
-            KeepAliveStep::Heard { .. } => self.next = KeepAliveStep::Ask(now + self.keep_alive.saturating_sub(self.timeout)),
+            KeepAliveStep::Heard { .. } => {
+                self.next = KeepAliveStep::Ask(now + self.keep_alive.saturating_sub(self.timeout))
+            }
         }
         SessionEvent::Tick
     }

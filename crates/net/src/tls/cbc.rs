@@ -1,7 +1,7 @@
 //! Cipher suites that rustls lacks and some old servers need: AES in CBC mode with an HMAC, over TLS 1.2 with ECDHE
 //! (RFC 5246, sections 6.2.3.2 and F.1). Go offers them as well.
 //!
-//! Always true: they are offered only if the settings ask for it, and as the last choice; a record with wrong padding
+//! Invariants: they are offered only if the settings ask for it, and as the last choice; a record with wrong padding
 //! fails like one with a wrong HMAC and takes about as long, so that the timing reveals nothing about the plaintext.
 //! Not here: key exchange with RSA, which rustls cannot do.
 

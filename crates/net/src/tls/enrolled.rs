@@ -1,6 +1,6 @@
 //! TLS with certificates from the mesh's authority, which client agents get by `auto_encrypt` or `auto_config`.
 //!
-//! Always true: the mesh's roots vouch only for client agents. They never identify a server, and the certificate of a
+//! Invariants: the mesh's roots vouch only for client agents. They never identify a server, and the certificate of a
 //! service does not open the RPC port.
 
 use std::sync::Arc;

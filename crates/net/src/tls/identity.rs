@@ -1,6 +1,6 @@
 //! The certificate and key that identify us, from files.
 //!
-//! Always true: an error names the file and the reason, because its reader may not have created the file. A certificate
+//! Invariants: an error names the file and the reason, because its reader may not have created the file. A certificate
 //! is sent as it is: it is up to clients to judge its version and extensions.
 
 use std::path::Path;

@@ -1,6 +1,6 @@
 //! Mutual TLS between services of the mesh.
 //!
-//! Always true: both sides show a certificate that leads to one of the roots, in every handshake.
+//! Invariants: both sides show a certificate that leads to one of the roots, in every handshake.
 //! Not here: whether the peer is the right service. The caller checks its certificate before it passes any data.
 
 use std::io;

@@ -1,6 +1,6 @@
 //! TLS for inbound connections: our certificate, and the verification of clients.
 //!
-//! Always true: if a reload fails, the old settings stay in force; a connection keeps the certificate that it began
+//! Invariants: if a reload fails, the old settings stay in force; a connection keeps the certificate that it began
 //! with.
 //! Not here: listening, and what to say to a client that speaks plain text.
 

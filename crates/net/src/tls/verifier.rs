@@ -1,6 +1,6 @@
 //! Verifies certificates with rustls, and accepts the exceptions that Go's `crypto/x509` accepts.
 //!
-//! Always true: a certificate that is itself among the authorities is trusted, even if it is marked as an authority,
+//! Invariants: a certificate that is itself among the authorities is trusted, even if it is marked as an authority,
 //! for the purposes that it names and as long as it is valid.
 
 use std::sync::Arc;

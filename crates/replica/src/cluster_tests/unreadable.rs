@@ -9,8 +9,8 @@ use state::{Command, Limits};
 
 use super::{MILLISECOND, Pool, founding, set};
 use crate::{
-    Error, LogStore, MemoryLog, Moment, ProposalId, Recovered, Replica, Settings, SnapshotMeta, StoreError, Timing,
-    Unconnected, NoProbe, codec,
+    Error, LogStore, MemoryLog, Moment, NoProbe, ProposalId, Recovered, Replica, Settings, SnapshotMeta, StoreError,
+    Timing, Unconnected, codec,
 };
 
 /// A store that outlives its replica and can be told to fail reads.

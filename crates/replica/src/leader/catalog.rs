@@ -3,7 +3,7 @@
 //!
 //! The expected records are compared with the existing ones, and only differences are written.
 //!
-//! Always true: the leader's own node is never removed; what others registered on a node is not touched; after a
+//! Invariants: the leader's own node is never removed; what others registered on a node is not touched; after a
 //! restart no node is removed before its agent had time to join again.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +15,7 @@ use state::coordinate::{Coord, Coordinate};
 use state::health::HealthCheck;
 
 use super::member::{Member, Status};
-use super::{TaskContext, OwnNode};
+use super::{OwnNode, TaskContext};
 use crate::Moment;
 
 /// How long nodes registered before this leader's term have to rejoin the pool. Consul does not wait, because its Serf

@@ -3,7 +3,7 @@
 use state::feature_gate::{FeatureGateUpdate, servers_are_eligible};
 use state::{Command, ReadSet};
 
-use super::{TaskContext, Notice, RETRY_NS};
+use super::{Notice, RETRY_NS, TaskContext};
 
 /// The command to propose, and after how long to look again.
 pub(super) fn bootstrap(look: &TaskContext<'_>, notices: &mut Vec<Notice>) -> (Option<Command>, i64) {

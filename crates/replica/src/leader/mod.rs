@@ -6,7 +6,7 @@
 //!
 //! To add a task, create its file, add a variant to [`Task`], and call and schedule it in [`Tasks::run`].
 //!
-//! Always true:
+//! Invariants:
 //! - Only actual differences lead to proposals.
 //! - A task does not run again before everything that it proposed was applied or refused, so it never acts twice on one
 //!   difference.
@@ -337,7 +337,12 @@ impl Tasks {
     }
 
     /// Runs one task. Returns its actions, each with an error prefix, and the delay until its next periodic run.
-    fn run(&mut self, task: Task, look: &TaskContext<'_>, notices: &mut Vec<Notice>) -> (Vec<(ActionKind, String)>, i64) {
+    fn run(
+        &mut self,
+        task: Task,
+        look: &TaskContext<'_>,
+        notices: &mut Vec<Notice>,
+    ) -> (Vec<(ActionKind, String)>, i64) {
         let written = |commands: Vec<(Command, String)>| {
             commands.into_iter().map(|(command, about)| (ActionKind::Write(command), about)).collect()
         };

@@ -1,6 +1,6 @@
 //! Which servers belong to the raft cluster, and which of them vote.
 //!
-//! Always true:
+//! Invariants:
 //! - A failed server remains a voter until a replacement has been promoted, or until it has been down for
 //!   `autopilot.dead_server_last_contact_threshold`. The cluster therefore has a leader whenever a majority of its
 //!   servers is running.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use wire::time::GoTime;
 
-use super::{Action, TaskContext, Member, Progress, Report, Settings, Task, Tasks, ActionKind};
+use super::{Action, ActionKind, Member, Progress, Report, Settings, Task, TaskContext, Tasks};
 use crate::{Error, Moment, OWN, ProposalId, Replica, Turn, codec};
 
 impl Replica {

@@ -1,6 +1,6 @@
 //! Destroys sessions whose TTL has expired.
 //!
-//! Always true: no session expires before its TTL, counted from its creation, its last renewal, or the start of this
+//! Invariants: no session expires before its TTL, counted from its creation, its last renewal, or the start of this
 //! leadership, whichever is latest. A new leader starts every timer again, which makes expiry late, never early.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -8,7 +8,8 @@ use state::{Index, Outcome, State};
 use wire::time::GoTime;
 
 use super::{
-    Admission, TaskContext, Member, OwnNode, Progress, Report, ServerMember, Settings, Status, Tasks, ActionKind, autopilot,
+    ActionKind, Admission, Member, OwnNode, Progress, Report, ServerMember, Settings, Status, TaskContext, Tasks,
+    autopilot,
 };
 use crate::{Configuration, Error, Moment, number_of};
 

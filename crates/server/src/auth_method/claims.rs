@@ -1,6 +1,6 @@
 //! Validates the claims of a token whose signature was verified, and extracts those that identify the bearer.
 //!
-//! Always true: if a rule needs a claim that is missing or has the wrong type, the rule fails. The time is an argument.
+//! Invariants: if a rule needs a claim that is missing or has the wrong type, the rule fails. The time is an argument.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

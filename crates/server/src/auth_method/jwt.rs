@@ -160,7 +160,8 @@ impl Method {
         now: Duration,
     ) -> Result<Map<String, Value>, String> {
         let unverified = |reason| format!("error verifying token: {reason}");
-        let token = SignedToken::parse(bearer).map_err(|reason| unverified(format!("oidc: malformed jwt: {reason}")))?;
+        let token =
+            SignedToken::parse(bearer).map_err(|reason| unverified(format!("oidc: malformed jwt: {reason}")))?;
         self.check_algorithm(&token).map_err(unverified)?;
         issuer.check_signature(&token).await.map_err(unverified)?;
         let unreadable = |reason| format!("failed to unmarshal claims: {reason}");
@@ -176,7 +177,8 @@ impl Method {
         now: Duration,
     ) -> Result<Map<String, Value>, String> {
         let unverified = |reason| format!("error validating signature: {reason}");
-        let token = SignedToken::parse(bearer).map_err(|reason| unverified(format!("oidc: malformed jwt: {reason}")))?;
+        let token =
+            SignedToken::parse(bearer).map_err(|reason| unverified(format!("oidc: malformed jwt: {reason}")))?;
         let unreadable = |reason| unverified(format!("oidc: failed to unmarshal claims: {reason}"));
         let claims = object(&token.payload, "oidc.idToken").map_err(unreadable)?;
         let registered = Registered::read(&claims, "idToken").map_err(unreadable)?;

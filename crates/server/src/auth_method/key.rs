@@ -1,6 +1,6 @@
 //! Public keys that verify the signatures of tokens.
 //!
-//! Always true: the kind of the key decides which algorithms are accepted, never the token alone. A token with the
+//! Invariants: the kind of the key decides which algorithms are accepted, never the token alone. A token with the
 //! algorithm `none` or a symmetric one is never accepted.
 
 use aws_lc_rs::encoding::AsDer;

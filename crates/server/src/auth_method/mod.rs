@@ -5,7 +5,7 @@
 //! - to write a binding rule: [`binding_rule`], which knows the fields of the rule's method;
 //! - to log in: [`Verifier::verify`], then `admit::login` with the [`Identity`].
 //!
-//! Always true:
+//! Invariants:
 //! - There is no identity unless the token has passed all rules of its method.
 //! - Only the hosts that the method names, or those of AWS, are contacted: no redirect is followed, no file or socket of
 //!   this machine is opened, and every answer is bounded in size and time.

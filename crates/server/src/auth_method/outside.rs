@@ -64,7 +64,13 @@ impl Peer {
         self.ask("GET", url, &[], Bytes::new()).await
     }
 
-    pub async fn ask(&self, method: &str, url: &str, headers: &[(&str, &str)], body: Bytes) -> Result<HttpResponse, String> {
+    pub async fn ask(
+        &self,
+        method: &str,
+        url: &str,
+        headers: &[(&str, &str)],
+        body: Bytes,
+    ) -> Result<HttpResponse, String> {
         let mut request = Request::parse(method, url).map_err(|error| error.to_string())?;
         if let Scheme::Unix(_) = request.url.scheme {
             // The URL comes from an operator with ACL permissions, who must not get access to this machine's sockets.

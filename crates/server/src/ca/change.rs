@@ -1,7 +1,7 @@
 //! Brings the authority in line with a configuration. Initialization, rotation, renewal and pruning are all this one
 //! step.
 //!
-//! Always true: the step stores everything in one command or nothing, and writes nothing if nothing differs.
+//! Invariants: the step stores everything in one command or nothing, and writes nothing if nothing differs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use state::{Command, Index};
 
 use super::provider::{Keys, Provider};
 use super::{STATE_IS_READ_ONLY, SignIntermediate, refused, unix_now};
-use crate::{QueryResult, Error, ReadMode, ReadOptions, Server, wall_clock};
+use crate::{Error, QueryResult, ReadMode, ReadOptions, Server, wall_clock};
 
 /// How long another server may take to say whether it has a CA.
 const PEER_WAIT: Duration = Duration::from_millis(500);

@@ -1,6 +1,6 @@
 //! Limits how fast the leader signs leaves (`CSRMaxPerSecond`, `CSRMaxConcurrent`).
 //!
-//! Always true: a request waits for at most half a second. After that it is refused, and the agent tries again later.
+//! Invariants: a request waits for at most half a second. After that it is refused, and the agent tries again later.
 
 use std::sync::Arc;
 use std::time::Duration;

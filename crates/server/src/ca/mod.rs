@@ -1,6 +1,6 @@
 //! The certificate authority of a running server. Only the leader signs certificates and changes the authority.
 //!
-//! Always true: the replicated state is the only record of the authority, so a new leader signs at once. Signing never
+//! Invariants: the replicated state is the only record of the authority, so a new leader signs at once. Signing never
 //! waits for a change of the authority.
 //!
 //! `change` computes the next authority, `upkeep` decides when, `provider` has the keys, `endpoint` the RPC methods.
@@ -29,7 +29,7 @@ pub use self::endpoint::{ConfigurationGet, ConfigurationSet, STATE_IS_READ_ONLY,
 pub use self::keys::generate_key;
 pub use self::limit::{RATE_LIMITED, is_rate_limited};
 use crate::rpc::RpcClient;
-use crate::{QueryResult, Error, ReadOptions, Server};
+use crate::{Error, QueryResult, ReadOptions, Server};
 
 /// How long a request waits for the first root of a new cluster.
 const FIRST_ROOT_WAIT: Duration = Duration::from_secs(3);

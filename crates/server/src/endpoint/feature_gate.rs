@@ -66,7 +66,12 @@ impl Endpoint for FeatureGateSet {
 impl FeatureGateSet {
     fn gate(&self, state: &State) -> Result<FeatureGate, state::Error> {
         let query = FeatureGateGet { name: self.name.clone(), ..FeatureGateGet::default() };
-        query.run(state, &mut ReadSet::default())?.answer.features.pop().ok_or_else(|| state::Error::failed(UNINITIALIZED))
+        query
+            .run(state, &mut ReadSet::default())?
+            .answer
+            .features
+            .pop()
+            .ok_or_else(|| state::Error::failed(UNINITIALIZED))
     }
 }
 

@@ -41,7 +41,8 @@ pub use self::legacy::LegacyApply;
 pub use self::login::{Login, LoginParams, Logout};
 pub use self::policy::{PolicyDelete, PolicySet};
 pub use self::question::{
-    Allowed, Authorize, Explain, Explained, PolicyResolve, Replication, ReplicationStatus, RoleResolve, AuthorizationRequest,
+    Allowed, AuthorizationRequest, Authorize, Explain, Explained, PolicyResolve, Replication, ReplicationStatus,
+    RoleResolve,
 };
 pub use self::raft::{RaftConfiguration, RaftRead, RaftRemove, RaftServer, TransferLeader, Transferred};
 pub use self::role::{RoleDelete, RoleSet};

@@ -29,7 +29,7 @@ pub struct RaftServer {
 #[serde(default, rename_all = "PascalCase")]
 pub struct RaftConfiguration {
     pub servers: Vec<RaftServer>,
-    /// Always zero, as in the reference.
+    /// Always zero, as in Consul.
     pub index: u64,
 }
 

@@ -5,7 +5,10 @@ use std::sync::Arc;
 use acl::{Authorizer, DefaultPolicy, Secret};
 use state::acl::{LegacyToken, Link, Policy, Token};
 
-use super::{BootstrapTokens, Endpoint, Explain, LegacyApply, PolicyResolve, PolicySet, TokenDelete, TokenSet, AuthorizationRequest};
+use super::{
+    AuthorizationRequest, BootstrapTokens, Endpoint, Explain, LegacyApply, PolicyResolve, PolicySet, TokenDelete,
+    TokenSet,
+};
 use crate::tests::config;
 use crate::{Config, Error, Server};
 

@@ -1,6 +1,6 @@
 //! Rate limits: on the calls that an agent makes, and on the requests that a server accepts.
 //!
-//! Always true: a request over a limit is refused before it has any effect, so it can be repeated. While no limit is
+//! Invariants: a request over a limit is refused before it has any effect, so it can be repeated. While no limit is
 //! set, a request takes no lock and reads no clock here. All limits can change with a reload.
 
 mod bucket;

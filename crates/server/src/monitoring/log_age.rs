@@ -1,6 +1,6 @@
 //! Estimates the age of the oldest log entry. Entries carry no time, so the end of the log is sampled instead.
 //!
-//! Always true: the estimate is never too high. Entries from before a restart count from the restart.
+//! Invariants: the estimate is never too high. Entries from before a restart count from the restart.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};

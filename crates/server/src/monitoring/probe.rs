@@ -1,6 +1,6 @@
 //! Metrics about the replica: elections, appends, applied commands and the leader's tasks.
 //!
-//! Always true: storing and applying look up no metric by name, except for the first command of each kind.
+//! Invariants: storing and applying look up no metric by name, except for the first command of each kind.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

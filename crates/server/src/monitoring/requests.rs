@@ -1,6 +1,6 @@
 //! Metrics about the queries, commands and RPC methods that this server executes.
 //!
-//! Always true: frequent requests look up no metric by name, unless `consul.rpc.server.call` is turned on.
+//! Invariants: frequent requests look up no metric by name, unless `consul.rpc.server.call` is turned on.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;

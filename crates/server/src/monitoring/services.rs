@@ -1,6 +1,6 @@
 //! Counts queries by the service that they ask for: `consul.{catalog,health}.{service,connect}.*`.
 //!
-//! Always true: repeating a query allocates nothing here; names from requests take a bounded amount of memory.
+//! Invariants: repeating a query allocates nothing here; names from requests take a bounded amount of memory.
 
 use std::any::Any;
 use std::collections::HashMap;

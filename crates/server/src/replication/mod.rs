@@ -22,7 +22,7 @@ use tokio::time::Instant;
 pub(crate) use self::status::Replicated;
 pub use self::status::TableStatus;
 use crate::rpc::RpcQuery;
-use crate::{QueryResult, Error, ReadMode, ReadOptions, Server};
+use crate::{Error, QueryResult, ReadMode, ReadOptions, Server};
 
 /// The wait time of the blocking query. Tables are also compared on a timeout, which catches local changes.
 const WAIT: Duration = Duration::from_secs(60);

@@ -17,7 +17,7 @@ use wire::msgpack;
 use super::commands;
 use super::envelope::{Options, RpcQuery, pack_query, unpack_answer};
 use crate::limits::{CallLimiter, Exceeded};
-use crate::{QueryResult, Error, ReadMode, ReadOptions};
+use crate::{Error, QueryResult, ReadMode, ReadOptions};
 
 /// The initial delay between retries.
 const PAUSE_MIN: Duration = Duration::from_millis(20);

@@ -1,7 +1,7 @@
 //! The RPC encoding of config entries. The kind comes before the entry, because a reader needs it to decode the entry,
 //! and both are in one byte string.
 //!
-//! Always true: inside this byte string, arguments and answers are maps of fields as in other methods.
+//! Invariants: inside this byte string, arguments and answers are maps of fields as in other methods.
 
 use std::sync::Arc;
 

@@ -18,7 +18,7 @@ use rand::Rng;
 use tokio::sync::watch;
 
 use super::{RpcClient, RpcQuery};
-use crate::{QueryResult, Error, ReadOptions};
+use crate::{Error, QueryResult, ReadOptions};
 
 /// Compat: Consul's message for a known datacenter with no reachable server.
 const NOT_AVAILABLE: &str = "Remote DC has no server currently reachable";

@@ -12,7 +12,7 @@ use wire::rpc::Empty;
 
 use super::config_entries::{fields_of, with_fields};
 use super::envelope::{Options, Origin};
-use super::method::{HandledBy, Call, Method, Methods, unreadable};
+use super::method::{Call, HandledBy, Method, Methods, unreadable};
 use super::{Fields, RetryWindow, RpcClient};
 use crate::{Error, Server, Target};
 
@@ -138,7 +138,12 @@ pub(super) fn options_of(args: &Bytes) -> Options {
 }
 
 impl Handler for Dispatcher {
-    fn call(&self, method: &str, args: Bytes, _peer: SocketAddr) -> futures_util::future::BoxFuture<'static, CallResult> {
+    fn call(
+        &self,
+        method: &str,
+        args: Bytes,
+        _peer: SocketAddr,
+    ) -> futures_util::future::BoxFuture<'static, CallResult> {
         let (dispatcher, method) = (self.clone(), method.to_owned());
         Box::pin(async move { dispatcher.answer(&method, args).await })
     }

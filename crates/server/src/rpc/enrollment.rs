@@ -1,6 +1,6 @@
 //! The two methods that an agent may call before it has a certificate. `agent::enrollment` answers them.
 //!
-//! Always true: such a caller reaches no other method and no other datacenter.
+//! Invariants: such a caller reaches no other method and no other datacenter.
 
 use bytes::Bytes;
 

@@ -12,7 +12,7 @@ use state::catalog::WanAddress;
 use state::{Error, Index, Query};
 use wire::msgpack::{self, RawValue};
 
-use crate::{QueryResult, QueryMeta, ReadMode, ReadOptions};
+use crate::{QueryMeta, QueryResult, ReadMode, ReadOptions};
 
 /// The fields of a struct on the wire, by name.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -1,4 +1,4 @@
-//! The methods that the reference's client agents call over gRPC on the RPC port: the server's side and the client's.
+//! The methods that Consul's client agents call over gRPC on the RPC port: the server's side and the client's.
 //!
 //! Not here: managing peers, which is not supported.
 

@@ -1,6 +1,6 @@
 //! An RPC method: its name, which server may answer it, and its function.
 //!
-//! Always true: names are unique ([`Methods::new`] checks this).
+//! Invariants: names are unique ([`Methods::new`] checks this).
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -72,7 +72,11 @@ impl Method {
     }
 
     /// A method whose response is encoded already.
-    pub(super) fn packed<F>(name: &'static str, by: HandledBy, answer: impl Fn(Call) -> F + Send + Sync + 'static) -> Self
+    pub(super) fn packed<F>(
+        name: &'static str,
+        by: HandledBy,
+        answer: impl Fn(Call) -> F + Send + Sync + 'static,
+    ) -> Self
     where
         F: Future<Output = Result<Vec<u8>, Error>> + Send + 'static,
     {

@@ -28,4 +28,4 @@ pub use self::dispatch::Dispatcher;
 pub use self::enrollment::{AUTO_CONFIG, AUTO_ENCRYPT};
 pub(crate) use self::envelope::Meta;
 pub use self::envelope::{Fields, RpcQuery};
-pub use self::method::{HandledBy, Call, Method, Methods};
+pub use self::method::{Call, HandledBy, Method, Methods};

@@ -17,7 +17,7 @@ use super::Fields;
 use super::ask::Renewal;
 use super::commands::{self, Decode, assign_new_ids, pack_outcome};
 use super::envelope::{Meta, RpcQuery, pack_answer};
-use super::method::{HandledBy, Call, Method, unreadable};
+use super::method::{Call, HandledBy, Method, unreadable};
 use crate::endpoint::{self, Endpoint, Login};
 use crate::{ChangeTimesOf, Error, MirrorList, ReadMode};
 

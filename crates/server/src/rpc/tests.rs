@@ -11,9 +11,9 @@ use state::kv::{Entry, KeyQuery, KvGet, KvsRequest, Octets, Op};
 use state::{Command, Index, Outcome, Query};
 
 use super::envelope::{Meta, Options, pack_answer, pack_query, unpack_answer};
-use super::{HandledBy, Dispatcher, Fields, Method, Methods, RpcClient, RpcQuery, commands};
+use super::{Dispatcher, Fields, HandledBy, Method, Methods, RpcClient, RpcQuery, commands};
 use crate::tests::config;
-use crate::{QueryResult, Config, QueryMeta, ReadMode, ReadOptions, Server};
+use crate::{Config, QueryMeta, QueryResult, ReadMode, ReadOptions, Server};
 
 pub(super) fn meta() -> QueryMeta {
     QueryMeta {
@@ -41,7 +41,7 @@ fn query_round_trips_with_its_options() {
     assert_eq!(seen.max_query_time, 9_000_000_000);
     let again: KvGet = wire::msgpack::from_slice(&args).unwrap();
     assert_eq!(again.0, query.0);
-    // The reference's own bytes: a map with sorted names, text as raw.
+    // Consul's own bytes: a map with sorted names, text as raw.
     assert!(args.windows(4).any(|window| window == b"\xa3Key"));
 }
 

@@ -22,7 +22,10 @@ pub(super) struct RemoteFeed {
 
 impl RemoteFeed {
     /// Returns a receiver for the current and future revisions. Updates stop when the handle is dropped.
-    pub async fn follow(self, server: Server) -> Result<(watch::Receiver<Arc<Revision>>, AbortOnDropHandle<()>), Error> {
+    pub async fn follow(
+        self,
+        server: Server,
+    ) -> Result<(watch::Receiver<Arc<Revision>>, AbortOnDropHandle<()>), Error> {
         let (sender, revisions) = watch::channel(Arc::new(self.after(&server, &Revision::default()).await?));
         let following = tokio::spawn(async move {
             loop {

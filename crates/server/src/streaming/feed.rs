@@ -184,7 +184,12 @@ impl Feeds {
 }
 
 /// Evaluates the query and registers for the next change.
-fn look(server: &Server, subject: &Subject, before: &Revision, generation: u64) -> Result<(Revision, Registration), Error> {
+fn look(
+    server: &Server,
+    subject: &Subject,
+    before: &Revision,
+    generation: u64,
+) -> Result<(Revision, Registration), Error> {
     let (state, mut seen) = (server.state(), ReadSet::default());
     let found = execute(&subject.query(), &state, &mut seen, &AllowAll)?;
     // Compat: zero would tell clients that there is no response yet.

@@ -1,7 +1,7 @@
-//! The protobuf messages of subscriptions: the parts of the reference's `subscribe`, `service` and `common` packages
+//! The protobuf messages of subscriptions: the parts of Consul's `subscribe`, `service` and `common` packages
 //! that describe the catalog.
 //!
-//! Always true: an instance is encoded once for all subscribers. An embedded message has the same bytes as a `bytes`
+//! Invariants: an instance is encoded once for all subscribers. An embedded message has the same bytes as a `bytes`
 //! field, so encoded instances are embedded as such.
 //!
 //! Not here: namespaces and partitions, which are not supported. Clients assume the defaults.

@@ -4,7 +4,7 @@
 //! A subscriber receives all instances of a service, followed by updates. Each update has the index that the equivalent
 //! query has on this server, so clients can switch between streaming and blocking queries.
 //!
-//! Always true:
+//! Invariants:
 //! - Events are filtered by the subscriber's token. If its permissions change, the subscription ends and the client
 //!   resubscribes.
 //! - A slow subscriber skips revisions and uses no extra memory.
@@ -33,7 +33,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use self::elsewhere::RemoteFeed;
 pub(crate) use self::feed::Feeds;
-use self::feed::{Change, Revision, Feed, Key, Subject};
+use self::feed::{Change, Feed, Key, Revision, Subject};
 use self::message::{Event, EventBatch, Payload, ServiceHealthUpdate, SubscribeRequest};
 use crate::{Error, Registration, Server};
 

@@ -157,7 +157,7 @@ async fn a_subscriber_has_what_the_query_answers() {
         }
     })
     .await
-    .expect("nothing is left of a feed that nobody follows");
+    .expect("a feed without subscribers is removed");
 }
 
 #[tokio::test]
@@ -277,7 +277,7 @@ async fn unsupported_subscriptions_are_rejected() {
     assert_eq!(server.state().applied().max(Index(1)), server.state().applied());
 }
 
-/// The bytes that the reference sends for a registration (`golden.json`), without the virtual address that it adds for
+/// The bytes that Consul sends for a registration (`golden.json`), without the virtual address that it adds for
 /// the mesh.
 #[tokio::test]
 async fn an_instance_has_the_references_bytes() {

@@ -10,12 +10,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use replica::founding::{Attempt, BootstrapOutcome, Promise, BootstrapStatus, Step, BootstrapRequest};
-use replica::{Change, Moment, Outbox, Outgoing, Peer, ProposalId, Replica, Settings, Timing, NoProbe, number_of};
+use replica::founding::{Attempt, BootstrapOutcome, BootstrapRequest, BootstrapStatus, Promise, Step};
+use replica::{Change, Moment, NoProbe, Outbox, Outgoing, Peer, ProposalId, Replica, Settings, Timing, number_of};
 use state::Limits;
 
 use crate::cluster::disk::Disk;
-use crate::cluster::figures::{Figures, Outcome, Counter};
+use crate::cluster::figures::{Counter, Figures, Outcome};
 use crate::cluster::invariants::one_cluster::OneCluster;
 use crate::cluster::invariants::recovery;
 use crate::cluster::plan::Planted;
@@ -156,7 +156,11 @@ impl World {
     }
 
     fn standing(&self, at: usize) -> BootstrapStatus {
-        self.servers[at].replica.as_ref().map(|replica| BootstrapStatus::of(replica.configuration())).unwrap_or_default()
+        self.servers[at]
+            .replica
+            .as_ref()
+            .map(|replica| BootstrapStatus::of(replica.configuration()))
+            .unwrap_or_default()
     }
 
     fn happens(&mut self, per_second: f64) -> bool {
@@ -321,7 +325,9 @@ impl World {
                 }
                 replica.promise(promise)
             }
-            BootstrapRequest::Release(promise) if self.planted == Planted::ReleasesAnything && promise.cluster == cluster => {
+            BootstrapRequest::Release(promise)
+                if self.planted == Planted::ReleasesAnything && promise.cluster == cluster =>
+            {
                 replica.release(own)
             }
             BootstrapRequest::Release(promise) => replica.release(promise),

@@ -15,13 +15,13 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use replica::founding::BootstrapStatus;
 use replica::leader::{self, Admission, Member, OwnNode, ServerMember, Status};
-use replica::{Configuration, Moment, Outbox, Outgoing, Replica, Settings, SnapshotMeta, Timing, NoProbe, number_of};
+use replica::{Configuration, Moment, NoProbe, Outbox, Outgoing, Replica, Settings, SnapshotMeta, Timing, number_of};
 use state::Limits;
 use state::catalog::{Node, SERF_HEALTH};
 use wire::duration::GoDuration;
 
 use crate::cluster::disk::{Disk, SilentFault};
-use crate::cluster::figures::{Figures, Outcome, Counter};
+use crate::cluster::figures::{Counter, Figures, Outcome};
 use crate::cluster::invariants::majority_leads::MajorityLeads;
 use crate::cluster::invariants::{equal_states, recovery, tolerance};
 use crate::cluster::plan::Planted;

@@ -1,6 +1,6 @@
 //! Servers, network, clocks, clients and faults, in steps of a millisecond, from one seed.
 //!
-//! Always true: a run depends only on its seed. The results of a server's turn take effect in the order of the real
+//! Invariants: a run depends only on its seed. The results of a server's turn take effect in the order of the real
 //! server: messages before the append are sent, the append is written, the state is published, then requests are
 //! answered.
 
@@ -21,7 +21,7 @@ use state::{Command, Limits, State};
 
 use crate::cluster::chronicle::Chronicle;
 use crate::cluster::disk::Disk;
-use crate::cluster::figures::{Figures, Outcome, Counter};
+use crate::cluster::figures::{Counter, Figures, Outcome};
 use crate::cluster::invariants::acknowledged::Acknowledged;
 use crate::cluster::invariants::linearizable::{Action, Linearizable, Operation};
 use crate::cluster::invariants::locks::Locks;

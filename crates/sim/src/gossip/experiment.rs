@@ -14,7 +14,7 @@ use rand::rngs::SmallRng;
 use rand::seq::index;
 use rand::{Rng as _, SeedableRng as _};
 
-use super::network::{Network, MemberIndex};
+use super::network::{MemberIndex, Network};
 use super::world::World;
 
 /// If anything takes longer, the run has failed.
@@ -92,7 +92,7 @@ fn crash(seed: u64, world: &mut World, subject: MemberIndex, detection: &mut Det
     let suspected = |world: &World| {
         up.iter().any(|&observer| world.opinion(observer, subject).is_none_or(|state| state != NodeState::Alive))
     };
-    assert!(world.run_until_by(GRAIN, LONGEST, suspected), "seed {seed}: nobody suspects it");
+    assert!(world.run_until_by(GRAIN, LONGEST, suspected), "seed {seed}: no member suspects it");
     detection.suspected.0.push(world.now - began);
     let all_know = |world: &World| {
         up.iter().all(|&observer| matches!(world.opinion(observer, subject), None | Some(NodeState::Dead)))
@@ -137,7 +137,12 @@ impl std::ops::AddAssign for FalsePositives {
 
 /// Counts the false positives for each anomaly in a pool of this size, over all seeds.
 #[must_use]
-pub fn count_false_positives(seeds: u64, members: usize, anomalies: &[Anomaly], configure: fn(&mut Config)) -> Vec<FalsePositives> {
+pub fn count_false_positives(
+    seeds: u64,
+    members: usize,
+    anomalies: &[Anomaly],
+    configure: fn(&mut Config),
+) -> Vec<FalsePositives> {
     let mut counts = vec![FalsePositives::default(); anomalies.len()];
     for seed in 0..seeds {
         let mut world = World::settled(seed, members, configure);

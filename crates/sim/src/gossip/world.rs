@@ -1,6 +1,6 @@
 //! A simulated pool of members, with its network and clock.
 //!
-//! Always true: events happen in the order of their times, and simultaneous ones in the order in which they were
+//! Invariants: events happen in the order of their times, and simultaneous ones in the order in which they were
 //! caused; a run depends only on its seed and on the actions of the test.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +15,7 @@ use gossip::memberlist::{Config, budget};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
-use super::network::{Network, MemberIndex};
+use super::network::{MemberIndex, Network};
 use super::process::{ListMember, Process, SerfMember};
 use super::witness::Sighting;
 
@@ -272,7 +272,7 @@ impl<P: Process> World<P> {
     }
 
     /// Holds back the process's messages in both directions, as in the paper on Lifeguard. Its timers go on until it
-    /// waits for a ping to be sent, as in the reference; so one probe starts and fails.
+    /// waits for a ping to be sent, as in Consul; so one probe starts and fails.
     pub fn clog(&mut self, place: MemberIndex) {
         if self.is_up(place) {
             let state = Running::Clogged { backlog: Vec::new(), held: Vec::new(), waits: false };

@@ -10,9 +10,14 @@ fn no_seed_breaks_a_promise() {
     let (wrong, figures) = run_seeds(1, 4, |seed| world::run(Plan { seconds: 15, ..Plan::of_seed(seed) }));
     assert_eq!(wrong, [], "{figures}");
     // Make sure that the runs actually exercised these events.
-    for what in
-        [Counter::Elections, Counter::Crashes, Counter::Partitions, Counter::Pauses, Counter::SnapshotsTaken, Counter::LocksGiven]
-    {
+    for what in [
+        Counter::Elections,
+        Counter::Crashes,
+        Counter::Partitions,
+        Counter::Pauses,
+        Counter::SnapshotsTaken,
+        Counter::LocksGiven,
+    ] {
         assert!(figures.of(what) > 0, "{what:?}\n{figures}");
     }
     assert!(figures.of(Counter::Answered) > 1000, "{figures}");

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use gossip::serf::Event;
-use sim::gossip::network::{Network, MemberIndex};
+use sim::gossip::network::{MemberIndex, Network};
 use sim::gossip::process::{Clocks, SerfMember};
 use sim::gossip::world::World;
 

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use sim::gossip::network::{Network, MemberIndex};
+use sim::gossip::network::{MemberIndex, Network};
 use sim::gossip::world::World;
 
 use crate::lan;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use gossip::serf::MemberEventKind;
 use gossip::serf::member::MemberStatus;
-use sim::gossip::network::{Network, MemberIndex};
+use sim::gossip::network::{MemberIndex, Network};
 use sim::gossip::process::SerfMember;
 use sim::gossip::world::{World, name};
 
@@ -58,7 +58,7 @@ fn over_a_bad_network() {
         let both = |world: &World<SerfMember>| left(world) && failed(world);
         assert!(world.run_until(Duration::from_secs(300), both), "seed {seed}");
         world.run_for(Duration::from_secs(60));
-        assert!(both(&world), "seed {seed}: somebody changed its mind");
+        assert!(both(&world), "seed {seed}: a member changed its view");
     }
 }
 
@@ -75,14 +75,14 @@ fn left_and_failed_members_can_return() {
             assert!(all_say(LEAVER, MemberStatus::Left)(&world), "seed {seed}");
             assert!(all_say(VICTIM, MemberStatus::Failed)(&world), "seed {seed}");
             // Compat: one after the other. A member that learns of a leave through push/pull dates it one tick after
-            // the member's last status, as the reference does. If the return has that same tick, a member that learns
+            // the member's last status, as Consul does. If the return has that same tick, a member that learns
             // of both in this order, for example a newly started one, sees the returned member as leaving for as long
             // as it stays.
             world.restart(VICTIM);
             assert!(world.run_until(Duration::from_secs(60), World::all_agree), "seed {seed}");
             world.restart(LEAVER);
             world.run_for(Duration::from_secs(5));
-            assert_eq!(world.view(LEAVER), [LEAVER], "seed {seed}: who has left joins nobody by itself");
+            assert_eq!(world.view(LEAVER), [LEAVER], "seed {seed}: a member that left does not rejoin by itself");
             world.join(LEAVER, 0);
             assert!(world.run_until(Duration::from_secs(60), World::all_agree), "seed {seed}");
             world.run_for(Duration::from_secs(60));

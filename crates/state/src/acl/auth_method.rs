@@ -1,6 +1,6 @@
 //! Auth methods: they create tokens for identities that an external system has verified.
 //!
-//! Always true: an auth method is deleted together with its binding rules and its tokens; its secrets are shown only
+//! Invariants: an auth method is deleted together with its binding rules and its tokens; its secrets are shown only
 //! with permission to change it.
 //!
 //! Not here: the meaning of a method's configuration, which the code that verifies logins knows.
@@ -77,8 +77,8 @@ pub struct AuthMethodBatchDelete {
     pub auth_method_names: Vec<String>,
 }
 
-/// The settings that are secrets, by their names in all types of auth methods. `oidc` methods come only from the
-/// reference's archives.
+/// The settings that are secrets, by their names in all types of auth methods. `oidc` methods come only from
+/// Consul's archives.
 const SECRETS: [&str; 3] = ["ServiceAccountJWT", "OIDCClientSecret", "OIDCClientAssertion"];
 
 fn is_secret(setting: &str) -> bool {

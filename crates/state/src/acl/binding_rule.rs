@@ -1,6 +1,6 @@
 //! Binding rules, which determine the permissions of tokens created by an auth method.
 //!
-//! Always true: a rule's auth method existed when the rule was written, and a rule is deleted together with its auth
+//! Invariants: a rule's auth method existed when the rule was written, and a rule is deleted together with its auth
 //! method.
 
 use std::sync::Arc;

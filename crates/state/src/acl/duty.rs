@@ -24,7 +24,12 @@ pub fn builtin_policies(state: &State) -> Option<AclCommand> {
 /// The next command for the leader of the primary datacenter. `initial_management` is the configured token, if any; it
 /// gets `fresh_accessor` as its accessor id if it has to be created.
 #[must_use]
-pub fn next_acl_task(state: &State, initial_management: &Secret, fresh_accessor: &str, now: GoTime) -> Option<AclCommand> {
+pub fn next_acl_task(
+    state: &State,
+    initial_management: &Secret,
+    fresh_accessor: &str,
+    now: GoTime,
+) -> Option<AclCommand> {
     if let Some(command) = builtin_policies(state) {
         return Some(command);
     }

@@ -1,6 +1,6 @@
 //! Commands of Consul 1.10 and before: tokens that are known by their secret alone and carry their rules.
 //!
-//! Always true: legacy and current tokens live in one table; a legacy command changes legacy tokens only.
+//! Invariants: legacy and current tokens live in one table; a legacy command changes legacy tokens only.
 
 use acl::Secret;
 use serde::{Deserialize, Serialize};
@@ -36,7 +36,7 @@ pub struct LegacyRequest {
     pub op: String,
     #[serde(rename = "ACL")]
     pub acl: LegacyToken,
-    /// The accessor for a new token, chosen by the proposer. Compat: only we have this field; the reference ignores it.
+    /// The accessor for a new token, chosen by the proposer. Compat: only we have this field; Consul ignores it.
     /// If it is missing, the accessor is derived from the index.
     #[serde(rename = "AccessorID", skip_serializing_if = "String::is_empty")]
     pub accessor_id: String,

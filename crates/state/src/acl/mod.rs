@@ -1,6 +1,6 @@
 //! Access control as stored: tokens, policies, roles, auth methods, binding rules (`/v1/acl`).
 //!
-//! Always true:
+//! Invariants:
 //! - A token may link to deleted objects. Links are cleaned up when the token is read, not when the object is deleted.
 //! - Names and ids are unique per kind, ignoring case.
 //! - A policy's rules are parsed once, when it is stored. A policy with invalid rules grants nothing, and tokens linked

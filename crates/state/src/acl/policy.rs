@@ -1,6 +1,6 @@
 //! Policies: named sets of rules.
 //!
-//! Always true: no two policies have the same name (ignoring case); the built-in policies cannot be deleted, and their
+//! Invariants: no two policies have the same name (ignoring case); the built-in policies cannot be deleted, and their
 //! rules cannot be changed.
 
 use std::sync::Arc;

@@ -18,7 +18,7 @@ fn may_read(may: &dyn Authorizer) -> Result<(), Error> {
     Ok(may.require(Need::read(Resource::Acl))?)
 }
 
-/// Returns the reference's error for an invalid id.
+/// Returns Consul's error for an invalid id.
 fn check_id(id: &str, of: &str) -> Result<(), Error> {
     check_uuid(id).map_err(|reason| Error::failed(format!("failed acl {of} lookup: index error: {reason}")))
 }

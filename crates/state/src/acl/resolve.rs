@@ -1,6 +1,6 @@
 //! Resolves a secret to its permissions.
 //!
-//! Always true: an expired token is not found; if a policy cannot be parsed, the token is refused, since that policy
+//! Invariants: an expired token is not found; if a policy cannot be parsed, the token is refused, since that policy
 //! might deny something; links to deleted policies and roles grant nothing.
 //!
 //! Not here: tokens that exist only in an agent's configuration (agent recovery, server management), and caches.

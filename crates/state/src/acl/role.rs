@@ -1,6 +1,6 @@
 //! Roles: policies and identities under one name.
 //!
-//! Always true: no two roles share a name (ignoring case).
+//! Invariants: no two roles share a name (ignoring case).
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! Tokens: a secret that identifies a client, and the permissions granted to it.
 //!
-//! Always true: accessors and secrets are unique and never change; a token created by an auth method is deleted
+//! Invariants: accessors and secrets are unique and never change; a token created by an auth method is deleted
 //! together with the method; the anonymous token cannot be deleted.
 //!
 //! Not here: deleting expired tokens, which depends on the time: [`crate::State::acl_tokens_due`] lists them, and the
@@ -324,7 +324,7 @@ pub(super) fn set(state: &mut State, apply: &mut Apply, mut token: Token, rules:
     {
         return Err(Error::failed("The ACL Token SecretID field is immutable"));
     }
-    // With two tokens for one secret, its permissions would depend on chance. In the reference, the second one would
+    // With two tokens for one secret, its permissions would depend on chance. In Consul, the second one would
     // replace the first in the index of secrets.
     if let Some(other) = state.acl.stored_token_by_secret(token.secret_id.expose())
         && existing.as_ref().is_none_or(|existing| existing.accessor_id != other.accessor_id)

@@ -1,6 +1,6 @@
 //! Which signing requests are granted.
 //!
-//! Always true: a leaf has exactly one SPIFFE ID, for this datacenter, and the token may write what the ID names. No
+//! Invariants: a leaf has exactly one SPIFFE ID, for this datacenter, and the token may write what the ID names. No
 //! leaf is valid for the DNS name of this datacenter's servers.
 
 use ::ca::{Csr, SpiffeId, Subject};

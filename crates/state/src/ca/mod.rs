@@ -1,6 +1,6 @@
 //! The certificate authority of the service mesh: its configuration, its roots, and the key of the built-in provider.
 //!
-//! Always true: if there are roots, exactly one is active. Our leaders change configuration, roots and key in one
+//! Invariants: if there are roots, exactly one is active. Our leaders change configuration, roots and key in one
 //! command, and only if nothing has changed since they read them. No query returns a private key.
 //!
 //! Not here: signing, which needs the time and randomness (`server::ca`).

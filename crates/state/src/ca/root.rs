@@ -1,6 +1,6 @@
 //! Roots, and how they replace each other.
 //!
-//! Always true: a replaced root stays trusted for twice the lifetime of a leaf certificate.
+//! Invariants: a replaced root stays trusted for twice the lifetime of a leaf certificate.
 
 use ::ca::Certificate;
 use serde::{Deserialize, Serialize};

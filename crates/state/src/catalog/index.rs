@@ -29,7 +29,7 @@ pub(crate) fn of_kind(kind: &str) -> String {
     format!("peer.internal:service_kind.{}", kind_word(kind))
 }
 
-/// Index of the proxies and native instances through which the mesh reaches a service. The reference has no such index,
+/// Index of the proxies and native instances through which the mesh reaches a service. Consul has no such index,
 /// and its watchers miss these changes. Its archives accept unknown names.
 fn of_mesh(destination: &str) -> String {
     format!("peer.internal:curule_connect.{destination}")

@@ -1,6 +1,6 @@
 //! The catalog: nodes and the services on them (`/v1/catalog`).
 //!
-//! Always true:
+//! Invariants:
 //! - Names and ids of nodes, services and checks are case-insensitive but case-preserving.
 //! - Deleting a node or service also deletes everything attached to it. A node name belongs to one node id.
 //! - Registering unchanged data advances no index and wakes no watcher.

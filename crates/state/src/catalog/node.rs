@@ -1,7 +1,7 @@
 //! The catalog's node type, and the comparison of names and metadata.
 //!
 //! One type serves log records, RPC and JSON: field names are Go's, fields that JSON leaves out when empty are left out
-//! everywhere (the reference's decoder takes a missing field as its zero value).
+//! everywhere (Consul's decoder takes a missing field as its zero value).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Counts nodes, services and checks by health, for the web UI (`/v1/internal/ui/catalog-overview`).
 //!
-//! Always true: an instance or node is as healthy as the worst of its own checks.
+//! Invariants: an instance or node is as healthy as the worst of its own checks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 //!
 //! All registrations, deregistrations and transactions are checked here, including registrations with an agent.
 //!
-//! Always true: a write needs permission for the data that it stores, and for each record that it replaces or removes.
+//! Invariants: a write needs permission for the data that it stores, and for each record that it replaces or removes.
 //! The owner of a record is looked up; the request's own claim counts only if there is no record yet.
 
 use std::collections::BTreeSet;

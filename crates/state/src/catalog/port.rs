@@ -1,6 +1,6 @@
 //! The named ports of a multi-port service.
 //!
-//! Always true: a stored service has `port` or `ports`, never both, because Consul's agents compare it with their own.
+//! Invariants: a stored service has `port` or `ports`, never both, because Consul's agents compare it with their own.
 //! Rows for service discovery also carry the default port in `port`, for clients and agents that know no `ports`.
 
 use std::collections::BTreeSet;

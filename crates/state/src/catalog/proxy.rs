@@ -1,6 +1,6 @@
-//! The mesh part of a service instance, and its validation as in the reference.
+//! The mesh part of a service instance, and its validation as in Consul.
 //!
-//! It is stored and shown as in the reference, and applied by the `xds` crate. JSON input may use snake case
+//! It is stored and shown as in Consul, and applied by the `xds` crate. JSON input may use snake case
 //! for field names, as everywhere in Consul's service definitions.
 
 use std::collections::BTreeSet;
@@ -164,7 +164,7 @@ pub struct ServiceConnect {
 /// Longest `envoy_hcp_metrics_bind_socket_dir`: with a file name it must fit a Unix socket address.
 const MAX_SOCKET_DIR_BYTES: usize = 70;
 
-/// All errors in the mesh part of `service`, in the reference's order. `for_agent` leaves out values that an agent may
+/// All errors in the mesh part of `service`, in Consul's order. `for_agent` leaves out values that an agent may
 /// still fill in (the port of a proxy).
 #[must_use]
 pub fn faults(service: &NodeService, for_agent: bool) -> Vec<String> {

@@ -251,7 +251,7 @@ impl CatalogServiceNodes {
     fn reported(&self, state: &State, instances: &[&Arc<Instance>]) -> Index {
         let name = fold(&self.0.service_name);
         let own = index::reported_for_service(&state.indexes, &name, !instances.is_empty(), false);
-        // The reference uses only this index, so watchers of a service's proxies miss changes.
+        // Consul uses only this index, so watchers of a service's proxies miss changes.
         if !self.0.connect {
             return own;
         }

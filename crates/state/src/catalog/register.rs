@@ -37,7 +37,7 @@ pub struct RegisterRequest {
     pub modify_index: Index,
 }
 
-/// A separate type, because the reference's errors name it.
+/// A separate type, because Consul's errors name it.
 fn health_checks<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<HealthCheck>, D::Error> {
     #[derive(Deserialize)]
     #[serde(rename = "structs.HealthChecks")]
@@ -192,7 +192,7 @@ pub(crate) fn refuse_bad_node(name: &str, id: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// The reference's errors for an invalid UUID.
+/// Consul's errors for an invalid UUID.
 fn refuse_bad_uuid(id: &str) -> Result<(), String> {
     const DASHES: [usize; 4] = [8, 13, 18, 23];
     if id.len() != 36 {
@@ -218,7 +218,7 @@ fn refuse_bad_uuid(id: &str) -> Result<(), String> {
     }
 }
 
-/// Validates a service as the reference does, and gives it an id. Also used by `/v1/txn`.
+/// Validates a service as Consul does, and gives it an id. Also used by `/v1/txn`.
 pub(crate) fn prepare_service(service: &mut NodeService) -> Result<(), Error> {
     let mut faults = Vec::new();
     if service.locality.as_ref().is_some_and(|locality| locality.region.is_empty() && !locality.zone.is_empty()) {

@@ -1,7 +1,7 @@
 //! A service instance on a node, as it is stored, sent and shown.
 //!
 //! One type serves log records, RPC and JSON: field names are Go's, fields that JSON leaves out when empty are left out
-//! everywhere (the reference's decoder takes a missing field as its zero value).
+//! everywhere (Consul's decoder takes a missing field as its zero value).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -139,7 +139,7 @@ impl NodeService {
             && self.enable_tag_override == other.enable_tag_override
             && self.proxy == other.proxy
             && self.connect == other.connect
-            // The reference ignores the next two in its second comparison. If only they change, the write is lost
+            // Consul ignores the next two in its second comparison. If only they change, the write is lost
             // there, and its agents try to sync forever. So they are compared here.
             && self.socket_path == other.socket_path
             && self.locality == other.locality
@@ -147,7 +147,7 @@ impl NodeService {
 }
 
 impl Weights {
-    /// Whether the reference accepts these weights; others are replaced by the default.
+    /// Whether Consul accepts these weights; others are replaced by the default.
     #[must_use]
     pub fn valid(&self) -> bool {
         const MAX: i64 = 65535;

@@ -1,6 +1,6 @@
 //! The stored nodes and service instances, with secondary indexes.
 //!
-//! Always true:
+//! Invariants:
 //! - Every secondary index holds exactly what recomputing it from the rows would give.
 //! - Every instance is on a node that exists; a node id belongs to one node.
 //! - Keys are folded names, rows keep names as they were written.

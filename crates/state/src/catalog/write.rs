@@ -69,7 +69,7 @@ pub(crate) fn put_node(state: &mut State, apply: &mut Apply, mut node: Node) -> 
 /// failed, or that gossip does not know, loses its name, and so does one without an id (if `claim` is set: the new
 /// node's id is not known yet).
 ///
-/// A new id at the same address is the same machine, reinstalled. The reference refuses it while the holder is alive.
+/// A new id at the same address is the same machine, reinstalled. Consul refuses it while the holder is alive.
 fn refuse_taken_name(state: &State, node: &Node, claim: bool) -> Result<(), Error> {
     let Some(holder) = state.catalog.node(&node.node).filter(|holder| holder.id != node.id) else {
         return Ok(());
@@ -135,7 +135,7 @@ pub(crate) fn put_service(
     let instance = Arc::new(Instance::new(node, Arc::new(service)));
     state.catalog.put_instance(Arc::clone(&instance));
 
-    // The reference does not update the indexes of the old name when an instance is renamed, so watchers of that name
+    // Consul does not update the indexes of the old name when an instance is renamed, so watchers of that name
     // are not woken. Here the rename counts as a removal from the old name.
     let names = |instance: &Instance| (Arc::clone(&instance.name_key), instance.mesh_key.clone());
     if let Some(existing) = existing.filter(|existing| names(existing) != names(&instance)) {

@@ -6,9 +6,9 @@ use serde_json::Value;
 
 use super::api_gateway::{ApiGateway, BoundApiGateway, HttpRoute, Status, TcpRoute};
 use super::{
-    ExportedServices, FileSystemCertificate, IngressGateway, InlineCertificate, JwtProvider, Mesh, ProxyDefaults,
-    Rules, SamenessGroup, ServiceDefaults, ServiceIntentions, ServiceResolver, ServiceRouter, ServiceSplitter,
-    TerminatingGateway, CommonInput,
+    CommonInput, ExportedServices, FileSystemCertificate, IngressGateway, InlineCertificate, JwtProvider, Mesh,
+    ProxyDefaults, Rules, SamenessGroup, ServiceDefaults, ServiceIntentions, ServiceResolver, ServiceRouter,
+    ServiceSplitter, TerminatingGateway,
 };
 
 /// The content of an entry, by kind.

@@ -1,6 +1,6 @@
 //! Adds central defaults to a proxy or gateway (`?merge-central-config`).
 //!
-//! Always true: the instance's own settings are kept; missing ones are taken from the service's defaults, then from
+//! Invariants: the instance's own settings are kept; missing ones are taken from the service's defaults, then from
 //! those of all proxies. Everything that was read is noted.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -106,7 +106,7 @@ impl ExportedService {
 
 /// The exported services by name, with `*` expanded, and the peers that may use each.
 ///
-/// Compat: the reference offers this query over gRPC only.
+/// Compat: Consul offers this query over gRPC only.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct ConfigEntryResolvedExports {}
 

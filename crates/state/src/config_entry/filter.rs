@@ -1,4 +1,4 @@
-//! The fields that a filter can select in config entries: only `service-defaults` can be filtered, as in the reference.
+//! The fields that a filter can select in config entries: only `service-defaults` can be filtered, as in Consul.
 
 use filter::Shape::{Bool, Int, List, Map, String, Struct, Uint, Uint32};
 use filter::{Record, Shape, Value};

@@ -1,7 +1,7 @@
 //! Checks that config entries are consistent: the services that they refer to, their protocols, and their discovery
 //! chains.
 //!
-//! Always true: the checks run on the state as it would be after the write; if a discovery chain would become invalid,
+//! Invariants: the checks run on the state as it would be after the write; if a discovery chain would become invalid,
 //! the write is refused and changes nothing.
 //! Not here: compiling a chain (`discovery_chain`).
 

@@ -1,6 +1,6 @@
 //! Config entries: central settings for services, proxies, gateways and the mesh (`/v1/config`).
 //!
-//! Always true:
+//! Invariants:
 //! - A stored entry was normalized and validated by the rules of its kind.
 //! - Only kinds with known rules are accepted. Entries of other kinds in an archive are kept unchanged, and never
 //!   shown.

@@ -1,4 +1,4 @@
-//! Services that count as the same across clusters (`sameness-group`). Always refused, as in the reference's community
+//! Services that count as the same across clusters (`sameness-group`). Always refused, as in Consul's community
 //! edition.
 
 use acl::{Need, Resource};

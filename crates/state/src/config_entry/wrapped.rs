@@ -1,4 +1,4 @@
-//! The binary encoding of requests: one byte string with the kind, then the request, because the reference needs the
+//! The binary encoding of requests: one byte string with the kind, then the request, because Consul needs the
 //! kind to decode the rest.
 
 use serde::de::{Error as _, Visitor};
@@ -81,7 +81,7 @@ impl Entry {
         };
         let Some(mut body) = Body::from_packed(kind, packed)? else { return Ok(None) };
         if let Body::ProxyDefaults(defaults) = &mut body {
-            // The reference stores the protocol from `config` here. We read it from `config` when it is needed.
+            // Consul stores the protocol from `config` here. We read it from `config` when it is needed.
             defaults.protocol.clear();
         }
         let Common { meta, hash, create_index, modify_index } = msgpack::from_slice(packed)?;

@@ -1,6 +1,6 @@
 //! Follows routers, splitters and resolvers from a service to its targets.
 //!
-//! Always true: each node is built once, so the work grows with the number of entries, not of paths.
+//! Invariants: each node is built once, so the work grows with the number of entries, not of paths.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;

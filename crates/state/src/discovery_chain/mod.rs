@@ -3,7 +3,7 @@
 //! A chain is a graph. It starts at a router, a splitter or a resolver, and each path ends at a resolver, which names
 //! the targets whose instances get the traffic.
 //!
-//! Always true:
+//! Invariants:
 //! - Every node and target that a chain names is in the chain. There are no cycles.
 //! - Routes lead to splitters or resolvers. Splits lead to resolvers only.
 //! - Writes of config entries are checked by the same compiler that answers queries.

@@ -1,6 +1,6 @@
 //! Health checks as the catalog stores them (`/v1/health`).
 //!
-//! Always true:
+//! Invariants:
 //! - A check is on a node that exists; a check of a service is on an instance that exists.
 //! - `ServiceName` and `ServiceTags` are those of the instance when the check was last written.
 //! - When a check becomes critical or is deleted, the sessions bound to it are destroyed.

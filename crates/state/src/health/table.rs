@@ -1,6 +1,6 @@
 //! The stored checks, with secondary indexes.
 //!
-//! Always true: every secondary index holds exactly what recomputing it from the rows would give.
+//! Invariants: every secondary index holds exactly what recomputing it from the rows would give.
 
 use std::ops::Bound;
 use std::sync::Arc;

@@ -16,7 +16,7 @@ pub(crate) fn default_id(check: &mut HealthCheck) {
     check.check_id = effective_id(check).to_owned();
 }
 
-/// Fills in the id and the type of a check, as the reference does before it proposes it.
+/// Fills in the id and the type of a check, as Consul does before it proposes it.
 pub(crate) fn prepare_check(check: &mut HealthCheck) {
     default_id(check);
     if check.r#type.is_empty() {

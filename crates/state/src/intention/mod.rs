@@ -3,7 +3,7 @@
 //! They are stored as `service-intentions` config entries, one for each destination. This module shows each source of
 //! such an entry as an intention, decides connections, and changes single sources.
 //!
-//! Always true: lists are sorted by precedence, so the first intention that matches a connection decides it.
+//! Invariants: lists are sorted by precedence, so the first intention that matches a connection decides it.
 
 mod filter;
 mod query;

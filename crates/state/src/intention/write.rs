@@ -1,6 +1,6 @@
 //! The command that changes one source of a `service-intentions` entry.
 //!
-//! Always true: the entry is read and written in one step, so concurrent changes of other sources are never lost.
+//! Invariants: the entry is read and written in one step, so concurrent changes of other sources are never lost.
 
 use acl::Authorizer;
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,6 @@
 //! KV keys, which are byte strings as in Consul.
 //!
-//! Always true: keys are ordered and compared byte by byte, so `caf\xe8` and `caf\xe9` are two keys. Only JSON and
+//! Invariants: keys are ordered and compared byte by byte, so `caf\xe8` and `caf\xe9` are two keys. Only JSON and
 //! messages show them as text, in which bytes that are not UTF-8 become U+FFFD or are escaped.
 
 use std::borrow::Borrow;

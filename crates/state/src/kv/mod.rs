@@ -1,6 +1,6 @@
 //! The key/value store: `/v1/kv`, and the KV verbs of `/v1/txn`.
 //!
-//! Always true:
+//! Invariants:
 //! - A key holds at most one session's lock, and only a session that exists.
 //! - `LockIndex` grows by one with each new acquisition, and nothing else changes it while the key exists.
 //! - Writing what is already stored changes no index and wakes no watcher.
@@ -178,7 +178,7 @@ impl Table {
             .map(|(_, entry)| entry)
     }
 
-    /// Which prefix a watcher of a missing prefix is woken by. The reference stores keys in a radix tree, and watches
+    /// Which prefix a watcher of a missing prefix is woken by. Consul stores keys in a radix tree, and watches
     /// the node where the search for the prefix ended. Changes below this node wake the watcher, and so do new keys
     /// between it and its parent.
     fn nearby<'a>(&self, prefix: &'a [u8]) -> &'a [u8] {
@@ -261,7 +261,7 @@ pub(crate) enum Holder {
 
 /// Writes an entry, and returns it as stored.
 ///
-/// A plain write keeps the lock's holder and `LockIndex`. In the reference, it resets `LockIndex` to zero.
+/// A plain write keeps the lock's holder and `LockIndex`. In Consul, it resets `LockIndex` to zero.
 pub(crate) fn set(state: &mut State, apply: &mut Apply, mut entry: Entry, holder: Holder) -> Arc<Entry> {
     let existing = state.kv.get(&entry.key);
     entry.create_index = existing.map_or(apply.index, |existing| existing.create_index);

@@ -20,7 +20,7 @@ pub struct KeyQuery {
 #[serde(default, rename_all = "PascalCase")]
 pub struct KeyList {
     pub prefix: Key,
-    /// The reference's own spelling.
+    /// Consul's own spelling.
     #[serde(rename = "Seperator")]
     pub separator: Key,
     /// `acl.enable_key_list_policy`: the list itself needs `key:list`.

@@ -93,7 +93,7 @@ fn check_wakes(keys: &[&str], prefix: &str, woken_by: &[&str], not_by: &[&str]) 
 
 #[test]
 fn a_watcher_of_an_absent_folder_is_woken_by_its_neighbours() {
-    // The expected results were observed on the reference with the same keys.
+    // The expected results were observed on Consul with the same keys.
     let orders = ["config/orders/greeting"];
     check_wakes(
         &orders,

@@ -2,7 +2,7 @@
 //!
 //! Its services, its checks and the node itself are removed. The exception is a node with a session that is bound to no
 //! checks and has a TTL: its owner may have lost only the local agent, and may renew the session through another one.
-//! Such a session keeps its node until it ends. In the reference it ends with the node, and other sessions can take its
+//! Such a session keeps its node until it ends. In Consul it ends with the node, and other sessions can take its
 //! locks.
 
 use super::Session;

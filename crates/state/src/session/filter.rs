@@ -1,6 +1,6 @@
 //! The fields that a filter can select in sessions.
 //!
-//! Compat: the reference's `/v1/session` endpoints ignore `?filter=`; this is for our own queries.
+//! Compat: Consul's `/v1/session` endpoints ignore `?filter=`; this is for our own queries.
 
 use filter::Shape::{Int, List, String, Struct};
 use filter::{Record, Shape, Value};

@@ -4,7 +4,7 @@
 //! the last holder's session ends and applied after it; when it was proposed, there was no delay to check. So each lock
 //! request has the index at which it was made, and is refused if the key was released after that.
 //!
-//! Always true: a key is recorded here from the end of its holder's session until it is locked again, or until the
+//! Invariants: a key is recorded here from the end of its holder's session until it is locked again, or until the
 //! leader reaps entries that are older than any delay, together with the tombstones.
 
 use imbl::OrdMap;
@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 use crate::kv::Key;
 use crate::{Apply, Effect, Index};
 
-/// A key whose last holder's session has ended. Our own snapshots have these records, but archives do not, because the
-/// reference does not know them.
+/// A key whose last holder's session has ended. Our own snapshots have these records, but archives do not, because
+/// Consul does not know them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct LockDelay {

@@ -1,6 +1,6 @@
 //! Sessions and the locks bound to them (`/v1/session`).
 //!
-//! Always true:
+//! Invariants:
 //! - A session is bound to a node that exists and to checks that exist; it ends when one of them goes away
 //!   or a check turns critical (Consul documentation, "Sessions", "Session design").
 //! - Each lock is recorded both here and in its KV entry. Destroying a session releases or deletes its keys, starts
@@ -220,7 +220,7 @@ fn check_ttl(text: &str, least_ns: i64) -> Result<(), Error> {
         GoDuration::parse(text).map_err(|error| Error::failed(format!("Session TTL '{text}' invalid: {error}")))?;
     if ttl.0 != 0 && !(least_ns..=TTL_MAX_NS).contains(&ttl.0) {
         let (least, most) = (GoDuration(least_ns), GoDuration(TTL_MAX_NS));
-        // Compat: the reference prints its bound as 24h0m0s and the offending TTL as nanoseconds.
+        // Compat: Consul prints its bound as 24h0m0s and the offending TTL as nanoseconds.
         return Err(Error::failed(format!("Invalid Session TTL '{}', must be between [{least}={most}]", ttl.0)));
     }
     Ok(())

@@ -1,6 +1,6 @@
 //! Additional addresses that a client assigns to a service (`/v1/internal/service-virtual-ip`).
 //!
-//! Always true: an address belongs to one service. Assigning it takes it away from the previous one.
+//! Invariants: an address belongs to one service. Assigning it takes it away from the previous one.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;

@@ -3,7 +3,7 @@
 //! A service gets its address with its first proxy, native instance, config entry or terminating gateway, in the same
 //! command. The catalog and the config entries call this module whenever one of those changes.
 //!
-//! Always true:
+//! Invariants:
 //! - No two services have the same address.
 //! - A service keeps its address while any instance, proxy, entry or gateway refers to it.
 //! - Assignment starts at one position in the log (see [`enabling`]), so servers that replay an older log from

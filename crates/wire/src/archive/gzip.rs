@@ -1,6 +1,6 @@
 //! Gzip decompression with Consul's error messages.
 //!
-//! Not here: the offset at which a deflate stream is corrupt. The reference prints it, but `flate2` does not report it.
+//! Not here: the offset at which a deflate stream is corrupt. Consul prints it, but `flate2` does not report it.
 
 use std::io::{self, Chain, Cursor, Read};
 

@@ -1,8 +1,8 @@
 //! The snapshot archive of `/v1/snapshot`: a gzipped tar of `meta.json`, `state.bin` and `SHA256SUMS`.
 //!
-//! Written and read as streams, so a state never has to fit into memory. Errors are worded like the reference's.
+//! Written and read as streams, so a state never has to fit into memory. Errors are worded like Consul's.
 //!
-//! Always true: `read` returns a [`SnapshotMeta`] only if both files are complete and there exactly once, both hashes
+//! Invariants: `read` returns a [`SnapshotMeta`] only if both files are complete and there exactly once, both hashes
 //! match, and the archive contains nothing else; it never writes more than the given limit.
 //! Not here: what is in the state (`state_bin`), temporary files, the CRC that raft's own snapshot directory adds.
 
@@ -30,7 +30,7 @@ const SUMS: &str = "SHA256SUMS";
 /// The size limit for `meta.json` and `SHA256SUMS`, ample even for thousands of servers.
 const MAX_SMALL_FILE: u64 = 1 << 20;
 
-/// Why an archive could not be read or written. Displays as the reference words it.
+/// Why an archive could not be read or written. Displays as Consul words it.
 #[derive(Debug)]
 pub struct Error(String);
 
@@ -149,7 +149,7 @@ impl FileHash {
         feed(&mut self.hash);
     }
 
-    /// Compat: the reference hashes what it saw, so a file that is missing or comes twice fails its hash check.
+    /// Compat: Consul hashes what it saw, so a file that is missing or comes twice fails its hash check.
     fn finish(self) -> sums::HashedFile {
         sums::HashedFile { name: self.name, hash: (self.times == 1).then(|| self.hash.finalize().into()) }
     }

@@ -42,7 +42,7 @@ pub(super) fn verify(sums: &str, meta: HashedFile, state: HashedFile) -> Result<
     }
 }
 
-/// Compat: the reference reads a line with Go's `Sscanf` and `%x  %s`, and clients see the errors of that.
+/// Compat: Consul reads a line with Go's `Sscanf` and `%x  %s`, and clients see the errors of that.
 fn read_line(line: &str) -> Result<(Vec<u8>, &str), Error> {
     let digits = line.bytes().take_while(u8::is_ascii_hexdigit).count() & !1;
     if line.is_empty() {

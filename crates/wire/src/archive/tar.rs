@@ -1,7 +1,7 @@
 //! The part of tar that snapshot archives use: regular files with short names, one after the other.
 //!
-//! The reference writes plain ustar for files below 8 GiB. A larger file follows an extended header (PAX) with its
-//! size. This is not the `tar` crate, because reading must stop at exactly the same blocks as the reference's reader,
+//! Consul writes plain ustar for files below 8 GiB. A larger file follows an extended header (PAX) with its
+//! size. This is not the `tar` crate, because reading must stop at exactly the same blocks as Consul's reader,
 //! with the same errors, and must not follow links.
 //! Invariant: a file's content is read only up to the size its headers say.
 

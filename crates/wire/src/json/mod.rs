@@ -11,13 +11,13 @@
 //! (`#[serde(rename = "...")]`) says how Go's error messages print it:
 //! - `Node` is printed as the type `structs.Node`, another package as `api.Node`; a newtype prints its own name only
 //!   when that has a package (`types.NodeID`);
-//! - `ServiceDefinition|Alias` is a struct that the reference decodes through a wrapper embedding it as `Alias`, which
+//! - `ServiceDefinition|Alias` is a struct that Consul decodes through a wrapper embedding it as `Alias`, which
 //!   shows in paths (`.Alias.Name`); `ServiceDefinition|Alias|struct { ... }` adds how the wrapper's type is printed
 //!   when the whole value is of the wrong kind.
 //!
 //! `i64` fields print as `int`, because that is what Go's structs mostly have.
 //!
-//! Always true: at most [`MAX_DEPTH`] levels deep, and memory in proportion to the input.
+//! Invariants: at most [`MAX_DEPTH`] levels deep, and memory in proportion to the input.
 //! Not here: Go's element-wise merge of duplicate keys, `NaN` (which Go refuses and this writes as null).
 
 mod decode;

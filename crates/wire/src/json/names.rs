@@ -27,7 +27,7 @@ fn fold(c: char) -> char {
     }
 }
 
-/// Structs that accept unknown fields even where all others refuse them, because the reference decodes them separately.
+/// Structs that accept unknown fields even where all others refuse them, because Consul decodes them separately.
 const LENIENT: &[&str] = &["HealthCheckDefinition", "ServiceConnect"];
 
 /// Whether the struct with this serde name always accepts unknown fields.

@@ -9,7 +9,7 @@
 //! - raw bytes that are not UTF-8 survive in byte fields (`bytes::Bytes`) and become U+FFFD in `String` fields, which
 //!   is what Consul's own JSON shows for them. A record is never lost for a bad byte in a check's output.
 //!
-//! Always true: decoding recurses at most [`MAX_DEPTH`] deep and allocates in proportion to the input, never to a
+//! Invariants: decoding recurses at most [`MAX_DEPTH`] deep and allocates in proportion to the input, never to a
 //! length that the input claims; `is_human_readable()` is false in both directions.
 //! Not here: extension types beyond skipping them, canonical order of map entries (callers use ordered maps).
 

@@ -1,6 +1,6 @@
 //! The file that Envoy starts with: its identity, how it reaches the agent, and where its metrics go.
 //!
-//! Always true: the result is built as JSON values, so no name or token can change its structure.
+//! Invariants: the result is built as JSON values, so no name or token can change its structure.
 
 mod metrics;
 

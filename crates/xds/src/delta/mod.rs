@@ -1,6 +1,6 @@
 //! One incremental stream: what the proxy has, and what to send it next.
 //!
-//! Always true:
+//! Invariants:
 //! - At most one response of each kind is unacknowledged. Changes in the meantime are merged into the next one.
 //! - Make before break: listeners and routes are sent after their clusters are acknowledged, and a cluster is removed
 //!   after the listeners and routes that used it are replaced.

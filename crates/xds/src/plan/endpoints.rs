@@ -1,6 +1,6 @@
 //! Service instances as Envoy's endpoints.
 //!
-//! Always true: an instance that Envoy cannot use is left out, because Envoy would reject the whole list.
+//! Invariants: an instance that Envoy cannot use is left out, because Envoy would reject the whole list.
 
 use std::net::IpAddr;
 

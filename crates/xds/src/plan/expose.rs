@@ -1,6 +1,6 @@
 //! Paths of the application that a sidecar serves without mutual TLS, each on a port of its own.
 //!
-//! Always true: a listener forwards exactly one path. That of a check accepts only the agent and the local machine.
+//! Invariants: a listener forwards exactly one path. That of a check accepts only the agent and the local machine.
 
 use std::collections::BTreeSet;
 use std::net::Ipv6Addr;

@@ -1,6 +1,6 @@
 //! `EnvoyExtensions`. Only `builtin/lua` is applied.
 //!
-//! Always true: if an extension is required or may authorize requests, and it cannot be applied, no traffic passes.
+//! Invariants: if an extension is required or may authorize requests, and it cannot be applied, no traffic passes.
 
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -1,6 +1,6 @@
 //! Traffic from the mesh to a service: the public listener and the cluster of the local application.
 //!
-//! Always true: every filter chain requires a client certificate and enforces intentions, also in a listener that a user
+//! Invariants: every filter chain requires a client certificate and enforces intentions, also in a listener that a user
 //! has written. For HTTP, the rules are part of the route, so a change applies to the next request on open connections.
 
 use serde_json::{Value, json};

@@ -1,6 +1,6 @@
 //! Listeners, and the filters that forward their traffic.
 //!
-//! Always true: routes are resources of their own. Envoy drains the connections of a listener that changes, but applies
+//! Invariants: routes are resources of their own. Envoy drains the connections of a listener that changes, but applies
 //! new routes to the next request.
 
 use serde_json::{Value, json};

@@ -1,6 +1,6 @@
 //! Computes the resources of one proxy.
 //!
-//! Always true:
+//! Invariants:
 //! - The plan lists every input that was looked up. The caller watches those, and plans again when one changes.
 //! - An upstream whose inputs are missing does not delay intentions or certificates.
 //! - A setting that protects traffic and cannot be applied stops that traffic, with a warning.

@@ -1,6 +1,6 @@
 //! Mutual TLS between proxies.
 //!
-//! Always true: listeners and clusters refer to certificates by name. A renewal changes only a secret, so Envoy closes
+//! Invariants: listeners and clusters refer to certificates by name. A renewal changes only a secret, so Envoy closes
 //! no connection. A client accepts only the identity of the service that it meant to reach.
 
 use std::collections::BTreeSet;

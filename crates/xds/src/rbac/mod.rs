@@ -3,7 +3,7 @@
 //! Intentions are ordered and the first match decides; Envoy's policies have no order. So each source gets the one
 //! intention that decides for it, and each permission excludes the denials before it.
 //!
-//! Always true: the rules list what is allowed, so anything that is left out is denied. A condition that cannot be
+//! Invariants: the rules list what is allowed, so anything that is left out is denied. A condition that cannot be
 //! enforced denies the traffic that it is about.
 
 #[cfg(test)]

@@ -64,7 +64,7 @@ const BANNED: [(&str, &str); 24] = [
     ("rand::random", "randomness is an argument"),
     ("SystemRandom", "randomness is an argument"),
     ("from_os_rng", "randomness is an argument"),
-    ("println!", "who calls decides what is said"),
+    ("println!", "the caller chooses the protocol"),
 ];
 
 fn pure() -> impl Iterator<Item = &'static Package> {

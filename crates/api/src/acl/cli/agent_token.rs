@@ -44,7 +44,7 @@ struct AgentTokenBody {
 fn set(invocation: &mut Invocation<'_>) -> Exit {
     let (purpose, token) = match invocation.parsed.arguments.as_slice() {
         [] => return Err("Error! Missing TYPE and TOKEN arguments".into()),
-        // Compat: the reference does not know the two newest types here.
+        // Compat: Consul does not know the two newest types here.
         [purpose] if TYPES[..4].iter().any(|(known, _)| known == purpose) => {
             return Err("Error! Missing TOKEN argument".into());
         }

@@ -25,11 +25,7 @@ const CONTENT: &[Flag] = &[
         Kind::Text,
         "Template for the names of its tokens, such as ${auth_method_name}-${value.user}.",
     ),
-    Flag::new(
-        "config",
-        Kind::Text,
-        "The configuration, in JSON: inline, in a file (@path), or on standard input (-).",
-    ),
+    Flag::new("config", Kind::Text, "The configuration, in JSON: inline, in a file (@path), or on standard input (-)."),
     Flag::new("kubernetes-host", Kind::Text, "Address of the Kubernetes API server."),
     Flag::new("kubernetes-ca-cert", Kind::Text, "Its CA certificate, in PEM; @path for a file."),
     Flag::new("kubernetes-service-account-jwt", Kind::Text, "Service account JWT for the Kubernetes API."),

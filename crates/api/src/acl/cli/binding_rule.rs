@@ -143,7 +143,7 @@ impl BindingRule {
         line("BindType:", &self.bind_type);
         line("BindName:", &self.bind_name);
         if let Some(variables) = self.bind_vars.as_ref().filter(|variables| !variables.name.is_empty()) {
-            // Compat: the reference indents this line by five spaces for a single rule, and by six in a list.
+            // Compat: Consul indents this line by five spaces for a single rule, and by six in a list.
             let step = if indent.is_empty() { "     " } else { "      " };
             line("BindVars:", &format!("\n{step}- Name: {}", variables.name));
         }

@@ -1,6 +1,6 @@
 //! `acl token read -expanded`: prints a token with the rules of its policies, roles and identities.
 //!
-//! Always true: rules of identities and templated policies are generated here, in the same way as the agent does for
+//! Invariants: rules of identities and templated policies are generated here, in the same way as the agent does for
 //! authorization. All other rules come from the agent's response.
 
 use std::fmt::Write as _;

@@ -1,4 +1,4 @@
-//! `acl explain`: whether a token allows an operation, and which rule decides. The reference has no such command.
+//! `acl explain`: whether a token allows an operation, and which rule decides. Consul has no such command.
 
 use go::flags::{Flag, Kind};
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
 //! Grants that tokens and roles have in common: links to policies, identities and templated policies. Reads them from
 //! flags and prints them.
 //!
-//! Always true: adding a link or an identity that is already there creates no duplicate.
+//! Invariants: adding a link or an identity that is already there creates no duplicate.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -134,7 +134,7 @@ pub fn links(
     let names = invocation.parsed.list(names_flag);
     let mut links: Vec<Link> = names.into_iter().map(|name| Link { name, ..Link::default() }).collect();
     for beginning in invocation.parsed.list(ids_flag) {
-        // Compat: the reference leaves the ID out of this message by mistake.
+        // Compat: Consul leaves the ID out of this message by mistake.
         let words = format!("Error resolving {} ID ", kind.word());
         let id = ids::complete(invocation, kind, &beginning, &words)?;
         links.push(Link { id, ..Link::default() });
@@ -243,7 +243,7 @@ fn from_file(text: &str) -> Result<Vec<TemplatedPolicy>, hcl::Error> {
     Ok(policies.collect())
 }
 
-/// Compat: the reference's message gives more advice.
+/// Compat: Consul's message gives more advice.
 pub fn clash(flags: &str, others: &str) -> CommandError {
     format!("Cannot combine the use of {flags} with {others}. One adds to what is there, the other takes its place.")
         .into()

@@ -51,7 +51,12 @@ impl ObjectKind {
 }
 
 /// Completes an ID. Error messages start with `words`.
-pub fn complete(invocation: &mut Invocation<'_>, kind: ObjectKind, given: &str, words: &str) -> Result<String, CommandError> {
+pub fn complete(
+    invocation: &mut Invocation<'_>,
+    kind: ObjectKind,
+    given: &str,
+    words: &str,
+) -> Result<String, CommandError> {
     if let Some(id) = kind.known(given) {
         return Ok(id);
     }

@@ -1,6 +1,6 @@
 //! `login` and `logout`: exchange a bearer token for an ACL token through an auth method, and destroy that ACL token.
 //!
-//! Always true: a login request carries no ACL token.
+//! Invariants: a login request carries no ACL token.
 
 use std::collections::BTreeMap;
 use std::fs;

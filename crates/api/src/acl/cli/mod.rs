@@ -1,6 +1,6 @@
 //! `acl`, `login` and `logout`: manage tokens and the policies, roles, auth methods and binding rules behind them.
 //!
-//! Always true: `-format` is checked before anything is written. (The reference checks it afterwards, when the secret
+//! Invariants: `-format` is checked before anything is written. (Consul checks it afterwards, when the secret
 //! of a new token is lost with the output.)
 //! Not here: permissions and validation. The agent does both, and its error messages are passed on.
 
@@ -91,7 +91,11 @@ fn show(invocation: &mut Invocation<'_>, thing: &impl Printable) -> Exit {
 }
 
 /// Sends a request and decodes the response. Error messages start with `words`.
-fn fetch<T: DeserializeOwned>(invocation: &mut Invocation<'_>, request: Request, words: &str) -> Result<T, CommandError> {
+fn fetch<T: DeserializeOwned>(
+    invocation: &mut Invocation<'_>,
+    request: Request,
+    words: &str,
+) -> Result<T, CommandError> {
     invocation.ask(request, words)?.json().map_err(|failure| format!("{words}: {failure}").into())
 }
 

@@ -236,7 +236,7 @@ fn update(invocation: &mut Invocation<'_>) -> Exit {
 
 fn delete(invocation: &mut Invocation<'_>) -> Exit {
     let id = id(invocation)?;
-    // The reference leaves out the reason for the failure.
+    // Consul leaves out the reason for the failure.
     invocation.ask(Request::delete(api_path(&id)), &format!("Error deleting policy {}", quote(&id)))?;
     invocation.io.say(format_args!("Policy {} deleted successfully", quote(&id)));
     Ok(0)

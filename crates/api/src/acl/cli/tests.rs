@@ -1,10 +1,10 @@
-//! What the `acl` commands send and print. The expected output is what the reference prints for the same responses.
+//! What the `acl` commands send and print. The expected output is what Consul prints for the same responses.
 
 use std::os::unix::fs::PermissionsExt as _;
 
 use serde_json::{Value, json};
 
-use crate::cli::stand_in::{Asked, Outcome, Reply, FakeAgent, run_in};
+use crate::cli::stand_in::{Asked, FakeAgent, Outcome, Reply, run_in};
 
 const TOKEN: &str = r#"{"AccessorID":"a1b2c3d4-0000-0000-0000-000000000001","SecretID":"s3cret","Description":"web",
     "Policies":[{"ID":"p1-id","Name":"reader"}],"Roles":[{"ID":"r1-id","Name":"api"}],

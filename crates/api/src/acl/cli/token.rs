@@ -417,7 +417,7 @@ fn clone(invocation: &mut Invocation<'_>) -> Exit {
     }
     const HINT: &str = "The -id parameter is deprecated. Use the -accessor-id parameter instead.";
     let accessor = accessor(invocation, HINT, "Error determining token Accessor ID")?;
-    // Compat: the reference says "update" here, too.
+    // Compat: Consul says "update" here, too.
     let accessor = accessor.ok_or("Cannot update a token without specifying the -accessor-id parameter")?;
     let sent = CloneBody { description: invocation.parsed.text("description").to_owned() };
     let request = Request::put(api_path(&accessor).then("/clone"));

@@ -1,6 +1,6 @@
 //! `acl translate-rules`: converts rules of Consul 1.3 and older to the current syntax.
 //!
-//! Compat: the reference has this command from 1.4 to 1.10. It needs an agent only to read the rules of a token.
+//! Compat: Consul has this command from 1.4 to 1.10. It needs an agent only to read the rules of a token.
 
 use go::flags::{Flag, Kind};
 

@@ -6,7 +6,7 @@ use state::acl::{AuthMethod, AuthMethodList, AuthMethodRead, BindingRule, Bindin
 
 use super::{decoded, delete, id_below, one, refuse, run};
 use crate::Api;
-use crate::http::{Answer, Rendered, Caller, Failure, Reply, Request, read_options, serve_query};
+use crate::http::{Answer, Caller, Failure, Rendered, Reply, Request, read_options, serve_query};
 
 pub(super) async fn list(api: &Api, req: &Request, caller: &Caller) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;

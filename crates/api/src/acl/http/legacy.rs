@@ -10,7 +10,7 @@ use state::acl::{CLIENT, DELETE, LegacyToken, SET, TokenAnswer, TokenList, Token
 
 use super::run;
 use crate::Api;
-use crate::http::{Rendered, Caller, Failure, Reply, Request, decode, failed, read_options, serve_query};
+use crate::http::{Caller, Failure, Rendered, Reply, Request, decode, failed, read_options, serve_query};
 
 #[derive(Serialize)]
 struct Created {

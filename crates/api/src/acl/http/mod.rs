@@ -1,6 +1,6 @@
 //! `/v1/acl` and the other access control routes.
 //!
-//! Always true: with ACLs disabled, every route returns 401 after checking only the method, as in Consul. Both the 1.22
+//! Invariants: with ACLs disabled, every route returns 401 after checking only the method, as in Consul. Both the 1.22
 //! API and the 1.1 API that Consul has since removed (`legacy`) are supported.
 
 mod auth_method;
@@ -19,7 +19,7 @@ use server::rpc::RpcQuery;
 
 use crate::Api;
 use crate::http::{
-    Answer, Rendered, Caller, Failure, Guard, Handler, Reply, Request, Route, decode, read_options, serve_query,
+    Answer, Caller, Failure, Guard, Handler, Rendered, Reply, Request, Route, decode, read_options, serve_query,
 };
 
 const GET: &[&str] = &["GET"];
@@ -50,7 +50,9 @@ pub fn routes() -> Vec<Route> {
         ("/v1/acl/role", PUT, EXECUTED, |api, req, caller| Box::pin(role::write(api, req, caller, String::new()))),
         ("/v1/acl/role/", CRUD, EXECUTED, role::serve),
         ("/v1/acl/role/name/", GET, EXECUTED, |api, req, caller| Box::pin(role::named(api, req, caller))),
-        ("/v1/acl/binding-rules", GET, EXECUTED, |api, req, caller| Box::pin(auth_method::list_rules(api, req, caller))),
+        ("/v1/acl/binding-rules", GET, EXECUTED, |api, req, caller| {
+            Box::pin(auth_method::list_rules(api, req, caller))
+        }),
         ("/v1/acl/binding-rule", PUT, EXECUTED, |api, req, caller| {
             Box::pin(auth_method::write_rule(api, req, caller, String::new()))
         }),
@@ -69,7 +71,9 @@ pub fn routes() -> Vec<Route> {
         ("/v1/acl/templated-policy/preview/", POST, READER, |api, req, caller| {
             Box::pin(template::preview(api, req, caller))
         }),
-        ("/v1/acl/explain", &["GET", "PUT"], EXECUTED, |api, req, caller| Box::pin(question::explain(api, req, caller))),
+        ("/v1/acl/explain", &["GET", "PUT"], EXECUTED, |api, req, caller| {
+            Box::pin(question::explain(api, req, caller))
+        }),
         ("/v1/agent/token/", PUT, Guard::Agent(acl::Access::Write), |api, req, caller| {
             Box::pin(token::set_agent_token(api, req, caller))
         }),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use acl::{DefaultPolicy, Grants, Named, Need, Rules};
 use http::{Method, StatusCode};
-use server::endpoint::{Authorize, Explain, Explained, ReplicationStatus, AuthorizationRequest};
+use server::endpoint::{AuthorizationRequest, Authorize, Explain, Explained, ReplicationStatus};
 
 use crate::Api;
 use crate::http::{Caller, Failure, Reply, Request, decode, read_options};
@@ -34,7 +34,8 @@ pub(super) async fn authorize(_api: &Api, req: &mut Request, caller: &Caller) ->
 /// saved.
 pub(super) async fn explain(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let param = |name: &str| req.param(name).unwrap_or("").to_owned();
-    let wanted = AuthorizationRequest { resource: param("resource"), segment: param("segment"), access: param("access") };
+    let wanted =
+        AuthorizationRequest { resource: param("resource"), segment: param("segment"), access: param("access") };
     if req.method == Method::PUT {
         let body = decode::whole(req).await?;
         return Ok(Reply::json(&try_rules(wanted, &body, api.settings.default_policy)?));

@@ -28,7 +28,8 @@ fn shown(template: &Template) -> TemplateResponse {
 
 pub(super) async fn list(_api: &Api, _req: &Request, caller: &Caller) -> Result<Reply, Failure> {
     caller.may.require(NEED)?;
-    let all: BTreeMap<&str, TemplateResponse> = TEMPLATES.iter().map(|template| (template.name, shown(template))).collect();
+    let all: BTreeMap<&str, TemplateResponse> =
+        TEMPLATES.iter().map(|template| (template.name, shown(template))).collect();
     Ok(Reply::json(&all))
 }
 

@@ -12,7 +12,7 @@ use state::acl::{Policy, Role, Token, TokenAnswer, TokenList, TokenRead};
 
 use super::{decoded, delete, id_below, refuse, run};
 use crate::Api;
-use crate::http::{Answer, Rendered, Caller, Failure, Reply, Request, decode, failed, read_options, serve_query};
+use crate::http::{Answer, Caller, Failure, Rendered, Reply, Request, decode, failed, read_options, serve_query};
 
 pub(super) async fn list(api: &Api, req: &Request, caller: &Caller) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;

@@ -69,7 +69,7 @@ async fn print_lines(mut body: Incoming, io: &mut Io) {
 fn print_line(line: &mut Vec<u8>, io: &mut Io) {
     let text = String::from_utf8_lossy(line);
     let text = text.strip_suffix('\r').unwrap_or(&text);
-    // Compat: the reference cannot tell an empty line from the end and prints a blank instead.
+    // Compat: Consul cannot tell an empty line from the end and prints a blank instead.
     io.say(if text.is_empty() { " " } else { text });
     line.clear();
 }

@@ -96,7 +96,7 @@ fn register(invocation: &mut Invocation<'_>) -> Exit {
     let named = !text_of(&described, "Name").is_empty();
     let bodies = match (invocation.parsed.arguments.is_empty(), named) {
         (true, false) => return Err("Service registration requires at least one argument or flags.".into()),
-        // Compat: the reference says -id where it means -name.
+        // Compat: Consul says -id where it means -name.
         (false, true) => return Err("Service registration requires arguments or -id, not both.".into()),
         (true, true) => vec![described],
         (false, false) => from_files(invocation)?,

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::cli::stand_in::{Reply, FakeAgent};
+use crate::cli::stand_in::{FakeAgent, Reply};
 
 const MEMBERS: &str = r#"[
     {"Name":"c1","Addr":"10.0.0.9","Port":8301,"Status":4,"Tags":{"role":"node","build":"1.22.0:abc","vsn":"2","dc":"dc1"}},

@@ -50,7 +50,9 @@ pub(super) fn routes() -> Vec<Route> {
             pattern: "/v1/agent/check/fail/",
             methods: &["PUT"],
             guard: one,
-            handler: |api, req, caller| Box::pin(heartbeat(api, req, caller, "/v1/agent/check/fail/", Status::Critical)),
+            handler: |api, req, caller| {
+                Box::pin(heartbeat(api, req, caller, "/v1/agent/check/fail/", Status::Critical))
+            },
         },
         Route {
             pattern: "/v1/agent/check/update/",

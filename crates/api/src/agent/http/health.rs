@@ -65,7 +65,7 @@ fn answer(req: &Request, code: StatusCode, reason: &str, text: &str, json: &impl
 async fn by_id(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let id = req.rest("/v1/agent/health/service/id/").to_owned();
     if id.is_empty() {
-        // Compat: a bug in the reference makes this a 500.
+        // Compat: a bug in Consul makes this a 500.
         return Err(Failure::internal("Missing serviceID"));
     }
     let Some(health) = api.agent.health(&id) else {

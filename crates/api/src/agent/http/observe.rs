@@ -9,7 +9,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use crate::Api;
-use crate::http::{Caller, Body, Failure, Guard, REASON, Reply, Request, Route, indented};
+use crate::http::{Body, Caller, Failure, Guard, REASON, Reply, Request, Route, indented};
 
 /// How many chunks of a stream are buffered for its client.
 const STREAM_PIECES: usize = 16;

@@ -1,6 +1,6 @@
 //! Replaces this process with Envoy.
 //!
-//! Always true: the bootstrap configuration, which contains the token, is neither on a disk nor on a command line.
+//! Invariants: the bootstrap configuration, which contains the token, is neither on a disk nor on a command line.
 
 use std::convert::Infallible;
 use std::fs::File;

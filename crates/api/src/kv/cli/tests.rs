@@ -1,6 +1,6 @@
 //! What the `kv` commands send and print.
 
-use crate::cli::stand_in::{Reply, FakeAgent};
+use crate::cli::stand_in::{FakeAgent, Reply};
 use crate::kv::cli::joined;
 
 const ENTRIES: &str = r#"[{"LockIndex":0,"Key":"app/a","Flags":0,"Value":"YmFy","CreateIndex":5,"ModifyIndex":12},

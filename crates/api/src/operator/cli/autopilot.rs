@@ -236,7 +236,8 @@ fn state(invocation: &mut Invocation<'_>) -> Exit {
     const ERROR_PREFIX: &str = "Error querying Autopilot state";
     invocation.connect_with_prefix("Error initializing client")?;
     let request = Request::get("/v1/operator/autopilot/state").with_if(invocation.stale(), "stale");
-    let state: State = invocation.ask(request, ERROR_PREFIX)?.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
+    let state: State =
+        invocation.ask(request, ERROR_PREFIX)?.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
     let out = match invocation.parsed.text("format") {
         "pretty" => state.pretty(),
         "json" => {

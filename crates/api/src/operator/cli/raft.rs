@@ -82,7 +82,9 @@ fn remove_peer(invocation: &mut Invocation<'_>) -> Exit {
     let address = invocation.parsed.text("address").to_owned();
     let id = invocation.parsed.text("id").to_owned();
     let (what, which) = match (address.is_empty(), id.is_empty()) {
-        (true, true) => return Err(format!("{ERROR_PREFIX}: an address or id is required for the peer to remove").into()),
+        (true, true) => {
+            return Err(format!("{ERROR_PREFIX}: an address or id is required for the peer to remove").into());
+        }
         (false, false) => return Err(format!("{ERROR_PREFIX}: cannot give both an address and id").into()),
         (false, true) => ("address", address),
         (true, false) => ("id", id),

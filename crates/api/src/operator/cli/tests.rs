@@ -2,13 +2,13 @@
 
 use serde_json::Value;
 
-use crate::cli::stand_in::{Reply, FakeAgent};
+use crate::cli::stand_in::{FakeAgent, Reply};
 
 const CONFIGURATION: &str = r#"{"CleanupDeadServers":true,"LastContactThreshold":"200ms","MaxTrailingLogs":250,"MinQuorum":0,
     "ServerStabilizationTime":"10s","RedundancyZoneTag":"","DisableUpgradeMigration":false,"UpgradeVersionTag":"a\"b",
     "CreateIndex":5,"ModifyIndex":7}"#;
 
-/// A response of the reference, with a second server and the Enterprise fields added.
+/// A response of Consul, with a second server and the Enterprise fields added.
 const STATE: &str = r#"{"Healthy":true,"FailureTolerance":0,"OptimisticFailureTolerance":1,"Leader":"id-1","Voters":["id-1"],
     "ReadReplicas":["id-2"],"RedundancyZones":{"z1":{"Servers":["id-1"],"Voters":["id-1"],"FailureTolerance":0}},
     "Upgrade":{"Status":"idle","TargetVersion":"1.22.0","TargetVersionVoters":["id-1"]},

@@ -1,6 +1,6 @@
 //! `/v1/operator/keyring`: the keys that gossip is encrypted with.
 //!
-//! Always true: an operation fails if a member refuses it or does not answer. The error names the members that refused
+//! Invariants: an operation fails if a member refuses it or does not answer. The error names the members that refused
 //! it.
 //! Not here: the operation itself, which the members of the pools carry out.
 

@@ -1,6 +1,6 @@
 //! `snapshot extract`: the state of a stopped Consul server, as an archive. Works without an agent. A Curule extension.
 //!
-//! Always true: the archive is renamed to its final name only when it is complete and verified.
+//! Invariants: the archive is renamed to its final name only when it is complete and verified.
 
 use std::fs::OpenOptions;
 use std::io::{BufWriter, Write as _};

@@ -1,6 +1,6 @@
 //! `snapshot inspect`: what a snapshot file holds, by kind of record. Works without an agent.
 //!
-//! Always true: no statistics are printed for an archive that fails verification.
+//! Invariants: no statistics are printed for an archive that fails verification.
 
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -1,6 +1,6 @@
 //! `snapshot`: saving, restoring and inspecting the whole state.
 //!
-//! Always true: a saved file is read back and verified before it is renamed; states are streamed, never fully buffered.
+//! Invariants: a saved file is read back and verified before it is renamed; states are streamed, never fully buffered.
 //! Not here: the formats (`wire::archive`, `wire::state_bin`).
 
 mod extract;

@@ -8,9 +8,9 @@ use wire::log_entry::MessageType;
 use wire::state_bin::{Header, Writer};
 
 use super::inspect::{KeyDetail, UsageRow, byte_size, tally};
-use crate::cli::stand_in::{Outcome, Reply, FakeAgent, run_in};
+use crate::cli::stand_in::{FakeAgent, Outcome, Reply, run_in};
 
-/// An archive that the reference wrote.
+/// An archive that Consul wrote.
 const GOLDEN: &[u8] = include_bytes!("../../../../wire/src/archive/golden.snap");
 
 /// The output of Consul's `snapshot inspect -kvdetails` for that archive.

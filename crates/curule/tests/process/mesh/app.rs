@@ -54,7 +54,8 @@ pub struct Client(Option<BufReader<TcpStream>>);
 
 impl Client {
     pub fn connect(address: SocketAddr) -> Client {
-        let stream = TcpStream::connect(address).ok().filter(|stream| stream.set_read_timeout(Some(WAIT_TIMEOUT)).is_ok());
+        let stream =
+            TcpStream::connect(address).ok().filter(|stream| stream.set_read_timeout(Some(WAIT_TIMEOUT)).is_ok());
         Client(stream.map(BufReader::new))
     }
 

@@ -8,7 +8,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::{Bytes, CallError, Limits, TIMEOUT, Pool, PoolLimits, Port, body, eventually, pool};
+use super::{Bytes, CallError, Limits, Pool, PoolLimits, Port, TIMEOUT, body, eventually, pool};
 
 const SHORT: Duration = Duration::from_millis(50);
 

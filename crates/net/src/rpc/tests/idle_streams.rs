@@ -16,7 +16,7 @@ use yamux::Mode;
 
 use super::{TIMEOUT, body, eventually, pool};
 use crate::rpc::inbox::{Budget, Inbox};
-use crate::rpc::session::{SessionEvent, Session};
+use crate::rpc::session::{Session, SessionEvent};
 use crate::rpc::stream::MuxStream;
 use crate::rpc::{CallError, Pool, PoolLimits};
 

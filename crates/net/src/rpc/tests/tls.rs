@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use super::{CallError, Limits, TIMEOUT, Pool, PoolLimits, Port, body, pool};
+use super::{CallError, Limits, Pool, PoolLimits, Port, TIMEOUT, body, pool};
 use crate::tls::rpc::{Outgoing, Policy, Settings};
 
 const SERVER: &str = "server.dc1.consul";

@@ -1,6 +1,6 @@
 //! Auth methods of type `aws-iam`: AWS tells us which IAM role or user has signed the bearer token.
 //!
-//! Always true: an identity is built only from the answers of AWS, never from the token.
+//! Invariants: an identity is built only from the answers of AWS, never from the token.
 
 mod relay;
 

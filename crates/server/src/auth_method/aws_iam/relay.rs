@@ -1,6 +1,6 @@
 //! Sends the requests of a bearer token to AWS. They come from a client that is not authenticated yet.
 //!
-//! Always true: a request goes to the method's endpoint, or over HTTPS to STS or IAM itself. The client chooses neither
+//! Invariants: a request goes to the method's endpoint, or over HTTPS to STS or IAM itself. The client chooses neither
 //! path nor query, and can ask only for its identity, a role or a user.
 
 use std::time::Duration;

@@ -94,7 +94,7 @@ async fn unusable_keys_in_a_set_are_ignored() {
     issuer.answer_json("/keys", &keys(&[json!({ "kty": "new" }), secret, broken, RSA.jwk("r")]));
     verifier.check(&method).await.unwrap();
     log_in(&verifier, &method, &RSA.token("RS256", &good())).await.unwrap();
-    // In the reference, anybody who can read the key set can sign with a symmetric key in it.
+    // In Consul, anybody who can read the key set can sign with a symmetric key in it.
     let message = super::unsigned(&json!({ "alg": "HS256" }), &good());
     let key = aws_lc_rs::hmac::Key::new(aws_lc_rs::hmac::HMAC_SHA256, b"secret");
     let signature = base64::Engine::encode(
@@ -144,7 +144,7 @@ async fn urls_cannot_reach_local_files_or_sockets() {
         let told = Verifier::default().check(&method("jwt", json!({ "JWKSURL": url }))).await.unwrap_err();
         assert!(told.to_string().contains("unsupported protocol scheme"), "{told}");
     }
-    assert!(futures_util::FutureExt::now_or_never(socket.accept()).is_none(), "somebody knocked");
+    assert!(futures_util::FutureExt::now_or_never(socket.accept()).is_none(), "a client connected");
 }
 
 #[tokio::test]

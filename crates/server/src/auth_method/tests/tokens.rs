@@ -253,7 +253,7 @@ async fn selectors_see_the_claims_that_are_there() {
     }
 }
 
-/// The reference reads the setting and lets such tokens in.
+/// Consul reads the setting and lets such tokens in.
 #[tokio::test]
 async fn only_the_algorithms_that_are_supported_count() {
     let only = method("jwt", merged(&config(), &json!({ "JWTSupportedAlgs": ["ES256", "PS256"] })));

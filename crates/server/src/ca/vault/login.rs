@@ -1,6 +1,6 @@
 //! The login request for each of Vault's auth methods.
 //!
-//! Always true: credentials are read only from `token_dirs`, and from files that this server's own configuration
+//! Invariants: credentials are read only from `token_dirs`, and from files that this server's own configuration
 //! names. Otherwise `operator:write` would be enough to send any file of a server to any address.
 
 use std::path::{Path, PathBuf};

@@ -1,6 +1,6 @@
 //! The Vault provider. One PKI mount has the root, another the intermediate that signs leaves. No key leaves Vault.
 //!
-//! Always true: mounts and issuers are created if they are missing, and never removed.
+//! Invariants: mounts and issuers are created if they are missing, and never removed.
 
 mod login;
 mod session;

@@ -1,6 +1,6 @@
 //! Requests to Vault, and the token that they carry.
 //!
-//! Always true: responses are limited in size and time. Redirects are not followed, so the token goes only to the
+//! Invariants: responses are limited in size and time. Redirects are not followed, so the token goes only to the
 //! configured address. Errors quote nothing of a response but Vault's own error messages.
 
 use std::path::PathBuf;

@@ -51,7 +51,14 @@ impl Rumours {
     }
 
     /// Advances the view of machine `own` by one step, and returns the errors injected.
-    pub fn follow(&mut self, own: usize, facts: &[MachineState], now: u64, errors: Errors, dice: &mut StdRng) -> Option<Counter> {
+    pub fn follow(
+        &mut self,
+        own: usize,
+        facts: &[MachineState],
+        now: u64,
+        errors: Errors,
+        dice: &mut StdRng,
+    ) -> Option<Counter> {
         self.beliefs.resize(facts.len(), (None, None));
         let mut tried = None;
         if errors.span_max == 0 {

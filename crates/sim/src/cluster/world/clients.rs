@@ -9,7 +9,10 @@ use state::session::{CREATE, Session, SessionRequest};
 use state::txn::{KvOp, Op as TxnOp, TxnRequest};
 use state::{Command, Index, Outcome, Query, ReadSet, State};
 
-use super::{QueuedRequest, Held, LOCKS, REQUEST_TIMEOUT, Pending, Request, SECOND, TTL_NS, Ticket, Waiting, RequestKind, World, value_of};
+use super::{
+    Held, LOCKS, Pending, QueuedRequest, REQUEST_TIMEOUT, Request, RequestKind, SECOND, TTL_NS, Ticket, Waiting, World,
+    value_of,
+};
 use crate::cluster::figures::Counter;
 use crate::cluster::invariants::linearizable::Action;
 use crate::cluster::invariants::watches::WatchedQuery;
@@ -195,7 +198,8 @@ impl World {
             None => local.0,
         };
         let heard_ns = self.now - server.contact;
-        let questions = [WatchedQuery::Key(format!("key-{}-0", self.generation)), WatchedQuery::Prefix("lock-".to_owned())];
+        let questions =
+            [WatchedQuery::Key(format!("key-{}-0", self.generation)), WatchedQuery::Prefix("lock-".to_owned())];
         let begun = questions.map(|question| server.watches.begin(question, &server.published));
         self.figures.count(Counter::Answered);
         let answered = self.stale.answered(at, index, told_ns, heard_ns);

@@ -6,12 +6,12 @@ use std::sync::{Arc, PoisonError};
 use raft::eraftpb::MessageType;
 use rand::Rng;
 use replica::{
-    Configuration, Error, Lease, LogStore, Moment, Outbox, Outgoing, ProposalId, RaftMessage, Replica, Settings,
-    SnapshotMeta, Timing, NoProbe, codec, message, number_of,
+    Configuration, Error, Lease, LogStore, Moment, NoProbe, Outbox, Outgoing, ProposalId, RaftMessage, Replica,
+    Settings, SnapshotMeta, Timing, codec, message, number_of,
 };
 use state::{State, Topic, Touched};
 
-use super::{Delivery, LIMITS, MILLISECOND, SimOutbox, Request, SentMessage, Unpublished, Waiting, World};
+use super::{Delivery, LIMITS, MILLISECOND, Request, SentMessage, SimOutbox, Unpublished, Waiting, World};
 use crate::cluster::figures::Counter;
 use crate::cluster::invariants::equal_states::bytes_of;
 use crate::cluster::invariants::linearizable::Action;

@@ -1,6 +1,6 @@
 //! Validates ACL requests before they are proposed, and fills in defaults.
 //!
-//! Always true: `apply` accepts a request that was admitted here, unless the state changes in between; error messages
+//! Invariants: `apply` accepts a request that was admitted here, unless the state changes in between; error messages
 //! are those of Consul 1.22. The time, new ids and limits are arguments.
 //!
 //! Not here: permissions, and the configuration of auth methods, which the code that verifies logins checks.

@@ -8,8 +8,9 @@ use wire::time::GoTime;
 use super::super::{AuthMethod, BindingRule, Policy, Role, Token, anonymous, builtin};
 use super::binding_rule::bound;
 use super::{
-    FreshIds, Lifetimes, Origin, auth_method, binding_rule, changed_token, cloned_token, deletable_policy, deletable_role,
-    deletable_token, description, interpolated, is_role_name, login, logout, new_token, policy, role, uuid,
+    FreshIds, Lifetimes, Origin, auth_method, binding_rule, changed_token, cloned_token, deletable_policy,
+    deletable_role, deletable_token, description, interpolated, is_role_name, login, logout, new_token, policy, role,
+    uuid,
 };
 use crate::acl::{AclCommand, AuthMethodBatchSet, PolicyBatchSet, RoleBatchSet, TokenBatchSet};
 use crate::{Command, Error, Index, Outcome, State};

@@ -36,7 +36,7 @@ fn policies_of_token_and_roles_count_together() {
     let rule = "node \"n\" { policy = \"write\" }".to_owned();
     assert_eq!(explained.because, Because::Rule { policy: "two".into(), rule });
     let gone = world.done(delete_policy(P2));
-    assert!(gone.touched.topics().any(|topic| seen.concerns(topic)), "who keeps the answer hears of it");
+    assert!(gone.touched.topics().any(|topic| seen.concerns(topic)), "the cached response is invalidated");
     assert!(!may(&world, S1, "dc1", node));
 }
 

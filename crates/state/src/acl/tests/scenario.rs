@@ -278,7 +278,7 @@ fn lists_and_what_readers_see_of_them() {
     let own = TokenRead { token_id: S1.to_owned(), token_id_type: "secret".to_owned(), expanded: false };
     let nobody = TokenAuthorizer::new(Secret::default(), None, Grants::compile(&[], DefaultPolicy::Deny).into());
     let own = execute(&own, &world.state, &mut ReadSet::default(), &nobody).unwrap().answer.token.unwrap();
-    assert!(own.secret_id.matches(S1), "who knows a secret may read its token");
+    assert!(own.secret_id.matches(S1), "a token may read itself");
     let refusal = execute(&all, &world.state, &mut ReadSet::default(), &nobody).unwrap_err();
     assert!(refusal.to_string().contains("lacks permission 'acl:read'"), "{refusal}");
     let batch = TokenBatchRead { accessor_ids: vec![T1.to_owned()] };

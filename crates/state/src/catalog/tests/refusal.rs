@@ -157,7 +157,8 @@ fn answers_leave_out_what_may_not_be_read() {
     let found = execute(&CatalogListNodes(NodesQuery::default()), state, &mut ReadSet::default(), &rules).unwrap();
     assert_eq!((found.answer.len(), found.filtered), (1, true));
     let nobody = Rules(&[]);
-    let proxies = execute(&CatalogServiceNodes(super::connect("web")), state, &mut ReadSet::default(), &nobody).unwrap();
+    let proxies =
+        execute(&CatalogServiceNodes(super::connect("web")), state, &mut ReadSet::default(), &nobody).unwrap();
     assert_eq!((proxies.answer.len(), proxies.filtered), (0, false));
     assert!(execute(&HealthServiceNodes(super::connect("web")), state, &mut ReadSet::default(), &nobody).is_err());
     assert_eq!(run(state, &CatalogListNodes(NodesQuery::default())).1.len(), 2);

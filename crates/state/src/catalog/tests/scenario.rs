@@ -59,7 +59,7 @@ fn answers_report_the_indexes_of_the_reference() {
     expect(state, [77, 77, 75, 77, 75, 77, 77, 77, 77, 77, 72, 0, 77, 77]);
     let proxy = r#"{"Service":"p","Kind":"connect-proxy","Port":1,"Proxy":{"DestinationServiceName":"ia"}}"#;
     register(state, 78, &format!(r#"{{"Node":"n3","Address":"1.1.1.9","Service":{proxy}}}"#));
-    // The reference stays below 78 for the proxies of `ia`.
+    // Consul stays below 78 for the proxies of `ia`.
     expect(state, [78, 78, 75, 77, 75, 77, 77, 77, 77, 77, 72, 0, 78, 78]);
     deregister(state, 80, r#"{"Node":"n2"}"#);
     expect(state, [80, 80, 80, 80, 80, 80, 80, 80, 80, 77, 80, 80, 80, 78]);

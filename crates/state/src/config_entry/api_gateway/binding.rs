@@ -1,6 +1,6 @@
 //! Binds routes to the listeners of gateways, and reports the result in their status.
 //!
-//! Always true: the result depends only on the entries that users wrote, never on an earlier status. One pass
+//! Invariants: the result depends only on the entries that users wrote, never on an earlier status. One pass
 //! therefore brings everything up to date.
 
 use std::collections::BTreeMap;

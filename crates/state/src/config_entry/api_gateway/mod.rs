@@ -1,6 +1,6 @@
 //! API gateways (`api-gateway`) with their routes (`http-route`, `tcp-route`).
 //!
-//! Always true: these entries may be written in any order. Whether they fit together is reported in their status, which
+//! Invariants: these entries may be written in any order. Whether they fit together is reported in their status, which
 //! only the leader writes (`binding.rs`).
 
 mod binding;

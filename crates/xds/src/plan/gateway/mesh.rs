@@ -1,6 +1,6 @@
 //! Mesh gateways forward connections between datacenters by their server name, without decrypting them.
 //!
-//! Always true: only names in the trust domain are forwarded, so a client cannot reach Envoy's static clusters.
+//! Invariants: only names in the trust domain are forwarded, so a client cannot reach Envoy's static clusters.
 
 use serde_json::json;
 use state::config_entry::ServiceResolver;
