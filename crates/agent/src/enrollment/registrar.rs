@@ -13,7 +13,7 @@ use net::tls::rpc::Policy;
 use prost::Message as _;
 use server::auth_method::Introductions;
 use server::ca::Sign;
-use server::rpc::{AUTO_CONFIG, AUTO_ENCRYPT, By, Call, Method};
+use server::rpc::{AUTO_CONFIG, AUTO_ENCRYPT, HandledBy, Call, Method};
 use server::{Error, ReadOptions};
 use state::Index;
 use state::acl::{NodeIdentity, Token, TokenList};
@@ -45,8 +45,8 @@ impl Registrar {
         let one = Arc::new(self);
         let other = Arc::clone(&one);
         [
-            Method::new(AUTO_ENCRYPT, By::Leader, move |call| Arc::clone(&one).auto_encrypt(call)),
-            Method::new(AUTO_CONFIG, By::Leader, move |call| Arc::clone(&other).auto_config(call)),
+            Method::new(AUTO_ENCRYPT, HandledBy::Leader, move |call| Arc::clone(&one).auto_encrypt(call)),
+            Method::new(AUTO_CONFIG, HandledBy::Leader, move |call| Arc::clone(&other).auto_config(call)),
         ]
     }
 
