@@ -10,7 +10,7 @@ use std::path::{Component, Path, PathBuf};
 const EXPORTS: [&str; 4] = ["const ", "function ", "async function ", "class "];
 
 /// The text of `entry`, a module below `root`, and of everything that it imports.
-pub fn bundle(root: &Path, entry: &str) -> String {
+pub(crate) fn bundle(root: &Path, entry: &str) -> String {
     let mut bundle = Bundle { root, done: Vec::new(), open: Vec::new(), text: String::new() };
     bundle.add(Path::new(entry));
     bundle.text

@@ -51,7 +51,7 @@ pub(crate) struct Session<'a> {
 }
 
 impl<'a> Session<'a> {
-    pub async fn serve(
+    pub(crate) async fn serve(
         discovery: &'a Discovery,
         token: Secret,
         mut requests: Requests,

@@ -47,7 +47,7 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    pub fn follow(&self) -> Following<'_> {
+    pub(crate) fn follow(&self) -> Following<'_> {
         let of = |service_name, connect| ServiceQuery { service_name, connect, ..ServiceQuery::default() };
         match self.input.clone() {
             Input::Roots => self.mirror(self.agent.watch_roots(), |roots| Content::Roots {

@@ -23,7 +23,7 @@ pub(crate) struct Watches {
 }
 
 impl Watches {
-    pub fn new(agent: Agent) -> Arc<Self> {
+    pub(crate) fn new(agent: Agent) -> Arc<Self> {
         Arc::new(Watches { agent, running: Mutex::default() })
     }
 
@@ -71,12 +71,12 @@ pub(crate) struct WatchSet {
 }
 
 impl WatchSet {
-    pub fn new(token: Secret) -> Self {
+    pub(crate) fn new(token: Secret) -> Self {
         WatchSet { token, receivers: BTreeMap::new() }
     }
 
     /// The current values, which count as seen.
-    pub fn readings(&mut self) -> Readings {
+    pub(crate) fn readings(&mut self) -> Readings {
         self.receivers
             .iter_mut()
             .map(|(input, receiver)| (input.clone(), receiver.borrow_and_update().clone()))
@@ -84,7 +84,7 @@ impl WatchSet {
     }
 
     /// Watches these inputs. While one is pending the others stay too, since its value may lead to them again.
-    pub fn keep(&mut self, watches: &Arc<Watches>, inputs: BTreeSet<Input>, is_pending: bool) {
+    pub(crate) fn keep(&mut self, watches: &Arc<Watches>, inputs: BTreeSet<Input>, is_pending: bool) {
         self.receivers.retain(|input, _| is_pending || inputs.contains(input));
         for input in inputs {
             self.receivers.entry(input).or_insert_with_key(|input| watches.subscribe(&self.token, input));
@@ -92,7 +92,7 @@ impl WatchSet {
     }
 
     /// Returns when an input has a value that was not seen.
-    pub async fn changed(&mut self) {
+    pub(crate) async fn changed(&mut self) {
         let mut changes: FuturesUnordered<_> = self.receivers.values_mut().map(watch::Receiver::changed).collect();
         if changes.next().await.is_none() {
             std::future::pending().await

@@ -30,7 +30,7 @@ pub(crate) struct Reporter {
 
 impl Reporter {
     /// Reports the members if they have changed. On the leader, also asks new servers whether they may join.
-    pub fn report(&mut self, server: &Server, members: &Arc<Vec<Member>>, position: &ClusterView) {
+    pub(crate) fn report(&mut self, server: &Server, members: &Arc<Vec<Member>>, position: &ClusterView) {
         let newcomers = || {
             let alive = members.iter().filter(|member| member.status == MemberStatus::Alive);
             alive.filter_map(consul::server).filter(|server| position.configuration.peer(&server.id).is_none())
@@ -62,7 +62,7 @@ impl Reporter {
     }
 
     /// Returns when a server has answered; never if none was asked.
-    pub async fn answered(&mut self) {
+    pub(crate) async fn answered(&mut self) {
         match self.asking.join_next().await {
             None => std::future::pending().await,
             Some(Err(_)) => {}

@@ -27,7 +27,7 @@ const REBALANCE_PER_NODE: Duration = Duration::from_micros(15_625);
 
 /// A server that accepts RPCs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RemoteServer {
+pub(crate) struct RemoteServer {
     /// Its name in the pool.
     pub name: String,
     /// Its RPC address.
@@ -36,7 +36,7 @@ pub struct RemoteServer {
 
 /// The servers of a datacenter among the members of a pool, without those that have failed or left.
 #[must_use]
-pub fn servers_among<'m>(members: impl IntoIterator<Item = &'m Member>, datacenter: &str) -> Vec<RemoteServer> {
+pub(crate) fn servers_among<'m>(members: impl IntoIterator<Item = &'m Member>, datacenter: &str) -> Vec<RemoteServer> {
     members
         .into_iter()
         .filter(|member| matches!(member.status, MemberStatus::Alive | MemberStatus::Leaving))
@@ -48,32 +48,32 @@ pub fn servers_among<'m>(members: impl IntoIterator<Item = &'m Member>, datacent
 
 /// The servers in the order in which they are tried.
 #[derive(Clone, Debug)]
-pub struct Routing {
+pub(crate) struct Routing {
     servers: Vec<RemoteServer>,
     rebalance_at: Instant,
 }
 
 impl Routing {
     #[must_use]
-    pub fn new(now: Instant) -> Routing {
+    pub(crate) fn new(now: Instant) -> Routing {
         Routing { servers: Vec::new(), rebalance_at: now + REBALANCE_MIN }
     }
 
     /// The server for the next request.
     #[must_use]
-    pub fn first(&self) -> Option<&RemoteServer> {
+    pub(crate) fn first(&self) -> Option<&RemoteServer> {
         self.servers.first()
     }
 
     /// All servers, in the order in which they are tried.
     #[must_use]
-    pub fn servers(&self) -> &[RemoteServer] {
+    pub(crate) fn servers(&self) -> &[RemoteServer] {
         &self.servers
     }
 
     /// Updates the list. Known servers keep their position. New ones are added at the end in random order, so that not
     /// all agents turn to a new server at once.
-    pub fn follow(&mut self, mut now_known: Vec<RemoteServer>, rng: &mut impl Rng) {
+    pub(crate) fn follow(&mut self, mut now_known: Vec<RemoteServer>, rng: &mut impl Rng) {
         let mut seen = HashSet::new();
         now_known.retain(|server| seen.insert(server.name.clone()));
         self.servers.retain_mut(|server| {
@@ -87,7 +87,7 @@ impl Routing {
     }
 
     /// Reports a failed server. If it is the first of the list, it moves to the end.
-    pub fn failed(&mut self, name: &str) {
+    pub(crate) fn failed(&mut self, name: &str) {
         // Many calls may fail on the same server; only the first failure rotates the list.
         if self.first().is_some_and(|first| first.name == name) {
             self.servers.rotate_left(1);
@@ -96,14 +96,14 @@ impl Routing {
 
     /// When the list is to be shuffled next.
     #[must_use]
-    pub fn rebalance_at(&self) -> Instant {
+    pub(crate) fn rebalance_at(&self) -> Instant {
         self.rebalance_at
     }
 
     /// Proposes a new order. The caller tries its servers in turn, and passes the first one that answers to
     /// [`settle`](Routing::settle). If none does, the order stays as it is. `nodes` is the number of members in the
     /// pool.
-    pub fn propose(&mut self, now: Instant, nodes: usize, rng: &mut impl Rng) -> Vec<RemoteServer> {
+    pub(crate) fn propose(&mut self, now: Instant, nodes: usize, rng: &mut impl Rng) -> Vec<RemoteServer> {
         self.rebalance_at = now + self.pause(nodes, rng);
         let mut order = self.servers.clone();
         order.shuffle(rng);
@@ -112,7 +112,7 @@ impl Routing {
 
     /// Adopts a proposed order, starting with the server that answered; those before it move to the end. `false` if
     /// that server is gone.
-    pub fn settle(&mut self, mut order: Vec<RemoteServer>, answered: usize) -> bool {
+    pub(crate) fn settle(&mut self, mut order: Vec<RemoteServer>, answered: usize) -> bool {
         let Some(chosen) = order.get(answered) else { return false };
         if !self.servers.iter().any(|server| server.name == chosen.name) {
             return false;

@@ -33,7 +33,7 @@ pub struct Sidecar {
 
 /// The id of a service's sidecar.
 #[must_use]
-pub fn id_of(service_id: &str) -> String {
+pub(crate) fn id_of(service_id: &str) -> String {
     format!("{service_id}{SUFFIX}")
 }
 

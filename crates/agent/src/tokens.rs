@@ -173,11 +173,11 @@ fn read(file: &Path) -> Result<OwnTokens, String> {
 
 impl Tokens {
     /// The token for the agent's own requests.
-    pub fn for_agent(&self) -> Secret {
+    pub(crate) fn for_agent(&self) -> Secret {
         self.now.read().valid.for_agent().clone()
     }
 
-    pub fn new(configured: OwnTokens, file: Option<PathBuf>) -> Self {
+    pub(crate) fn new(configured: OwnTokens, file: Option<PathBuf>) -> Self {
         let given = file.as_deref().map_or_else(|| Ok(OwnTokens::default()), read);
         let given = given.unwrap_or_else(|error| {
             tracing::warn!(target: "agent", error, "unable to load persisted tokens");

@@ -12,7 +12,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 
 /// Serves the bytes of a file to every request; prints its port.
-pub async fn http(body_file: &str) -> Result<()> {
+pub(crate) async fn http(body_file: &str) -> Result<()> {
     let body = Bytes::from(std::fs::read(body_file)?);
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
     println!("{}", listener.local_addr()?.port());
@@ -31,7 +31,7 @@ pub async fn http(body_file: &str) -> Result<()> {
 }
 
 /// Decodes each query and sends its question back; prints its port.
-pub fn udp() -> Result<()> {
+pub(crate) fn udp() -> Result<()> {
     let socket = std::net::UdpSocket::bind("127.0.0.1:0")?;
     println!("{}", socket.local_addr()?.port());
     let mut packet = [0; 4096];

@@ -17,27 +17,27 @@ use crate::subject::binary;
 const SPAN: Duration = Duration::from_secs(3);
 const CONNECTION_COUNTS: [usize; 3] = [1, 16, 64];
 /// The value size in bytes.
-pub const VALUE: usize = 256;
+pub(crate) const VALUE: usize = 256;
 /// Timeout for a cluster to start.
-pub const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Name, result and baseline.
-pub type Row = (String, String, String);
+pub(crate) type Row = (String, String, String);
 
 /// Server processes, killed on drop.
-pub struct Servers {
+pub(crate) struct Servers {
     pub children: Vec<Child>,
     pub addresses: Vec<SocketAddr>,
     pub dir: tempfile::TempDir,
 }
 
 impl Servers {
-    pub fn dir(&self) -> &Path {
+    pub(crate) fn dir(&self) -> &Path {
         self.dir.path()
     }
 
     /// Where a server of ours keeps its state.
-    pub fn data_dir(&self, at: usize) -> PathBuf {
+    pub(crate) fn data_dir(&self, at: usize) -> PathBuf {
         self.dir().join(host(at))
     }
 }
@@ -51,18 +51,18 @@ impl Drop for Servers {
     }
 }
 
-pub fn here() -> Result<tempfile::TempDir> {
+pub(crate) fn here() -> Result<tempfile::TempDir> {
     // Not under /tmp, which may be a tmpfs.
     Ok(tempfile::Builder::new().prefix("bench-cluster-").tempdir_in(".")?)
 }
 
 /// The address of one of our servers.
-pub fn host(at: usize) -> String {
+pub(crate) fn host(at: usize) -> String {
     format!("127.0.3.{}", at + 1)
 }
 
 /// Starts one of our servers.
-pub fn start(dir: &Path, at: usize, flags: &[&str]) -> Result<Child> {
+pub(crate) fn start(dir: &Path, at: usize, flags: &[&str]) -> Result<Child> {
     let mut command = Command::new(binary()?);
     command
         .args(["agent", "-server", "-log-level=error", "-retry-interval=1s"])
@@ -75,12 +75,12 @@ pub fn start(dir: &Path, at: usize, flags: &[&str]) -> Result<Child> {
     Ok(command.spawn()?)
 }
 
-pub fn ours() -> Result<Servers> {
+pub(crate) fn ours() -> Result<Servers> {
     ours_at(here()?)
 }
 
 /// Starts three Curule servers with data directories under `dir`.
-pub fn ours_at(dir: tempfile::TempDir) -> Result<Servers> {
+pub(crate) fn ours_at(dir: tempfile::TempDir) -> Result<Servers> {
     let mut children = Vec::new();
     for at in 0..3 {
         children.push(start(dir.path(), at, &["-bootstrap-expect=3"])?);
@@ -111,14 +111,14 @@ fn etcd() -> Option<Servers> {
 }
 
 /// Sends a request and returns the status and body.
-pub async fn ask(address: SocketAddr, method: &str, target: &str, body: &[u8]) -> Result<(u16, String)> {
+pub(crate) async fn ask(address: SocketAddr, method: &str, target: &str, body: &[u8]) -> Result<(u16, String)> {
     let mut connection = Connection::open(address).await?;
     let (status, ..) = connection.ask(&request(method, target, body)).await?;
     Ok((status, connection.body()))
 }
 
 /// Waits for a leader and returns its index.
-pub async fn leader(servers: &Servers) -> Result<usize> {
+pub(crate) async fn leader(servers: &Servers) -> Result<usize> {
     let begin = Instant::now();
     while begin.elapsed() < WAIT_TIMEOUT {
         for address in &servers.addresses {
@@ -133,7 +133,7 @@ pub async fn leader(servers: &Servers) -> Result<usize> {
     bail!("there is no leader")
 }
 
-pub struct Measured {
+pub(crate) struct Measured {
     per_second: f64,
     p50: Duration,
     p99: Duration,
@@ -146,7 +146,7 @@ impl std::fmt::Display for Measured {
     }
 }
 
-pub async fn measure(address: SocketAddr, crowd: usize, make: fn(u64) -> Vec<u8>) -> Result<Measured> {
+pub(crate) async fn measure(address: SocketAddr, crowd: usize, make: fn(u64) -> Vec<u8>) -> Result<Measured> {
     let mut tasks = tokio::task::JoinSet::new();
     for connection in 0..crowd as u64 {
         tasks.spawn(async move {
@@ -172,7 +172,7 @@ pub async fn measure(address: SocketAddr, crowd: usize, make: fn(u64) -> Vec<u8>
     Ok(Measured { per_second: took.len() as f64 / SPAN.as_secs_f64(), p50: at(0.5), p99: at(0.99) })
 }
 
-pub fn put(count: u64) -> Vec<u8> {
+pub(crate) fn put(count: u64) -> Vec<u8> {
     request("PUT", &format!("/v1/kv/bench/{}", count % 10_000), &[b'x'; VALUE])
 }
 
@@ -191,7 +191,7 @@ fn etcd_put(count: u64) -> Vec<u8> {
 }
 
 /// Measures the cluster.
-pub async fn run() -> Result<Vec<Row>> {
+pub(crate) async fn run() -> Result<Vec<Row>> {
     let mut rows = Vec::new();
     let mut beside = Vec::new();
     if let Some(etcd) = etcd() {

@@ -84,7 +84,7 @@ fn remote(count: u64) -> Vec<u8> {
 }
 
 /// Runs the benchmarks.
-pub async fn run() -> Result<Vec<Row>> {
+pub(crate) async fn run() -> Result<Vec<Row>> {
     let addresses: Vec<SocketAddr> = (1..=2).map(|at| SocketAddr::from(([127, 0, 5, at], 8500))).collect();
     let (first, second) = (addresses[0], addresses[1]);
     let mut servers = Servers { children: Vec::new(), addresses, dir: here()? };

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 
 /// Appends of `size` bytes, each synced, per second.
-pub fn sync_rate(dir: &Path, size: usize, span: Duration) -> Result<f64> {
+pub(crate) fn sync_rate(dir: &Path, size: usize, span: Duration) -> Result<f64> {
     let path = dir.join("raw");
     let mut file = std::fs::OpenOptions::new().create(true).append(true).open(&path)?;
     let record = vec![0x5a; size];

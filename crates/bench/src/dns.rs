@@ -12,7 +12,7 @@ use domain::base::{MessageBuilder, Name};
 const WINDOW: usize = 32;
 
 /// Replies per second to A queries for `name`.
-pub fn rate(server: SocketAddr, name: &str, span: Duration) -> Result<f64> {
+pub(crate) fn rate(server: SocketAddr, name: &str, span: Duration) -> Result<f64> {
     let name: Name<Vec<u8>> = Name::from_str(name).map_err(|error| anyhow!("{error}"))?;
     let mut question = MessageBuilder::new_vec().question();
     question.header_mut().set_rd(true);

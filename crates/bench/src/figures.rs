@@ -27,7 +27,7 @@ struct Row {
 }
 
 /// Runs the benchmarks whose names contain one of `words`, or all if there are none.
-pub async fn run(words: &[String]) -> Result<()> {
+pub(crate) async fn run(words: &[String]) -> Result<()> {
     let wanted = |name: &str| words.is_empty() || words.iter().any(|word| name.contains(word.as_str()));
     let mut rows = Vec::new();
     if wanted("ready") || wanted("memory") {

@@ -28,7 +28,7 @@ impl Drop for Fleet {
 }
 
 /// Measures the time until the catalog is complete, and the latency of session renewals meanwhile.
-pub async fn run() -> Result<Vec<Row>> {
+pub(crate) async fn run() -> Result<Vec<Row>> {
     let (servers, dir) = (ours()?, here()?);
     let leads = servers.addresses[leader(&servers).await?];
     let mut sessions = Vec::new();

@@ -10,18 +10,18 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// A keep-alive connection.
-pub struct Connection {
+pub(crate) struct Connection {
     stream: TcpStream,
     buffer: Vec<u8>,
 }
 
 /// A request as bytes.
-pub fn request(method: &str, target: &str, body: &[u8]) -> Vec<u8> {
+pub(crate) fn request(method: &str, target: &str, body: &[u8]) -> Vec<u8> {
     compose(format!("{method} {target} HTTP/1.1\r\nHost: bench\r\n"), method, body)
 }
 
 /// The same with a token.
-pub fn request_as(method: &str, target: &str, token: &str, body: &[u8]) -> Vec<u8> {
+pub(crate) fn request_as(method: &str, target: &str, token: &str, body: &[u8]) -> Vec<u8> {
     compose(format!("{method} {target} HTTP/1.1\r\nHost: bench\r\nX-Consul-Token: {token}\r\n"), method, body)
 }
 
@@ -36,18 +36,18 @@ fn compose(head: String, method: &str, body: &[u8]) -> Vec<u8> {
 }
 
 impl Connection {
-    pub async fn open(address: SocketAddr) -> Result<Self> {
+    pub(crate) async fn open(address: SocketAddr) -> Result<Self> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
         Ok(Connection { stream, buffer: Vec::with_capacity(4096) })
     }
 
-    pub async fn send(&mut self, request: &[u8]) -> Result<()> {
+    pub(crate) async fn send(&mut self, request: &[u8]) -> Result<()> {
         Ok(self.stream.write_all(request).await?)
     }
 
     /// Reads one response: status, index header, body length.
-    pub async fn receive(&mut self) -> Result<(u16, u64, usize)> {
+    pub(crate) async fn receive(&mut self) -> Result<(u16, u64, usize)> {
         self.buffer.clear();
         loop {
             if let Some(end) = find(&self.buffer, b"\r\n\r\n") {
@@ -75,12 +75,12 @@ impl Connection {
     }
 
     /// The body of the last response.
-    pub fn body(&self) -> String {
+    pub(crate) fn body(&self) -> String {
         let begin = find(&self.buffer, b"\r\n\r\n").map_or(0, |end| end + 4);
         String::from_utf8_lossy(&self.buffer[begin..]).into_owned()
     }
 
-    pub async fn ask(&mut self, request: &[u8]) -> Result<(u16, u64, usize)> {
+    pub(crate) async fn ask(&mut self, request: &[u8]) -> Result<(u16, u64, usize)> {
         self.send(request).await?;
         self.receive().await
     }
@@ -91,7 +91,7 @@ fn find(haystack: &[u8], needle: &[u8]) -> Option<usize> {
 }
 
 /// Requests per second over `connections` connections; `next(connection, count)` makes each request.
-pub async fn rate(
+pub(crate) async fn rate(
     address: SocketAddr,
     connections: usize,
     span: Duration,

@@ -27,7 +27,7 @@ const ADMIN: u16 = 19000;
 const PUBLIC: u16 = 19001;
 const UPSTREAM: u16 = 19002;
 
-pub async fn run(arguments: &[String]) -> Result<()> {
+pub(crate) async fn run(arguments: &[String]) -> Result<()> {
     let (envoy, agents) = arguments
         .split_first()
         .filter(|(_, agents)| !agents.is_empty())

@@ -24,7 +24,7 @@ use gossip::serf::{Config, Open, Output, Serf, Setup, member};
 use gossip::stream::StreamReader;
 
 /// Members of the pool, ours among them.
-pub const MEMBERS: usize = 1000;
+pub(crate) const MEMBERS: usize = 1000;
 /// Virtual time that an idle member is watched for.
 const WATCHED: Duration = Duration::from_secs(1800);
 /// How long a packet or an exchange takes.
@@ -37,13 +37,13 @@ const OURSELVES: &str = "member-0";
 const NONCE: [u8; 12] = [7; 12];
 
 /// Cost of an idle member per second.
-pub struct Idle {
+pub(crate) struct Idle {
     pub busy: Duration,
     pub bytes: f64,
 }
 
 /// An envelope without keys, or with one.
-pub fn envelope(encrypted: bool) -> Result<Envelope> {
+pub(crate) fn envelope(encrypted: bool) -> Result<Envelope> {
     let key = Key::new(&[5; 32]).map_err(|error| anyhow!("{error}"))?;
     Ok(Envelope { keyring: encrypted.then(|| Arc::new(Keyring::new(key))), ..Envelope::default() })
 }
@@ -111,7 +111,7 @@ fn ping(from: usize) -> Bytes {
 }
 
 /// Pings that one core can open and handle per second.
-pub fn packets(encrypted: bool, span: Duration) -> Result<f64> {
+pub(crate) fn packets(encrypted: bool, span: Duration) -> Result<f64> {
     let envelope = envelope(encrypted)?;
     let mut serf = member_with_full_state(&everything())?;
     let mut sealed = Vec::new();
@@ -138,7 +138,7 @@ fn is_packet(output: &Output) -> bool {
 }
 
 /// Memory in bytes for each member that a machine knows.
-pub fn memory() -> Result<f64> {
+pub(crate) fn memory() -> Result<f64> {
     let everything = everything();
     // The first machine also allocates what all of them share, so it is not measured.
     let first = member_with_full_state(&everything)?;
@@ -177,7 +177,7 @@ struct Pool {
 }
 
 /// Measures an idle member.
-pub fn idle(encrypted: bool) -> Result<Idle> {
+pub(crate) fn idle(encrypted: bool) -> Result<Idle> {
     let everything = everything();
     let mut pool = Pool {
         serf: member_with_full_state(&everything)?,

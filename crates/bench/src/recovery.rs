@@ -16,7 +16,7 @@ const LARGE: usize = 500 << 10;
 /// Size of each server's own disk, in MiB.
 const DISK_MIB: u64 = 256;
 
-pub async fn run() -> Result<Vec<Row>> {
+pub(crate) async fn run() -> Result<Vec<Row>> {
     let mut rows = vec![catch_up().await?];
     match frozen_disk().await {
         Ok(row) => rows.push(row),

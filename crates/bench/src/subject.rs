@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail};
 use crate::load::{Connection, request};
 
 /// A running agent; killed when dropped.
-pub struct Subject {
+pub(crate) struct Subject {
     child: Child,
     pub http: SocketAddr,
     pub dns: SocketAddr,
@@ -20,7 +20,7 @@ pub struct Subject {
 }
 
 /// A running bare server; killed when dropped.
-pub struct Bare {
+pub(crate) struct Bare {
     child: Child,
     pub address: SocketAddr,
 }
@@ -39,7 +39,7 @@ impl Drop for Bare {
     }
 }
 
-pub fn binary() -> Result<PathBuf> {
+pub(crate) fn binary() -> Result<PathBuf> {
     if let Some(path) = std::env::var_os("CURULE_BIN") {
         return Ok(path.into());
     }
@@ -51,23 +51,27 @@ pub fn binary() -> Result<PathBuf> {
     Ok(path)
 }
 
-pub fn free_port() -> Result<u16> {
+pub(crate) fn free_port() -> Result<u16> {
     Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
 }
 
 impl Subject {
     /// Starts a persistent server, or a -dev agent without a directory.
-    pub async fn start(data_dir: Option<&Path>) -> Result<Self> {
+    pub(crate) async fn start(data_dir: Option<&Path>) -> Result<Self> {
         Subject::start_with(data_dir, serde_json::json!({})).await
     }
 
     /// The same with more configuration.
-    pub async fn start_with(data_dir: Option<&Path>, settings: serde_json::Value) -> Result<Self> {
+    pub(crate) async fn start_with(data_dir: Option<&Path>, settings: serde_json::Value) -> Result<Self> {
         Subject::start_binary(&binary()?, data_dir, settings).await
     }
 
     /// The same with another binary, which may be Consul.
-    pub async fn start_binary(binary: &Path, data_dir: Option<&Path>, mut settings: serde_json::Value) -> Result<Self> {
+    pub(crate) async fn start_binary(
+        binary: &Path,
+        data_dir: Option<&Path>,
+        mut settings: serde_json::Value,
+    ) -> Result<Self> {
         let grpc = settings["ports"]["grpc"].as_i64().unwrap_or(-1);
         settings["limits"] = serde_json::json!({"http_max_conns_per_client": 8000});
         let (http, dns) = (free_port()?, free_port()?);
@@ -105,7 +109,7 @@ impl Subject {
     }
 
     /// Resident memory in bytes.
-    pub fn resident(&self) -> Result<u64> {
+    pub(crate) fn resident(&self) -> Result<u64> {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id()))?;
         let line = status.lines().find(|line| line.starts_with("VmRSS:")).context("no VmRSS")?;
         let kib: u64 = line.split_whitespace().nth(1).context("no number")?.parse()?;
@@ -113,7 +117,7 @@ impl Subject {
     }
 
     /// Kills the agent and waits until it has exited.
-    pub fn kill(mut self) -> Result<()> {
+    pub(crate) fn kill(mut self) -> Result<()> {
         self.child.kill()?;
         self.child.wait()?;
         Ok(())
@@ -121,11 +125,11 @@ impl Subject {
 }
 
 impl Bare {
-    pub fn http(body: &Path) -> Result<Self> {
+    pub(crate) fn http(body: &Path) -> Result<Self> {
         Bare::start(&["bare-http", body.to_str().context("path")?])
     }
 
-    pub fn udp() -> Result<Self> {
+    pub(crate) fn udp() -> Result<Self> {
         Bare::start(&["bare-udp"])
     }
 

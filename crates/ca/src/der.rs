@@ -62,7 +62,7 @@ pub(crate) struct Unsigned<'a> {
 }
 
 impl Unsigned<'_> {
-    pub fn sign(&self, key: &PrivateKey) -> Result<Certificate, Error> {
+    pub(crate) fn sign(&self, key: &PrivateKey) -> Result<Certificate, Error> {
         let validity = [time(self.validity[0])?, time(self.validity[1])?];
         let algorithm = algorithm(key.public.kind);
         let body = sequence(|out| {

@@ -78,7 +78,7 @@ pub(crate) struct PublicKey {
 }
 
 impl PublicKey {
-    pub fn new(info: &SubjectPublicKeyInfo<'_>) -> Result<Self, Error> {
+    pub(crate) fn new(info: &SubjectPublicKeyInfo<'_>) -> Result<Self, Error> {
         let curve = info.algorithm.parameters.as_ref().and_then(|parameters| parameters.as_oid().ok());
         let kind = match (info.parsed(), curve) {
             (Ok(x509_parser::public_key::PublicKey::RSA(key)), _) => {
@@ -94,12 +94,12 @@ impl PublicKey {
     }
 
     /// The key identifier, computed as Consul does.
-    pub fn id(&self) -> Vec<u8> {
+    pub(crate) fn id(&self) -> Vec<u8> {
         digest(&SHA256, &self.der).as_ref().to_vec()
     }
 
     /// Whether this key has made the signature. `x509-parser` cannot check signatures on P-521.
-    pub fn has_signed(&self, message: &[u8], algorithm: &AlgorithmIdentifier<'_>, signed: &[u8]) -> bool {
+    pub(crate) fn has_signed(&self, message: &[u8], algorithm: &AlgorithmIdentifier<'_>, signed: &[u8]) -> bool {
         let hashes = match self.kind {
             KeyKind::Ec(_) => {
                 [oid::OID_SIG_ECDSA_WITH_SHA256, oid::OID_SIG_ECDSA_WITH_SHA384, oid::OID_SIG_ECDSA_WITH_SHA512]

@@ -1,4 +1,4 @@
-//! Keys that are understood but do nothing: those not built yet, and those that only Consul's Enterprise edition
+//! Keys that are accepted but have no effect: unsupported ones, and those that only Consul's Enterprise edition
 //! acts on.
 //!
 //! Invariants: the user is warned about a key in [`NO_EFFECT`] if a source turns something on with it, but not if it

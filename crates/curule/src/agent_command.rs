@@ -31,7 +31,7 @@ use crate::{
 };
 
 /// Runs an agent until it is told to stop; returns the exit code.
-pub fn run(arguments: &[String]) -> u8 {
+pub(crate) fn run(arguments: &[String]) -> u8 {
     let flags = match Flags::parse(arguments) {
         Ok(flags) => flags,
         Err(FlagError::Fault(Fault::Help)) => {

@@ -16,7 +16,7 @@ const LIFETIMES: [(&str, &str); 3] =
     [("LeafCertTTL", "72h"), ("IntermediateCertTTL", "8760h"), ("RootCertTTL", "87600h")];
 
 /// The configuration that a new cluster begins with.
-pub fn initial(runtime: &Runtime) -> Result<Config, String> {
+pub(crate) fn initial(runtime: &Runtime) -> Result<Config, String> {
     let provider = runtime.merged.text("connect.ca_provider").filter(|name| !name.is_empty());
     let mut config = Written(runtime.ca_config());
     for (key, value) in LIFETIMES {
@@ -36,7 +36,7 @@ pub fn initial(runtime: &Runtime) -> Result<Config, String> {
 }
 
 /// Maintains the authority until the agent stops.
-pub fn start(runtime: &Runtime, agent: &Agent, server: &Server, peers: RpcClient) -> Result<(), String> {
+pub(crate) fn start(runtime: &Runtime, agent: &Agent, server: &Server, peers: RpcClient) -> Result<(), String> {
     let (agent, tokens, server) = (agent.clone(), agent.clone(), server.clone());
     let token_dirs = runtime.merged.text("token_dirs").unwrap_or_default().split_terminator(',');
     server.configure_ca(CaSettings {

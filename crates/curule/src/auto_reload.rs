@@ -37,7 +37,7 @@ struct Watched {
 }
 
 /// Watches the files of a configuration that was read at `read_at`, if it asks for that, until the handle is dropped.
-pub fn watch(
+pub(crate) fn watch(
     arguments: &[String],
     runtime: &Runtime,
     read_at: SystemTime,

@@ -7,7 +7,7 @@ use config::runtime::Runtime;
 use crate::{BUILD_DATE, COMPATIBLE_VERSION};
 
 /// Prints the banner to standard output.
-pub fn print(runtime: &Runtime, node_id: &str) {
+pub(crate) fn print(runtime: &Runtime, node_id: &str) {
     print!("{}", text(runtime, node_id));
 }
 
@@ -65,6 +65,6 @@ fn text(runtime: &Runtime, node_id: &str) -> String {
 }
 
 /// The build date as Go prints a time.
-pub fn build_date() -> String {
+pub(crate) fn build_date() -> String {
     BUILD_DATE.replace('T', " ").replace('Z', " +0000 UTC")
 }

@@ -11,14 +11,14 @@ use serde_json::Value;
 use crate::{files, initial_config};
 
 /// The services and checks of a configuration.
-pub struct Definitions {
+pub(crate) struct Definitions {
     pub services: Vec<ServiceDefinition>,
     pub checks: Vec<CheckDefinition>,
 }
 
 impl Definitions {
     /// Decodes the definitions as the API would.
-    pub fn of(runtime: &Runtime) -> Result<Definitions, String> {
+    pub(crate) fn of(runtime: &Runtime) -> Result<Definitions, String> {
         let services = runtime.service_definitions.iter().map(service_body);
         let services = services.map(|body| serde_json::from_value(body).map_err(|error| unreadable(&error)));
         let checks = runtime.check_definitions.iter().map(check);
@@ -59,7 +59,7 @@ fn service_body(written: &Definition) -> Value {
 }
 
 /// Rejects definitions that cannot be registered, naming each one, and warns about those with minor problems.
-pub fn checked(mut loaded: Loaded) -> Result<Loaded, String> {
+pub(crate) fn checked(mut loaded: Loaded) -> Result<Loaded, String> {
     let runtime = &loaded.runtime;
     for (key, join) in [("retry_join", &runtime.joining.lan), ("retry_join_wan", &runtime.joining.wan)] {
         for text in join.addresses.iter().filter(|text| discover::is_provider_spec(text)) {
@@ -124,7 +124,7 @@ fn status(written: &str) -> String {
 }
 
 /// `validate`: warnings, or the reason why the configuration is invalid.
-pub fn validate(asked: &ToValidate) -> Result<Vec<String>, String> {
+pub(crate) fn validate(asked: &ToValidate) -> Result<Vec<String>, String> {
     let flags = Flags {
         config_paths: asked.paths.clone(),
         config_format: Some(asked.format.clone()).filter(|format| !format.is_empty()),
@@ -136,7 +136,7 @@ pub fn validate(asked: &ToValidate) -> Result<Vec<String>, String> {
 }
 
 /// `services register FILE`: the service definitions of files, as bodies of the agent API.
-pub fn read_services(paths: &[String]) -> Result<ServiceDefinitions, String> {
+pub(crate) fn read_services(paths: &[String]) -> Result<ServiceDefinitions, String> {
     let flags = Flags { config_paths: paths.to_vec(), dev: true, ..Flags::default() };
     let sources = Sources::read(flags).map_err(|error| error.to_string())?;
     let loaded = config::load(&sources, &config::Host::of_this_process()).map_err(|error| error.to_string())?;

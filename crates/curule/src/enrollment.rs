@@ -17,13 +17,13 @@ use crate::settings;
 const INTRO_TOKEN_VARIABLE: &str = "CONSUL_INTRO_TOKEN";
 
 /// Refuses settings that an agent cannot start with.
-pub fn check(runtime: &Runtime) -> Result<(), String> {
+pub(crate) fn check(runtime: &Runtime) -> Result<(), String> {
     introductions(runtime)?;
     credential(runtime).map(drop)
 }
 
 /// The part of a server that enrolls client agents.
-pub fn registrar(runtime: &Runtime, agent: Agent, tls: Policy) -> Result<Registrar, String> {
+pub(crate) fn registrar(runtime: &Runtime, agent: Agent, tls: Policy) -> Result<Registrar, String> {
     let (acl, rpc, encrypt) = (&runtime.acl, &runtime.tls.internal_rpc, &runtime.encrypt);
     let encryption = Encryption {
         key: String::new(),
@@ -83,7 +83,7 @@ fn introductions(runtime: &Runtime) -> Result<Option<Introductions>, String> {
 }
 
 /// Enrolls this client agent. Returns when it has a certificate.
-pub async fn obtain(
+pub(crate) async fn obtain(
     runtime: &Runtime,
     node_id: &str,
     tls: Policy,
@@ -121,7 +121,7 @@ fn credential(runtime: &Runtime) -> Result<Credential, String> {
 }
 
 /// The settings from the servers, as a configuration file that the agent's own files override.
-pub fn source(config: Config) -> Source {
+pub(crate) fn source(config: Config) -> Source {
     let (gossip, tls) = (config.gossip.unwrap_or_default(), config.tls.unwrap_or_default());
     let mut file = json!({
         "primary_datacenter": config.primary_datacenter,

@@ -15,12 +15,12 @@ use net::tls::{SettingsError, check_authorities};
 use crate::settings;
 
 /// The certificates for HTTPS, if there are any.
-pub fn https(runtime: &Runtime, part: &Part) -> Result<Option<Acceptor>, String> {
+pub(crate) fn https(runtime: &Runtime, part: &Part) -> Result<Option<Acceptor>, String> {
     acceptor("https", &runtime.tls.https, settings::https(runtime), part)
 }
 
 /// The certificates for gRPC, if there are any and `ports.grpc_tls` is on.
-pub fn grpc(runtime: &Runtime, part: &Part) -> Result<Option<Acceptor>, String> {
+pub(crate) fn grpc(runtime: &Runtime, part: &Part) -> Result<Option<Acceptor>, String> {
     if runtime.ports.grpc_tls.is_none() {
         return Ok(None);
     }
@@ -40,7 +40,7 @@ fn acceptor(section: &str, tls: &Tls, settings: Settings, part: &Part) -> Result
 }
 
 /// The TLS policy for the RPC port.
-pub fn internal_rpc(runtime: &Runtime, part: &Part) -> Result<Policy, String> {
+pub(crate) fn internal_rpc(runtime: &Runtime, part: &Part) -> Result<Policy, String> {
     let policy = settings::internal_rpc(runtime).load_as(part).map_err(|error| tls_fault("internal_rpc", error))?;
     authorities("internal_rpc", &runtime.tls.internal_rpc)?;
     Ok(policy)
@@ -61,7 +61,7 @@ fn tls_fault(section: &str, error: SettingsError) -> String {
 
 /// Missing or invalid files that would prevent startup on this machine. The configuration may be meant for another
 /// machine.
-pub fn faults(runtime: &Runtime) -> Vec<String> {
+pub(crate) fn faults(runtime: &Runtime) -> Vec<String> {
     let log = log_file(&runtime.logging.file);
     let faults = [
         https(runtime, &Part::None).map(drop),
@@ -74,7 +74,7 @@ pub fn faults(runtime: &Runtime) -> Vec<String> {
 }
 
 /// Checks that the directory of the log file exists. It is not created.
-pub fn log_file(path: &str) -> Result<(), String> {
+pub(crate) fn log_file(path: &str) -> Result<(), String> {
     let directory = match path.rsplit_once('/') {
         Some(("", _)) | None => return Ok(()),
         Some((directory, _)) => Path::new(directory),

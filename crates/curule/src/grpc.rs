@@ -20,7 +20,7 @@ use crate::listeners::{cannot_listen, own_socket};
 const DEV_PORT: u16 = 8502;
 
 /// The open gRPC sockets. Dropping this closes them and their connections.
-pub struct Grpc {
+pub(crate) struct Grpc {
     /// The ports that are open.
     pub ports: GrpcPorts,
     server: Arc<Server>,
@@ -28,7 +28,7 @@ pub struct Grpc {
 }
 
 /// The ports that this configuration serves.
-pub fn ports(runtime: &Runtime) -> GrpcPorts {
+pub(crate) fn ports(runtime: &Runtime) -> GrpcPorts {
     let is_issued = runtime.is_enrolled() && runtime.merged.bool("tls.grpc.use_auto_cert") == Some(true);
     let has_certificate = is_issued || runtime.tls.grpc.identity.is_some();
     // Before Consul 1.14, a certificate turned TLS on for `ports.grpc`.
@@ -44,7 +44,7 @@ fn names_tls_port(runtime: &Runtime) -> bool {
 }
 
 impl Grpc {
-    pub fn open(runtime: &Runtime, tls: Option<&Acceptor>, agent: &Agent) -> Result<Self, String> {
+    pub(crate) fn open(runtime: &Runtime, tls: Option<&Acceptor>, agent: &Agent) -> Result<Self, String> {
         let limits = &runtime.limits;
         let keep_alive = KeepAlive {
             interval: limits.grpc_keepalive_interval.to_std(),
@@ -77,7 +77,7 @@ impl Grpc {
     }
 
     /// Applies the settings that a reload may change.
-    pub fn reload(&self, runtime: &Runtime) {
+    pub(crate) fn reload(&self, runtime: &Runtime) {
         self.server.limit_clients(usize::try_from(runtime.limits.grpc_max_conns_per_client).unwrap_or(0));
     }
 }

@@ -10,7 +10,7 @@ use net::tls::server::Acceptor;
 
 use crate::{enrollment, files};
 
-pub struct Identities {
+pub(crate) struct Identities {
     /// `None` without a certificate.
     pub https: Option<Acceptor>,
     pub grpc: Option<Acceptor>,
@@ -20,7 +20,7 @@ pub struct Identities {
 }
 
 impl Identities {
-    pub fn load(runtime: &Runtime) -> Result<Self, String> {
+    pub(crate) fn load(runtime: &Runtime) -> Result<Self, String> {
         let part = if runtime.is_enrolled() {
             Part::Client { identity: IssuedIdentity::default(), authorities: String::new() }
         } else if runtime.enrolls_agents() {
@@ -37,7 +37,7 @@ impl Identities {
     }
 
     /// Gets a certificate from the servers, if the configuration says so.
-    pub async fn enroll(&mut self, runtime: &Runtime, node_id: &str) -> Result<(), String> {
+    pub(crate) async fn enroll(&mut self, runtime: &Runtime, node_id: &str) -> Result<(), String> {
         if let Part::Client { identity, .. } = self.internal_rpc.part() {
             let obtain = enrollment::obtain(runtime, node_id, self.internal_rpc.clone(), identity);
             self.enrollment = Some(Arc::new(Box::pin(obtain).await?));
@@ -46,7 +46,7 @@ impl Identities {
     }
 
     /// Reads the files again; new connections use them. If a file cannot be read, nothing changes.
-    pub fn reload(&self, runtime: &Runtime) -> Result<(), String> {
+    pub(crate) fn reload(&self, runtime: &Runtime) -> Result<(), String> {
         let mut part = self.internal_rpc.part();
         if let (Part::Client { authorities, .. }, Some(enrollment)) = (&mut part, &self.enrollment) {
             *authorities = enrollment.authorities();

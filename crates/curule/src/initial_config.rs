@@ -14,7 +14,7 @@ use state::config_entry::Entry;
 use crate::{COMPATIBLE_VERSION, settings};
 
 /// Builds the leader's settings from the configuration.
-pub fn compile(runtime: &Runtime, node_id: &str) -> Result<Settings, String> {
+pub(crate) fn compile(runtime: &Runtime, node_id: &str) -> Result<Settings, String> {
     let written = &runtime.autopilot;
     let autopilot = autopilot::Config {
         cleanup_dead_servers: written.cleanup_dead_servers,
@@ -44,7 +44,7 @@ pub fn compile(runtime: &Runtime, node_id: &str) -> Result<Settings, String> {
 }
 
 /// The gates of `feature_gates.bootstrap`.
-pub fn feature_gates(runtime: &Runtime) -> Result<BTreeMap<String, bool>, String> {
+pub(crate) fn feature_gates(runtime: &Runtime) -> Result<BTreeMap<String, bool>, String> {
     const KEY: &str = "feature_gates.bootstrap";
     let gates = runtime.merged.root.free(KEY).into_iter().map(|(name, value)| match value {
         _ if !runtime.server => Err(format!("{KEY} requires server = true")),
@@ -56,7 +56,7 @@ pub fn feature_gates(runtime: &Runtime) -> Result<BTreeMap<String, bool>, String
 }
 
 /// The entries of `config_entries.bootstrap`.
-pub fn config_entries(runtime: &Runtime) -> Result<Vec<Entry>, String> {
+pub(crate) fn config_entries(runtime: &Runtime) -> Result<Vec<Entry>, String> {
     let written = runtime.merged.root.frees("config_entries.bootstrap").iter().enumerate();
     written
         .map(|(at, entry)| {

@@ -17,7 +17,7 @@ const FIELD: &str = "last_seen_unix";
 const WRITE_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Refuses a server that last ran too long ago. One without the file may start.
-pub fn check(runtime: &Runtime) -> Result<(), String> {
+pub(crate) fn check(runtime: &Runtime) -> Result<(), String> {
     let Some(path) = path(runtime) else { return Ok(()) };
     let shown = path.display();
     let last_seen = match fs::read(&path) {
@@ -38,7 +38,7 @@ pub fn check(runtime: &Runtime) -> Result<(), String> {
 }
 
 /// Keeps the file up to date for as long as the process runs.
-pub fn keep_writing(runtime: &Runtime) {
+pub(crate) fn keep_writing(runtime: &Runtime) {
     let Some(path) = path(runtime) else { return };
     let write = move || agent::persist::write_private(&path, json!({ FIELD: now_s() }).to_string().as_bytes());
     tokio::spawn(async move {

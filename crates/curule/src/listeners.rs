@@ -16,7 +16,7 @@ use crate::role::Role;
 use crate::settings;
 
 /// Open sockets and the tasks that serve them.
-pub struct Listeners {
+pub(crate) struct Listeners {
     http: Vec<JoinHandle<()>>,
     stop_http: watch::Sender<bool>,
     stop_dns: CancellationToken,
@@ -26,7 +26,12 @@ pub struct Listeners {
 
 impl Listeners {
     /// Opens all sockets of the configuration. The first one that cannot be opened is an error.
-    pub fn open(runtime: &Runtime, api: &Arc<Api>, https: Option<&Acceptor>, role: &Role) -> Result<Self, String> {
+    pub(crate) fn open(
+        runtime: &Runtime,
+        api: &Arc<Api>,
+        https: Option<&Acceptor>,
+        role: &Role,
+    ) -> Result<Self, String> {
         let dns_settings = settings::dns(runtime)?;
         let mut listeners = Listeners {
             http: Vec::new(),
@@ -90,7 +95,7 @@ impl Listeners {
     }
 
     /// Closes the sockets. Returns when all in-flight requests have finished or been aborted.
-    pub async fn close(self) {
+    pub(crate) async fn close(self) {
         self.stop_http.send_replace(true);
         self.stop_dns.cancel();
         for serving in self.http {
@@ -100,14 +105,14 @@ impl Listeners {
 }
 
 /// Applies `unix_sockets` to a Unix socket that was just bound.
-pub fn own_socket(runtime: &Runtime, listen: &Listen) -> Result<(), String> {
+pub(crate) fn own_socket(runtime: &Runtime, listen: &Listen) -> Result<(), String> {
     let Listen::Unix(path) = listen else { return Ok(()) };
     let owned = settings::socket_owner(&runtime.unix_sockets).and_then(|owner| owner.own(path));
     owned.map_err(|error| format!("Failed setting up socket: {error}"))
 }
 
 /// The message for a socket that cannot be opened. Scripts search logs for it.
-pub fn cannot_listen(network: &str, listen: &Listen, error: &std::io::Error) -> String {
+pub(crate) fn cannot_listen(network: &str, listen: &Listen, error: &std::io::Error) -> String {
     let (network, address) = match listen {
         Listen::Socket(address) => (network, address.to_string()),
         Listen::Unix(path) => ("unix", path.display().to_string()),

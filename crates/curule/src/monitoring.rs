@@ -21,12 +21,12 @@ const SETTLED_AFTER: Duration = Duration::from_secs(2);
 const LARGE: usize = 4 << 20;
 
 /// The tasks for one configuration; a reload replaces them. They end when this is dropped.
-pub struct Monitoring {
+pub(crate) struct Monitoring {
     _tasks: JoinSet<()>,
 }
 
 impl Monitoring {
-    pub fn start(agent: &Agent, runtime: &Runtime, telemetry: &Telemetry, enrollment: Part) -> Self {
+    pub(crate) fn start(agent: &Agent, runtime: &Runtime, telemetry: &Telemetry, enrollment: Part) -> Self {
         let mut tasks = JoinSet::new();
         tasks.spawn(report_health(agent.clone()));
         if let Some(server) = agent.cluster().server() {

@@ -10,7 +10,7 @@ use sha2::{Digest as _, Sha512};
 const UUID_CHARS: usize = 36;
 
 /// The configured ID, else the one in the file, else one from `fresh`. The file is updated.
-pub fn determine(configured: &str, data_dir: Option<&Path>, fresh: fn() -> String) -> io::Result<String> {
+pub(crate) fn determine(configured: &str, data_dir: Option<&Path>, fresh: fn() -> String) -> io::Result<String> {
     if !configured.is_empty()
         && let Err(error) = uuid::Uuid::parse_str(configured)
     {
@@ -44,14 +44,14 @@ pub fn determine(configured: &str, data_dir: Option<&Path>, fresh: fn() -> Strin
 }
 
 /// An ID that is always the same on this machine, and the same as Consul's (`disable_host_node_id = false`).
-pub fn of_host() -> String {
+pub(crate) fn of_host() -> String {
     let host_id = agent::host::Host::collect().host.map(|host| host.host_id).filter(|id| !id.is_empty());
     let Some(host_id) = host_id else { return random() };
     let digest = Sha512::digest(host_id.to_lowercase());
     uuid::Uuid::from_bytes(std::array::from_fn(|at| digest[at])).to_string()
 }
 
-pub fn random() -> String {
+pub(crate) fn random() -> String {
     uuid::Uuid::new_v4().to_string()
 }
 

@@ -11,7 +11,7 @@ use tokio::sync::{mpsc, oneshot};
 /// Maximum number of queued commands.
 const WAITING_MAX: usize = 16;
 
-pub enum ControlCommand {
+pub(crate) enum ControlCommand {
     Signal(Signal),
     Reload(ResultSender),
     /// Reload because of `auto_reload_config`.
@@ -21,10 +21,10 @@ pub enum ControlCommand {
 }
 
 /// Receives the result of a command.
-pub type ResultSender = oneshot::Sender<Result<(), String>>;
+pub(crate) type ResultSender = oneshot::Sender<Result<(), String>>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Signal {
+pub(crate) enum Signal {
     Hangup,
     Interrupt,
     Terminate,
@@ -42,7 +42,7 @@ impl fmt::Display for Signal {
 }
 
 /// Sends a command from the API and waits for its result.
-pub fn order(orders: &mpsc::Sender<ControlCommand>, order: fn(ResultSender) -> ControlCommand) -> Ordered {
+pub(crate) fn order(orders: &mpsc::Sender<ControlCommand>, order: fn(ResultSender) -> ControlCommand) -> Ordered {
     let orders = orders.clone();
     Box::pin(async move {
         let (answer, done) = oneshot::channel();
@@ -53,7 +53,7 @@ pub fn order(orders: &mpsc::Sender<ControlCommand>, order: fn(ResultSender) -> C
 }
 
 /// Installs handlers that turn signals into commands, so that they no longer kill the process.
-pub fn listen() -> Result<(mpsc::Sender<ControlCommand>, mpsc::Receiver<ControlCommand>), String> {
+pub(crate) fn listen() -> Result<(mpsc::Sender<ControlCommand>, mpsc::Receiver<ControlCommand>), String> {
     let open = |kind| signal(kind).map_err(|error| format!("cannot install signal handlers: {error}"));
     let (mut hangup, mut interrupt, mut terminate) =
         (open(SignalKind::hangup())?, open(SignalKind::interrupt())?, open(SignalKind::terminate())?);
@@ -76,7 +76,7 @@ pub fn listen() -> Result<(mpsc::Sender<ControlCommand>, mpsc::Receiver<ControlC
 
 /// Waits for a signal to stop while the agent starts or stops. It cannot reload then; `why_not` is logged as the
 /// reason.
-pub async fn stop_signal(inbox: &mut mpsc::Receiver<ControlCommand>, why_not: &str) -> Signal {
+pub(crate) async fn stop_signal(inbox: &mut mpsc::Receiver<ControlCommand>, why_not: &str) -> Signal {
     loop {
         match inbox.recv().await {
             Some(ControlCommand::Signal(signal @ Signal::Hangup)) => {

@@ -1,11 +1,11 @@
 //! The file that holds the process ID (`pid_file`). It exists for as long as the agent runs.
 
 /// Removes the file when it is dropped.
-pub struct PidFile(Option<String>);
+pub(crate) struct PidFile(Option<String>);
 
 impl PidFile {
     /// Writes the file. An empty path means that none is wanted.
-    pub fn create(path: &str) -> Result<Self, String> {
+    pub(crate) fn create(path: &str) -> Result<Self, String> {
         if path.is_empty() {
             return Ok(PidFile(None));
         }

@@ -11,7 +11,7 @@ const CACHE_BURST: i64 = 2;
 /// The timeout of calls if `limits.rpc_client_timeout` turns it off.
 const CALL_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
 
-pub fn apply(runtime: &Runtime, cluster: &Cluster) {
+pub(crate) fn apply(runtime: &Runtime, cluster: &Cluster) {
     let (limits, merged) = (&runtime.limits, &runtime.merged);
     // A negative rate is no limit.
     let rate = |key| merged.float(key).filter(|rate| *rate >= 0.0);

@@ -17,14 +17,14 @@ use crate::listeners::cannot_listen;
 use crate::{last_seen, rate_limits, settings};
 
 /// A running agent and its role-specific parts.
-pub enum Role {
+pub(crate) enum Role {
     Server { agent: Agent, server: Server, listening: JoinHandle<()>, stop: CancellationToken },
     Client { agent: Agent },
 }
 
 impl Role {
     /// Starts the configured role. `tasks` configures the leader's tasks.
-    pub async fn start(runtime: &Runtime, node_id: &str, tasks: Settings, tls: Policy) -> Result<Self, String> {
+    pub(crate) async fn start(runtime: &Runtime, node_id: &str, tasks: Settings, tls: Policy) -> Result<Self, String> {
         if runtime.server {
             Self::server(runtime, node_id, tasks, tls).await
         } else {
@@ -75,14 +75,14 @@ impl Role {
         Ok(Role::Client { agent })
     }
 
-    pub fn agent(&self) -> &Agent {
+    pub(crate) fn agent(&self) -> &Agent {
         match self {
             Role::Server { agent, .. } | Role::Client { agent } => agent,
         }
     }
 
     /// The latest state. A client has no state and returns an empty one.
-    pub fn state(&self) -> Arc<dyn Fn() -> Arc<State> + Send + Sync> {
+    pub(crate) fn state(&self) -> Arc<dyn Fn() -> Arc<State> + Send + Sync> {
         match self {
             Role::Server { server, .. } => {
                 let server = server.clone();
@@ -96,7 +96,7 @@ impl Role {
     }
 
     /// Stops the role-specific parts. Call this after the agent has stopped.
-    pub async fn end(self) {
+    pub(crate) async fn end(self) {
         if let Role::Server { server, listening, stop, .. } = self {
             stop.cancel();
             let _ = listening.await;

@@ -30,11 +30,11 @@ use crate::{BUILD_DATE, COMPATIBLE_VERSION, files};
 const HEADER_BYTES: usize = 1 << 20;
 
 /// The data directory; `None` for -dev agents.
-pub fn data_dir(runtime: &Runtime) -> Option<PathBuf> {
+pub(crate) fn data_dir(runtime: &Runtime) -> Option<PathBuf> {
     (!runtime.dev_mode).then(|| runtime.data_dir.clone())
 }
 
-pub fn server(runtime: &Runtime, node_id: &str, tls: Policy) -> server::Config {
+pub(crate) fn server(runtime: &Runtime, node_id: &str, tls: Policy) -> server::Config {
     server::Config {
         node_name: runtime.node_name.clone(),
         node_id: node_id.to_owned(),
@@ -65,7 +65,7 @@ fn acls(runtime: &Runtime) -> Option<DefaultPolicy> {
 }
 
 /// The cache for tokens that are resolved remotely. An unknown down policy fails with Consul's error.
-pub fn lookups(runtime: &Runtime) -> Result<agent::TokenCache, String> {
+pub(crate) fn lookups(runtime: &Runtime) -> Result<agent::TokenCache, String> {
     let down = match runtime.acl.down_policy.as_str() {
         "allow" => DownPolicy::Allow,
         "deny" => DownPolicy::Deny,
@@ -86,7 +86,7 @@ fn default_policy(runtime: &Runtime) -> DefaultPolicy {
     if runtime.acl.default_policy == "allow" { DefaultPolicy::Allow } else { DefaultPolicy::Deny }
 }
 
-pub fn own_tokens(runtime: &Runtime) -> agent::OwnTokens {
+pub(crate) fn own_tokens(runtime: &Runtime) -> agent::OwnTokens {
     let tokens = runtime.acl.tokens.clone();
     agent::OwnTokens {
         default: tokens.default,
@@ -109,7 +109,7 @@ fn limits(runtime: &Runtime) -> Limits {
 }
 
 /// Without `default_intention_policy`, the default policy of ACLs applies. Without ACLs, connections are allowed.
-pub fn default_intention(runtime: &Runtime) -> DefaultIntention {
+pub(crate) fn default_intention(runtime: &Runtime) -> DefaultIntention {
     match runtime.merged.text("default_intention_policy").unwrap_or_default() {
         "" => DefaultIntention {
             allows: !runtime.acl.enabled || runtime.acl.default_policy == "allow",
@@ -120,7 +120,7 @@ pub fn default_intention(runtime: &Runtime) -> DefaultIntention {
 }
 
 /// The RPC client for calls to servers.
-pub fn far(runtime: &Runtime, tls: Policy) -> RpcClient {
+pub(crate) fn far(runtime: &Runtime, tls: Policy) -> RpcClient {
     let limits = PoolLimits { source: Some(runtime.addresses.bind), ..PoolLimits::default() };
     let limits = if runtime.addresses.bind.is_unspecified() { PoolLimits::default() } else { limits };
     RpcClient {
@@ -132,7 +132,7 @@ pub fn far(runtime: &Runtime, tls: Policy) -> RpcClient {
 }
 
 /// Settings for WAN federation.
-pub fn federation(runtime: &Runtime, far: RpcClient) -> Result<server::Federation, String> {
+pub(crate) fn federation(runtime: &Runtime, far: RpcClient) -> Result<server::Federation, String> {
     let primary = &runtime.primary_datacenter;
     Ok(server::Federation {
         datacenters: Datacenters::new(far),
@@ -143,17 +143,17 @@ pub fn federation(runtime: &Runtime, far: RpcClient) -> Result<server::Federatio
 }
 
 /// Settings for replication from the primary datacenter.
-pub fn replication(runtime: &Runtime) -> agent::FollowSettings {
+pub(crate) fn replication(runtime: &Runtime) -> agent::FollowSettings {
     agent::FollowSettings { acls: runtime.acl.enabled, replaces_own: runtime.acl.replace_on_join }
 }
 
 /// Whether another datacenter owns policies, roles, global tokens and config entries.
-pub fn follows_primary(runtime: &Runtime) -> bool {
+pub(crate) fn follows_primary(runtime: &Runtime) -> bool {
     !runtime.primary_datacenter.is_empty() && runtime.primary_datacenter != runtime.datacenter
 }
 
 /// Limits for the RPC port.
-pub fn rpc_limits(runtime: &Runtime) -> net::rpc::Limits {
+pub(crate) fn rpc_limits(runtime: &Runtime) -> net::rpc::Limits {
     let defaults = net::rpc::Limits::default();
     let header_max = usize::try_from(runtime.limits.rpc_max_header_bytes).ok().filter(|bytes| *bytes > 0);
     net::rpc::Limits {
@@ -165,7 +165,7 @@ pub fn rpc_limits(runtime: &Runtime) -> net::rpc::Limits {
 }
 
 /// How coordinates are written to the catalog.
-pub fn coordinates(runtime: &Runtime) -> agent::CoordinateBatches {
+pub(crate) fn coordinates(runtime: &Runtime) -> agent::CoordinateBatches {
     let count = |configured| usize::try_from(configured).unwrap_or(0).max(1);
     agent::CoordinateBatches {
         period: runtime.sync.coordinate_update_period.to_std(),
@@ -191,7 +191,7 @@ fn node_meta(runtime: &Runtime) -> BTreeMap<String, String> {
     meta
 }
 
-pub fn reloadable(runtime: &Runtime) -> agent::Reloadable {
+pub(crate) fn reloadable(runtime: &Runtime) -> agent::Reloadable {
     agent::Reloadable {
         node_meta: node_meta(runtime),
         discard_check_output: runtime.agent_checks.discard_output,
@@ -199,7 +199,7 @@ pub fn reloadable(runtime: &Runtime) -> agent::Reloadable {
     }
 }
 
-pub fn agent(runtime: &Runtime, node_id: &str) -> agent::Settings {
+pub(crate) fn agent(runtime: &Runtime, node_id: &str) -> agent::Settings {
     let checks = &runtime.agent_checks;
     agent::Settings {
         datacenter: runtime.datacenter.clone(),
@@ -231,7 +231,7 @@ pub fn agent(runtime: &Runtime, node_id: &str) -> agent::Settings {
 }
 
 /// Log settings. An unknown level fails with Consul's error.
-pub fn logbook(runtime: &Runtime) -> Result<logbook::Config, String> {
+pub(crate) fn logbook(runtime: &Runtime) -> Result<logbook::Config, String> {
     let written = &runtime.logging;
     let level = logbook::level_of(&written.level).ok_or_else(|| {
         format!("Invalid log level: {}. Valid log levels are: [TRACE DEBUG INFO WARN ERR ERROR]", written.level)
@@ -247,7 +247,7 @@ pub fn logbook(runtime: &Runtime) -> Result<logbook::Config, String> {
     Ok(logbook::Config { level, json: written.json, file, syslog, held: true })
 }
 
-pub fn telemetry(runtime: &Runtime) -> telemetry::Config {
+pub(crate) fn telemetry(runtime: &Runtime) -> telemetry::Config {
     let written = &runtime.telemetry;
     let host = if written.disable_hostname { None } else { nix::unistd::gethostname().ok() };
     telemetry::Config {
@@ -269,7 +269,7 @@ pub fn telemetry(runtime: &Runtime) -> telemetry::Config {
 }
 
 /// Gossip settings.
-pub fn gossip(runtime: &Runtime, node_id: &str) -> agent::GossipSettings {
+pub(crate) fn gossip(runtime: &Runtime, node_id: &str) -> agent::GossipSettings {
     let addresses = &runtime.addresses;
     let rejoin_after_leave = runtime.rejoin_after_leave;
     let coordinates = !runtime.disable_coordinates;
@@ -374,7 +374,7 @@ fn joining(written: &Join) -> agent::JoinSettings {
     }
 }
 
-pub fn api(runtime: &Runtime, node_id: &str, started: SystemTime, grpc_ports: api::GrpcPorts) -> api::Settings {
+pub(crate) fn api(runtime: &Runtime, node_id: &str, started: SystemTime, grpc_ports: api::GrpcPorts) -> api::Settings {
     let http = &runtime.http;
     let networks = http.allow_write_from.iter();
     api::Settings {
@@ -437,12 +437,12 @@ pub fn api(runtime: &Runtime, node_id: &str, started: SystemTime, grpc_ports: ap
 }
 
 /// How this agent identifies itself to HTTPS clients.
-pub fn https(runtime: &Runtime) -> tls::server::Settings {
+pub(crate) fn https(runtime: &Runtime) -> tls::server::Settings {
     listener_tls(&runtime.tls.https, vec![b"h2".to_vec(), b"http/1.1".to_vec()])
 }
 
 /// TLS on `ports.grpc_tls`.
-pub fn grpc_tls(runtime: &Runtime) -> tls::server::Settings {
+pub(crate) fn grpc_tls(runtime: &Runtime) -> tls::server::Settings {
     listener_tls(&runtime.tls.grpc, vec![b"h2".to_vec()])
 }
 
@@ -462,7 +462,7 @@ fn listener_tls(section: &Tls, alpn: Vec<Vec<u8>>) -> tls::server::Settings {
 }
 
 /// TLS settings for the RPC port.
-pub fn internal_rpc(runtime: &Runtime) -> tls::rpc::Settings {
+pub(crate) fn internal_rpc(runtime: &Runtime) -> tls::rpc::Settings {
     let rpc = &runtime.tls.internal_rpc;
     let domain = runtime.dns.domain.trim_end_matches('.');
     tls::rpc::Settings {
@@ -520,7 +520,7 @@ fn recursor(text: &str) -> Result<SocketAddr, String> {
 }
 
 /// DNS settings. Fails if a domain or recursor is invalid.
-pub fn dns(runtime: &Runtime) -> Result<dns::Settings, String> {
+pub(crate) fn dns(runtime: &Runtime) -> Result<dns::Settings, String> {
     let dns = &runtime.dns;
     let seconds = |span: GoDuration| u32::try_from(span.to_std().as_secs()).unwrap_or(u32::MAX);
     let alt_domain = dns.alt_domain.trim_matches('.');
@@ -558,7 +558,7 @@ pub fn dns(runtime: &Runtime) -> Result<dns::Settings, String> {
 }
 
 /// `limits.http_max_conns_per_client`, which may change with a reload.
-pub fn max_conns(runtime: &Runtime) -> usize {
+pub(crate) fn max_conns(runtime: &Runtime) -> usize {
     usize::try_from(runtime.limits.http_max_conns_per_client).unwrap_or(0)
 }
 
@@ -567,7 +567,7 @@ fn size(configured: u64) -> usize {
 }
 
 /// The owner of the Unix sockets. As in Consul, the user may be a name, but the group must be numeric.
-pub fn socket_owner(written: &UnixSockets) -> Result<SocketOwner, String> {
+pub(crate) fn socket_owner(written: &UnixSockets) -> Result<SocketOwner, String> {
     let UnixSockets { user, group, mode } = written;
     let user = match user.parse() {
         _ if user.is_empty() => None,

@@ -16,14 +16,14 @@ use nix::time::{ClockId, clock_gettime};
 const SEND_WAIT: Duration = Duration::from_secs(1);
 
 /// The service manager that waits for this agent, if any does.
-pub struct Systemd {
+pub(crate) struct Systemd {
     /// `NOTIFY_SOCKET`: a path, or a name in the abstract namespace after an `@`.
     socket: Option<OsString>,
     is_ready: bool,
 }
 
 impl Systemd {
-    pub fn of_environment() -> Self {
+    pub(crate) fn of_environment() -> Self {
         Self::at(std::env::var_os(agent::program::NOTIFY_SOCKET))
     }
 
@@ -32,24 +32,24 @@ impl Systemd {
     }
 
     /// Whether [`Systemd::ready`] was called.
-    pub fn is_ready(&self) -> bool {
+    pub(crate) fn is_ready(&self) -> bool {
         self.is_ready
     }
 
     /// The agent has started, or has finished reloading.
-    pub fn ready(&mut self) {
+    pub(crate) fn ready(&mut self) {
         self.is_ready = true;
         self.send("READY=1");
     }
 
     /// Reports the start of a reload. Call [`Systemd::ready`] afterwards, even if it failed.
-    pub fn reloading(&self) {
+    pub(crate) fn reloading(&self) {
         // The time tells systemd whether this is the response to its own request.
         let now = clock_gettime(ClockId::CLOCK_MONOTONIC).map_or(Duration::ZERO, Duration::from);
         self.send(&format!("RELOADING=1\nMONOTONIC_USEC={}", now.as_micros()));
     }
 
-    pub fn stopping(&self) {
+    pub(crate) fn stopping(&self) {
         self.send("STOPPING=1");
     }
 

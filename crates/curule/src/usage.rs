@@ -6,7 +6,7 @@ use api::cli::{USAGE_WIDTH, wrapped};
 use go::flags::Kind;
 
 /// The complete help text.
-pub fn help() -> String {
+pub(crate) fn help() -> String {
     let mut text = "Usage: consul agent [options]\n\n  Starts an agent, which runs until it is interrupted or told to leave. Every \
                     option can also stand in\n  a configuration file.\n\nCommand Options\n"
         .to_owned();

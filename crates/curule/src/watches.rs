@@ -12,17 +12,17 @@ use config::runtime::{Listen, Runtime};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Valid watches, and the address of the API that they query.
-pub struct Compiled {
+pub(crate) struct Compiled {
     watches: Vec<Configured>,
     own: Option<Own>,
 }
 
 /// Watches that run; they stop when this is dropped.
-pub struct Running {
+pub(crate) struct Running {
     _stop: DropGuard,
 }
 
-pub fn compile(runtime: &Runtime) -> Result<Compiled, String> {
+pub(crate) fn compile(runtime: &Runtime) -> Result<Compiled, String> {
     let own = own(&runtime.addresses.http);
     if !runtime.watches.is_empty() && own.is_none() {
         return Err("watch plans require an HTTP or HTTPS endpoint".to_owned());
@@ -42,7 +42,7 @@ pub fn compile(runtime: &Runtime) -> Result<Compiled, String> {
 }
 
 impl Compiled {
-    pub fn start(self) -> Running {
+    pub(crate) fn start(self) -> Running {
         let stop = CancellationToken::new();
         if let Some(own) = self.own.filter(|_| !self.watches.is_empty()) {
             let environment = Arc::new(Io::of_process().environment);

@@ -50,7 +50,7 @@ struct Token {
     access_token: String,
 }
 
-pub async fn addresses(arguments: &Arguments, caller: &ProviderClient<'_>) -> Result<Vec<String>, String> {
+pub(crate) async fn addresses(arguments: &Arguments, caller: &ProviderClient<'_>) -> Result<Vec<String>, String> {
     let subscription = setting(arguments, caller, "subscription_id", "ARM_SUBSCRIPTION_ID");
     let subscription = subscription.ok_or("subscription_id is missing")?;
     let api = arguments.get_or("endpoint", API).trim_end_matches('/');

@@ -53,7 +53,7 @@ struct Pages {
     next: Option<String>,
 }
 
-pub async fn addresses(arguments: &Arguments, caller: &ProviderClient<'_>) -> Result<Vec<String>, String> {
+pub(crate) async fn addresses(arguments: &Arguments, caller: &ProviderClient<'_>) -> Result<Vec<String>, String> {
     let (tag, region) = (arguments.needed("tag_name")?, arguments.get("region"));
     let token = format!("Bearer {}", arguments.needed("api_token")?);
     let api = arguments.get_or("endpoint", API).trim_end_matches('/');

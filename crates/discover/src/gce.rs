@@ -73,11 +73,11 @@ struct Token {
 }
 
 /// The zones to search, as a regular expression.
-pub fn zone_pattern(arguments: &Arguments) -> Result<Regex, String> {
+pub(crate) fn zone_pattern(arguments: &Arguments) -> Result<Regex, String> {
     Regex::new(arguments.get("zone_pattern")).map_err(|error| format!("zone_pattern: {error}"))
 }
 
-pub async fn addresses(
+pub(crate) async fn addresses(
     arguments: &Arguments,
     caller: &ProviderClient<'_>,
     now: SystemTime,

@@ -78,7 +78,7 @@ struct Condition {
     status: String,
 }
 
-pub async fn addresses(arguments: &Arguments, caller: &ProviderClient<'_>) -> Result<Vec<String>, String> {
+pub(crate) async fn addresses(arguments: &Arguments, caller: &ProviderClient<'_>) -> Result<Vec<String>, String> {
     let is_on_host = match arguments.get("host_network") {
         "" => false,
         written => written.parse().map_err(|_| format!("host_network is {written:?}, it must be true or false"))?,

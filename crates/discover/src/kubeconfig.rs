@@ -15,14 +15,14 @@ use crate::request::{ProviderClient, decode};
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const PLUGIN_WAIT: Duration = Duration::from_secs(30);
 
-pub struct Access {
+pub(crate) struct Access {
     pub server: String,
     pub tls: Settings,
     pub token: Option<String>,
 }
 
 /// Uses the first of: the argument `kubeconfig`, the cluster that this agent runs in, `~/.kube/config`.
-pub async fn access(arguments: &Arguments, caller: &ProviderClient<'_>) -> Result<Access, String> {
+pub(crate) async fn access(arguments: &Arguments, caller: &ProviderClient<'_>) -> Result<Access, String> {
     let inside = || {
         let (host, port) = (caller.variable("KUBERNETES_SERVICE_HOST")?, caller.variable("KUBERNETES_SERVICE_PORT")?);
         Some(if host.contains(':') { format!("https://[{host}]:{port}") } else { format!("https://{host}:{port}") })

@@ -20,7 +20,7 @@ const METADATA_WAIT: Duration = Duration::from_secs(3);
 /// The largest response, which holds one page of a list.
 const ANSWER_BYTES_MAX: usize = 32 << 20;
 /// Maximum number of pages read per list.
-pub const PAGES_MAX: usize = 100;
+pub(crate) const PAGES_MAX: usize = 100;
 /// The delays between retries when an API is overloaded.
 const PAUSES: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(2)];
 /// How much of an error response is shown.
@@ -28,30 +28,36 @@ const SHOWN_CHARS_MAX: usize = 300;
 
 type Headers<'a> = &'a [(&'a str, &'a str)];
 
-pub struct ProviderClient<'a> {
+pub(crate) struct ProviderClient<'a> {
     api: Client,
     metadata: Client,
     variables: Variables<'a>,
 }
 
 impl<'a> ProviderClient<'a> {
-    pub fn new(variables: Variables<'a>) -> Self {
+    pub(crate) fn new(variables: Variables<'a>) -> Self {
         let api = client(Settings::default());
         ProviderClient { api, metadata: Client::plain(Some(METADATA_WAIT)), variables }
     }
 
     /// The same with other TLS settings for the API.
-    pub fn with_tls(&self, settings: Settings) -> Self {
+    pub(crate) fn with_tls(&self, settings: Settings) -> Self {
         ProviderClient { api: client(settings), metadata: self.metadata.clone(), variables: self.variables }
     }
 
     /// An environment variable, unless it is unset or empty.
-    pub fn variable(&self, name: &str) -> Option<String> {
+    pub(crate) fn variable(&self, name: &str) -> Option<String> {
         (self.variables)(name).filter(|value| !value.is_empty())
     }
 
     /// Sends a request to the provider's API.
-    pub async fn ask(&self, method: &str, url: &str, headers: Headers<'_>, body: String) -> Result<Vec<u8>, String> {
+    pub(crate) async fn ask(
+        &self,
+        method: &str,
+        url: &str,
+        headers: Headers<'_>,
+        body: String,
+    ) -> Result<Vec<u8>, String> {
         let mut pauses = PAUSES.iter();
         loop {
             match send(&self.api, method, url, headers, body.clone()).await {
@@ -65,12 +71,12 @@ impl<'a> ProviderClient<'a> {
     }
 
     /// Like `ask`, and decodes the JSON response.
-    pub async fn json<T: DeserializeOwned>(&self, url: &str, headers: Headers<'_>) -> Result<T, String> {
+    pub(crate) async fn json<T: DeserializeOwned>(&self, url: &str, headers: Headers<'_>) -> Result<T, String> {
         decode(url, &self.ask("GET", url, headers, String::new()).await?)
     }
 
     /// Sends a request to the machine's metadata service.
-    pub async fn metadata(&self, method: &str, url: &str, headers: Headers<'_>) -> Result<String, String> {
+    pub(crate) async fn metadata(&self, method: &str, url: &str, headers: Headers<'_>) -> Result<String, String> {
         let answer = send(&self.metadata, method, url, headers, String::new()).await;
         let answer = answer.map_err(|refusal| format!("no credentials; metadata service error: {}", refusal.text))?;
         String::from_utf8(answer).map_err(|_| format!("{url}: the response is not UTF-8"))
@@ -83,13 +89,13 @@ fn client(settings: Settings) -> Client {
 }
 
 /// Decodes a JSON response. Errors omit the body, since it may contain a token.
-pub fn decode<T: DeserializeOwned>(url: &str, answer: &[u8]) -> Result<T, String> {
+pub(crate) fn decode<T: DeserializeOwned>(url: &str, answer: &[u8]) -> Result<T, String> {
     serde_json::from_slice(answer)
         .map_err(|error| format!("{url}: unexpected response at line {}, column {}", error.line(), error.column()))
 }
 
 /// Percent-encodes a value for a path, query or form.
-pub fn encoded(text: &str) -> String {
+pub(crate) fn encoded(text: &str) -> String {
     const PLAIN: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
     utf8_percent_encode(text, PLAIN).to_string()
 }

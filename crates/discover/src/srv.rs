@@ -18,7 +18,7 @@ const RESOLV_CONF: &str = "/etc/resolv.conf";
 const ANSWER_WAIT: Duration = Duration::from_secs(5);
 const DATAGRAM_BYTES_MAX: usize = 4096;
 
-pub async fn addresses(arguments: &Arguments) -> Result<Vec<String>, String> {
+pub(crate) async fn addresses(arguments: &Arguments) -> Result<Vec<String>, String> {
     let (service, domain) = (arguments.needed("service")?, arguments.needed("domain")?);
     let name = format!("_{service}._{}.{domain}", arguments.get_or("proto", "tcp"));
     let servers = match arguments.get("endpoint") {

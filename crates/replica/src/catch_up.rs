@@ -21,17 +21,17 @@ pub(crate) struct CatchUp {
 const HEARTBEATS: u32 = 2;
 
 impl CatchUp {
-    pub fn new(stored: u64) -> CatchUp {
+    pub(crate) fn new(stored: u64) -> CatchUp {
         CatchUp { stored, committed: None, heartbeats: 0, is_done: false }
     }
 
     /// Records an append message, which carries the leader's commit index.
-    pub fn note_append(&mut self, committed: u64) {
+    pub(crate) fn note_append(&mut self, committed: u64) {
         self.committed.get_or_insert(committed);
     }
 
     /// Records a heartbeat. Its commit index covers only entries that this server has.
-    pub fn note_heartbeat(&mut self, committed: u64) {
+    pub(crate) fn note_heartbeat(&mut self, committed: u64) {
         self.heartbeats = self.heartbeats.saturating_add(1);
         if self.heartbeats >= HEARTBEATS {
             self.committed.get_or_insert(committed);
@@ -39,14 +39,14 @@ impl CatchUp {
     }
 
     /// Checks whether the server has caught up; `last` is the last entry that it has stored now.
-    pub fn look(&mut self, leads: bool, applied: u64, last: u64) {
+    pub(crate) fn look(&mut self, leads: bool, applied: u64, last: u64) {
         // A leader may have removed entries that were never committed.
         self.stored = self.stored.min(last);
         let is_complete = |committed| applied > 0 && applied >= self.stored.max(committed);
         self.is_done |= leads || self.committed.is_some_and(is_complete);
     }
 
-    pub fn is_done(&self) -> bool {
+    pub(crate) fn is_done(&self) -> bool {
         self.is_done
     }
 }

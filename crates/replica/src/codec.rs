@@ -376,7 +376,7 @@ mod tests {
         let token = anonymous(GoTime::from_unix(1, 2));
         let commands = [
             (4, AclCommand::Legacy(LegacyRequest { op: "set".to_owned(), ..LegacyRequest::default() })),
-            (11, AclCommand::Bootstrap(TokenBootstrap { token: token.clone(), reset_index: Index(7) })),
+            (11, AclCommand::Bootstrap(Box::new(TokenBootstrap { token: token.clone(), reset_index: Index(7) }))),
             (17, AclCommand::TokenSet(TokenBatchSet { tokens: vec![token], cas: true, ..TokenBatchSet::default() })),
             (18, AclCommand::TokenDelete(TokenBatchDelete { token_ids: vec!["a".to_owned()] })),
             (20, AclCommand::PolicyDelete(PolicyBatchDelete { policy_ids: vec!["a".to_owned()] })),

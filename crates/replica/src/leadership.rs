@@ -36,11 +36,11 @@ pub(crate) struct Rounds {
 }
 
 impl Rounds {
-    pub fn ask(&mut self, id: ProposalId) {
+    pub(crate) fn ask(&mut self, id: ProposalId) {
         self.asked.push(id);
     }
 
-    pub fn answered(&mut self, round: u64) -> Option<(Moment, Vec<ProposalId>)> {
+    pub(crate) fn answered(&mut self, round: u64) -> Option<(Moment, Vec<ProposalId>)> {
         self.sent.remove(&round)
     }
 

@@ -38,7 +38,7 @@ fn cost(entry: &Entry) -> usize {
 }
 
 impl LogView {
-    pub fn new(store: Box<dyn LogStore>, configuration: Configuration, me: u64, applied: SnapshotMeta) -> Self {
+    pub(crate) fn new(store: Box<dyn LogStore>, configuration: Configuration, me: u64, applied: SnapshotMeta) -> Self {
         let alone = configuration.is_only(me);
         LogView {
             store,
@@ -54,19 +54,19 @@ impl LogView {
 
     /// The error from a failed log read, if any. Raft has then continued with missing entries, so the caller must
     /// discard its in-memory state and its messages.
-    pub fn failure(&self) -> Option<&StoreError> {
+    pub(crate) fn failure(&self) -> Option<&StoreError> {
         self.failure.get()
     }
 
     /// Takes the store out, and leaves an empty one.
-    pub fn take_store(&mut self) -> Box<dyn LogStore> {
+    pub(crate) fn take_store(&mut self) -> Box<dyn LogStore> {
         self.cache.clear();
         self.cached_bytes = 0;
         std::mem::replace(&mut self.store, Box::new(MemoryLog::default()))
     }
 
     /// Removes the log, which continues after a durable snapshot.
-    pub fn reset_after(&mut self, meta: SnapshotMeta) -> Result<(), StoreError> {
+    pub(crate) fn reset_after(&mut self, meta: SnapshotMeta) -> Result<(), StoreError> {
         self.cache.clear();
         self.cached_bytes = 0;
         self.applied = meta;
@@ -74,7 +74,7 @@ impl LogView {
     }
 
     /// Stores entries; they are durable when this returns.
-    pub fn append(&mut self, entries: Vec<Entry>, hard_state: Option<&HardState>) -> Result<(), StoreError> {
+    pub(crate) fn append(&mut self, entries: Vec<Entry>, hard_state: Option<&HardState>) -> Result<(), StoreError> {
         self.store.append(&entries, hard_state)?;
         let Some(first) = entries.first().map(|entry| entry.index) else { return Ok(()) };
         while let Some(last) = self.cache.pop_back_if(|last| last.index >= first) {

@@ -16,7 +16,7 @@ use state::{Index, ReadSet, State};
 use crate::watch::{Registration, Registry};
 
 /// The maximum total size of the cache, including keys.
-pub const BYTES_MAX: usize = 32 << 20;
+pub(crate) const BYTES_MAX: usize = 32 << 20;
 /// Memory used by an entry besides its key and body: map slot, registration and topics.
 const ENTRY_OVERHEAD: usize = 512;
 /// Stale entries are evicted once they exceed both this number and a quarter of the cache.

@@ -71,12 +71,12 @@ struct Progress {
 }
 
 impl Mirrors {
-    pub fn new(mirrors: Vec<Mirror>) -> Self {
+    pub(crate) fn new(mirrors: Vec<Mirror>) -> Self {
         Mirrors { mirrors, progress: Mutex::default() }
     }
 
     /// Rejects writes to mirrored keys.
-    pub fn refuse(&self, command: &Command) -> Result<(), state::Error> {
+    pub(crate) fn refuse(&self, command: &Command) -> Result<(), state::Error> {
         if self.mirrors.is_empty() {
             return Ok(());
         }

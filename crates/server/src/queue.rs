@@ -24,7 +24,7 @@ pub(crate) struct Queue {
 impl Queue {
     /// Fills `batch` with the requests of the next turn, in order. Waits for the first one for at most `patience`.
     /// `false` if all senders are gone.
-    pub fn next(&mut self, requests: &Receiver<Request>, patience: Duration, batch: &mut Vec<Request>) -> bool {
+    pub(crate) fn next(&mut self, requests: &Receiver<Request>, patience: Duration, batch: &mut Vec<Request>) -> bool {
         let patience = if self.writes.is_empty() { patience } else { Duration::ZERO };
         let mut next = match requests.recv_timeout(patience) {
             Ok(request) => Some(request),

@@ -57,7 +57,7 @@ impl Drop for ReplicaLoop {
 }
 
 impl ReplicaLoop {
-    pub fn new(replica: Replica, shared: Arc<Shared>) -> Self {
+    pub(crate) fn new(replica: Replica, shared: Arc<Shared>) -> Self {
         ReplicaLoop {
             replica: Some(replica),
             shared,
@@ -72,7 +72,7 @@ impl ReplicaLoop {
     }
 
     /// Runs until it is told to stop or all senders are gone.
-    pub fn run(mut self, requests: &Receiver<Request>) {
+    pub(crate) fn run(mut self, requests: &Receiver<Request>) {
         let (mut queue, mut batch) = (Queue::default(), Vec::new());
         let mut go_on = true;
         let mut saturation = Saturation::new("consul.raft.thread.main.saturation");

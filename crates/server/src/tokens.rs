@@ -62,7 +62,7 @@ struct Resolved {
 }
 
 impl Tokens {
-    pub fn new(datacenter: &str, default: Option<DefaultPolicy>) -> Self {
+    pub(crate) fn new(datacenter: &str, default: Option<DefaultPolicy>) -> Self {
         let datacenter = datacenter.to_owned();
         Tokens {
             datacenter,
@@ -76,7 +76,7 @@ impl Tokens {
     }
 
     /// Stores a token resolved by another datacenter; `None` means that it is unknown there.
-    pub fn told(&self, token: &Secret, may: Option<Arc<dyn Authorizer>>) {
+    pub(crate) fn told(&self, token: &Secret, may: Option<Arc<dyn Authorizer>>) {
         let mut told = self.told.write();
         match may {
             Some(may) => {
@@ -90,7 +90,7 @@ impl Tokens {
     }
 
     /// Resolves a secret in this state. An empty secret selects the anonymous token.
-    pub fn authorizer(&self, state: &State, secret: &str) -> Result<Arc<dyn Authorizer>, Error> {
+    pub(crate) fn authorizer(&self, state: &State, secret: &str) -> Result<Arc<dyn Authorizer>, Error> {
         let Some(default) = self.default else { return Ok(Arc::clone(&self.everybody)) };
         let started = Instant::now();
         let resolved = self.resolved(state, secret, default);
@@ -99,7 +99,12 @@ impl Tokens {
     }
 
     /// Like `authorizer`, but also records in `seen` the topics that the result depends on.
-    pub fn watched(&self, state: &State, secret: &str, seen: &mut ReadSet) -> Result<Arc<dyn Authorizer>, Error> {
+    pub(crate) fn watched(
+        &self,
+        state: &State,
+        secret: &str,
+        seen: &mut ReadSet,
+    ) -> Result<Arc<dyn Authorizer>, Error> {
         let Some(default) = self.default else { return Ok(Arc::clone(&self.everybody)) };
         let resolved = self.resolved(state, secret, default)?;
         resolved.topics.iter().for_each(|topic| seen.note(topic.clone()));

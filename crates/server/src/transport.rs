@@ -110,14 +110,14 @@ pub(crate) async fn ask(own: &Config, address: &str, wish: BootstrapRequest) -> 
 pub(crate) struct PeerAddresses(Arc<Mutex<HashMap<u64, String>>>);
 
 impl PeerAddresses {
-    pub fn note(&self, id: &str, address: &str) {
+    pub(crate) fn note(&self, id: &str, address: &str) {
         let mut known = self.0.lock();
         if known.len() < CONNECTIONS_MAX || known.contains_key(&replica::number_of(id)) {
             known.insert(replica::number_of(id), address.to_owned());
         }
     }
 
-    pub fn address(&self, number: u64) -> Option<String> {
+    pub(crate) fn address(&self, number: u64) -> Option<String> {
         self.0.lock().get(&number).cloned()
     }
 }
@@ -139,7 +139,7 @@ struct PeerQueue {
 }
 
 impl RaftSender {
-    pub fn new(handle: Handle, own: &Config, acquaintances: PeerAddresses, inbox: Inbox) -> Self {
+    pub(crate) fn new(handle: Handle, own: &Config, acquaintances: PeerAddresses, inbox: Inbox) -> Self {
         RaftSender {
             handle,
             id: own.node_id.clone(),
@@ -361,7 +361,7 @@ pub(crate) struct RaftReceiver {
 
 impl RaftReceiver {
     /// Handles a connection from another server, after its first byte. `standing` returns the local bootstrap status.
-    pub async fn receive<S>(self, mut stream: S, standing: impl Fn() -> BootstrapStatus) -> Result<(), Error>
+    pub(crate) async fn receive<S>(self, mut stream: S, standing: impl Fn() -> BootstrapStatus) -> Result<(), Error>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {

@@ -11,7 +11,7 @@ use crate::step::{Steps, succeeds};
 
 const SECONDS_DEFAULT: u32 = 60;
 
-pub fn run(arguments: &[&str]) -> Result<()> {
+pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     let known = targets()?;
     let (chosen, seconds) = match *arguments {
         [] => (known, SECONDS_DEFAULT),

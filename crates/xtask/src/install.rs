@@ -15,7 +15,7 @@ const PROGRAMS: [(&[&str], &str); 4] = [
 ];
 
 /// Installs the missing optional programs. Failures are reported here, and the affected tests are listed as skipped.
-pub fn programs_for_tests() {
+pub(crate) fn programs_for_tests() {
     if let Err(error) = prometheus() {
         eprintln!("==> {error:#}");
     }
@@ -47,7 +47,7 @@ fn prometheus() -> Result<()> {
 
 /// Installs those of these Debian packages that are missing. In `program:package`, the program may also come from
 /// another source.
-pub fn debian_packages(packages: &[&str], reason: &str) -> Result<()> {
+pub(crate) fn debian_packages(packages: &[&str], reason: &str) -> Result<()> {
     for entry in packages {
         let (program, package) = entry.split_once(':').unwrap_or((entry, entry));
         let status = output(Command::new("dpkg-query").args(["--show", "--showformat=${db:Status-Status}", package]));
@@ -60,7 +60,7 @@ pub fn debian_packages(packages: &[&str], reason: &str) -> Result<()> {
 }
 
 /// Installs a Debian package; `reason` tells the user why it is needed.
-pub fn install(package: &str, reason: &str) -> Result<()> {
+pub(crate) fn install(package: &str, reason: &str) -> Result<()> {
     let root = Command::new("id").arg("-u").output().is_ok_and(|id| id.stdout.trim_ascii() == b"0");
     if !root || !succeeds(Command::new("apt-get").arg("--version")) {
         bail!("{package} is missing, and only root can install it, with apt-get: {reason}");

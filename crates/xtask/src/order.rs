@@ -14,7 +14,7 @@ const ORDER: &str = "crates/curule/order.ld";
 const REST: Duration = Duration::from_secs(30);
 
 /// Replaces the list with one from a run of the release build.
-pub fn order() -> Result<()> {
+pub(crate) fn order() -> Result<()> {
     ensure!(succeeds(Command::new("valgrind").arg("--version")), "valgrind is missing: install it and run again");
     let mut steps = Steps::new(2);
     steps.run(&mut cargo("build --release -p curule"))?;

@@ -14,7 +14,7 @@ use crate::ui;
 
 const STEPS: usize = 6 + python::STEPS + ui::STEPS;
 
-pub fn test() -> Result<()> {
+pub(crate) fn test() -> Result<()> {
     for component in ["rustfmt", "clippy"] {
         ensure_component(component)?;
     }
@@ -25,7 +25,7 @@ pub fn test() -> Result<()> {
     steps.run(&mut cargo("clippy --workspace --all-targets --quiet -- -D warnings"))?;
     // Builds with the same features as the tests, so that nothing is built twice.
     steps.run(&mut cargo("build --workspace --quiet"))?;
-    let mut tests = cargo("test --workspace --quiet");
+    let mut tests = cargo("test --workspace --quiet --no-fail-fast");
     let mut tally = Tally::default();
     steps.announce(&line(&tests));
     let tested = tally.run(&mut tests);
@@ -43,7 +43,7 @@ pub fn test() -> Result<()> {
     Ok(())
 }
 
-pub fn python_only() -> Result<()> {
+pub(crate) fn python_only() -> Result<()> {
     let mut steps = Steps::new(1 + python::STEPS);
     steps.run(&mut cargo("build --workspace --quiet"))?;
     python::flows(&mut steps)?;
@@ -51,11 +51,11 @@ pub fn python_only() -> Result<()> {
     Ok(())
 }
 
-pub fn ui_only() -> Result<()> {
+pub(crate) fn ui_only() -> Result<()> {
     build_and_check(ui::STEPS, ui::check)
 }
 
-pub fn manual_only(page: &str) -> Result<()> {
+pub(crate) fn manual_only(page: &str) -> Result<()> {
     build_and_check(1, |steps, tally| manual::check(page, steps, tally))
 }
 

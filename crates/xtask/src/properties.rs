@@ -14,7 +14,7 @@ const CASES_DEFAULT: u32 = 10_000;
 /// The crates that have property tests.
 const CRATES: [&str; 9] = ["acl", "config", "dns", "filter", "gossip", "hcl", "replica", "state", "wire"];
 
-pub fn run(arguments: &[&str]) -> Result<()> {
+pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     let cases = |text: &str| text.parse::<u32>().with_context(|| format!("{text:?} is not a number of cases"));
     let (cases, seed) = match *arguments {
         [] => (CASES_DEFAULT, new_seed()?),

@@ -8,7 +8,7 @@ use crate::step::{Steps, cargo};
 
 const SEEDS_DEFAULT: u64 = 100;
 
-pub fn run(arguments: &[&str]) -> Result<()> {
+pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     let number = |text: &str| text.parse::<u64>().with_context(|| format!("{text:?} is not a number"));
     let (seeds, first) = match *arguments {
         [] => (SEEDS_DEFAULT, 1),

@@ -7,36 +7,36 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail};
 
 /// A run of steps.
-pub struct Steps {
+pub(crate) struct Steps {
     started: Instant,
     count: usize,
     next: usize,
 }
 
 impl Steps {
-    pub fn new(count: usize) -> Self {
+    pub(crate) fn new(count: usize) -> Self {
         Self { started: Instant::now(), count, next: 1 }
     }
 
     /// Prints the name of the next step.
-    pub fn announce(&mut self, what: &str) {
+    pub(crate) fn announce(&mut self, what: &str) {
         eprintln!("\n==> [{}/{}, {}] {what}", self.next, self.count, clock(self.started.elapsed()));
         self.next += 1;
     }
 
     /// Announces a command and runs it.
-    pub fn run(&mut self, command: &mut Command) -> Result<()> {
+    pub(crate) fn run(&mut self, command: &mut Command) -> Result<()> {
         self.announce(&line(command));
         run(command)
     }
 
-    pub fn done(&self) {
+    pub(crate) fn done(&self) {
         eprintln!("\n==> all is well after {}", clock(self.started.elapsed()));
     }
 }
 
 /// Runs a command to its end; anything but success is an error that names it.
-pub fn run(command: &mut Command) -> Result<()> {
+pub(crate) fn run(command: &mut Command) -> Result<()> {
     let line = line(command);
     let status = command.status().with_context(|| format!("`{line}` could not be started"))?;
     if !status.success() {
@@ -46,7 +46,7 @@ pub fn run(command: &mut Command) -> Result<()> {
 }
 
 /// Runs a command and returns its standard output, without the last line break. An error includes all its output.
-pub fn output(command: &mut Command) -> Result<String> {
+pub(crate) fn output(command: &mut Command) -> Result<String> {
     let line = line(command);
     let output = command.output().with_context(|| format!("`{line}` could not be started"))?;
     let text = String::from_utf8_lossy(&output.stdout);
@@ -57,19 +57,19 @@ pub fn output(command: &mut Command) -> Result<String> {
 }
 
 /// Whether a command can be started and succeeds; its output is not shown.
-pub fn succeeds(command: &mut Command) -> bool {
+pub(crate) fn succeeds(command: &mut Command) -> bool {
     command.output().is_ok_and(|output| output.status.success())
 }
 
 /// The cargo that runs this program, with arguments separated by spaces.
-pub fn cargo(arguments: &str) -> Command {
+pub(crate) fn cargo(arguments: &str) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.args(arguments.split(' '));
     command
 }
 
 /// The command as one would type it.
-pub fn line(command: &Command) -> String {
+pub(crate) fn line(command: &Command) -> String {
     let program = std::path::Path::new(command.get_program()).file_name().unwrap_or(command.get_program());
     let words: Vec<_> = std::iter::once(program).chain(command.get_args()).map(OsStr::to_string_lossy).collect();
     words.join(" ")

@@ -18,7 +18,7 @@ const SUMMARY: &str = "test result: ";
 
 /// Tests counted so far.
 #[derive(Default, Debug, PartialEq)]
-pub struct Tally {
+pub(crate) struct Tally {
     passed: usize,
     failed: usize,
     ignored: usize,
@@ -28,7 +28,7 @@ pub struct Tally {
 
 impl Tally {
     /// Runs the tests that this command starts; fails if the command does.
-    pub fn run(&mut self, command: &mut Command) -> Result<()> {
+    pub(crate) fn run(&mut self, command: &mut Command) -> Result<()> {
         self.run_to(command, std::io::stdout(), std::io::stderr())
     }
 
@@ -59,20 +59,20 @@ impl Tally {
     }
 
     /// Counts a test that has passed outside of a test runner.
-    pub fn pass(&mut self, test: &str) {
+    pub(crate) fn pass(&mut self, test: &str) {
         println!("passed: {test}");
         self.passed += 1;
     }
 
     /// Notes tests that this machine can't run.
-    pub fn skip(&mut self, tests: &str, reason: &str) {
+    pub(crate) fn skip(&mut self, tests: &str, reason: &str) {
         // `counts` subtracts every skipped test from the passed ones.
         self.passed += 1;
         self.skipped.push(format!("{tests}: {reason}"));
     }
 
     /// Lists the skipped tests, then prints one line with the counts.
-    pub fn report(&self) {
+    pub(crate) fn report(&self) {
         for skipped in &self.skipped {
             println!("skipped: {skipped}");
         }

@@ -12,7 +12,7 @@ use crate::step::{Steps, run, succeeds};
 use crate::tally::Tally;
 
 /// How many steps [`check`] announces.
-pub const STEPS: usize = 3;
+pub(crate) const STEPS: usize = 3;
 
 const WEB: &str = "crates/ui/web";
 /// The tools that check the scripts. Building the UI does not need them.
@@ -24,7 +24,7 @@ const MODULES: &str = "playwright, axe_playwright_python, mypy, PIL, jwt, crypto
 const TESTS: &str = "tests/ui";
 
 /// Checks the UI. Checks whose tools cannot be installed are reported as skipped.
-pub fn check(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
+pub(crate) fn check(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
     steps.announce("types and lints of the web UI");
     match tools() {
         Ok(tools) => {
@@ -48,14 +48,14 @@ pub fn check(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
 }
 
 /// Regenerates the screenshots in the docs.
-pub fn screenshots() -> Result<()> {
+pub(crate) fn screenshots() -> Result<()> {
     let python = environment("ui", &PACKAGES, MODULES)?;
     browser()?;
     in_browser(&python, "target/debug/curule", &["tests/ui/screenshots.py", "docs/images"])
 }
 
 /// Measures how large and how fast the UI is, with an optimized agent.
-pub fn measure() -> Result<()> {
+pub(crate) fn measure() -> Result<()> {
     let python = environment("ui", &PACKAGES, MODULES)?;
     browser()?;
     in_browser(&python, "target/release/curule", &["tests/ui/measure.py"])

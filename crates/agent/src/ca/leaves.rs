@@ -79,12 +79,12 @@ struct Entry {
 pub(super) struct Leaves(Mutex<HashMap<Key, Entry>>);
 
 impl Leaves {
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.0.lock().len()
     }
 
     /// Removes an entry that has no watchers and was not requested for this long. Returns whether it is gone.
-    pub fn remove_idle(&self, key: &Key, idle: Duration) -> bool {
+    pub(super) fn remove_idle(&self, key: &Key, idle: Duration) -> bool {
         let mut entries = self.0.lock();
         let is_idle =
             entries.get(key).is_none_or(|entry| entry.slot.latest.is_closed() && entry.used_at.elapsed() >= idle);

@@ -34,11 +34,11 @@ pub(super) struct Renewal {
 }
 
 impl Renewal {
-    pub fn new(agent: Agent, key: Key, token: Secret, slot: Arc<Slot>) -> Self {
+    pub(super) fn new(agent: Agent, key: Key, token: Secret, slot: Arc<Slot>) -> Self {
         Renewal { cluster: agent.cluster().of_datacenter(&key.datacenter), agent, key, token, slot }
     }
 
-    pub async fn run(self) {
+    pub(super) async fn run(self) {
         tokio::select! {
             () = self.keep_fresh() => {}
             () = self.watch_expiry() => {}

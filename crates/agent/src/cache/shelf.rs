@@ -28,7 +28,7 @@ pub(super) struct Key {
 
 impl Key {
     /// Hashes these parts, which may contain any bytes.
-    pub fn of(parts: &[&[u8]], rights: Option<u64>) -> Self {
+    pub(super) fn of(parts: &[&[u8]], rights: Option<u64>) -> Self {
         let mut hash = Sha256::new();
         for part in parts {
             hash.update((part.len() as u64).to_be_bytes());
@@ -53,12 +53,12 @@ pub(super) struct CachedResponse {
 
 impl CachedResponse {
     /// For how long this may have been out of date, if it is refreshed in the background.
-    pub fn lost_for(&self, now: Instant) -> Duration {
+    pub(super) fn lost_for(&self, now: Instant) -> Duration {
         self.lost_at.map_or(Duration::ZERO, |lost_at| now.saturating_duration_since(lost_at))
     }
 
     /// How old this is, if it is fetched only on request.
-    pub fn age(&self, now: Instant) -> Duration {
+    pub(super) fn age(&self, now: Instant) -> Duration {
         now.saturating_duration_since(self.fetched_at)
     }
 }
@@ -87,12 +87,12 @@ pub(super) struct BoundedEntries<T> {
 }
 
 impl<T> BoundedEntries<T> {
-    pub fn new(entries_max: usize, bytes_max: usize) -> Self {
+    pub(super) fn new(entries_max: usize, bytes_max: usize) -> Self {
         BoundedEntries { entries: HashMap::new(), entries_max, bytes_max, bytes: 0 }
     }
 
     /// Looks up an entry for a reader. An entry made with other permissions is dropped.
-    pub fn ask(&mut self, key: &Key, now: Instant) -> Option<(Option<CachedResponse>, &T)> {
+    pub(super) fn ask(&mut self, key: &Key, now: Instant) -> Option<(Option<CachedResponse>, &T)> {
         if self.entries.get(&key.question)?.rights != key.rights {
             self.drop_entry(&key.question);
             return None;
@@ -103,7 +103,7 @@ impl<T> BoundedEntries<T> {
     }
 
     /// Adds an entry without a response, replacing any existing entry.
-    pub fn begin(&mut self, key: &Key, attached: T, now: Instant) -> &T {
+    pub(super) fn begin(&mut self, key: &Key, attached: T, now: Instant) -> &T {
         self.drop_entry(&key.question);
         self.make_room(1, ENTRY_BYTES);
         self.bytes += ENTRY_BYTES;
@@ -113,7 +113,7 @@ impl<T> BoundedEntries<T> {
     }
 
     /// Stores a new answer. `None` if the entry is gone, or if the answer is too large.
-    pub fn store(&mut self, key: &Key, body: Bytes, index: Index, now: Instant) -> Option<&T> {
+    pub(super) fn store(&mut self, key: &Key, body: Bytes, index: Index, now: Instant) -> Option<&T> {
         let is_small = body.len() <= self.bytes_max / 8;
         let entry = self.entry(key).filter(|_| is_small)?;
         let (before, last_read) = (entry.bytes(), entry.last_read);
@@ -130,7 +130,7 @@ impl<T> BoundedEntries<T> {
     }
 
     /// Notes that refreshing has failed. `false` if the entry is gone.
-    pub fn lose(&mut self, key: &Key, now: Instant) -> bool {
+    pub(super) fn lose(&mut self, key: &Key, now: Instant) -> bool {
         let Some(entry) = self.entry(key) else { return false };
         if let Some(kept) = &mut entry.kept {
             kept.lost_at.get_or_insert(now);
@@ -138,7 +138,7 @@ impl<T> BoundedEntries<T> {
         true
     }
 
-    pub fn remove(&mut self, key: &Key) -> Option<T> {
+    pub(super) fn remove(&mut self, key: &Key) -> Option<T> {
         self.entry(key)?;
         self.drop_entry(&key.question)
     }
@@ -155,7 +155,7 @@ impl<T> BoundedEntries<T> {
     }
 
     /// Drops entries that were not read for [`TTL`].
-    pub fn expire(&mut self, now: Instant) {
+    pub(super) fn expire(&mut self, now: Instant) {
         let before = self.entries.len();
         self.entries.retain(|_, entry| entry.last_read + TTL > now);
         metrics::counter!("consul.cache.evict_expired").increment((before - self.entries.len()) as u64);

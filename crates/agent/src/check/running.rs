@@ -56,7 +56,7 @@ pub struct Counts {
 
 impl Runners {
     /// Returns the runners and the receiver for their reports.
-    pub fn new(settings: &Settings) -> (Self, mpsc::Receiver<Report>) {
+    pub(crate) fn new(settings: &Settings) -> (Self, mpsc::Receiver<Report>) {
         let (reports, inbox) = mpsc::channel(REPORTS_MAX);
         let runners = Runners {
             running: Mutex::default(),
@@ -76,13 +76,13 @@ impl Runners {
     }
 
     /// Reads the certificates of checks again.
-    pub fn reload_certificates(&self) {
+    pub(crate) fn reload_certificates(&self) {
         self.context.trust.reload();
     }
 
     /// Starts a check, replacing the one that ran under its id. Fails if the definition needs something that this
     /// machine does not have.
-    pub fn start(&self, agent: &Agent, check_id: &str, check: &CheckType) -> Result<(), String> {
+    pub(crate) fn start(&self, agent: &Agent, check_id: &str, check: &CheckType) -> Result<(), String> {
         self.stop(check_id);
         let running = match check.kind() {
             None => return Err("Check type is not valid".to_owned()),
@@ -152,19 +152,19 @@ impl Runners {
     }
 
     /// Stops the check with this id.
-    pub fn stop(&self, check_id: &str) {
+    pub(crate) fn stop(&self, check_id: &str) {
         let stopped = self.running.lock().remove(check_id);
         drop(stopped);
     }
 
     /// Stops everything.
-    pub fn stop_all(&self) {
+    pub(crate) fn stop_all(&self) {
         let stopped = std::mem::take(&mut *self.running.lock());
         drop(stopped);
     }
 
     /// Restarts the TTL of a check. Returns the output as stored, and the TTL; `None` when the check has no TTL.
-    pub fn heartbeat(&self, check_id: &str, text: &str) -> Option<(String, Duration)> {
+    pub(crate) fn heartbeat(&self, check_id: &str, text: &str) -> Option<(String, Duration)> {
         match self.running.lock().get(check_id) {
             Some(Running::Ttl(ttl)) => Some((ttl.update(text), ttl.span())),
             _ => None,
@@ -172,7 +172,7 @@ impl Runners {
     }
 
     /// The number of TTL checks.
-    pub fn ttls(&self) -> usize {
+    pub(crate) fn ttls(&self) -> usize {
         self.running.lock().values().filter(|running| matches!(running, Running::Ttl(_))).count()
     }
 }

@@ -13,7 +13,7 @@ use net::tls::rpc::Policy;
 use prost::Message as _;
 use server::auth_method::Introductions;
 use server::ca::Sign;
-use server::rpc::{AUTO_CONFIG, AUTO_ENCRYPT, HandledBy, Call, Method};
+use server::rpc::{AUTO_CONFIG, AUTO_ENCRYPT, Call, HandledBy, Method};
 use server::{Error, ReadOptions};
 use state::Index;
 use state::acl::{NodeIdentity, Token, TokenList};

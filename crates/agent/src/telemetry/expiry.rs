@@ -35,12 +35,12 @@ pub(super) struct ExpiryLog {
 
 impl ExpiryLog {
     #[must_use]
-    pub fn new(certificate: &'static str, thresholds: ExpiryThresholds) -> Self {
+    pub(super) fn new(certificate: &'static str, thresholds: ExpiryThresholds) -> Self {
         ExpiryLog { certificate, thresholds, logged: None }
     }
 
     /// Logs a message if one is due. `is_renewed`: the certificate is renewed automatically.
-    pub fn check(&mut self, validity: &Range<i64>, is_renewed: bool, now: i64) {
+    pub(super) fn check(&mut self, validity: &Range<i64>, is_renewed: bool, now: i64) {
         let Some(urgency) = self.due(validity, is_renewed, now) else { return };
         let (certificate, expiration) = (self.certificate, GoTime::from_unix(validity.end, 0).to_string());
         match urgency {

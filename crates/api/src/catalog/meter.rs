@@ -24,13 +24,13 @@ pub(crate) struct RouteMeter {
 
 impl RouteMeter {
     /// `None` for routes that are not counted.
-    pub fn of(pattern: &str, node: &str) -> Option<Self> {
+    pub(crate) fn of(pattern: &str, node: &str) -> Option<Self> {
         let (_, name) = NAMES.iter().find(|(known, _)| *known == pattern)?;
         let counter = |kind: &str| counter!(format!("consul.client.{kind}.{name}"), "node" => node.to_owned());
         Some(RouteMeter { requests: counter("api"), successes: counter("api.success"), errors: counter("rpc.error") })
     }
 
-    pub fn count(&self, succeeded: bool) {
+    pub(crate) fn count(&self, succeeded: bool) {
         self.requests.increment(1);
         if succeeded { &self.successes } else { &self.errors }.increment(1);
     }

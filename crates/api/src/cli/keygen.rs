@@ -7,7 +7,7 @@ use crate::cli::{Command, Exit, Invocation};
 /// AES-256.
 const KEY_BYTES: usize = 32;
 
-pub const COMMANDS: &[Command] = &[Command {
+pub(super) const COMMANDS: &[Command] = &[Command {
     path: "keygen",
     synopsis: "Generates a new encryption key",
     shape: "",

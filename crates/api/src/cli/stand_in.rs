@@ -11,7 +11,7 @@ use crate::cli::{Environment, Io, Program, ServiceDefinitions, Version, run};
 
 /// A request that was received.
 #[derive(Clone, Debug, Default)]
-pub struct Asked {
+pub(crate) struct Asked {
     pub method: String,
     /// Still encoded.
     pub path: String,
@@ -24,58 +24,58 @@ pub struct Asked {
 
 impl Asked {
     /// `PUT /v1/kv/a?flags=3`
-    pub fn line(&self) -> String {
+    pub(crate) fn line(&self) -> String {
         let mark = if self.query.is_empty() { "" } else { "?" };
         format!("{} {}{mark}{}", self.method, self.path, self.query)
     }
 
-    pub fn parameter(&self, name: &str) -> Option<&str> {
+    pub(crate) fn parameter(&self, name: &str) -> Option<&str> {
         let mut pairs = self.query.split('&').filter_map(|pair| pair.split_once('='));
         pairs.find(|(key, _)| *key == name).map(|(_, value)| value)
     }
 
-    pub fn header(&self, name: &str) -> Option<&str> {
+    pub(crate) fn header(&self, name: &str) -> Option<&str> {
         self.headers.iter().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
     }
 }
 
 /// A scripted response.
 #[derive(Clone, Debug)]
-pub struct Reply {
+pub(crate) struct Reply {
     pub status: u16,
     pub headers: Vec<String>,
     pub body: Vec<u8>,
 }
 
 impl Reply {
-    pub fn new(status: u16, body: impl Into<Vec<u8>>) -> Reply {
+    pub(crate) fn new(status: u16, body: impl Into<Vec<u8>>) -> Reply {
         Reply { status, headers: Vec::new(), body: body.into() }
     }
 
-    pub fn ok(body: impl Into<Vec<u8>>) -> Reply {
+    pub(crate) fn ok(body: impl Into<Vec<u8>>) -> Reply {
         Reply::new(200, body)
     }
 
-    pub fn with(mut self, header: impl Into<String>) -> Reply {
+    pub(crate) fn with(mut self, header: impl Into<String>) -> Reply {
         self.headers.push(header.into());
         self
     }
 
-    pub fn indexed(self, index: u64) -> Reply {
+    pub(crate) fn indexed(self, index: u64) -> Reply {
         self.with(format!("X-Consul-Index: {index}"))
     }
 }
 
 type Script = dyn Fn(&Asked) -> Reply + Send + Sync;
 
-pub struct FakeAgent {
+pub(crate) struct FakeAgent {
     pub address: SocketAddr,
     asked: Arc<Mutex<Vec<Asked>>>,
     closed: Arc<AtomicBool>,
 }
 
 impl FakeAgent {
-    pub fn new(script: impl Fn(&Asked) -> Reply + Send + Sync + 'static) -> FakeAgent {
+    pub(crate) fn new(script: impl Fn(&Asked) -> Reply + Send + Sync + 'static) -> FakeAgent {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let (asked, closed) = (Arc::new(Mutex::new(Vec::new())), Arc::new(AtomicBool::new(false)));
@@ -94,20 +94,20 @@ impl FakeAgent {
     }
 
     /// All requests so far.
-    pub fn asked(&self) -> Vec<Asked> {
+    pub(crate) fn asked(&self) -> Vec<Asked> {
         self.asked.lock().unwrap().clone()
     }
 
-    pub fn lines(&self) -> Vec<String> {
+    pub(crate) fn lines(&self) -> Vec<String> {
         self.asked().iter().map(Asked::line).collect()
     }
 
     /// Runs `consul <arguments>` against this.
-    pub fn run(&self, arguments: &[&str]) -> Outcome {
+    pub(crate) fn run(&self, arguments: &[&str]) -> Outcome {
         self.run_reading(arguments, b"")
     }
 
-    pub fn run_reading(&self, arguments: &[impl AsRef<[u8]>], input: &[u8]) -> Outcome {
+    pub(crate) fn run_reading(&self, arguments: &[impl AsRef<[u8]>], input: &[u8]) -> Outcome {
         let address = ("CONSUL_HTTP_ADDR".to_owned(), self.address.to_string());
         run_in([address].into(), arguments, input)
     }
@@ -167,7 +167,7 @@ fn serve(stream: TcpStream, script: &Script, log: &Mutex<Vec<Asked>>) {
 
 /// The result of a command.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Outcome {
+pub(crate) struct Outcome {
     pub code: i32,
     pub out: String,
     pub err: String,
@@ -193,7 +193,7 @@ impl Write for Captured {
     }
 }
 
-pub fn program() -> Program {
+pub(crate) fn program() -> Program {
     Program {
         itself: None,
         name: "consul".to_owned(),
@@ -219,7 +219,7 @@ pub fn program() -> Program {
     }
 }
 
-pub fn run_in(environment: Environment, arguments: &[impl AsRef<[u8]>], input: &[u8]) -> Outcome {
+pub(crate) fn run_in(environment: Environment, arguments: &[impl AsRef<[u8]>], input: &[u8]) -> Outcome {
     let (out, err) = (Captured::default(), Captured::default());
     let mut io = Io {
         input: Box::new(std::io::Cursor::new(input.to_vec())),

@@ -18,7 +18,7 @@ use rcgen::{
 use crate::cli::file::{PRIVATE, PUBLIC, replace};
 use crate::cli::{Command, Exit, Invocation};
 
-pub const COMMANDS: &[Command] = &[
+pub(super) const COMMANDS: &[Command] = &[
     Command {
         shape: "<subcommand> <subcommand> [options]",
         ..Command::group(

@@ -11,7 +11,7 @@ const FLAGS: &[Flag] = &[
     Flag::new("quiet", Kind::Bool, "Print nothing when the configuration is valid."),
 ];
 
-pub const COMMANDS: &[Command] = &[Command {
+pub(super) const COMMANDS: &[Command] = &[Command {
     path: "validate",
     synopsis: "Validate config files/directories",
     shape: "[options] FILE_OR_DIRECTORY...",

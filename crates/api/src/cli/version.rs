@@ -7,7 +7,7 @@ use crate::cli::{Command, Exit, Invocation, text};
 
 const FLAGS: &[Flag] = &[Flag::new("format", Kind::Text, "Output format {pretty|json}").or("pretty")];
 
-pub const COMMANDS: &[Command] = &[Command {
+pub(super) const COMMANDS: &[Command] = &[Command {
     path: "version",
     synopsis: "Prints the version",
     shape: "[options]",

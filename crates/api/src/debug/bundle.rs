@@ -19,7 +19,7 @@ pub(super) struct Bundle {
 }
 
 impl Bundle {
-    pub fn create(output: &str, is_archived: bool) -> Result<Bundle, String> {
+    pub(super) fn create(output: &str, is_archived: bool) -> Result<Bundle, String> {
         // Without a trailing slash, which would put the archive into the directory.
         let directory: PathBuf = Path::new(output).components().collect();
         let archive = is_archived.then(|| directory.with_added_extension("tar.gz"));
@@ -37,19 +37,19 @@ impl Bundle {
     }
 
     /// Where the result will be.
-    pub fn path(&self) -> &Path {
+    pub(super) fn path(&self) -> &Path {
         self.archive.as_ref().unwrap_or(&self.directory)
     }
 
     /// Creates a file, and its subdirectory if the name has one.
-    pub fn file(&self, name: &str) -> io::Result<File> {
+    pub(super) fn file(&self, name: &str) -> io::Result<File> {
         let path = self.directory.join(name);
         path.parent().map_or(Ok(()), fs::create_dir_all)?;
         create_private(&path)
     }
 
     /// Replaces the directory by the archive. If that fails, the directory stays.
-    pub fn finish(&self) -> io::Result<()> {
+    pub(super) fn finish(&self) -> io::Result<()> {
         let Some(archive) = &self.archive else { return Ok(()) };
         self.pack(create_private(archive)?).inspect_err(|_| drop(fs::remove_file(archive)))?;
         fs::remove_dir_all(&self.directory)

@@ -69,7 +69,7 @@ pub(crate) struct Filters {
 }
 
 impl Filters {
-    pub fn of(parsed: &Parsed) -> Result<Filters, CommandError> {
+    pub(crate) fn of(parsed: &Parsed) -> Result<Filters, CommandError> {
         let [node, service, tag] = ["node", "service", "tag"].map(|flag| parsed.text(flag).to_owned());
         for (what, expression) in [("node", &node), ("service", &service), ("tag", &tag)] {
             if let Err(error) = Regex::new(expression) {
@@ -85,7 +85,7 @@ impl Filters {
     }
 
     /// Fires an event for these nodes and returns its ID.
-    pub async fn fire(&self, client: &Client, name: &str, payload: Vec<u8>) -> Result<String, Failure> {
+    pub(crate) async fn fire(&self, client: &Client, name: &str, payload: Vec<u8>) -> Result<String, Failure> {
         let request = Request::put(Path::to("/v1/event/fire/", name))
             .with_some("node", &self.node)
             .with_some("service", &self.service)

@@ -201,7 +201,7 @@ fn is_among(path: &str, patterns: &[&str]) -> bool {
 }
 
 /// Rejects namespaces and partitions, which are Enterprise features.
-pub fn tenancy(req: &Request) -> Result<(), Failure> {
+pub(super) fn tenancy(req: &Request) -> Result<(), Failure> {
     let names = ["x-consul-namespace", "x-consul-partition"];
     // Fast path: most requests have neither parameters nor tenancy headers.
     if !req.has_params() && names.into_iter().all(|name| req.header(name).is_none()) {

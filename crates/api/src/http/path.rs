@@ -34,7 +34,7 @@ pub fn cleaned(path: &str) -> Option<String> {
 
 /// Whether every `%` begins an escape.
 #[must_use]
-pub fn is_decodable(path: &str) -> bool {
+pub(super) fn is_decodable(path: &str) -> bool {
     if !is_escaped(path) {
         return true;
     }

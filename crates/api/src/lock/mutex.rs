@@ -9,7 +9,7 @@ use crate::cli::client::{Client, Failure, Request};
 use crate::kv::cli::{Entry, entries, path, read, write};
 
 /// Marks the key of a lock.
-pub const FLAGS: u64 = 0x2ddc_cbc0_58a5_0c18;
+pub(super) const FLAGS: u64 = 0x2ddc_cbc0_58a5_0c18;
 
 #[derive(Clone, Debug)]
 pub struct Mutex {

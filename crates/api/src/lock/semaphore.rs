@@ -11,7 +11,7 @@ use crate::cli::client::{Client, Failure, Request};
 use crate::kv::cli::{Entry, entries, joined, list, path, read, write};
 
 /// Marks the keys of a semaphore.
-pub const FLAGS: u64 = 0xe0f6_9a2b_aa41_4de0;
+pub(super) const FLAGS: u64 = 0xe0f6_9a2b_aa41_4de0;
 
 #[derive(Clone, Debug)]
 pub struct Semaphore {

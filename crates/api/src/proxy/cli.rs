@@ -25,7 +25,7 @@ const FLAGS: &[Flag] = &[
     Flag::new("upstream", Kind::List, "A service to offer on a local port: name[.query]:[host:]port. Repeatable."),
 ];
 
-pub const COMMANDS: &[Command] = &[Command {
+pub(crate) const COMMANDS: &[Command] = &[Command {
     path: "connect proxy",
     synopsis: "Runs the built-in service mesh proxy",
     shape: "[options]",

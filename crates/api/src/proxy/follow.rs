@@ -23,12 +23,12 @@ pub(super) struct Followed {
 }
 
 impl Followed {
-    pub fn new(client: &Client, path: Path) -> Self {
+    pub(super) fn new(client: &Client, path: Path) -> Self {
         Followed { client: client.clone(), path, seen: None, not_before: Instant::now() }
     }
 
     /// Waits for an agent or a cluster that is still starting, but fails if the request is refused.
-    pub async fn first<T: DeserializeOwned>(&mut self) -> Result<T, String> {
+    pub(super) async fn first<T: DeserializeOwned>(&mut self) -> Result<T, String> {
         loop {
             match self.fetch().await {
                 Err(failure) if failure.is_passing() => {}
@@ -38,7 +38,7 @@ impl Followed {
     }
 
     /// The next value, which may equal the last. Cancelling this loses no change.
-    pub async fn next<T: DeserializeOwned>(&mut self) -> T {
+    pub(super) async fn next<T: DeserializeOwned>(&mut self) -> T {
         loop {
             if let Ok(value) = self.fetch().await {
                 return value;

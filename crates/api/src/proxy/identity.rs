@@ -31,7 +31,7 @@ pub(super) struct Identity(watch::Receiver<MeshTls>);
 
 impl Identity {
     /// Returns with the first certificate, and follows renewals and rotations in the background.
-    pub async fn follow(client: &Client, service: &str) -> Result<Self, String> {
+    pub(super) async fn follow(client: &Client, service: &str) -> Result<Self, String> {
         let mut leaves = Followed::new(client, Path::to("/v1/agent/connect/ca/leaf/", service));
         let mut all_roots = Followed::new(client, "/v1/agent/connect/ca/roots".into());
         let (mut leaf, mut roots) = (leaves.first().await?, all_roots.first().await?);
@@ -51,7 +51,7 @@ impl Identity {
         Ok(Identity(current))
     }
 
-    pub fn tls(&self) -> MeshTls {
+    pub(super) fn tls(&self) -> MeshTls {
         self.0.borrow().clone()
     }
 }

@@ -6,7 +6,7 @@
 //! asked; open connections survive new certificates, new settings and restarts of the agent.
 //! Not here: HTTP routing, the discovery chain and gateways, which need Envoy.
 
-pub mod cli;
+pub(crate) mod cli;
 mod follow;
 mod identity;
 mod listener;

@@ -19,7 +19,7 @@ pub(super) struct Registration {
 }
 
 impl Registration {
-    pub fn new(proxy: &Registered, suffix: &str) -> Self {
+    pub(super) fn new(proxy: &Registered, suffix: &str) -> Self {
         let service = &proxy.proxy.destination_service_name;
         let name = format!("{service}-proxy");
         let id = if suffix.is_empty() { name.clone() } else { format!("{name}-{suffix}") };
@@ -34,7 +34,7 @@ impl Registration {
     }
 
     /// Registers the proxy and sends heartbeats. If one fails, the agent may have lost the registration.
-    pub async fn keep(&self, client: &Client) -> Infallible {
+    pub(super) async fn keep(&self, client: &Client) -> Infallible {
         let mut is_registered = false;
         loop {
             let heartbeat = Request::put(Path::to("/v1/agent/check/pass/", &self.id).then("-ttl"));
@@ -53,7 +53,7 @@ impl Registration {
         Ok(())
     }
 
-    pub async fn remove(&self, client: &Client) {
+    pub(super) async fn remove(&self, client: &Client) {
         let request = Request::put(Path::to("/v1/agent/service/deregister/", &self.id)).or_missing();
         if let Err(error) = within(HEARTBEAT, client.ask(request)).await {
             tracing::warn!(target: "proxy", error, "failed to deregister");

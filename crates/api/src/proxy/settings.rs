@@ -61,7 +61,7 @@ pub(super) struct Registered {
 }
 
 impl Registered {
-    pub fn settings(&self) -> Result<Settings, String> {
+    pub(super) fn settings(&self) -> Result<Settings, String> {
         if self.kind != CONNECT_PROXY {
             return Err("the service is not a connect-proxy".to_owned());
         }
@@ -91,7 +91,7 @@ impl Registered {
     }
 
     /// Where to push metrics (`telemetry` in the proxy's `config`).
-    pub fn telemetry(&self) -> Option<telemetry::Config> {
+    pub(super) fn telemetry(&self) -> Option<telemetry::Config> {
         let written = self.proxy.config.as_ref()?.get("telemetry")?;
         // HCL turns a block into a list of one.
         let written = written.get(0).unwrap_or(written);

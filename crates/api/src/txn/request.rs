@@ -29,7 +29,7 @@ pub(super) struct ApiTxnOp {
 }
 
 impl ApiTxnOp {
-    pub fn is_filled(&self) -> bool {
+    pub(super) fn is_filled(&self) -> bool {
         self.kv.is_some() || self.node.is_some() || self.service.is_some() || self.check.is_some()
     }
 }

@@ -16,7 +16,7 @@ pub(super) struct TxnResponseJson<'a> {
 }
 
 impl<'a> TxnResponseJson<'a> {
-    pub fn new(response: &'a TxnResponse) -> Self {
+    pub(super) fn new(response: &'a TxnResponse) -> Self {
         TxnResponseJson {
             results: response.results.as_ref().map(|results| results.iter().map(TxnResultJson::new).collect()),
             errors: response.errors.as_deref(),

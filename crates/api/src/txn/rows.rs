@@ -41,7 +41,7 @@ pub(super) struct InternalService<'a> {
 }
 
 impl<'a> InternalService<'a> {
-    pub fn new(service: &'a NodeService) -> Self {
+    pub(super) fn new(service: &'a NodeService) -> Self {
         InternalService {
             kind: &service.kind,
             id: &service.id,
@@ -92,7 +92,7 @@ pub(super) struct InternalCheck<'a> {
 }
 
 impl<'a> InternalCheck<'a> {
-    pub fn new(check: &'a HealthCheck) -> Self {
+    pub(super) fn new(check: &'a HealthCheck) -> Self {
         InternalCheck {
             node: &check.node,
             check_id: &check.check_id,

@@ -72,21 +72,21 @@ impl Address {
     }
 
     /// Whether the address with its whole network lies in a block.
-    pub fn is_in(&self, block: Cidr) -> bool {
+    pub(super) fn is_in(&self, block: Cidr) -> bool {
         block.contains(self.ip) && self.prefix >= block.prefix_length
     }
 
-    pub fn is_in_any(&self, blocks: &[&str]) -> bool {
+    pub(super) fn is_in_any(&self, blocks: &[&str]) -> bool {
         blocks.iter().filter_map(|text| Cidr::parse(text)).any(|block| self.is_in(block))
     }
 
     /// Whether routers forward packets for it.
-    pub fn is_forwardable(&self) -> bool {
+    pub(super) fn is_forwardable(&self) -> bool {
         !self.is_in_any(NOT_FORWARDABLE)
     }
 
     /// A value by its name in templates (`attr "address"`); `None` if there is none.
-    pub fn attribute(&self, name: &str) -> Option<String> {
+    pub(super) fn attribute(&self, name: &str) -> Option<String> {
         let width = width(self.ip) as usize;
         let bits = bits(self.ip);
         Some(match name {
@@ -125,12 +125,12 @@ impl Address {
     }
 
     /// `10.0.0.5/24`; without the length if the address is the only one in its network.
-    pub fn with_prefix(&self) -> String {
+    pub(super) fn with_prefix(&self) -> String {
         if self.prefix == width(self.ip) { self.ip.to_string() } else { format!("{}/{}", self.ip, self.prefix) }
     }
 
     /// `math`: calculates another address from this one.
-    pub fn moved(&self, operation: &str, value: &str) -> Result<Address, String> {
+    pub(super) fn moved(&self, operation: &str, value: &str) -> Result<Address, String> {
         let ip = match operation.to_lowercase().as_str() {
             "address" => {
                 let by = signed(operation, value)?;
@@ -159,7 +159,7 @@ impl Address {
     }
 
     /// For sorting, within one family.
-    pub fn bits(&self) -> u128 {
+    pub(super) fn bits(&self) -> u128 {
         bits(self.ip)
     }
 }

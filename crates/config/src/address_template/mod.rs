@@ -25,7 +25,7 @@ use crate::host::InterfaceAddress;
 
 /// The addresses that templates can use.
 #[derive(Debug, Clone, Copy)]
-pub struct Machine<'a> {
+pub(crate) struct Machine<'a> {
     /// All addresses, interface by interface.
     pub interfaces: &'a [InterfaceAddress],
     /// The interface of the default route.
@@ -39,7 +39,7 @@ impl Machine<'_> {
 }
 
 /// Replaces the templates in a text by their results on this machine.
-pub fn expand(text: &str, machine: &Machine<'_>) -> Result<String, String> {
+pub(crate) fn expand(text: &str, machine: &Machine<'_>) -> Result<String, String> {
     if !text.contains("{{") {
         return Ok(text.to_owned());
     }

@@ -17,7 +17,7 @@ pub(super) enum Value {
 
 impl Value {
     /// Whether `if` takes it as true: it is neither zero nor empty.
-    pub fn is_true(&self) -> bool {
+    pub(super) fn is_true(&self) -> bool {
         match self {
             Value::Nil => false,
             Value::Bool(value) => *value,
@@ -30,7 +30,7 @@ impl Value {
     }
 
     /// Go's name of the type, for error texts.
-    pub fn type_name(&self) -> &'static str {
+    pub(super) fn type_name(&self) -> &'static str {
         match self {
             Value::Nil => "nil",
             Value::Bool(_) => "bool",

@@ -21,7 +21,10 @@ fn only_enabled_features_cause_warnings() {
     ] {
         assert_eq!(accepted(text).warnings, Vec::<String>::new(), "{text}");
     }
-    for (text, key) in [("raft_logstore { verification { enabled = true } }", "raft_logstore.verification.enabled")] {
+    for (text, key) in [
+        ("raft_logstore { verification { enabled = true } }", "raft_logstore.verification.enabled"),
+        ("peering { enabled = true }", "peering"),
+    ] {
         let warning = format!("config key {key:?} is not supported yet and has no effect");
         assert_eq!(accepted(text).warnings, [warning], "{text}");
     }

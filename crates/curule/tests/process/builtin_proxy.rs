@@ -11,8 +11,8 @@ use crate::harness::{Home, Process, WAIT_TIMEOUT, wait_until};
 
 /// Starts a service that returns what it receives, and returns its port.
 fn echo_service() -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = listener.local_addr().unwrap().port();
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let port = listener.local_addr().expect("it is bound").port();
     std::thread::spawn(move || {
         for stream in listener.incoming().map_while(Result::ok) {
             std::thread::spawn(move || io::copy(&mut &stream, &mut &stream));
@@ -33,7 +33,7 @@ fn proxy(home: &Home, agent: &Agent, flags: &str) -> Process {
 
 fn echoes(mut stream: &TcpStream) -> bool {
     let mut reply = [0; 5];
-    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("the timeout is not zero");
     stream.write_all(b"hello").and_then(|()| stream.read_exact(&mut reply)).is_ok() && reply == *b"hello"
 }
 

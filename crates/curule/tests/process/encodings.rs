@@ -73,7 +73,7 @@ fn utf16(text: &str, bytes_of: fn(u16) -> [u8; 2]) -> Vec<u8> {
 }
 
 fn latin1(text: &str) -> Vec<u8> {
-    text.chars().map(|c| u8::try_from(c).unwrap()).collect()
+    text.chars().map(|c| u8::try_from(c).expect("the sample fits Latin-1")).collect()
 }
 
 fn home() -> Home {
@@ -84,14 +84,14 @@ fn home() -> Home {
 /// Runs a command with the file in its directory and on its standard input. The error is its output.
 fn run(home: &Home, agent: &Agent, command: &str, file: &str, bytes: &[u8]) -> Result<(), String> {
     let path = home.path().join(file);
-    fs::write(&path, bytes).unwrap();
+    fs::write(&path, bytes).expect("the home is writable");
     let output = Command::new(env!("CARGO_BIN_EXE_curule"))
         .args(command.split(' '))
         .env("CONSUL_HTTP_ADDR", agent.http.to_string())
         .current_dir(home.path())
-        .stdin(File::open(path).unwrap())
+        .stdin(File::open(path).expect("it was just written"))
         .output()
-        .unwrap();
+        .expect("the binary runs");
     if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }
 }
 

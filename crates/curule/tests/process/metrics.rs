@@ -28,10 +28,10 @@ fn becomes_positive(agent: &Agent, series: &[&str]) {
 
 /// Writes a certificate that expires at the start of this year, and returns the configuration that uses it.
 fn certificate(home: &Home, year: i32) -> String {
-    let key = rcgen::KeyPair::generate().unwrap();
+    let key = rcgen::KeyPair::generate().expect("a key can be generated");
     let mut params = rcgen::CertificateParams::default();
     params.not_after = rcgen::date_time_ymd(year, 1, 1);
-    let cert = home.write("agent.pem", &params.self_signed(&key).unwrap().pem());
+    let cert = home.write("agent.pem", &params.self_signed(&key).expect("the parameters are valid").pem());
     let key = home.write("agent.key", &key.serialize_pem());
     format!("tls {{ internal_rpc {{ cert_file = {cert:?} key_file = {key:?} }} }}")
 }
@@ -100,7 +100,8 @@ fn an_expired_certificate_is_reported_until_it_is_replaced() {
 }
 
 fn example(name: &str) -> String {
-    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples/monitoring").join(name)).unwrap()
+    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples/monitoring").join(name))
+        .expect("the example exists")
 }
 
 /// A Prometheus with the shipped configuration. It ends when this is dropped.
@@ -126,7 +127,7 @@ impl Prometheus {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()
-            .unwrap();
+            .expect("there is a shell");
         let prometheus = Prometheus { api: Agent::at(address, None), leash };
         wait_until("Prometheus is ready", || {
             TcpStream::connect(address).is_ok() && prometheus.api.get("/-/ready").send().code == 200
@@ -138,7 +139,11 @@ impl Prometheus {
     fn has_data(&self, expression: &str) -> bool {
         let query: String = expression.bytes().map(|byte| format!("%{byte:02x}")).collect();
         let answer = self.api.get(format!("/api/v1/query?query={query}")).json();
-        answer["data"]["result"].as_array().unwrap().iter().any(|series| series["value"][1] != "NaN")
+        answer["data"]["result"]
+            .as_array()
+            .expect("the result is a list")
+            .iter()
+            .any(|series| series["value"][1] != "NaN")
     }
 }
 

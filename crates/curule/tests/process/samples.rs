@@ -70,8 +70,10 @@ fn sample(name: &str) -> PathBuf {
 
 /// A sample with its placeholders filled in.
 fn filled(home: &Home, name: &str) -> String {
-    let text = fs::read_to_string(sample(name)).unwrap().replace("@PORT@", &free_port().to_string());
-    home.write(name, &text.replace("@TLS@", path("../net/src/tls/samples").to_str().unwrap())).display().to_string()
+    let text = fs::read_to_string(sample(name)).expect("the sample exists").replace("@PORT@", &free_port().to_string());
+    home.write(name, &text.replace("@TLS@", path("../net/src/tls/samples").to_str().expect("the path is UTF-8")))
+        .display()
+        .to_string()
 }
 
 fn home_with(name: &str) -> Home {
@@ -81,7 +83,7 @@ fn home_with(name: &str) -> Home {
 }
 
 fn output(command: &mut Command) -> String {
-    let output = command.output().unwrap();
+    let output = command.output().expect("the binary runs");
     String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
 }
 

@@ -18,7 +18,7 @@ const CONTAINER_METADATA: &str = "http://169.254.170.2";
 const TOKEN_LIFE: (&str, &str) = ("X-aws-ec2-metadata-token-ttl-seconds", "60");
 
 /// The region of the arguments, or that of this machine.
-pub async fn region(arguments: &Arguments, caller: &ProviderClient<'_>) -> Result<String, String> {
+pub(super) async fn region(arguments: &Arguments, caller: &ProviderClient<'_>) -> Result<String, String> {
     #[derive(Default, Deserialize)]
     #[serde(default, rename_all = "camelCase")]
     struct Identity {
@@ -45,7 +45,7 @@ pub async fn region(arguments: &Arguments, caller: &ProviderClient<'_>) -> Resul
 }
 
 /// The given region, or that of the environment or the profile.
-pub fn configured_region(given: &str, caller: &ProviderClient<'_>) -> Option<String> {
+pub(super) fn configured_region(given: &str, caller: &ProviderClient<'_>) -> Option<String> {
     Some(given.to_owned())
         .filter(|region| !region.is_empty())
         .or_else(|| ["AWS_REGION", "AWS_DEFAULT_REGION"].iter().find_map(|name| caller.variable(name)))
@@ -53,7 +53,7 @@ pub fn configured_region(given: &str, caller: &ProviderClient<'_>) -> Option<Str
 }
 
 /// The given credentials, or else the first that are found. `sts` is the endpoint that exchanges a web identity.
-pub async fn find(given: Credentials, sts: &str, caller: &ProviderClient<'_>) -> Result<Credentials, String> {
+pub(super) async fn find(given: Credentials, sts: &str, caller: &ProviderClient<'_>) -> Result<Credentials, String> {
     if !given.access_key_id.is_empty() && !given.secret_access_key.is_empty() {
         return Ok(given);
     }

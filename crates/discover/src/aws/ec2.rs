@@ -6,7 +6,7 @@ use super::Service;
 use crate::arguments::Arguments;
 use crate::request::{PAGES_MAX, ProviderClient, encoded};
 
-pub async fn addresses(arguments: &Arguments, caller: &ProviderClient<'_>) -> Result<Vec<String>, String> {
+pub(super) async fn addresses(arguments: &Arguments, caller: &ProviderClient<'_>) -> Result<Vec<String>, String> {
     let (key, value) = (arguments.needed("tag_key")?, arguments.get("tag_value"));
     let kind = arguments.get_or("addr_type", "private_v4");
     if !["private_v4", "public_v4", "public_v6"].contains(&kind) {

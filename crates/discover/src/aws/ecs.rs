@@ -9,7 +9,7 @@ use crate::request::{PAGES_MAX, ProviderClient, decode};
 /// The most tasks that `DescribeTasks` accepts.
 const TASKS_PER_REQUEST: usize = 100;
 
-pub async fn addresses(arguments: &Arguments, caller: &ProviderClient<'_>) -> Result<Vec<String>, String> {
+pub(super) async fn addresses(arguments: &Arguments, caller: &ProviderClient<'_>) -> Result<Vec<String>, String> {
     let (key, value) = (arguments.needed("tag_key")?, arguments.get("tag_value"));
     let is_wanted = |task: &&Value| {
         task["desiredStatus"] == "RUNNING" && items(&task["tags"]).any(|tag| tag["key"] == key && tag["value"] == value)

@@ -15,7 +15,7 @@ pub struct Credentials {
 }
 
 /// A POST request.
-pub struct Signed<'a> {
+pub(super) struct Signed<'a> {
     pub host: &'a str,
     pub path: &'a str,
     /// More headers to sign. The content type is that of a form unless it is among them.
@@ -25,11 +25,11 @@ pub struct Signed<'a> {
     pub service: &'a str,
 }
 
-pub const CONTENT_TYPE: &str = "application/x-www-form-urlencoded; charset=utf-8";
+pub(super) const CONTENT_TYPE: &str = "application/x-www-form-urlencoded; charset=utf-8";
 
 impl Signed<'_> {
     /// All headers of the signed request except `Host`, with names in lower case.
-    pub fn headers(&self, credentials: &Credentials, now: SystemTime) -> BTreeMap<String, String> {
+    pub(super) fn headers(&self, credentials: &Credentials, now: SystemTime) -> BTreeMap<String, String> {
         let time = timestamp(now);
         let day = &time[..8];
         let mut headers = vec![("content-type", CONTENT_TYPE), ("host", self.host), ("x-amz-date", time.as_str())];

@@ -44,7 +44,7 @@ type Each<'a> = dyn FnMut(&[u8], &[u8]) -> Result<(), String> + 'a;
 type EachFlagged<'a> = dyn FnMut(u32, &[u8], &[u8]) -> Result<(), String> + 'a;
 
 impl Bolt {
-    pub fn open(path: &Path) -> Result<Bolt, String> {
+    pub(super) fn open(path: &Path) -> Result<Bolt, String> {
         let file = File::open(path).map_err(|error| error.to_string())?;
         match file.try_lock_shared() {
             Ok(()) => {}
@@ -63,7 +63,7 @@ impl Bolt {
     }
 
     /// Calls `each` with every key of a bucket and its value, in the order of the keys.
-    pub fn entries(&self, bucket: &str, each: &mut Each<'_>) -> Result<(), String> {
+    pub(super) fn entries(&self, bucket: &str, each: &mut Each<'_>) -> Result<(), String> {
         let mut found = None;
         self.walk(&self.page(self.root)?, 0, &mut |flags, key, value| {
             if flags & BUCKET != 0 && key == bucket.as_bytes() {

@@ -13,7 +13,7 @@ pub(super) struct Meter {
 }
 
 impl Meter {
-    pub fn new() -> Self {
+    pub(super) fn new() -> Self {
         Meter {
             appends: counter!("consul.raft.wal.log_appends"),
             entries_written: counter!("consul.raft.wal.log_entries_written"),
@@ -23,7 +23,7 @@ impl Meter {
     }
 
     /// `replaced` is the number of conflicting entries that the append removed.
-    pub fn appended(&self, entries: &[Entry], replaced: u64) {
+    pub(super) fn appended(&self, entries: &[Entry], replaced: u64) {
         self.appends.increment(1);
         self.entries_written.increment(entries.len() as u64);
         self.bytes_written.increment(bytes(entries));
@@ -32,7 +32,7 @@ impl Meter {
         }
     }
 
-    pub fn rotated(&mut self) {
+    pub(super) fn rotated(&mut self) {
         counter!("consul.raft.wal.segment_rotations").increment(1);
         gauge!("consul.raft.wal.last_segment_age_seconds").set(self.segment_opened.elapsed().as_secs_f64());
         self.segment_opened = Instant::now();

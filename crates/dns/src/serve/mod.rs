@@ -28,7 +28,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-pub use self::datagrams::Datagrams;
+pub(crate) use self::datagrams::Datagrams;
 use self::meter::Meter;
 pub(crate) use self::meter::count_if_stale;
 use crate::answer::{

@@ -7,7 +7,7 @@ use super::lamport::{LamportClock, LamportTime};
 use super::message::{EventsAt, PastEvent, UserEventMessage};
 
 /// The hard limit on a user event's name and payload, both before and after encoding.
-pub const EVENT_SIZE_MAX: usize = 9 * 1024;
+pub(super) const EVENT_SIZE_MAX: usize = 9 * 1024;
 /// How many Lamport times are remembered.
 const TIMES_MAX: usize = 512;
 /// How many different events one Lamport time may have.

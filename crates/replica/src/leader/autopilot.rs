@@ -41,7 +41,7 @@ pub(super) struct ServerFacts {
 }
 
 impl ServerFacts {
-    pub fn votes(&self) -> bool {
+    pub(super) fn votes(&self) -> bool {
         self.peer.as_ref().is_some_and(|peer| peer.voter)
     }
 }
@@ -135,7 +135,7 @@ struct Since {
 }
 
 impl Stability {
-    pub fn note(&mut self, servers: &[ServerFacts], now: Moment, wall: GoTime) {
+    pub(super) fn note(&mut self, servers: &[ServerFacts], now: Moment, wall: GoTime) {
         self.0.retain(|id, _| servers.iter().any(|server| server.id == *id));
         for server in servers {
             let healthy = server.healthy;
@@ -147,7 +147,7 @@ impl Stability {
     }
 
     /// Whether a server has been healthy for this long.
-    pub fn is_stable(&self, id: &str, span_ns: i64, now: Moment) -> bool {
+    pub(super) fn is_stable(&self, id: &str, span_ns: i64, now: Moment) -> bool {
         self.0.get(id).is_some_and(|since| since.healthy && now >= since.at.after_ns(span_ns))
     }
 

@@ -34,12 +34,12 @@ pub(super) struct Catalog {
 }
 
 impl Catalog {
-    pub fn lead(&mut self, now: Moment) {
+    pub(super) fn lead(&mut self, now: Moment) {
         *self = Catalog { began: now, met: BTreeSet::new() };
     }
 
     /// The commands that update the catalog, each with the name of the member that it is about.
-    pub fn differences(&mut self, look: &TaskContext<'_>) -> Vec<(Command, String)> {
+    pub(super) fn differences(&mut self, look: &TaskContext<'_>) -> Vec<(Command, String)> {
         let Some(own) = &look.settings.node else { return Vec::new() };
         let mut commands = own_node(look, own);
         let own = &own.node.node;

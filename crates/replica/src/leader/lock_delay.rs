@@ -19,22 +19,22 @@ pub(super) struct LockDelays(BTreeMap<Key, Moment>);
 impl LockDelays {
     /// Restarts all delays, because a snapshot does not record how much of each has elapsed. A delay may end late but
     /// never early.
-    pub fn restart(&mut self, state: &State, now: Moment) {
+    pub(super) fn restart(&mut self, state: &State, now: Moment) {
         self.0 = state.lock_delays().map(|delay| (delay.key.clone(), end(delay.delay_ns, now))).collect();
     }
 
-    pub fn begin(&mut self, key: &Key, delay_ns: i64, now: Moment) {
+    pub(super) fn begin(&mut self, key: &Key, delay_ns: i64, now: Moment) {
         self.0.retain(|_, until| *until > now);
         self.0.insert(key.clone(), end(delay_ns, now));
     }
 
     /// Clears the delay of a key that was locked again. This is how a server replaying the log learns that it has
     /// ended.
-    pub fn locked(&mut self, key: &Key) {
+    pub(super) fn locked(&mut self, key: &Key) {
         self.0.remove(key);
     }
 
-    pub fn holds(&self, key: &[u8], now: Moment) -> bool {
+    pub(super) fn holds(&self, key: &[u8], now: Moment) -> bool {
         self.0.get(key).is_some_and(|until| *until > now)
     }
 }

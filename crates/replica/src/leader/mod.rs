@@ -197,21 +197,21 @@ pub(crate) struct Tasks {
 }
 
 impl Tasks {
-    pub fn new(state: &State, now: Moment) -> Self {
+    pub(crate) fn new(state: &State, now: Moment) -> Self {
         let mut tasks = Tasks::default();
         tasks.replace_state(state, now);
         tasks
     }
 
     /// Called when a snapshot or an archive replaces the state.
-    pub fn replace_state(&mut self, state: &State, now: Moment) {
+    pub(crate) fn replace_state(&mut self, state: &State, now: Moment) {
         self.lock_delays.restart(state, now);
         self.tombstones = Default::default();
         self.lead(state, now);
     }
 
     /// Called when leadership begins. Restarts the session timers and schedules every task.
-    pub fn lead(&mut self, state: &State, now: Moment) {
+    pub(crate) fn lead(&mut self, state: &State, now: Moment) {
         self.sessions.restart(state, now);
         self.tombstones.made(state.applied(), now);
         self.catalog.lead(now);
@@ -223,7 +223,7 @@ impl Tasks {
     }
 
     /// Called when pending proposals will never complete, because leadership was lost or the store is full.
-    pub fn not_stored(&mut self, now: Moment) {
+    pub(crate) fn not_stored(&mut self, now: Moment) {
         self.sessions.not_stored();
         self.tombstones.not_stored(now);
         self.proposed.clear();
@@ -234,12 +234,12 @@ impl Tasks {
     }
 
     /// Call it before the members or raft's configuration change, on followers, too.
-    pub fn meet(&mut self, members: &[Member], configuration: &Configuration) {
+    pub(crate) fn meet(&mut self, members: &[Member], configuration: &Configuration) {
         self.membership.meet(members, configuration);
     }
 
     /// Called when the gossip members have changed. `count` is the size of the pool.
-    pub fn members_changed(&mut self, count: usize, now: Moment) {
+    pub(crate) fn members_changed(&mut self, count: usize, now: Moment) {
         // Many agents may join at once, so avoid reconciling for each one.
         let pause = PAUSE_PER_MEMBER_NS.saturating_mul(i64::try_from(count).unwrap_or(i64::MAX));
         self.look_soon(Task::Catalog, now.after_ns(pause));
@@ -253,7 +253,7 @@ impl Tasks {
     }
 
     /// Handles the effects of an applied command.
-    pub fn applied(&mut self, effects: &[Effect], index: Index, now: Moment) {
+    pub(crate) fn applied(&mut self, effects: &[Effect], index: Index, now: Moment) {
         for effect in effects {
             match effect {
                 Effect::SessionCreated { id, ttl_ns } => self.sessions.start(id, *ttl_ns, now),
@@ -269,40 +269,40 @@ impl Tasks {
     }
 
     /// Called when tombstones up to `index` have been removed.
-    pub fn tombstones_removed(&mut self, index: Index) {
+    pub(crate) fn tombstones_removed(&mut self, index: Index) {
         self.tombstones.removed(index);
     }
 
     /// Called when keys have been locked.
-    pub fn locked(&mut self, keys: &[state::kv::Key]) {
+    pub(crate) fn locked(&mut self, keys: &[state::kv::Key]) {
         for key in keys {
             self.lock_delays.locked(key);
         }
     }
 
     /// Called when tokens or policies have changed.
-    pub fn acls_changed(&mut self, now: Moment) {
+    pub(crate) fn acls_changed(&mut self, now: Moment) {
         self.look_soon(Task::Acl, now.after_ns(RETRY_NS));
     }
 
-    pub fn config_entries_changed(&mut self, now: Moment) {
+    pub(crate) fn config_entries_changed(&mut self, now: Moment) {
         self.look_soon(Task::ApiGateways, now.after_ns(STATUS_DELAY_NS));
     }
 
-    pub fn renew(&mut self, session: &Session, now: Moment) -> bool {
+    pub(crate) fn renew(&mut self, session: &Session, now: Moment) -> bool {
         self.sessions.renew(session, now)
     }
 
-    pub fn is_lock_delayed(&self, key: &[u8], now: Moment) -> bool {
+    pub(crate) fn is_lock_delayed(&self, key: &[u8], now: Moment) -> bool {
         self.lock_delays.holds(key, now)
     }
 
-    pub fn timed_sessions(&self) -> usize {
+    pub(crate) fn timed_sessions(&self) -> usize {
         self.sessions.len()
     }
 
     /// When the leader has something to do next.
-    pub fn deadline(&self) -> Option<Moment> {
+    pub(crate) fn deadline(&self) -> Option<Moment> {
         let looks = self.next_look.iter().filter(|(task, _)| !self.waits(**task)).map(|(_, at)| *at).min();
         [self.sessions.deadline(), self.tombstones.deadline(), looks].into_iter().flatten().min()
     }
@@ -316,12 +316,12 @@ impl Tasks {
     }
 
     /// Whether every task has run and no proposal is pending.
-    pub fn are_done(&self, now: Moment) -> bool {
+    pub(crate) fn are_done(&self, now: Moment) -> bool {
         self.proposed.is_empty() && self.next_look.values().all(|at| *at > now)
     }
 
     /// Runs the tasks that are due and returns their actions.
-    pub fn due(&mut self, look: &TaskContext<'_>) -> (Vec<Action>, Vec<Notice>) {
+    pub(crate) fn due(&mut self, look: &TaskContext<'_>) -> (Vec<Action>, Vec<Notice>) {
         let timer = |command| Action { task: None, about: String::new(), what: ActionKind::Write(command) };
         let mut actions: Vec<Action> = self.sessions.due(look.state, look.now).into_iter().map(timer).collect();
         actions.extend(self.tombstones.due(look.now).map(timer));
@@ -412,7 +412,7 @@ impl Tasks {
     }
 
     /// Reports the health of the servers.
-    pub fn report(&mut self, look: &TaskContext<'_>) -> Report {
+    pub(crate) fn report(&mut self, look: &TaskContext<'_>) -> Report {
         let config = look.state.autopilot_config().cloned().unwrap_or_default();
         let servers = autopilot::servers(look, &config);
         self.stability.note(&servers, look.now, look.wall);
@@ -420,7 +420,7 @@ impl Tasks {
     }
 
     /// Describes an action in a log message.
-    pub fn describe(action: &Action) -> Option<Notice> {
+    pub(crate) fn describe(action: &Action) -> Option<Notice> {
         let text = match &action.what {
             ActionKind::Change(Change::Put(peer)) => {
                 format!("adding server: id={} address={} voter={}", peer.id, peer.address, peer.voter)
@@ -438,14 +438,14 @@ impl Tasks {
     }
 
     /// Records that an action was proposed with this number.
-    pub fn note_proposed(&mut self, number: u64, action: Action) {
+    pub(crate) fn note_proposed(&mut self, number: u64, action: Action) {
         if let Action { task: Some(task), about, .. } = action {
             self.proposed.insert(number, Proposed { task, about });
         }
     }
 
     /// Records that an action could not be proposed.
-    pub fn note_refused(&mut self, action: Action, error: &Error, now: Moment) -> Option<Notice> {
+    pub(crate) fn note_refused(&mut self, action: Action, error: &Error, now: Moment) -> Option<Notice> {
         let Action { task: Some(task), about, .. } = action else { return None };
         // If a member's data is invalid, retry only after something changes.
         let is_lasting = matches!(error, Error::Unfit(_));
@@ -456,7 +456,12 @@ impl Tasks {
     }
 
     /// Handles the result of the proposal with this number.
-    pub fn answered(&mut self, number: u64, answer: Result<Option<&Outcome>, &Error>, now: Moment) -> Option<Notice> {
+    pub(crate) fn answered(
+        &mut self,
+        number: u64,
+        answer: Result<Option<&Outcome>, &Error>,
+        now: Moment,
+    ) -> Option<Notice> {
         let Proposed { task, about } = self.proposed.remove(&number)?;
         match answer {
             Ok(Some(Outcome::Failed(error))) => Some(Notice::error(format!("{about}: {error}"))),

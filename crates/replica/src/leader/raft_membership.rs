@@ -63,13 +63,13 @@ pub(super) struct RaftMembership {
 
 impl RaftMembership {
     /// Resets the failure timers, so that a new leader gives every failed server the full grace period.
-    pub fn lead(&mut self) {
+    pub(super) fn lead(&mut self) {
         self.servers.clear();
     }
 
     /// Records the servers known to gossip and raft. Call this before either changes, so that removed servers are
     /// remembered.
-    pub fn meet(&mut self, members: &[Member], configuration: &Configuration) {
+    pub(super) fn meet(&mut self, members: &[Member], configuration: &Configuration) {
         let is_known = |id: &String| {
             configuration.peer(id).is_some() || members.iter().any(|member| member.id.eq_ignore_ascii_case(id))
         };
@@ -96,13 +96,13 @@ impl RaftMembership {
     }
 
     /// Whether a server will be promoted as soon as it catches up, which makes frequent checks worthwhile.
-    pub fn has_pending_promotion(&self, servers: &[ServerFacts]) -> bool {
+    pub(super) fn has_pending_promotion(&self, servers: &[ServerFacts]) -> bool {
         let waits = |server: &&ServerFacts| server.status == Some(Status::Alive) && !server.votes();
         servers.iter().filter(waits).any(|server| server.peer.is_none() || self.is_trusted(&server.id))
     }
 
     /// The next step, if there is one. `patience_ns` is how long a failed server keeps its vote.
-    pub fn decide(
+    pub(super) fn decide(
         &mut self,
         servers: &[ServerFacts],
         stability: &Stability,

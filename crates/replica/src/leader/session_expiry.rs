@@ -27,7 +27,7 @@ pub(super) struct SessionExpiry {
 
 impl SessionExpiry {
     /// Starts the timers of all sessions from the beginning.
-    pub fn restart(&mut self, state: &State, now: Moment) {
+    pub(super) fn restart(&mut self, state: &State, now: Moment) {
         *self = SessionExpiry::default();
         for session in state.sessions() {
             self.renew(session, now);
@@ -35,12 +35,12 @@ impl SessionExpiry {
     }
 
     /// How many timers are running.
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.expiry_by_session.len()
     }
 
     /// Starts the timer of a session again. Returns false if its destruction is already proposed.
-    pub fn renew(&mut self, session: &Session, now: Moment) -> bool {
+    pub(super) fn renew(&mut self, session: &Session, now: Moment) -> bool {
         let is_in_time = !self.ending.contains(&session.id);
         if is_in_time {
             self.start(&session.id, session.ttl_ns(), now);
@@ -49,7 +49,7 @@ impl SessionExpiry {
     }
 
     /// Starts the timer of a session.
-    pub fn start(&mut self, id: &str, ttl_ns: i64, now: Moment) {
+    pub(super) fn start(&mut self, id: &str, ttl_ns: i64, now: Moment) {
         self.stop(id);
         if ttl_ns > 0 {
             self.set(id, now.after_ns(ttl_ns.saturating_mul(TTL_FACTOR)));
@@ -62,7 +62,7 @@ impl SessionExpiry {
     }
 
     /// Stops the timer of a session that is gone.
-    pub fn stop(&mut self, id: &str) {
+    pub(super) fn stop(&mut self, id: &str) {
         self.ending.remove(id);
         if let Some(at) = self.expiry_by_session.remove(id) {
             self.sessions_by_expiry.remove(&(at, id.to_owned()));
@@ -70,12 +70,12 @@ impl SessionExpiry {
     }
 
     /// The proposed entries were not stored, so these sessions live on until their timers expire again.
-    pub fn not_stored(&mut self) {
+    pub(super) fn not_stored(&mut self) {
         self.ending.clear();
     }
 
     /// Returns commands that destroy expired sessions. Each is retried after a short delay until it is applied.
-    pub fn due(&mut self, state: &State, now: Moment) -> Vec<Command> {
+    pub(super) fn due(&mut self, state: &State, now: Moment) -> Vec<Command> {
         let expired = self.sessions_by_expiry.iter().take_while(|(at, _)| *at <= now);
         let expired: Vec<String> = expired.take(EXPIRIES_PER_TURN).map(|(_, id)| id.clone()).collect();
         let mut commands = Vec::new();
@@ -90,7 +90,7 @@ impl SessionExpiry {
         commands
     }
 
-    pub fn deadline(&self) -> Option<Moment> {
+    pub(super) fn deadline(&self) -> Option<Moment> {
         self.sessions_by_expiry.first().map(|(at, _)| *at)
     }
 }

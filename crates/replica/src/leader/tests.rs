@@ -56,7 +56,7 @@ pub(crate) struct Scene {
 
 impl Scene {
     /// The leader has a node for the catalog.
-    pub fn with_node(name: &str) -> Self {
+    pub(crate) fn with_node(name: &str) -> Self {
         let node = Node { id: id(name), node: name.to_owned(), address: "10.0.1.97".to_owned(), ..Node::default() };
         let own = OwnNode { node, port: 8300, version: "1.22.0".to_owned(), has_coordinate: true };
         let servers = Configuration::founding(7, [(id(name), address(&server(name)))]);
@@ -64,7 +64,7 @@ impl Scene {
     }
 
     /// Voters that are alive and up to date.
-    pub fn with_servers(names: &[&str]) -> Self {
+    pub(crate) fn with_servers(names: &[&str]) -> Self {
         let members: Vec<Member> = names.iter().map(|name| server(name)).collect();
         let founders = members.iter().map(|member| (member.id.clone(), address(member)));
         let servers = Configuration::founding(7, founders);
@@ -72,11 +72,11 @@ impl Scene {
         Scene { progress: progress.collect(), members, servers, ..Scene::default() }
     }
 
-    pub fn progress_of(&mut self, name: &str) -> &mut Progress {
+    pub(crate) fn progress_of(&mut self, name: &str) -> &mut Progress {
         self.progress.entry(number_of(&id(name))).or_default()
     }
 
-    pub fn look(&self) -> TaskContext<'_> {
+    pub(crate) fn look(&self) -> TaskContext<'_> {
         TaskContext {
             state: &self.state,
             servers: &self.servers,

@@ -23,32 +23,32 @@ pub(super) struct Tombstones {
 
 impl Tombstones {
     /// Records that tombstones were created at this index.
-    pub fn made(&mut self, index: Index, now: Moment) {
+    pub(super) fn made(&mut self, index: Index, now: Moment) {
         if !index.is_zero() {
             self.remove_at.insert(step(now.after_ns(TTL_NS)), index);
         }
     }
 
     /// Records that tombstones up to this index were removed.
-    pub fn removed(&mut self, index: Index) {
+    pub(super) fn removed(&mut self, index: Index) {
         self.remove_at.retain(|_, due| *due > index);
     }
 
     /// The proposed removal was not stored: it is due again soon.
-    pub fn not_stored(&mut self, now: Moment) {
+    pub(super) fn not_stored(&mut self, now: Moment) {
         if let Some(index) = self.proposed.take() {
             self.remove_at.insert(now.after_ns(RETRY_NS), index);
         }
     }
 
-    pub fn due(&mut self, now: Moment) -> Option<Command> {
+    pub(super) fn due(&mut self, now: Moment) -> Option<Command> {
         let later = self.remove_at.split_off(&Moment(now.0 + 1));
         let reap_index = std::mem::replace(&mut self.remove_at, later).into_values().max()?;
         self.proposed = Some(reap_index);
         Some(Command::Tombstone(TombstoneRequest { op: "reap".to_owned(), reap_index, ..TombstoneRequest::default() }))
     }
 
-    pub fn deadline(&self) -> Option<Moment> {
+    pub(super) fn deadline(&self) -> Option<Moment> {
         self.remove_at.first_key_value().map(|(at, _)| *at)
     }
 }

@@ -44,7 +44,7 @@ pub(super) struct Rules {
 
 impl Registered {
     /// `of` is Go's name for the struct, for error messages.
-    pub fn read(claims: &Map<String, Value>, of: &str) -> Result<Registered, String> {
+    pub(super) fn read(claims: &Map<String, Value>, of: &str) -> Result<Registered, String> {
         let misfit = |value: &Value, name: &str, wanted: &str| {
             format!("json: cannot unmarshal {} into Go struct field {of}.{name} of type {wanted}", kind(value))
         };
@@ -82,7 +82,7 @@ impl Registered {
 
 impl Rules {
     /// Checks issuer, audience and validity period of a token with a valid signature.
-    pub fn check(&self, claims: &Registered, now: Duration) -> Result<(), String> {
+    pub(super) fn check(&self, claims: &Registered, now: Duration) -> Result<(), String> {
         let invalid = |reason: &str| Err(format!("error validating claims: {reason}"));
         let [expires, begins, issued] = [claims.expires, claims.begins, claims.issued].map(Option::unwrap_or_default);
         if [expires, begins, issued] == [0, 0, 0] {
@@ -118,7 +118,7 @@ impl Rules {
     }
 
     /// Checks the audience. Compat: OIDC provider tokens are only checked if audiences are configured.
-    pub fn check_audience(&self, claims: &Registered) -> Result<(), String> {
+    pub(super) fn check_audience(&self, claims: &Registered) -> Result<(), String> {
         if self.audiences.is_empty() || self.audiences.iter().any(|one| claims.audiences.contains(one)) {
             return Ok(());
         }

@@ -98,17 +98,17 @@ impl Default for RefreshIntervals {
 
 impl Issuers {
     #[cfg(test)]
-    pub fn with(patience: RefreshIntervals) -> Issuers {
+    pub(super) fn with(patience: RefreshIntervals) -> Issuers {
         Issuers { patience, ..Issuers::default() }
     }
 
     /// Evicts the issuer from the cache.
-    pub fn forget(&self, place: &KeySource) {
+    pub(super) fn forget(&self, place: &KeySource) {
         self.known.lock().remove(place);
     }
 
     /// Returns the issuer for this URL. A provider's discovery document is fetched only once.
-    pub async fn at(&self, place: &KeySource, outside: &OutboundRequests) -> Result<Arc<Issuer>, String> {
+    pub(super) async fn at(&self, place: &KeySource, outside: &OutboundRequests) -> Result<Arc<Issuer>, String> {
         if let Some(issuer) = self.known.lock().get(place) {
             return Ok(Arc::clone(issuer));
         }
@@ -123,7 +123,7 @@ impl Issuers {
 
 impl Issuer {
     /// Fetches a provider's discovery document. Does not fetch any keys.
-    pub async fn find(place: &KeySource, outside: &OutboundRequests) -> Result<Issuer, String> {
+    pub(super) async fn find(place: &KeySource, outside: &OutboundRequests) -> Result<Issuer, String> {
         let peer = outside.trusting(&place.authorities)?;
         let (provider, keys_url) = match place.kind {
             KeySourceKind::Keys => (None, place.url.clone()),
@@ -143,7 +143,7 @@ impl Issuer {
     }
 
     /// Fails unless this issuer signed the token.
-    pub async fn check_signature(&self, token: &SignedToken) -> Result<(), String> {
+    pub(super) async fn check_signature(&self, token: &SignedToken) -> Result<(), String> {
         let known = self.keys.lock().clone();
         let are_good = known.since.is_some_and(|since| since.elapsed() < self.patience.keys_good_for);
         if are_good && signed_by_one(token, &known.keys) {
@@ -174,14 +174,14 @@ impl Issuer {
     }
 
     /// Checks that the keys can be fetched.
-    pub async fn check_keys(&self) -> Result<(), String> {
+    pub(super) async fn check_keys(&self) -> Result<(), String> {
         fetch_keys(&self.peer, &self.keys_url).await.map(|_| ()).map_err(|reason| format!("fetching keys {reason}"))
     }
 }
 
 impl Provider {
     /// The allowed signature algorithms, unless the auth method configures them.
-    pub fn algorithms(&self) -> Vec<String> {
+    pub(super) fn algorithms(&self) -> Vec<String> {
         if self.algorithms.is_empty() { vec![DEFAULT_ALGORITHM.to_owned()] } else { self.algorithms.clone() }
     }
 }

@@ -68,7 +68,7 @@ enum TrustedKeys {
 }
 
 impl Method {
-    pub fn read(method: &AuthMethod) -> Result<Method, String> {
+    pub(super) fn read(method: &AuthMethod) -> Result<Method, String> {
         let written: RawConfig = super::written(method)?;
         let trust = written.trust()?;
         if let Some(unknown) = written.algorithms.iter().find(|name| !ALGORITHMS.contains(&name.as_str())) {
@@ -88,7 +88,7 @@ impl Method {
     }
 
     /// Refuses weak keys, and issuers that cannot be reached.
-    pub async fn check(&self, outside: &OutboundRequests, issuers: &Issuers) -> Result<(), String> {
+    pub(super) async fn check(&self, outside: &OutboundRequests, issuers: &Issuers) -> Result<(), String> {
         let place = match &self.trust {
             TrustedKeys::Issuer(place) => place,
             // Weak keys are refused here and not when reading the configuration: methods restored from an archive may
@@ -115,7 +115,7 @@ impl Method {
     }
 
     /// Verifies a token and returns the identity of its bearer.
-    pub async fn verify(
+    pub(super) async fn verify(
         &self,
         outside: &OutboundRequests,
         issuers: &Issuers,
@@ -199,7 +199,7 @@ impl Method {
     }
 
     /// An identity with these claims. Mapped names without a claim have an empty value.
-    pub fn identity(&self, values: BTreeMap<String, String>, lists: BTreeMap<String, Vec<String>>) -> Identity {
+    pub(super) fn identity(&self, values: BTreeMap<String, String>, lists: BTreeMap<String, Vec<String>>) -> Identity {
         let fill = |name: &String| (format!("value.{name}"), values.get(name).cloned().unwrap_or_default());
         Identity {
             values: self.claim_mappings.values().map(fill).collect(),

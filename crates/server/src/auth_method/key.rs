@@ -55,7 +55,7 @@ impl Kind {
 
 impl Key {
     /// Parses a PEM public key or certificate.
-    pub fn from_pem(pem: &str) -> Result<Key, &'static str> {
+    pub(super) fn from_pem(pem: &str) -> Result<Key, &'static str> {
         const NONE: &str = "data does not contain any valid RSA, ECDSA, or ED25519 public keys";
         if !pem.contains("-----BEGIN ") {
             return Err(NONE);
@@ -76,7 +76,7 @@ impl Key {
 
     /// Parses a key of a JSON web key set. Keys that are unknown, too small, or for encryption are ignored, as RFC 7517
     /// demands: a set may hold keys for other purposes. Symmetric keys are ignored too, because a set is public.
-    pub fn from_jwk(jwk: &Value) -> Option<Key> {
+    pub(super) fn from_jwk(jwk: &Value) -> Option<Key> {
         let text = |name: &str| jwk.get(name).and_then(Value::as_str);
         let bytes = |name: &str| base64url(text(name)?).ok();
         if text("use") == Some("enc") {
@@ -100,16 +100,16 @@ impl Key {
     }
 
     /// Whether the key has a supported size.
-    pub fn is_strong(&self) -> bool {
+    pub(super) fn is_strong(&self) -> bool {
         self.kind != Kind::OddRsa
     }
 
-    pub fn is_called(&self, id: &str) -> bool {
+    pub(super) fn is_called(&self, id: &str) -> bool {
         self.id == id
     }
 
     /// Whether this key verifies the token's signature.
-    pub fn signed(&self, token: &SignedToken) -> bool {
+    pub(super) fn signed(&self, token: &SignedToken) -> bool {
         let algorithm = self.kind.algorithm(&token.algorithm);
         algorithm.is_some_and(|it| it.verify_sig(&self.bytes, token.message.as_bytes(), &token.signature).is_ok())
     }

@@ -82,7 +82,7 @@ struct Status {
 }
 
 impl Method {
-    pub fn read(method: &AuthMethod) -> Result<Method, String> {
+    pub(super) fn read(method: &AuthMethod) -> Result<Method, String> {
         let written: RawConfig = super::written(method)?;
         let required = |name: &str| Err(format!("Config.{name} is required"));
         if written.host.is_empty() {
@@ -106,7 +106,7 @@ impl Method {
     }
 
     /// Verifies a token and returns the identity of its bearer.
-    pub async fn verify(&self, outside: &OutboundRequests, bearer: &str) -> Result<Identity, String> {
+    pub(super) async fn verify(&self, outside: &OutboundRequests, bearer: &str) -> Result<Identity, String> {
         SignedToken::parse(bearer).map_err(|reason| format!("failed to parse and validate JWT: {reason}"))?;
         let peer = outside.trusting(&self.authorities)?;
         let user = self.review(&peer, bearer).await?;

@@ -46,7 +46,7 @@ impl Default for OutboundRequests {
 
 impl OutboundRequests {
     /// Creates a client that trusts these CAs, or the system roots if `authorities` is empty.
-    pub fn trusting(&self, authorities: &str) -> Result<Peer, String> {
+    pub(super) fn trusting(&self, authorities: &str) -> Result<Peer, String> {
         let tls = if authorities.is_empty() {
             Settings::default().when_needed()
         } else {
@@ -60,11 +60,11 @@ impl OutboundRequests {
 }
 
 impl Peer {
-    pub async fn get(&self, url: &str) -> Result<HttpResponse, String> {
+    pub(super) async fn get(&self, url: &str) -> Result<HttpResponse, String> {
         self.ask("GET", url, &[], Bytes::new()).await
     }
 
-    pub async fn ask(
+    pub(super) async fn ask(
         &self,
         method: &str,
         url: &str,
@@ -96,7 +96,7 @@ impl Peer {
 
 impl HttpResponse {
     /// The beginning of the body, for an error message.
-    pub fn shown(&self) -> String {
+    pub(super) fn shown(&self) -> String {
         String::from_utf8_lossy(&self.body).chars().take(SHOWN_CHARS_MAX).collect()
     }
 }

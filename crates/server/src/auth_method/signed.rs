@@ -29,7 +29,7 @@ pub(super) struct SignedToken {
 
 impl SignedToken {
     /// Parses a token in compact form. Whitespace is ignored, since files end with a line break.
-    pub fn parse(text: &str) -> Result<SignedToken, String> {
+    pub(super) fn parse(text: &str) -> Result<SignedToken, String> {
         let text: String = text.split_whitespace().collect();
         let parts: Vec<&str> = text.split('.').collect();
         let [header, payload, signature] = parts[..] else {

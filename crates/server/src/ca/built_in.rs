@@ -22,14 +22,14 @@ pub(super) struct BuiltIn {
 
 impl BuiltIn {
     /// Uses the stored key for these settings, if there is one.
-    pub fn new(settings: settings::BuiltIn, common: Common, is_primary: bool, stored: &Authority) -> Self {
+    pub(super) fn new(settings: settings::BuiltIn, common: Common, is_primary: bool, stored: &Authority) -> Self {
         let ids = settings.state_ids(&common, is_primary);
         let found = ids.iter().find_map(|id| stored.keys.get(id)).cloned().unwrap_or_default();
         let [id, ..] = ids;
         BuiltIn { settings, state: ProviderState { id, ..found }, common, is_primary }
     }
 
-    pub async fn root(&mut self, id: &SpiffeId) -> Result<String, Error> {
+    pub(super) async fn root(&mut self, id: &SpiffeId) -> Result<String, Error> {
         if self.state.root_cert.is_empty() {
             let key = if self.settings.private_key.is_empty() {
                 generate_key(self.common.key_kind()?).await?
@@ -48,30 +48,30 @@ impl BuiltIn {
         Ok(self.state.root_cert.clone())
     }
 
-    pub fn intermediate(&self) -> Option<Certificate> {
+    pub(super) fn intermediate(&self) -> Option<Certificate> {
         self.issuer().ok().map(|issuer| issuer.certificate().clone())
     }
 
-    pub async fn request_intermediate(&mut self, id: &SpiffeId) -> Result<String, Error> {
+    pub(super) async fn request_intermediate(&mut self, id: &SpiffeId) -> Result<String, Error> {
         let key = generate_key(self.common.key_kind()?).await?;
         self.state.private_key = key.pem().clone();
         Csr::for_intermediate(&key, id, &authority_name(BUILT_IN, false, rand::random(), &id.trust_domain))
     }
 
-    pub fn install_intermediate(&mut self, intermediate: &Certificate, root: &Certificate) -> Result<(), Error> {
+    pub(super) fn install_intermediate(&mut self, intermediate: &Certificate, root: &Certificate) -> Result<(), Error> {
         (self.state.intermediate_cert, self.state.root_cert) = (intermediate.pem(), root.pem());
         self.issuer().map(drop)
     }
 
-    pub fn sign_leaf(&self, csr: &Csr) -> Result<Certificate, Error> {
+    pub(super) fn sign_leaf(&self, csr: &Csr) -> Result<Certificate, Error> {
         self.issuer()?.sign_leaf(csr, terms(self.common.leaf_ttl.to_std()))
     }
 
-    pub fn sign_intermediate(&self, csr: &Csr, name: &str) -> Result<Certificate, Error> {
+    pub(super) fn sign_intermediate(&self, csr: &Csr, name: &str) -> Result<Certificate, Error> {
         self.issuer()?.sign_intermediate(csr, name, terms(self.common.intermediate_ttl.to_std()))
     }
 
-    pub fn cross_sign(&self, root: &Certificate) -> Result<Certificate, Error> {
+    pub(super) fn cross_sign(&self, root: &Certificate) -> Result<Certificate, Error> {
         if self.settings.disable_cross_signing {
             return Err(Error::new("The current CA Provider does not support cross-signing"));
         }

@@ -35,7 +35,7 @@ pub(super) struct Limiter {
 
 impl Limiter {
     /// Waits until a request may be signed. Hold the permit while signing.
-    pub async fn admit(&self, limits: &Common) -> Result<OwnedSemaphorePermit, Error> {
+    pub(super) async fn admit(&self, limits: &Common) -> Result<OwnedSemaphorePermit, Error> {
         let now = Instant::now();
         let mut size = CONCURRENT_MAX;
         if limits.csr_max_per_second > 0.0 {

@@ -26,7 +26,7 @@ pub(super) enum Keys {
 
 impl Provider {
     /// The provider of a configuration, which need not be the stored one.
-    pub async fn open(server: &Server, config: &Config, stored: &Authority) -> Result<Self, Error> {
+    pub(super) async fn open(server: &Server, config: &Config, stored: &Authority) -> Result<Self, Error> {
         let is_primary = server.remote_primary().is_none();
         let is_known = [settings::BUILT_IN, settings::VAULT].contains(&config.provider.as_str());
         let context = if is_known { "error configuring provider" } else { "could not initialize provider" };
@@ -57,7 +57,7 @@ impl Provider {
     }
 
     /// Lets later requests use this provider's session with Vault, and ends any other.
-    pub fn keep_session(&self, server: &Server) {
+    pub(super) fn keep_session(&self, server: &Server) {
         *server.shared.ca.vault.lock() = match &self.keys {
             Keys::Vault(vault) => Some(Arc::clone(vault)),
             Keys::BuiltIn(_) => None,
@@ -65,7 +65,7 @@ impl Provider {
     }
 
     /// The root certificate as PEM. It is created if there is none. Only for the primary datacenter.
-    pub async fn root(&mut self) -> Result<String, ca::Error> {
+    pub(super) async fn root(&mut self) -> Result<String, ca::Error> {
         match &mut self.keys {
             Keys::BuiltIn(own) => own.root(&self.id).await,
             Keys::Vault(vault) => vault.root(&self.id).await,
@@ -74,7 +74,7 @@ impl Provider {
 
     /// The intermediate that signs leaves. `sign` is asked for a new one if there is none below `root`, or if half of
     /// its lifetime has passed.
-    pub async fn intermediate<F>(
+    pub(super) async fn intermediate<F>(
         &mut self,
         root: &Certificate,
         sign: impl FnOnce(String) -> F,
@@ -119,14 +119,14 @@ impl Provider {
         }
     }
 
-    pub async fn sign_leaf(&self, csr: &Csr) -> Result<Certificate, ca::Error> {
+    pub(super) async fn sign_leaf(&self, csr: &Csr) -> Result<Certificate, ca::Error> {
         match &self.keys {
             Keys::BuiltIn(own) => own.sign_leaf(csr),
             Keys::Vault(vault) => vault.sign_leaf(csr).await,
         }
     }
 
-    pub async fn sign_intermediate(&self, csr: &Csr) -> Result<Certificate, ca::Error> {
+    pub(super) async fn sign_intermediate(&self, csr: &Csr) -> Result<Certificate, ca::Error> {
         // Consul's requests have no subject, but OpenSSL cannot build a chain through an authority without one.
         let generated = || ca::authority_name(settings::BUILT_IN, false, rand::random(), &self.id.trust_domain);
         let name = csr.common_names.first().cloned().unwrap_or_else(generated);
@@ -136,7 +136,7 @@ impl Provider {
         }
     }
 
-    pub async fn cross_sign(&self, root: &Certificate) -> Result<Certificate, ca::Error> {
+    pub(super) async fn cross_sign(&self, root: &Certificate) -> Result<Certificate, ca::Error> {
         match &self.keys {
             Keys::BuiltIn(own) => own.cross_sign(root),
             Keys::Vault(vault) => vault.cross_sign(root).await,

@@ -50,7 +50,7 @@ impl Endpoint for BootstrapTokens {
         let secret = if secret.is_empty() { Secret::new(fresh_id()) } else { secret };
         let accessor = fresh_id();
         let token = Token::management(&accessor, secret, "Bootstrap Token (Global Management)", wall_clock());
-        let state = server.change_acls(AclCommand::Bootstrap(TokenBootstrap { token, reset_index })).await?;
+        let state = server.change_acls(AclCommand::Bootstrap(Box::new(TokenBootstrap { token, reset_index }))).await?;
         let made = state.acl_token(&accessor).map(Arc::unwrap_or_clone);
         made.ok_or_else(|| state::Error::failed("the token was deleted right after it was created").into())
     }

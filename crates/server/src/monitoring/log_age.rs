@@ -14,7 +14,7 @@ pub(super) struct LogAge(VecDeque<(u64, Instant)>);
 
 impl LogAge {
     /// Takes a sample of the log's range, and returns the age of its first entry.
-    pub fn sample(&mut self, first: u64, last: u64, now: Instant) -> Duration {
+    pub(super) fn sample(&mut self, first: u64, last: u64, now: Instant) -> Duration {
         if self.0.len() >= SAMPLES_MAX {
             self.0 = self.0.iter().copied().step_by(2).collect();
         }

@@ -64,7 +64,7 @@ pub(super) struct Messages {
 }
 
 impl Messages {
-    pub fn new() -> Self {
+    pub(super) fn new() -> Self {
         Messages {
             followers: BTreeMap::new(),
             heartbeat: Exchange::new(histogram!("consul.raft.rpc.processHeartbeat")),
@@ -73,7 +73,7 @@ impl Messages {
         }
     }
 
-    pub fn received(&mut self, message: &Message) {
+    pub(super) fn received(&mut self, message: &Message) {
         match (message.get_msg_type(), self.followers.get_mut(&message.from)) {
             (MessageType::MsgHeartbeat, _) => self.heartbeat.begin(0),
             (MessageType::MsgAppend, _) => self.append.begin(0),
@@ -87,7 +87,7 @@ impl Messages {
         }
     }
 
-    pub fn sending(&mut self, peer: &Peer, message: &Message) {
+    pub(super) fn sending(&mut self, peer: &Peer, message: &Message) {
         match (message.get_msg_type(), message.entries.last()) {
             (MessageType::MsgHeartbeat, _) => self.follower(peer, message.to).heartbeat.begin(0),
             (MessageType::MsgAppend, Some(last)) => {

@@ -45,7 +45,7 @@ pub(crate) struct ReplicaMeter {
 }
 
 impl ReplicaMeter {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         counter!("consul.raft.state.follower").increment(1);
         ReplicaMeter {
             role: Role::Follower,

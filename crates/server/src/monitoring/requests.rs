@@ -44,7 +44,7 @@ impl Default for RequestMeter {
 
 impl RequestMeter {
     /// The timer of a frequent command. The others are in [`timer_name`].
-    pub fn timer(&self, command: &Command) -> Option<&Histogram> {
+    pub(crate) fn timer(&self, command: &Command) -> Option<&Histogram> {
         match command {
             Command::Register(_) => Some(&self.register),
             Command::Deregister(_) => Some(&self.deregister),
@@ -102,7 +102,7 @@ struct Call {
 
 impl CallTimer {
     /// A call that ends without this counts as an error.
-    pub fn succeeded(self) {
+    pub(crate) fn succeeded(self) {
         if let Some(mut call) = self.0 {
             call.errored = false;
         }

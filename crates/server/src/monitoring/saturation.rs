@@ -14,12 +14,12 @@ pub(crate) struct Saturation {
 }
 
 impl Saturation {
-    pub fn new(name: &'static str) -> Self {
+    pub(crate) fn new(name: &'static str) -> Self {
         Saturation { samples: metrics::histogram!(name), since: Instant::now(), busy: Duration::ZERO }
     }
 
     /// Adds work that has just ended, and records a sample from 0 to 1 if the period is over.
-    pub fn add(&mut self, busy: Duration) {
+    pub(crate) fn add(&mut self, busy: Duration) {
         self.busy += busy;
         let period = self.since.elapsed();
         if period >= PERIOD {

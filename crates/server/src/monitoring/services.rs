@@ -32,7 +32,7 @@ struct Counters {
 impl ServiceMeter {
     /// Counts an answered query if it is about a service. For other types of query this compiles to nothing.
     #[inline]
-    pub fn count<Q: Query>(&self, query: &Q, answer: &CacheableResult<Q::Answer>) {
+    pub(crate) fn count<Q: Query>(&self, query: &Q, answer: &CacheableResult<Q::Answer>) {
         let (query, answer): (&dyn Any, &dyn Any) = (query, answer);
         if let (Some(CatalogServiceNodes(query)), Some(answer)) = (query.downcast_ref(), answer.downcast_ref()) {
             self.count_in("catalog", query, is_empty::<state::catalog::ServiceNode>(answer));
@@ -42,7 +42,7 @@ impl ServiceMeter {
     }
 
     /// Releases the counters, so that those of services that are no longer queried can expire.
-    pub fn clear(&self) {
+    pub(crate) fn clear(&self) {
         *self.0.write() = HashMap::new();
     }
 

@@ -34,7 +34,7 @@ pub struct TableStatus {
 
 /// The progress of each table. Kept by the leader.
 #[derive(Debug, Default)]
-pub struct Replicated(Mutex<Inner>);
+pub(crate) struct Replicated(Mutex<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {

@@ -128,7 +128,7 @@ pub(crate) struct Origin {
 }
 
 impl Options {
-    pub fn of(datacenter: &str, options: &ReadOptions, may: &dyn Authorizer) -> Self {
+    pub(super) fn of(datacenter: &str, options: &ReadOptions, may: &dyn Authorizer) -> Self {
         Options {
             datacenter: datacenter.to_owned(),
             token: may.secret().cloned().unwrap_or_default(),
@@ -141,7 +141,7 @@ impl Options {
         }
     }
 
-    pub fn mode(&self) -> ReadMode {
+    pub(super) fn mode(&self) -> ReadMode {
         match (self.require_consistent, self.allow_stale) {
             (true, _) => ReadMode::Consistent,
             (false, true) => ReadMode::Stale,
@@ -149,7 +149,7 @@ impl Options {
         }
     }
 
-    pub fn read_options(&self) -> ReadOptions {
+    pub(super) fn read_options(&self) -> ReadOptions {
         let wait = u64::try_from(self.max_query_time).ok().map(Duration::from_nanos);
         ReadOptions::blocking(Index(self.min_query_index), wait, self.mode(), &mut rand::rng())
     }
@@ -183,7 +183,7 @@ impl From<QueryMeta> for Meta {
 }
 
 impl Meta {
-    pub fn facts(&self, mode: ReadMode) -> QueryMeta {
+    pub(crate) fn facts(&self, mode: ReadMode) -> QueryMeta {
         QueryMeta {
             index: Index(self.index.max(1)),
             known_leader: self.known_leader,

@@ -22,7 +22,7 @@ pub(super) struct RemoteFeed {
 
 impl RemoteFeed {
     /// Returns a receiver for the current and future revisions. Updates stop when the handle is dropped.
-    pub async fn follow(
+    pub(super) async fn follow(
         self,
         server: Server,
     ) -> Result<(watch::Receiver<Arc<Revision>>, AbortOnDropHandle<()>), Error> {

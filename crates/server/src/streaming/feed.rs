@@ -29,7 +29,7 @@ pub(super) struct Subject {
 }
 
 impl Subject {
-    pub fn query(&self) -> HealthServiceNodes {
+    pub(super) fn query(&self) -> HealthServiceNodes {
         let Subject { service, peer, connect } = self.clone();
         HealthServiceNodes(ServiceQuery { service_name: service, peer_name: peer, connect, ..ServiceQuery::default() })
     }
@@ -60,7 +60,7 @@ impl Instance {
             && checks.into_iter().all(|(ours, theirs)| same(ours, theirs))
     }
 
-    pub fn may_be_seen(&self, may: &dyn Authorizer) -> bool {
+    pub(super) fn may_be_seen(&self, may: &dyn Authorizer) -> bool {
         may.allows_everything()
             || (may.allows(Need::read(Resource::Node(&self.row.node.node)))
                 && may.allows(Need::read(Resource::Service(&self.row.service.service))))
@@ -91,7 +91,7 @@ pub(super) enum Change {
 }
 
 impl Change {
-    pub fn instance(&self) -> &Instance {
+    pub(super) fn instance(&self) -> &Instance {
         match self {
             Change::Put(instance) | Change::Gone(instance) => instance,
         }
@@ -99,7 +99,7 @@ impl Change {
 }
 
 impl Revision {
-    pub fn after(before: &Revision, index: Index, rows: Vec<CheckServiceNode>, generation: u64) -> Self {
+    pub(super) fn after(before: &Revision, index: Index, rows: Vec<CheckServiceNode>, generation: u64) -> Self {
         let instances = rows.into_iter().map(|row| {
             let key = (row.node.node.clone(), row.service.id.clone());
             let known = before.instances.get(&key).filter(|known| known.is(&row));
@@ -112,7 +112,7 @@ impl Revision {
     }
 
     /// The changes since an earlier revision of the same generation.
-    pub fn since(&self, seen: &Revision) -> Vec<Change> {
+    pub(super) fn since(&self, seen: &Revision) -> Vec<Change> {
         match self.number - seen.number {
             0 => Vec::new(),
             1 => self.changes.clone(),
@@ -147,7 +147,7 @@ pub(super) struct Feed {
 
 impl Feed {
     /// Returns a receiver for the current and future revisions.
-    pub fn revisions(&self) -> watch::Receiver<Arc<Revision>> {
+    pub(super) fn revisions(&self) -> watch::Receiver<Arc<Revision>> {
         self.revisions.clone()
     }
 }

@@ -37,7 +37,7 @@ pub fn next_acl_task(
     if !secret.is_empty() && !secret.is_placeholder() && state.acl.stored_token_by_secret(secret.expose()).is_none() {
         let token = Token::management(fresh_accessor, secret.clone(), "Initial Management Token", now);
         return Some(match state.acl_bootstrapped() {
-            None => AclCommand::Bootstrap(TokenBootstrap { token, reset_index: Index(0) }),
+            None => AclCommand::Bootstrap(Box::new(TokenBootstrap { token, reset_index: Index(0) })),
             Some(_) => set(token),
         });
     }

@@ -302,7 +302,7 @@ pub enum AclCommand {
     /// Type 4.
     Legacy(LegacyRequest),
     /// Type 11.
-    Bootstrap(TokenBootstrap),
+    Bootstrap(Box<TokenBootstrap>),
     /// Type 17.
     TokenSet(TokenBatchSet),
     /// Type 18.
@@ -369,7 +369,7 @@ pub(crate) fn apply(state: &mut State, apply: &mut Apply, command: AclCommand) -
 fn run(state: &mut State, apply: &mut Apply, command: AclCommand) -> Result<(), Error> {
     match command {
         AclCommand::Legacy(request) => legacy::run(state, apply, request)?,
-        AclCommand::Bootstrap(request) => token::bootstrap(state, apply, request)?,
+        AclCommand::Bootstrap(request) => token::bootstrap(state, apply, *request)?,
         AclCommand::TokenSet(batch) => {
             let TokenBatchSet { tokens, cas, allow_missing_links, prohibit_unprivileged, from_replication } = batch;
             let rules = token::Rules { cas, allow_missing_links, prohibit_unprivileged, from_replication };

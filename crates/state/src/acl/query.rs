@@ -73,7 +73,7 @@ pub struct TokenRead {
 }
 
 /// See [`TokenRead::token_id_type`].
-pub const BY_ACCESSOR: &str = "accessor";
+pub(super) const BY_ACCESSOR: &str = "accessor";
 
 /// A token and, if requested, its policies and roles.
 #[derive(Debug, Clone, Default, PartialEq)]

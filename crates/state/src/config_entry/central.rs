@@ -154,7 +154,10 @@ mod upstream_list {
         config: Config,
     }
 
-    pub fn serialize<S: Serializer>(map: &BTreeMap<UpstreamKey, Config>, serializer: S) -> Result<S::Ok, S::Error> {
+    pub(super) fn serialize<S: Serializer>(
+        map: &BTreeMap<UpstreamKey, Config>,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
         let rows = map.iter().map(|((peer, name), config)| Row {
             upstream: UpstreamName { service_name: CompoundName { name: name.clone() }, peer: peer.clone() },
             config: config.clone(),
@@ -162,7 +165,7 @@ mod upstream_list {
         serializer.collect_seq(rows)
     }
 
-    pub fn deserialize<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeMap<UpstreamKey, Config>, D::Error> {
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeMap<UpstreamKey, Config>, D::Error> {
         let rows = Option::<Vec<Row>>::deserialize(d)?.unwrap_or_default();
         Ok(rows.into_iter().map(|row| ((row.upstream.peer, row.upstream.service_name.name), row.config)).collect())
     }

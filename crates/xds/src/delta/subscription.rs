@@ -50,7 +50,7 @@ pub(super) struct Subscription {
 
 impl Subscription {
     /// Starts with the first request, which says what the proxy has from an earlier stream.
-    pub fn open(kind: Kind, mut names: Vec<String>, versions: BTreeMap<String, String>) -> Result<Self, Fault> {
+    pub(super) fn open(kind: Kind, mut names: Vec<String>, versions: BTreeMap<String, String>) -> Result<Self, Fault> {
         check_size(names.iter())?;
         check_size(versions.keys())?;
         if names.is_empty() && kind.is_listed() {
@@ -65,7 +65,7 @@ impl Subscription {
         Ok(Subscription { names, held: held.collect(), unacknowledged: None, awaits_list: kind.is_listed() })
     }
 
-    pub fn change(&mut self, subscribe: Vec<String>, unsubscribe: &[String]) -> Result<(), Fault> {
+    pub(super) fn change(&mut self, subscribe: Vec<String>, unsubscribe: &[String]) -> Result<(), Fault> {
         for name in unsubscribe {
             self.names.remove(name);
             self.forget(name);
@@ -80,12 +80,12 @@ impl Subscription {
     }
 
     /// Notes that the proxy does not have a resource.
-    pub fn forget(&mut self, name: &str) {
+    pub(super) fn forget(&mut self, name: &str) {
         self.held.remove(name);
     }
 
     /// Takes the proxy's verdict on a response. Returns the resource that it has rejected, if that is certain.
-    pub fn acknowledge(&mut self, now: Duration, nonce: &str, is_accepted: bool) -> Option<String> {
+    pub(super) fn acknowledge(&mut self, now: Duration, nonce: &str, is_accepted: bool) -> Option<String> {
         let update = self.unacknowledged.take_if(|update| update.nonce == nonce)?;
         // Removals alone are not repeated: the proxy would reject them forever.
         if is_accepted || update.changed.is_empty() {
@@ -104,7 +104,7 @@ impl Subscription {
     }
 
     /// The next update, which counts as sent.
-    pub fn send(&mut self, now: Duration, number: u64, wanted: &Wanted, may_remove: bool) -> Option<&Update> {
+    pub(super) fn send(&mut self, now: Duration, number: u64, wanted: &Wanted, may_remove: bool) -> Option<&Update> {
         let due = self.outdated(wanted).filter(|(name, resource)| self.is_due(now, name, resource));
         let (suspects, mut changed): (Vec<String>, Vec<String>) = due
             .map(|(name, _)| name.clone())
@@ -139,16 +139,16 @@ impl Subscription {
     }
 
     /// The resources that the proxy has and should not have.
-    pub fn surplus<'a>(&'a self, wanted: &'a Wanted) -> impl Iterator<Item = &'a String> {
+    pub(super) fn surplus<'a>(&'a self, wanted: &'a Wanted) -> impl Iterator<Item = &'a String> {
         self.held.keys().filter(|name| !wanted.contains_key(*name))
     }
 
     /// Whether the proxy has acknowledged everything that it should have.
-    pub fn is_current(&self, wanted: &Wanted) -> bool {
+    pub(super) fn is_current(&self, wanted: &Wanted) -> bool {
         !self.awaits_list && self.unacknowledged.is_none() && self.outdated(wanted).next().is_none()
     }
 
-    pub fn unacknowledged_since(&self) -> Option<Duration> {
+    pub(super) fn unacknowledged_since(&self) -> Option<Duration> {
         self.unacknowledged.as_ref().map(|update| update.sent)
     }
 }

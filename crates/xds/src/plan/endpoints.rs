@@ -55,13 +55,13 @@ impl<'r> Endpoint<'r> {
         })
     }
 
-    pub fn has_hostname(&self) -> bool {
+    pub(super) fn has_hostname(&self) -> bool {
         self.host.parse::<IpAddr>().is_err()
     }
 }
 
 impl Endpoints<'_> {
-    pub fn assignment(&self, cluster: &Value) -> Value {
+    pub(super) fn assignment(&self, cluster: &Value) -> Value {
         let list = self.list.iter().map(|endpoint| {
             json!({
                 "endpoint": {"address": socket_address(endpoint.host, endpoint.port.into())},

@@ -63,7 +63,7 @@ pub(super) enum Protocol {
 }
 
 impl Protocol {
-    pub fn named(name: &str) -> Self {
+    pub(super) fn named(name: &str) -> Self {
         match name.to_ascii_lowercase().as_str() {
             "http" => Protocol::Http,
             "http2" => Protocol::Http2,
@@ -72,15 +72,15 @@ impl Protocol {
         }
     }
 
-    pub fn is_http(self) -> bool {
+    pub(super) fn is_http(self) -> bool {
         self != Protocol::Tcp
     }
 
-    pub fn is_http2(self) -> bool {
+    pub(super) fn is_http2(self) -> bool {
         matches!(self, Protocol::Http2 | Protocol::Grpc)
     }
 
-    pub fn alpn(self) -> &'static [&'static str] {
+    pub(super) fn alpn(self) -> &'static [&'static str] {
         match self {
             Protocol::Tcp => &[],
             Protocol::Http => &["http/1.1"],

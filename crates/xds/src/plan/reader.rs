@@ -24,11 +24,11 @@ pub(super) struct Instances<'r> {
 }
 
 impl<'r> Reader<'r> {
-    pub fn new(readings: &'r Readings) -> Self {
+    pub(super) fn new(readings: &'r Readings) -> Self {
         Reader { readings, inputs: BTreeSet::new(), is_pending: false, misses: 0 }
     }
 
-    pub fn get(&mut self, input: Input) -> Option<&'r Content> {
+    pub(super) fn get(&mut self, input: Input) -> Option<&'r Content> {
         let reading = self.readings.get(&input);
         self.inputs.insert(input);
         match reading {
@@ -43,12 +43,12 @@ impl<'r> Reader<'r> {
         None
     }
 
-    pub fn is_denied(&self, input: &Input) -> bool {
+    pub(super) fn is_denied(&self, input: &Input) -> bool {
         matches!(self.readings.get(input), Some(Reading::Denied))
     }
 
     /// `None` only while pending: a datacenter that cannot be reached must not keep its failover targets from working.
-    pub fn instances(&mut self, input: Input) -> Option<Instances<'r>> {
+    pub(super) fn instances(&mut self, input: Input) -> Option<Instances<'r>> {
         if let Some(reading @ (Reading::Failed | Reading::Denied)) = self.readings.get(&input) {
             self.inputs.insert(input);
             return Some(Instances { rows: &[], is_unknown: *reading == Reading::Failed });
@@ -58,22 +58,22 @@ impl<'r> Reader<'r> {
     }
 
     /// `Some(None)` if the entry is known not to exist.
-    pub fn entry(&mut self, kind: &'static str, name: &str) -> Option<Option<&'r Body>> {
+    pub(super) fn entry(&mut self, kind: &'static str, name: &str) -> Option<Option<&'r Body>> {
         let Content::Entry(entry) = self.get(Input::Entry { kind, name: name.to_owned() })? else { return None };
         Some(entry.as_ref().map(|entry| &entry.body))
     }
 
-    pub fn names(&mut self, input: Input) -> Option<&'r [String]> {
+    pub(super) fn names(&mut self, input: Input) -> Option<&'r [String]> {
         if let Content::Names(names) = self.get(input)? { Some(names) } else { None }
     }
 
-    pub fn gateway_services(&mut self, gateway: &str) -> Option<&'r [GatewayService]> {
+    pub(super) fn gateway_services(&mut self, gateway: &str) -> Option<&'r [GatewayService]> {
         let input = Input::GatewayServices { gateway: gateway.to_owned() };
         if let Content::GatewayServices(services) = self.get(input)? { Some(services) } else { None }
     }
 
     /// Adds the central defaults to a proxy of this service.
-    pub fn complete(&mut self, service: &str, proxy: &mut Proxy) -> Option<()> {
+    pub(super) fn complete(&mut self, service: &str, proxy: &mut Proxy) -> Option<()> {
         let services = proxy.upstreams.iter().filter(|upstream| upstream.destination_type != super::upstream::QUERY);
         let input = Input::Defaults {
             service: service.to_owned(),

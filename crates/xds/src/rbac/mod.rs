@@ -49,7 +49,7 @@ struct Rule {
 
 impl Translation<'_> {
     /// The rules for intentions that are ordered by precedence.
-    pub fn rules(mut self, intentions: &[Intention]) -> Value {
+    pub(crate) fn rules(mut self, intentions: &[Intention]) -> Value {
         let (mut named, mut sources) = (BTreeSet::new(), Vec::new());
         let mut others = if self.default_allows { Access::Everything } else { Access::Nothing };
         for intention in

@@ -7,7 +7,7 @@ use serde::Serialize;
 use crate::cli::client::{CLIENT, Failure, Path, Request, SERVER};
 use crate::cli::{Command, Exit, Invocation};
 
-pub const SET: Command = Command {
+pub(super) const SET: Command = Command {
     path: "acl set-agent-token",
     synopsis: "Assign tokens for the Consul Agent's usage",
     shape: "[options] TYPE TOKEN",

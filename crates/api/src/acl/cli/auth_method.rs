@@ -11,7 +11,7 @@ use crate::cli::client::{CLIENT, NAMESPACE, PARTITION, Path, Request, SERVER};
 use crate::cli::text::indented;
 use crate::cli::{Command, CommandError, Exit, Invocation};
 
-pub const COMMANDS: &[Command] = &[GROUP, CREATE, READ, UPDATE, DELETE, LIST];
+pub(super) const COMMANDS: &[Command] = &[GROUP, CREATE, READ, UPDATE, DELETE, LIST];
 
 const NAME: Flag = Flag::new("name", Kind::Text, "Name of the auth method.");
 const CONTENT: &[Flag] = &[

@@ -10,7 +10,7 @@ use crate::acl::cli::{FORMAT, META, Printable, fetch, find, require, show, store
 use crate::cli::client::{CLIENT, NAMESPACE, PARTITION, Path, Request, SERVER};
 use crate::cli::{Command, CommandError, Exit, Invocation};
 
-pub const COMMANDS: &[Command] = &[GROUP, CREATE, READ, UPDATE, DELETE, LIST];
+pub(super) const COMMANDS: &[Command] = &[GROUP, CREATE, READ, UPDATE, DELETE, LIST];
 
 const ID: Flag = Flag::new("id", Kind::Text, "ID of the binding rule, or a unique prefix of it.");
 const CONTENT: &[Flag] = &[

@@ -8,7 +8,7 @@ use crate::acl::cli::{FORMAT, Format, fetch, show, store};
 use crate::cli::client::{CLIENT, Request, SERVER};
 use crate::cli::{Command, Exit, Invocation};
 
-pub const BOOTSTRAP: Command = Command {
+pub(super) const BOOTSTRAP: Command = Command {
     path: "acl bootstrap",
     synopsis: "Bootstrap Consul's ACL system",
     shape: "[options]",

@@ -44,7 +44,7 @@ struct Expanded {
     token: Token,
 }
 
-pub fn read(invocation: &mut Invocation<'_>, request: Request, words: &str) -> Exit {
+pub(super) fn read(invocation: &mut Invocation<'_>, request: Request, words: &str) -> Exit {
     let answer = invocation.ask(request, words)?;
     let wrong = |failure| format!("{words}: {failure}");
     let expanded = Expanded { expansion: answer.json().map_err(wrong)?, token: answer.json().map_err(wrong)? };

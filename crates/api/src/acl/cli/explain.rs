@@ -8,7 +8,7 @@ use crate::acl::cli::{FORMAT, Printable, fetch, show};
 use crate::cli::client::{CLIENT, Request, SERVER};
 use crate::cli::{Command, Exit, Invocation};
 
-pub const EXPLAIN: Command = Command {
+pub(super) const EXPLAIN: Command = Command {
     path: "acl explain",
     synopsis: "Explain whether a token may do something, and why",
     shape: "[options] RESOURCE:ACCESS [NAME]",

@@ -14,25 +14,25 @@ use state::acl::{Link, NodeIdentity, ServiceIdentity};
 use crate::acl::cli::ids::{self, ObjectKind};
 use crate::cli::{CommandError, Invocation};
 
-pub const POLICY_ID: Flag =
+pub(super) const POLICY_ID: Flag =
     Flag::new("policy-id", Kind::List, "ID of a policy to link, or a unique prefix. May be given several times.");
-pub const POLICY_NAME: Flag =
+pub(super) const POLICY_NAME: Flag =
     Flag::new("policy-name", Kind::List, "Name of a policy to link. May be given several times.");
-pub const SERVICE_IDENTITY: Flag = Flag::new(
+pub(super) const SERVICE_IDENTITY: Flag = Flag::new(
     "service-identity",
     Kind::List,
     "A service identity, written SERVICE or SERVICE:DATACENTER1,DATACENTER2. May be given several times.",
 );
-pub const NODE_IDENTITY: Flag =
+pub(super) const NODE_IDENTITY: Flag =
     Flag::new("node-identity", Kind::List, "A node identity, written NODE:DATACENTER. May be given several times.");
-pub const VAR: Flag =
+pub(super) const VAR: Flag =
     Flag::new("var", Kind::List, "A variable of the templated policy, written NAME:VALUE. May be given several times.");
-pub const TEMPLATED: &[Flag] = &[
+pub(super) const TEMPLATED: &[Flag] = &[
     VAR,
     Flag::new("templated-policy", Kind::Text, "Name of a templated policy to link; -var fills it."),
     Flag::new("templated-policy-file", Kind::Text, "A file that names templated policies and their variables."),
 ];
-pub const TEMPLATED_CHANGES: &[Flag] = &[
+pub(super) const TEMPLATED_CHANGES: &[Flag] = &[
     VAR,
     Flag::new("append-templated-policy", Kind::Text, "Name of a templated policy to add; -var fills it."),
     Flag::new("replace-templated-policy", Kind::Text, "As -append-templated-policy, but replaces existing ones."),
@@ -51,7 +51,7 @@ pub const TEMPLATED_CHANGES: &[Flag] = &[
 /// A templated policy in the API's JSON form.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct TemplatedPolicy {
+pub(super) struct TemplatedPolicy {
     pub template_name: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub template_variables: Option<Variables>,
@@ -62,13 +62,13 @@ pub struct TemplatedPolicy {
 /// The variables of a templated policy.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Variables {
+pub(super) struct Variables {
     pub name: String,
 }
 
 impl Variables {
     /// Compat: variable names are case-insensitive, and unknown ones are ignored.
-    pub fn of(pairs: &BTreeMap<String, String>) -> Option<Variables> {
+    pub(super) fn of(pairs: &BTreeMap<String, String>) -> Option<Variables> {
         let exact = pairs.get("Name");
         let name = exact.or_else(|| pairs.iter().find(|(key, _)| key.eq_ignore_ascii_case("name")).map(|(_, it)| it));
         (!pairs.is_empty()).then(|| Variables { name: name.cloned().unwrap_or_default() })
@@ -76,7 +76,7 @@ impl Variables {
 }
 
 /// The grants of a token or a role, borrowed for printing.
-pub struct Grants<'a> {
+pub(super) struct Grants<'a> {
     pub policies: &'a [Link],
     pub roles: &'a [Link],
     pub services: &'a [ServiceIdentity],
@@ -85,7 +85,7 @@ pub struct Grants<'a> {
 }
 
 impl Grants<'_> {
-    pub fn pretty(&self, indent: &str) -> String {
+    pub(super) fn pretty(&self, indent: &str) -> String {
         let mut out = String::new();
         let mut section = |title: &str, lines: Vec<String>| {
             if !lines.is_empty() {
@@ -112,20 +112,20 @@ impl Grants<'_> {
     }
 }
 
-pub fn service_line(identity: &ServiceIdentity) -> String {
+pub(super) fn service_line(identity: &ServiceIdentity) -> String {
     format!("{} (Datacenters: {})", identity.service_name, datacenters(&identity.datacenters))
 }
 
-pub fn node_line(identity: &NodeIdentity) -> String {
+pub(super) fn node_line(identity: &NodeIdentity) -> String {
     format!("{} (Datacenter: {})", identity.node_name, identity.datacenter)
 }
 
-pub fn datacenters(names: &[String]) -> String {
+pub(super) fn datacenters(names: &[String]) -> String {
     if names.is_empty() { "all".to_owned() } else { names.join(", ") }
 }
 
 /// The links given by a name flag and an ID flag. The agent resolves names; partial IDs are completed here.
-pub fn links(
+pub(super) fn links(
     invocation: &mut Invocation<'_>,
     kind: ObjectKind,
     names_flag: &str,
@@ -143,7 +143,7 @@ pub fn links(
 }
 
 /// Adds the links that are missing, compared by ID, or by name if they have no ID.
-pub fn add_links(links: &mut Vec<Link>, new: Vec<Link>) {
+pub(super) fn add_links(links: &mut Vec<Link>, new: Vec<Link>) {
     for link in new {
         let is_there = |known: &Link| if link.id.is_empty() { known.name == link.name } else { known.id == link.id };
         if !links.iter().any(is_there) {
@@ -152,7 +152,7 @@ pub fn add_links(links: &mut Vec<Link>, new: Vec<Link>) {
     }
 }
 
-pub fn services(given: &[String]) -> Result<Vec<ServiceIdentity>, CommandError> {
+pub(super) fn services(given: &[String]) -> Result<Vec<ServiceIdentity>, CommandError> {
     let read = |text: &String| {
         let parts: Vec<&str> = text.split(':').collect();
         let (name, datacenters) = match parts.as_slice() {
@@ -166,7 +166,7 @@ pub fn services(given: &[String]) -> Result<Vec<ServiceIdentity>, CommandError> 
 }
 
 /// Adds service identities. An existing one gets the datacenters of the new one.
-pub fn add_services(services: &mut Vec<ServiceIdentity>, new: Vec<ServiceIdentity>) {
+pub(super) fn add_services(services: &mut Vec<ServiceIdentity>, new: Vec<ServiceIdentity>) {
     for identity in new {
         match services.iter_mut().find(|known| known.service_name == identity.service_name) {
             Some(known) => *known = identity,
@@ -175,7 +175,7 @@ pub fn add_services(services: &mut Vec<ServiceIdentity>, new: Vec<ServiceIdentit
     }
 }
 
-pub fn nodes(given: &[String]) -> Result<Vec<NodeIdentity>, CommandError> {
+pub(super) fn nodes(given: &[String]) -> Result<Vec<NodeIdentity>, CommandError> {
     let read = |text: &String| match text.split(':').collect::<Vec<_>>().as_slice() {
         [name, datacenter] => Ok(NodeIdentity { node_name: (*name).to_owned(), datacenter: (*datacenter).to_owned() }),
         _ => Err(format!("Malformed -node-identity argument: {}", quote(text)).into()),
@@ -183,7 +183,7 @@ pub fn nodes(given: &[String]) -> Result<Vec<NodeIdentity>, CommandError> {
     given.iter().map(read).collect()
 }
 
-pub fn add_nodes(nodes: &mut Vec<NodeIdentity>, new: Vec<NodeIdentity>) {
+pub(super) fn add_nodes(nodes: &mut Vec<NodeIdentity>, new: Vec<NodeIdentity>) {
     for identity in new {
         if !nodes.contains(&identity) {
             nodes.push(identity);
@@ -192,7 +192,7 @@ pub fn add_nodes(nodes: &mut Vec<NodeIdentity>, new: Vec<NodeIdentity>) {
 }
 
 /// The templated policies given by two flags: one by name, with its variables in `-var`, and all those in a file.
-pub fn templated(
+pub(super) fn templated(
     invocation: &Invocation<'_>,
     name_flag: &str,
     file_flag: &str,
@@ -244,13 +244,13 @@ fn from_file(text: &str) -> Result<Vec<TemplatedPolicy>, hcl::Error> {
 }
 
 /// Compat: Consul's message gives more advice.
-pub fn clash(flags: &str, others: &str) -> CommandError {
+pub(super) fn clash(flags: &str, others: &str) -> CommandError {
     format!("Cannot combine the use of {flags} with {others}. One adds to what is there, the other takes its place.")
         .into()
 }
 
 /// Refuses a templated policy from both flags and a file.
-pub fn one_source(parsed: &Parsed, of: &str) -> Result<(), CommandError> {
+pub(super) fn one_source(parsed: &Parsed, of: &str) -> Result<(), CommandError> {
     if parsed.text("templated-policy").is_empty() || parsed.text("templated-policy-file").is_empty() {
         return Ok(());
     }
@@ -259,7 +259,7 @@ pub fn one_source(parsed: &Parsed, of: &str) -> Result<(), CommandError> {
 }
 
 /// The templated policies after an update, which either adds to the present ones or replaces them.
-pub fn changed_templated(
+pub(super) fn changed_templated(
     invocation: &Invocation<'_>,
     mut present: Vec<TemplatedPolicy>,
 ) -> Result<Vec<TemplatedPolicy>, CommandError> {

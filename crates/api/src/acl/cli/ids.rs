@@ -9,7 +9,7 @@ use crate::cli::{CommandError, Invocation};
 
 /// Kinds of objects whose IDs can be abbreviated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ObjectKind {
+pub(super) enum ObjectKind {
     Token,
     Policy,
     Role,
@@ -21,7 +21,7 @@ const UUID_LENGTH: usize = 36;
 
 impl ObjectKind {
     /// The name in error messages.
-    pub fn word(self) -> &'static str {
+    pub(super) fn word(self) -> &'static str {
         match self {
             ObjectKind::Token => "token",
             ObjectKind::Policy => "policy",
@@ -51,7 +51,7 @@ impl ObjectKind {
 }
 
 /// Completes an ID. Error messages start with `words`.
-pub fn complete(
+pub(super) fn complete(
     invocation: &mut Invocation<'_>,
     kind: ObjectKind,
     given: &str,

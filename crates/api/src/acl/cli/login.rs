@@ -17,7 +17,7 @@ use crate::cli::client::{CLIENT, NAMESPACE, PARTITION, Request, SERVER};
 use crate::cli::file::{PRIVATE, replace};
 use crate::cli::{Command, Exit, Invocation};
 
-pub const COMMANDS: &[Command] = &[LOGIN, LOGOUT];
+pub(super) const COMMANDS: &[Command] = &[LOGIN, LOGOUT];
 
 const LOGIN: Command = Command {
     path: "login",

@@ -9,7 +9,7 @@ use crate::acl::cli::{FORMAT, META, Printable, fetch, find, hex, loaded, named, 
 use crate::cli::client::{CLIENT, NAMESPACE, PARTITION, Path, Request, SERVER};
 use crate::cli::{Command, CommandError, Exit, Invocation};
 
-pub const COMMANDS: &[Command] = &[GROUP, CREATE, READ, UPDATE, DELETE, LIST];
+pub(super) const COMMANDS: &[Command] = &[GROUP, CREATE, READ, UPDATE, DELETE, LIST];
 
 const ID: Flag = Flag::new("id", Kind::Text, "ID of the policy, or a unique prefix of it.");
 const NAME: Flag = Flag::new("name", Kind::Text, "Name of the policy.");
@@ -91,7 +91,7 @@ const LIST: Command = Command {
 /// A policy in the API's JSON form.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Policy {
+pub(super) struct Policy {
     #[serde(rename = "ID")]
     pub id: String,
     pub name: String,

@@ -13,7 +13,7 @@ use crate::acl::cli::{FORMAT, Format, META, Printable, fetch, find, show, store}
 use crate::cli::client::{CLIENT, NAMESPACE, PARTITION, Path, Request, SERVER};
 use crate::cli::{Command, CommandError, Exit, Invocation};
 
-pub const COMMANDS: &[Command] = &[GROUP, LIST, READ, PREVIEW];
+pub(super) const COMMANDS: &[Command] = &[GROUP, LIST, READ, PREVIEW];
 
 const GROUP: Command = Command::group(
     "acl templated-policy",

@@ -14,7 +14,7 @@ use crate::acl::cli::{FORMAT, META, Printable, expanded, fetch, hex, show, store
 use crate::cli::client::{CLIENT, NAMESPACE, PARTITION, Path, Request, SERVER};
 use crate::cli::{Command, CommandError, Exit, Invocation};
 
-pub const COMMANDS: &[Command] = &[GROUP, CREATE, READ, UPDATE, CLONE, DELETE, LIST];
+pub(super) const COMMANDS: &[Command] = &[GROUP, CREATE, READ, UPDATE, CLONE, DELETE, LIST];
 
 const ACCESSOR: Flag =
     Flag::new("accessor-id", Kind::Text, "Accessor ID of the token, or a unique prefix of it; or \"anonymous\".");
@@ -159,7 +159,7 @@ const LIST: Command = Command {
 /// A token in the API's JSON form.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Token {
+pub(super) struct Token {
     create_index: u64,
     modify_index: u64,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -207,7 +207,7 @@ fn is_zero(number: &i64) -> bool {
 
 impl Token {
     /// All lines except those of the token's policies, roles and identities.
-    pub fn head(&self, meta: bool) -> String {
+    pub(super) fn head(&self, meta: bool) -> String {
         let mut out = String::new();
         let mut line = |title: &str, value: &str| out.push_str(&format!("{title:18}{value}\n"));
         if !self.name.is_empty() {

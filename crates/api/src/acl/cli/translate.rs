@@ -10,7 +10,7 @@ use crate::acl::cli::token::Token;
 use crate::cli::client::{CLIENT, Path, Request, SERVER};
 use crate::cli::{Command, Exit, Invocation};
 
-pub const TRANSLATE: Command = Command {
+pub(super) const TRANSLATE: Command = Command {
     path: "acl translate-rules",
     synopsis: "Translate the legacy rule syntax into the current syntax",
     shape: "[options] TRANSLATE",

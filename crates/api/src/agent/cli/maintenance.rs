@@ -15,7 +15,7 @@ const FLAGS: &[Flag] = &[
     Flag::new("service", Kind::Text, "ID of the service; otherwise the whole node."),
 ];
 
-pub const MAINT: Command = Command {
+pub(super) const MAINT: Command = Command {
     path: "maint",
     synopsis: "Controls node or service maintenance mode",
     shape: "[options]",

@@ -21,7 +21,7 @@ const FLAGS: &[Flag] = &[
     Flag::new("filter", Kind::Text, "Filter expression for the query."),
 ];
 
-pub const MEMBERS: Command = Command {
+pub(super) const MEMBERS: Command = Command {
     path: "members",
     synopsis: "Lists the members of a cluster",
     shape: "[options]",

@@ -12,7 +12,7 @@ const FLAGS: &[Flag] = &[
     Flag::new("log-json", Kind::Bool, "Print lines as JSON."),
 ];
 
-pub const MONITOR: Command = Command {
+pub(super) const MONITOR: Command = Command {
     path: "monitor",
     synopsis: "Stream logs from an agent",
     shape: "[options]",

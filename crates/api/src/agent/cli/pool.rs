@@ -5,7 +5,7 @@ use go::flags::{Flag, Kind};
 use crate::cli::client::{CLIENT, PARTITION, Path, Request};
 use crate::cli::{Command, CommandError, Exit, Invocation};
 
-pub const JOIN: Command = Command {
+pub(super) const JOIN: Command = Command {
     path: "join",
     synopsis: "Makes the agent join a cluster",
     shape: "[options] address ...",
@@ -19,7 +19,7 @@ pub const JOIN: Command = Command {
     run: Some(join),
 };
 
-pub const FORCE_LEAVE: Command = Command {
+pub(super) const FORCE_LEAVE: Command = Command {
     path: "force-leave",
     synopsis: "Makes a member of the cluster count as left",
     shape: "[options] name",

@@ -26,7 +26,7 @@ const REGISTER_FLAGS: &[Flag] = &[
     Flag::new("kind", Kind::Text, "Kind of the service, such as connect-proxy."),
 ];
 
-pub const GROUP: Command = Command {
+pub(super) const GROUP: Command = Command {
     path: "services",
     synopsis: "Interact with services",
     shape: "<subcommand> [options] [args]",
@@ -36,7 +36,7 @@ pub const GROUP: Command = Command {
     run: None,
 };
 
-pub const DEREGISTER: Command = Command {
+pub(super) const DEREGISTER: Command = Command {
     path: "services deregister",
     synopsis: "Deregister services with the local agent",
     shape: "[options] [FILE...]",
@@ -46,7 +46,7 @@ pub const DEREGISTER: Command = Command {
     run: Some(deregister),
 };
 
-pub const REGISTER: Command = Command {
+pub(super) const REGISTER: Command = Command {
     path: "services register",
     synopsis: "Register services with the local agent",
     shape: "[options] [FILE...]",

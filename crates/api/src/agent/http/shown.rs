@@ -55,7 +55,7 @@ const PROXIES: &[&str] = &["connect-proxy", "mesh-gateway", "terminating-gateway
 static NO_META: BTreeMap<String, String> = BTreeMap::new();
 
 impl<'a> AgentService<'a> {
-    pub fn new(service: &'a NodeService, datacenter: &'a str) -> Self {
+    pub(super) fn new(service: &'a NodeService, datacenter: &'a str) -> Self {
         AgentService {
             kind: &service.kind,
             id: &service.id,
@@ -267,7 +267,7 @@ struct AgentCheckDefinition {
 }
 
 impl<'a> AgentCheck<'a> {
-    pub fn new(check: &'a HealthCheck) -> Self {
+    pub(super) fn new(check: &'a HealthCheck) -> Self {
         AgentCheck {
             node: &check.node,
             check_id: &check.check_id,

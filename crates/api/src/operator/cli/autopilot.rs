@@ -13,7 +13,7 @@ use crate::cli::client::{CLIENT, Request, SERVER};
 use crate::cli::text::indented;
 use crate::cli::{Command, CommandError, Exit, Invocation};
 
-pub const ABOUT: &str = "Looks at and changes how the leader keeps the servers healthy.\n\n    $ {name} operator autopilot \
+pub(super) const ABOUT: &str = "Looks at and changes how the leader keeps the servers healthy.\n\n    $ {name} operator autopilot \
                          get-config\n    $ {name} operator autopilot set-config -cleanup-dead-servers=false";
 
 const SET: &[Flag] = &[
@@ -45,7 +45,7 @@ const SET: &[Flag] = &[
 
 const STATE_FLAGS: &[Flag] = &[Flag::new("format", Kind::Text, "Output format {pretty|json}").or("pretty")];
 
-pub const GET_CONFIG: Command = Command {
+pub(super) const GET_CONFIG: Command = Command {
     path: "operator autopilot get-config",
     synopsis: "Display the current Autopilot configuration",
     shape: "[options]",
@@ -54,7 +54,7 @@ pub const GET_CONFIG: Command = Command {
     run: Some(get_config),
 };
 
-pub const SET_CONFIG: Command = Command {
+pub(super) const SET_CONFIG: Command = Command {
     path: "operator autopilot set-config",
     synopsis: "Modify the current Autopilot configuration",
     shape: "[options]",
@@ -63,7 +63,7 @@ pub const SET_CONFIG: Command = Command {
     run: Some(set_config),
 };
 
-pub const STATE: Command = Command {
+pub(super) const STATE: Command = Command {
     path: "operator autopilot state",
     synopsis: "Display the current Autopilot state",
     shape: "[options]",

@@ -24,7 +24,7 @@ const FLAGS: &[Flag] = &[
     Flag::new("local-only", Kind::Bool, "With -list: ask only the agents of this datacenter, through its own pool."),
 ];
 
-pub const KEYRING: Command = Command {
+pub(super) const KEYRING: Command = Command {
     path: "keyring",
     synopsis: "Manages the encryption keys of gossip",
     shape: "[options]",

@@ -8,7 +8,7 @@ use crate::cli::client::{CLIENT, Request, SERVER};
 use crate::cli::text::columns;
 use crate::cli::{Command, Exit, Invocation};
 
-pub const LIST_PEERS: Command = Command {
+pub(super) const LIST_PEERS: Command = Command {
     path: "operator raft list-peers",
     synopsis: "Display the current Raft peer configuration",
     shape: "[options]",
@@ -17,7 +17,7 @@ pub const LIST_PEERS: Command = Command {
     run: Some(list_peers),
 };
 
-pub const REMOVE_PEER: Command = Command {
+pub(super) const REMOVE_PEER: Command = Command {
     path: "operator raft remove-peer",
     synopsis: "Remove a server from the Raft configuration",
     shape: "[options]",
@@ -34,7 +34,7 @@ pub const REMOVE_PEER: Command = Command {
     run: Some(remove_peer),
 };
 
-pub const TRANSFER_LEADER: Command = Command {
+pub(super) const TRANSFER_LEADER: Command = Command {
     path: "operator raft transfer-leader",
     synopsis: "Transfer leadership to another server",
     shape: "[options]",

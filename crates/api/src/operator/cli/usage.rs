@@ -15,7 +15,7 @@ const FLAGS: &[Flag] = &[
     Flag::new("all-datacenters", Kind::Bool, "Count in all datacenters."),
 ];
 
-pub const INSTANCES: Command = Command {
+pub(super) const INSTANCES: Command = Command {
     path: "operator usage instances",
     synopsis: "Display service instance usage information",
     shape: "[options]",

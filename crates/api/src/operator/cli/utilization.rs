@@ -6,7 +6,7 @@ use crate::cli::Command;
 use crate::cli::client::{CLIENT, SERVER};
 use crate::operator::http::NO_UTILIZATION;
 
-pub const UTILIZATION: Command = Command {
+pub(super) const UTILIZATION: Command = Command {
     path: "operator utilization",
     synopsis: "Generate a license utilization bundle (Enterprise only)",
     shape: "[options]",

@@ -12,7 +12,7 @@ use server::Extracted;
 use super::{FILE_MODE, keep, opening};
 use crate::cli::{Command, Exit, Invocation};
 
-pub const EXTRACT: Command = Command {
+pub(super) const EXTRACT: Command = Command {
     path: "snapshot extract",
     synopsis: "Saves the state of a stopped Consul server from its data directory",
     shape: "[options] DATA_DIR FILE",

@@ -25,7 +25,7 @@ const FLAGS: &[Flag] = &[
     Flag::new("format", Kind::Text, "Output format {pretty|json}").or("pretty"),
 ];
 
-pub const INSPECT: Command = Command {
+pub(super) const INSPECT: Command = Command {
     path: "snapshot inspect",
     synopsis: "Displays information about a snapshot file",
     shape: "[options] FILE",

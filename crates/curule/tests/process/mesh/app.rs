@@ -12,12 +12,12 @@ use crate::harness::{WAIT_TIMEOUT, wait_until};
 const PACE: Duration = Duration::from_millis(5);
 
 /// A server in the test's own namespace. It answers with its name, and repeats the head of the request.
-pub struct App {
+pub(super) struct App {
     pub address: SocketAddr,
 }
 
 impl App {
-    pub fn start(name: &str) -> App {
+    pub(super) fn start(name: &str) -> App {
         let listener = TcpListener::bind("10.8.0.254:0").expect("the test has this address");
         let (address, name) = (listener.local_addr().expect("it is bound"), name.to_owned());
         thread::spawn(move || {
@@ -50,17 +50,17 @@ fn read_head(stream: &mut BufReader<TcpStream>) -> io::Result<String> {
 }
 
 /// One connection. It is never opened again.
-pub struct Client(Option<BufReader<TcpStream>>);
+pub(super) struct Client(Option<BufReader<TcpStream>>);
 
 impl Client {
-    pub fn connect(address: SocketAddr) -> Client {
+    pub(super) fn connect(address: SocketAddr) -> Client {
         let stream =
             TcpStream::connect(address).ok().filter(|stream| stream.set_read_timeout(Some(WAIT_TIMEOUT)).is_ok());
         Client(stream.map(BufReader::new))
     }
 
     /// Sends a method and a path, and headers on further lines. Returns the status and the body, or `closed`.
-    pub fn ask(&mut self, request: &str) -> String {
+    pub(super) fn ask(&mut self, request: &str) -> String {
         self.exchange(request).unwrap_or_else(|| "closed".to_owned())
     }
 
@@ -77,7 +77,7 @@ impl Client {
 
 /// Asserts how the answer on a new connection starts, and returns it.
 #[track_caller]
-pub fn expect(address: SocketAddr, request: &str, start: &str) -> String {
+pub(super) fn expect(address: SocketAddr, request: &str, start: &str) -> String {
     let answer = Client::connect(address).ask(request);
     assert!(answer.starts_with(start), "{request}: expected {start:?}, got {answer:?}");
     answer
@@ -85,19 +85,19 @@ pub fn expect(address: SocketAddr, request: &str, start: &str) -> String {
 
 /// Waits for an answer that starts like this.
 #[track_caller]
-pub fn wait_for(address: SocketAddr, request: &str, start: &str) {
+pub(super) fn wait_for(address: SocketAddr, request: &str, start: &str) {
     wait_until(&format!("{address} answers {request:?} with {start:?}"), || {
         Client::connect(address).ask(request).starts_with(start)
     });
 }
 
 /// Requests in a loop, on one lasting connection and on new ones in turn, until this is dropped.
-pub struct Load(Receiver<String>);
+pub(super) struct Load(Receiver<String>);
 
 impl Load {
     /// Starts when the address answers.
     #[track_caller]
-    pub fn start(address: SocketAddr) -> Load {
+    pub(super) fn start(address: SocketAddr) -> Load {
         wait_for(address, "GET /", "200");
         let (answers, received) = channel();
         let mut lasting = Client::connect(address);
@@ -111,7 +111,7 @@ impl Load {
 
     /// Waits for a series of new answers that start with `to`. All answers since the last call must start with that or `from`.
     #[track_caller]
-    pub fn changes(&self, from: &str, to: &str) {
+    pub(super) fn changes(&self, from: &str, to: &str) {
         let check = |answer: String| {
             assert!(answer.starts_with(from) || answer.starts_with(to), "between {from:?} and {to:?}: {answer:?}");
             answer.starts_with(to)
@@ -125,7 +125,7 @@ impl Load {
     }
 
     #[track_caller]
-    pub fn lost_nothing(&self) {
+    pub(super) fn lost_nothing(&self) {
         self.changes("200", "200");
     }
 }

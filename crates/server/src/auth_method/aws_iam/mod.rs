@@ -54,7 +54,7 @@ pub(super) struct Entity {
 }
 
 impl Method {
-    pub fn read(method: &AuthMethod) -> Result<Method, String> {
+    pub(super) fn read(method: &AuthMethod) -> Result<Method, String> {
         let method: Method = super::written(method)?;
         if method.bound_arns.is_empty() {
             return Err("BoundIAMPrincipalARNs is required and must have at least 1 entry".to_owned());
@@ -86,7 +86,7 @@ impl Method {
     }
 
     /// Verifies a token and returns the identity of its bearer.
-    pub async fn verify(&self, outside: &OutboundRequests, bearer: &str) -> Result<Identity, String> {
+    pub(super) async fn verify(&self, outside: &OutboundRequests, bearer: &str) -> Result<Identity, String> {
         let sts = Relay::check(self, Api::Sts, SignedRequest::from_token(bearer)?)?;
         let iam = self.has_details.then(|| Relay::check(self, Api::Iam, sts.request.entity_request()?)).transpose()?;
         let peer = outside.trusting("")?;
@@ -104,7 +104,7 @@ impl Method {
     }
 
     /// Binding rules see only the tags that the method lists. A listed tag that the entity lacks is empty.
-    pub fn identity(&self, entity: Entity) -> Identity {
+    pub(super) fn identity(&self, entity: Entity) -> Identity {
         let tags = self.tags.iter().map(|key| (key.clone(), entity.tags.get(key).cloned().unwrap_or_default()));
         let tags: BTreeMap<String, String> = tags.collect();
         let fields = [("entity_name", entity.name), ("entity_id", entity.id), ("account_id", entity.account)];

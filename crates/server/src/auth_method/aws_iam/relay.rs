@@ -39,7 +39,7 @@ pub(super) struct Relay {
 }
 
 impl Relay {
-    pub fn check(method: &Method, api: Api, request: SignedRequest) -> Result<Relay, String> {
+    pub(super) fn check(method: &Method, api: Api, request: SignedRequest) -> Result<Relay, String> {
         let (service, endpoint) = match api {
             Api::Sts => ("sts", &method.sts_endpoint),
             Api::Iam => ("iam", &method.iam_endpoint),
@@ -68,7 +68,7 @@ impl Relay {
     }
 
     /// Returns the XML of a successful answer.
-    pub async fn send(&self, peer: &Peer, retries: i64) -> Result<String, String> {
+    pub(super) async fn send(&self, peer: &Peer, retries: i64) -> Result<String, String> {
         let headers = self.request.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let mut headers: Vec<_> = headers.filter(|(name, _)| !CONNECTION_HEADERS.contains(name)).collect();
         headers.push(("host", &self.host));

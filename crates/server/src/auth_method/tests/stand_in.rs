@@ -14,7 +14,7 @@ use tokio_rustls::TlsAcceptor;
 use super::Arc;
 
 /// Serves until it is dropped.
-pub struct StandIn {
+pub(super) struct StandIn {
     pub url: String,
     /// The authority of its certificate, in PEM; empty without TLS.
     pub authority: String,
@@ -30,11 +30,11 @@ struct Shared {
 }
 
 impl StandIn {
-    pub async fn plain() -> StandIn {
+    pub(super) async fn plain() -> StandIn {
         StandIn::start(None, String::new()).await
     }
 
-    pub async fn encrypted() -> StandIn {
+    pub(super) async fn encrypted() -> StandIn {
         let CertifiedKey { cert, signing_key } = generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
         let key = PrivatePkcs8KeyDer::from(signing_key.serialize_der());
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
@@ -73,16 +73,16 @@ impl StandIn {
         StandIn { url, authority, shared, serving }
     }
 
-    pub fn answer(&self, path: &str, status: u16, body: impl Into<String>) {
+    pub(super) fn answer(&self, path: &str, status: u16, body: impl Into<String>) {
         self.shared.answers.lock().insert(path.to_owned(), (status, body.into()));
     }
 
-    pub fn answer_json(&self, path: &str, body: &Value) {
+    pub(super) fn answer_json(&self, path: &str, body: &Value) {
         self.answer(path, 200, body.to_string());
     }
 
     /// The requests received since the last call.
-    pub fn asked(&self) -> Vec<String> {
+    pub(super) fn asked(&self) -> Vec<String> {
         std::mem::take(&mut self.shared.asked.lock())
     }
 }

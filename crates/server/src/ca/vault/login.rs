@@ -27,7 +27,7 @@ pub(super) struct Login {
 }
 
 impl Login {
-    pub fn new(method: &VaultAuthMethod, local: &CaSettings) -> Result<Self, Error> {
+    pub(super) fn new(method: &VaultAuthMethod, local: &CaSettings) -> Result<Self, Error> {
         let VaultAuthMethod { kind, mount_path, params } = method;
         let param = |name: &str| params.0.get(name).and_then(Value::as_str).filter(|text| !text.trim().is_empty());
         let required = |name: &str| param(name).ok_or_else(|| Error::new(format!("missing '{name}' value")));
@@ -54,7 +54,7 @@ impl Login {
         Ok(Login { path, params: params.clone(), files, readable: readable(local) })
     }
 
-    pub async fn body(&self) -> Result<Value, Error> {
+    pub(super) async fn body(&self) -> Result<Value, Error> {
         let mut body = self.params.0.clone();
         body.retain(|_, value| !self.files.iter().any(|(_, file)| value == file));
         for (field, file) in &self.files {

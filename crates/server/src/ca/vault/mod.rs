@@ -30,7 +30,7 @@ pub(super) struct Vault {
 
 impl Vault {
     /// Logs in. `local` is the CA configuration in this server's own files.
-    pub async fn connect(settings: settings::Vault, common: Common, local: &CaSettings) -> Result<Self, Error> {
+    pub(super) async fn connect(settings: settings::Vault, common: Common, local: &CaSettings) -> Result<Self, Error> {
         let session = Arc::new(Session::new(&settings, local)?);
         let lease = session.authenticate().await?;
         Ok(Vault {
@@ -43,12 +43,12 @@ impl Vault {
         })
     }
 
-    pub fn is_for(&self, settings: &settings::Vault, common: &Common) -> bool {
+    pub(super) fn is_for(&self, settings: &settings::Vault, common: &Common) -> bool {
         self.settings == *settings && self.common == *common
     }
 
     /// The root, followed by the external authorities above it.
-    pub async fn root(&self, id: &SpiffeId) -> Result<String, Error> {
+    pub(super) async fn root(&self, id: &SpiffeId) -> Result<String, Error> {
         let root = match self.issuer(&self.root, self.common.root_ttl).await? {
             Some(root) => root,
             None => {
@@ -63,7 +63,7 @@ impl Vault {
     }
 
     /// Prepares the intermediate mount for signing leaves, and returns its certificate.
-    pub async fn intermediate(&self) -> Result<Option<Certificate>, Error> {
+    pub(super) async fn intermediate(&self) -> Result<Option<Certificate>, Error> {
         let issuer = self.issuer(&self.intermediate, self.common.intermediate_ttl).await?;
         let role = json!({
             "allow_any_name": true,
@@ -78,13 +78,13 @@ impl Vault {
     }
 
     /// Generates a key in Vault. Returns its signing request and its ID, which Vault before 1.11 leaves empty.
-    pub async fn request_intermediate(&self, id: &SpiffeId) -> Result<(String, String), Error> {
+    pub(super) async fn request_intermediate(&self, id: &SpiffeId) -> Result<(String, String), Error> {
         let request = self.new_authority(id, false)?;
         let data = self.session.write(&self.intermediate, "intermediate/generate/internal", &request).await?;
         Ok((text(&data, "csr")?.to_owned(), data["key_id"].as_str().unwrap_or_default().to_owned()))
     }
 
-    pub async fn install_intermediate(&self, signed: &Certificate, key_id: &str) -> Result<(), Error> {
+    pub(super) async fn install_intermediate(&self, signed: &Certificate, key_id: &str) -> Result<(), Error> {
         let request = json!({"certificate": signed.pem()});
         let data = self.session.write(&self.intermediate, "intermediate/set-signed", &request).await?;
         // Since Vault 1.11 a mount has several issuers, and keeps signing with its default.
@@ -95,7 +95,7 @@ impl Vault {
     }
 
     /// Deletes a key that got no certificate, so that retries do not fill the mount.
-    pub async fn discard_key(&self, key_id: &str) {
+    pub(super) async fn discard_key(&self, key_id: &str) {
         if !key_id.is_empty()
             && let Err(error) = self.session.delete(&self.intermediate, &format!("key/{key_id}")).await
         {
@@ -103,12 +103,12 @@ impl Vault {
         }
     }
 
-    pub async fn sign_leaf(&self, csr: &Csr) -> Result<Certificate, Error> {
+    pub(super) async fn sign_leaf(&self, csr: &Csr) -> Result<Certificate, Error> {
         let request = json!({"csr": csr.pem(), "ttl": self.common.leaf_ttl.to_string()});
         self.issue(&self.intermediate, &format!("sign/{ROLE}"), request).await
     }
 
-    pub async fn sign_intermediate(&self, csr: &Csr, name: &str) -> Result<Certificate, Error> {
+    pub(super) async fn sign_intermediate(&self, csr: &Csr, name: &str) -> Result<Certificate, Error> {
         let ttl = self.common.intermediate_ttl.to_string();
         let request = json!({
             "csr": csr.pem(),
@@ -121,7 +121,7 @@ impl Vault {
         self.issue(&self.root, "root/sign-intermediate", request).await
     }
 
-    pub async fn cross_sign(&self, root: &Certificate) -> Result<Certificate, Error> {
+    pub(super) async fn cross_sign(&self, root: &Certificate) -> Result<Certificate, Error> {
         self.issue(&self.root, "root/sign-self-issued", json!({"certificate": root.pem()})).await
     }
 

@@ -60,7 +60,7 @@ struct Response {
 }
 
 impl Session {
-    pub fn new(settings: &settings::Vault, local: &CaSettings) -> Result<Self, Error> {
+    pub(super) fn new(settings: &settings::Vault, local: &CaSettings) -> Result<Self, Error> {
         if !["http://", "https://"].iter().any(|scheme| settings.address.starts_with(scheme)) {
             return Err(Error::new("the Address of Vault must begin with http:// or https://"));
         }
@@ -85,13 +85,13 @@ impl Session {
     }
 
     /// An empty namespace stands for that of the session.
-    pub fn mount(&self, namespace: &str, path: &str) -> Mount {
+    pub(super) fn mount(&self, namespace: &str, path: &str) -> Mount {
         let namespace = if namespace.is_empty() { &self.namespace } else { namespace };
         Mount { namespace: namespace.to_owned(), path: path.trim_matches('/').to_owned() }
     }
 
     /// Logs in, or checks the configured token.
-    pub async fn authenticate(&self) -> Result<Lease, Error> {
+    pub(super) async fn authenticate(&self) -> Result<Lease, Error> {
         let auth = self.mount("", "auth");
         let Some(login) = &self.login else {
             return Ok(Lease::new(&self.send("GET", &auth, "token/lookup-self", None).await?.json()?["data"], "ttl"));
@@ -103,7 +103,7 @@ impl Session {
 
     /// Renews the token whenever half of its lifetime has passed. A token from a login that cannot be renewed is
     /// replaced when Vault refuses it.
-    pub async fn keep_token_valid(self: Arc<Self>, first: Lease) {
+    pub(super) async fn keep_token_valid(self: Arc<Self>, first: Lease) {
         let (mut lease, mut pause) = (first, first.ttl / 2);
         while lease.is_renewable && !first.ttl.is_zero() {
             tokio::time::sleep(pause).await;
@@ -128,7 +128,7 @@ impl Session {
     }
 
     /// Reads PEM text. `None` if the mount does not exist.
-    pub async fn read(&self, mount: &Mount, path: &str) -> Result<Option<String>, Error> {
+    pub(super) async fn read(&self, mount: &Mount, path: &str) -> Result<Option<String>, Error> {
         let response = self.request("GET", mount, path, None).await?;
         match response.status {
             StatusCode::NOT_FOUND => Ok(None),
@@ -139,12 +139,12 @@ impl Session {
     }
 
     /// Returns the `data` of the response.
-    pub async fn write(&self, mount: &Mount, path: &str, body: &Value) -> Result<Value, Error> {
+    pub(super) async fn write(&self, mount: &Mount, path: &str, body: &Value) -> Result<Value, Error> {
         let method = if mount.path == "sys/mounts" { "POST" } else { "PUT" };
         Ok(self.request(method, mount, path, Some(body)).await?.json()?["data"].clone())
     }
 
-    pub async fn delete(&self, mount: &Mount, path: &str) -> Result<(), Error> {
+    pub(super) async fn delete(&self, mount: &Mount, path: &str) -> Result<(), Error> {
         self.request("DELETE", mount, path, None).await?.success().map(drop)
     }
 

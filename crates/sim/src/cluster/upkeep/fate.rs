@@ -56,7 +56,7 @@ pub(super) struct Turn {
 }
 
 impl Fate {
-    pub fn of(seed: u64, planted: Planted) -> Self {
+    pub(super) fn of(seed: u64, planted: Planted) -> Self {
         match planted {
             Planted::FailedLoseVotes => Fate::Relayed,
             Planted::ReturnedWait => Fate::Leaves,
@@ -78,7 +78,7 @@ impl Fate {
         }
     }
 
-    pub fn turn(self, number: usize, dice: &mut StdRng) -> Turn {
+    pub(super) fn turn(self, number: usize, dice: &mut StdRng) -> Turn {
         let (end, pause) = match self {
             Fate::Killed { pause } => (End::Killed, pause),
             Fate::Relayed => (End::Killed, RELAY),
@@ -103,7 +103,7 @@ impl Fate {
     }
 
     /// Whether the next failure waits until all servers are voters.
-    pub fn waits_for_votes(self) -> bool {
+    pub(super) fn waits_for_votes(self) -> bool {
         matches!(self, Fate::Reinstalled | Fate::Replaced | Fate::Expelled)
     }
 }

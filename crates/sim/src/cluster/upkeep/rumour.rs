@@ -46,12 +46,12 @@ pub(super) struct Rumours {
 }
 
 impl Rumours {
-    pub fn of(&self, machine: usize) -> Option<&Belief> {
+    pub(super) fn of(&self, machine: usize) -> Option<&Belief> {
         self.beliefs.get(machine)?.0.as_ref()
     }
 
     /// Advances the view of machine `own` by one step, and returns the errors injected.
-    pub fn follow(
+    pub(super) fn follow(
         &mut self,
         own: usize,
         facts: &[MachineState],

@@ -118,7 +118,7 @@ fn invalid_tokens_are_rejected() {
         resolve(&world.state, secret, "dc1", at(now), &mut ReadSet::default()).map(|_| ()).unwrap_err()
     };
     assert_eq!(refused(&world, S1, 0), Refused::NotBootstrapped);
-    world.apply(AclCommand::Bootstrap(TokenBootstrap { token: token(T2, S2, &[]), reset_index: Index(0) }));
+    world.apply(AclCommand::Bootstrap(Box::new(TokenBootstrap { token: token(T2, S2, &[]), reset_index: Index(0) })));
     assert_eq!(refused(&world, S1, 0), Refused::NotFound);
     world.done(set_token(Token { expiration_time: Some(at(10)), ..token(T1, S1, &[]) }));
     assert!(resolve(&world.state, S1, "dc1", at(10), &mut ReadSet::default()).is_ok());

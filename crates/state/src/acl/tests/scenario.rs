@@ -189,7 +189,10 @@ fn bootstrapping_happens_once_unless_reset() {
     let mut world = World::new();
     assert_eq!(world.state.acl_bootstrapped(), None);
     let first = |accessor: &str, secret: &str, reset_index| {
-        AclCommand::Bootstrap(TokenBootstrap { token: token(accessor, secret, &[MANAGEMENT_ID]), reset_index })
+        AclCommand::Bootstrap(Box::new(TokenBootstrap {
+            token: token(accessor, secret, &[MANAGEMENT_ID]),
+            reset_index,
+        }))
     };
     world.done(first(T1, S1, Index(0)));
     assert_eq!(world.state.acl_bootstrapped(), Some(Index(2)));
@@ -294,7 +297,7 @@ fn commands_need_the_right_to_write() {
     for command in [set_policy(policy(P1, "a", "")), delete_token(T1), set_method("x")] {
         assert!(Command::Acl(command).authorize(&world.state, &reader).is_err());
     }
-    let first = AclCommand::Bootstrap(TokenBootstrap { token: token(T1, S1, &[]), reset_index: Index(0) });
+    let first = AclCommand::Bootstrap(Box::new(TokenBootstrap { token: token(T1, S1, &[]), reset_index: Index(0) }));
     assert!(Command::Acl(first).authorize(&world.state, &reader).is_ok());
 }
 
