@@ -3,12 +3,9 @@
 //! The directory holds a snapshot, later log entries, deletions, a locked key, and non-ASCII keys. Its node is called
 //! `old`. That release stored `caf\xe9` as `caf` and U+FFFD.
 
-use std::path::Path;
-use std::process::Command;
-
 use conformance::{Agent, json};
 
-use crate::harness::Home;
+use crate::harness::{Home, unpack};
 
 const ARCHIVE: &[u8] = include_bytes!("format_1/archive.snap");
 const SESSION: &str = "f514a47d-179d-42cc-bab0-8f889f576cd4";
@@ -34,10 +31,7 @@ fn check(agent: &Agent) {
 #[test]
 fn a_data_directory_opens() {
     let home = Home::durable().flag("-node=old");
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/process/format_1/data.tar.gz");
-    std::fs::create_dir(home.data_dir()).expect("the home can be written");
-    let unpacked = Command::new("tar").arg("xzf").arg(archive).arg("-C").arg(home.data_dir()).status();
-    assert!(unpacked.expect("there is tar").success());
+    unpack("format_1/data.tar.gz", &home.data_dir());
     for life in 0..2 {
         let agent = home.start();
         check(&agent);

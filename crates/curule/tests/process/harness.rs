@@ -304,6 +304,14 @@ pub(crate) fn files_in(dir: &Path) -> Vec<PathBuf> {
     files
 }
 
+/// Unpacks a `.tar.gz` file of this test directory into `dir`.
+pub(crate) fn unpack(archive: &str, dir: &Path) {
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/process").join(archive);
+    fs::create_dir_all(dir).expect("the home can be written");
+    let unpacked = Command::new("tar").arg("xzf").arg(archive).arg("-C").arg(dir).status();
+    assert!(unpacked.expect("there is tar").success());
+}
+
 /// Opens a file to damage it.
 pub(crate) fn open_to_write(path: &Path) -> File {
     File::options().read(true).write(true).open(path).expect("the file is ours")

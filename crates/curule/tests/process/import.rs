@@ -7,9 +7,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::harness::{Home, files_in, wait_until};
+use crate::harness::{Home, files_in, unpack, wait_until};
 use crate::netns::in_own_network;
-use crate::takeover::unpack;
 
 const MANAGEMENT: &str = "11111111-1111-1111-1111-111111111111";
 /// May read the keys below `app/`.
@@ -19,7 +18,7 @@ const TRUST_DOMAIN: &str = "131eecf7-58b2-484d-5dc7-5e0df32c12ae.consul";
 
 fn stopped_cluster() -> Home {
     let home = Home::bare();
-    unpack(&home, "stopped_cluster.tar.gz");
+    unpack("takeover/stopped_cluster.tar.gz", home.path());
     home
 }
 

@@ -33,6 +33,7 @@ mod feature_gates;
 mod federated_acl;
 mod files;
 mod format_1;
+mod format_2;
 mod full_disk;
 mod garbage;
 mod grpc_ports;

@@ -5,21 +5,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::commands;
-use crate::harness::{Home, files_in};
+use crate::harness::{Home, files_in, unpack};
 
 /// What a Consul 1.22 server left on its disk, with its log in both formats (`wal`, `boltdb`): a snapshot with the key `before`
 /// and the service `web`; after it, the keys `after`, `caf\xe9` and `large` (in two entries), a session, the deletion of
 /// `before`, and an `http-route` entry. The free space at the end of the segment was cut off.
 fn stopped_consul(home: &Home, format: &str) -> PathBuf {
-    unpack(home, "stopped_consul.tar.gz");
+    unpack("takeover/stopped_consul.tar.gz", home.path());
     home.path().join(format)
-}
-
-/// Unpacks data directories that Consul has written.
-pub(crate) fn unpack(home: &Home, archive: &str) {
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/process/takeover").join(archive);
-    let unpacked = Command::new("tar").arg("xzf").arg(archive).arg("-C").arg(home.path()).status();
-    assert!(unpacked.expect("there is tar").success());
 }
 
 fn curule(arguments: &[&Path]) -> (bool, String) {
