@@ -1,4 +1,4 @@
-//! The DNS face: service discovery for whatever can resolve a name.
+//! The DNS server: service discovery by name resolution.
 //!
 //! Two halves. [`answer`] is pure: bytes of a request and one state in, bytes of a reply out; what it cannot
 //! know by itself it names in its [`Outcome`]. [`serve`] is the shell around it: sockets, time, chance and

@@ -72,7 +72,7 @@ impl Provider {
         }
     }
 
-    /// The intermediate that signs leaves. `sign` is asked for a new one if there is none below `root`, or if half of
+    /// The intermediate that signs leaves. `sign` is asked for a new one if `root` has not issued one, or if half of
     /// its lifetime has passed.
     pub(super) async fn intermediate<F>(
         &mut self,

@@ -12,7 +12,7 @@ use super::{Authority, Config, KEYS_INDEX, ProviderState, ROOTS_INDEX, Root};
 use crate::{Apply, Error, Index, Outcome, State, Topic};
 
 const REPLACE: &str = "replace";
-/// Consul keeps its last serial number in the index table. Ours are random.
+/// Consul keeps its last serial number in the index table. Our serial numbers are random.
 const SERIAL: &str = "connect-ca-builtin-serial";
 
 /// A command about the authority.

@@ -21,7 +21,7 @@ impl Query for VirtualIpGet {
     type Answer = Option<Ipv4Addr>;
 
     fn authorize(&self, state: &State, may: &dyn Authorizer) -> Result<(), Error> {
-        // Lookups ignore case, and rules do not.
+        // Lookups ignore case, but ACL rules are case-sensitive.
         let name =
             look_up(state, &mut ReadSet::default(), &self.service_name).map_or(&*self.service_name, Assignment::name);
         Ok(may.require(Need::read(Resource::Service(name)))?)

@@ -52,7 +52,7 @@ impl Rules for BoundApiGateway {
     }
 }
 
-/// The writes that bring all statuses and bound gateways up to date; none if they are.
+/// The writes that bring all statuses and bound gateways up to date. Empty if nothing is outdated.
 #[must_use]
 pub fn status_updates(state: &State, now: GoTime) -> Vec<ConfigEntryRequest> {
     let table = &state.config_entry;
@@ -178,7 +178,7 @@ impl<'a> Gateway<'a> {
         Some(gateway)
     }
 
-    /// Binds a route to the listener named `section`, or to all that fit if that is empty. One is enough.
+    /// Binds a route to the listener named `section`, or without a name to all that fit. At least one must fit.
     fn add(&mut self, route: &Route<'_>, is_accepted: bool, section: &str) -> Result<(), String> {
         let (gateway, name) = (&self.body.name, route.entry.name());
         if !self.missing.is_empty() || !is_accepted {
