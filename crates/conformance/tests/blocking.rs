@@ -11,12 +11,19 @@ const SOON: Duration = Duration::from_secs(4);
 
 /// Starts a read that waits for a change after the index that the path has now.
 fn waiting(path: &str) -> (u64, JoinHandle<Answer>) {
-    let index = agent().get(path).send().index();
     let join = if path.contains('?') { '&' } else { '?' };
-    let call = agent().get(format!("{path}{join}index={index}&wait=10s"));
-    let reader = std::thread::spawn(move || call.send());
-    std::thread::sleep(SETTLE);
-    (index, reader)
+    // A missing key has the index of the whole store. If another test writes between the two reads, the second one
+    // returns at once.
+    for _ in 0..25 {
+        let index = agent().get(path).send().index();
+        let call = agent().get(format!("{path}{join}index={index}&wait=10s"));
+        let reader = std::thread::spawn(move || call.send());
+        std::thread::sleep(SETTLE);
+        if !reader.is_finished() {
+            return (index, reader);
+        }
+    }
+    panic!("a read of {path} never blocks")
 }
 
 #[track_caller]
