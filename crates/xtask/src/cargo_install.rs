@@ -22,8 +22,8 @@ pub(crate) fn check(tally: &mut Tally) -> Result<()> {
     for arguments in ["add --all", "-c user.name=test -c user.email=test@localhost commit --no-gpg-sign -m test"] {
         output(Command::new("git").env("GIT_DIR", &repository).env("GIT_WORK_TREE", ".").args(arguments.split(' ')))?;
     }
-    // A debug build in our target directory reuses most of the compiled dependencies.
-    let mut install = cargo("install --quiet --locked --debug --target-dir target curule --git");
+    // This must not share our target directory: Cargo would reuse our crates instead of compiling those of the clone.
+    let mut install = cargo("install --quiet --locked --profile quick curule --git");
     run(install.arg(format!("file://{}", repository.display())).arg("--root").arg(dir.path()))?;
     let version = output(Command::new(dir.path().join("bin/curule")).arg("version"))?;
     ensure!(version.contains("Protocol 2"), "the installed program printed {version:?}");
