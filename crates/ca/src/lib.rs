@@ -3,7 +3,7 @@
 //! Invariants: keys, serial numbers and times are arguments; times are Unix seconds. A [`Csr`] has a valid signature.
 //! No error contains a private key.
 //!
-//! Not here: what is stored (`state::ca`), who may have a certificate (`state::ca::admit`), key generation and Vault
+//! Not here: what is stored (`state::ca`), authorization of requests (`state::ca::admit`), key generation and Vault
 //! (`server::ca`), the cache of leaf certificates (`agent::ca`).
 
 mod certificate;

@@ -50,7 +50,7 @@ impl Renewal {
         let mut roots =
             if self.is_local() { self.agent.watch_roots() } else { self.agent.follow_roots(self.cluster.clone()) };
         let (leaves, mut failures) = (&self.agent.shared.certificates.leaves, 0);
-        // Without a certificate, the entry is kept only for those who wait for one.
+        // Without a certificate, the entry is kept only while requests wait for one.
         while !leaves.remove_idle(&self.key, if self.leaf().is_some() { IDLE_MAX } else { Duration::ZERO }) {
             let issued = Box::pin(self.issue()).await;
             self.slot.is_outdated.store(false, Ordering::Relaxed);

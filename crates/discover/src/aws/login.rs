@@ -1,6 +1,6 @@
 //! Bearer tokens for auth methods of type `aws-iam`, in Consul's format.
 //!
-//! A token is a signed `sts:GetCallerIdentity` request. The server sends it to AWS and learns who has signed it. Its
+//! A token is a signed `sts:GetCallerIdentity` request. The server sends it to AWS to identify the signer. Its
 //! headers may carry a second request, `iam:GetRole` or `iam:GetUser`, for the path and tags of that principal.
 //!
 //! Not here: deciding whether such a request is safe to send (`server::auth_method`).

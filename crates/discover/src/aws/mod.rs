@@ -24,7 +24,7 @@ pub(crate) async fn addresses(arguments: &Arguments, caller: &ProviderClient<'_>
     }
 }
 
-/// A signed POST request. Anyone who has it can send it, so it does not implement `Debug`.
+/// A signed POST request. It works as a credential, so it does not implement `Debug`.
 pub struct SignedRequest {
     pub url: String,
     /// Names are in lower case.

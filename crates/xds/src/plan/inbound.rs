@@ -138,7 +138,7 @@ impl<'a> Builder<'a, '_> {
         }
     }
 
-    /// Tells the application who the client is, in `x-forwarded-client-cert`.
+    /// Passes the client's identity to the application in `x-forwarded-client-cert`.
     fn forward_identity(&self, http: &mut Value, protocol: Protocol) {
         let is_sanitized = self.mesh.http.as_ref().is_some_and(|http| http.sanitize_x_forwarded_client_cert);
         if !is_sanitized && protocol != Protocol::Grpc {
