@@ -9,11 +9,13 @@
 //!
 //! Not here: storage of tokens, policies and roles (`state`), and looking up the token of a request (`server`).
 
+mod fingerprint;
 mod grants;
 mod need;
 pub mod rules;
 pub mod secret;
 
+pub use fingerprint::Fingerprint;
 pub use grants::{Because, DefaultPolicy, Explanation, Grants, Named, TokenAuthorizer};
 pub use need::{Access, Denied, Need, Resource};
 pub use rules::Rules;
@@ -36,6 +38,11 @@ pub trait Authorizer: Send + Sync {
     /// id.
     fn number(&self) -> Option<u64> {
         None
+    }
+
+    /// A hash of the rules for reading keys, nodes and services. Unlike `number`, it is the same on every server.
+    fn read_fingerprint(&self) -> Fingerprint {
+        Fingerprint::EMPTY
     }
 
     /// The token's secret, sent along with requests to other servers and used to look the token up again later. `None`

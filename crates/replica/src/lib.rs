@@ -281,6 +281,7 @@ impl Replica {
             lease_is_void_in: 0,
             settings,
         };
+        replica.probe.replaced(&replica.state);
         replica.ahead = replica.state.applied().0.saturating_sub(applied.index);
         let mut turn = Turn { changed: true, leadership_changed: true, ..Turn::default() };
         // Apply all acknowledged entries first, so that reads are current even if the store is too full to start a new
@@ -533,7 +534,9 @@ impl Replica {
             self.tasks.acls_changed(now);
         }
         self.probe.applying(&command);
-        let Applied { outcome, touched, effects, .. } = self.state.apply(index, command);
+        let applied = self.state.apply(index, command);
+        self.probe.changed(&self.state, &applied);
+        let Applied { outcome, touched, effects, .. } = applied;
         self.probe.applied();
         let has_locked = match &outcome {
             Outcome::Decided(done) => *done,

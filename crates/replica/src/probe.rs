@@ -1,7 +1,8 @@
-//! Hooks for metrics. A replica has no clock, so it reports its steps and the observer times them.
+//! Hooks for metrics and for the history of changes. A replica has no clock, so it reports its steps and the observer
+//! times them.
 
 use raft::eraftpb::Message;
-use state::Command;
+use state::{Applied, Command, State};
 
 use crate::{Peer, ProposalId, Role};
 
@@ -17,6 +18,10 @@ pub trait Probe: Send {
     /// Called before a command is applied.
     fn applying(&mut self, _command: &Command) {}
     fn applied(&mut self) {}
+    /// A command has led to this state.
+    fn changed(&mut self, _state: &State, _applied: &Applied) {}
+    /// The state was loaded at startup, or replaced by a snapshot or an archive.
+    fn replaced(&mut self, _state: &State) {}
     /// A message of a peer is about to be passed to raft.
     fn received(&mut self, _message: &Message) {}
     fn sending(&mut self, _peer: &Peer, _message: &Message) {}

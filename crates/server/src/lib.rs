@@ -18,6 +18,7 @@ mod error;
 mod failover;
 mod federation;
 mod founding;
+mod history;
 pub mod import;
 mod leadership;
 pub mod limits;
@@ -66,6 +67,7 @@ pub use crate::change_times::ChangeTimesOf;
 pub use crate::endpoint::RaftServer;
 pub use crate::error::Error;
 pub use crate::federation::Federation;
+pub use crate::history::LeaderIndex;
 pub use crate::mirror::{Mirror, MirrorList, MirrorStatus};
 pub use crate::monitoring::RPC_CALL_METRIC;
 pub use replica::founding::BootstrapOutcome;
@@ -209,6 +211,7 @@ pub(crate) struct Shared {
     tokens: tokens::Tokens,
     verifier: auth_method::Verifier,
     feeds: streaming::Feeds,
+    history: Arc<history::Published>,
     change_times: change_times::ChangeTimes,
     meters: monitoring::Meters,
     queued_bytes: Arc<AtomicUsize>,
@@ -372,8 +375,10 @@ impl Server {
             Configuration::founding(rand::random_range(1..u64::MAX), [this])
         });
         let settings = replica_settings(&config, founding);
+        let recorder = history::Recorder::default();
+        let history = recorder.published();
         let (mut replica, _) =
-            Replica::open(store, settings, now(), Box::new(monitoring::ReplicaMeter::new()), Box::new(post))
+            Replica::open(store, settings, now(), Box::new(monitoring::ReplicaMeter::new(recorder)), Box::new(post))
                 .map_err(|error| Error::CannotStart(error.to_string()))?;
         replica.set_tasks(config.tasks.clone());
         leadership::settle(&mut replica).map_err(|error| Error::CannotStart(error.to_string()))?;
@@ -405,6 +410,7 @@ impl Server {
             verifier: auth_method::Verifier::default(),
             tokens: tokens::Tokens::new(&config.datacenter, config.acls),
             feeds: streaming::Feeds::default(),
+            history,
             change_times,
             meters: monitoring::Meters::default(),
             registry,

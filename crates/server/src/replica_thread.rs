@@ -287,6 +287,9 @@ impl ReplicaLoop {
         if woken.watchers > 0 {
             metrics::counter!("curule.watch.woken").increment(woken.watchers as u64);
         }
+        if turn.changed {
+            self.shared.history.wake_readers();
+        }
         leadership::log(&turn.notices);
         if !turn.force_leave.is_empty() {
             self.shared.force_leaves.send_replace(turn.force_leave);

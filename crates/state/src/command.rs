@@ -5,6 +5,7 @@
 
 use ::acl::Authorizer;
 
+use crate::watch::Journal;
 use crate::{
     Error, Index, State, Topic, Touched, acl, autopilot, ca, catalog, config_entry, coordinate, feature_gate,
     intention, kv, prepared_query, session, system_metadata, tombstone, txn, virtual_ip,
@@ -67,6 +68,8 @@ pub struct Applied {
     pub outcome: Outcome,
     pub touched: Touched,
     pub effects: Vec<Effect>,
+    /// See [`State::changes`].
+    pub journal: Journal,
 }
 
 /// The context of the command being applied: its index and its changes so far.
@@ -75,11 +78,12 @@ pub struct Apply {
     pub(crate) index: Index,
     touched: Touched,
     effects: Vec<Effect>,
+    pub(crate) journal: Journal,
 }
 
 impl Apply {
     pub(crate) fn new(index: Index) -> Self {
-        Apply { index, touched: Touched::default(), effects: Vec::new() }
+        Apply { index, touched: Touched::default(), effects: Vec::new(), journal: Journal::default() }
     }
 
     pub(crate) fn touch(&mut self, topic: Topic) {
@@ -94,14 +98,21 @@ impl Apply {
     pub(crate) fn absorb(&mut self, part: Apply) {
         self.touched.extend(part.touched);
         self.effects.extend(part.effects);
+        self.journal.extend(part.journal);
     }
 
     pub(crate) fn finish(self, outcome: Outcome) -> Applied {
         // A failed command changes nothing, so discard what it recorded.
         if matches!(outcome, Outcome::Failed(_)) {
-            return Applied { index: self.index, outcome, touched: Touched::default(), effects: Vec::new() };
+            return Applied {
+                index: self.index,
+                outcome,
+                touched: Touched::default(),
+                effects: Vec::new(),
+                journal: Journal::default(),
+            };
         }
-        Applied { index: self.index, outcome, touched: self.touched, effects: self.effects }
+        Applied { index: self.index, outcome, touched: self.touched, effects: self.effects, journal: self.journal }
     }
 }
 

@@ -42,6 +42,7 @@ mod topic;
 pub mod txn;
 pub mod usage;
 pub mod virtual_ip;
+pub mod watch;
 
 pub use command::{Applied, Apply, Command, Effect, Outcome};
 pub use error::Error;

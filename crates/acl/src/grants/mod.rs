@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use go::{quote, quote_bytes};
 
+use crate::fingerprint::Fingerprint;
 use crate::rules::{Kind, Level, ParsedLevel, Rules, Single};
 use crate::{Access, Authorizer, Need, Resource, Secret};
 
@@ -52,6 +53,7 @@ pub struct Grants {
     sessions: Table,
     intentions: Table,
     everything: bool,
+    read_fingerprint: Fingerprint,
 }
 
 /// One rule in force, and the policy that it came from.
@@ -82,6 +84,18 @@ impl Ranked {
 
 type Merged<'a> = BTreeMap<(&'a [u8], bool), (Option<Ranked>, Option<Ranked>)>;
 
+/// See [`Authorizer::read_fingerprint`].
+fn read_fingerprint(named: &[Merged<'_>], default: DefaultPolicy) -> Fingerprint {
+    let mut hash = Fingerprint::EMPTY.and(&[u8::from(default == DefaultPolicy::Deny)]);
+    for kind in [Kind::Key, Kind::Node, Kind::Service] {
+        for (&(name, exact), (level, _)) in &named[kind as usize] {
+            let is_denied = level.is_some_and(|level| level.written.level == Level::Deny);
+            hash = hash.and(&[kind as u8, u8::from(exact), u8::from(is_denied)]).and(name);
+        }
+    }
+    hash
+}
+
 impl Grants {
     /// Compiles the rules of several policies.
     #[must_use]
@@ -107,6 +121,7 @@ impl Grants {
             let derived = level.map(|level| Ranked { written: level.written.intentions(), policy: level.policy });
             Some((at, own.or(derived)?.grant()))
         }));
+        let read_fingerprint = read_fingerprint(&named, default);
         let [agents, events, keys, nodes, queries, services, sessions] =
             named.map(|merged| Table::new(merged.iter().filter_map(|(&at, &(level, _))| Some((at, level?.grant())))));
         let mut grants = Grants {
@@ -122,6 +137,7 @@ impl Grants {
             sessions,
             intentions,
             everything: false,
+            read_fingerprint,
         };
         grants.everything = grants.grants_everything();
         grants
@@ -470,6 +486,10 @@ impl Authorizer for TokenAuthorizer {
 
     fn allows_everything(&self) -> bool {
         self.grants.allows_everything()
+    }
+
+    fn read_fingerprint(&self) -> Fingerprint {
+        self.grants.read_fingerprint
     }
 
     fn number(&self) -> Option<u64> {

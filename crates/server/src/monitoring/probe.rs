@@ -1,4 +1,5 @@
-//! Metrics about the replica: elections, appends, applied commands and the leader's tasks.
+//! Metrics about the replica: elections, appends, applied commands and the leader's tasks. The same hooks feed the
+//! history of changes.
 //!
 //! Invariants: storing and applying look up no metric by name, except for the first command of each kind.
 
@@ -12,15 +13,17 @@ use replica::{Peer, Probe, ProposalId, Role, codec};
 use state::acl::AclCommand;
 use state::ca::CaCommand;
 use state::kv::Op;
-use state::{Command, intention};
+use state::{Applied, Command, State, intention};
 
 use super::Saturation;
 use super::messages::Messages;
+use crate::history::Recorder;
 
 /// The operations that commands name in free text. Other texts get no label.
 const OPERATIONS: &[&str] = &["delete", "create", "update", "upsert", "destroy", "reap", "replace"];
 
 pub(crate) struct ReplicaMeter {
+    history: Recorder,
     role: Role,
     /// When this server won its election, until it has applied the entries of earlier terms.
     elected: Option<Instant>,
@@ -45,9 +48,10 @@ pub(crate) struct ReplicaMeter {
 }
 
 impl ReplicaMeter {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(history: Recorder) -> Self {
         counter!("consul.raft.state.follower").increment(1);
         ReplicaMeter {
+            history,
             role: Role::Follower,
             elected: None,
             takes_over: false,
@@ -128,6 +132,14 @@ impl Probe for ReplicaMeter {
             self.commands.len() - 1
         });
         self.started = Instant::now();
+    }
+
+    fn changed(&mut self, state: &State, applied: &Applied) {
+        self.history.record(state, applied);
+    }
+
+    fn replaced(&mut self, state: &State) {
+        self.history.restart(state.applied());
     }
 
     fn applied(&mut self) {

@@ -56,6 +56,7 @@ pub(crate) fn put_node(state: &mut State, apply: &mut Apply, mut node: Node) -> 
         node.create_index = apply.index;
     }
     node.modify_index = apply.index;
+    apply.journal.nodes.extend(state.catalog.node(&key).cloned());
     state.catalog.put_node(Arc::new(node));
     index::raise_nodes(&mut state.indexes, &key, apply.index);
     apply.touch(Topic::Nodes);
@@ -97,6 +98,7 @@ pub(crate) fn remove_node(state: &mut State, apply: &mut Apply, name: &str) {
     }
     health::remove_checks_on(state, apply, &key);
     coordinate::node_gone(state, apply, &key);
+    apply.journal.nodes.push(Arc::clone(&node));
     state.catalog.remove_node(&key);
     index::raise_nodes(&mut state.indexes, &key, apply.index);
     state.indexes.forget(&index::of_node(&key));
@@ -130,6 +132,7 @@ pub(crate) fn put_service(
             return Ok(());
         }
         service.create_index = existing.service.create_index;
+        apply.journal.instances.push(Instance::clone(existing));
     }
     service.modify_index = apply.index;
     let instance = Arc::new(Instance::new(node, Arc::new(service)));

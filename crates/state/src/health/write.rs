@@ -49,6 +49,7 @@ pub(crate) fn put_check(state: &mut State, apply: &mut Apply, mut check: HealthC
         check.create_index = existing.as_ref().map_or(apply.index, |existing| existing.create_index);
         check.modify_index = apply.index;
         let check = Arc::new(check.clone());
+        apply.journal.checks.push(Arc::clone(existing.as_ref().unwrap_or(&check)));
         state.health.put(Arc::clone(&check));
         index::raise_checks(&mut state.indexes, apply.index);
         // If a check moves to another service, or between node and service, responses about both change. Consul wakes
@@ -93,7 +94,8 @@ pub(crate) fn remove_checks_on(state: &mut State, apply: &mut Apply, node: &Arc<
     }
 }
 
-fn remove(state: &mut State, apply: &mut Apply, check: &HealthCheck) {
+fn remove(state: &mut State, apply: &mut Apply, check: &Arc<HealthCheck>) {
+    apply.journal.checks.push(Arc::clone(check));
     state.health.remove(check);
     index::raise_checks(&mut state.indexes, apply.index);
     if check.service_id.is_empty() {
