@@ -37,6 +37,7 @@ mod servers;
 pub mod service;
 mod settings;
 mod sidecar;
+pub mod streams;
 mod sync;
 pub mod telemetry;
 mod tokens;
@@ -95,6 +96,7 @@ struct Shared {
     persist: Persist,
     tokens: tokens::Tokens,
     events: Events,
+    streams: streams::Streams,
     certificates: ca::Certificates,
     /// Set once gossip has started.
     pools: OnceLock<Arc<Pools>>,
@@ -133,6 +135,7 @@ impl Agent {
             exposed: Mutex::default(),
             runners,
             events: Events::default(),
+            streams: streams::Streams::default(),
             certificates: ca::Certificates::default(),
             pools: OnceLock::new(),
             servers_changed: Notify::new(),

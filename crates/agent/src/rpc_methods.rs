@@ -1,4 +1,4 @@
-//! RPC methods for this agent and its pools: events, keys and coordinates.
+//! RPC methods for this agent and its pools: events, keys, coordinates and streaming watches.
 //!
 //! Not here: methods that access the state (`server::rpc`).
 
@@ -22,6 +22,7 @@ impl Agent {
             self.method("Catalog.ListDatacenters", HandledBy::AnyServer, list_datacenters),
             self.method("Coordinate.ListDatacenters", HandledBy::AnyServer, datacenter_maps),
             self.method("Coordinate.Update", HandledBy::Leader, update_coordinate),
+            self.method(crate::streams::METHOD, HandledBy::AnyServer, crate::streams::answer),
             self.method("Internal.EventFire", HandledBy::AnyServer, fire_event),
             self.method("Internal.KeyringOperation", HandledBy::AnyServer, answer_keyring),
         ]

@@ -1,0 +1,180 @@
+//! One subscription: it catches up alone, then follows a hub.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use acl::{AllowAll, Authorizer};
+use server::{Error, LeaderIndex, ReadMode, Server};
+use state::watch::{Batch, Cursor, Reader, Selection, Source};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::hub::{Member, Queued};
+use super::upstream::{Upstream, explain_unsupported};
+use super::{HEARTBEAT, Origin, Permit, Purpose, feed};
+use crate::Agent;
+
+/// A server that has not heard from a leader for this long ends its streams, except stale ones. It may be cut off from
+/// a cluster that goes on changing. Elections take less time.
+const LEADERLESS_MAX: Duration = Duration::from_secs(20);
+/// The pause before asking a server again that was behind the server of the hub.
+const LAG_PAUSE: Duration = Duration::from_millis(20);
+
+/// The batches of one stream.
+pub struct Subscription {
+    permit: Permit,
+    origin: Origin,
+    selection: Arc<Selection>,
+    cursor: Cursor,
+    /// Whether a batch has been returned.
+    has_started: bool,
+    /// Whether changes are wanted after catching up.
+    follows: bool,
+    catch_up: Option<CatchUp>,
+    member: Option<Member>,
+}
+
+enum CatchUp {
+    Local(Server, Reader),
+    Remote(Box<Upstream>),
+}
+
+impl Agent {
+    /// Subscribes on behalf of an HTTP client. The token is checked when the first batch is read.
+    pub fn subscribe(&self, origin: Origin, selection: Selection, cursor: Cursor) -> Result<Subscription, Error> {
+        origin.cluster.far().limiter.admit()?;
+        Ok(Subscription::new(Permit::acquire(self, Purpose::Stream, &selection)?, origin, selection, cursor, true))
+    }
+}
+
+impl Subscription {
+    pub(super) fn new(permit: Permit, origin: Origin, selection: Selection, cursor: Cursor, follows: bool) -> Self {
+        let selection = Arc::new(selection);
+        Subscription { permit, origin, selection, cursor, has_started: false, follows, catch_up: None, member: None }
+    }
+
+    pub(super) fn follows(&self) -> bool {
+        self.follows
+    }
+
+    /// Returns the next batch. The first call does not wait for changes; later ones return an empty batch after
+    /// [`HEARTBEAT`]. Do not call this again after an error, or after dropping its future.
+    pub async fn next(&mut self) -> Result<Batch, Error> {
+        let queued = if self.catch_up.is_none() { self.wait_for_hub().await? } else { None };
+        let batch = match queued {
+            Some(batch) => batch,
+            // Boxed, so that a waiting stream does not keep room for it.
+            None => Box::pin(self.catch_up()).await?,
+        };
+        (self.cursor, self.has_started) = (batch.cursor, true);
+        Ok(batch)
+    }
+
+    /// Returns `None` if the hub cannot continue from the cursor.
+    async fn wait_for_hub(&mut self) -> Result<Option<Batch>, Error> {
+        let deadline = Instant::now() + HEARTBEAT;
+        while let Some(member) = &self.member {
+            let (mut changes, index) = match member.take(self.cursor.index) {
+                Queued::Changes(changes, index) => (changes, index),
+                Queued::Gap => break,
+                Queued::Stopped(result) => {
+                    self.member = None;
+                    return result.map(|()| None);
+                }
+            };
+            if let Some(server) = self.origin.cluster.server() {
+                let may = self.authorizer(server).await?;
+                if self.cursor.scope != Some(server.watch_scope(&*may)) {
+                    break;
+                }
+                changes.retain(|(_, change)| change.is_readable(&*may));
+            }
+            self.cursor.index = index;
+            if !changes.is_empty() || Instant::now() >= deadline {
+                return Ok(Some(Batch { changes, cursor: self.cursor, ..Batch::default() }));
+            }
+            let _ = timeout_at(deadline, member.wake.notified()).await;
+        }
+        Ok(None)
+    }
+
+    async fn catch_up(&mut self) -> Result<Batch, Error> {
+        let mut catch_up = match (self.catch_up.take(), self.origin.cluster.server()) {
+            (Some(catch_up), _) => catch_up,
+            (None, Some(server)) => CatchUp::Local(server.clone(), Reader::new(self.cursor)),
+            (None, None) => {
+                let selectors = self.selection.selectors().collect();
+                CatchUp::Remote(Box::new(Upstream::catching_up(self.origin.clone(), selectors, self.cursor)))
+            }
+        };
+        let batch = match &mut catch_up {
+            CatchUp::Local(server, reader) => self.read_local(server, reader).await?,
+            CatchUp::Remote(upstream) => self.read_remote(upstream).await?,
+        };
+        self.catch_up = batch.has_more.then_some(catch_up);
+        Ok(batch)
+    }
+
+    async fn read_local(&mut self, server: &Server, reader: &mut Reader) -> Result<Batch, Error> {
+        if !self.has_started {
+            self.wait_until_current(server).await?;
+        }
+        self.join(Cursor { index: server.state().applied(), ..self.cursor });
+        // The token is resolved last, so that its permissions are at least as new as the data.
+        let (state, history) = server.state_with_history();
+        let may = self.authorizer(server).await?;
+        let source = Source { state: &state, history: &history, may: &*may, scope: server.watch_scope(&*may) };
+        Ok(reader.read(&self.selection, &source)?)
+    }
+
+    async fn read_remote(&mut self, upstream: &mut Upstream) -> Result<Batch, Error> {
+        let batch = upstream.next(self.has_started).await?;
+        if batch.reset.is_some() {
+            // The hub may belong to the old scope.
+            self.member = None;
+        } else if self.has_started && !batch.is_state && batch.cursor == self.cursor {
+            sleep(LAG_PAUSE).await;
+        }
+        self.join(batch.cursor);
+        Ok(batch)
+    }
+
+    /// Joins before the state is sent, so that changes are queued in the meantime.
+    fn join(&mut self, cursor: Cursor) {
+        if self.follows && self.member.is_none() {
+            self.member = Some(feed::join(&self.permit.agent, &self.origin, &self.selection, cursor));
+        }
+    }
+
+    /// Waits until this server has applied all acknowledged writes. A stale stream does so only if it would otherwise
+    /// go back in time.
+    async fn wait_until_current(&self, server: &Server) -> Result<(), Error> {
+        let Origin { cluster, mode, .. } = &self.origin;
+        if *mode == ReadMode::Stale && server.has_caught_up() && self.cursor.index <= server.state().applied() {
+            return Ok(());
+        }
+        let request = LeaderIndex { require_consistent: *mode == ReadMode::Consistent };
+        let anonymous: Arc<dyn Authorizer> = Arc::new(AllowAll);
+        let index = cluster.run(&request, &anonymous).await.map_err(explain_unsupported)?;
+        let applied = timeout(cluster.far().hold, async {
+            loop {
+                let published = server.next_state();
+                if server.state().applied() >= index {
+                    return;
+                }
+                published.await;
+            }
+        });
+        applied.await.map_err(|_| state::Error::failed("this server has not caught up with the leader").into())
+    }
+
+    /// The token's current permissions. Fails if this server may be too far behind to know them.
+    async fn authorizer(&self, server: &Server) -> Result<Arc<dyn Authorizer>, Error> {
+        if self.origin.mode != ReadMode::Stale && !server.is_leader() && server.last_contact() > LEADERLESS_MAX {
+            return Err(Error::NoLeader);
+        }
+        if server.remote_primary().is_some() {
+            Box::pin(server.learn(&self.origin.token)).await;
+        }
+        server.authorizer(self.origin.token.expose())
+    }
+}

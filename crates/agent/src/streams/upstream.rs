@@ -1,0 +1,167 @@
+//! A subscription on another server, read with one blocking RPC call after another.
+//!
+//! The first call carries the selectors and the cursor; later ones only name the subscription. Calls are numbered. If
+//! one is lost, repeated or sent to another server, the server answers that it has no such subscription, and it is
+//! opened again from the cursor.
+
+use std::time::Duration;
+
+use acl::Secret;
+use serde::{Deserialize, Serialize};
+use server::rpc::RetryWindow;
+use server::{Error, ReadMode};
+use state::watch::{Batch, Cursor, Selector};
+use wire::msgpack;
+
+use super::{HEARTBEAT, Origin, UNSUPPORTED};
+use crate::Cluster;
+use crate::cluster::remote_address;
+
+pub(crate) const METHOD: &str = "Curule.Watch";
+/// How long a call may take, beyond the time that the server waits for changes or for a leader.
+const CALL_WAIT: Duration = Duration::from_secs(10);
+/// How long a running stream waits for a server before it ends with an error.
+const OUTAGE_MAX: Duration = Duration::from_secs(60);
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct WatchCall {
+    pub datacenter: String,
+    #[serde(with = "acl::secret::exposed")]
+    pub token: Secret,
+    pub subscription: u64,
+    pub sequence: u64,
+    /// Opens the subscription, or replaces it.
+    pub open: Option<Open>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct Open {
+    pub selectors: Vec<Selector>,
+    pub cursor: Cursor,
+    /// Without this, the subscription ends once it has caught up.
+    pub follow: bool,
+    pub allow_stale: bool,
+    pub require_consistent: bool,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct WatchReply {
+    /// `None` if the server has no such subscription.
+    pub(super) batch: Option<Batch>,
+}
+
+pub(super) struct Upstream {
+    origin: Origin,
+    id: u64,
+    sequence: u64,
+    open: Open,
+    /// Whether the server is believed to have the subscription.
+    is_open: bool,
+}
+
+impl Upstream {
+    /// A subscription that ends with its first batch without `has_more`.
+    pub(super) fn catching_up(origin: Origin, selectors: Vec<Selector>, cursor: Cursor) -> Self {
+        let (allow_stale, require_consistent) = (origin.mode == ReadMode::Stale, origin.mode == ReadMode::Consistent);
+        let open = Open { selectors, cursor, follow: false, allow_stale, require_consistent };
+        Upstream { origin, id: rand::random(), sequence: 0, open, is_open: false }
+    }
+
+    /// A lasting subscription. Call [`Upstream::select`] before reading it.
+    pub(super) fn following(origin: Origin, cursor: Cursor) -> Self {
+        let mut upstream = Upstream::catching_up(origin, Vec::new(), cursor);
+        upstream.open.follow = true;
+        upstream
+    }
+
+    /// Replaces the selectors for all changes after the last batch. Also required after dropping a future of `next`.
+    pub(super) fn select(&mut self, selectors: Vec<Selector>) {
+        (self.open.selectors, self.is_open) = (selectors, false);
+    }
+
+    /// Returns the next batch. Unless the stream `is_running`, it fails as quickly as an ordinary read.
+    pub(super) async fn next(&mut self, is_running: bool) -> Result<Batch, Error> {
+        let mut window = RetryWindow::begin(if is_running { OUTAGE_MAX } else { self.origin.cluster.far().hold });
+        let mut attempts = 0;
+        loop {
+            self.sequence += 1;
+            attempts += 1;
+            let call = self.call(self.sequence, (!self.is_open).then(|| self.open.clone()));
+            let error = match send(&self.origin.cluster, call).await {
+                Ok(Some(batch)) => {
+                    (self.open.cursor, self.is_open) = (batch.cursor, self.open.follow || batch.has_more);
+                    return Ok(batch);
+                }
+                Ok(None) => Error::Interrupted("the server has dropped the subscription".to_owned()),
+                Err(error) => error,
+            };
+            self.is_open = false;
+            let may_retry = is_running || attempts < self.origin.cluster.known_servers();
+            if matches!(error, Error::Refused(_)) || !may_retry || !window.pause().await {
+                return Err(explain_unsupported(error));
+            }
+        }
+    }
+
+    fn call(&self, sequence: u64, open: Option<Open>) -> WatchCall {
+        let datacenter = self.origin.cluster.far().datacenter.to_string();
+        WatchCall { datacenter, token: self.origin.token.clone(), subscription: self.id, sequence, open }
+    }
+}
+
+impl Drop for Upstream {
+    /// Closes the subscription with a call that is out of sequence. If that fails, the subscription expires.
+    fn drop(&mut self) {
+        if self.is_open
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            let (cluster, call) = (self.origin.cluster.clone(), self.call(0, None));
+            runtime.spawn(async move { drop(send(&cluster, call).await) });
+        }
+    }
+}
+
+async fn send(cluster: &Cluster, call: WatchCall) -> Result<Option<Batch>, Error> {
+    let unfit = |error: msgpack::Error| Error::Connection(format!("invalid message of a streaming watch: {error}"));
+    let (far, args) = (cluster.far(), &msgpack::to_vec(&call).map_err(unfit)?);
+    let wait = CALL_WAIT + if call.open.is_some() { far.hold } else { HEARTBEAT };
+    let again = |error: &Error| matches!(error, Error::Unreachable(_) | Error::Interrupted(_));
+    let body = cluster.ask(false, again, |target| async move {
+        let server = remote_address(target)?;
+        let body = far.call(server, METHOD, args.clone(), wait).await;
+        // This server is stopping, cut off, full or too old. Another one may do.
+        if let (Err(Error::NoLeader | Error::Remote(_)), Cluster::Remote { servers, .. }) = (&body, cluster) {
+            servers.failed(server);
+        }
+        body
+    });
+    Ok(msgpack::from_slice::<WatchReply>(&body.await?).map_err(unfit)?.batch)
+}
+
+/// Names the cause if a server does not know a method. RPC errors are only text.
+pub(super) fn explain_unsupported(error: Error) -> Error {
+    match error {
+        Error::Remote(text) if text.contains("rpc: can't find ") || text == UNSUPPORTED => {
+            state::Error::failed(UNSUPPORTED).into()
+        }
+        error => error,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use server::Error;
+
+    use super::{UNSUPPORTED, explain_unsupported};
+
+    #[test]
+    fn servers_without_the_method_are_named_as_the_cause() {
+        // The first is Consul's error, the second that of an older Curule.
+        for text in ["rpc: can't find service Curule.Watch", "rpc: can't find method Curule.Watch"] {
+            assert_eq!(explain_unsupported(Error::Remote(text.to_owned())).to_string(), UNSUPPORTED);
+        }
+    }
+}
