@@ -98,6 +98,7 @@ pub fn routes() -> Vec<Route> {
         status::http::routes(),
         txn::http::routes(),
         virtual_ip::http::routes(),
+        watch::http::routes(),
     ];
     routes.into_iter().flatten().collect()
 }

@@ -287,6 +287,7 @@ impl Running {
             let _ = left.send(Ok(()));
         }
         tracing::info!(target: "agent", "Requesting shutdown");
+        agent.end_streams();
         self.listeners.close().await;
         drop(self.grpc);
         agent.stop();

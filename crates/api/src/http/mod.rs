@@ -194,7 +194,10 @@ async fn dispatch(api: &Api, route: &Route, req: &mut Request) -> Result<Reply, 
             return Err(method_not_allowed(&req.method, route.methods, true));
         }
     }
-    write_access(api, req)?;
+    // A watch only reads, even if it is posted.
+    if route.pattern != crate::watch::http::PATH {
+        write_access(api, req)?;
+    }
     if !api.settings.acls && crate::acl::http::is_about_acls(route.pattern) {
         return Err(crate::acl::http::disabled());
     }

@@ -21,6 +21,7 @@ const USED_HEADERS: &[&str] = &[
     "authorization",
     "cache-control",
     "content-length",
+    "last-event-id",
     "x-consul-namespace",
     "x-consul-partition",
     "x-consul-token",

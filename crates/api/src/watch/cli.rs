@@ -13,6 +13,7 @@ use wire::duration::GoDuration;
 use crate::cli::client::{CLIENT, Client, Request, SERVER};
 use crate::cli::text::indented;
 use crate::cli::{Command, CommandError, Exit, Invocation, Io, child};
+use crate::watch::stream::Stream;
 use crate::watch::{Cursor, Parameters, Plan, Reply, WatchUpdate};
 
 const FLAGS: &[Flag] = &[
@@ -30,6 +31,13 @@ const FLAGS: &[Flag] = &[
     Flag::new("state", Kind::Text, "The state that checks must have, for type checks."),
     Flag::new("name", Kind::Text, "The name that events must have, for type event."),
     Flag::new("filter", Kind::Text, "Filter expression for the query."),
+    Flag::new(
+        "stream",
+        Kind::Bool,
+        "Receive every change over one connection, and resume after interruptions. Without a program, prints one \
+         line of JSON for each event. Without -type, -key, -prefix, -service and -check may be combined and repeated.",
+    ),
+    Flag::new("check", Kind::List, "The ID of a check, or * for all, for -stream. May be given several times."),
 ];
 
 pub const COMMANDS: &[Command] = &[Command {
@@ -38,7 +46,7 @@ pub const COMMANDS: &[Command] = &[Command {
     shape: "[options] [child...]",
     about: "Watches a part of what the servers know. With a program, runs it now and after every\nchange, with the \
             data as JSON on its stdin and the index in CONSUL_INDEX. Without one,\nprints the data once.\n\nA type must \
-            be given; what else is needed depends on it.",
+            be given, except with -stream; what else is needed depends on it.",
     flags: &[FLAGS, CLIENT, SERVER],
     run: Some(run),
 }];
@@ -66,7 +74,24 @@ fn parameters(invocation: &Invocation<'_>) -> Result<Parameters, CommandError> {
     Ok(parameters)
 }
 
-fn run(invocation: &mut Invocation<'_>) -> Exit {
+enum Watch {
+    Blocking(Plan),
+    Streaming(Stream),
+}
+
+fn watch(invocation: &Invocation<'_>) -> Result<Watch, CommandError> {
+    let parsed = &invocation.parsed;
+    if parsed.bool("stream") {
+        let plan = if parsed.text("type").is_empty() { None } else { Some(plan(invocation)?) };
+        return Ok(Watch::Streaming(Stream::new(parsed, plan)?));
+    }
+    if parsed.given("check").is_some() {
+        return Err("-check needs -stream".to_owned().into());
+    }
+    plan(invocation).map(Watch::Blocking)
+}
+
+fn plan(invocation: &Invocation<'_>) -> Result<Plan, CommandError> {
     if invocation.parsed.text("type").is_empty() {
         return Err(CommandError::with_help("Watch type must be specified"));
     }
@@ -74,14 +99,25 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
     if plan.is_for_agents_only() {
         return Err(format!("Type {} is not supported in the CLI tool", plan.kind).into());
     }
+    Ok(plan)
+}
+
+fn run(invocation: &mut Invocation<'_>) -> Exit {
+    let watch = watch(invocation)?;
     // Check the connection first: the watch itself would keep retrying if the agent cannot be reached.
     invocation.ask(Request::get("/v1/status/leader"), "Error querying Consul agent")?;
     let words = invocation.parsed.arguments.clone();
     let shell = invocation.parsed.bool("shell");
     invocation.block_on_with_io(async |client, io| {
         let running = Cell::new(None);
+        let following = async {
+            match watch {
+                Watch::Blocking(plan) => follow(plan, client, &words, shell, &running, io).await,
+                Watch::Streaming(stream) => stream.follow(client, &running, io).await,
+            }
+        };
         tokio::select! {
-            code = follow(plan, client, &words, shell, &running, io) => Ok(code),
+            code = following => Ok(code),
             signal = child::interrupted_by() => {
                 // The handler gets the signal, too, and may continue after we have exited.
                 if let Some(pid) = running.get() {
@@ -142,7 +178,7 @@ pub(super) async fn ask(plan: &mut Plan, client: &Client) -> Result<Option<Watch
     plan.answered(&Reply { missing: answer.missing, index: answer.index(), hash, body: &answer.body })
 }
 
-async fn handle(
+pub(super) async fn handle(
     update: &WatchUpdate,
     words: &[String],
     shell: bool,

@@ -4,13 +4,19 @@
 //! [`Plan::failed`], and runs a handler for each update. The callers are the `watch` command and the agent, for the
 //! `watches` of its configuration ([`Configured`]).
 //!
+//! Streaming watches are served by `http.rs` and `events.rs`, and read by `stream.rs`.
+//!
 //! Invariants: the first response is an update; after that, only one whose index and content have both changed.
 //! Not here: handlers, sockets, clocks.
 
 pub mod cli;
 mod configured;
+mod events;
+pub mod http;
 mod parameters;
 mod run;
+mod stream;
+mod stream_view;
 mod view;
 
 use std::time::Duration;

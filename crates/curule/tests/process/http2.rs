@@ -6,7 +6,7 @@ use std::process::Command;
 use crate::harness::Home;
 use crate::https::home;
 
-fn has_curl() -> bool {
+pub(crate) fn has_curl() -> bool {
     let version = Command::new("curl").arg("--version").output();
     let has_http2 = version.is_ok_and(|version| String::from_utf8_lossy(&version.stdout).contains("HTTP2"));
     if !has_http2 {

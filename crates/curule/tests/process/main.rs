@@ -76,6 +76,7 @@ mod samples;
 mod secrets;
 mod servers_away;
 mod signals;
+mod streams;
 mod systemd;
 mod tag_override;
 mod takeover;
