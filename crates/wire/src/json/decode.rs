@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 
-use serde::de::value::{BorrowedStrDeserializer, MapDeserializer, SeqDeserializer};
+use serde::de::value::BorrowedStrDeserializer;
 use serde::de::{self, DeserializeSeed, Deserializer, IntoDeserializer as _, MapAccess, SeqAccess, Visitor};
 
 use super::error::Error;
@@ -55,6 +55,18 @@ impl<'v> TreeDeserializer<'v> {
             },
             _ => Err(self.mismatch(go_type)),
         }
+    }
+
+    /// The entries of an object that is read as a struct; null has none.
+    fn members(self, structure: &'static str, fields: &'static [&'static str]) -> Result<Members<'v>, Error> {
+        let entries: &[Entry<'v>] = match self.value {
+            Value::Null => &[],
+            Value::Object(entries) => entries,
+            _ => return Err(self.mismatch(&go_type(structure))),
+        };
+        let unknown_fields = if is_lenient(structure) { UnknownFields::Ignore } else { self.options.unknown_fields };
+        let members = plan(entries, fields, Options { unknown_fields, ..self.options }).into_iter();
+        Ok(Members { members, current: None, structure, parent: self })
     }
 
     fn visit_elements<V: Visitor<'v>>(self, elements: &'v [Value<'v>], visitor: V) -> Result<V::Value, Error> {
@@ -196,7 +208,7 @@ impl<'v> Deserializer<'v> for TreeDeserializer<'v> {
 
     fn deserialize_seq<V: Visitor<'v>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.value {
-            Value::Null => visitor.visit_seq(SeqDeserializer::new(std::iter::empty::<()>())),
+            Value::Null => self.visit_elements(&[], visitor),
             Value::Array(elements) => self.visit_elements(elements, visitor),
             _ => Err(self.mismatch(&probe::slice_name(visitor))),
         }
@@ -217,7 +229,7 @@ impl<'v> Deserializer<'v> for TreeDeserializer<'v> {
 
     fn deserialize_map<V: Visitor<'v>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.value {
-            Value::Null => visitor.visit_map(MapDeserializer::new(std::iter::empty::<((), ())>())),
+            Value::Null => self.visit_entries(&[], visitor),
             Value::Object(entries) => self.visit_entries(entries, visitor),
             _ => Err(self.mismatch(&probe::map_name(visitor))),
         }
@@ -229,20 +241,7 @@ impl<'v> Deserializer<'v> for TreeDeserializer<'v> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        match self.value {
-            Value::Null => visitor.visit_map(MapDeserializer::new(std::iter::empty::<((), ())>())),
-            Value::Object(entries) => {
-                let unknown_fields = if is_lenient(name) { UnknownFields::Ignore } else { self.options.unknown_fields };
-                let members = plan(entries, fields, Options { unknown_fields, ..self.options });
-                visitor.visit_map(Members {
-                    members: members.into_iter(),
-                    current: None,
-                    structure: name,
-                    parent: self,
-                })
-            }
-            _ => Err(self.mismatch(&go_type(name))),
-        }
+        visitor.visit_map(self.members(name, fields)?)
     }
 
     fn deserialize_enum<V: Visitor<'v>>(

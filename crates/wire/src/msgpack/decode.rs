@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use serde::de::value::{BorrowedStrDeserializer, StrDeserializer};
 use serde::de::{self, Deserialize, DeserializeOwned, DeserializeSeed, IntoDeserializer as _, Visitor};
 
-use super::marker::{Head, read_head};
+use super::marker::{Head, read_head, short_text_length};
 use super::{Error, MAX_DEPTH, raw, skip_value};
 
 /// Decodes exactly one value; bytes after it are an error.
@@ -64,6 +64,7 @@ impl<'de> Decoder<'de> {
         self.rest().is_empty()
     }
 
+    #[inline(never)]
     fn head(&mut self) -> Result<Head, Error> {
         let (head, len) = read_head(self.rest())?;
         self.position += len;
@@ -98,7 +99,9 @@ impl<'de> Decoder<'de> {
 
     fn unsigned(&mut self, wanted: &'static str) -> Result<u64, Error> {
         let start = self.position;
-        match self.head()? {
+        let (head, len) = read_head(self.rest())?;
+        self.position += len;
+        match head {
             Head::Nil => Ok(0),
             Head::Unsigned(value) => Ok(value),
             Head::Signed(_) => Err(Error::OutOfRange { wanted }),
@@ -130,6 +133,10 @@ impl<'de> Decoder<'de> {
     /// A string or bytes value; nil is empty.
     fn raw(&mut self, wanted: &'static str) -> Result<&'de [u8], Error> {
         let start = self.position;
+        if let Some(len) = short_text_length(self.rest()) {
+            self.position += 1;
+            return self.take(len);
+        }
         match self.head()? {
             Head::Nil => Ok(&[]),
             Head::Raw { len, .. } => self.take(len),
@@ -137,8 +144,20 @@ impl<'de> Decoder<'de> {
         }
     }
 
+    /// The number of entries of a map; nil is empty.
+    fn map_length(&mut self, wanted: &'static str) -> Result<usize, Error> {
+        let start = self.position;
+        match self.head()? {
+            Head::Nil => Ok(0),
+            Head::Map(len) => Ok(len),
+            _ => Err(self.unexpected(start, wanted)),
+        }
+    }
+
     fn text(&mut self) -> Result<Cow<'de, str>, Error> {
-        Ok(String::from_utf8_lossy(self.raw("a string")?))
+        let bytes = self.raw("a string")?;
+        // Checking first is several times faster for valid text.
+        Ok(str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed))
     }
 
     fn visit_text<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, Error> {
@@ -337,12 +356,8 @@ impl<'de> de::Deserializer<'de> for &mut Decoder<'de> {
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let start = self.position;
-        match self.head()? {
-            Head::Nil => self.visit_entries(0, visitor),
-            Head::Map(len) => self.visit_entries(len, visitor),
-            _ => Err(self.unexpected(start, "a map")),
-        }
+        let len = self.map_length("a map")?;
+        self.visit_entries(len, visitor)
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
@@ -351,12 +366,8 @@ impl<'de> de::Deserializer<'de> for &mut Decoder<'de> {
         _fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        let start = self.position;
-        match self.head()? {
-            Head::Nil => self.visit_entries(0, visitor),
-            Head::Map(len) => self.visit_entries(len, visitor),
-            _ => Err(self.unexpected(start, "a struct")),
-        }
+        let len = self.map_length("a struct")?;
+        self.visit_entries(len, visitor)
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
@@ -381,7 +392,8 @@ impl<'de> de::Deserializer<'de> for &mut Decoder<'de> {
     }
 
     fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        self.visit_text(visitor)
+        // Field names are only compared, so they need no check for UTF-8.
+        visitor.visit_borrowed_bytes(self.raw("a string")?)
     }
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {

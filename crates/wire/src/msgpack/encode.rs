@@ -3,6 +3,9 @@
 //! Invariant: struct fields are written sorted by name, regardless of declaration order, because Consul sorts them and
 //! equal records must have equal bytes.
 
+use std::cmp::Ordering;
+use std::ops::Range;
+
 use serde::ser::{self, Serialize};
 
 use super::Error;
@@ -11,9 +14,6 @@ use super::marker::{
     UINT16, UINT32, UINT64,
 };
 use super::raw;
-
-/// The name under which `serde_json`, built with arbitrary precision, hands over a number as its text.
-const JSON_NUMBER_TOKEN: &str = "$serde_json::private::Number";
 
 /// Encodes one value.
 pub fn to_vec<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Error> {
@@ -30,15 +30,34 @@ pub fn write_to<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) -> Result<(
 
 struct Encoder<'o> {
     out: &'o mut Vec<u8>,
-    /// Name and start of every field written so far in the structs that are open, innermost last.
-    fields: Vec<(&'static str, usize)>,
+    /// The fields written so far in the structs that are open, innermost last.
+    fields: Vec<WrittenField>,
     /// Scratch space for putting fields in order.
     sorted: Vec<u8>,
     /// The next bytes are an encoded value, and are copied as they are.
     verbatim: bool,
 }
 
+struct WrittenField {
+    name: &'static str,
+    /// Its position in the output. The end is set only before sorting.
+    bytes: Range<usize>,
+}
+
+impl WrittenField {
+    /// Most names differ in their first letter, which is faster to compare.
+    fn order(&self, other: &WrittenField) -> Ordering {
+        self.name.bytes().next().cmp(&other.name.bytes().next()).then_with(|| self.name.cmp(other.name))
+    }
+}
+
 impl Encoder<'_> {
+    #[inline(never)]
+    fn begin_field(&mut self, name: &'static str) -> Result<(), Error> {
+        self.fields.push(WrittenField { name, bytes: self.out.len()..self.out.len() });
+        self.put_raw(name.as_bytes())
+    }
+
     fn put_unsigned(&mut self, value: u64) {
         if let Ok(small) = u8::try_from(value) {
             if small > 0x7f {
@@ -114,22 +133,20 @@ impl Encoder<'_> {
 
     /// Puts the fields written since `first` in order of their names; `first` indexes `self.fields`.
     fn sort_fields(&mut self, first: usize) {
-        let end = self.out.len();
         let fields = &mut self.fields[first..];
-        if !fields.is_sorted_by(|left, right| left.0 <= right.0) {
-            let start = fields[0].1;
+        if !fields.is_sorted_by(|left, right| left.order(right).is_le()) {
+            let (start, mut end) = (fields[0].bytes.start, self.out.len());
             // In order of position each field ends where the next begins.
-            let mut spans: Vec<(&'static str, usize, usize)> = Vec::with_capacity(fields.len());
-            for (index, (name, from)) in fields.iter().enumerate() {
-                let to = fields.get(index + 1).map_or(end, |next| next.1);
-                spans.push((name, *from, to));
+            for field in fields.iter_mut().rev() {
+                field.bytes.end = std::mem::replace(&mut end, field.bytes.start);
             }
-            spans.sort_by(|left, right| left.0.cmp(right.0));
+            fields.sort_unstable_by(WrittenField::order);
             self.sorted.clear();
-            for (_, from, to) in spans {
-                self.sorted.extend_from_slice(&self.out[from..to]);
+            self.sorted.reserve(self.out.len() - start);
+            for field in fields {
+                self.sorted.extend_from_slice(&self.out[field.bytes.clone()]);
             }
-            self.out[start..end].copy_from_slice(&self.sorted);
+            self.out[start..].copy_from_slice(&self.sorted);
         }
         self.fields.truncate(first);
     }
@@ -295,13 +312,11 @@ impl<'a, 'o> ser::Serializer for &'a mut Encoder<'o> {
         Ok(Entries { open: Open::begin(self, len, Encoder::put_map_length)? })
     }
 
-    fn serialize_struct(self, name: &'static str, len: usize) -> Result<Fields<'a, 'o>, Error> {
-        if name == JSON_NUMBER_TOKEN {
-            return Ok(Fields::JsonNumber { encoder: self });
-        }
+    fn serialize_struct(self, _name: &'static str, len: usize) -> Result<Fields<'a, 'o>, Error> {
+        self.fields.reserve(len);
         self.put_map_length(len)?;
         let first = self.fields.len();
-        Ok(Fields::Struct { encoder: self, first, declared: len })
+        Ok(Fields { encoder: self, first, declared: len })
     }
 
     fn serialize_struct_variant(
@@ -439,51 +454,24 @@ impl ser::SerializeMap for Entries<'_, '_> {
     }
 }
 
-enum Fields<'a, 'o> {
-    Struct { encoder: &'a mut Encoder<'o>, first: usize, declared: usize },
-    JsonNumber { encoder: &'a mut Encoder<'o> },
+struct Fields<'a, 'o> {
+    encoder: &'a mut Encoder<'o>,
+    first: usize,
+    declared: usize,
 }
 
 impl Fields<'_, '_> {
     fn put<T: Serialize + ?Sized>(&mut self, key: &'static str, value: &T) -> Result<(), Error> {
-        match self {
-            Fields::Struct { encoder, .. } => {
-                let at = encoder.out.len();
-                encoder.fields.push((key, at));
-                encoder.put_raw(key.as_bytes())?;
-                value.serialize(&mut **encoder)
-            }
-            Fields::JsonNumber { encoder } => {
-                let text = serde_json::to_value(value).map_err(ser::Error::custom)?;
-                encoder.put_json_number(text.as_str().unwrap_or("0"))
-            }
-        }
+        self.encoder.begin_field(key)?;
+        value.serialize(&mut *self.encoder)
     }
 
     fn finish(self) -> Result<(), Error> {
-        let Fields::Struct { encoder, first, declared } = self else {
-            return Ok(());
-        };
+        let Fields { encoder, first, declared } = self;
         if encoder.fields.len() - first != declared {
             return Err(Error::Message("msgpack: struct field count differs from the declared one".to_owned()));
         }
         encoder.sort_fields(first);
-        Ok(())
-    }
-}
-
-impl Encoder<'_> {
-    /// A number from a JSON document: an integer if it is one, else a double, as Go holds it.
-    fn put_json_number(&mut self, text: &str) -> Result<(), Error> {
-        if let Ok(value) = text.parse::<u64>() {
-            self.put_unsigned(value);
-        } else if let Ok(value) = text.parse::<i64>() {
-            self.put_signed(value);
-        } else {
-            let value: f64 = text.parse().map_err(|_| Error::Message(format!("msgpack: {text:?} is not a number")))?;
-            self.out.push(FLOAT64);
-            self.out.extend_from_slice(&value.to_be_bytes());
-        }
         Ok(())
     }
 }

@@ -4,7 +4,9 @@ use std::fmt;
 
 use serde::{de, ser};
 
+// With a tag of one byte, every `?` in a decoder would copy the error in several unaligned pieces.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[repr(usize)]
 pub enum Error {
     /// The input ends inside a value: more bytes may make it whole.
     Truncated,

@@ -44,6 +44,7 @@ pub(super) enum Head {
 }
 
 /// Reads the head at the front of `input`; returns it and its length in bytes.
+#[inline(always)]
 pub(super) fn read_head(input: &[u8]) -> Result<(Head, usize), Error> {
     let marker = *input.first().ok_or(Error::Truncated)?;
     let head = match marker {
@@ -103,6 +104,12 @@ pub(super) fn read_head(input: &[u8]) -> Result<(Head, usize), Error> {
         }
     };
     Ok((head, 1))
+}
+
+/// The length of a string of up to 31 bytes. Every field name is one, so readers check this before [`read_head`].
+#[inline]
+pub(super) fn short_text_length(input: &[u8]) -> Option<usize> {
+    input.first().filter(|marker| matches!(marker, 0xa0..=0xbf)).map(|marker| usize::from(marker & 0x1f))
 }
 
 fn signed(value: i64) -> Head {

@@ -3,7 +3,7 @@
 //! Invariant: iterative, so nesting costs no stack; every step consumes at least one byte.
 
 use super::Error;
-use super::marker::{Head, read_head};
+use super::marker::{Head, read_head, short_text_length};
 
 /// Finds the end of one value in bytes that arrive piecemeal, without looking at any byte twice.
 ///
@@ -34,6 +34,10 @@ impl ValueScanner {
             let Some(rest) = buffer.get(self.position..).filter(|rest| !rest.is_empty()) else {
                 return Ok(None);
             };
+            if let Some(len) = short_text_length(rest) {
+                (self.position, self.open) = (self.position + 1 + len, self.open - 1);
+                continue;
+            }
             let (head, head_len) = match read_head(rest) {
                 Ok(found) => found,
                 Err(Error::Truncated) => return Ok(None),
