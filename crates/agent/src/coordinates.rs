@@ -15,8 +15,10 @@ use state::coordinate::{Coord, Coordinate};
 
 use crate::Agent;
 
-/// How often this node's coordinate is sent.
-const INTERVAL: Duration = Duration::from_secs(15);
+/// How often this node's coordinate is sent in a small pool.
+const INTERVAL_MIN: Duration = Duration::from_secs(15);
+/// The updates per second of all agents in a large pool. By default, servers drop what exceeds twice this rate.
+const POOL_RATE: f64 = 64.0;
 
 /// Batching settings (`coordinate.update_period` and related keys).
 #[derive(Debug, Clone, Copy)]
@@ -91,8 +93,11 @@ impl Agent {
         }
         let mut last = Coord::default();
         loop {
+            let members = self.lan_view().map_or(0, |members| members.len());
+            // The jitter spreads out agents that started together.
+            let interval = Duration::from_secs_f64(members as f64 / POOL_RATE * rand::random_range(0.5..1.5));
             tokio::select! {
-                () = tokio::time::sleep(INTERVAL) => {}
+                () = tokio::time::sleep(interval.max(INTERVAL_MIN)) => {}
                 () = self.stopped() => return,
             }
             let Some(coord) = self.own_coordinate(false).await.filter(|coord| *coord != last) else { continue };

@@ -27,6 +27,8 @@ use super::{GossipSettings, PoolEvent, PoolSettings};
 const LEAVE_MAX: Duration = Duration::from_secs(10);
 /// The member list is refreshed this often, in case an event was lost.
 const REFRESH: Duration = Duration::from_secs(10);
+/// Copying the list takes a few microseconds per member. This pause after each copy limits that to a few percent of a core.
+const PAUSE_PER_MEMBER: Duration = Duration::from_micros(100);
 
 /// A handle to a pool that this agent is in.
 #[derive(Clone)]
@@ -202,6 +204,11 @@ impl Pool {
             self.shared.view.store(Arc::new(members));
             if told.send(PoolEvent::Members(self.kind())).await.is_err() {
                 return;
+            }
+            let pause = PAUSE_PER_MEMBER.mul_f64(self.view().len() as f64);
+            // A timer cannot be shorter, and small pools need no pause.
+            if pause > Duration::from_millis(1) {
+                tokio::time::sleep(pause).await;
             }
         }
     }

@@ -17,6 +17,10 @@ use crate::io::{ExchangeError, Now, Output, Peer, StreamId};
 const EXCHANGES_MAX: usize = 1024;
 /// In pools with more members exchanges are rarer, so that their number does not grow with the square of the pool.
 const SCALE_PUSH_PULL_ABOVE: usize = 32;
+/// From this many members on, exchanging the full state is expensive enough to save work in joins.
+const LARGE_POOL: usize = 256;
+/// In a large pool, members that join within this time get the same reply. Gossip brings them the rest.
+const JOIN_REPLY_LIFETIME: Duration = Duration::from_secs(1);
 
 /// Identifies a join.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -38,6 +42,8 @@ pub(super) struct Exchanges {
     joins: BTreeMap<JoinId, Joining>,
     /// Oldest first.
     joined: VecDeque<(JoinId, Joined)>,
+    /// The last reply to a join in a large pool, and when it expires.
+    join_reply: Option<(Bytes, Now)>,
 }
 
 #[derive(Debug)]
@@ -146,11 +152,20 @@ impl Memberlist {
                 self.exchanges.keep_joined(join, result.unwrap_or_default());
                 return;
             };
+            // After one exchange, another member of the same pool has nothing new to tell.
+            if joining.result.reached > 0 && self.roster.len() >= LARGE_POOL && self.is_alive_at(peer.address) {
+                last = Some((peer, Ok(())));
+                continue;
+            }
             if self.start_push_pull(turn, peer.clone(), Purpose::Join(join)) {
                 return;
             }
             last = Some((peer, Err("too many exchanges are under way".to_owned())));
         }
+    }
+
+    fn is_alive_at(&self, address: SocketAddr) -> bool {
+        self.roster.iter().any(|entry| entry.node.address == address && entry.node.state == NodeState::Alive)
     }
 
     pub(super) fn push_pull_pace(&self) -> Duration {
@@ -204,6 +219,16 @@ impl Memberlist {
         Stream::PushPull(PushPull { join, nodes, user_state }).encode()
     }
 
+    /// Our state for a member that has sent its own. After a power cut, thousands join through the same few servers.
+    fn reply<D: Delegate>(&mut self, turn: &mut Turn<'_, D>, join: bool) -> Bytes {
+        let recent = self.exchanges.join_reply.take().filter(|(_, expires)| turn.now < *expires);
+        if !join || self.roster.len() < LARGE_POOL {
+            return self.state(turn, join);
+        }
+        let reply = recent.unwrap_or_else(|| (self.state(turn, join), turn.now + JOIN_REPLY_LIFETIME));
+        self.exchanges.join_reply.insert(reply).0.clone()
+    }
+
     pub(super) fn take_stream<D: Delegate>(
         &mut self,
         turn: &mut Turn<'_, D>,
@@ -214,7 +239,7 @@ impl Memberlist {
         let refused = match Stream::decode(message) {
             Ok(Stream::PushPull(theirs)) => {
                 // Always send our state, even if we refuse theirs: the peer checks it itself.
-                let message = self.state(turn, theirs.join);
+                let message = self.reply(turn, theirs.join);
                 turn.outputs.push(Output::Answer { stream, message });
                 if let Err(error) = self.merge_state(turn, theirs) {
                     self.complain(turn, Level::Error, || format!("Failed push/pull merge: {error} from={from}"));

@@ -607,6 +607,37 @@ fn a_join_asks_one_peer_after_another() {
 }
 
 #[test]
+fn joins_in_a_large_pool_share_a_reply_for_a_second() {
+    for (others, is_shared) in [(254, false), (255, true)] {
+        let mut bench = Bench::new(others);
+        let reply =
+            |bench: &mut Bench, join| bench.stream(Stream::PushPull(PushPull { join, ..PushPull::default() }).encode());
+        let first = reply(&mut bench, true);
+        bench.packet(Packet::Alive(alive(1, 2)));
+        assert_eq!(reply(&mut bench, true) == first, is_shared);
+        bench.now += Duration::from_secs(1);
+        assert_ne!(reply(&mut bench, true), first);
+        let periodic = reply(&mut bench, false);
+        bench.packet(Packet::Alive(alive(1, 3)));
+        assert_ne!(reply(&mut bench, false), periodic);
+    }
+}
+
+#[test]
+fn a_join_to_a_large_pool_skips_its_other_members_but_not_strangers() {
+    let mut bench = Bench::new(255);
+    let peers = [("first", address(1)), ("member", address(2)), ("stranger", ([10, 9, 9, 9], 7946).into())];
+    let peers = peers.map(|(name, address)| Peer { name: name.to_owned(), address });
+    let join = bench.machine.join(&mut bench.above, bench.now, &peers, &mut bench.outputs);
+    for expected in ["first", "stranger"] {
+        let (exchange, to, _) = bench.exchanges().pop().unwrap();
+        assert_eq!(to, expected);
+        bench.input(Input::Exchanged { exchange, result: Ok(Some(Stream::PushPull(PushPull::default()).encode())) });
+    }
+    assert_eq!(bench.machine.take_joined(join).unwrap().reached, 3);
+}
+
+#[test]
 fn leave_is_broadcast_up_to_the_transmit_limit() {
     let mut bench = Bench::with(2, |config| config.gossip_interval = Duration::from_millis(200));
     bench.news();

@@ -16,6 +16,7 @@ use gossip::stream::StreamReader;
 use serde::Serialize;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::nonce;
@@ -36,6 +37,15 @@ pub(super) struct Shared {
     /// The pool's label in metrics.
     pub(super) network: &'static str,
     kept: Arc<AtomicUsize>,
+    /// Locked while a push/pull is sealed, so that streams with the same reply wait for it instead of repeating the work.
+    last_push_pull: Arc<Mutex<Option<SealedReply>>>,
+}
+
+#[derive(Debug)]
+struct SealedReply {
+    message: Bytes,
+    envelope: Arc<Envelope>,
+    sealed: Bytes,
 }
 
 /// Why no message was received.
@@ -79,7 +89,7 @@ impl Drop for Share<'_> {
 
 impl Shared {
     pub(super) fn new(envelope: Arc<ArcSwap<Envelope>>, network: &'static str) -> Shared {
-        Shared { envelope, network, kept: Arc::default() }
+        Shared { envelope, network, kept: Arc::default(), last_push_pull: Arc::default() }
     }
 
     /// Reads the message of a stream that was opened to us. Errors are sent back if Consul does so, too.
@@ -91,14 +101,14 @@ impl Shared {
         {
             let answer = error_message(&refusal.to_string());
             // The stream ends anyway if this fails.
-            let _ = self.answer(stream, &answer, deadline).await;
+            let _ = self.answer(stream, &answer.into(), deadline).await;
         }
         read
     }
 
     /// Answers on a stream that was opened to us, and ends it.
-    pub(super) async fn answer(&self, stream: &mut TcpStream, message: &[u8], deadline: Instant) -> io::Result<()> {
-        let sealed = self.envelope.load().seal_reply(message, nonce());
+    pub(super) async fn answer(&self, stream: &mut TcpStream, message: &Bytes, deadline: Instant) -> io::Result<()> {
+        let sealed = self.seal_reply(message).await;
         self.count_sent(message, &sealed);
         timeout_at(deadline, send(stream, &sealed)).await??;
         timeout_at(deadline, stream.shutdown()).await??;
@@ -114,6 +124,18 @@ impl Shared {
         // Whether it ended by itself does not matter.
         let _ = timeout(DRAIN, drain).await;
         Ok(())
+    }
+
+    /// Compressing a long member list is slow. If the machine sends the same buffer again, the result is reused.
+    async fn seal_reply(&self, message: &Bytes) -> Bytes {
+        let envelope = self.envelope.load_full();
+        if message.first() != Some(&kind::PUSH_PULL) {
+            return envelope.seal_reply(message, nonce());
+        }
+        let mut last = self.last_push_pull.lock().await;
+        last.take_if(|last| !std::ptr::eq(&*last.message, &**message) || !Arc::ptr_eq(&last.envelope, &envelope));
+        let seal = || SealedReply { sealed: envelope.seal_reply(message, nonce()), message: message.clone(), envelope };
+        last.get_or_insert_with(seal).sealed.clone()
     }
 
     /// Opens a stream, sends a message and, if `reply` is set, reads one.
