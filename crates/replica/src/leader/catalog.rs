@@ -21,6 +21,10 @@ use crate::Moment;
 /// How long nodes registered before this leader's term have to rejoin the pool. Consul does not wait, because its Serf
 /// rejoins before a leader is elected.
 const REJOIN_NS: i64 = 60 * 1_000_000_000;
+/// Large pools get more time: five minutes for 10,000 nodes.
+const REJOIN_PER_NODE_NS: i64 = 30_000_000;
+/// The nodes that one pass removes. Removing thousands with all their services at once would delay raft's heartbeats.
+const REMOVALS_MAX: usize = 128;
 
 const ALIVE: &str = "Agent alive and reachable";
 const FAILED: &str = "Agent not live or unreachable";
@@ -31,11 +35,13 @@ pub(super) struct Catalog {
     began: Moment,
     /// Members that were seen during this leadership, in lower case.
     met: BTreeSet<String>,
+    /// The last pass has left nodes to remove.
+    pub(super) is_unfinished: bool,
 }
 
 impl Catalog {
     pub(super) fn lead(&mut self, now: Moment) {
-        *self = Catalog { began: now, met: BTreeSet::new() };
+        *self = Catalog { began: now, ..Catalog::default() };
     }
 
     /// The commands that update the catalog, each with the name of the member that it is about.
@@ -57,21 +63,33 @@ impl Catalog {
             };
             commands.extend(changes.into_iter().map(|command| (command, member.name.clone())));
         }
+        commands.extend(self.removals(look, own));
+        commands
+    }
+
+    /// Removes the nodes of agents that gossip does not know.
+    fn removals(&mut self, look: &TaskContext<'_>, own: &str) -> Vec<(Command, String)> {
+        let registered: Vec<&str> =
+            look.state.members_registered().filter(|name| !name.eq_ignore_ascii_case(own)).collect();
+        let rejoin_ns = REJOIN_NS.max(REJOIN_PER_NODE_NS.saturating_mul(registered.len() as i64));
+        let has_had_time = look.now >= self.began.after_ns(rejoin_ns);
         // Compat: names in the catalog are case-insensitive.
-        let known: BTreeSet<String> = look.members.iter().map(|member| member.name.to_lowercase()).collect();
-        let has_had_time = look.now >= self.began.after_ns(REJOIN_NS);
-        for name in look.state.members_registered().filter(|name| !name.eq_ignore_ascii_case(own)) {
-            let folded = name.to_lowercase();
-            if !known.contains(&folded) && (has_had_time || self.met.contains(&folded)) {
-                commands.extend(
-                    look.state
-                        .departure(&look.settings.datacenter, name)
-                        .into_iter()
-                        .map(|command| (command, name.to_owned())),
-                );
+        let known = look.members.iter().map(|member| member.name.to_lowercase()).collect();
+        let met_before = std::mem::replace(&mut self.met, known);
+        let mut commands = Vec::new();
+        self.is_unfinished = false;
+        for name in registered {
+            if self.met.contains(name) || !(has_had_time || met_before.contains(name)) {
+                continue;
+            }
+            if commands.len() < REMOVALS_MAX {
+                let removal = look.state.departure(&look.settings.datacenter, name);
+                commands.extend(removal.into_iter().map(|command| (command, name.to_owned())));
+            } else {
+                self.met.insert(name.to_owned());
+                self.is_unfinished = true;
             }
         }
-        self.met = known;
         commands
     }
 }
@@ -255,6 +273,19 @@ mod tests {
         scene.now = at(160);
         assert_eq!(reconcile(&mut catalog, &mut scene), 1);
         assert!(scene.state.node_by_name("d").is_none());
+    }
+
+    #[test]
+    fn a_large_pool_has_more_time_to_rejoin_and_is_removed_in_steps() {
+        let (mut catalog, mut scene) = (Catalog::default(), Scene::with_node("a"));
+        scene.members = [server("a")].into_iter().chain((0..3000).map(|at| client(&format!("C{at}")))).collect();
+        reconcile(&mut catalog, &mut scene);
+        catalog.lead(at(100));
+        scene.members.truncate(2801);
+        for (second, removed, is_unfinished) in [(189, 0, false), (190, 128, true), (191, 72, false)] {
+            scene.now = at(second);
+            assert_eq!((reconcile(&mut catalog, &mut scene), catalog.is_unfinished), (removed, is_unfinished));
+        }
     }
 
     #[test]

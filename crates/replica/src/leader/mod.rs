@@ -360,7 +360,8 @@ impl Tasks {
             Task::Catalog => {
                 let about = |name| format!("failed to reconcile member {name}");
                 let commands = self.catalog.differences(look).into_iter();
-                (written(commands.map(|(command, name)| (command, about(name))).collect()), RECONCILE_NS)
+                let pause_ns = if self.catalog.is_unfinished { RETRY_NS } else { RECONCILE_NS };
+                (written(commands.map(|(command, name)| (command, about(name))).collect()), pause_ns)
             }
             Task::ConfigEntries => (written(config_entries::missing(look)), i64::MAX),
             Task::FeatureGates => {
