@@ -10,6 +10,7 @@ mod conversation;
 mod enrollment;
 mod first_byte;
 mod inbox;
+mod movable;
 mod pool;
 mod pulse;
 mod serve;

@@ -1,4 +1,4 @@
-//! The RPC connection pool: one multiplexed session per address, with stream reuse and backoff for unreachable
+//! The RPC connection pool: multiplexed sessions for each address, with stream reuse and backoff for unreachable
 //! addresses.
 //!
 //! Invariants: a call has exclusive use of its stream until the response is complete, and only then is the stream
@@ -64,6 +64,9 @@ pub struct PoolLimits {
     pub source: Option<IpAddr>,
     /// The maximum number of concurrent calls per session.
     pub calls_per_session: usize,
+    /// If all sessions are full, another one is opened, up to this number. A follower forwards the blocking queries of
+    /// thousands of agents, and writes must not wait behind them.
+    pub sessions_per_address: usize,
     /// The maximum number of idle streams per session.
     pub idle_streams: usize,
     /// A stream is reused only this long after its last call was sent. The server's idle timer starts later than that.
@@ -81,7 +84,9 @@ impl Default for PoolLimits {
         PoolLimits {
             dial_timeout: Duration::from_secs(10),
             source: None,
-            calls_per_session: 2048,
+            calls_per_session: 1024,
+            // Servers accept 100 connections from one address by default.
+            sessions_per_address: 64,
             idle_streams: 32,
             stream_reuse: Duration::from_millis(100),
             idle_session: Duration::from_secs(120),
@@ -175,7 +180,7 @@ impl Pool {
     /// Makes the next call to this address reconnect. Calls in flight continue.
     pub fn forget(&self, address: SocketAddr) {
         if let Some(known) = self.shared.addresses.lock().get(&address) {
-            *known.current.lock() = None;
+            known.sessions.lock().clear();
         }
     }
 
@@ -268,7 +273,8 @@ impl Pool {
             Err(_) => return Err(late()),
         };
         let link = Link::start(stream, &self.shared, address);
-        *known.current.lock() = Some(Arc::clone(&link));
+        known.sessions.lock().retain(|link| link.state.lock().alive);
+        known.sessions.lock().push(Arc::clone(&link));
         link.lease(&limits).ok_or(CallError::Closed { never_sent: true })
     }
 }
@@ -317,7 +323,7 @@ struct Address {
     /// Held while connecting.
     dialling: tokio::sync::Mutex<()>,
     // Both mutexes are held only briefly.
-    current: Mutex<Option<Arc<Link>>>,
+    sessions: Mutex<Vec<Arc<Link>>>,
     trouble: Mutex<DialFailures>,
 }
 
@@ -330,9 +336,18 @@ struct DialFailures {
 }
 
 impl Address {
+    /// `None` if a new session is needed.
     fn current_lease(&self, limits: &PoolLimits) -> Option<Lease> {
-        // Release the lock before a dead link is dropped.
-        let link = self.current.lock().clone()?;
+        let link = {
+            let sessions = self.sessions.lock();
+            let calls =
+                |link: &&Arc<Link>| Some(link.state.lock()).filter(|state| state.alive).map(|state| state.calls);
+            let has_room =
+                sessions.iter().find(|link| calls(link).is_some_and(|calls| calls < limits.calls_per_session));
+            let least_busy =
+                || sessions.iter().min_by_key(calls).filter(|_| sessions.len() >= limits.sessions_per_address);
+            Arc::clone(has_room.or_else(least_busy)?)
+        };
         link.lease(limits)
     }
 
@@ -352,7 +367,7 @@ impl Address {
     }
 
     fn is_of_use(&self) -> bool {
-        let alive = self.current.lock().as_ref().is_some_and(|link| link.state.lock().alive);
+        let alive = self.sessions.lock().iter().any(|link| link.state.lock().alive);
         alive || self.dialling.try_lock().is_err() || self.paused().is_some()
     }
 }
@@ -412,11 +427,7 @@ impl Link {
                 state.proven
             };
             debug!(%address, why, "RPC session ended");
-            let mut current = known.current.lock();
-            if current.as_ref().is_some_and(|current| Arc::ptr_eq(current, &turning)) {
-                *current = None;
-            }
-            drop(current);
+            known.sessions.lock().retain(|link| !Arc::ptr_eq(link, &turning));
             if !proven {
                 // The server accepted the connection and then closed it. Treat it as unreachable.
                 known.failed(format!("dial tcp {address}: session ended: {why}"));

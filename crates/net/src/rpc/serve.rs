@@ -7,8 +7,9 @@
 //! Not here: other protocols. A connection is closed unless it starts with the TLS byte or a [`FirstByte`].
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,6 +26,7 @@ use super::conversation::{Common, converse};
 use super::enrollment::{self, ENROLLMENT};
 use super::first_byte::{FirstByte, TLS};
 use super::inbox::Budget;
+use super::movable::Movable;
 use super::session;
 use super::stream::BoxedStream;
 use crate::connections::{Connections, Refusal};
@@ -38,6 +40,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 pub const TCP_KEEP_ALIVE: Duration = Duration::from_secs(15);
 /// All connections together may use the limit of open files, divided by this.
 const OPEN_FILES_DIVISOR: u64 = 4;
+/// Other servers may open this many connections beyond the limit, so that client agents cannot lock out raft.
+const RESERVED_FOR_SERVERS: usize = 256;
 
 /// Handles each kind of connection.
 pub trait Handler: Send + Sync {
@@ -49,7 +53,12 @@ pub trait Handler: Send + Sync {
         Box::pin(std::future::ready(Err(format!("rpc: can't find service {method}"))))
     }
 
-    /// Exchanges raft messages on a connection until it is done with it.
+    /// Whether a server of this cluster has this address.
+    fn is_server(&self, _address: IpAddr) -> bool {
+        false
+    }
+
+    /// Exchanges raft messages on a connection until it is done with it. The stream may be used on another runtime.
     fn raft(&self, stream: BoxedStream, peer: SocketAddr) -> BoxFuture<'static, ()>;
 
     /// Saves or restores one snapshot.
@@ -114,7 +123,7 @@ pub async fn serve(
     cancel: CancellationToken,
 ) {
     let common = Common { handler, limits, budget: Budget::new(limits.buffered_max), tls, is_enrollment: false };
-    let connections = Connections::new(limits.connections);
+    let (connections, reserved) = (Connections::new(limits.connections), Connections::new(RESERVED_FOR_SERVERS));
     let running = TaskTracker::new();
     loop {
         let accepted = tokio::select! {
@@ -129,7 +138,11 @@ pub async fn serve(
                 continue;
             }
         };
-        let permit = match connections.admit(Some(peer.ip()), limits.connections_per_client) {
+        let admitted = match connections.admit(Some(peer.ip()), limits.connections_per_client) {
+            Err(Refusal::Total) if common.handler.is_server(peer.ip()) => reserved.admit(None, 0),
+            admitted => admitted,
+        };
+        let permit = match admitted {
             Ok(permit) => permit,
             Err(refusal) => {
                 metrics::counter!("curule.rpc.refused_conn").increment(1);
@@ -147,7 +160,8 @@ pub async fn serve(
         }
         let common = common.clone();
         let connection = async move {
-            connection(Box::new(stream), peer, &common).await;
+            let is_raft = Arc::default();
+            connection(Box::new(Movable::new(stream, Arc::clone(&is_raft))), peer, &common, &is_raft).await;
             drop(permit);
         };
         running.spawn(cancel.clone().run_until_cancelled_owned(connection));
@@ -165,7 +179,7 @@ pub async fn serve_stream(stream: BoxedStream, peer: SocketAddr, handler: Arc<dy
         tls: Policy::default(),
         is_enrollment: false,
     };
-    connection(stream, peer, &common).await;
+    connection(stream, peer, &common, &AtomicBool::default()).await;
 }
 
 /// Sets the options of a TCP connection of the RPC port.
@@ -175,7 +189,7 @@ pub(super) fn prepare(stream: &TcpStream) -> io::Result<()> {
     SockRef::from(stream).set_tcp_keepalive(&keep_alive)
 }
 
-async fn connection(mut stream: BoxedStream, peer: SocketAddr, common: &Common) {
+async fn connection(mut stream: BoxedStream, peer: SocketAddr, common: &Common, is_raft: &AtomicBool) {
     let limit = common.limits.handshake_timeout;
     let first = match within(limit, stream.read_u8()).await {
         Some(Ok(first)) => first,
@@ -189,7 +203,7 @@ async fn connection(mut stream: BoxedStream, peer: SocketAddr, common: &Common) 
         if common.tls.verifies_incoming() {
             return warn!(%peer, "Non-TLS connection attempted with VerifyIncoming set");
         }
-        return answer(first, stream, peer, common).await;
+        return answer(first, stream, peer, common, is_raft).await;
     }
     let handshake = async {
         let (mut stream, server) = common.tls.accept(stream).await?;
@@ -209,7 +223,7 @@ async fn connection(mut stream: BoxedStream, peer: SocketAddr, common: &Common) 
     if let (Some(FirstByte::Raft), Err(reason)) = (FirstByte::of(first), server) {
         return warn!(%peer, operation = "raft RPC", "{reason}");
     }
-    answer(first, Box::new(stream), peer, common).await;
+    answer(first, Box::new(stream), peer, common, is_raft).await;
 }
 
 /// Waits no longer than the limit, if there is one.
@@ -217,12 +231,13 @@ async fn within<F: Future>(limit: Duration, work: F) -> Option<F::Output> {
     if limit.is_zero() { Some(work.await) } else { timeout(limit, work).await.ok() }
 }
 
-async fn answer(first: u8, mut stream: BoxedStream, peer: SocketAddr, common: &Common) {
+async fn answer(first: u8, mut stream: BoxedStream, peer: SocketAddr, common: &Common, is_raft: &AtomicBool) {
     match FirstByte::of(first) {
         Some(FirstByte::Calls) => converse(&mut stream, peer, common).await,
         Some(FirstByte::Session) => session::serve(stream, peer, common).await,
         Some(FirstByte::Raft) => {
             metrics::counter!("consul.rpc.raft_handoff").increment(1);
+            is_raft.store(true, Ordering::Relaxed);
             common.handler.raft(stream, peer).await;
         }
         Some(FirstByte::Snapshot) => common.handler.snapshot(stream, peer).await,

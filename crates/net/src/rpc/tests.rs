@@ -41,6 +41,10 @@ impl Drop for Running {
 }
 
 impl Handler for Answers {
+    fn is_server(&self, address: std::net::IpAddr) -> bool {
+        address.to_string() == "127.0.0.9"
+    }
+
     fn call(&self, method: &str, args: Bytes, _peer: SocketAddr) -> BoxFuture<'static, Result<Vec<u8>, String>> {
         self.calls.fetch_add(1, Ordering::SeqCst);
         self.running.fetch_add(1, Ordering::SeqCst);
@@ -66,6 +70,7 @@ impl Handler for Answers {
         Box::pin(async move {
             let said = stream.read_u8().await.unwrap();
             stream.write_u8(said + 1).await.unwrap();
+            stream.flush().await.unwrap();
         })
     }
 
@@ -209,7 +214,7 @@ async fn a_call_that_is_dropped_or_late_ends_at_the_other_side() {
 #[tokio::test]
 async fn calls_that_are_given_up_leave_room_for_others() {
     let port = Port::open(Limits { streams_per_session: 400, ..Limits::default() }).await;
-    let pool = Pool::new(PoolLimits { calls_per_session: 100, ..PoolLimits::default() });
+    let pool = Pool::new(PoolLimits { calls_per_session: 100, sessions_per_address: 1, ..PoolLimits::default() });
     for _ in 0..10 {
         // More calls than there are streams. The others wait, and are cancelled before anything was sent.
         let calls: Vec<_> = (0..150)
@@ -225,6 +230,17 @@ async fn calls_that_are_given_up_leave_room_for_others() {
     assert_eq!(port.answers.calls.load(Ordering::SeqCst), 1000);
     let answer = pool.call(port.address, "Test.Echo", body("still"), TIMEOUT).await.unwrap();
     assert_eq!(answer, body("still"));
+    port.close().await;
+}
+
+#[tokio::test]
+async fn blocking_calls_that_fill_a_session_do_not_hold_up_others() {
+    let port = Port::open(Limits::default()).await;
+    let (pool, address) = (Pool::new(PoolLimits { calls_per_session: 10, ..PoolLimits::default() }), port.address);
+    let wait = |pool: Pool| async move { pool.call(address, "Test.Wait", body(""), Duration::MAX).await };
+    let _waiting: tokio::task::JoinSet<_> = (0..30).map(|_| wait(pool.clone())).collect();
+    port.running(30).await;
+    assert_eq!(pool.call(address, "Test.Echo", body("write"), TIMEOUT).await.unwrap(), body("write"));
     port.close().await;
 }
 

@@ -95,7 +95,7 @@ async fn silent_connection_is_closed() {
 }
 
 #[tokio::test]
-async fn total_connections_are_limited() {
+async fn total_connections_are_limited_except_for_servers() {
     let port = Port::open(Limits { connections: 2, connections_per_client: 0, ..Limits::default() }).await;
     let connect = async |from: &str| {
         let socket = TcpSocket::new_v4().unwrap();
@@ -110,6 +110,8 @@ async fn total_connections_are_limited() {
     port.running(2).await;
     let mut third = begin(port.address, &[]).await;
     assert_eq!(until_closed(&mut third).await, b"");
+    let _server = connect("127.0.0.9:0").await;
+    port.running(3).await;
     port.close().await;
 }
 
