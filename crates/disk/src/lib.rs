@@ -22,6 +22,7 @@
 mod configuration;
 mod consul;
 mod files;
+mod load;
 mod log;
 mod segment;
 mod snapshot;
@@ -35,7 +36,7 @@ use replica::{LogStore, StoreError};
 pub use crate::consul::{Extracted, copy_without_raft, extract_consul_state, refuse_consul_state};
 use crate::files::RealFiles;
 use crate::log::DiskLog;
-pub use crate::snapshot::write_snapshot;
+pub use crate::snapshot::{prune_snapshots, write_snapshot};
 
 /// Opens the log of a data directory, creating it if necessary.
 pub fn open(data_dir: &Path) -> Result<Box<dyn LogStore>, StoreError> {

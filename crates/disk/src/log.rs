@@ -26,10 +26,11 @@ use std::path::{Path, PathBuf};
 use protobuf::Message;
 use raft::eraftpb::{Entry, HardState};
 use replica::{LogStore, Recovered, SnapshotMeta, StoreError};
+use state::{Limits, State};
 
 use crate::files::{self, Files, LogFile};
 use crate::segment::{self, HEADER, Header, Kind, ReadResult};
-use crate::{broken, configuration, failed, make_dir, private, raft_dir, snapshot, sync_dir};
+use crate::{broken, configuration, failed, load, make_dir, private, raft_dir, snapshot, sync_dir};
 
 /// A segment is closed when it has grown past this.
 const SEGMENT_BYTES: u64 = 16 << 20;
@@ -406,13 +407,13 @@ impl<F: Files> LogStore for DiskLog<F> {
         self.first = meta.index + 1;
         self.places.clear();
         self.snapshot = Some(meta);
-        snapshot::prune(&self.data_dir);
+        snapshot::prune_snapshots(&self.data_dir);
         Ok(())
     }
 
     fn snapshot_taken(&mut self, meta: SnapshotMeta) -> Result<(), StoreError> {
         self.snapshot = Some(meta);
-        snapshot::prune(&self.data_dir);
+        snapshot::prune_snapshots(&self.data_dir);
         Ok(())
     }
 
@@ -448,6 +449,10 @@ impl<F: Files> LogStore for DiskLog<F> {
 
     fn open_snapshot(&self) -> Result<Box<dyn Read + Send>, StoreError> {
         snapshot::open_newest(&self.data_dir)
+    }
+
+    fn load_snapshot(&self, limits: Limits) -> Result<State, StoreError> {
+        load::state(self.open_snapshot()?, limits).map_err(|error| StoreError::Broken(error.to_string()))
     }
 
     fn configuration(&self) -> Option<Vec<u8>> {
@@ -508,6 +513,7 @@ fn encode(message: &impl Message) -> Result<Vec<u8>, StoreError> {
 fn decode<M: Message>(body: &[u8], path: &Path) -> Result<M, StoreError> {
     let mut body = body.to_vec();
     segment::mask(&mut body);
-    M::parse_from_bytes(&body)
+    // The fields of the message share this buffer.
+    M::parse_from_carllerche_bytes(&body.into())
         .map_err(|error| StoreError::Broken(format!("cannot decode a record of {}: {error}", path.display())))
 }

@@ -94,9 +94,12 @@ pub(crate) fn mask(body: &mut [u8]) {
         }
         mask
     };
-    for part in body.chunks_mut(STEP) {
-        part.iter_mut().zip(MASK).for_each(|(byte, mask)| *byte ^= mask);
+    // Sixteen bytes at a time: code that is optimized for size is not vectorized.
+    let ((words, rest), (masks, _)) = (body.as_chunks_mut(), MASK.as_chunks());
+    for (at, word) in words.iter_mut().enumerate() {
+        *word = (u128::from_ne_bytes(*word) ^ u128::from_ne_bytes(masks[at % masks.len()])).to_ne_bytes();
     }
+    rest.iter_mut().zip(masks[words.len() % masks.len()]).for_each(|(byte, mask)| *byte ^= mask);
 }
 
 /// The result of reading at an offset.

@@ -185,11 +185,11 @@ pub(crate) fn open_newest(data_dir: &Path) -> Result<Box<dyn Read + Send>, Store
     };
     let path = path.join("state.bin");
     let file = files::open_to_read(&path).map_err(|error| broken(&path, "cannot open", &error))?;
-    Ok(Box::new(io::BufReader::with_capacity(1 << 18, file)))
+    Ok(Box::new(io::BufReader::new(file)))
 }
 
 /// Removes old snapshots. Failures are harmless and are retried after the next snapshot.
-pub(crate) fn prune(data_dir: &Path) {
+pub fn prune_snapshots(data_dir: &Path) {
     let mut all = finished(data_dir).unwrap_or_default();
     all.truncate(all.len().saturating_sub(KEEP));
     for (.., path) in all {

@@ -117,12 +117,13 @@ pub fn command_seeds() -> Vec<(&'static str, &'static str, Vec<u8>)> {
     for record in state.records() {
         let (name, command) = match record {
             state::snapshot::Record::Register(request) => ("register", Command::Register(*request)),
-            state::snapshot::Record::Kv(entry) => {
-                ("kv", Command::Kvs(KvsRequest { op: state::kv::Op::Set, dir_ent: entry, ..KvsRequest::default() }))
-            }
+            state::snapshot::Record::Kv(entry) => (
+                "kv",
+                Command::Kvs(KvsRequest { op: state::kv::Op::Set, dir_ent: (*entry).clone(), ..KvsRequest::default() }),
+            ),
             state::snapshot::Record::Session(session) => {
                 let op = state::session::CREATE.to_owned();
-                ("session", Command::Session(SessionRequest { op, session, ..SessionRequest::default() }))
+                ("session", Command::Session(SessionRequest { op, session: *session, ..SessionRequest::default() }))
             }
             state::snapshot::Record::PreparedQuery(query) => {
                 let request = state::prepared_query::PreparedQueryRequest {

@@ -2,12 +2,14 @@
 
 use std::fmt;
 use std::io::{Read, Write};
+use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use state::acl::AclCommand;
 use state::ca::CaCommand;
 use state::config_entry::{ConfigEntryRequest, Entry, KINDS, Op};
+use state::kv::EntryRecord;
 use state::snapshot::{Foreign, Record, Restore};
 use state::{Command, Index, Limits, State};
 use wire::log_entry::{self, MessageType};
@@ -216,7 +218,7 @@ fn write_record(writer: &mut state_bin::Writer<&mut dyn Write>, record: Record) 
         Record::Register(request) => writer.write(MessageType::REGISTER, &request),
         Record::Coordinates(batch) => writer.write(MessageType::COORDINATE_BATCH_UPDATE, &batch),
         Record::Session(session) => writer.write(MessageType::SESSION, &session),
-        Record::Kv(entry) => writer.write(MessageType::KVS, &entry),
+        Record::Kv(entry) => writer.write(MessageType::KVS, &EntryRecord::from(&*entry)),
         Record::Tombstone(stone) => writer.write(MessageType::TOMBSTONE, &stone),
         Record::PreparedQuery(query) => writer.write(MessageType::PREPARED_QUERY, &query),
         Record::Autopilot(config) => writer.write(MessageType::AUTOPILOT, &config),
@@ -253,49 +255,61 @@ fn write_record(writer: &mut state_bin::Writer<&mut dyn Write>, record: Record) 
 pub fn read_state(input: impl Read, limits: Limits) -> Result<State, Error> {
     let mut reader = state_bin::Reader::new(input)?;
     let mut restore = Restore::new(limits, Index(reader.header().last_index));
-    while let Some((kind, body)) = reader.next_record()? {
-        restore.add(read_record(kind, body)?);
+    while let Some(batch) = reader.next_batch()? {
+        read_records(&batch)?.into_iter().for_each(|record| restore.add(record));
     }
     Ok(restore.finish())
 }
 
-fn read_record(kind: MessageType, body: RawValue) -> Result<Record, Error> {
-    fn value<T: DeserializeOwned>(body: &RawValue) -> Result<T, Error> {
-        Ok(body.decode()?)
+/// Decodes a part of a `state.bin`. Batches do not depend on each other.
+pub fn read_records(batch: &state_bin::Batch) -> Result<Vec<Record>, Error> {
+    let mut records = Vec::with_capacity(batch.records().len());
+    let no_session = Arc::from("");
+    for (kind, body) in batch.records() {
+        records.push(read_record(kind, body, &no_session)?);
+    }
+    Ok(records)
+}
+
+fn read_record(kind: MessageType, body: &[u8], no_session: &Arc<str>) -> Result<Record, Error> {
+    fn value<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
+        Ok(msgpack::from_slice(body)?)
     }
     Ok(match kind {
-        MessageType::REGISTER => Record::Register(value(&body)?),
-        MessageType::COORDINATE_BATCH_UPDATE => Record::Coordinates(value(&body)?),
-        MessageType::SESSION => Record::Session(value(&body)?),
-        MessageType::KVS => Record::Kv(value(&body)?),
-        MessageType::TOMBSTONE => Record::Tombstone(value(&body)?),
-        MessageType::PREPARED_QUERY => Record::PreparedQuery(value(&body)?),
-        MessageType::AUTOPILOT => Record::Autopilot(value(&body)?),
-        // Entries of unsupported kinds are preserved unchanged.
-        MessageType::CONFIG_ENTRY if KINDS.contains(&&*Entry::kind_of_packed(&body)?) => {
-            Record::ConfigEntry(value::<ConfigEntryRequest>(&body)?.entry)
+        MessageType::REGISTER => Record::Register(value(body)?),
+        MessageType::COORDINATE_BATCH_UPDATE => Record::Coordinates(value(body)?),
+        MessageType::SESSION => Record::Session(value(body)?),
+        MessageType::KVS => {
+            Record::Kv(Arc::new(msgpack::Decoder::new(body).decode::<EntryRecord<'_>>()?.into_entry(no_session)))
         }
-        MessageType::INTENTION => Record::LegacyIntention(value(&body)?),
-        MessageType::SERVICE_VIRTUAL_IP => Record::VirtualIp(value(&body)?),
-        MessageType::FREE_VIRTUAL_IP => Record::FreeVirtualIp(value(&body)?),
-        MessageType::ACL_TOKEN_SET => Record::AclToken(value(&body)?),
-        MessageType::ACL_POLICY_SET => Record::AclPolicy(value(&body)?),
-        MessageType::ACL_ROLE_SET => Record::AclRole(value(&body)?),
-        MessageType::ACL_BINDING_RULE_SET => Record::AclBindingRule(value(&body)?),
-        MessageType::ACL_AUTH_METHOD_SET => Record::AclAuthMethod(value(&body)?),
-        MessageType::SYSTEM_METADATA => Record::SystemMetadata(value(&body)?),
-        MessageType::CONNECT_CA => Record::CaRoot(value(&body)?),
-        MessageType::CONNECT_CA_PROVIDER_STATE => Record::CaProviderState(value(&body)?),
-        MessageType::CONNECT_CA_CONFIG => Record::CaConfig(value(&body)?),
-        FEATURE_GATES => Record::FeatureGates(value(&body)?),
-        LOCK_DELAY => Record::LockDelay(value(&body)?),
-        RESTORED => Record::Restored(value(&body)?),
+        MessageType::TOMBSTONE => Record::Tombstone(value(body)?),
+        MessageType::PREPARED_QUERY => Record::PreparedQuery(value(body)?),
+        MessageType::AUTOPILOT => Record::Autopilot(value(body)?),
+        // Entries of unsupported kinds are preserved unchanged.
+        MessageType::CONFIG_ENTRY if KINDS.contains(&&*Entry::kind_of_packed(&value(body)?)?) => {
+            Record::ConfigEntry(value::<ConfigEntryRequest>(body)?.entry)
+        }
+        MessageType::INTENTION => Record::LegacyIntention(value(body)?),
+        MessageType::SERVICE_VIRTUAL_IP => Record::VirtualIp(value(body)?),
+        MessageType::FREE_VIRTUAL_IP => Record::FreeVirtualIp(value(body)?),
+        MessageType::ACL_TOKEN_SET => Record::AclToken(value(body)?),
+        MessageType::ACL_POLICY_SET => Record::AclPolicy(value(body)?),
+        MessageType::ACL_ROLE_SET => Record::AclRole(value(body)?),
+        MessageType::ACL_BINDING_RULE_SET => Record::AclBindingRule(value(body)?),
+        MessageType::ACL_AUTH_METHOD_SET => Record::AclAuthMethod(value(body)?),
+        MessageType::SYSTEM_METADATA => Record::SystemMetadata(value(body)?),
+        MessageType::CONNECT_CA => Record::CaRoot(value(body)?),
+        MessageType::CONNECT_CA_PROVIDER_STATE => Record::CaProviderState(value(body)?),
+        MessageType::CONNECT_CA_CONFIG => Record::CaConfig(value(body)?),
+        FEATURE_GATES => Record::FeatureGates(value(body)?),
+        LOCK_DELAY => Record::LockDelay(value(body)?),
+        RESTORED => Record::Restored(value(body)?),
         MessageType::INDEX => {
-            let IndexRow { key, value } = value(&body)?;
+            let IndexRow { key, value } = value(body)?;
             Record::Index { name: key, value }
         }
         known if known.number() <= LAST_KNOWN => {
-            Record::Foreign(Foreign { kind: known.number(), body: body.into_bytes() })
+            Record::Foreign(Foreign { kind: known.number(), body: body.to_vec().into() })
         }
         unknown => return Err(Error::UnknownKind(unknown.number())),
     })

@@ -62,8 +62,10 @@ use crate::storage::leads_to;
 pub use crate::timing::Timing;
 use crate::view::LogView;
 
-/// The approximate size of the batches in which raft returns committed entries.
-const COMMITTED_BYTES_MAX: u64 = 8 << 20;
+/// The approximate size of the batches in which raft returns committed entries. They should fit into the processor's cache.
+const COMMITTED_BYTES_MAX: u64 = 256 << 10;
+/// At start, the probe sees only the end of the log. The history of changes would drop the rest anyway.
+const OBSERVED_REPLAY_MAX: u64 = 16_384;
 /// The retry interval while the store is full.
 const RETRY_NS: i64 = 500_000_000;
 /// The maximum total size of uncommitted entries.
@@ -172,6 +174,8 @@ pub struct Replica {
     /// The wall-clock time of the last turn.
     wall: GoTime,
     probe: Box<dyn Probe>,
+    /// Entries up to this index are replayed without telling the probe.
+    unobserved_until: u64,
     outbox: Box<dyn Outbox>,
     /// Proposed since the last turn.
     staged: Vec<(ProposalId, Vec<u8>)>,
@@ -229,8 +233,7 @@ impl Replica {
         let (state, applied) = match &store.recovered().snapshot {
             None => (State::new(settings.limits), SnapshotMeta::default()),
             Some(meta) => {
-                let reader = store.open_snapshot().map_err(fatal)?;
-                let mut state = codec::read_state(reader, settings.limits).map_err(|error| {
+                let mut state = store.load_snapshot(settings.limits).map_err(|error| {
                     Error::Fatal(format!("the snapshot at index {} cannot be read: {error}", meta.index))
                 })?;
                 state.advance(Index(meta.index));
@@ -246,6 +249,7 @@ impl Replica {
         // A server with no term yet cannot have supported a leader, so it may vote immediately.
         let is_new = store.recovered().hard_state.term == 0;
         let catch_up = CatchUp::new(store.last_index());
+        let unobserved_until = store.last_index().saturating_sub(OBSERVED_REPLAY_MAX);
         let view = LogView::new(store, configuration, me, applied);
         let mut replica = Replica {
             node: node(view, me, settings.timing)?,
@@ -256,6 +260,7 @@ impl Replica {
             wall: GoTime::from_unix(0, 0),
             state,
             probe,
+            unobserved_until,
             outbox,
             staged: Vec::new(),
             pending: BTreeMap::new(),
@@ -284,6 +289,8 @@ impl Replica {
         replica.probe.replaced(&replica.state);
         replica.ahead = replica.state.applied().0.saturating_sub(applied.index);
         let mut turn = Turn { changed: true, leadership_changed: true, ..Turn::default() };
+        // This saves collecting the topics of each replayed entry.
+        turn.touched.note(state::Topic::Everything);
         // Apply all acknowledged entries first, so that reads are current even if the store is too full to start a new
         // term.
         replica.drive(now, &mut turn)?;
@@ -481,6 +488,7 @@ impl Replica {
     }
 
     fn apply(&mut self, entries: Vec<Entry>, now: Moment, turn: &mut Turn) -> Result<(), Error> {
+        let is_observed = entries.last().is_none_or(|last| last.index > self.unobserved_until);
         for entry in entries {
             let index = Index(entry.index + self.ahead);
             let answered = self.pending.remove(&entry.index).filter(|(term, _)| *term == entry.term);
@@ -497,7 +505,7 @@ impl Replica {
             };
             turn.changed = true;
             let outcome = match command {
-                Some(command) => Some(self.apply_command(index, command, now, turn)),
+                Some(command) => Some(self.apply_command(index, command, is_observed, now, turn)),
                 None if is_piece => Some(self.apply_piece(&entry, index, now, turn)),
                 None => {
                     self.state.advance(index);
@@ -519,10 +527,20 @@ impl Replica {
                 (Some((_, id)), None) => turn.answers.push((id, Err(Error::NotLeader))),
             }
         }
+        if !is_observed {
+            self.probe.replaced(&self.state);
+        }
         Ok(())
     }
 
-    fn apply_command(&mut self, index: Index, command: Command, now: Moment, turn: &mut Turn) -> Outcome {
+    fn apply_command(
+        &mut self,
+        index: Index,
+        command: Command,
+        is_observed: bool,
+        now: Moment,
+        turn: &mut Turn,
+    ) -> Outcome {
         let locked: Vec<state::kv::Key> = command.locks().into_iter().cloned().collect();
         if let Command::Tombstone(reap) = &command {
             self.tasks.tombstones_removed(reap.reap_index);
@@ -533,11 +551,12 @@ impl Replica {
         if matches!(command, Command::Acl(_)) {
             self.tasks.acls_changed(now);
         }
-        self.probe.applying(&command);
+        let probe: &mut dyn Probe = if is_observed { &mut *self.probe } else { &mut NoProbe };
+        probe.applying(&command);
         let applied = self.state.apply(index, command);
-        self.probe.changed(&self.state, &applied);
+        probe.changed(&self.state, &applied);
         let Applied { outcome, touched, effects, .. } = applied;
-        self.probe.applied();
+        probe.applied();
         let has_locked = match &outcome {
             Outcome::Decided(done) => *done,
             Outcome::Txn(response) => response.errors.is_none(),

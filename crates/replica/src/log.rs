@@ -4,6 +4,9 @@ use std::fmt;
 use std::io::Read;
 
 use raft::eraftpb::{Entry, HardState};
+use state::{Limits, State};
+
+use crate::codec;
 
 /// The last log entry that a snapshot includes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -70,6 +73,11 @@ pub trait LogStore: Send + Sync {
 
     /// Records that this snapshot is durable and available to [`LogStore::open_snapshot`].
     fn snapshot_taken(&mut self, meta: SnapshotMeta) -> Result<(), StoreError>;
+
+    /// Decodes the newest snapshot.
+    fn load_snapshot(&self, limits: Limits) -> Result<State, StoreError> {
+        codec::read_state(self.open_snapshot()?, limits).map_err(|error| StoreError::Broken(error.to_string()))
+    }
 
     /// Discards the entries before `index`.
     fn compact(&mut self, index: u64) -> Result<(), StoreError>;

@@ -20,7 +20,7 @@ pub trait Probe: Send {
     fn applied(&mut self) {}
     /// A command has led to this state.
     fn changed(&mut self, _state: &State, _applied: &Applied) {}
-    /// The state was loaded at startup, or replaced by a snapshot or an archive.
+    /// The state was loaded or replayed at startup, or replaced by a snapshot or an archive.
     fn replaced(&mut self, _state: &State) {}
     /// A message of a peer is about to be passed to raft.
     fn received(&mut self, _message: &Message) {}

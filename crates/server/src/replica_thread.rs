@@ -9,12 +9,13 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use net::meter::record_ms;
+use nix::time::ClockId;
 use replica::founding::BootstrapRequest;
 use replica::{
     Configuration, Moment, ProposalId, RaftMessage, Replica, Role, SnapshotMeta, Stats, StoreError, Turn, codec,
 };
 use state::txn::{TxnError, TxnResponse};
-use state::{Index, Outcome, State};
+use state::{Index, Outcome, State, Topic};
 use tokio::sync::oneshot;
 
 use crate::monitoring::Saturation;
@@ -25,6 +26,9 @@ use crate::{ClusterView, Error, Locks, Request, Shared, Write, leadership, now, 
 const IDLE: Duration = Duration::from_secs(30);
 /// Even before the snapshot interval is over, a snapshot is written when the log reaches this many times its threshold.
 const THRESHOLDS_MAX: u64 = 16;
+/// After a slow snapshot, the next one waits this many times as long as it took. That limits them to 5% of a core.
+const SNAPSHOT_PAUSE_FACTOR: u32 = 20;
+const SLOW_SNAPSHOT: Duration = Duration::from_secs(1);
 /// How often the thread checks whether a snapshot has been written.
 const SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -35,8 +39,10 @@ pub(crate) struct ReplicaLoop {
     writers: HashMap<u64, oneshot::Sender<Result<Outcome, Error>>>,
     confirming: HashMap<u64, oneshot::Sender<Result<(), Error>>>,
     next_id: u64,
-    /// The snapshot that is being written.
-    snapshot: Option<JoinHandle<Result<SnapshotMeta, StoreError>>>,
+    /// The snapshot that is being written. Its thread also returns the CPU time that it took.
+    snapshot: Option<JoinHandle<Result<(SnapshotMeta, Duration), StoreError>>>,
+    /// The keys written since the last snapshot. Replaying a transaction takes as long as that many single writes.
+    keys_written: u64,
     /// The earliest time for the next snapshot.
     next_snapshot: Instant,
     /// The error that made this server stop taking part in the cluster.
@@ -65,6 +71,7 @@ impl ReplicaLoop {
             confirming: HashMap::new(),
             next_id: 0,
             snapshot: None,
+            keys_written: 0,
             next_snapshot: Instant::now(),
             fenced: None,
             was_full: false,
@@ -92,7 +99,10 @@ impl ReplicaLoop {
     fn patience(&self) -> Duration {
         let due = self.replica.as_ref().and_then(Replica::deadline);
         let patience = due.map_or(IDLE, |due| Duration::from_nanos(due.0.saturating_sub(now().0)).min(IDLE));
-        if self.snapshot.is_some() { patience.min(SNAPSHOT_POLL_INTERVAL) } else { patience }
+        if self.snapshot.is_some() {
+            return patience.min(SNAPSHOT_POLL_INTERVAL);
+        }
+        self.next_snapshot.checked_duration_since(Instant::now()).map_or(patience, |left| left.min(patience))
     }
 
     /// Handles a request; returns whether to continue.
@@ -264,6 +274,7 @@ impl ReplicaLoop {
             self.publish_cluster_view();
         }
         let is_full = replica.refuses_writes();
+        self.keys_written += turn.touched.topics().filter(|topic| matches!(topic, Topic::Key(_))).count() as u64;
         let marked = self.shared.registry.mark(turn.touched, index);
         if !turn.answers.is_empty() {
             metrics::counter!("consul.raft.apply").increment(turn.answers.len() as u64);
@@ -339,12 +350,16 @@ impl ReplicaLoop {
     fn snapshot_if_due(&mut self) {
         let Some(replica) = &mut self.replica else { return };
         let config = &self.shared.config;
-        let entries = replica.entries_since_snapshot();
+        let entries = match replica.entries_since_snapshot() {
+            0 => 0,
+            entries => entries.max(self.keys_written),
+        };
         let is_urgent = entries >= config.snapshot_threshold.saturating_mul(THRESHOLDS_MAX);
         let is_due = entries >= config.snapshot_threshold && Instant::now() >= self.next_snapshot;
         if self.snapshot.is_some() || replica.is_restoring() || !(is_due || is_urgent) {
             return;
         }
+        self.keys_written = 0;
         let began = Instant::now();
         let (state, meta) = (replica.state().clone(), replica.snapshot_meta());
         record_ms("consul.raft.fsm.snapshot", began);
@@ -369,7 +384,9 @@ impl ReplicaLoop {
             disk::write_snapshot(&dir, meta, write)?;
             record_ms("consul.raft.snapshot.persist", started);
             record_ms("consul.raft.snapshot.takeSnapshot", began);
-            Ok(meta)
+            // Removing a large file takes a while, so the raft thread should not have to do it.
+            disk::prune_snapshots(&dir);
+            Ok((meta, ClockId::CLOCK_THREAD_CPUTIME_ID.now().map_or(Duration::ZERO, Duration::from)))
         });
         match spawned {
             Ok(thread) => self.snapshot = Some(thread),
@@ -389,7 +406,10 @@ impl ReplicaLoop {
             (Err(error), _) => {
                 tracing::error!(%error, "the state could not be written as a snapshot; the log is kept");
             }
-            (Ok(meta), Some(replica)) => {
+            (Ok((meta, took)), Some(replica)) => {
+                if took > SLOW_SNAPSHOT {
+                    self.next_snapshot = self.next_snapshot.max(Instant::now() + took * SNAPSHOT_PAUSE_FACTOR);
+                }
                 if let Err(error) = replica.snapshot_taken(meta, self.shared.config.trailing_logs) {
                     self.fence(error);
                     return;

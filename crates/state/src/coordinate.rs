@@ -4,14 +4,13 @@
 //!
 //! Not here: batching updates, which needs a clock, and datacenter coordinates.
 
-use std::ops::Bound;
 use std::sync::Arc;
 
 use acl::{Authorizer, Need, Resource};
-use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{NodeQuery, NodesQuery, Pair, Permit, fold};
+use crate::byte_map::ByteMap;
+use crate::catalog::{NodeQuery, NodesQuery, Permit, fold, key_of, under};
 use crate::{Apply, Error, Found, Indexes, Outcome, Query, ReadSet, State, Topic};
 
 /// The coordinate of a node (`structs.Coordinate`); one element of log message type 6.
@@ -83,16 +82,12 @@ pub struct Source {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Table {
     /// By node and segment.
-    by_place: OrdMap<Pair, Arc<Coordinate>>,
+    by_place: ByteMap<Arc<Coordinate>>,
 }
 
 impl Table {
     fn of_node(&self, node: &Arc<str>) -> impl Iterator<Item = &Arc<Coordinate>> {
-        let node = Arc::clone(node);
-        self.by_place
-            .range((Bound::Included((Arc::clone(&node), Arc::default())), Bound::Unbounded))
-            .take_while(move |((on, _), _)| *on == node)
-            .map(|(_, coordinate)| coordinate)
+        under(&self.by_place, &[node])
     }
 
     pub(crate) fn records(&self) -> impl Iterator<Item = &Coordinate> {
@@ -103,15 +98,15 @@ impl Table {
     pub(crate) fn restore(&mut self, coordinate: Coordinate, at: crate::Index, indexes: &mut Indexes) {
         if coordinate.coord.as_ref().is_some_and(Coord::valid) && !coordinate.node.is_empty() {
             indexes.raise(TABLE, at);
-            self.by_place.insert(place(&coordinate), Arc::new(coordinate));
+            self.by_place.insert(&place(&coordinate), Arc::new(coordinate));
         }
     }
 }
 
 const TABLE: &str = "coordinates";
 
-fn place(coordinate: &Coordinate) -> Pair {
-    (fold(&coordinate.node), fold(&coordinate.segment))
+fn place(coordinate: &Coordinate) -> Vec<u8> {
+    key_of(&[&coordinate.node, &coordinate.segment])
 }
 
 pub(crate) fn prepare(batch: &mut Vec<Coordinate>) -> Result<(), Error> {
@@ -151,8 +146,8 @@ pub(crate) fn apply(state: &mut State, apply: &mut Apply, batch: Vec<Coordinate>
         if state.coordinate.by_place.get(&place).is_some_and(|existing| **existing == coordinate) {
             continue;
         }
-        changed(state, apply, &place.0);
-        state.coordinate.by_place.insert(place, Arc::new(coordinate));
+        changed(state, apply, &fold(&coordinate.node));
+        state.coordinate.by_place.insert(&place, Arc::new(coordinate));
     }
     Outcome::Done
 }

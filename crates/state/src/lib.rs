@@ -15,6 +15,7 @@
 
 pub mod acl;
 pub mod autopilot;
+mod byte_map;
 pub mod ca;
 pub mod catalog;
 mod command;

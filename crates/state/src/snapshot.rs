@@ -5,6 +5,8 @@
 //! Invariants: `restore(records(state))` equals `state`, including indexes and tombstones. Records of unimplemented
 //! features survive the round trip.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use crate::{
@@ -20,9 +22,9 @@ pub enum Record {
     /// Type 6.
     Coordinates(Vec<coordinate::Coordinate>),
     /// Type 3.
-    Session(session::Session),
+    Session(Box<session::Session>),
     /// Type 2.
-    Kv(kv::Entry),
+    Kv(Arc<kv::Entry>),
     /// Type 5.
     Tombstone(tombstone::Tombstone),
     /// Type 7.
@@ -92,8 +94,8 @@ impl State {
     pub fn records(&self) -> impl Iterator<Item = Record> + '_ {
         let catalog = catalog::records(self).map(|request| Record::Register(Box::new(request)));
         let coordinates = self.coordinate.records().map(|coordinate| Record::Coordinates(vec![coordinate.clone()]));
-        let sessions = self.session.iter().map(|session| Record::Session(session::Session::clone(session)));
-        let kv = self.kv.below(b"").map(|entry| Record::Kv(kv::Entry::clone(entry)));
+        let sessions = self.session.iter().map(|session| Record::Session(Box::new(session::Session::clone(session))));
+        let kv = self.kv.records().map(Record::Kv);
         let tombstones = self.tombstone.records().map(Record::Tombstone);
         let queries = self.prepared_query.iter();
         let queries = queries.map(|query| Record::PreparedQuery(Box::new(prepared_query::PreparedQuery::clone(query))));
@@ -125,9 +127,10 @@ impl State {
 }
 
 /// Builds a state from snapshot records.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Restore {
     state: State,
+    keys: kv::Restore,
     /// The archive's index, used for objects that have none of their own.
     at: Index,
     legacy_intentions: Vec<intention::Intention>,
@@ -137,7 +140,7 @@ impl Restore {
     /// Starts from nothing; `limits` are the configured ones, `at` is the archive's last index.
     #[must_use]
     pub fn new(limits: crate::Limits, at: Index) -> Self {
-        Restore { state: State { limits, ..State::default() }, at, legacy_intentions: Vec::new() }
+        Restore { state: State { limits, ..State::default() }, at, ..Restore::default() }
     }
 
     /// Restores one record.
@@ -150,12 +153,12 @@ impl Restore {
                     state.coordinate.restore(coordinate, self.at, &mut state.indexes);
                 }
             }
-            Record::Session(session) => state.session.restore(session, &mut state.indexes),
+            Record::Session(session) => state.session.restore(*session, &mut state.indexes),
             Record::Kv(entry) => {
                 if !entry.session.is_empty() {
                     state.session.lock_moved(&entry.key, "", &entry.session);
                 }
-                state.kv.restore(entry, &mut state.indexes);
+                self.keys.add(entry, &mut state.indexes);
             }
             Record::Tombstone(stone) => state.tombstone.restore(stone, &mut state.indexes),
             Record::PreparedQuery(query) => state.prepared_query.restore(*query, &mut state.indexes),
@@ -185,6 +188,7 @@ impl Restore {
     #[must_use]
     pub fn finish(mut self) -> State {
         intention::restore_legacy(&mut self.state, self.legacy_intentions);
+        self.state.kv = self.keys.finish();
         self.state.applied = self.at;
         self.state
     }

@@ -3,12 +3,10 @@
 //! Invariants: the highest tombstone below a prefix is at least the index of the last deletion there, until the leader
 //! reaps it (tombstone TTL, 15 minutes). After that, the table's own index is used.
 
-use std::ops::Bound;
-
 use acl::Authorizer;
-use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+use crate::byte_map::ByteMap;
 use crate::kv::Key;
 use crate::{Apply, Effect, Error, Index, Indexes, Outcome, State};
 
@@ -32,27 +30,22 @@ pub struct TombstoneRequest {
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Table {
-    by_key: OrdMap<Key, Index>,
+    by_key: ByteMap<Index>,
 }
 
 impl Table {
     /// Highest tombstone at or below `prefix`, zero when there is none.
     pub(crate) fn highest(&self, prefix: &[u8]) -> Index {
-        self.by_key
-            .range::<_, [u8]>((Bound::Included(prefix), Bound::Unbounded))
-            .take_while(|(key, _)| key.starts_with(prefix))
-            .map(|(_, index)| *index)
-            .max()
-            .unwrap_or_default()
+        self.by_key.with_prefix(prefix).map(|(_, index)| *index).max().unwrap_or_default()
     }
 
     pub(crate) fn records(&self) -> impl Iterator<Item = Tombstone> + '_ {
-        self.by_key.iter().map(|(key, index)| Tombstone { key: key.clone(), index: *index })
+        self.by_key.iter().map(|(key, index)| Tombstone { key: key.into(), index: *index })
     }
 
     pub(crate) fn restore(&mut self, stone: Tombstone, indexes: &mut Indexes) {
         indexes.raise("tombstones", stone.index);
-        self.by_key.insert(stone.key, stone.index);
+        self.by_key.insert(&stone.key, stone.index);
     }
 }
 
@@ -61,18 +54,16 @@ impl Table {
 /// One tombstone is enough for watchers of this prefix and of shorter ones. Watchers of a longer prefix use the table's
 /// index, unless there is an older tombstone below their prefix: so those are updated, too.
 pub(crate) fn bury_tree(state: &mut State, apply: &mut Apply, prefix: &Key) {
-    let from = (Bound::Included(&**prefix), Bound::Unbounded);
-    let below = state.tombstone.by_key.range::<_, [u8]>(from).map(|(key, _)| key);
-    let below: Vec<Key> = below.take_while(|key| key.starts_with(prefix)).cloned().collect();
+    let below: Vec<Key> = state.tombstone.by_key.with_prefix(prefix).map(|(key, _)| key.into()).collect();
     for key in below {
-        state.tombstone.by_key.insert(key, apply.index);
+        state.tombstone.by_key.insert(&key, apply.index);
     }
     bury(state, apply, prefix);
 }
 
 /// Records the deletion of a key.
 pub(crate) fn bury(state: &mut State, apply: &mut Apply, key: &Key) {
-    state.tombstone.by_key.insert(key.clone(), apply.index);
+    state.tombstone.by_key.insert(key, apply.index);
     state.indexes.raise("tombstones", apply.index);
     apply.effect(Effect::TombstonesMade);
 }
@@ -83,10 +74,10 @@ pub(crate) fn apply(state: &mut State, _apply: &mut Apply, request: &TombstoneRe
         return Outcome::Failed(Error::failed(format!("Invalid Tombstone operation '{}'", request.op)));
     }
     // No watchers are woken: removing a tombstone changes no response, only the source of its index.
-    state.tombstone.by_key = std::mem::take(&mut state.tombstone.by_key)
-        .into_iter()
-        .filter(|(_, index)| *index > request.reap_index)
-        .collect();
+    let all = std::mem::take(&mut state.tombstone.by_key);
+    for (key, index) in all.iter().filter(|(_, index)| **index > request.reap_index) {
+        state.tombstone.by_key.insert(key, *index);
+    }
     state.session.lock_delays.reap(request.reap_index);
     Outcome::Done
 }

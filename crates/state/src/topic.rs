@@ -141,8 +141,12 @@ impl Touched {
         self.topics.is_empty()
     }
 
-    /// Adds all of `other`.
+    /// Adds all of `other`, unless everything is touched already.
     pub fn extend(&mut self, other: Touched) {
-        self.topics.extend(other.topics);
+        if self.is_empty() {
+            *self = other;
+        } else if self.topics.last() != Some(&Topic::Everything) {
+            self.topics.extend(other.topics);
+        }
     }
 }

@@ -1,11 +1,12 @@
 //! `state.bin`, the state inside a snapshot: a header, then a type byte and a value for each record until the end.
 //!
-//! Invariant: reading holds one record at a time and grows its buffer only as bytes arrive, never past [`MAX_RECORD`];
+//! Invariant: reading holds one record or batch at a time and grows its buffer only as bytes arrive, never past [`MAX_RECORD`];
 //! input that ends inside a record is an error.
 //! Not here: what records mean, in which order they must come (`state`).
 
 use std::fmt;
 use std::io::{self, Read, Write};
+use std::ops::Range;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -18,6 +19,8 @@ pub const MAX_RECORD: usize = 256 << 20;
 
 /// How many bytes are read from the input at a time.
 const CHUNK: usize = 64 << 10;
+/// A batch ends after this many bytes, so that it fits into the processor's cache.
+const BATCH: usize = 192 << 10;
 
 /// The first value in the file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -103,6 +106,18 @@ impl<W: Write> Writer<W> {
     }
 }
 
+/// Consecutive records that are not decoded yet.
+pub struct Batch {
+    bodies: Vec<u8>,
+    records: Vec<(MessageType, Range<usize>)>,
+}
+
+impl Batch {
+    pub fn records(&self) -> impl ExactSizeIterator<Item = (MessageType, &[u8])> {
+        self.records.iter().map(|(kind, body)| (*kind, &self.bodies[body.clone()]))
+    }
+}
+
 /// Reads a state, record by record.
 pub struct Reader<R> {
     input: R,
@@ -117,8 +132,7 @@ impl<R: Read> Reader<R> {
     /// Reads the header at once.
     pub fn new(input: R) -> Result<Reader<R>, Error> {
         let mut reader = Reader { input, buffer: Vec::new(), start: 0, ended: false, header: Header::default() };
-        let header = reader.value()?;
-        reader.header = msgpack::from_slice(&header)?;
+        reader.header = msgpack::from_slice(reader.value()?)?;
         Ok(reader)
     }
 
@@ -128,6 +142,23 @@ impl<R: Read> Reader<R> {
 
     /// The next record, or `None` at the end.
     pub fn next_record(&mut self) -> Result<Option<(MessageType, RawValue)>, Error> {
+        let Some((kind, body)) = self.next_borrowed()? else { return Ok(None) };
+        Ok(Some((kind, RawValue::new(Bytes::copy_from_slice(body))?)))
+    }
+
+    /// The next few hundred kilobytes of records, or `None` at the end.
+    pub fn next_batch(&mut self) -> Result<Option<Batch>, Error> {
+        let mut batch = Batch { bodies: Vec::with_capacity(BATCH + CHUNK), records: Vec::new() };
+        while batch.bodies.len() < BATCH
+            && let Some((kind, body)) = self.next_borrowed()?
+        {
+            batch.records.push((kind, batch.bodies.len()..batch.bodies.len() + body.len()));
+            batch.bodies.extend_from_slice(body);
+        }
+        Ok((!batch.records.is_empty()).then_some(batch))
+    }
+
+    fn next_borrowed(&mut self) -> Result<Option<(MessageType, &[u8])>, Error> {
         while self.start == self.buffer.len() {
             if !self.fill()? {
                 return Ok(None);
@@ -136,18 +167,16 @@ impl<R: Read> Reader<R> {
         let number = self.buffer[self.start];
         self.start += 1;
         let kind = MessageType::new(number).ok_or(Error::UnknownType(number))?;
-        let value = RawValue::new(self.value()?)?;
-        Ok(Some((kind, value)))
+        Ok(Some((kind, self.value()?)))
     }
 
     /// The bytes of the next value.
-    fn value(&mut self) -> Result<Bytes, Error> {
+    fn value(&mut self) -> Result<&[u8], Error> {
         let mut scanner = ValueScanner::new();
         loop {
             if let Some(len) = scanner.advance(&self.buffer[self.start..])? {
-                let value = Bytes::copy_from_slice(&self.buffer[self.start..self.start + len]);
                 self.start += len;
-                return Ok(value);
+                return Ok(&self.buffer[self.start - len..self.start]);
             }
             if scanner.needed() > MAX_RECORD {
                 return Err(Error::TooLarge);

@@ -16,23 +16,23 @@ pub(crate) const SERVICE_EXTINCTION: &str = "peer.internal:service_last_extincti
 
 /// Index of one node and the services on it. Takes a folded name.
 pub(crate) fn of_node(node: &str) -> String {
-    format!("peer.internal:node.{node}")
+    ["peer.internal:node.", node].concat()
 }
 
 /// Index of one service: its instances, their nodes and checks. Takes a folded name.
 pub(crate) fn of_service(service: &str) -> String {
-    format!("peer.internal:service.{service}")
+    ["peer.internal:service.", service].concat()
 }
 
 /// Index of all services of a kind.
 pub(crate) fn of_kind(kind: &str) -> String {
-    format!("peer.internal:service_kind.{}", kind_word(kind))
+    ["peer.internal:service_kind.", kind_word(kind)].concat()
 }
 
 /// Index of the proxies and native instances through which the mesh reaches a service. Consul has no such index,
 /// and its watchers miss these changes. Its archives accept unknown names.
 fn of_mesh(destination: &str) -> String {
-    format!("peer.internal:curule_connect.{destination}")
+    ["peer.internal:curule_connect.", destination].concat()
 }
 
 fn kind_word(kind: &str) -> &str {
@@ -76,7 +76,7 @@ pub(crate) fn raise_checks(indexes: &mut Indexes, index: Index) {
 pub(crate) fn raise_instance(indexes: &mut Indexes, instance: &Instance, index: Index) {
     indexes.raise(&of_service(&instance.name_key), index);
     let kind = kind_word(&instance.service.kind);
-    indexes.raise(&format!("service_kind.{kind}"), index);
+    indexes.raise(&["service_kind.", kind].concat(), index);
     indexes.raise(&of_kind(kind), index);
     if let Some(destination) = &instance.mesh_key {
         indexes.raise(&of_mesh(destination), index);

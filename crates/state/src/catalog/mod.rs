@@ -58,7 +58,7 @@ pub use self::row::{CheckServiceNode, NodeServiceList, NodeServices, ServiceNode
 pub use self::service::{CONNECT_PROXY, NodeService, ServiceAddress, Weights};
 pub(crate) use self::snapshot::{records, restore};
 pub use self::table::Instance;
-pub(crate) use self::table::{Pair, Table, Triple};
+pub(crate) use self::table::{Table, key_of, under};
 pub use self::wan_address::WanAddress;
 pub use self::write::{SERF_HEALTH, refuse_bad_meta};
 pub(crate) use self::write::{as_expected, missing_node, put_node, put_service, remove_node, remove_service};

@@ -422,8 +422,13 @@ fn id_prefix(text: &str) -> Option<String> {
 /// Instances with their nodes.
 pub(crate) fn join<'a>(state: &State, instances: impl IntoIterator<Item = &'a Arc<Instance>>) -> Vec<ServiceNode> {
     let mut rows = Vec::new();
+    // Lists of all instances are in the order of their nodes, so most lookups can be skipped.
+    let (mut name, mut node) = (None, None);
     for instance in instances {
-        if let Some(node) = state.catalog.node(&instance.node_key) {
+        if name.replace(&instance.node_key) != Some(&instance.node_key) {
+            node = state.catalog.node(&instance.node_key);
+        }
+        if let Some(node) = node {
             rows.push(ServiceNode::new(Arc::clone(node), Arc::clone(instance)));
         }
     }

@@ -88,6 +88,20 @@ impl RegisterRequest {
         existing.is_none_or(|existing| !self.skip_node_update && !existing.same_content(&self.described_node()))
     }
 
+    /// Whether applying this may fail after it has changed the state. Writing the node fails before any change.
+    fn may_fail_halfway(&self, state: &State) -> bool {
+        let has_its_service = |check: &HealthCheck| {
+            check.service_id.is_empty()
+                || self.service.as_ref().is_some_and(|service| service.id == check.service_id)
+                || state.catalog.instance(&self.node, &check.service_id).is_some()
+        };
+        let is_valid =
+            |check: &HealthCheck| check.node == self.node && !check.check_id.is_empty() && has_its_service(check);
+        self.node.is_empty()
+            || self.service.iter().any(|service| write::refuse_bad_meta(&service.kind, service.meta.as_ref()).is_err())
+            || !self.all_checks().all(is_valid)
+    }
+
     fn all_checks(&self) -> impl Iterator<Item = &HealthCheck> {
         self.checks.iter().chain(&self.check)
     }
@@ -248,11 +262,14 @@ fn names_node(node: &str) -> Result<(), Error> {
 
 /// Upserts a node, a service on it and checks, all or nothing. Returns [`Outcome::Done`].
 pub(crate) fn register(state: &mut State, apply: &mut Apply, request: RegisterRequest) -> Outcome {
-    let before = state.clone();
+    // While a clone exists, each write has to copy the tree nodes on its path.
+    let before = request.may_fail_halfway(state).then(|| state.clone());
     match try_register(state, apply, request) {
         Ok(()) => Outcome::Done,
         Err(error) => {
-            *state = before;
+            if let Some(before) = before {
+                *state = before;
+            }
             Outcome::Failed(error)
         }
     }

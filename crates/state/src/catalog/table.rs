@@ -5,17 +5,24 @@
 //! - Every instance is on a node that exists; a node id belongs to one node.
 //! - Keys are folded names, rows keep names as they were written.
 
-use std::ops::Bound;
 use std::sync::Arc;
-
-use imbl::OrdMap;
 
 use super::node::{Node, fold};
 use super::service::NodeService;
+use crate::byte_map::ByteMap;
 
-/// A key of two or three case-folded names. Key order determines result order.
-pub(crate) type Pair = (Arc<str>, Arc<str>);
-pub(crate) type Triple = (Arc<str>, Arc<str>, Arc<str>);
+/// Joins names into a key that ignores case. Keys sort by their first name, then by the second, and so on, and the key
+/// of the first names is a prefix. Key order determines result order.
+pub(crate) fn key_of(names: &[&str]) -> Vec<u8> {
+    let mut key = Vec::with_capacity(names.iter().map(|name| name.len() + 1).sum());
+    for name in names {
+        let folded = (!name.is_ascii()).then(|| fold(name));
+        // UTF-8 has no byte 255. Adding one keeps the order and frees zero to end the name.
+        key.extend(folded.as_deref().unwrap_or(name).bytes().map(|byte| byte.to_ascii_lowercase() + 1));
+        key.push(0);
+    }
+    key
+}
 
 /// A service instance with the names it is found under.
 #[derive(Debug, Clone, PartialEq)]
@@ -42,47 +49,43 @@ impl Instance {
         }
     }
 
-    fn place(&self) -> Pair {
-        (Arc::clone(&self.node_key), Arc::clone(&self.id_key))
+    fn place(&self) -> Vec<u8> {
+        key_of(&[&self.node_key, &self.id_key])
     }
 
-    fn place_under(&self, name: &Arc<str>) -> Triple {
-        (Arc::clone(name), Arc::clone(&self.node_key), Arc::clone(&self.id_key))
+    fn place_under(&self, name: &str) -> Vec<u8> {
+        key_of(&[name, &self.node_key, &self.id_key])
     }
 }
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Table {
-    /// By name.
-    nodes: OrdMap<Arc<str>, Arc<Node>>,
+    /// By name. Each node comes with its folded name.
+    nodes: ByteMap<(Arc<str>, Arc<Node>)>,
     /// Maps the hex digits of a node id to the node name.
-    node_ids: OrdMap<Arc<str>, Arc<str>>,
+    node_ids: ByteMap<Arc<str>>,
     /// By node and id.
-    instances: OrdMap<Pair, Arc<Instance>>,
+    instances: ByteMap<Arc<Instance>>,
     /// By service name, node and id.
-    by_name: OrdMap<Triple, Arc<Instance>>,
+    by_name: ByteMap<Arc<Instance>>,
     /// By mesh destination, node and id.
-    by_destination: OrdMap<Triple, Arc<Instance>>,
+    by_destination: ByteMap<Arc<Instance>>,
 }
 
 impl Table {
     /// A node by its name, ignoring case.
     pub(crate) fn node(&self, name: &str) -> Option<&Arc<Node>> {
-        self.nodes.get(&*fold(name))
+        self.nodes.get(&key_of(&[name])).map(|(_, node)| node)
     }
 
     /// The node that has exactly this id.
     pub(crate) fn node_by_id(&self, id: &str) -> Option<&Arc<Node>> {
-        self.nodes.get(&**self.node_ids.get(&*id_digits(id))?)
+        self.node(self.node_ids.get(id_digits(id).as_bytes())?)
     }
 
     /// The only node whose id starts with these digits, or why there is none.
     pub(crate) fn node_by_id_prefix(&self, digits: &str) -> Prefixed<'_> {
-        let mut found = self
-            .node_ids
-            .range::<_, str>((Bound::Included(digits), Bound::Unbounded))
-            .take_while(|(id, _)| id.starts_with(digits))
-            .filter_map(|(_, name)| self.nodes.get(&**name));
+        let mut found = self.node_ids.with_prefix(digits).filter_map(|(_, name)| self.node(name));
         match (found.next(), found.next()) {
             (None, _) => Prefixed::Nobody,
             (Some(node), None) => Prefixed::One(node),
@@ -92,7 +95,7 @@ impl Table {
 
     /// Every node in order of names.
     pub(crate) fn nodes(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<Node>)> {
-        self.nodes.iter()
+        self.nodes.values().map(|(name, node)| (name, node))
     }
 
     pub(crate) fn node_count(&self) -> usize {
@@ -101,7 +104,7 @@ impl Table {
 
     /// Looks up an instance by node name and service id, ignoring case.
     pub(crate) fn instance(&self, node: &str, id: &str) -> Option<&Arc<Instance>> {
-        self.instances.get(&(fold(node), fold(id)))
+        self.instances.get(&key_of(&[node, id]))
     }
 
     /// Every instance in order of nodes and ids.
@@ -109,70 +112,72 @@ impl Table {
         self.instances.values()
     }
 
-    /// The instances on a node. Takes a case-folded name.
+    /// The instances on a node.
     pub(crate) fn instances_on(&self, node: &Arc<str>) -> impl Iterator<Item = &Arc<Instance>> {
-        let node = Arc::clone(node);
-        self.instances
-            .range((Bound::Included((Arc::clone(&node), Arc::default())), Bound::Unbounded))
-            .take_while(move |((on, _), _)| *on == node)
-            .map(|(_, instance)| instance)
+        under(&self.instances, &[node])
     }
 
-    /// The instances of a service. Takes a case-folded name.
+    /// The instances of a service.
     pub(crate) fn instances_of(&self, name: &Arc<str>) -> impl Iterator<Item = &Arc<Instance>> {
-        under(&self.by_name, name)
+        under(&self.by_name, &[name])
     }
 
-    /// The proxies and Connect-native instances of a service. Takes a case-folded name.
+    /// The proxies and Connect-native instances of a service.
     pub(crate) fn mesh_instances_of(&self, destination: &Arc<str>) -> impl Iterator<Item = &Arc<Instance>> {
-        under(&self.by_destination, destination)
+        under(&self.by_destination, &[destination])
     }
 
     /// Every instance in order of service names.
     pub(crate) fn instances_by_name(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<Instance>)> {
-        self.by_name.iter().map(|((name, ..), instance)| (name, instance))
+        self.by_name.values().map(|instance| (&instance.name_key, instance))
     }
 
     pub(crate) fn put_node(&mut self, node: Arc<Node>) {
-        let key = fold(&node.node);
-        if let Some(previous) = self.nodes.get(&*key).cloned() {
-            self.forget_id(&previous.id, &key);
+        let name = fold(&node.node);
+        if let Some((_, previous)) = self.nodes.insert(&key_of(&[&name]), (Arc::clone(&name), Arc::clone(&node))) {
+            self.forget_id(&previous.id, &name);
         }
         if !node.id.is_empty() {
-            self.node_ids.insert(id_digits(&node.id), Arc::clone(&key));
+            self.node_ids.insert(id_digits(&node.id).as_bytes(), name);
         }
-        self.nodes.insert(key, node);
     }
 
-    pub(crate) fn remove_node(&mut self, key: &Arc<str>) {
-        if let Some(node) = self.nodes.remove(&**key) {
-            self.forget_id(&node.id, key);
+    pub(crate) fn remove_node(&mut self, name: &Arc<str>) {
+        if let Some((_, node)) = self.nodes.remove(&key_of(&[name])) {
+            self.forget_id(&node.id, name);
         }
     }
 
     fn forget_id(&mut self, id: &str, of: &Arc<str>) {
         let digits = id_digits(id);
-        if self.node_ids.get(&*digits) == Some(of) {
-            self.node_ids.remove(&*digits);
+        if self.node_ids.get(digits.as_bytes()) == Some(of) {
+            self.node_ids.remove(digits.as_bytes());
         }
     }
 
     pub(crate) fn put_instance(&mut self, instance: Arc<Instance>) {
-        self.remove_instance(&instance.node_key, &instance.id_key);
-        self.by_name.insert(instance.place_under(&instance.name_key), Arc::clone(&instance));
-        if let Some(destination) = &instance.mesh_key {
-            self.by_destination.insert(instance.place_under(destination), Arc::clone(&instance));
+        if let Some(previous) = self.instances.insert(&instance.place(), Arc::clone(&instance))
+            && (previous.name_key != instance.name_key || previous.mesh_key != instance.mesh_key)
+        {
+            self.unindex(&previous);
         }
-        self.instances.insert(instance.place(), instance);
+        if let Some(destination) = &instance.mesh_key {
+            self.by_destination.insert(&instance.place_under(destination), Arc::clone(&instance));
+        }
+        self.by_name.insert(&instance.place_under(&instance.name_key), instance);
     }
 
-    pub(crate) fn remove_instance(&mut self, node: &Arc<str>, id: &Arc<str>) -> Option<Arc<Instance>> {
-        let instance = self.instances.remove(&(Arc::clone(node), Arc::clone(id)))?;
+    pub(crate) fn remove_instance(&mut self, node: &str, id: &str) {
+        if let Some(instance) = self.instances.remove(&key_of(&[node, id])) {
+            self.unindex(&instance);
+        }
+    }
+
+    fn unindex(&mut self, instance: &Instance) {
         self.by_name.remove(&instance.place_under(&instance.name_key));
         if let Some(destination) = &instance.mesh_key {
             self.by_destination.remove(&instance.place_under(destination));
         }
-        Some(instance)
     }
 }
 
@@ -183,15 +188,28 @@ pub(crate) enum Prefixed<'a> {
     Several,
 }
 
-/// The rows of a secondary index below one name.
-pub(crate) fn under<'a, V: Clone>(map: &'a OrdMap<Triple, V>, name: &Arc<str>) -> impl Iterator<Item = &'a V> {
-    let name = Arc::clone(name);
-    map.range((Bound::Included((Arc::clone(&name), Arc::default(), Arc::default())), Bound::Unbounded))
-        .take_while(move |((at, ..), _)| *at == name)
-        .map(|(_, row)| row)
+/// The rows whose keys begin with these names.
+pub(crate) fn under<'a, T>(map: &'a ByteMap<Arc<T>>, names: &[&str]) -> impl Iterator<Item = &'a Arc<T>> + use<'a, T> {
+    map.with_prefix(key_of(names)).map(|(_, row)| row)
 }
 
 /// The hex digits of a node id, so that lookups ignore case and punctuation.
 pub(crate) fn id_digits(id: &str) -> Arc<str> {
     id.chars().filter(|c| *c != '-').map(|c| c.to_ascii_lowercase()).collect::<String>().into()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::proptest;
+
+    use super::{fold, key_of};
+
+    proptest! {
+        #[test]
+        fn keys_compare_like_lists_of_folded_names(names in proptest::array::uniform4("[\0\u{1}aAÉéΣ\u{10ffff}]{0,2}")) {
+            let [a, b, c, d] = names.each_ref().map(String::as_str);
+            assert_eq!(key_of(&[a, b]).cmp(&key_of(&[c, d])), [a, b].map(fold).cmp(&[c, d].map(fold)));
+            assert_eq!(key_of(&[a, b]).starts_with(&key_of(&[c])), fold(a) == fold(c));
+        }
+    }
 }

@@ -13,20 +13,25 @@ mod key;
 #[cfg(test)]
 mod law;
 mod query;
+mod record;
 #[cfg(test)]
 mod tests;
 
-use std::ops::Bound;
+use std::hint::black_box;
 use std::sync::Arc;
 
 use acl::{Authorizer, Need, Resource};
-use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 pub use self::key::Key;
 pub use self::query::{KeyList, KeyQuery, KvGet, KvKeys, KvList};
+pub use self::record::EntryRecord;
+use crate::byte_map::{self, ByteMap};
 pub use crate::octets::Octets;
 use crate::{Apply, Error, Index, Indexes, Outcome, State, Topic, tombstone};
+
+/// How many entries a snapshot loads into the cache at a time.
+const PREFETCHED: usize = 32;
 
 /// One key with its value (`structs.DirEntry`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -162,7 +167,7 @@ pub(crate) fn authorize_op(op: Op, key: &Key, may: &dyn Authorizer) -> Result<()
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Table {
-    by_key: OrdMap<Key, Arc<Entry>>,
+    by_key: ByteMap<Arc<Entry>>,
 }
 
 impl Table {
@@ -172,21 +177,31 @@ impl Table {
 
     /// Every entry whose key starts with `prefix`, in key order.
     pub(crate) fn below<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = &'a Arc<Entry>> {
-        self.by_key
-            .range::<_, [u8]>((Bound::Included(prefix), Bound::Unbounded))
-            .take_while(move |(key, _)| key.starts_with(prefix))
-            .map(|(_, entry)| entry)
+        self.by_key.with_prefix(prefix).map(|(_, entry)| entry)
+    }
+
+    /// All entries, for a snapshot. They are scattered in memory, so several are loaded into the cache at a time.
+    pub(crate) fn records(&self) -> impl Iterator<Item = Arc<Entry>> {
+        let mut entries = self.by_key.values();
+        let batches = std::iter::from_fn(move || {
+            let batch: Vec<_> = entries.by_ref().take(PREFETCHED).cloned().collect();
+            for entry in &batch {
+                black_box([entry.key.first(), entry.value.0.first(), entry.value.0.last()].map(Option::<&u8>::copied));
+            }
+            (!batch.is_empty()).then_some(batch)
+        });
+        batches.flatten()
     }
 
     /// Which prefix a watcher of a missing prefix is woken by. Consul stores keys in a radix tree, and watches
     /// the node where the search for the prefix ended. Changes below this node wake the watcher, and so do new keys
     /// between it and its parent.
     fn nearby<'a>(&self, prefix: &'a [u8]) -> &'a [u8] {
-        let shared = |entry: Option<(&Key, _)>, with: &[u8]| {
-            entry.map_or(0, |(key, _)| key.iter().zip(with).take_while(|(one, other)| one == other).count())
+        let shared = |key: Option<&[u8]>, with: &[u8]| {
+            key.map_or(0, |key| key.iter().zip(with).take_while(|(one, other)| one == other).count())
         };
-        let below = |bound| self.by_key.range::<_, [u8]>((Bound::Unbounded, Bound::Excluded(bound))).next_back();
-        let above = |bound| self.by_key.range::<_, [u8]>((Bound::Included(bound), Bound::Unbounded)).next();
+        let below = |bound| self.by_key.key_before(bound);
+        let above = |bound| self.by_key.starting_at(bound).next().map(|(key, _)| key);
         let node = &prefix[..shared(below(prefix), prefix).max(shared(above(prefix), prefix))];
         if node.is_empty() {
             return node;
@@ -202,10 +217,26 @@ impl Table {
     pub(crate) fn len(&self) -> usize {
         self.by_key.len()
     }
+}
 
-    pub(crate) fn restore(&mut self, entry: Entry, indexes: &mut Indexes) {
-        indexes.raise("kvs", entry.modify_index);
-        self.by_key.insert(entry.key.clone(), Arc::new(entry));
+/// Collects the entries of a snapshot.
+#[derive(Default)]
+pub(crate) struct Restore {
+    by_key: byte_map::Builder<Arc<Entry>>,
+    highest: Option<Index>,
+}
+
+impl Restore {
+    pub(crate) fn add(&mut self, entry: Arc<Entry>, indexes: &mut Indexes) {
+        if Some(entry.modify_index) > self.highest {
+            self.highest = Some(entry.modify_index);
+            indexes.raise("kvs", entry.modify_index);
+        }
+        self.by_key.push(&entry.key, Arc::clone(&entry));
+    }
+
+    pub(crate) fn finish(self) -> Table {
+        Table { by_key: self.by_key.finish() }
     }
 }
 
@@ -280,7 +311,7 @@ pub(crate) fn set(state: &mut State, apply: &mut Apply, mut entry: Entry, holder
     if previous_holder != entry.session {
         state.session.lock_moved(&entry.key, &previous_holder, &entry.session);
     }
-    state.kv.by_key.insert(entry.key.clone(), Arc::clone(&entry));
+    state.kv.by_key.insert(&entry.key, Arc::clone(&entry));
     state.indexes.raise("kvs", apply.index);
     apply.touch(Topic::Key(entry.key.clone()));
     entry

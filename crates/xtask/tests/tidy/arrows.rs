@@ -18,7 +18,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("replica", &["acl", "state", "wire"]),
     ("xds", &["go", "acl", "ca", "filter", "state", "wire"]),
     // I/O.
-    ("disk", &["replica"]),
+    ("disk", &["replica", "state", "wire"]),
     ("net", &["go", "gossip", "wire"]),
     ("discover", &["net", "wire"]),
     ("server", &["go", "acl", "ca", "discover", "disk", "filter", "net", "replica", "state", "wire"]),
@@ -41,7 +41,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
 
 /// The crates for tests and measurements. Crates that ship may use them only in their tests.
 const TEST_CRATES: &[(&str, &[&str])] = &[
-    ("bench", &["gossip"]),
+    ("bench", &["agent", "api", "gossip", "net", "server", "state", "wire"]),
     // It uses no crate of ours, so that it tests Consul in the same way.
     ("conformance", &[]),
     (

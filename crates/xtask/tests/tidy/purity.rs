@@ -10,7 +10,8 @@ use crate::tree::{Package, packages, sources_of};
 const PURE: [&str; 10] = ["acl", "ca", "filter", "go", "gossip", "hcl", "replica", "state", "wire", "xds"];
 
 /// Libraries that compute and do nothing else.
-const LIBRARIES: [&str; 24] = [
+const LIBRARIES: [&str; 25] = [
+    "arrayvec",
     "aws-lc-rs",
     "base64",
     "bytes",

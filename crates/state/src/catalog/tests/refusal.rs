@@ -165,3 +165,19 @@ fn answers_leave_out_what_may_not_be_read() {
     deregister(state, 7, r#"{"Node":"a"}"#);
     assert_eq!(run(state, &CatalogListNodes(NodesQuery::default())).1.len(), 1);
 }
+
+#[test]
+fn a_registration_that_fails_after_writing_its_node_leaves_nothing() {
+    for rest in [
+        r#""Service":{"ID":"s","Meta":{"":""}}"#,
+        r#""Check":{"Node":"n"}"#,
+        r#""Checks":[{"Node":"other","CheckID":"c"}]"#,
+        r#""Service":{"ID":"s"},"Check":{"Node":"n","CheckID":"c","ServiceID":"gone"}"#,
+    ] {
+        // Not prepared: the state may change between the checks on the leader and `apply`.
+        let request = serde_json::from_str(&format!(r#"{{"Node":"n","Address":"1.1.1.1",{rest}}}"#)).unwrap();
+        let mut state = State::default();
+        assert!(matches!(state.apply(crate::Index(1), Command::Register(request)).outcome, crate::Outcome::Failed(_)));
+        assert!(state.records().eq(State::default().records()), "{rest}");
+    }
+}
