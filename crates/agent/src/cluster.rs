@@ -7,6 +7,8 @@
 //! Invariants: a call waits at most `rpc_hold_timeout` for a leader; on a client agent that cannot reach any server it
 //! fails immediately. A write is retried only if no server can have received it.
 
+mod read;
+
 use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
@@ -14,23 +16,22 @@ use std::time::Duration;
 
 use acl::{AllowAll, Authorizer, ForwardedToken, Need, Secret};
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use serde::de::DeserializeOwned;
 use server::endpoint::Endpoint;
 use server::limits::{CallLimits, Exceeded};
 use server::lookup::{Source, TokenCache};
-use server::rpc::{Datacenters, RetryWindow, RpcClient, RpcQuery, method_of};
-use server::{
-    CacheableResult, Error, QueryMeta, QueryResult, ReadMode, ReadOptions, Registration, ResponseCache, Server, Target,
-};
+use server::rpc::{Datacenters, RetryWindow, RpcClient, method_of};
+use server::{Error, QueryMeta, ReadMode, ReadOptions, Registration, ResponseCache, Server, Target};
 use state::acl::{TokenAnswer, TokenRead};
 use state::coordinate::Coordinate;
-use state::prepared_query::{Executed, PreparedQueryExecute};
 use state::session::Session;
 use state::{Command, Index, Outcome, ReadSet, State, Topic};
 use tokio::time::Instant;
 use wire::rpc::Empty;
 
-use crate::cache::{CacheControl, CacheRead, Cached, ReadCache};
+pub use self::read::Read;
+use crate::cache::ReadCache;
 use crate::client::Servers;
 use crate::coordinates::{CoordinateBatches, Coordinates};
 use crate::retry::{Attempts, Next};
@@ -117,7 +118,7 @@ impl Cluster {
     pub async fn authorizer(&self, token: &Secret) -> Result<Arc<dyn Authorizer>, Error> {
         match self {
             Cluster::Local { server, .. } => server.authorizer(token.expose()),
-            Cluster::Remote { lookups, .. } => lookups.authorizer(self, token).await,
+            Cluster::Remote { lookups, .. } => Box::pin(lookups.authorizer(self, token)).await,
             Cluster::OtherDatacenter { .. } => self.on_behalf_of(token),
         }
     }
@@ -200,7 +201,7 @@ impl Cluster {
     {
         REQUESTS.increment(1);
         if let Cluster::OtherDatacenter { far, datacenters } = self {
-            return datacenters.ask(&far.datacenter, again, |server| attempt(Target::There(server))).await;
+            return Box::pin(datacenters.ask(&far.datacenter, again, |server| attempt(Target::There(server)))).await;
         }
         let limit = self.far().hold;
         let mut hold = RetryWindow::begin(limit + wait);
@@ -281,9 +282,15 @@ impl Cluster {
     }
 
     /// Replicates a command and returns its outcome.
-    pub async fn write(&self, command: Command, may: &dyn Authorizer) -> Result<Outcome, Error> {
+    ///
+    /// The future has several kilobytes. It is boxed, so that those of the callers stay small and cheap to move.
+    pub fn write<'a>(&'a self, command: Command, may: &'a dyn Authorizer) -> BoxFuture<'a, Result<Outcome, Error>> {
+        Box::pin(self.write_anywhere(command, may))
+    }
+
+    async fn write_anywhere(&self, command: Command, may: &dyn Authorizer) -> Result<Outcome, Error> {
         if let Some((owner, may)) = self.owner(method_of(&command), may) {
-            return Box::pin(owner.write(command, &*may)).await;
+            return owner.write(command, &*may).await;
         }
         if let Some(method) = method_of(&command) {
             self.admit(method)?;
@@ -319,148 +326,6 @@ impl Cluster {
     fn owner(&self, method: Option<&str>, may: &dyn Authorizer) -> Option<(Cluster, Arc<dyn Authorizer>)> {
         let owner = self.server()?.owner_of(method?)?;
         Some(self.abroad(owner, &may.secret().cloned().unwrap_or_default()))
-    }
-
-    /// Evaluates a query.
-    pub async fn read<Q: RpcQuery>(
-        &self,
-        query: &Q,
-        options: &ReadOptions,
-        may: &Arc<dyn Authorizer>,
-    ) -> Result<QueryResult<Q::Answer>, Error> {
-        match self.read_shared(query, options, may, None).await? {
-            CacheableResult::Fresh { answer, .. } | CacheableResult::Remote(answer) => Ok(answer),
-            CacheableResult::Kept(_) => unreachable!("a cached response requires a cache key"),
-        }
-    }
-
-    /// Evaluates a query or returns the response cached under `key`. Retries on the leader if the result is too stale.
-    pub async fn read_shared<Q: RpcQuery>(
-        &self,
-        query: &Q,
-        options: &ReadOptions,
-        may: &Arc<dyn Authorizer>,
-        key: Option<&str>,
-    ) -> Result<CacheableResult<Q::Answer>, Error> {
-        if let Some((owner, may)) = self.owner(Some(Q::METHOD), &**may) {
-            return Box::pin(owner.read_shared(query, options, &may, None)).await;
-        }
-        self.admit(Q::METHOD)?;
-        let read = self.read_once(query, options, may, key).await?;
-        let Some(max_stale) = options.max_stale.filter(|_| options.mode == ReadMode::Stale) else { return Ok(read) };
-        let last_contact = match &read {
-            CacheableResult::Fresh { answer, .. } | CacheableResult::Remote(answer) => answer.meta.last_contact,
-            CacheableResult::Kept(_) => self.server().map(Server::last_contact).unwrap_or_default(),
-        };
-        if last_contact <= max_stale {
-            return Ok(read);
-        }
-        let options = ReadOptions { mode: ReadMode::Default, max_stale: None, ..options.clone() };
-        self.read_once(query, &options, may, key).await
-    }
-
-    async fn read_once<Q: RpcQuery>(
-        &self,
-        query: &Q,
-        options: &ReadOptions,
-        may: &Arc<dyn Authorizer>,
-        key: Option<&str>,
-    ) -> Result<CacheableResult<Q::Answer>, Error> {
-        let (far, asked_at) = (self.far(), Instant::now());
-        self.ask_blocking(options.mode != ReadMode::Stale, options.blocks(), is_retryable_read_error, |target| {
-            let options = options.after(asked_at.elapsed());
-            async move {
-                match target {
-                    Target::Here(server) => {
-                        let known = resolve_if_unknown(&server, &**may)?;
-                        server.read_shared(query, &options, known.as_ref().unwrap_or(may), key).await
-                    }
-                    Target::There(address) => {
-                        far.read(address, query, &options, &**may).await.map(CacheableResult::Remote)
-                    }
-                }
-            }
-        })
-        .await
-    }
-
-    /// Evaluates a query whose answer may come from this agent's cache. `filter` is the `?filter=` expression that the
-    /// rows will go through.
-    ///
-    /// A server answers from its own state, which is newer than any cache, and needs no leader for it.
-    pub async fn read_cached<Q: RpcQuery>(
-        &self,
-        query: &Q,
-        options: &ReadOptions,
-        may: &Arc<dyn Authorizer>,
-        filter: &str,
-        control: &CacheControl,
-    ) -> Result<Cached<Q::Answer>, Error> {
-        let Cluster::Remote { lookups, cache: Some(cache), .. } = self else {
-            let options = ReadOptions { mode: ReadMode::Stale, ..options.clone() };
-            return Ok(Cached { answer: self.read(query, &options, may).await?, age: None });
-        };
-        let rights = lookups.rights(self, may.secret()).await?;
-        let cached = cache.read(self, &CacheRead { query, options, may, rights, filter, control }).await?;
-        match options.max_stale {
-            Some(max) if options.mode == ReadMode::Stale && cached.answer.meta.last_contact > max => {
-                Ok(Cached { answer: self.read(query, options, may).await?, age: None })
-            }
-            _ => Ok(cached),
-        }
-    }
-
-    /// Executes a prepared query, with failover if it is configured and no local instance is healthy.
-    pub async fn execute(
-        &self,
-        query: &PreparedQueryExecute,
-        options: &ReadOptions,
-        may: &Arc<dyn Authorizer>,
-    ) -> Result<QueryResult<Executed>, Error> {
-        let found = self.read(query, options, may).await?;
-        match self.server() {
-            Some(server) => Ok(server.fail_over(found, query, options, may).await),
-            None => Ok(found),
-        }
-    }
-
-    /// Sends a query to a server and returns the response without decoding it.
-    pub(crate) async fn read_packed<Q: RpcQuery>(
-        &self,
-        query: &Q,
-        options: &ReadOptions,
-        may: &Arc<dyn Authorizer>,
-    ) -> Result<Bytes, Error> {
-        self.admit(Q::METHOD)?;
-        let (far, asked_at) = (self.far(), Instant::now());
-        self.ask_blocking(options.mode != ReadMode::Stale, options.blocks(), is_retryable_read_error, |target| {
-            let options = options.after(asked_at.elapsed());
-            async move { far.read_packed(remote_address(target)?, query, &options, &**may).await }
-        })
-        .await
-    }
-
-    /// Sends a query, trying each server once without waiting. For callers that can continue without a result.
-    pub(crate) async fn read_promptly<Q: RpcQuery>(
-        &self,
-        query: &Q,
-        options: &ReadOptions,
-        may: &Arc<dyn Authorizer>,
-    ) -> Result<QueryResult<Q::Answer>, Error> {
-        let Cluster::Remote { far, servers, .. } = self else { return self.read(query, options, may).await };
-        self.admit(Q::METHOD)?;
-        let mut failed = Error::NoLeader;
-        for _ in 0..servers.len() {
-            let Some(server) = servers.pick() else { break };
-            match far.read(server, query, options, &**may).await {
-                Err(error) if is_unreachable(&error) || error == Error::RateLimited(Exceeded::Server) => {
-                    servers.failed(server);
-                    failed = error;
-                }
-                answer => return answer,
-            }
-        }
-        Err(failed)
     }
 
     /// Runs an endpoint locally or forwards it to a server that can handle it.

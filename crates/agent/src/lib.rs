@@ -55,7 +55,7 @@ pub use crate::ca::{LeafRequest, LeafSubject, Watched};
 pub use crate::cache::{CacheControl, Cached};
 pub use crate::check::running::Counts;
 pub use crate::client::Servers;
-pub use crate::cluster::Cluster;
+pub use crate::cluster::{Cluster, Read};
 pub use crate::coordinates::CoordinateBatches;
 pub use crate::datacenters::DatacenterMap;
 pub use crate::following::FollowSettings;

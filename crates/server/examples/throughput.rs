@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use acl::{AllowAll, Authorizer};
 use server::{Config, Error, ReadMode, ReadOptions, Server};
 use state::kv::{Entry, KeyQuery, KvGet, KvsRequest, Octets, Op};
-use state::{Command, Index, Limits, ReadSet};
+use state::{Command, Index, Limits};
 
 const VALUE: usize = 256;
 const KEYS: u64 = 100_000;
@@ -109,7 +109,7 @@ async fn crowd(server: &Server) -> Result<Duration, Error> {
                     max_stale: None,
                 };
                 let query = KvGet(KeyQuery { key: "watched".into() });
-                server.read(&query, &options, &may, &mut ReadSet::default()).await.map(|(answer, _)| answer.meta.index)
+                server.read(&query, &options, &may).await.map(|answer| answer.meta.index)
             })
         })
         .collect();

@@ -4,11 +4,13 @@
 //! Invariants: a cached response was correct at some moment after the request arrived; the cache size is bounded, and
 //! stale entries are evicted promptly.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use acl::Authorizer;
 use bytes::Bytes;
 use parking_lot::RwLock;
 use state::{Index, ReadSet, State};
@@ -30,6 +32,15 @@ const RECENT_KEYS_MAX: usize = 1024;
 pub struct Encoded {
     pub body: Bytes,
     pub index: Index,
+}
+
+/// What is needed to wait until a cached response changes.
+pub(crate) struct Dependencies {
+    /// The index of the response.
+    pub(crate) index: Index,
+    pub(crate) seen: ReadSet,
+    /// No change up to this index has outdated the response.
+    pub(crate) valid_at: Index,
 }
 
 #[derive(Debug)]
@@ -66,6 +77,12 @@ impl ResponseCache {
         ResponseCache { registry, kept: RwLock::default(), bytes_max, asked, hashing: RandomState::new() }
     }
 
+    /// Adds the caller's permissions to a key. `None` if responses for this caller cannot be shared.
+    #[must_use]
+    pub fn key_for<'a>(may: &dyn Authorizer, key: &'a str) -> Option<Cow<'a, str>> {
+        if may.allows_everything() { Some(key.into()) } else { Some(format!("{} {key}", may.number()?).into()) }
+    }
+
     /// Whether this key was requested recently; one-off requests are not worth caching. False positives and false
     /// negatives are both possible.
     #[must_use]
@@ -82,6 +99,15 @@ impl ResponseCache {
         let kept = self.kept.read();
         let found = kept.by_question.get(key)?;
         (!found.registration.signal().is_touched()).then(|| found.encoded.clone())
+    }
+
+    /// The dependencies of the cached response for this key, unless it is stale.
+    pub(crate) fn dependencies(&self, key: &str) -> Option<Dependencies> {
+        // Read before the signal is checked.
+        let valid_at = self.registry.marked();
+        let kept = self.kept.read();
+        let found = kept.by_question.get(key).filter(|found| !found.registration.signal().is_touched())?;
+        Some(Dependencies { index: found.encoded.index, seen: found.registration.read_set(), valid_at })
     }
 
     /// Caches a response computed from `state`, unless it is already stale.

@@ -11,7 +11,7 @@ use net::rpc::FirstByte;
 use net::tls::rpc::Policy;
 use replica::LogStore;
 use state::kv::{Entry, KeyQuery, KvGet, KvsRequest, Octets, Op};
-use state::{Command, Limits, Outcome, ReadSet};
+use state::{Command, Limits, Outcome};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
@@ -132,7 +132,7 @@ async fn get(server: &Server, key: &str, mode: ReadMode) -> Result<Option<Vec<u8
     let may: Arc<dyn Authorizer> = Arc::new(AllowAll);
     let query = KvGet(KeyQuery { key: key.into() });
     let options = ReadOptions { mode, ..ReadOptions::default() };
-    let (found, _) = server.read(&query, &options, &may, &mut ReadSet::default()).await?;
+    let found = server.read(&query, &options, &may).await?;
     Ok(found.answer.map(|entry| entry.value.0.to_vec()))
 }
 

@@ -5,7 +5,6 @@
 use std::sync::Arc;
 
 use acl::{Authorizer, ForwardedToken, Secret};
-use state::ReadSet;
 use state::prepared_query::{Executed, PreparedQueryExecute, PreparedQueryExecuteRemote};
 
 use crate::{Error, QueryResult, ReadOptions, Server};
@@ -60,7 +59,7 @@ impl Server {
         may: &Arc<dyn Authorizer>,
     ) -> Result<Executed, Error> {
         if datacenter.is_empty() {
-            return Ok(self.read(query, options, may, &mut ReadSet::default()).await?.0.answer);
+            return Ok(self.read(query, options, may).await?.answer);
         }
         let datacenters = self.datacenters()?;
         let far = &datacenters.far(datacenter);

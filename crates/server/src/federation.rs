@@ -92,7 +92,8 @@ impl Server {
         if !self.acls_enabled() || self.has_token(token) {
             return;
         }
-        let may = federation.lookups.authorizer(&Primary(self), token).await;
+        // Boxed, so that other requests do not keep room for it.
+        let may = Box::pin(federation.lookups.authorizer(&Primary(self), token)).await;
         self.shared.tokens.told(token, may.ok());
     }
 

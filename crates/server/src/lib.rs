@@ -7,6 +7,7 @@
 //! - The write queue, the duration of a write and the response cache are all bounded.
 
 mod answers;
+mod any_query;
 mod archive;
 pub mod auth_method;
 pub mod ca;
@@ -26,6 +27,7 @@ pub mod lookup;
 mod mirror;
 mod monitoring;
 mod queue;
+mod raft_runtime;
 mod read;
 mod recovery;
 mod replica_thread;
@@ -48,6 +50,7 @@ use std::time::{Duration, Instant};
 use acl::{Authorizer, DefaultPolicy};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use net::meter::{millis, record_ms};
 use net::tls::rpc::Policy;
 use parking_lot::Mutex;
@@ -60,8 +63,10 @@ use state::txn::{TxnRead, TxnResponse};
 use state::{Command, Index, Limits, Outcome, ReadSet, State};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{oneshot, watch as changing};
+use tokio_util::task::AbortOnDropHandle;
 
 pub use crate::answers::{Encoded, ResponseCache};
+pub use crate::any_query::{AnyAnswer, AnyQuery};
 pub use crate::archive::{Extracted, extract_consul_archive};
 pub use crate::change_times::ChangeTimesOf;
 pub use crate::endpoint::RaftServer;
@@ -223,6 +228,7 @@ pub(crate) struct Shared {
     ca: ca::Ca,
     /// Held while this server tries to bootstrap a cluster.
     founding: tokio::sync::Mutex<()>,
+    raft_runtime: raft_runtime::RaftRuntime,
     /// Joined at shutdown.
     thread: Mutex<Option<std::thread::JoinHandle<()>>>,
 }
@@ -364,12 +370,13 @@ impl Server {
 
     fn start_on(store: Box<dyn LogStore>, config: Config) -> Result<Self, Error> {
         let began = Instant::now();
-        let handle = tokio::runtime::Handle::try_current().map_err(|error| Error::CannotStart(error.to_string()))?;
+        let raft_runtime = raft_runtime::RaftRuntime::start().map_err(|error| Error::CannotStart(error.to_string()))?;
         let (requests, received) = std::sync::mpsc::channel();
         let queued_bytes = Arc::new(AtomicUsize::new(0));
         let inbox = Inbox { requests, queued_bytes: Arc::clone(&queued_bytes) };
         let acquaintances = transport::PeerAddresses::default();
-        let post = transport::RaftSender::new(handle, &config, acquaintances.clone(), inbox.clone());
+        let post =
+            transport::RaftSender::new(raft_runtime.handle().clone(), &config, acquaintances.clone(), inbox.clone());
         let founding = config.bootstrap.then(|| {
             let this = (config.node_id.clone(), config.address.clone());
             Configuration::founding(rand::random_range(1..u64::MAX), [this])
@@ -420,6 +427,7 @@ impl Server {
             mirrors: mirror::Mirrors::new(config.mirrors.clone()),
             ca: ca::Ca::default(),
             founding: tokio::sync::Mutex::new(()),
+            raft_runtime,
             thread: Mutex::new(None),
             config,
         });
@@ -545,10 +553,9 @@ impl Server {
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let shared = Arc::clone(&self.shared);
-        self.reception
-            .clone()
-            .receive(stream, move || BootstrapStatus::of(&shared.position.borrow().configuration))
-            .await
+        let standing = move || BootstrapStatus::of(&shared.position.borrow().configuration);
+        let receiving = self.shared.raft_runtime.handle().spawn(self.reception.clone().receive(stream, standing));
+        AbortOnDropHandle::new(receiving).await.map_err(|error| Error::Connection(error.to_string()))?
     }
 
     /// Records a server's address from gossip. It takes precedence over the address in the raft configuration.
@@ -598,14 +605,26 @@ impl Server {
     }
 
     /// Authorizes, validates, replicates and applies a command. Returns its outcome once it is durable.
-    pub async fn write(&self, command: Command, may: &dyn Authorizer) -> Result<Outcome, Error> {
-        self.shared.mirrors.refuse(&command)?;
+    ///
+    /// The command is proposed by this call, so that the future does not have to hold it.
+    pub fn write<'a>(&'a self, command: Command, may: &'a dyn Authorizer) -> BoxFuture<'a, Result<Outcome, Error>> {
         let timer = self.time_call(rpc::method_of(&command), None);
-        self.write_unguarded(command, may).await.inspect(|_| timer.succeeded())
+        let proposed =
+            self.shared.mirrors.refuse(&command).map_err(Error::from).and_then(|()| self.propose(command, may));
+        Box::pin(async move { proposed?.await.inspect(|_| timer.succeeded()) })
     }
 
     /// Like `write`, but may also modify keys that are mirrored from another datacenter.
-    async fn write_unguarded(&self, mut command: Command, may: &dyn Authorizer) -> Result<Outcome, Error> {
+    async fn write_unguarded(&self, command: Command, may: &dyn Authorizer) -> Result<Outcome, Error> {
+        self.propose(command, may)?.await
+    }
+
+    /// Checks a command and queues it for the replica. The future waits for the outcome.
+    fn propose<'a>(
+        &'a self,
+        mut command: Command,
+        may: &'a dyn Authorizer,
+    ) -> Result<BoxFuture<'a, Result<Outcome, Error>>, Error> {
         let state = self.state();
         command.authorize(&state, may)?;
         command.prepare(&state)?;
@@ -615,7 +634,7 @@ impl Server {
             // Transactions report errors per operation.
             let refusals = request.refusals(&state, may);
             if !refusals.is_empty() {
-                return Ok(Outcome::Txn(TxnResponse::failed(refusals)));
+                return Ok(Box::pin(std::future::ready(Ok(Outcome::Txn(TxnResponse::failed(refusals))))));
             }
         }
         drop(state);
@@ -623,10 +642,12 @@ impl Server {
             && request.is_read_only()
         {
             // Read-only transactions need no permission, so they must not be able to grow the log.
-            self.confirm().await?;
             let read = TxnRead { ops: request.ops.clone() };
-            let found = state::execute(&read, &self.state(), &mut ReadSet::default(), may)?;
-            return Ok(Outcome::Txn(found.answer));
+            return Ok(Box::pin(async move {
+                self.confirm().await?;
+                let found = state::execute(&read, &self.state(), &mut ReadSet::default(), may)?;
+                Ok(Outcome::Txn(found.answer))
+            }));
         }
         let started = Instant::now();
         let data = codec::encode(&command).map_err(unfit)?;
@@ -635,22 +656,23 @@ impl Server {
         let (answer, outcome) = oneshot::channel();
         let meter = &self.shared.meters.requests;
         let (locks, timer) = (Locks::of(&command), meter.timer(&command));
-        drop(command);
         self.inbox.send(Request::Write(Write { data, locks, answer }))?;
-        let outcome = self.await_answer(outcome).await??;
-        let took = millis(started.elapsed());
-        meter.commit.record(took);
-        if let Some(timer) = timer {
-            timer.record(took);
-        }
-        match outcome {
-            Outcome::Failed(error) => Err(Error::Refused(error)),
-            Outcome::Txn(mut response) => {
-                response.redact(may);
-                Ok(Outcome::Txn(response))
+        Ok(Box::pin(async move {
+            let outcome = self.await_answer(outcome).await??;
+            let took = millis(started.elapsed());
+            meter.commit.record(took);
+            if let Some(timer) = timer {
+                timer.record(took);
             }
-            outcome => Ok(outcome),
-        }
+            match outcome {
+                Outcome::Failed(error) => Err(Error::Refused(error)),
+                Outcome::Txn(mut response) => {
+                    response.redact(may);
+                    Ok(Outcome::Txn(response))
+                }
+                outcome => Ok(outcome),
+            }
+        }))
     }
 
     /// Resets the expiry of a session; `None` when it does not exist.

@@ -5,15 +5,19 @@
 //! - While it waits it holds neither a response nor a state, so that many waiting queries do not keep old states in
 //!   memory.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use acl::Authorizer;
+use acl::{AllowAll, Authorizer, Secret};
+use futures_util::TryFutureExt;
 use rand::Rng;
-use state::{Found, Index, Query, ReadSet, State, execute};
+use state::kv::{Entry, KvGet};
+use state::{Found, Index, Query, ReadSet, State};
 use tokio::time::Instant;
 
-use crate::{Encoded, Error, Registration, Server};
+use crate::{AnyAnswer, AnyQuery, Encoded, Error, Registration, Server};
 
 /// The default time that a query blocks.
 const WAIT_DEFAULT: Duration = Duration::from_secs(300);
@@ -120,13 +124,24 @@ pub struct QueryResult<A> {
 
 /// The result of a read that may use cached responses.
 #[derive(Debug)]
-pub enum CacheableResult<A> {
+pub enum CacheableResult {
     /// A cached response to an identical request that is still current.
     Kept(Encoded),
     /// A new result, which may be cached: see [`crate::ResponseCache::put`].
-    Fresh { answer: QueryResult<A>, seen: ReadSet, state: Arc<State> },
-    /// The response of another server. It cannot be cached, since this server does not see when it changes.
-    Remote(QueryResult<A>),
+    Fresh { answer: QueryResult<AnyAnswer>, seen: ReadSet, state: Arc<State> },
+    /// For example the response of another server, since this one does not see when that changes.
+    Uncacheable(QueryResult<AnyAnswer>),
+}
+
+impl CacheableResult {
+    /// The result of a read that had no cache key.
+    #[must_use]
+    pub fn uncached(self) -> QueryResult<AnyAnswer> {
+        match self {
+            CacheableResult::Fresh { answer, .. } | CacheableResult::Uncacheable(answer) => answer,
+            CacheableResult::Kept(_) => unreachable!("a cached response requires a cache key"),
+        }
+    }
 }
 
 /// Why a blocking query is evaluated.
@@ -140,109 +155,159 @@ enum WakeReason {
     TimeIsUp,
 }
 
+/// A query between its evaluations.
+struct Reading<'a> {
+    query: &'a dyn AnyQuery,
+    options: &'a ReadOptions,
+    may: Arc<dyn Authorizer>,
+    key: Option<&'a str>,
+    reason: WakeReason,
+    /// The index of the last result that was too old to return.
+    known: Index,
+}
+
+impl Reading<'_> {
+    fn accepts(&self, index: Index) -> bool {
+        index.max(Index(1)) > self.options.min_index
+            || matches!(self.reason, WakeReason::Replaced | WakeReason::TimeIsUp)
+    }
+}
+
 impl Server {
-    /// Evaluates a query, waiting for a change if the options say so. `seen` receives the topics of the response; the
-    /// returned state is the one that it was evaluated on.
-    pub async fn read<Q: Query>(
-        &self,
-        query: &Q,
-        options: &ReadOptions,
+    /// Evaluates a query, waiting for a change if the options say so.
+    pub fn read<'a, Q: Query>(
+        &'a self,
+        query: &'a Q,
+        options: &'a ReadOptions,
         may: &Arc<dyn Authorizer>,
-        seen: &mut ReadSet,
-    ) -> Result<(QueryResult<Q::Answer>, Arc<State>), Error> {
-        match self.read_shared(query, options, may, None).await? {
-            CacheableResult::Fresh { answer, seen: noted, state } => {
-                *seen = noted;
-                Ok((answer, state))
-            }
-            CacheableResult::Kept(_) | CacheableResult::Remote(_) => {
-                unreachable!("a local read without a cache key always returns a fresh result")
+    ) -> impl Future<Output = Result<QueryResult<Q::Answer>, Error>> + Send {
+        self.read_shared(query, options, may, None).map_ok(|result| result.uncached().of::<Q>())
+    }
+
+    /// Like `read`, but returns the cached response for `key` if there is one. The key must cover everything that the
+    /// response depends on: see [`crate::ResponseCache::key_for`].
+    ///
+    /// Each parked query holds this future. An `async fn` would store its arguments twice.
+    pub fn read_shared<'a>(
+        &'a self,
+        query: &'a dyn AnyQuery,
+        options: &'a ReadOptions,
+        may: &Arc<dyn Authorizer>,
+        key: Option<&'a str>,
+    ) -> impl Future<Output = Result<CacheableResult, Error>> + Send + use<'a> {
+        let mut reading =
+            Reading { query, options, may: Arc::clone(may), key, reason: WakeReason::First, known: Index(0) };
+        async move {
+            self.shared.meters.requests.queries.increment(1);
+            let timer = self.time_call(Some(reading.query.method()), Some(reading.options));
+            let mut deadline = None;
+            loop {
+                let is_proven = self.prove(reading.options.mode).await?;
+                let registration = match self.evaluate(&mut reading)? {
+                    ControlFlow::Continue(registration) => registration,
+                    // The lease has expired meanwhile: confirm leadership and try again.
+                    ControlFlow::Break(_) if !is_proven && !self.holds_lease() => continue,
+                    ControlFlow::Break(result) => {
+                        timer.succeeded();
+                        self.shared.meters.services.count(reading.query, &result);
+                        return Ok(result);
+                    }
+                };
+                let until = *deadline.get_or_insert_with(|| Instant::now() + reading.options.wait);
+                reading.reason = match tokio::time::timeout_at(until, registration.touched()).await {
+                    Err(_) => WakeReason::TimeIsUp,
+                    Ok(()) if registration.signal().is_replaced() => WakeReason::Replaced,
+                    Ok(()) => WakeReason::Touched,
+                };
+                self.refresh_permissions(&mut reading)?;
             }
         }
     }
 
-    /// Like `read`, but returns the cached response for `key` if there is one. The key must cover everything that the
-    /// response depends on, including the token's permissions.
-    pub async fn read_shared<Q: Query>(
+    /// Reads a key if that succeeds at once, on the leader of the primary datacenter without rate limits. If this or
+    /// `render` returns `None`, the read is not counted, and the caller must use [`Server::read`].
+    ///
+    /// `token` is needed if ACLs are on. Without it, this avoids the reference counts that all requests contend for.
+    pub fn read_now<T>(
         &self,
-        query: &Q,
-        options: &ReadOptions,
-        may: &Arc<dyn Authorizer>,
-        key: Option<&str>,
-    ) -> Result<CacheableResult<Q::Answer>, Error> {
-        self.shared.meters.requests.queries.increment(1);
-        let timer = self.time_call(Some(Q::METHOD), Some(options));
-        // Only blocking queries need the time.
-        let deadline = (!options.min_index.is_zero()).then(|| Instant::now() + options.wait);
-        let mut awake = WakeReason::First;
-        // The index of the last result that was too old to return.
-        let mut known = Index::default();
-        let (mut may, number) = (Arc::clone(may), may.number());
-        let answer = loop {
-            if awake != WakeReason::First
-                && let Some(secret) = may.secret()
-            {
-                // The token's permissions may have changed.
-                may = self.authorizer(secret.expose())?;
+        query: &KvGet,
+        token: Option<&Secret>,
+        render: impl FnOnce(Found<Option<Arc<Entry>>>) -> Option<T>,
+    ) -> Option<T> {
+        let meter = &self.shared.meters.requests;
+        if !self.holds_lease()
+            || self.limits_reads()
+            || meter.times_all_calls.load(Ordering::Relaxed)
+            || self.remote_primary().is_some()
+        {
+            return None;
+        }
+        let may = if self.acls_enabled() { Some(self.authorizer(token?.expose()).ok()?) } else { None };
+        let found = state::execute(
+            query,
+            &self.shared.state.load(),
+            &mut ReadSet::default(),
+            may.as_deref().unwrap_or(&AllowAll),
+        );
+        found.ok().filter(|_| self.holds_lease()).and_then(render).inspect(|_| meter.queries.increment(1))
+    }
+
+    /// The token's permissions may have changed while the query was waiting.
+    fn refresh_permissions(&self, reading: &mut Reading<'_>) -> Result<(), Error> {
+        let Some(secret) = reading.may.secret() else { return Ok(()) };
+        let (before, now) = (&reading.may, self.authorizer(secret.expose())?);
+        if now.number() != before.number() && !(now.allows_everything() && before.allows_everything()) {
+            // The key stands for the old permissions.
+            reading.key = None;
+        }
+        reading.may = now;
+        Ok(())
+    }
+
+    /// Returns the result if it is new enough, and otherwise what to wait for.
+    fn evaluate(&self, reading: &mut Reading<'_>) -> Result<ControlFlow<CacheableResult, Registration>, Error> {
+        if let Some(key) = reading.key.filter(|_| reading.options.mode != ReadMode::Consistent) {
+            if let Some(encoded) = self.answers().get(key).filter(|encoded| reading.accepts(encoded.index)) {
+                return Ok(ControlFlow::Break(CacheableResult::Kept(encoded)));
             }
-            // A response cached for the old permissions must not be used with new ones.
-            let key = key.filter(|_| awake == WakeReason::First || may.allows_everything() || may.number() == number);
-            let is_proven = self.prove(options.mode).await?;
-            let is_new = |index: Index| {
-                options.min_index.is_zero()
-                    || index.0.max(1) > options.min_index.0
-                    || matches!(awake, WakeReason::Replaced | WakeReason::TimeIsUp)
-            };
-            if let Some(encoded) =
-                key.filter(|_| options.mode != ReadMode::Consistent).and_then(|key| self.answers().get(key))
-                && is_new(encoded.index)
-            {
-                if !is_proven && !self.holds_lease() {
-                    continue;
-                }
-                break CacheableResult::Kept(encoded);
+            // If the client has the cached response already, wait for a change without running the query.
+            if let Some(cached) = self.answers().dependencies(key).filter(|cached| !reading.accepts(cached.index)) {
+                reading.known = cached.index;
+                return self.park(reading, cached.seen, cached.valid_at).map(ControlFlow::Continue);
             }
-            let registration = {
-                let (state, mut seen) = (self.state(), ReadSet::default());
-                let mut found = match query.captured_token(&state) {
-                    None => execute(query, &state, &mut seen, &*may)?,
-                    Some(captured) => {
-                        let may = self.shared.tokens.watched(&state, captured.expose(), &mut seen)?;
-                        execute(query, &state, &mut seen, &*may)?
-                    }
-                };
-                if awake == WakeReason::TimeIsUp {
-                    // The response's data has not changed, so neither has its index. If there is no data, the index may
-                    // come from an unrelated change.
-                    found.index = found.index.min(known);
-                }
-                if is_new(found.index) {
-                    if !is_proven && !self.holds_lease() {
-                        // The lease has expired meanwhile: confirm leadership and try again.
-                        continue;
-                    }
-                    break CacheableResult::Fresh { answer: self.answer(found, options.mode, &*may), seen, state };
-                }
-                known = found.index;
-                if awake == WakeReason::Touched {
-                    metrics::counter!("curule.watch.spurious").increment(1);
-                }
-                if let Some(secret) = may.secret() {
-                    self.shared.tokens.watched(&state, secret.expose(), &mut seen)?;
-                }
-                // Changes since this state was published are remembered, and wake the query at once.
-                self.watch(&seen, &state)
-            };
-            let deadline = deadline.expect("only blocking queries wait");
-            awake = match tokio::time::timeout_at(deadline, registration.touched()).await {
-                Err(_) => WakeReason::TimeIsUp,
-                Ok(()) if registration.signal().is_replaced() => WakeReason::Replaced,
-                Ok(()) => WakeReason::Touched,
-            };
-        };
-        timer.succeeded();
-        self.shared.meters.services.count(query, &answer);
-        Ok(answer)
+        }
+        let (state, mut seen) = (self.state(), ReadSet::default());
+        let captured = reading.query.own_token(&state);
+        let captured =
+            captured.map(|token| self.shared.tokens.watched(&state, token.expose(), &mut seen)).transpose()?;
+        let mut found = reading.query.execute(&state, &mut seen, captured.as_deref().unwrap_or(&*reading.may))?;
+        if reading.reason == WakeReason::TimeIsUp {
+            // The response's data has not changed, so neither has its index. If there is no data, the index may come
+            // from an unrelated change.
+            found.index = found.index.min(reading.known);
+        }
+        if !reading.accepts(found.index) {
+            reading.known = found.index;
+            return self.park(reading, seen, state.applied()).map(ControlFlow::Continue);
+        }
+        let answer = self.answer(found, reading.options.mode, &*reading.may);
+        // A change may come just after the timeout. Its data must not be cached with the old index.
+        Ok(ControlFlow::Break(if reading.key.is_some() && reading.reason != WakeReason::TimeIsUp {
+            CacheableResult::Fresh { answer, seen, state }
+        } else {
+            CacheableResult::Uncacheable(answer)
+        }))
+    }
+
+    /// Watches the data of a query and its token. Changes since `evaluated` are remembered, and wake it at once.
+    fn park(&self, reading: &Reading<'_>, mut seen: ReadSet, evaluated: Index) -> Result<Registration, Error> {
+        if reading.reason == WakeReason::Touched {
+            metrics::counter!("curule.watch.spurious").increment(1);
+        }
+        if let Some(secret) = reading.may.secret() {
+            self.shared.tokens.watched(&self.state(), secret.expose(), &mut seen)?;
+        }
+        Ok(self.registry().register(&seen, evaluated))
     }
 
     /// Watches the topics read from `state`. [`Registration::touched`] returns on the first later change.
@@ -260,7 +325,8 @@ impl Server {
             ReadMode::Default if self.holds_lease() => Ok(false),
             ReadMode::Default | ReadMode::Consistent => {
                 let started = Instant::now();
-                self.confirm().await?;
+                // Boxed, so that parked queries do not keep room for it.
+                Box::pin(self.confirm()).await?;
                 self.shared.meters.requests.consistent_read.record(net::meter::millis(started.elapsed()));
                 Ok(true)
             }

@@ -7,11 +7,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use acl::{AllowAll, Authorizer};
+use futures_util::FutureExt;
 use parking_lot::Mutex;
 use raft::eraftpb as raft;
 use replica::{LogStore, MemoryLog, SnapshotMeta, StoreError};
 use state::kv::{Entry, KeyQuery, KvGet, KvsRequest, Octets, Op};
-use state::{Command, Index, Outcome, ReadSet};
+use state::{Command, Index, Outcome};
 
 use crate::{CacheableResult, Config, Encoded, Error, ReadMode, ReadOptions, Server};
 
@@ -56,7 +57,7 @@ async fn put(server: &Server, key: &str, value: &[u8]) -> Result<Outcome, Error>
 async fn get(server: &Server, key: &str, options: &ReadOptions) -> (Option<Vec<u8>>, Index) {
     let may: Arc<dyn Authorizer> = Arc::new(AllowAll);
     let query = KvGet(KeyQuery { key: key.into() });
-    let (found, _) = server.read(&query, options, &may, &mut ReadSet::default()).await.unwrap();
+    let found = server.read(&query, options, &may).await.unwrap();
     (found.answer.map(|entry| entry.value.0.to_vec()), found.meta.index)
 }
 
@@ -275,7 +276,7 @@ async fn identical_queries_share_a_response_until_it_changes() {
                 server.answers().put("kv/a", &seen, &state, encoded);
                 (false, answer.meta.index)
             }
-            CacheableResult::Remote(answer) => panic!("no other server was asked: {:?}", answer.meta),
+            CacheableResult::Uncacheable(answer) => panic!("no other server was asked: {:?}", answer.meta),
         }
     };
     let (kept, index) = ask(Index(0)).await;
@@ -287,6 +288,38 @@ async fn identical_queries_share_a_response_until_it_changes() {
     let (kept, later) = ask(index).await;
     assert!(!kept && later > index);
     assert_eq!(ask(index).await, (true, later));
+    // This query waits on the topics of the cached response.
+    let mut waiting = std::pin::pin!(ask(later));
+    assert!(waiting.as_mut().now_or_never().is_none());
+    put(&server, "b", b"2").await.unwrap();
+    assert!(waiting.as_mut().now_or_never().is_none());
+    put(&server, "a", b"3").await.unwrap();
+    assert_eq!(waiting.await, (false, server.state().applied()));
+}
+
+#[tokio::test]
+async fn a_parked_query_is_small() {
+    let (server, may): (_, Arc<dyn Authorizer>) = (Server::start(config(None)).unwrap(), Arc::new(AllowAll));
+    let size = size_of_val(&server.read_shared(&KvGet(KeyQuery::default()), &ReadOptions::default(), &may, None));
+    assert!(size <= 400, "{size} bytes");
+}
+
+#[tokio::test]
+async fn after_a_long_replay_the_history_has_no_gap() {
+    let dir = tempfile::tempdir().unwrap();
+    let start = || Server::start(Config { snapshot_threshold: 100_000, ..config(Some(dir.path())) }).unwrap();
+    let server = start();
+    let first = server.state().applied();
+    // Only the first of these writes changes the key, so the history would have room for all changes.
+    for _ in 0..40 {
+        futures_util::future::try_join_all((0..500).map(|_| put(&server, "old", &[0; 200]))).await.unwrap();
+    }
+    let recent = server.state().applied();
+    put(&server, "new", b"").await.unwrap();
+    server.shutdown().await;
+    let (state, history) = start().state_with_history();
+    assert_eq!(history.between(recent, state.applied()).map(Iterator::count), Some(1));
+    assert!(history.between(first, state.applied()).is_none());
 }
 
 /// A store that fails on demand.
@@ -417,7 +450,7 @@ async fn server_with_broken_storage_stops_acting_for_the_cluster() {
     let query = KvGet(KeyQuery { key: "a".into() });
     for (mode, serves) in [(ReadMode::Default, false), (ReadMode::Consistent, false), (ReadMode::Stale, true)] {
         let options = ReadOptions { mode, ..ReadOptions::default() };
-        let read = server.read(&query, &options, &may, &mut ReadSet::default()).await;
+        let read = server.read(&query, &options, &may).await;
         assert_eq!(read.is_ok(), serves, "{mode:?}");
     }
     let renewed = server.renew_session("none", &AllowAll).await;

@@ -93,9 +93,10 @@ impl Tokens {
     pub(crate) fn authorizer(&self, state: &State, secret: &str) -> Result<Arc<dyn Authorizer>, Error> {
         let Some(default) = self.default else { return Ok(Arc::clone(&self.everybody)) };
         let started = Instant::now();
-        let resolved = self.resolved(state, secret, default);
+        let cached = self.cached(state, secret, |known| Arc::clone(&known.may));
+        let may = cached.map_or_else(|| Ok(self.resolved(state, secret, default)?.may), Ok);
         TOKENS.resolve.record(net::meter::millis(started.elapsed()));
-        resolved.map(|resolved| resolved.may)
+        may
     }
 
     /// Like `authorizer`, but also records in `seen` the topics that the result depends on.
@@ -106,22 +107,20 @@ impl Tokens {
         seen: &mut ReadSet,
     ) -> Result<Arc<dyn Authorizer>, Error> {
         let Some(default) = self.default else { return Ok(Arc::clone(&self.everybody)) };
-        let resolved = self.resolved(state, secret, default)?;
+        let resolved =
+            self.cached(state, secret, Resolved::clone).map_or_else(|| self.resolved(state, secret, default), Ok)?;
         resolved.topics.iter().for_each(|topic| seen.note(topic.clone()));
         Ok(resolved.may)
     }
 
+    fn cached<T>(&self, state: &State, secret: &str, copy: fn(&Resolved) -> T) -> Option<T> {
+        let kept = self.kept.read();
+        let is_current =
+            |known: &&Resolved| kept.rights.are_of(state) && known.ends.is_none_or(|ends| wall_clock() < ends);
+        kept.by_secret.get(secret).filter(is_current).map(copy).inspect(|_| TOKENS.hits.increment(1))
+    }
+
     fn resolved(&self, state: &State, secret: &str, default: DefaultPolicy) -> Result<Resolved, Error> {
-        {
-            let kept = self.kept.read();
-            if let Some(known) = kept.by_secret.get(secret)
-                && kept.rights.are_of(state)
-                && known.ends.is_none_or(|ends| wall_clock() < ends)
-            {
-                TOKENS.hits.increment(1);
-                return Ok(known.clone());
-            }
-        }
         TOKENS.misses.increment(1);
         let told = || {
             let may = self.told.read().get(secret).cloned()?;

@@ -10,12 +10,13 @@
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
+use std::task::Poll;
 
+use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
 use state::kv::Key;
 use state::{Index, ReadSet, Topic, Touched};
-use tokio::sync::Notify;
 
 /// How many touched topics are remembered, for watchers that register after the change.
 const RECENT_TOPICS_MAX: usize = 4096;
@@ -31,7 +32,7 @@ pub struct Signal {
     evaluated: Index,
     is_answer: bool,
     touched: AtomicU8,
-    wake: Notify,
+    waker: AtomicWaker,
 }
 
 impl Signal {
@@ -47,15 +48,12 @@ impl Signal {
         self.touched.load(Ordering::Acquire) == REPLACED
     }
 
-    /// Returns when something changed.
-    pub async fn touched(&self) {
-        loop {
-            let woken = self.wake.notified();
-            if self.is_touched() {
-                return;
-            }
-            woken.await;
-        }
+    /// Returns when something changed. Only one task may wait at a time.
+    pub fn touched(&self) -> impl Future<Output = ()> {
+        std::future::poll_fn(|cx| {
+            self.waker.register(cx.waker());
+            if self.is_touched() { Poll::Ready(()) } else { Poll::Pending }
+        })
     }
 
     fn touch(&self, how: u8) {
@@ -112,6 +110,7 @@ struct Table {
 pub struct Registry {
     table: Mutex<Table>,
     parked: AtomicUsize,
+    marked: AtomicU64,
 }
 
 /// How many watchers a change has woken.
@@ -132,8 +131,7 @@ pub(crate) struct Marked {
 
 impl Marked {
     pub(crate) fn wake(self) -> Woken {
-        // There is one waiter per signal. If it does not wait yet, `Notify` keeps the permit.
-        self.watchers.iter().for_each(|signal| signal.wake.notify_one());
+        self.watchers.iter().for_each(|signal| signal.waker.wake());
         Woken { watchers: self.watchers.len(), answers: self.answers }
     }
 }
@@ -160,7 +158,7 @@ impl Registry {
     }
 
     fn enter(self: &Arc<Self>, seen: &ReadSet, evaluated: Index, is_answer: bool) -> Registration {
-        let signal = Signal { evaluated, is_answer, touched: AtomicU8::new(UNTOUCHED), wake: Notify::new() };
+        let signal = Signal { evaluated, is_answer, touched: AtomicU8::new(UNTOUCHED), waker: AtomicWaker::new() };
         let signal = Arc::new(signal);
         let topics: Box<[Topic]> = seen.topics().cloned().collect();
         let mut table = self.table.lock();
@@ -207,7 +205,13 @@ impl Registry {
                 marked.watchers.push(signal);
             }
         }
+        self.marked.store(index.0, Ordering::Release);
         marked
+    }
+
+    /// The index up to which all changes have set their signals.
+    pub(crate) fn marked(&self) -> Index {
+        Index(self.marked.load(Ordering::Acquire))
     }
 
     /// How many watchers are registered.
@@ -229,6 +233,10 @@ impl Table {
             }
             exact => self.exact.entry(exact.clone()).or_default(),
         };
+        if sleepers.list.is_empty() {
+            // Most topics have one watcher.
+            sleepers.list.reserve_exact(1);
+        }
         sleepers.list.push((number, Some(Arc::clone(signal))));
     }
 
@@ -315,8 +323,14 @@ impl Registration {
     }
 
     /// Returns when watched data has changed.
-    pub async fn touched(&self) {
-        self.signal.touched().await;
+    pub fn touched(&self) -> impl Future<Output = ()> {
+        self.signal.touched()
+    }
+
+    pub(crate) fn read_set(&self) -> ReadSet {
+        let mut seen = ReadSet::default();
+        self.topics.iter().for_each(|topic| seen.note(topic.clone()));
+        seen
     }
 }
 
@@ -336,6 +350,7 @@ impl Drop for Registration {
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
 
     use state::{Index, ReadSet, Topic, Touched};
 
@@ -377,15 +392,24 @@ mod tests {
 
     #[test]
     fn cached_responses_are_invalid_before_watchers_wake() {
+        struct Wakes(AtomicUsize);
+        impl std::task::Wake for Wakes {
+            fn wake(self: Arc<Self>) {
+                self.0.fetch_add(1, Ordering::Relaxed);
+            }
+        }
+        let wakes = Arc::new(Wakes(0.into()));
+        let waker = Arc::clone(&wakes).into();
         let registry = Arc::new(Registry::default());
         let watcher = registry.register(&seen(&[Topic::Nodes]), Index(1));
         let cached = registry.register_answer(&seen(&[Topic::Nodes]), Index(1));
         let mut waiting = std::pin::pin!(watcher.touched());
-        let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+        let mut context = std::task::Context::from_waker(&waker);
         assert!(waiting.as_mut().poll(&mut context).is_pending());
         let marked = registry.mark(touched(Topic::Nodes), Index(2));
-        assert!(is_touched(&cached) && waiting.as_mut().poll(&mut context).is_pending());
+        assert!(is_touched(&cached) && wakes.0.load(Ordering::Relaxed) == 0);
         marked.wake();
+        assert_eq!(wakes.0.load(Ordering::Relaxed), 1);
         assert!(waiting.poll(&mut context).is_ready());
     }
 

@@ -18,8 +18,8 @@ use acl::{Authorizer, Secret};
 use parking_lot::Mutex;
 use rand::Rng;
 use server::limits::Bucket;
-use server::rpc::{RpcQuery, unpack};
-use server::{Error, QueryResult, ReadMode, ReadOptions};
+use server::rpc::{AnyRpcQuery, unpack};
+use server::{AnyAnswer, Error, QueryResult, ReadMode, ReadOptions};
 use state::Index;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
@@ -107,8 +107,8 @@ impl Default for ReadCache {
 }
 
 /// One read through the cache.
-pub(crate) struct CacheRead<'a, Q> {
-    pub query: &'a Q,
+pub(crate) struct CacheRead<'a> {
+    pub query: &'a dyn AnyRpcQuery,
     pub options: &'a ReadOptions,
     pub may: &'a Arc<dyn Authorizer>,
     /// Identifies the token's permissions: the number changes when they change.
@@ -118,42 +118,38 @@ pub(crate) struct CacheRead<'a, Q> {
     pub control: &'a CacheControl,
 }
 
-impl<Q: RpcQuery> CacheRead<'_, Q> {
+impl CacheRead<'_> {
     fn key(&self, datacenter: &str) -> Result<Key, Error> {
-        let query = wire::msgpack::to_vec(self.query).map_err(|error| Error::Remote(error.to_string()))?;
+        let query = self.query.encode().map_err(|error| Error::Remote(error.to_string()))?;
         let token = self.may.secret().map_or("", Secret::expose);
         let parts: [&[u8]; 5] =
-            [Q::METHOD.as_bytes(), datacenter.as_bytes(), token.as_bytes(), self.filter.as_bytes(), &query];
+            [self.query.method().as_bytes(), datacenter.as_bytes(), token.as_bytes(), self.filter.as_bytes(), &query];
         Ok(Key::of(&parts, self.rights))
     }
 
-    fn open(&self, kept: &CachedResponse, age: Option<Duration>) -> Result<Cached<Q::Answer>, Error> {
+    fn open(&self, kept: &CachedResponse, age: Option<Duration>) -> Result<Cached<AnyAnswer>, Error> {
         Ok(Cached { answer: unpack(self.query, &kept.body, self.options.mode)?, age })
     }
 }
 
 impl ReadCache {
     /// Answers from the cache, or asks the servers.
-    pub(crate) async fn read<Q: RpcQuery>(
-        &self,
-        cluster: &Cluster,
-        question: &CacheRead<'_, Q>,
-    ) -> Result<Cached<Q::Answer>, Error> {
+    pub(crate) async fn read(&self, cluster: &Cluster, question: &CacheRead<'_>) -> Result<Cached<AnyAnswer>, Error> {
         let key = question.key(&cluster.far().datacenter)?;
-        if Q::METHOD == "PreparedQuery.Execute" {
-            self.fetched(cluster, question, key).await
+        if question.query.method() == "PreparedQuery.Execute" {
+            Box::pin(self.fetched(cluster, question, key)).await
         } else {
             self.refreshed(cluster, question, key).await
         }
     }
 
     /// An answer that is refreshed in the background. With an index this waits for a newer one.
-    async fn refreshed<Q: RpcQuery>(
+    async fn refreshed(
         &self,
         cluster: &Cluster,
-        question: &CacheRead<'_, Q>,
+        question: &CacheRead<'_>,
         key: Key,
-    ) -> Result<Cached<Q::Answer>, Error> {
+    ) -> Result<Cached<AnyAnswer>, Error> {
         let (min_index, last_read) = (question.options.min_index, Instant::now());
         let deadline = last_read + question.options.wait;
         let mut first_restores = None;
@@ -182,7 +178,7 @@ impl ReadCache {
                 EntryUpdate::Stored => {}
                 EntryUpdate::Dropped => {
                     let options = question.options.after(last_read.elapsed());
-                    let answer = cluster.read(question.query, &options, question.may).await?;
+                    let answer = cluster.read_any(question.query, &options, question.may).await?;
                     return Ok(Cached { answer, age: None });
                 }
                 EntryUpdate::Failed(error) => return Err(error),
@@ -191,10 +187,10 @@ impl ReadCache {
     }
 
     /// The entry's current answer, and a receiver for its changes. Creates the entry if there is none.
-    fn follow<Q: RpcQuery>(
+    fn follow(
         &self,
         cluster: &Cluster,
-        question: &CacheRead<'_, Q>,
+        question: &CacheRead<'_>,
         key: Key,
     ) -> (Option<CachedResponse>, watch::Receiver<EntryUpdate>) {
         let (mut shelf, now) = (self.shelf.lock(), Instant::now());
@@ -202,7 +198,7 @@ impl ReadCache {
             return (kept, attached.news.subscribe());
         }
         let refreshing =
-            tokio::spawn(refresh(self.clone(), cluster.clone(), question.query.clone(), Arc::clone(question.may), key));
+            tokio::spawn(refresh(self.clone(), cluster.clone(), question.query.boxed(), Arc::clone(question.may), key));
         let attached = EntryTask { news: watch::Sender::default(), refreshing: Some(refreshing.abort_handle()) };
         let news = shelf.begin(&key, attached, now).news.subscribe();
         drop(shelf);
@@ -211,12 +207,7 @@ impl ReadCache {
     }
 
     /// An answer that is fetched on request.
-    async fn fetched<Q: RpcQuery>(
-        &self,
-        cluster: &Cluster,
-        question: &CacheRead<'_, Q>,
-        key: Key,
-    ) -> Result<Cached<Q::Answer>, Error> {
+    async fn fetched(&self, cluster: &Cluster, question: &CacheRead<'_>, key: Key) -> Result<Cached<AnyAnswer>, Error> {
         let control = question.control;
         let kept = self.shelf.lock().ask(&key, Instant::now()).and_then(|(kept, _)| kept);
         let age = kept.as_ref().map(|kept| kept.age(Instant::now()));
@@ -278,7 +269,7 @@ impl ReadCache {
 }
 
 /// Keeps one answer up to date until its entry is dropped.
-async fn refresh<Q: RpcQuery>(cache: ReadCache, cluster: Cluster, query: Q, may: Arc<dyn Authorizer>, key: Key) {
+async fn refresh(cache: ReadCache, cluster: Cluster, query: Box<dyn AnyRpcQuery>, may: Arc<dyn Authorizer>, key: Key) {
     let mut index = Index(0);
     let mut failures = 0;
     let mut has_answer = false;
@@ -293,8 +284,8 @@ async fn refresh<Q: RpcQuery>(cache: ReadCache, cluster: Cluster, query: Q, may:
         }
         let options = ReadOptions { min_index: index, wait: REFRESH_WAIT, mode: ReadMode::Stale, max_stale: None };
         let last_read = Instant::now();
-        let read = cluster.read_packed(&query, &options, &may).await;
-        let read = read.and_then(|body| Ok((unpack(&query, &body, ReadMode::Stale)?.meta.index, body)));
+        let read = cluster.read_packed(&*query, &options, &may).await;
+        let read = read.and_then(|body| Ok((unpack(&*query, &body, ReadMode::Stale)?.meta.index, body)));
         count_fetch(&read);
         match read {
             Ok((new_index, body)) => {
@@ -316,7 +307,7 @@ async fn refresh<Q: RpcQuery>(cache: ReadCache, cluster: Cluster, query: Q, may:
                 return cache.give_up(&key, EntryUpdate::Failed(error));
             }
             Err(error) => {
-                tracing::debug!(target: "agent.cache", method = Q::METHOD, %error, "cannot refresh a cached answer");
+                tracing::debug!(target: "agent.cache", method = query.method(), %error, "cannot refresh a cached answer");
                 if !cache.shelf.lock().lose(&key, Instant::now()) {
                     return;
                 }

@@ -16,7 +16,7 @@ use crate::Api;
 pub struct Options {
     pub read: ReadOptions,
     /// `?cached`, with the `Cache-Control` directives.
-    pub cached: Option<CacheControl>,
+    pub cached: Option<Box<CacheControl>>,
 }
 
 /// Parses the common read options, reporting errors in the same order as Consul. The read itself validates the
@@ -26,7 +26,7 @@ pub fn read_options(api: &Api, req: &Request) -> Result<Options, Failure> {
     let (mode, cached, max_stale) = consistency(api, req)?;
     let (index, wait) = wait(req)?;
     let read = ReadOptions::blocking_within(api.settings.patience, index, wait, mode, &mut rand::rng());
-    Ok(Options { read: ReadOptions { max_stale, ..read }, cached: cached.then_some(cache_control) })
+    Ok(Options { read: ReadOptions { max_stale, ..read }, cached: cached.then(|| Box::new(cache_control)) })
 }
 
 /// The request's target datacenter, unless it is the local one.

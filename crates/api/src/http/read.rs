@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use agent::Cached;
+use agent::{CacheControl, Cached, Cluster, Read};
 use bytes::Bytes;
 use http::HeaderMap;
 use http::header::{HeaderName, HeaderValue};
 use serde::Serialize;
 use server::rpc::RpcQuery;
-use server::{CacheableResult, Encoded, QueryMeta, QueryResult, ReadMode, ReadOptions};
+use server::{AnyAnswer, CacheableResult, Encoded, QueryMeta, QueryResult, ReadMode, ReadOptions, ResponseCache};
 use state::catalog::WanAddress;
 
 use super::{Caller, Failure, Options, Reply, Request};
@@ -35,77 +35,99 @@ impl Rendered {
 /// Runs a query and renders the result. `key` identifies the response in the encode-once cache and must include
 /// everything that `render` depends on besides the query. Pass `None` if the response differs between callers
 /// (shuffled, or sorted by distance).
-pub async fn serve_query<Q: RpcQuery>(
-    api: &Api,
-    req: &Request,
-    caller: &Caller,
-    options: &Options,
-    query: &Q,
-    key: Option<&str>,
-    render: impl Fn(Q::Answer) -> Result<Rendered, Failure>,
-) -> Result<Reply, Failure> {
-    let control = options.cached.as_ref().filter(|_| is_cached(&req.path));
-    // Cached responses are shared between tokens with the same permissions.
-    let own;
-    let key = match (key, caller.may.number()) {
-        (Some(key), _) if caller.may.allows_everything() => Some(key),
-        (Some(key), Some(number)) => {
-            own = format!("{number} {key}");
-            Some(own.as_str())
+pub fn serve_query<'a, Q: RpcQuery>(
+    api: &'a Api,
+    req: &'a Request,
+    caller: &'a Caller,
+    options: &'a Options,
+    query: &'a Q,
+    key: Option<&'a str>,
+    render: impl Fn(Q::Answer) -> Result<Rendered, Failure> + Send + Sync + 'a,
+) -> impl Future<Output = Result<Reply, Failure>> + Send {
+    let translates = caller.elsewhere.is_some() && api.settings.translate_wan_addrs;
+    let render = Box::new(move |answer: AnyAnswer| {
+        let mut answer = answer.of::<Q>();
+        if translates {
+            query.translate(&mut answer, WanAddress::Shown);
         }
-        _ => None,
-    };
-    let (answer, seen_in, age) = if let Some(control) = control.filter(|_| caller.cluster(api).server().is_none()) {
-        let filter = req.filled("filter").unwrap_or_default();
-        let read = caller.cluster(api).read_cached(query, &options.read, &caller.may, filter, control).await;
-        let Cached { answer, age } = read.map_err(|error| failed(req, error.into()))?;
-        (answer, None, age)
-    } else {
-        // Our own state is newer than any cache, and needs no leader.
-        let mode = if control.is_some() { ReadMode::Stale } else { options.read.mode };
-        let read_options = ReadOptions { mode, ..options.read.clone() };
-        let read = caller.cluster(api).read_shared(query, &read_options, &caller.may, key).await;
-        match read.map_err(|error| failed(req, error.into()))? {
+        render(answer)
+    });
+    let read = Read { query, options: &options.read, may: &caller.may, key };
+    let control = options.cached.as_deref().filter(|_| is_cached(&req.path));
+    Served { cluster: caller.cluster(api), req, read, control, render }.run()
+}
+
+/// A query of any type, with the request that asks for it.
+struct Served<'a> {
+    cluster: &'a Cluster,
+    req: &'a Request,
+    read: Read<'a>,
+    /// Set for `?cached`.
+    control: Option<&'a CacheControl>,
+    render: Box<dyn Fn(AnyAnswer) -> Result<Rendered, Failure> + Send + Sync + 'a>,
+}
+
+impl Served<'_> {
+    /// Each parked query holds this future. An `async fn` would store `self` twice.
+    fn run(self) -> impl Future<Output = Result<Reply, Failure>> + Send {
+        let key = self.read.key.and_then(|key| ResponseCache::key_for(&**self.read.may, key));
+        async move {
+            let read = Read { key: key.as_deref(), ..self.read };
+            let result = match self.control {
+                None => self.cluster.read_shared(&read).await.map(|result| (result, None)),
+                Some(control) => Box::pin(self.read_cached(read, control)).await,
+            };
+            let (result, age) = result.map_err(|error| failed(self.req, error.into()))?;
+            self.reply(result, read.key, age)
+        }
+    }
+
+    async fn read_cached(
+        &self,
+        read: Read<'_>,
+        control: &CacheControl,
+    ) -> Result<(CacheableResult, Option<Duration>), server::Error> {
+        if self.cluster.server().is_some() {
+            // Our own state is newer than any cache, and needs no leader.
+            let options = &ReadOptions { mode: ReadMode::Stale, ..read.options.clone() };
+            return Ok((self.cluster.read_shared(&Read { options, ..read }).await?, None));
+        }
+        let filter = self.req.filled("filter").unwrap_or_default();
+        let Cached { answer, age } = self.cluster.read_any_cached(read, filter, control).await?;
+        Ok((CacheableResult::Uncacheable(answer), age))
+    }
+
+    fn reply(&self, result: CacheableResult, key: Option<&str>, age: Option<Duration>) -> Result<Reply, Failure> {
+        let (rendered, mut meta, age) = match result {
             CacheableResult::Kept(encoded) => {
-                let mut reply = Reply::encoded(encoded.body);
-                let meta = caller.cluster(api).meta(encoded.index, options.read.mode);
-                set_meta(&mut reply.headers, &meta, shows_mode(&req.path));
-                if control.is_some() {
-                    set_cache(&mut reply.headers, Some(meta.last_contact));
+                let meta = self.cluster.meta(encoded.index, self.read.options.mode);
+                (Rendered::Json(encoded.body), meta, Some(meta.last_contact))
+            }
+            CacheableResult::Fresh { answer: QueryResult { answer, meta }, seen, state } => {
+                let rendered = (self.render)(answer)?;
+                // Do not cache responses that ACLs filtered: the cache does not store the header that reports this.
+                if let (Rendered::Json(body), Some(key), Some(answers)) = (&rendered, key, self.cluster.answers())
+                    && !meta.filtered
+                {
+                    answers.put(key, &seen, &state, Encoded { body: body.clone(), index: meta.index });
                 }
-                return Ok(reply);
+                (rendered, meta, age)
             }
-            CacheableResult::Fresh { answer, seen, state } => (answer, Some((seen, state)), None),
-            CacheableResult::Remote(answer) => (answer, None, None),
+            CacheableResult::Uncacheable(QueryResult { answer, meta }) => ((self.render)(answer)?, meta, age),
+        };
+        let mut reply = match rendered {
+            Rendered::Json(body) => Reply::encoded(body),
+            Rendered::Missing => Reply::status(http::StatusCode::NOT_FOUND),
+            Rendered::Unknown => return Ok(Reply::status(http::StatusCode::NOT_FOUND)),
+            Rendered::Reply(reply) => *reply,
+        };
+        if self.control.is_some() {
+            meta.mode = self.read.options.mode;
+            set_cache(&mut reply.headers, age);
         }
-    };
-    let QueryResult { mut answer, mut meta } = answer;
-    if caller.elsewhere.is_some() && api.settings.translate_wan_addrs {
-        query.translate(&mut answer, WanAddress::Shown);
+        set_meta(&mut reply.headers, &meta, shows_mode(&self.req.path));
+        Ok(reply)
     }
-    if control.is_some() {
-        meta.mode = options.read.mode;
-    }
-    let mut reply = match render(answer)? {
-        Rendered::Json(body) => {
-            // Do not cache responses that ACLs filtered: the cache does not store the header that reports this.
-            if let (Some(key), Some((seen, state)), Some(answers)) = (key, &seen_in, caller.cluster(api).answers())
-                && !meta.filtered
-            {
-                let encoded = Encoded { body: body.clone(), index: meta.index };
-                answers.put(key, seen, state, encoded);
-            }
-            Reply::encoded(body)
-        }
-        Rendered::Missing => Reply::status(http::StatusCode::NOT_FOUND),
-        Rendered::Unknown => return Ok(Reply::status(http::StatusCode::NOT_FOUND)),
-        Rendered::Reply(reply) => *reply,
-    };
-    set_meta(&mut reply.headers, &meta, shows_mode(&req.path));
-    if control.is_some() {
-        set_cache(&mut reply.headers, age);
-    }
-    Ok(reply)
 }
 
 const INDEX: HeaderName = HeaderName::from_static("x-consul-index");
@@ -124,7 +146,7 @@ pub fn set_meta(headers: &mut HeaderMap, meta: &QueryMeta, effective: bool) {
     headers.insert(INDEX, HeaderValue::from(meta.index.0.max(1)));
     headers.insert(KNOWN_LEADER, HeaderValue::from_static(if meta.known_leader { "true" } else { "false" }));
     let contact = u64::try_from(meta.last_contact.as_millis()).unwrap_or(u64::MAX);
-    headers.insert(LAST_CONTACT, HeaderValue::from(contact));
+    headers.insert(LAST_CONTACT, if contact == 0 { HeaderValue::from_static("0") } else { contact.into() });
     headers.insert(BACKEND, HeaderValue::from_static("blocking-query"));
     if meta.filtered {
         headers.insert(FILTERED, HeaderValue::from_static("true"));

@@ -43,7 +43,7 @@ pub(super) async fn authorize(api: &Api, req: &mut Request, caller: &Caller) -> 
     let may = api.resolve(&caller.token, Decides::There).await?.may;
     let (query, options) =
         (IntentionMatch::destination(&target), ReadOptions { mode: ReadMode::Stale, ..ReadOptions::default() });
-    let Cached { answer, age } = api.cluster.read_cached(&query, &options, &may, "", &CacheControl::default()).await?;
+    let Cached { answer, age } = api.cluster.read_cached(&query, &options, &may, &CacheControl::default()).await?;
     let mut intentions = answer.answer.into_iter().flatten();
     let deciding = intentions.find(|intention| intention.source_ns == namespace && intention.matches_source(&client));
     let Decision { allowed, reason, .. } = Decision::new(deciding, api.settings.default_intention);

@@ -1,5 +1,7 @@
 //! `/v1/kv/<key>`.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderName, Method, StatusCode};
@@ -41,11 +43,12 @@ fn serve_key<'a>(api: &'a Api, req: &'a mut Request, caller: &'a Caller, key: Ke
         _ if req.filled("search").is_some() => Box::pin(search(api, req, caller, key)),
         _ if req.has("keys") => Box::pin(keys(api, req, caller, key)),
         _ if req.has("recurse") => Box::pin(list(api, req, caller, key)),
-        _ => Box::pin(get(api, req, caller, key)),
+        _ => get(api, req, caller, key).unwrap_or_else(|failure| Box::pin(std::future::ready(Err(failure)))),
     }
 }
 
-async fn get(api: &Api, req: &Request, caller: &Caller, key: Key) -> Result<Reply, Failure> {
+/// Parses the request first, so that a parked read holds only the results.
+fn get<'a>(api: &'a Api, req: &'a Request, caller: &'a Caller, key: Key) -> Result<Answer<'a>, Failure> {
     let options = read_options(api, req)?;
     if key.is_empty() {
         return Err(Failure::bad_request("Missing key name"));
@@ -58,15 +61,15 @@ async fn get(api: &Api, req: &Request, caller: &Caller, key: Key) -> Result<Repl
     };
     let is_wanted = !options.read.min_index.is_zero()
         || caller.cluster(api).answers().is_some_and(|answers| answers.was_requested(&question));
-    let shared = (!raw && is_wanted).then_some(question);
-    serve_query(api, req, caller, &options, &KvGet(KeyQuery { key }), shared.as_deref(), |entry| {
+    let (shared, query) = ((!raw && is_wanted).then(|| question.into_boxed_str()), KvGet(KeyQuery { key }));
+    let render = move |entry: Option<Arc<Entry>>| {
         Ok(match entry {
             None => Rendered::Missing,
             Some(entry) if raw => Rendered::Reply(Box::new(raw_value(&entry))),
             Some(entry) => Rendered::json(&[entry]),
         })
-    })
-    .await
+    };
+    Ok(Box::pin(async move { serve_query(api, req, caller, &options, &query, shared.as_deref(), render).await }))
 }
 
 /// The raw value, with headers that stop browsers from sniffing or executing it (CVE-2020-25864).
@@ -83,7 +86,9 @@ fn raw_value(entry: &Entry) -> Reply {
 async fn list(api: &Api, req: &Request, caller: &Caller, key: Key) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
     let locked = req.has("locked");
-    serve_query(api, req, caller, &options, &KvList(KeyQuery { key }), None, |mut entries| {
+    // The watchers of a folder share one response.
+    let shared = (!options.read.min_index.is_zero()).then(|| format!("kv list {locked} {key:?}"));
+    serve_query(api, req, caller, &options, &KvList(KeyQuery { key }), shared.as_deref(), |mut entries| {
         if locked {
             entries.retain(|entry| !entry.session.is_empty());
         }

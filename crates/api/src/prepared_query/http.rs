@@ -165,7 +165,7 @@ async fn execute(api: &Api, req: &Request, caller: &Caller, name: &str) -> Resul
     let cluster = caller.cluster(api);
     let found = match &options.cached {
         Some(control) if cluster.server().is_none() => {
-            cluster.read_cached(&query, &options.read, &caller.may, "", control).await
+            cluster.read_cached(&query, &options.read, &caller.may, control).await
         }
         cached => {
             // A server's own state is newer than any cache, and needs no leader.

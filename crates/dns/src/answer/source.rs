@@ -67,7 +67,7 @@ impl Fetched {
                 let Freshness { options, cache, translates_from } = freshness;
                 let mut read = match cache.filter(|_| CACHED.contains(&Q::METHOD)) {
                     Some(control) => {
-                        cluster.read_cached(&query, &options, &may, "", &control).await.map(|cached| cached.answer)
+                        cluster.read_cached(&query, &options, &may, &control).await.map(|cached| cached.answer)
                     }
                     None => cluster.read(&query, &options, &may).await,
                 };
@@ -86,7 +86,7 @@ impl Fetched {
                 let Freshness { options, cache, translates_from } = freshness;
                 let mut read = match cache.filter(|_| cluster.server().is_none()) {
                     Some(control) => {
-                        cluster.read_cached(&query, &options, &may, "", &control).await.map(|cached| cached.answer)
+                        cluster.read_cached(&query, &options, &may, &control).await.map(|cached| cached.answer)
                     }
                     None => cluster.execute(&query, &options, &may).await,
                 };

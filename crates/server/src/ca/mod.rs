@@ -95,7 +95,7 @@ impl Server {
     pub(crate) async fn ca_roots(&self, options: &ReadOptions) -> Result<QueryResult<Roots>, Error> {
         self.await_ca().await?;
         let may: Arc<dyn Authorizer> = Arc::new(AllowAll);
-        Ok(self.read(&CaRoots {}, options, &may, &mut ReadSet::default()).await?.0)
+        self.read(&CaRoots {}, options, &may).await
     }
 
     fn ca_settings(&self) -> Result<&CaSettings, Error> {

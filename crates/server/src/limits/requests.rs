@@ -46,6 +46,10 @@ pub struct RequestLimiter {
 }
 
 impl Server {
+    pub(crate) fn limits_reads(&self) -> bool {
+        self.shared.request_limiter.limits.load().read_rate.is_some()
+    }
+
     pub fn set_request_limits(&self, limits: RequestLimits) {
         self.shared.request_limiter.limits.store(Arc::new(limits));
     }

@@ -23,7 +23,7 @@ pub(crate) struct RequestMeter {
     kv: Histogram,
     session: Histogram,
     txn: Histogram,
-    times_all_calls: AtomicBool,
+    pub times_all_calls: AtomicBool,
 }
 
 impl Default for RequestMeter {

@@ -9,7 +9,6 @@ use std::sync::OnceLock;
 
 use metrics::{Counter, Label, counter};
 use parking_lot::RwLock;
-use state::Query;
 use state::catalog::{CatalogServiceNodes, ServiceQuery};
 use state::health::HealthServiceNodes;
 
@@ -30,13 +29,11 @@ struct Counters {
 }
 
 impl ServiceMeter {
-    /// Counts an answered query if it is about a service. For other types of query this compiles to nothing.
-    #[inline]
-    pub(crate) fn count<Q: Query>(&self, query: &Q, answer: &CacheableResult<Q::Answer>) {
-        let (query, answer): (&dyn Any, &dyn Any) = (query, answer);
-        if let (Some(CatalogServiceNodes(query)), Some(answer)) = (query.downcast_ref(), answer.downcast_ref()) {
+    /// Counts an answered query if it is about a service.
+    pub(crate) fn count(&self, query: &dyn Any, answer: &CacheableResult) {
+        if let Some(CatalogServiceNodes(query)) = query.downcast_ref() {
             self.count_in("catalog", query, is_empty::<state::catalog::ServiceNode>(answer));
-        } else if let (Some(HealthServiceNodes(query)), Some(answer)) = (query.downcast_ref(), answer.downcast_ref()) {
+        } else if let Some(HealthServiceNodes(query)) = query.downcast_ref() {
             self.count_in("health", query, is_empty::<state::catalog::CheckServiceNode>(answer));
         }
     }
@@ -92,9 +89,11 @@ fn counter_of(api: &str, query: &ServiceQuery, name: &str, tags: &[String]) -> C
     counter!(format!("consul.{api}.{kind}.{name}"), labels)
 }
 
-fn is_empty<Row>(answer: &CacheableResult<Vec<Row>>) -> bool {
+fn is_empty<Row: 'static>(answer: &CacheableResult) -> bool {
     match answer {
         CacheableResult::Kept(encoded) => encoded.body == "[]",
-        CacheableResult::Fresh { answer, .. } | CacheableResult::Remote(answer) => answer.answer.is_empty(),
+        CacheableResult::Fresh { answer, .. } | CacheableResult::Uncacheable(answer) => {
+            answer.answer.0.downcast_ref().is_some_and(Vec::<Row>::is_empty)
+        }
     }
 }

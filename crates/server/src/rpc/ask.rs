@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use acl::Authorizer;
 use bytes::Bytes;
+use futures_util::TryFutureExt;
+use futures_util::future::BoxFuture;
 use net::rpc::{CallError, Pool};
 use rand::Rng;
 use serde::de::DeserializeOwned;
@@ -15,9 +17,9 @@ use state::{Command, Outcome};
 use wire::msgpack;
 
 use super::commands;
-use super::envelope::{Options, RpcQuery, pack_query, unpack_answer};
+use super::envelope::{AnyRpcQuery, Options, RpcQuery, pack_query};
 use crate::limits::{CallLimiter, Exceeded};
-use crate::{Error, QueryResult, ReadMode, ReadOptions};
+use crate::{AnyAnswer, Error, QueryResult, ReadMode, ReadOptions};
 
 /// The initial delay between retries.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
@@ -71,8 +73,16 @@ impl RpcClient {
     }
 
     /// Calls a method with arguments that are encoded already.
-    pub async fn call(&self, server: SocketAddr, method: &str, args: Vec<u8>, wait: Duration) -> Result<Bytes, Error> {
-        self.pool.call(server, method, args, wait).await.map_err(failed)
+    ///
+    /// Boxed, so that callers which usually stay local do not keep room for it.
+    pub fn call<'a>(
+        &'a self,
+        server: SocketAddr,
+        method: &'a str,
+        args: Vec<u8>,
+        wait: Duration,
+    ) -> BoxFuture<'a, Result<Bytes, Error>> {
+        Box::pin(self.pool.call(server, method, args, wait).map_err(failed))
     }
 
     /// Calls a method with the given token.
@@ -97,21 +107,21 @@ impl RpcClient {
         options: &ReadOptions,
         may: &dyn Authorizer,
     ) -> Result<QueryResult<Q::Answer>, Error> {
-        unpack(query, &self.read_packed(server, query, options, may).await?, options.mode)
+        unpack(query, &self.read_packed(server, query, options, may).await?, options.mode).map(QueryResult::of::<Q>)
     }
 
     /// Runs a query on the remote server and returns the encoded response; see [`unpack`].
-    pub async fn read_packed<Q: RpcQuery>(
+    pub async fn read_packed(
         &self,
         server: SocketAddr,
-        query: &Q,
+        query: &dyn AnyRpcQuery,
         options: &ReadOptions,
         may: &dyn Authorizer,
     ) -> Result<Bytes, Error> {
         let args = pack_query(query, Options::of(&self.datacenter, options, may)).map_err(|error| unfit(&error))?;
         // The server adds up to 1/16 of the wait as jitter.
         let blocks = options.blocks() + options.blocks() / 16;
-        self.call(server, Q::METHOD, args, blocks + self.timeout()).await
+        self.call(server, query.method(), args, blocks + self.timeout()).await
     }
 
     /// Submits a command to the remote server.
@@ -143,8 +153,8 @@ impl RpcClient {
 }
 
 /// Decodes the response to a query that was read in this mode.
-pub fn unpack<Q: RpcQuery>(query: &Q, body: &Bytes, mode: ReadMode) -> Result<QueryResult<Q::Answer>, Error> {
-    unpack_answer(query, body, mode).map_err(|error| unfit(&error))
+pub fn unpack(query: &dyn AnyRpcQuery, body: &[u8], mode: ReadMode) -> Result<QueryResult<AnyAnswer>, Error> {
+    query.decode_result(body, mode).map_err(|error| unfit(&error))
 }
 
 /// `structs.SessionSpecificRequest`.

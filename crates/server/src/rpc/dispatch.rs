@@ -2,7 +2,7 @@
 //!
 //! Not here: what each method does (`state_methods.rs`, and the agent's own).
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -37,7 +37,8 @@ impl Dispatcher {
         self.server.admit_request(method.name).map_err(|error| error.to_string())?;
         let datacenter = self.datacenter_of(method, &options);
         if *datacenter != *self.far.datacenter {
-            return self.relay(method, datacenter, args, &options).await;
+            // Boxed, so that parked queries do not keep room for it.
+            return Box::pin(self.relay(method, datacenter, args, &options)).await;
         }
         let args = without_foreign_source(args, &options, &self.far.datacenter);
         self.server.learn(&options.token).await;
@@ -106,7 +107,8 @@ impl Dispatcher {
 
     /// How long a call to another server may take.
     fn patience(&self, options: &Options) -> Duration {
-        let wait = Duration::from_nanos(u64::try_from(options.max_query_time).unwrap_or(0));
+        // A blocking query without a wait time gets the default one.
+        let wait = options.read_options().blocks();
         wait + wait / 8 + self.far.hold + Duration::from_secs(30)
     }
 }
@@ -150,6 +152,14 @@ impl Handler for Dispatcher {
 
     fn enroll(&self, method: &str, args: Bytes) -> futures_util::future::BoxFuture<'static, CallResult> {
         Box::pin(self.clone().answer_enrollment(method.to_owned(), args))
+    }
+
+    fn is_server(&self, address: IpAddr) -> bool {
+        let view = self.server.position().borrow().clone();
+        let mut known =
+            view.configuration.peers.values().flat_map(|peer| self.server.address_of(peer).parse::<SocketAddr>());
+        // Connections to any loopback address come from 127.0.0.1.
+        known.any(|known| known.ip() == address || known.ip().is_loopback() && address == Ipv4Addr::LOCALHOST)
     }
 
     fn raft(&self, stream: BoxedStream, peer: SocketAddr) -> futures_util::future::BoxFuture<'static, ()> {

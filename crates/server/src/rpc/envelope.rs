@@ -5,14 +5,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use acl::{Authorizer, Secret};
-use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use state::catalog::WanAddress;
 use state::{Error, Index, Query};
 use wire::msgpack::{self, RawValue};
 
-use crate::{QueryMeta, QueryResult, ReadMode, ReadOptions};
+use crate::{AnyAnswer, AnyQuery, QueryMeta, QueryResult, ReadMode, ReadOptions};
 
 /// The fields of a struct on the wire, by name.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -22,12 +21,22 @@ pub struct Fields(BTreeMap<String, RawValue>);
 impl Fields {
     /// Creates a map with one field.
     pub fn of<T: Serialize + ?Sized>(name: &str, value: &T) -> Result<Self, msgpack::Error> {
-        Ok(Fields(BTreeMap::from([(name.to_owned(), RawValue::encode(value)?)])))
+        RawValue::encode(value).map(|value| Fields::single(name, value))
+    }
+
+    fn single(name: &str, value: RawValue) -> Self {
+        let mut fields = Fields::default();
+        fields.0.insert(name.to_owned(), value);
+        fields
+    }
+
+    pub(super) fn with_meta(self, meta: QueryMeta) -> Result<Self, msgpack::Error> {
+        Ok(self.and(Fields::all(&Meta::from(meta))?))
     }
 
     /// All fields of a struct.
     pub fn all<T: Serialize + ?Sized>(value: &T) -> Result<Self, msgpack::Error> {
-        Ok(Fields(msgpack::from_slice(&msgpack::to_vec(value)?)?))
+        Fields::decode(&msgpack::to_vec(value)?)
     }
 
     /// Merges two sets of fields.
@@ -91,6 +100,31 @@ pub trait RpcQuery: Query {
     /// Applies a `?filter=` expression to the rows, if this method supports filtering.
     fn filter(&self, _answer: &mut Self::Answer, _expression: &str) -> Result<(), Error> {
         Ok(())
+    }
+}
+
+/// Any [`RpcQuery`], as a client needs it.
+pub trait AnyRpcQuery: AnyQuery {
+    /// Encodes the query without the common options.
+    fn encode(&self) -> Result<Vec<u8>, msgpack::Error>;
+    /// Decodes the response to a read in this mode.
+    fn decode_result(&self, body: &[u8], mode: ReadMode) -> Result<QueryResult<AnyAnswer>, msgpack::Error>;
+    fn boxed(&self) -> Box<dyn AnyRpcQuery>;
+}
+
+impl<Q: RpcQuery> AnyRpcQuery for Q {
+    fn encode(&self) -> Result<Vec<u8>, msgpack::Error> {
+        msgpack::to_vec(self)
+    }
+
+    fn decode_result(&self, body: &[u8], mode: ReadMode) -> Result<QueryResult<AnyAnswer>, msgpack::Error> {
+        let fields = self.open(body)?;
+        let meta = fields.read::<Meta>()?.facts(mode);
+        Ok(QueryResult { answer: AnyAnswer(Box::new(self.unpack(&fields)?)), meta })
+    }
+
+    fn boxed(&self) -> Box<dyn AnyRpcQuery> {
+        Box::new(self.clone())
     }
 }
 
@@ -195,8 +229,8 @@ impl Meta {
 }
 
 /// Encodes a query as RPC arguments.
-pub(crate) fn pack_query<Q: Query>(query: &Q, options: Options) -> Result<Vec<u8>, msgpack::Error> {
-    Fields::all(query)?.and(Fields::all(&options)?).encode()
+pub(crate) fn pack_query(query: &dyn AnyRpcQuery, options: Options) -> Result<Vec<u8>, msgpack::Error> {
+    Fields::decode(&query.encode()?)?.and(Fields::all(&options)?).encode()
 }
 
 /// Encodes a query result as a response body.
@@ -206,16 +240,5 @@ pub(crate) fn pack_answer<Q: RpcQuery>(
     datacenter: &str,
 ) -> Result<Vec<u8>, msgpack::Error> {
     let fields = query.place(query.pack(answer.answer)?, datacenter)?;
-    query.seal(fields.and(Fields::all(&Meta::from(answer.meta))?))
-}
-
-/// Decodes a response body into a query result.
-pub(crate) fn unpack_answer<Q: RpcQuery>(
-    query: &Q,
-    body: &Bytes,
-    mode: ReadMode,
-) -> Result<QueryResult<Q::Answer>, msgpack::Error> {
-    let fields = query.open(body)?;
-    let meta: Meta = fields.read()?;
-    Ok(QueryResult { answer: query.unpack(&fields)?, meta: meta.facts(mode) })
+    query.seal(fields.with_meta(answer.meta)?)
 }

@@ -12,9 +12,9 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use net::grpc::{Code, Messages, Reply, Replying, Service, Status, call, serve, unknown};
 use net::rpc::BoxedStream;
 use prost::Message;
+use state::Query as _;
 use state::config_entry::ConfigEntryResolvedExports;
 use state::peering::TrustBundles;
-use state::{Query as _, ReadSet};
 use wire::duration::GoDuration;
 use wire::msgpack;
 
@@ -123,8 +123,8 @@ impl Dispatcher {
         self.server.learn(&options.token).await;
         let may = self.server.authorizer(options.token.expose()).map_err(failed)?;
         let options = ReadOptions { mode: ReadMode::Stale, ..options.read_options() };
-        let read = self.server.read(&TrustBundles { service_name }, &options, &may, &mut ReadSet::default()).await;
-        Ok(Reply { metadata: facts(&read.map_err(failed)?.0.meta.into()), ..Reply::from(Ok(Bytes::new())) })
+        let read = self.server.read(&TrustBundles { service_name }, &options, &may).await;
+        Ok(Reply { metadata: facts(&read.map_err(failed)?.meta.into()), ..Reply::from(Ok(Bytes::new())) })
     }
 
     async fn exported_services(self, options: Options) -> Result<Reply, Status> {

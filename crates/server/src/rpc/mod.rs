@@ -17,6 +17,7 @@ mod grpc_methods;
 mod mesh;
 mod method;
 mod queries;
+mod serve_query;
 mod state_methods;
 #[cfg(test)]
 mod tests;
@@ -27,5 +28,5 @@ pub use self::datacenters::{Datacenters, WanServer};
 pub use self::dispatch::Dispatcher;
 pub use self::enrollment::{AUTO_CONFIG, AUTO_ENCRYPT};
 pub(crate) use self::envelope::Meta;
-pub use self::envelope::{Fields, RpcQuery};
+pub use self::envelope::{AnyRpcQuery, Fields, RpcQuery};
 pub use self::method::{Call, HandledBy, Method, Methods};

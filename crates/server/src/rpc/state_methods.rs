@@ -6,18 +6,18 @@ use std::sync::Arc;
 
 use acl::{Authorizer, ForwardedToken};
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 use state::ca::CaRoots;
 use state::prepared_query::PreparedQueryExecute;
-use state::{Command, Query, ReadSet};
+use state::{Command, Query};
 use wire::duration::GoDuration;
 use wire::rpc::Empty;
 
 use super::Fields;
 use super::ask::Renewal;
 use super::commands::{self, Decode, assign_new_ids, pack_outcome};
-use super::envelope::{Meta, RpcQuery, pack_answer};
+use super::envelope::{Meta, pack_answer};
 use super::method::{Call, HandledBy, Method, unreadable};
+use super::serve_query::query;
 use crate::endpoint::{self, Endpoint, Login};
 use crate::{ChangeTimesOf, Error, MirrorList, ReadMode};
 
@@ -147,25 +147,11 @@ fn write(name: &'static str, decode: Decode) -> Method {
     })
 }
 
-/// Evaluates a query.
-fn query<Q: RpcQuery + DeserializeOwned>() -> Method {
-    Method::packed(Q::METHOD, HandledBy::AnyServerIfStale, |call| async move {
-        let query: Q = call.read()?;
-        let (may, options) = (call.may()?, &call.options);
-        let (mut answer, _) = call.server.read(&query, &options.read_options(), &may, &mut ReadSet::default()).await?;
-        query.refuse(&answer.answer)?;
-        if !options.filter.is_empty() {
-            query.filter(&mut answer.answer, &options.filter)?;
-        }
-        pack_answer(&query, answer, &call.datacenter).map_err(|error| unreadable(&error))
-    })
-}
-
 /// Executes a prepared query, failing over if it is configured to and no local instance is healthy.
 async fn execute(call: Call) -> Result<Vec<u8>, Error> {
     let query: PreparedQueryExecute = call.read()?;
     let (may, options) = (call.may()?, call.options.read_options());
-    let (answer, _) = call.server.read(&query, &options, &may, &mut ReadSet::default()).await?;
+    let answer = call.server.read(&query, &options, &may).await?;
     let answer = call.server.fail_over(answer, &query, &options, &may).await;
     pack_answer(&query, answer, &call.datacenter).map_err(|error| unreadable(&error))
 }

@@ -10,7 +10,7 @@ use state::catalog::{CatalogListNodes, CatalogListServices, NodesQuery, tags_by_
 use state::kv::{Entry, KeyQuery, KvGet, KvsRequest, Octets, Op};
 use state::{Command, Index, Outcome, Query};
 
-use super::envelope::{Meta, Options, pack_answer, pack_query, unpack_answer};
+use super::envelope::{Meta, Options, pack_answer, pack_query};
 use super::{Dispatcher, Fields, HandledBy, Method, Methods, RpcClient, RpcQuery, commands};
 use crate::tests::config;
 use crate::{Config, QueryMeta, QueryResult, ReadMode, ReadOptions, Server};
@@ -27,7 +27,7 @@ pub(super) fn meta() -> QueryMeta {
 
 pub(super) fn round_trip<Q: RpcQuery>(query: &Q, answer: Q::Answer) -> QueryResult<Q::Answer> {
     let packed = pack_answer(query, QueryResult { answer, meta: meta() }, "dc1").unwrap();
-    unpack_answer(query, &packed.into(), ReadMode::Stale).unwrap()
+    super::unpack(query, &packed, ReadMode::Stale).unwrap().of::<Q>()
 }
 
 #[test]
