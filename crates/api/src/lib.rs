@@ -123,7 +123,8 @@ impl Api {
         let secret = self.secret(token);
         self.cluster.learn(&secret).await;
         let may = match decides {
-            Decides::Here => self.agent.authorizer(&secret).await?,
+            // Boxed, so that other requests do not keep room for it.
+            Decides::Here => Box::pin(self.agent.authorizer(&secret)).await?,
             Decides::Nobody if self.settings.acls => Arc::new(ForwardedToken::refusing(secret)),
             Decides::There | Decides::Nobody => self.cluster.on_behalf_of(&secret)?,
         };

@@ -53,7 +53,7 @@ impl http_body::Body for Contents {
 }
 
 /// Smaller bodies are not worth compressing (Consul's gzip handler uses the same size).
-const GZIP_MIN: usize = 1400;
+pub(super) const GZIP_MIN: usize = 1400;
 
 /// Turns a handler's reply into bytes.
 pub fn finish(api: &Api, reply: Reply, pretty: bool, is_gzip: bool) -> Wire {
@@ -157,8 +157,8 @@ pub(super) fn unrouted(api: &Api, method: &Method, path: &str) -> Wire {
 }
 
 /// Whether the client accepts gzip.
-pub(super) fn accepts_gzip(headers: &HeaderMap) -> bool {
-    headers.get_all(header::ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok()).any(|value| {
+pub(super) fn accepts_gzip<'a>(mut accept_encoding: impl Iterator<Item = &'a str>) -> bool {
+    accept_encoding.any(|value| {
         value.split(',').any(|coding| {
             let (name, quality) = coding.split_once(';').unwrap_or((coding, ""));
             let refused = quality.trim().strip_prefix("q=").is_some_and(|q| q.trim().parse() == Ok(0.0_f32));
@@ -227,7 +227,9 @@ fn full(bytes: Bytes) -> Contents {
     Contents::Whole(bytes)
 }
 
-fn build(status: StatusCode, headers: HeaderMap, body: Contents) -> Wire {
+fn build(status: StatusCode, mut headers: HeaderMap, body: Contents) -> Wire {
+    // Prevent browsers from interpreting user data as HTML.
+    headers.entry(header::X_CONTENT_TYPE_OPTIONS).or_insert(HeaderValue::from_static("nosniff"));
     let mut response = Response::new(body);
     *response.status_mut() = status;
     *response.headers_mut() = headers;
@@ -256,9 +258,6 @@ fn escape_html(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use http::HeaderMap;
-    use http::header::ACCEPT_ENCODING;
-
     use super::{accepts_gzip, indented};
 
     #[test]
@@ -274,9 +273,7 @@ mod tests {
         for (value, takes) in
             [("gzip", true), ("deflate, gzip;q=0.5", true), ("gzip;q=0", false), ("br", false), ("", false)]
         {
-            let mut headers = HeaderMap::new();
-            headers.insert(ACCEPT_ENCODING, value.parse().unwrap());
-            assert_eq!(accepts_gzip(&headers), takes, "{value}");
+            assert_eq!(accepts_gzip([value].into_iter()), takes, "{value}");
         }
     }
 }

@@ -24,11 +24,13 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::server::TlsStream;
 
 use super::encode::Contents;
+use super::head::{Head, may_wait};
 use super::http2_fallback::Fallback;
 use super::pace::{Pace, Paced, STALL_TIMEOUT};
-use super::serve::{contents, may_wait, stopped};
+use super::serve::stopped;
 use super::socket::Socket;
 use super::upload::RequestBody;
+use super::upload::contents;
 use super::{Wire, answer};
 use crate::Api;
 
@@ -100,12 +102,12 @@ async fn serve_stream(
         *interim.status_mut() = StatusCode::CONTINUE;
         respond.send_informational(interim)?;
     }
-    let (waits, is_head) = (may_wait(&head), head.method == Method::HEAD);
+    let (waits, is_head) = (may_wait(&head.method, head.uri.query()), head.method == Method::HEAD);
     let body = contents(&api, &head, Received(body));
     let wire = tokio::select! {
         biased;
         _ = poll_fn(|cx| respond.poll_reset(cx)) => return Ok(()),
-        wire = answer(&api, head, body, remote) => wire,
+        wire = Head::with(&head, |head| answer(&api, head, body, remote)) => wire,
         () = stopped(&mut stop), if waits => return Ok(()),
     };
     let (head, body) = split(wire);

@@ -42,15 +42,15 @@ impl<S> Lenient<S> {
         Lenient { stream, place: ParseState::FirstLine, progress, pending: Vec::new(), taken: 0 }
     }
 
-    /// Whether everything that has arrived was read.
-    pub(super) fn is_read(&self) -> bool {
-        self.pending.is_empty()
+    /// Starts with `bytes`, which have already been read from the stream.
+    pub(super) fn after(mut self, bytes: Vec<u8>) -> Self {
+        self.pending = self.follow(&bytes).unwrap_or(bytes);
+        self
     }
 
-    /// Puts `bytes` in front of all others, to be read unchanged.
-    pub(super) fn rewind(&mut self, mut bytes: Vec<u8>) {
-        bytes.extend_from_slice(&self.pending[self.taken..]);
-        (self.pending, self.taken) = (bytes, 0);
+    /// What has been taken from the stream but not passed on.
+    pub(super) fn unread(&self) -> &[u8] {
+        &self.pending[self.taken..]
     }
 
     /// Updates the position for the bytes that were read. Returns them encoded if that was necessary.
@@ -106,7 +106,7 @@ impl<S> Lenient<S> {
 }
 
 /// Bytes that must be escaped in a request target (RFC 3986, section 2), except spaces and line ends.
-fn is_refused(byte: u8) -> bool {
+pub(super) fn is_refused(byte: u8) -> bool {
     matches!(byte, b'"' | b'<' | b'>' | b'\\' | b'^' | b'`' | b'{' | b'|' | b'}' | 0x80..)
 }
 
@@ -139,7 +139,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for Lenient<S> {
                 }
             }
         }
-        let left = &this.pending[this.taken..];
+        this.progress.note_bytes();
+        let left = this.unread();
         let fits = left.len().min(buf.remaining());
         buf.put_slice(&left[..fits]);
         this.taken += fits;
@@ -231,7 +232,8 @@ mod tests {
     #[tokio::test]
     async fn small_readers_get_all_of_it() {
         let head = "GET /\"\u{fc}\" HTTP/1.1\r\n\r\n";
-        let mut lenient = Lenient::new(head.as_bytes(), Progress::default());
+        let (read_before, rest) = head.as_bytes().split_at(7);
+        let mut lenient = Lenient::new(rest, Progress::default()).after(read_before.to_vec());
         let mut out = Vec::new();
         let mut piece = [0; 5];
         for _ in 0..100 {
@@ -239,11 +241,5 @@ mod tests {
             out.extend_from_slice(&piece[..read]);
         }
         assert_eq!(out, b"GET /%22%C3%BC%22 HTTP/1.1\r\n\r\n");
-        for again in ["\"once\"", "twice"] {
-            lenient.rewind(again.into());
-            let mut read = vec![0; again.len()];
-            lenient.read_exact(&mut read).await.unwrap();
-            assert_eq!(read, again.as_bytes());
-        }
     }
 }

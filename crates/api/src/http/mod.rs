@@ -10,7 +10,10 @@ mod encode;
 mod encrypted;
 mod failure;
 mod farewell;
+mod head;
 mod head_timer;
+mod http1;
+mod http1_library;
 mod http2;
 mod http2_fallback;
 mod lenient;
@@ -26,16 +29,22 @@ mod request;
 mod route;
 mod row_params;
 mod serve;
+mod shortcut;
 mod socket;
 mod upload;
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
+use std::ops::ControlFlow;
+use std::time::Instant;
 
+use futures_util::future::BoxFuture;
 use http::header::{self, HeaderName, HeaderValue};
 use http::{Method, StatusCode};
 
 pub use self::encode::{Wire, finish, indented};
 pub use self::failure::Failure;
+use self::head::Head;
+pub use self::http1::{Connection, Transport};
 use self::log::Logged;
 pub use self::options::{Options, elsewhere, read_options, token};
 pub use self::path::{cleaned, is_printable};
@@ -52,91 +61,84 @@ pub const REASON: HeaderName = HeaderName::from_static("x-consul-reason");
 const ACL_POLICY: HeaderName = HeaderName::from_static("x-consul-default-acl-policy");
 const TRANSLATED: HeaderName = HeaderName::from_static("x-consul-translate-addresses");
 
-/// Handles one request. Never fails: errors become error responses.
-pub async fn answer(
-    api: &Api,
-    head: http::request::Parts,
-    body: Incoming,
-    remote: Option<std::net::SocketAddr>,
-) -> Wire {
-    let mut wire = answer_any(api, head, body, remote).await;
-    // Prevent browsers from interpreting user data as HTML.
-    wire.headers_mut().entry(header::X_CONTENT_TYPE_OPTIONS).or_insert(HeaderValue::from_static("nosniff"));
-    wire
+/// Handles one request. Never fails: errors become error responses. The future does not keep the head in memory.
+fn answer<'a>(api: &'a Api, head: &Head<'_>, body: Incoming, remote: Option<SocketAddr>) -> BoxFuture<'a, Wire> {
+    let path = match canonical_path(api, head, remote) {
+        ControlFlow::Continue(path) => path,
+        ControlFlow::Break(wire) => return Box::pin(std::future::ready(wire)),
+    };
+    let found =
+        if path::is_escaped(head.path) { api.routes.find(&path::routed(head.path)) } else { api.routes.find(&path) };
+    let is_gzip = encode::accepts_gzip(head.values("accept-encoding").filter_map(head::ascii));
+    let Some(measured) = found else {
+        let (method, query) = (head.method.clone(), head.query.unwrap_or_default().to_owned());
+        return Box::pin(async move {
+            let wire = page(api, &method, &path, is_gzip).await;
+            let wire = wire.unwrap_or_else(|| encode::unrouted(api, &method, &path));
+            if wire.status().is_client_error() {
+                Logged { method: &method, path: &path, query: &query, remote, token: "" }.failed("Invalid URL path");
+            }
+            wire
+        });
+    };
+    let started = Instant::now();
+    let conclude = move |method: &Method, result: Result<Reply, Failure>, pretty| {
+        measured.count(&api.settings.node_name, result.is_ok());
+        measured.took(method, started.elapsed());
+        encoded(api, result, pretty, is_gzip)
+    };
+    let Ok(mut req) = Request::new(head, path, remote, body) else {
+        // The text of the query may hold a token.
+        let error = "invalid escape or separator";
+        tracing::error!(target: "agent.http", from = %log::Origin(remote), error, "Failed to decode query");
+        return Box::pin(std::future::ready(conclude(&head.method, Err(Failure::internal("")), false)));
+    };
+    Box::pin(async move {
+        let result = dispatch(api, &measured.route, &mut req).await;
+        if let Err(failure) = &result {
+            Logged::new(&req).failed(&failure.text);
+        }
+        log::finished(&req, started);
+        conclude(&req.method, result, req.has("pretty"))
+    })
 }
 
-async fn answer_any(
-    api: &Api,
-    head: http::request::Parts,
-    body: Incoming,
-    remote: Option<std::net::SocketAddr>,
-) -> Wire {
-    let refused = |head: &http::request::Parts, path: &str, error: &str| {
-        let query = head.uri.query().unwrap_or_default();
-        Logged { method: &head.method, path, query, remote, token: "" }.failed(error);
+/// The decoded path, or the response if the request is refused or redirected before it is routed.
+fn canonical_path(api: &Api, head: &Head<'_>, remote: Option<SocketAddr>) -> ControlFlow<Wire, String> {
+    let refused = |path: &str, error: &str| {
+        Logged { method: &head.method, path, query: head.query.unwrap_or_default(), remote, token: "" }.failed(error);
     };
-    if let Some(text) = malformed(&head) {
-        refused(&head, head.uri.path(), text);
-        return encode::malformed(text);
+    if let Some(text) = malformed(head) {
+        refused(head.path, text);
+        return ControlFlow::Break(encode::malformed(text));
     }
-    let path = match head.uri.path() {
-        escaped if path::is_escaped(escaped) => {
-            percent_encoding::percent_decode_str(escaped).decode_utf8_lossy().into_owned()
-        }
-        plain => plain.to_owned(),
+    let path = if path::is_escaped(head.path) {
+        percent_encoding::percent_decode_str(head.path).decode_utf8_lossy().into_owned()
+    } else {
+        head.path.to_owned()
     };
     if api.settings.printable_paths_only && !is_printable(&path) && !path::is_removal(&path) {
-        refused(&head, &path, "the path has characters that cannot be printed");
-        return encode::bare(StatusCode::BAD_REQUEST);
+        refused(&path, "the path has characters that cannot be printed");
+        return ControlFlow::Break(encode::bare(StatusCode::BAD_REQUEST));
     }
-    let escaped = head.uri.path();
-    if escaped == "*" && head.method == Method::OPTIONS {
-        return encode::bare(StatusCode::OK);
+    if head.path == "*" && head.method == Method::OPTIONS {
+        return ControlFlow::Break(encode::bare(StatusCode::OK));
     }
-    let clean = cleaned(escaped);
-    let is_short = api.routes.lacks_slash(clean.as_deref().unwrap_or(escaped));
+    let clean = cleaned(head.path);
+    let is_short = api.routes.lacks_slash(clean.as_deref().unwrap_or(head.path));
     if clean.is_some() || is_short {
-        let clean = clean.as_deref().unwrap_or(escaped).to_owned() + if is_short { "/" } else { "" };
-        return encode::redirect(StatusCode::TEMPORARY_REDIRECT, &head.method, &clean, head.uri.query());
+        let clean = clean.as_deref().unwrap_or(head.path).to_owned() + if is_short { "/" } else { "" };
+        return ControlFlow::Break(encode::redirect(StatusCode::TEMPORARY_REDIRECT, &head.method, &clean, head.query));
     }
-    let found =
-        if path::is_escaped(escaped) { api.routes.find(&path::routed(escaped)) } else { api.routes.find(&path) };
-    let is_gzip = encode::accepts_gzip(&head.headers);
-    let Some(measured) = found else {
-        let wire = page(api, &head.method, &path, is_gzip).await;
-        let wire = wire.unwrap_or_else(|| encode::unrouted(api, &head.method, &path));
-        if wire.status().is_client_error() {
-            refused(&head, &path, "Invalid URL path");
-        }
-        return wire;
-    };
-    let route = &measured.route;
-    let started = std::time::Instant::now();
-    let method = head.method.clone();
-    let (mut result, pretty) = match Request::new(head, path, remote, body) {
-        Err(request::BadQuery) => {
-            // The text of the query may hold a token.
-            let error = "invalid escape or separator";
-            tracing::error!(target: "agent.http", from = %log::Origin(remote), error, "Failed to decode query");
-            (Err(Failure::internal("")), false)
-        }
-        Ok(mut req) => {
-            let pretty = req.has("pretty");
-            let result = dispatch(api, route, &mut req).await;
-            if let Err(failure) = &result {
-                Logged::new(&req).failed(&failure.text);
-            }
-            log::finished(&req, started);
-            (result, pretty)
-        }
-    };
-    if let Ok(reply) = &mut result {
-        common_headers(api, &mut reply.headers);
-    }
-    measured.count(&api.settings.node_name, result.is_ok());
-    measured.took(&method, started.elapsed());
+    ControlFlow::Continue(path)
+}
+
+fn encoded(api: &Api, result: Result<Reply, Failure>, pretty: bool, is_gzip: bool) -> Wire {
     match result {
-        Ok(reply) => finish(api, reply, pretty, is_gzip),
+        Ok(mut reply) => {
+            common_headers(api, &mut reply.headers);
+            finish(api, reply, pretty, is_gzip)
+        }
         Err(failure) => {
             let mut wire = encode::failure(failure);
             common_headers(api, wire.headers_mut());
@@ -172,14 +174,11 @@ async fn page(api: &Api, method: &Method, path: &str, is_gzip: bool) -> Option<W
 }
 
 /// Requests that Go's server refuses before any handler sees them.
-fn malformed(head: &http::request::Parts) -> Option<&'static str> {
-    if head.version == http::Version::HTTP_11 && !head.headers.contains_key(header::HOST) {
-        return Some("400 Bad Request: missing required Host header");
+fn malformed(head: &Head<'_>) -> Option<&'static str> {
+    match head.values("host").count() {
+        0 if head.version == http::Version::HTTP_11 => Some("400 Bad Request: missing required Host header"),
+        hosts => (hosts > 1 || !path::is_decodable(head.path)).then_some("400 Bad Request"),
     }
-    if head.headers.get_all(header::HOST).iter().nth(1).is_some() {
-        return Some("400 Bad Request");
-    }
-    (!path::is_decodable(head.uri.path())).then_some("400 Bad Request")
 }
 
 async fn dispatch(api: &Api, route: &Route, req: &mut Request) -> Result<Reply, Failure> {
@@ -211,9 +210,11 @@ async fn dispatch(api: &Api, route: &Route, req: &mut Request) -> Result<Reply, 
         let caller = api.resolve_for(datacenter, token(req));
         return (route.handler)(api, req, &caller).await;
     }
-    let caller = api.resolve(token(req), route.guard.decides()).await;
-    // Compat: a token error on a read gets the same headers as any other failed read.
-    let caller = caller.map_err(|failure| if req.method == Method::GET { failed(req, failure) } else { failure })?;
+    let caller = match api.resolve(token(req), route.guard.decides()).await {
+        // Compat: a token error on a read gets the same headers as any other failed read.
+        Err(failure) if req.method == Method::GET => return Err(failed(req, failure)),
+        resolved => resolved?,
+    };
     route.guard.check(&*caller.may, &api.settings.node_name)?;
     (route.handler)(api, req, &caller).await
 }

@@ -7,13 +7,13 @@ use std::net::SocketAddr;
 
 use bytes::{Bytes, BytesMut};
 use http::Method;
-use http::header::HeaderName;
 use http_body::Body;
-use http_body_util::{BodyExt, Full};
+use http_body_util::{BodyExt, Empty, Full};
 use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
 
 use super::Failure;
+use super::head::{Head, ascii};
 
 /// The request headers that routes use.
 const USED_HEADERS: &[&str] = &[
@@ -30,6 +30,16 @@ const USED_HEADERS: &[&str] = &[
 
 /// The body of a request: from the network, or given whole by a test.
 pub type Incoming = http_body_util::combinators::UnsyncBoxBody<Bytes, std::io::Error>;
+
+/// A body that has arrived completely.
+pub(super) fn whole_body(bytes: Bytes) -> Incoming {
+    if bytes.is_empty() {
+        // Boxing an empty body does not allocate.
+        Empty::new().map_err(|never| match never {}).boxed_unsync()
+    } else {
+        Full::new(bytes).map_err(|never| match never {}).boxed_unsync()
+    }
+}
 
 /// A request as handlers see it.
 pub struct Request {
@@ -49,31 +59,27 @@ pub struct Request {
 
 /// The query string cannot be decoded (a stray `%`). The request is rejected before a handler sees it.
 #[derive(Debug)]
-pub struct BadQuery;
+pub(super) struct BadQuery;
 
 impl Request {
     /// Parses the head; `path` is its decoded path. The body is not read yet.
     ///
     /// The parts that are needed later are copied, and the head is dropped: a parked request must not keep the
     /// connection's read buffer alive.
-    pub fn new(
-        head: http::request::Parts,
+    pub(super) fn new(
+        head: &Head<'_>,
         path: String,
         remote: Option<SocketAddr>,
         body: Incoming,
     ) -> Result<Self, BadQuery> {
-        let method = head.method;
-        let raw_query = head.uri.query().unwrap_or("").to_owned();
+        let method = head.method.clone();
+        let raw_query = head.query.unwrap_or("").to_owned();
         let query = parse_query(&raw_query)?;
-        let known = |name: &HeaderName| USED_HEADERS.iter().find(|known| name == **known);
-        let headers = head.headers.keys().filter_map(|name| {
-            let known = known(name)?;
-            Some((*known, head.headers.get(name)?.to_str().ok()?.into()))
-        });
+        let headers = USED_HEADERS.iter().filter_map(|name| Some((*name, ascii(head.values(name).next()?)?.into())));
         let headers = headers.collect();
         // Only a path with a replacement character can have lost bytes.
-        let is_doubtful = path.contains(char::REPLACEMENT_CHARACTER);
-        let path_octets = is_doubtful.then(|| percent_decode_str(head.uri.path()).collect());
+        let is_doubtful = !path.is_ascii() && path.contains(char::REPLACEMENT_CHARACTER);
+        let path_octets = is_doubtful.then(|| percent_decode_str(head.path).collect());
         Ok(Request { method, path, path_octets, raw_query, query, headers, remote, body: Mutex::new(Some(body)) })
     }
 
@@ -147,7 +153,7 @@ impl Request {
 
     /// Makes a body that was read available again.
     pub(super) fn put_back(&mut self, body: Bytes) {
-        *self.body.get_mut() = Some(Full::new(body).map_err(|never| match never {}).boxed_unsync());
+        *self.body.get_mut() = Some(whole_body(body));
     }
 
     /// Reads the whole body, refusing more than `limit` bytes with `too_large`.
@@ -184,8 +190,9 @@ impl Request {
 
 /// Decodes `a=b&c` as Go's `url.ParseQuery` does: `+` is a space, `;` and a bad escape are errors.
 fn parse_query(raw: &str) -> Result<Vec<(String, String)>, BadQuery> {
-    let mut pairs = Vec::new();
-    for part in raw.split('&').filter(|part| !part.is_empty()) {
+    let parts = raw.split('&').filter(|part| !part.is_empty());
+    let mut pairs = Vec::with_capacity(parts.clone().count());
+    for part in parts {
         if part.contains(';') {
             return Err(BadQuery);
         }

@@ -1,6 +1,5 @@
 //! The route table. Every route must declare how it is authorized.
 
-use std::collections::HashMap;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::OnceLock;
@@ -8,6 +7,7 @@ use std::time::Duration;
 
 use acl::{Access, Authorizer, Need, Resource};
 use agent::Cluster;
+use foldhash::HashMap;
 use http::Method;
 use metrics::{Histogram, histogram};
 
@@ -155,7 +155,7 @@ impl Routes {
     pub fn new(routes: Vec<Route>) -> Self {
         let measured =
             routes.into_iter().map(|route| TimedRoute { route, timings: Timings::default(), results: OnceLock::new() });
-        let (mut exact, mut prefixes) = (HashMap::new(), HashMap::new());
+        let (mut exact, mut prefixes) = (HashMap::default(), HashMap::default());
         for known in measured {
             let pattern = known.route.pattern;
             let displaced = match pattern.strip_suffix('/') {

@@ -8,32 +8,19 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
-use http_body::Body;
-use http_body_util::{BodyExt, Empty};
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::TokioIo;
 use net::connections::Refusal;
 use net::listen::canonical;
 use net::tls::server::Acceptor;
-use parking_lot::Mutex;
-use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, UnixListener};
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::{Semaphore, watch};
 
-use super::head_timer::HeadTimer;
-use super::lenient::Lenient;
+use super::http1::Connection;
 use super::log::Origin;
-use super::pace::{Paced, STALL_TIMEOUT};
-use super::progress::Progress;
 use super::socket::Socket;
-use super::upload::{RequestBody, Upload};
-use super::{Incoming, Wire, answer, encrypted, farewell, raw_response};
+use super::{encrypted, farewell};
 use crate::Api;
 
 /// The interval of TCP keep-alive probes, as in Consul. Firewalls and load balancers forget connections that are
@@ -171,14 +158,19 @@ pub async fn serve(api: Arc<Api>, listener: Listener, mut stop: watch::Receiver<
             }
         };
         let (api, stop, alive) = (Arc::clone(&api), stop.clone(), alive.clone());
-        let acceptor = acceptor.clone();
-        tokio::spawn(async move {
-            match acceptor {
-                Some(acceptor) => encrypted::connection(api, stream, remote, acceptor, stop).await,
-                None => connection(api, stream, remote, stop).await,
-            }
-            drop((permit, alive));
-        });
+        // Separate tasks, so that a plain connection does not keep room for a TLS handshake.
+        match acceptor.clone() {
+            Some(acceptor) => tokio::spawn(async move {
+                encrypted::connection(api, stream, remote, acceptor, stop).await;
+                drop((permit, alive));
+            }),
+            None => tokio::spawn(async move {
+                let mut connection = Connection::new(&api, Box::new(stream.clone()), remote, &stop);
+                connection.socket = Some(stream);
+                connection.serve().await;
+                drop((permit, alive));
+            }),
+        };
     }
     if let Some(path) = listener.path() {
         let _ = std::fs::remove_file(path);
@@ -203,229 +195,6 @@ async fn accept(listener: &Listener) -> io::Result<(Socket, Option<SocketAddr>)>
             Ok((Socket::Unix(Arc::new(stream)), None))
         }
     }
-}
-
-/// The future of a response.
-type ResponseFuture = Pin<Box<dyn Future<Output = Wire> + Send>>;
-
-/// A blocking query that waits outside of the HTTP library.
-struct Parked {
-    answering: ResponseFuture,
-    /// A request head that makes the library frame the response correctly.
-    head: Vec<u8>,
-    /// The response needs no special framing.
-    is_plain: bool,
-    /// What the client sent after the request.
-    behind: Vec<u8>,
-}
-
-/// The parts of a connection that stay the same while it lasts.
-struct Client {
-    api: Arc<Api>,
-    socket: Socket,
-    remote: Option<SocketAddr>,
-    progress: Progress,
-}
-
-/// A client's bytes as the HTTP library reads and writes them.
-type Stream = Lenient<Paced<Socket>>;
-
-/// Serves one connection. The HTTP library holds two buffers of 8 KiB per connection, so it is dropped while a query
-/// blocks, and only the socket is kept. A response without special framing is then written directly, and the library is
-/// set up again for the next request. For other responses it is set up at once, and reads `head` in place of the
-/// request.
-async fn connection(api: Arc<Api>, socket: Socket, remote: Option<SocketAddr>, mut stop: watch::Receiver<bool>) {
-    let progress = Progress::default();
-    let mut stream =
-        Lenient::new(Paced::new(socket.clone(), STALL_TIMEOUT, api.settings.write_timeout), progress.clone());
-    let client = Arc::new(Client { api, socket, remote, progress });
-    let mut ready = None;
-    // Boxed, so that a waiting connection does not keep the memory of this future.
-    while let Some((parked, back)) = Box::pin(serve_until_parked(&client, stream, ready.take(), &mut stop)).await {
-        let Parked { answering, mut head, is_plain, behind } = parked;
-        let wire = tokio::select! {
-            biased;
-            wire = answering => wire,
-            () = client.socket.closed() => return,
-            () = stopped(&mut stop) => return,
-        };
-        stream = back;
-        // During shutdown, the library writes the response, because it announces the end of the connection.
-        if is_plain
-            && !*stop.borrow()
-            && let Some((head, body)) = raw_response::written(&wire)
-        {
-            if deliver(&mut stream, head, body).await.is_err() {
-                return;
-            }
-            drop(wire);
-            if behind.is_empty() && stream.is_read() && !wait_for_data(&client, &mut stop).await {
-                return;
-            }
-            stream.rewind(behind);
-        } else {
-            head.extend_from_slice(&behind);
-            stream.rewind(head);
-            ready = Some(wire);
-        }
-    }
-}
-
-/// How much of a body is written together with the head.
-const TOGETHER_BYTES: usize = 16 << 10;
-
-async fn deliver(stream: &mut Stream, mut head: Vec<u8>, body: &[u8]) -> io::Result<()> {
-    let (with_head, rest) = body.split_at(body.len().min(TOGETHER_BYTES));
-    head.extend_from_slice(with_head);
-    stream.write_all(&head).await?;
-    stream.write_all(rest).await?;
-    stream.flush().await
-}
-
-/// Waits for the next request. `false` if the client disconnects or is idle for too long, or if we stop.
-async fn wait_for_data(client: &Client, stop: &mut watch::Receiver<bool>) -> bool {
-    let idle_timeout = client.api.settings.idle_timeout;
-    tokio::select! {
-        wait_for_data = tokio::time::timeout(idle_timeout, client.socket.wait_for_data()) => wait_for_data.unwrap_or(false),
-        () = stopped(stop) => false,
-    }
-}
-
-/// Set by request handlers, read by the connection's task.
-struct ConnectionSignals {
-    parked: Mutex<Option<Parked>>,
-    /// A response of unknown length has begun.
-    streaming: Notify,
-}
-
-/// Runs the HTTP library until the connection ends or a query blocks. `ready` is the response to the first request.
-async fn serve_until_parked(
-    client: &Arc<Client>,
-    stream: Stream,
-    ready: Option<Wire>,
-    stop: &mut watch::Receiver<bool>,
-) -> Option<(Parked, Stream)> {
-    let talk = Arc::new(ConnectionSignals { parked: Mutex::new(None), streaming: Notify::new() });
-    let service = {
-        let (client, talk, ready) = (Arc::clone(client), Arc::clone(&talk), Mutex::new(ready));
-        service_fn(move |request: http::Request<hyper::body::Incoming>| {
-            client.progress.set_body_length(request.body().size_hint().exact());
-            let ready = ready.lock().take();
-            let (client, talk) = (Arc::clone(&client), Arc::clone(&talk));
-            async move {
-                let wire = match ready {
-                    Some(wire) => wire,
-                    None => respond(client, request, &talk.parked).await?,
-                };
-                if wire.size_hint().exact().is_none() {
-                    talk.streaming.notify_one();
-                }
-                Ok::<_, RequestParked>(wire)
-            }
-        })
-    };
-    let mut connection = http1_builder(&client.api, client.progress.clone())
-        // Otherwise the library would read ahead to notice a disconnect. `Socket::closed` does that where it matters.
-        .half_close(true)
-        .serve_connection(TokioIo::new(stream), service);
-    let ended = tokio::select! {
-        ended = &mut connection => ended,
-        () = stopped(stop) => {
-            Pin::new(&mut connection).graceful_shutdown();
-            (&mut connection).await
-        }
-        // A stream may send nothing for a long time, so failed writes are not enough to notice a disconnect.
-        () = async {
-            talk.streaming.notified().await;
-            client.socket.closed().await;
-        } => return None,
-    };
-    if let Some(mut parked) = talk.parked.lock().take() {
-        let parts = connection.into_parts();
-        // Copied, so that the rest of the buffer is freed.
-        parked.behind = parts.read_buf.to_vec();
-        return Some((parked, parts.io.into_inner()));
-    }
-    if let Err(error) = ended {
-        tracing::debug!(%error, "a connection ended early");
-    }
-    None
-}
-
-/// The HTTP settings of all connections.
-pub(super) fn http1_builder(api: &Api, progress: Progress) -> http1::Builder {
-    let mut builder = http1::Builder::new();
-    builder
-        .timer(HeadTimer::new(progress, api.settings.read_header_timeout))
-        // Compat: Go writes header names in title case, and some clients compare them so.
-        .title_case_headers(true)
-        .header_read_timeout(api.settings.idle_timeout)
-        .max_buf_size(api.settings.max_header_bytes);
-    builder
-}
-
-/// Ends the library's work on a connection whose request was parked.
-#[derive(Debug)]
-struct RequestParked;
-
-impl std::fmt::Display for RequestParked {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("the request waits")
-    }
-}
-
-impl std::error::Error for RequestParked {}
-
-async fn respond(
-    client: Arc<Client>,
-    request: http::Request<hyper::body::Incoming>,
-    parked: &Mutex<Option<Parked>>,
-) -> Result<Wire, RequestParked> {
-    let (head, body) = request.into_parts();
-    let may_wait = body.is_end_stream() && may_wait(&head);
-    let body = contents(&client.api, &head, body);
-    if !may_wait {
-        return Ok(answer(&client.api, head, body, client.remote).await);
-    }
-    let (again, is_plain) = (head_again(&head), raw_response::is_plain(&head));
-    let mut answering: ResponseFuture = Box::pin(async move { answer(&client.api, head, body, client.remote).await });
-    let first = std::future::poll_fn(|cx| Poll::Ready(answering.as_mut().poll(cx))).await;
-    match first {
-        Poll::Ready(wire) => Ok(wire),
-        Poll::Pending => {
-            *parked.lock() = Some(Parked { answering, head: again, is_plain, behind: Vec::new() });
-            Err(RequestParked)
-        }
-    }
-}
-
-/// Wraps a request body for the handlers.
-pub(super) fn contents(api: &Api, head: &http::request::Parts, body: impl RequestBody) -> Incoming {
-    if body.is_end_stream() {
-        // Boxing an empty body does not allocate.
-        Empty::new().map_err(|never: Infallible| match never {}).boxed_unsync()
-    } else {
-        Upload::new(head, body, api.settings.read_timeout).boxed_unsync()
-    }
-}
-
-/// Whether this may be a blocking query: only those are worth parking.
-pub(super) fn may_wait(head: &http::request::Parts) -> bool {
-    let query = head.uri.query().unwrap_or("");
-    head.method == http::Method::GET && (query.contains("index=") || query.contains("hash="))
-}
-
-/// The smallest request head that makes the library frame the response as for the original one.
-fn head_again(head: &http::request::Parts) -> Vec<u8> {
-    let version = if head.version == http::Version::HTTP_10 { "HTTP/1.0" } else { "HTTP/1.1" };
-    let mut again = format!("GET / {version}\r\nHost: -\r\n").into_bytes();
-    for value in head.headers.get_all(http::header::CONNECTION) {
-        again.extend_from_slice(b"Connection: ");
-        again.extend_from_slice(value.as_bytes());
-        again.extend_from_slice(b"\r\n");
-    }
-    again.extend_from_slice(b"\r\n");
-    again
 }
 
 #[cfg(test)]

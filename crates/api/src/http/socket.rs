@@ -26,7 +26,7 @@ impl Socket {
     }
 
     /// Waits until the client sends data or closes its side, and returns whether it sent data. The data stays unread.
-    pub(super) async fn wait_for_data(&self) -> bool {
+    async fn wait_for_data(&self) -> bool {
         loop {
             let looked = match self {
                 Socket::Tcp(stream) => match stream.ready(Interest::READABLE).await {

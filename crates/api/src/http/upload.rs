@@ -14,6 +14,8 @@ use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
 
 use super::pace::{Pace, STALL_TIMEOUT};
+use super::request::{Incoming, whole_body};
+use crate::Api;
 
 /// How long the rest of a body is read and discarded.
 const DRAIN_TIME: Duration = Duration::from_secs(30);
@@ -28,7 +30,16 @@ pub(super) trait RequestBody:
 
 impl RequestBody for hyper::body::Incoming {}
 
-pub(super) struct Upload<B: RequestBody> {
+/// Wraps a request body for the handlers.
+pub(super) fn contents(api: &Api, head: &http::request::Parts, body: impl RequestBody) -> Incoming {
+    if body.is_end_stream() {
+        whole_body(Bytes::new())
+    } else {
+        Upload::new(head, body, api.settings.read_timeout).boxed_unsync()
+    }
+}
+
+struct Upload<B: RequestBody> {
     /// `None` once it has ended.
     body: Option<B>,
     pace: Pace,
@@ -38,7 +49,7 @@ pub(super) struct Upload<B: RequestBody> {
 }
 
 impl<B: RequestBody> Upload<B> {
-    pub(super) fn new(head: &http::request::Parts, body: B, timeout: Duration) -> Self {
+    fn new(head: &http::request::Parts, body: B, timeout: Duration) -> Self {
         let is_held_back = head.headers.contains_key(http::header::EXPECT);
         Upload { body: Some(body), pace: Pace::new(STALL_TIMEOUT, timeout), is_held_back }
     }
