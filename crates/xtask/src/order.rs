@@ -24,7 +24,7 @@ pub(crate) fn order() -> Result<()> {
     let mut agent = Command::new("valgrind")
         .args(["--tool=callgrind", "--demangle=no"])
         .arg(format!("--callgrind-out-file={}", profile.display()))
-        .args(["target/release/curule", "agent", "-server", "-bootstrap-expect=1", "-bind=127.0.0.1"])
+        .args(["target/release/curule-with-symbols", "agent", "-server", "-bootstrap-expect=1", "-bind=127.0.0.1"])
         .arg(format!("-data-dir={}", dir.path().join("data").display()))
         .stdout(Stdio::null())
         .stderr(Stdio::null())

@@ -8,6 +8,7 @@ use nix::time::ClockId;
 use parking_lot::Mutex;
 use pprof::{Frames, ProfilerGuardBuilder, Symbol};
 
+use super::symbols::FunctionNames;
 use super::{Profile, Sample};
 
 const SAMPLES_PER_SECOND: i32 = 100;
@@ -35,11 +36,17 @@ fn sample(span: Duration, cancelled: &Receiver<()>) -> io::Result<Profile> {
     let before = cpu_time_ns()?;
     let _ = cancelled.recv_timeout(span);
     let used = cpu_time_ns()? - before;
-    let report = profiler.report().build().map_err(io::Error::other)?;
-    let samples = report
-        .data
-        .iter()
-        .map(|(frames, count)| Sample { stack: stack(frames), value: count.unsigned_abs() as u64 * SAMPLE_NS });
+    let report = profiler.report().build_unresolved().map_err(io::Error::other)?;
+    // Looking up names must not be interrupted by the sampling signal.
+    drop(profiler);
+    let names = FunctionNames::load();
+    let samples = report.data.into_iter().map(|(frames, count)| {
+        let addresses: Vec<usize> = frames.frames.iter().map(|frame| frame.symbol_address().addr()).collect();
+        Sample {
+            stack: stack(&frames.into(), &addresses, names.as_ref()),
+            value: count.unsigned_abs() as u64 * SAMPLE_NS,
+        }
+    });
     let mut samples: Vec<Sample> = samples.collect();
     let sampled = samples.iter().map(|sample| sample.value).sum();
     samples.push(Sample { stack: vec![REMAINDER.to_owned()], value: used.saturating_sub(sampled) });
@@ -47,10 +54,15 @@ fn sample(span: Duration, cancelled: &Receiver<()>) -> io::Result<Profile> {
     Ok(Profile { measure: ("cpu", "nanoseconds"), comment, duration: report.timing.duration, samples })
 }
 
-fn stack(frames: &Frames) -> Vec<String> {
-    let names = frames.frames.iter().flatten().map(Symbol::name);
-    let is_profiler = |name: &String| name.starts_with("backtrace::") || name.contains("pprof::");
-    names.skip_while(is_profiler).chain([format!("[{}]", frames.thread_name_or_id())]).collect()
+/// The library finds names only in a symbol table, which release binaries do not have.
+fn stack(frames: &Frames, addresses: &[usize], names: Option<&FunctionNames>) -> Vec<String> {
+    let functions: Vec<String> = match names {
+        Some(names) => addresses.iter().filter_map(|address| names.at(*address)).map(str::to_owned).collect(),
+        None => frames.frames.iter().flatten().map(Symbol::name).collect(),
+    };
+    let is_profiler =
+        |name: &String| ["backtrace::", "pprof::", "perf_signal_handler"].iter().any(|part| name.contains(part));
+    functions.into_iter().skip_while(is_profiler).chain([format!("[{}]", frames.thread_name_or_id())]).collect()
 }
 
 fn cpu_time_ns() -> io::Result<u64> {

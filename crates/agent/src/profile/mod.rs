@@ -6,6 +6,7 @@
 mod cpu;
 mod memory;
 mod protobuf;
+mod symbols;
 mod threads;
 
 use std::fmt::Write as _;
