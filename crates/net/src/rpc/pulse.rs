@@ -14,15 +14,15 @@ const NOT_STUCK: u64 = u64::MAX;
 
 pub(super) struct Pulse {
     born: Instant,
-    /// How often data arrived.
-    heard: AtomicU64,
+    /// Milliseconds from `born` to when data last arrived.
+    heard_ms: AtomicU64,
     /// Milliseconds from `born` to when a write had to wait.
     stuck_ms: AtomicU64,
 }
 
 impl Pulse {
     pub(super) fn new() -> Pulse {
-        Pulse { born: Instant::now(), heard: AtomicU64::new(0), stuck_ms: AtomicU64::new(NOT_STUCK) }
+        Pulse { born: Instant::now(), heard_ms: AtomicU64::new(0), stuck_ms: AtomicU64::new(NOT_STUCK) }
     }
 
     fn now_ms(&self) -> u64 {
@@ -30,7 +30,7 @@ impl Pulse {
     }
 
     pub(super) fn heard(&self) {
-        self.heard.fetch_add(1, Ordering::Relaxed);
+        self.heard_ms.store(self.now_ms(), Ordering::Relaxed);
     }
 
     /// Records a write, and whether the connection took any of it.
@@ -42,9 +42,9 @@ impl Pulse {
         }
     }
 
-    /// How often data arrived. If the number has not changed, the other side was silent.
-    pub(super) fn beats(&self) -> u64 {
-        self.heard.load(Ordering::Relaxed)
+    /// How long no data has arrived.
+    pub(super) fn silence(&self) -> Duration {
+        Duration::from_millis(self.now_ms().saturating_sub(self.heard_ms.load(Ordering::Relaxed)))
     }
 
     /// How long writes have been blocked.

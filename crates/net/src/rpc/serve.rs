@@ -90,7 +90,7 @@ pub struct Limits {
     pub bytes_per_second: u64,
     /// How long a client may stall while reading a response.
     pub answer_stall: Duration,
-    /// How often a session sends a ping. Not below ten seconds: the library sends them no more often than that.
+    /// A session sends a ping after this much silence. Not below ten seconds: the library sends them no more often than that.
     pub keep_alive: Duration,
     /// How long a session waits for any data after a ping, or for the other side to read.
     pub keep_alive_timeout: Duration,

@@ -36,10 +36,10 @@ pub(super) struct Session<S> {
 /// The next keep-alive step.
 #[derive(Clone, Copy)]
 enum KeepAliveStep {
-    /// Send a ping at this time.
+    /// Send a ping at this time, if the other side stays silent.
     Ask(Instant),
     /// Something must have arrived by this time, since the ping was sent.
-    Heard { before: u64, by: Instant },
+    Expect(Instant),
 }
 
 /// An event of a session.
@@ -76,7 +76,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
     /// Waits for the next event; `wanted` asks for a stream of our own. Nothing is lost if the call is cancelled.
     pub(super) async fn next(&mut self, wanted: bool) -> SessionEvent {
         let at = match self.next {
-            KeepAliveStep::Ask(at) | KeepAliveStep::Heard { by: at, .. } => at,
+            KeepAliveStep::Ask(at) | KeepAliveStep::Expect(at) => at,
         };
         let connection = &mut self.connection;
         let turn = poll_fn(|cx| {
@@ -106,19 +106,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         if self.pulse.stuck() >= self.timeout {
             return SessionEvent::Over("connection write timeout".to_owned());
         }
-        let now = Instant::now();
-        match self.next {
-            // The next poll of the connection sends a ping, because the last one was long ago.
-            KeepAliveStep::Ask(_) => {
-                self.next = KeepAliveStep::Heard { before: self.pulse.beats(), by: now + self.timeout }
-            }
-            KeepAliveStep::Heard { before, .. } if self.pulse.beats() == before => {
-                return SessionEvent::Over("keepalive timeout".to_owned());
-            }
-            KeepAliveStep::Heard { .. } => {
-                self.next = KeepAliveStep::Ask(now + self.keep_alive.saturating_sub(self.timeout))
-            }
-        }
+        let (now, silence) = (Instant::now(), self.pulse.silence());
+        self.next = match self.next {
+            // The library sends no ping if its last one was answered recently, so an answer must not be expected.
+            _ if silence < self.keep_alive => KeepAliveStep::Ask(now + (self.keep_alive - silence)),
+            // The next poll of the connection sends a ping.
+            KeepAliveStep::Ask(_) => KeepAliveStep::Expect(now + self.timeout),
+            KeepAliveStep::Expect(_) => return SessionEvent::Over("keepalive timeout".to_owned()),
+        };
         SessionEvent::Tick
     }
 
@@ -149,6 +144,21 @@ pub(super) async fn serve(stream: BoxedStream, peer: SocketAddr, common: &Common
             },
             // If a conversation panicked, only its stream is lost.
             Some(_) = conversations.join_next() => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, Mode, Session, SessionEvent};
+
+    #[test]
+    fn only_a_silent_session_expects_an_answer_to_a_ping() {
+        for (keep_alive, ends) in [(Duration::from_secs(3600), false), (Duration::ZERO, true)] {
+            let mut session = Session::new(tokio::io::empty(), Mode::Server, 1, keep_alive, Duration::from_secs(10));
+            session.pulse.heard();
+            assert!(matches!(session.beat(), SessionEvent::Tick));
+            assert_eq!(matches!(session.beat(), SessionEvent::Over(_)), ends);
         }
     }
 }
