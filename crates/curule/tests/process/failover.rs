@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use conformance::{Agent, Value, json};
 use nix::sys::signal::Signal;
 
-use crate::cluster::{all_know_the_leader, client, lan, three};
+use crate::cluster::{all_know_the_leader, client, lan, leading, three};
 use crate::harness::wait_until;
 
 /// Writes one key after another until it is told to stop; returns the acknowledged keys.
@@ -88,4 +88,24 @@ fn a_node_that_fails_lets_go_of_its_locks() {
     wait_until("its services are gone", || server.get("/v1/catalog/service/web").send().text() == "[]");
     assert_eq!(server.get("/v1/kv/free").json()[0]["Session"], free);
     server.put(format!("/v1/session/renew/{free}"), "").status(200);
+}
+
+#[test]
+fn blocking_queries_of_client_agents_outlast_the_leader() {
+    let mut servers = three();
+    // Each client picks a server at random, so some of them reach the leader through a follower.
+    let clients = ["c1", "c2", "c3", "c4"].map(|name| client(name, "", &servers));
+    for (_, client) in &clients {
+        wait_until("the client reaches the leader", || client.put("/v1/kv/watched", "old").send().code == 200);
+    }
+    let entries: Value = serde_json::from_str(&clients[0].1.get("/v1/kv/watched").send().text()).unwrap();
+    let query = &format!("/v1/kv/watched?raw&index={}", entries[0]["ModifyIndex"]);
+    std::thread::scope(|scope| {
+        let watchers = clients.each_ref().map(|(_, client)| scope.spawn(|| client.get(query).send().text().to_owned()));
+        // By the end of this query, the others are parked.
+        clients[0].1.get(format!("{query}&wait=500ms")).status(200);
+        servers.remove(leading(&servers)).1.crash();
+        wait_until("there is a new leader", || servers[0].1.put("/v1/kv/watched", "new").send().code == 200);
+        watchers.into_iter().for_each(|watcher| assert_eq!(watcher.join().unwrap(), "new"));
+    });
 }

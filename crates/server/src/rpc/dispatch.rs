@@ -61,6 +61,10 @@ impl Dispatcher {
                 // The call was not executed, so retry it once there is a leader.
                 Err(Error::NoLeader | Error::Unreachable(_)) if !self.server.has_left() && hold.pause().await => {}
                 Err(Error::Unreachable(_)) => return Err(Error::NoLeader.to_string()),
+                // The leader has died during a query. With this error, the agent repeats it for the rest of its wait.
+                Err(Error::Interrupted(_)) if method.by == HandledBy::AnyServerIfStale => {
+                    return Err(Error::NoLeader.to_string());
+                }
                 Err(Error::Remote(text)) => return Err(text),
                 Err(error) => return Err(error.to_string()),
             }
