@@ -1,11 +1,10 @@
 //! The sorted keys and the values of one tree node.
 
 use std::cmp::Ordering;
-use std::hint::black_box;
 
 use arrayvec::ArrayVec;
 
-use super::Value;
+use super::{CACHE_LINE, Value, prefetch};
 
 /// Larger nodes make the tree flatter, but each write copies more references.
 const ENTRIES_MAX: usize = 16;
@@ -13,7 +12,6 @@ const ENTRIES_MAX: usize = 16;
 pub(super) const ENTRIES_MIN: usize = 2;
 /// After an insertion or a merge, a node may be overfull until its parent splits it.
 const CAPACITY: usize = ENTRIES_MAX + ENTRIES_MIN - 1;
-const CACHE_LINE: usize = 64;
 
 pub(super) struct Entries<V> {
     pub(super) keys: Keys,
@@ -84,10 +82,7 @@ impl Keys {
 
     /// The position of `key`, or else where it would be inserted.
     pub(super) fn search(&self, key: &[u8]) -> Result<usize, usize> {
-        // Load the first cache lines together. The search would wait for them one after another.
-        for line in 0..(self.bytes.len() / CACHE_LINE).min(8) {
-            black_box(self.bytes[line * CACHE_LINE]);
-        }
+        prefetch(&self.bytes);
         let (mut low, mut high) = (0, self.len);
         while low < high {
             let middle = (low + high) / 2;

@@ -17,6 +17,16 @@ use std::sync::Arc;
 pub(crate) use self::builder::Builder;
 use self::entries::{ENTRIES_MIN, Entries};
 
+const CACHE_LINE: usize = 64;
+
+/// Loads the first cache lines of `bytes` together. Otherwise a reader would wait for them one after another.
+pub(crate) fn prefetch(bytes: &[u8]) {
+    for line in 0..bytes.len().div_ceil(CACHE_LINE).min(8) {
+        black_box(bytes[line * CACHE_LINE]);
+    }
+    black_box(bytes.last().copied());
+}
+
 /// What a map can store.
 pub(crate) trait Value: Clone {
     /// Loads the memory that `clone` will write to. The processor overlaps the cache misses of plain loads, but waits

@@ -185,8 +185,13 @@ impl Table {
         let mut entries = self.by_key.values();
         let batches = std::iter::from_fn(move || {
             let batch: Vec<_> = entries.by_ref().take(PREFETCHED).cloned().collect();
+            // Two passes, because the entries hold the addresses of their keys and values.
             for entry in &batch {
-                black_box([entry.key.first(), entry.value.0.first(), entry.value.0.last()].map(Option::<&u8>::copied));
+                black_box((entry.key.len(), entry.session.len(), entry.value.0.len(), entry.modify_index));
+            }
+            for entry in &batch {
+                byte_map::prefetch(&entry.key);
+                byte_map::prefetch(&entry.value.0);
             }
             (!batch.is_empty()).then_some(batch)
         });
