@@ -8,16 +8,22 @@ use anyhow::Result;
 
 /// Appends of `size` bytes, each synced, per second.
 pub(crate) fn sync_rate(dir: &Path, size: usize, span: Duration) -> Result<f64> {
+    let times = sync_times(dir, size, span)?;
+    Ok(times.len() as f64 / times.iter().sum::<Duration>().as_secs_f64())
+}
+
+/// How long each of these appends takes.
+pub(crate) fn sync_times(dir: &Path, size: usize, span: Duration) -> Result<Vec<Duration>> {
     let path = dir.join("raw");
     let mut file = std::fs::OpenOptions::new().create(true).append(true).open(&path)?;
     let record = vec![0x5a; size];
-    let (started, mut count) = (Instant::now(), 0u32);
+    let (started, mut times) = (Instant::now(), Vec::new());
     while started.elapsed() < span {
+        let began = Instant::now();
         file.write_all(&record)?;
         file.sync_data()?;
-        count += 1;
+        times.push(began.elapsed());
     }
-    let rate = f64::from(count) / started.elapsed().as_secs_f64();
     std::fs::remove_file(path)?;
-    Ok(rate)
+    Ok(times)
 }

@@ -6,25 +6,19 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 
 use crate::load::{Connection, rate, request, request_as};
-use crate::subject::{Bare, Subject};
-use crate::{cluster, datacenters, disk, dns, fleet, pool, recovery};
+use crate::row::{HEADING, Row, millis, percentile};
+use crate::subject::{Bare, Subject, binary};
+use crate::{cluster, datacenters, disk, dns, fleet, many_keys, many_watchers, pool, recovery, watchers};
 
 /// How long each rate is measured.
 const SPAN: Duration = Duration::from_secs(3);
 /// The connections of a busy client population.
 const MANY: usize = 64;
-/// Watchers of one key.
-const WATCHERS: usize = 5000;
+/// The speed of a shared machine drifts, so close comparisons alternate between the agent and the baseline.
+const TURNS: u32 = 5;
+const TURN: Duration = Duration::from_secs(1);
 /// Instances of the service that is looked up.
 const INSTANCES: usize = 100;
-
-struct Row {
-    name: &'static str,
-    ours: String,
-    limit: String,
-    ratio: String,
-    goal: &'static str,
-}
 
 /// Runs the benchmarks whose names contain one of `words`, or all if there are none.
 pub(crate) async fn run(words: &[String]) -> Result<()> {
@@ -34,7 +28,7 @@ pub(crate) async fn run(words: &[String]) -> Result<()> {
         rows.extend(at_rest().await?);
     }
     if wanted("kv-get") {
-        rows.push(kv_get().await?);
+        rows.extend(kv_get().await?);
     }
     if wanted("kv-get-acl") {
         rows.push(kv_get_with_acls().await?);
@@ -44,6 +38,7 @@ pub(crate) async fn run(words: &[String]) -> Result<()> {
     }
     if wanted("kv-put") {
         rows.extend(kv_put().await?);
+        rows.push(kv_put_latency().await?);
     }
     if wanted("register") {
         rows.push(register().await?);
@@ -52,10 +47,17 @@ pub(crate) async fn run(words: &[String]) -> Result<()> {
         rows.push(dns_a().await?);
     }
     if wanted("watch") {
-        rows.extend(watchers().await?);
+        rows.extend(watchers::run().await?);
+    }
+    if wanted("million-keys") {
+        rows.extend(many_keys::run().await?);
     }
     if wanted("gossip") {
         rows.extend(tokio::task::block_in_place(gossip)?);
+    }
+    // Last, because it leaves gigabytes of freed memory in this process.
+    if wanted("million-parked") {
+        rows.extend(many_watchers::run().await?);
     }
     // These take several processes and half a minute or more, so they only run if named.
     let is_named = |name: &str| words.iter().any(|word| word == name);
@@ -81,23 +83,17 @@ pub(crate) async fn run(words: &[String]) -> Result<()> {
     if rows.is_empty() {
         return Ok(());
     }
-    println!("| figure | ours | limit | ratio | goal |\n|---|---|---|---|---|");
-    for row in rows {
-        println!("| {} | {} | {} | {} | {} |", row.name, row.ours, row.limit, row.ratio, row.goal);
-    }
+    println!("{HEADING}");
+    rows.iter().for_each(|row| println!("{row}"));
     Ok(())
 }
 
-fn per_second(rate: f64) -> String {
-    format!("{rate:.0}/s")
-}
-
 fn ratio_row(name: &'static str, ours: f64, limit: f64, goal: &'static str) -> Row {
-    Row { name, ours: per_second(ours), limit: per_second(limit), ratio: format!("{:.2}", ours / limit), goal }
+    Row::ratio(name, "/s", ours, limit, goal)
 }
 
-fn mebibytes(bytes: u64) -> String {
-    format!("{:.1} MiB", bytes as f64 / 1_048_576.0)
+fn mebibytes(bytes: u64) -> f64 {
+    bytes as f64 / 1_048_576.0
 }
 
 /// Saves the agent's response body to a file for the baseline server.
@@ -117,12 +113,26 @@ async fn against_bare(name: &'static str, subject: &Subject, target: &'static st
     Ok(ratio_row(name, ours, limit, goal))
 }
 
-async fn kv_get() -> Result<Row> {
+async fn kv_get() -> Result<Vec<Row>> {
+    const KEY: &str = "/v1/kv/bench/key";
     let dir = tempfile::tempdir()?;
     let subject = Subject::start(Some(dir.path())).await?;
     let mut connection = Connection::open(subject.http).await?;
-    connection.ask(&request("PUT", "/v1/kv/bench/key", &[b'v'; 256])).await?;
-    against_bare("KV GET, 64 connections, against bare hyper", &subject, "/v1/kv/bench/key", "≥ 0.70").await
+    let get = |_, _| request("GET", KEY, b"");
+    connection.ask(&request("PUT", KEY, &[b'v'; 256])).await?;
+    connection.ask(&get(0, 0)).await?;
+    let response = dir.path().join("response");
+    std::fs::write(&response, connection.response())?;
+    let epoll = Bare::epoll(&response)?;
+    let (mut ours, mut limit) = (0.0, 0.0);
+    for _ in 0..TURNS {
+        limit += rate(epoll.address, MANY, TURN, get).await? / f64::from(TURNS);
+        ours += rate(subject.http, MANY, TURN, get).await? / f64::from(TURNS);
+    }
+    Ok(vec![
+        ratio_row("KV GET, 64 connections, against a bare epoll loop", ours, limit, "≥ 0.75"),
+        against_bare("KV GET, 64 connections, against bare hyper", &subject, KEY, "≥ 0.70").await?,
+    ])
 }
 
 /// Compares reads with a token for `bench/` against an agent without ACLs.
@@ -190,6 +200,29 @@ async fn kv_put() -> Result<Vec<Row>> {
     ])
 }
 
+async fn kv_put_latency() -> Result<Row> {
+    let dir = tempfile::tempdir()?;
+    let subject = Subject::start(Some(dir.path())).await?;
+    let mut connection = Connection::open(subject.http).await?;
+    // On a worker thread: waking the main thread for each response would add to the latency.
+    let turns = tokio::spawn(async move {
+        let (mut ours, mut raw) = (Vec::new(), Vec::new());
+        for _ in 0..TURNS {
+            raw.extend(disk::sync_times(dir.path(), 256, TURN)?);
+            let started = Instant::now();
+            while started.elapsed() < TURN {
+                let (put, asked) =
+                    (request("PUT", &format!("/v1/kv/bench/{}", ours.len()), &[b'v'; 256]), Instant::now());
+                anyhow::ensure!(connection.ask(&put).await?.0 == 200, "a write failed: {}", connection.body());
+                ours.push(asked.elapsed());
+            }
+        }
+        Ok((percentile(&mut ours, 99), percentile(&mut raw, 99)))
+    });
+    let (ours, raw) = turns.await??;
+    Ok(Row::ratio("KV PUT, 1 connection, p99, against raw append+sync", "ms", ours, raw, "≤ 1"))
+}
+
 async fn register() -> Result<Row> {
     let dir = tempfile::tempdir()?;
     let subject = Subject::start(Some(dir.path())).await?;
@@ -220,80 +253,11 @@ async fn dns_a() -> Result<Row> {
     Ok(ratio_row("DNS A, 5 instances, against a bare UDP server", ours, limit, "≥ 0.60"))
 }
 
-async fn watchers() -> Result<Vec<Row>> {
-    let subject = Subject::start(None).await?;
-    let mut writer = Connection::open(subject.http).await?;
-    writer.ask(&request("PUT", "/v1/kv/watched", b"1")).await?;
-    let (_, index, _) = writer.ask(&request("GET", "/v1/kv/watched", b"")).await?;
-    let before = subject.resident()?;
-    let blocking = request("GET", &format!("/v1/kv/watched?index={index}&wait=300s"), b"");
-    let mut parked = Vec::new();
-    for _ in 0..WATCHERS {
-        let mut connection = Connection::open(subject.http).await?;
-        connection.send(&blocking).await?;
-        parked.push(connection);
-    }
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    let each = subject.resident()?.saturating_sub(before) as f64 / WATCHERS as f64 / 1024.0;
-    for at in 0..1000 {
-        writer.ask(&request("PUT", &format!("/v1/kv/unrelated/{at}"), b"x")).await?;
-    }
-    let mut tasks = Vec::new();
-    for mut connection in parked {
-        tasks.push(tokio::spawn(async move {
-            let (status, ..) = connection.receive().await?;
-            anyhow::ensure!(status == 200);
-            Ok::<_, anyhow::Error>(Instant::now())
-        }));
-    }
-    let still = tasks.iter().filter(|task| !task.is_finished()).count();
-    let written = Instant::now();
-    writer.ask(&request("PUT", "/v1/kv/watched", b"2")).await?;
-    let acknowledged = written.elapsed();
-    let mut delays = Vec::new();
-    for task in tasks {
-        delays.push(task.await??.duration_since(written));
-    }
-    delays.sort();
-    let p99 = delays[delays.len() * 99 / 100];
-    Ok(vec![
-        Row {
-            name: "a parked blocking query, of 5,000 on one key",
-            ours: format!("{each:.1} KiB"),
-            limit: String::new(),
-            ratio: String::new(),
-            goal: "< 10 KiB",
-        },
-        Row {
-            name: "a write to the key that they watch",
-            ours: format!("{:.1} ms", acknowledged.as_secs_f64() * 1000.0),
-            limit: String::new(),
-            ratio: String::new(),
-            goal: "≤ 10 ms",
-        },
-        Row {
-            name: "5,000 parked queries answered after the write, p99",
-            ours: format!("{:.0} ms", p99.as_secs_f64() * 1000.0),
-            limit: String::new(),
-            ratio: String::new(),
-            goal: "< 100 ms",
-        },
-        Row {
-            name: "parked queries woken by 1,000 unrelated writes",
-            ours: (WATCHERS - still).to_string(),
-            limit: String::new(),
-            ratio: String::new(),
-            goal: "0",
-        },
-    ])
-}
-
 /// A member of a pool of [`pool::MEMBERS`].
 fn gossip() -> Result<Vec<Row>> {
-    let plain = |name, ours| Row { name, ours, limit: String::new(), ratio: String::new(), goal: "" };
     // Measure memory first, or it would reuse memory that other benchmarks freed.
     let memory = pool::memory()?;
-    let mut rows = vec![plain("gossip: memory of a known member, of 1,000", format!("{memory:.0} B"))];
+    let mut rows = vec![Row::plain("gossip: memory of a known member, of 1,000", "B", memory)];
     for (encrypted, handled, busy, sent) in [
         (
             false,
@@ -308,10 +272,10 @@ fn gossip() -> Result<Vec<Row>> {
             "gossip: what an idle member of 1,000 sends, encrypted",
         ),
     ] {
-        rows.push(plain(handled, per_second(pool::packets(encrypted, SPAN)?)));
+        rows.push(Row::plain(handled, "/s", pool::packets(encrypted, SPAN)?));
         let idle = pool::idle(encrypted)?;
-        rows.push(plain(busy, format!("{:.0} µs/s", idle.busy.as_secs_f64() * 1e6)));
-        rows.push(plain(sent, format!("{:.0} B/s", idle.bytes)));
+        rows.push(Row::plain(busy, "µs/s", idle.busy.as_secs_f64() * 1e6));
+        rows.push(Row::plain(sent, "B/s", idle.bytes));
     }
     Ok(rows)
 }
@@ -347,12 +311,12 @@ async fn at_rest() -> Result<Vec<Row>> {
     let (status, ..) = connection.ask(&request("GET", "/v1/kv/bench/keys/099999", b"")).await?;
     anyhow::ensure!(status == 200, "the last key is gone");
     tokio::time::sleep(SETTLE).await;
-    let plain = |name, ours, goal| Row { name, ours, limit: String::new(), ratio: String::new(), goal };
     Ok(vec![
-        plain("ready after start", format!("{:.0} ms", ready.as_secs_f64() * 1000.0), "< 100 ms"),
-        plain("idle resident memory", mebibytes(idle), "< 15 MiB"),
-        plain("resident memory with 100,000 keys of 256 B", mebibytes(full), "< 80 MiB"),
-        plain("restart with those keys", format!("{:.0} ms", again.ready_in.as_secs_f64() * 1000.0), "< 500 ms"),
-        plain("resident memory after that restart", mebibytes(again.resident()?), "< 80 MiB"),
+        Row::at_most("size of the binary", "MB", binary()?.metadata()?.len() as f64 / 1e6, 20.0),
+        Row::at_most("ready after start", "ms", millis(ready), 100.0),
+        Row::at_most("idle resident memory", "MiB", mebibytes(idle), 15.0),
+        Row::at_most("resident memory with 100,000 keys of 256 B", "MiB", mebibytes(full), 80.0),
+        Row::at_most("restart with those keys", "ms", millis(again.ready_in), 500.0),
+        Row::at_most("resident memory after that restart", "MiB", mebibytes(again.resident()?), 80.0),
     ])
 }

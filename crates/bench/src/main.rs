@@ -9,15 +9,26 @@ mod cluster;
 mod datacenters;
 mod disk;
 mod dns;
+mod embedded;
 mod figures;
 mod fleet;
+mod large_fleet;
 mod load;
+mod many_keys;
+mod many_watchers;
 mod mesh;
 mod pool;
 mod recovery;
+mod row;
 mod subject;
+mod usage;
+mod watchers;
 
 use anyhow::{Result, bail};
+
+/// The agent's allocator, since some benchmarks measure memory in this process.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -25,7 +36,9 @@ fn main() -> Result<()> {
     match arguments.first().map(String::as_str) {
         // Baseline servers run in separate processes, like the agent.
         Some("bare-http") => runtime.block_on(bare::http(arguments.get(1).map_or("", String::as_str))),
+        Some("bare-epoll") => bare::epoll(arguments.get(1).map_or("", String::as_str)),
         Some("bare-udp") => bare::udp(),
+        Some("large-fleet") => runtime.block_on(large_fleet::run()),
         Some("mesh") => runtime.block_on(mesh::run(&arguments[1..])),
         Some(name) if name.starts_with('-') => bail!("figures are chosen by name, there are no flags: {name}"),
         _ => runtime.block_on(figures::run(&arguments)),

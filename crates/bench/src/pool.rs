@@ -23,6 +23,8 @@ use gossip::serf::message::{self as serf_message, Message};
 use gossip::serf::{Config, Open, Output, Serf, Setup, member};
 use gossip::stream::StreamReader;
 
+use crate::usage;
+
 /// Members of the pool, ours among them.
 pub(crate) const MEMBERS: usize = 1000;
 /// Virtual time that an idle member is watched for.
@@ -34,7 +36,9 @@ const EXCHANGES: Duration = Duration::from_secs(180);
 /// Machines whose memory is measured together: a single one is lost in the allocator's noise.
 const MACHINES: usize = 50;
 const OURSELVES: &str = "member-0";
-const NONCE: [u8; 12] = [7; 12];
+const NODE_ID: &str = "5f3c1f0e-9d0c-4b6e-8f53-0c8a5d1f7a11";
+pub(crate) const NONCE: [u8; 12] = [7; 12];
+pub(crate) const VERSIONS: [u8; 6] = [1, 5, 2, 2, 5, 4];
 
 /// Cost of an idle member per second.
 pub(crate) struct Idle {
@@ -57,15 +61,15 @@ fn address(at: usize) -> SocketAddr {
     ([10, 0, high, low], 8301).into()
 }
 
-fn tags() -> member::Tags {
+pub(crate) fn tags(id: &str) -> member::Tags {
     let tags = [("role", "node"), ("dc", "dc1"), ("vsn", "2"), ("build", "1.22.0:"), ("segment", "")];
-    let id = ("id".to_owned(), "5f3c1f0e-9d0c-4b6e-8f53-0c8a5d1f7a11".to_owned());
+    let id = ("id".to_owned(), id.to_owned());
     tags.into_iter().map(|(tag, value)| (tag.to_owned(), value.to_owned())).chain([id]).collect()
 }
 
 fn machine() -> Result<Serf> {
     let setup = Setup {
-        config: Config::consul(OURSELVES, tags()),
+        config: Config::consul(OURSELVES, tags(NODE_ID)),
         memberlist: memberlist::Config::lan(OURSELVES, address(0)),
         admission: Box::new(Open),
         keyring: None,
@@ -81,10 +85,10 @@ fn everything() -> Bytes {
         name: name(at),
         addr: Some(address(at).ip()),
         port: 8301,
-        meta: member::encode_tags(4, &tags()),
+        meta: member::encode_tags(4, &tags(NODE_ID)),
         incarnation: 1,
         state: Some(NodeState::Alive),
-        vsn: Some([1, 5, 2, 2, 5, 4]),
+        vsn: Some(VERSIONS),
     });
     let user_state = Message::PushPull(serf_message::PushPull {
         time: LamportTime(2),
@@ -142,18 +146,11 @@ pub(crate) fn memory() -> Result<f64> {
     let everything = everything();
     // The first machine also allocates what all of them share, so it is not measured.
     let first = member_with_full_state(&everything)?;
-    let before = resident()?;
+    let before = usage::resident_bytes(std::process::id())?;
     let machines = (0..MACHINES).map(|_| member_with_full_state(&everything)).collect::<Result<Vec<_>>>()?;
-    let after = resident()?;
+    let after = usage::resident_bytes(std::process::id())?;
     black_box((&first, &machines));
     Ok(after.saturating_sub(before) as f64 / (MACHINES * MEMBERS) as f64)
-}
-
-fn resident() -> Result<u64> {
-    let status = std::fs::read_to_string("/proc/self/status")?;
-    let line = status.lines().find(|line| line.starts_with("VmRSS:")).context("no VmRSS")?;
-    let kib: u64 = line.split_whitespace().nth(1).context("no number")?.parse()?;
-    Ok(kib * 1024)
 }
 
 /// A message in transit to our member.

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 
 use crate::load::{Connection, request};
+use crate::usage;
 
 /// A running agent; killed when dropped.
 pub(crate) struct Subject {
@@ -110,10 +111,11 @@ impl Subject {
 
     /// Resident memory in bytes.
     pub(crate) fn resident(&self) -> Result<u64> {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id()))?;
-        let line = status.lines().find(|line| line.starts_with("VmRSS:")).context("no VmRSS")?;
-        let kib: u64 = line.split_whitespace().nth(1).context("no number")?.parse()?;
-        Ok(kib * 1024)
+        usage::resident_bytes(self.pid())
+    }
+
+    pub(crate) fn pid(&self) -> u32 {
+        self.child.id()
     }
 
     /// Kills the agent and waits until it has exited.
@@ -127,6 +129,10 @@ impl Subject {
 impl Bare {
     pub(crate) fn http(body: &Path) -> Result<Self> {
         Bare::start(&["bare-http", body.to_str().context("path")?])
+    }
+
+    pub(crate) fn epoll(response: &Path) -> Result<Self> {
+        Bare::start(&["bare-epoll", response.to_str().context("path")?])
     }
 
     pub(crate) fn udp() -> Result<Self> {

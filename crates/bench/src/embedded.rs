@@ -1,0 +1,129 @@
+//! A server agent inside the benchmark's process, without listeners. It has the KV routes and keeps its data in memory.
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use agent::logbook::Logbook;
+use agent::telemetry::Telemetry;
+use agent::{Agent, Cluster, Reloadable};
+use anyhow::Result;
+use api::http::Routes;
+use api::{Api, Hooks};
+use net::connections::Connections;
+use net::rpc::Pool;
+use server::Server;
+use server::rpc::RpcClient;
+
+const NODE: &str = "bench";
+const DATACENTER: &str = "dc1";
+/// Longer than any benchmark.
+const HOUR: Duration = Duration::from_secs(3600);
+
+pub(crate) fn start() -> Result<Api> {
+    let pool = Pool::new(Default::default());
+    let client = RpcClient { pool, datacenter: DATACENTER.into(), hold: HOUR, limiter: Arc::default() };
+    let cluster = Cluster::local(Server::start(server_config())?, Default::default(), client);
+    let reloadable = Reloadable { node_meta: Default::default(), discard_check_output: false, enable_debug: false };
+    let unused = || -> api::Ordered { Box::pin(async { Err("this route does not exist here".to_owned()) }) };
+    Ok(Api {
+        settings: api_settings(),
+        agent: Agent::start(agent_settings(), reloadable, cluster.clone()),
+        cluster,
+        telemetry: Telemetry::install(Default::default()),
+        logbook: Logbook::new(Default::default(), Box::new(std::io::stderr()))?,
+        hooks: Hooks { debug_config: Box::new(Default::default), reload: Box::new(unused), leave: Box::new(unused) },
+        routes: Routes::new(api::kv::http::routes()),
+        connections: Connections::new(0),
+    })
+}
+
+fn server_config() -> server::Config {
+    server::Config {
+        node_name: NODE.into(),
+        node_id: NODE.into(),
+        datacenter: DATACENTER.into(),
+        address: "127.0.0.1:8300".into(),
+        data_dir: None,
+        snapshot_threshold: 16_384,
+        snapshot_interval: HOUR,
+        trailing_logs: 0,
+        limits: Default::default(),
+        raft_multiplier: 1,
+        acls: None,
+        bootstrap: true,
+        tls: Default::default(),
+        mirrors: Vec::new(),
+        tasks: Default::default(),
+    }
+}
+
+fn agent_settings() -> agent::Settings {
+    agent::Settings {
+        datacenter: DATACENTER.into(),
+        node_name: NODE.into(),
+        node_id: NODE.into(),
+        advertise_address: "127.0.0.1".into(),
+        tagged_addresses: Default::default(),
+        locality: None,
+        tokens: Default::default(),
+        tokens_file: None,
+        data_dir: None,
+        sync_interval: HOUR,
+        check_update_interval: HOUR,
+        check_output_max: 0,
+        disable_check_redirects: false,
+        check_tls: Default::default(),
+        check_deregister_interval_min: HOUR,
+        check_reap_interval: HOUR,
+        enable_local_script_checks: false,
+        enable_remote_script_checks: false,
+        enable_remote_exec: false,
+        disable_coordinates: true,
+        central_service_config: false,
+        sidecar_ports: 0..=0,
+        expose_ports: 0..=0,
+    }
+}
+
+fn api_settings() -> api::Settings {
+    api::Settings {
+        datacenter: DATACENTER.into(),
+        primary_datacenter: DATACENTER.into(),
+        node_name: NODE.into(),
+        node_id: NODE.into(),
+        bind_addr: Ipv4Addr::LOCALHOST.into(),
+        bootstrap: true,
+        build_date: String::new(),
+        version: String::new(),
+        started: SystemTime::now(),
+        is_dev: false,
+        acls: false,
+        down_policy: String::new(),
+        default_policy: "allow",
+        default_intention: state::intention::DefaultIntention::ALLOW,
+        key_list_policy: false,
+        kv_max_value_size: 512 << 10,
+        txn_max_req_len: 512 << 10,
+        validates_kv_keys: true,
+        printable_paths_only: true,
+        translate_wan_addrs: false,
+        block_endpoints: Vec::new(),
+        response_headers: Vec::new(),
+        allow_write_http_from: Vec::new(),
+        use_cache: true,
+        discovery_max_stale: Duration::ZERO,
+        patience: Default::default(),
+        ui_path: None,
+        ui_dir: None,
+        disable_coordinates: true,
+        max_conns_per_client: Arc::default(),
+        https_handshake_timeout: HOUR,
+        read_timeout: HOUR,
+        read_header_timeout: HOUR,
+        write_timeout: HOUR,
+        idle_timeout: HOUR,
+        max_header_bytes: 1 << 20,
+        grpc_ports: Default::default(),
+    }
+}
