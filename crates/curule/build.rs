@@ -1,4 +1,5 @@
-//! Linker options that make the binary and an idle agent smaller, each used only where a program linked with it runs.
+//! The commit that is built, and linker options that make the binary and an idle agent smaller. Each option is used only
+//! where a program linked with it runs.
 //!
 //! Most of an idle agent's memory is its own code, and calling one function makes a whole page resident. `order.ld`
 //! lists the functions that an agent calls while it starts and idles (`cargo xtask order` updates it). The linker puts
@@ -12,6 +13,7 @@ fn main() {
     println!("cargo:rerun-if-changed=build.rs");
     println!("cargo:rerun-if-changed=order.ld");
     println!("cargo:rerun-if-changed=compress-symbols.sh");
+    println!("cargo:rustc-env=CURULE_COMMIT={}", commit().as_deref().unwrap_or("unknown"));
     let variable = |name: &str| std::env::var(name).unwrap_or_default();
     if variable("PROFILE") != "release" || variable("TARGET") != variable("HOST") {
         return;
@@ -30,6 +32,21 @@ fn main() {
     for argument in options.into_iter().filter(|option| works(&variable("RUSTC"), &out, option)).flatten() {
         println!("cargo:rustc-link-arg-bins={argument}");
     }
+}
+
+/// The first digits of the commit; `None` outside a checkout.
+fn commit() -> Option<String> {
+    let git = |arguments: &[&str]| {
+        // With a fixed directory, a repository further up is not taken for ours.
+        let output = Command::new("git").args(["--git-dir=../../.git", "rev-parse"]).args(arguments).output().ok()?;
+        output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    };
+    for file in ["HEAD", "logs/HEAD"] {
+        if let Some(path) = git(&["--git-path", file]).filter(|path| Path::new(path).exists()) {
+            println!("cargo:rerun-if-changed={path}");
+        }
+    }
+    git(&["--short=8", "HEAD"])
 }
 
 /// Whether the linker knows the option, and this machine can run the resulting binary.

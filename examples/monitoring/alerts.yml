@@ -11,6 +11,11 @@ groups:
         for: 1m
         annotations:
           summary: The servers have no leader, so writes fail.
+      - alert: StateDiverged
+        expr: max by (job) (consul_curule_state_diverged) > 0
+        for: 1m
+        annotations:
+          summary: A server has other data than the rest. See operator autopilot state.
       - alert: FrequentElections
         expr: sum by (job) (increase(consul_raft_state_leader[15m])) > 3
         for: 1m

@@ -13,6 +13,7 @@ use gossip::serf::consul;
 use gossip::serf::member::{Member, MemberStatus};
 use server::leader::{self, Admission, ServerMember, Status};
 use server::{ClusterView, Server};
+use state::Level;
 use tokio::task::JoinSet;
 
 /// Retry interval for a server that is not yet allowed to join.
@@ -78,6 +79,12 @@ impl Reporter {
     }
 }
 
+/// The releases of levels 1 and 2 have no tag for it. They claim different versions of Consul.
+fn supported_level(member: &Member, server: &consul::Server) -> Level {
+    let untagged = if server.build >= consul::Version([2, 1, 0]) { Level::MESH } else { Level::FIRST };
+    member.tag(consul::CURULE_LEVEL_TAG).parse().map_or(untagged, Level)
+}
+
 /// `None` for members that are not Consul agents.
 fn translate(member: &Member, admissions: &BTreeMap<String, (Admission, Instant)>) -> Option<leader::Member> {
     let server = consul::server(member);
@@ -101,6 +108,8 @@ fn translate(member: &Member, admissions: &BTreeMap<String, (Admission, Instant)
             address: server.address,
             read_replica: server.read_replica,
             bootstrap: server.bootstrap,
+            level: supported_level(member, &server),
+            build: member.tag(consul::CURULE_BUILD_TAG).to_owned(),
             admission: admissions.get(&server.id).map(|(admission, _)| admission.clone()).unwrap_or_default(),
         }),
     })

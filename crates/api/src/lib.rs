@@ -43,7 +43,7 @@ use ::agent::{Agent, Cluster};
 use net::connections::Connections;
 
 use crate::http::{Caller, Decides, Failure, Route, Routes};
-pub use crate::settings::{GrpcPorts, Settings};
+pub use crate::settings::{Build, GrpcPorts, Settings};
 
 /// Everything that handlers need.
 pub struct Api {

@@ -20,6 +20,7 @@ pub struct Settings {
     pub bind_addr: IpAddr,
     pub bootstrap: bool,
     pub build_date: String,
+    pub curule: Build,
     /// The version that this agent reports.
     pub version: String,
     /// When the process started.
@@ -74,4 +75,11 @@ pub struct Settings {
 pub struct GrpcPorts {
     pub plaintext: Option<u16>,
     pub tls: Option<u16>,
+}
+
+/// Curule's own version. Everywhere else, "version" is the release of Consul that it is compatible with.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Build {
+    pub version: &'static str,
+    pub commit: &'static str,
 }

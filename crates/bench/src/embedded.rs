@@ -95,6 +95,7 @@ fn api_settings() -> api::Settings {
         bind_addr: Ipv4Addr::LOCALHOST.into(),
         bootstrap: true,
         build_date: String::new(),
+        curule: api::Build::default(),
         version: String::new(),
         started: SystemTime::now(),
         is_dev: false,

@@ -6,7 +6,6 @@ use config::Runtime;
 use serde_json::Value;
 use server::Server;
 use server::ca::CaSettings;
-use server::rpc::RpcClient;
 use state::ca::Config;
 
 use crate::settings::follows_primary;
@@ -36,7 +35,7 @@ pub(crate) fn initial(runtime: &Runtime) -> Result<Config, String> {
 }
 
 /// Maintains the authority until the agent stops.
-pub(crate) fn start(runtime: &Runtime, agent: &Agent, server: &Server, peers: RpcClient) -> Result<(), String> {
+pub(crate) fn start(runtime: &Runtime, agent: &Agent, server: &Server) -> Result<(), String> {
     let (agent, tokens, server) = (agent.clone(), agent.clone(), server.clone());
     let token_dirs = runtime.merged.text("token_dirs").unwrap_or_default().split_terminator(',');
     server.configure_ca(CaSettings {
@@ -44,7 +43,6 @@ pub(crate) fn start(runtime: &Runtime, agent: &Agent, server: &Server, peers: Rp
         domain: runtime.dns.domain.clone(),
         token_dirs: token_dirs.map(|directory| directory.trim().into()).collect(),
         replication_token: Box::new(move || tokens.with_own_tokens(|own| own.replication.clone())),
-        peers,
     });
     tokio::spawn(async move {
         tokio::select! {

@@ -102,6 +102,7 @@ pub(crate) fn checked(mut loaded: Loaded) -> Result<Loaded, String> {
         warnings.extend(status_fault(written.text("Status")).map(|fault| format!("check {:?}: {fault}", check.name)));
     }
     initial_config::config_entries(runtime)?;
+    initial_config::max_level(runtime)?;
     for (name, _) in initial_config::feature_gates(runtime)?.iter().filter(|(_, enabled)| **enabled) {
         warnings.push(format!("feature {name:?} is not supported yet; only Consul agents act on its gate"));
     }

@@ -40,7 +40,17 @@ pub(crate) fn compile(runtime: &Runtime, node_id: &str) -> Result<Settings, Stri
         config_entries: config_entries(runtime)?.into_iter().filter(|_| !settings::follows_primary(runtime)).collect(),
         feature_gates: feature_gates(runtime)?,
         dead_server_patience_ns: written.dead_server_last_contact_threshold.0,
+        max_level: max_level(runtime)?,
     })
+}
+
+/// `max_feature_level`. A level that this version does not know holds nothing back.
+pub(crate) fn max_level(runtime: &Runtime) -> Result<state::Level, String> {
+    match runtime.merged.integer("max_feature_level") {
+        None => Ok(state::Level::LATEST),
+        Some(level @ 1..) => Ok(state::Level(level.unsigned_abs()).min(state::Level::LATEST)),
+        Some(level) => Err(format!("max_feature_level cannot be {level}. Must be greater than zero")),
+    }
 }
 
 /// The gates of `feature_gates.bootstrap`.

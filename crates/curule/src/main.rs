@@ -34,6 +34,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The release of Consul that this is compatible with. Clients and scripts compare it.
 pub const COMPATIBLE_VERSION: &str = "2.1.0";
+/// Curule's own version and commit.
+pub const BUILD: api::Build = api::Build { version: env!("CARGO_PKG_VERSION"), commit: env!("CURULE_COMMIT") };
 /// The range of supported agent protocols.
 pub const PROTOCOL_MIN: u32 = 2;
 pub const PROTOCOL_MAX: u32 = 3;
@@ -70,6 +72,7 @@ fn main() -> ExitCode {
             protocol: 2,
             protocol_min: PROTOCOL_MIN,
             protocol_max: PROTOCOL_MAX,
+            curule: BUILD,
             ..Version::default()
         },
         validate: Box::new(definitions::validate),

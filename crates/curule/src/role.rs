@@ -46,9 +46,10 @@ impl Role {
         let cluster = Cluster::local(server.clone(), settings::coordinates(runtime), far.clone());
         rate_limits::apply(runtime, &cluster);
         let agent = Agent::start(settings::agent(runtime, node_id), settings::reloadable(runtime), cluster);
-        crate::authority::start(runtime, &agent, &server, far.clone())?;
+        crate::authority::start(runtime, &agent, &server)?;
         let enrollment = crate::enrollment::registrar(runtime, agent.clone(), tls.clone())?.start();
         let stop = CancellationToken::new();
+        tokio::spawn(stop.clone().run_until_cancelled_owned(server.clone().compare_states(far.clone())));
         let dispatcher = Dispatcher {
             server: server.clone(),
             far,

@@ -24,7 +24,7 @@ use state::catalog::Locality;
 use state::intention::DefaultIntention;
 use wire::duration::GoDuration;
 
-use crate::{BUILD_DATE, COMPATIBLE_VERSION, files};
+use crate::{BUILD, BUILD_DATE, COMPATIBLE_VERSION, files};
 
 /// The default for `http_config.max_header_bytes`, as in Go.
 const HEADER_BYTES: usize = 1 << 20;
@@ -324,7 +324,12 @@ pub(crate) fn gossip(runtime: &Runtime, node_id: &str) -> agent::GossipSettings 
             segment: String::new(),
             node_id: node_id.to_owned(),
             protocol: CONSUL_PROTOCOL,
-            build: format!("{COMPATIBLE_VERSION}:"),
+            build: format!("{COMPATIBLE_VERSION}:{}", BUILD.commit),
+            extra: [
+                (consul::CURULE_BUILD_TAG.to_owned(), format!("{}+{}", BUILD.version, BUILD.commit)),
+                (consul::CURULE_LEVEL_TAG.to_owned(), state::Level::LATEST.to_string()),
+            ]
+            .into(),
         },
         advertise_reconnect_timeout: advertised.and_then(|text| GoDuration::parse(text).ok()).map(GoDuration::to_std),
         encrypt: (!key.is_empty()).then(|| key.to_owned()),
@@ -386,6 +391,7 @@ pub(crate) fn api(runtime: &Runtime, node_id: &str, started: SystemTime, grpc_po
         bootstrap: runtime.bootstrap,
         version: COMPATIBLE_VERSION.to_owned(),
         build_date: BUILD_DATE.to_owned(),
+        curule: BUILD,
         started,
         grpc_ports,
         is_dev: runtime.dev_mode,

@@ -14,6 +14,7 @@ pub(crate) fn state() -> State {
 
 fn build() -> State {
     let mut state = State::new(Limits::default());
+    state.raise_level(state::Level::LATEST);
     let registrations = [
         r#"{"Node":"n1","Address":"10.0.0.1","NodeMeta":{"k":"v","rfc1035-x":"y"},"TaggedAddresses":{"lan":"10.0.0.1"},
             "Service":{"ID":"web","Service":"web","Tags":["a","b"],"Port":80,"Meta":{"m":"1"},

@@ -1,5 +1,6 @@
 //! Several replicas that are connected by a network in memory; time is virtual.
 
+mod feature_level;
 mod unreadable;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

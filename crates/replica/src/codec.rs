@@ -8,10 +8,11 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use state::acl::AclCommand;
 use state::ca::CaCommand;
+use state::catalog::RegisterRequest;
 use state::config_entry::{ConfigEntryRequest, Entry, KINDS, Op};
 use state::kv::EntryRecord;
 use state::snapshot::{Foreign, Record, Restore};
-use state::{Command, Index, Limits, State};
+use state::{Command, Index, Level, Limits, State};
 use wire::log_entry::{self, MessageType};
 use wire::msgpack::{self, RawValue};
 use wire::state_bin;
@@ -30,14 +31,17 @@ const RESTORED: MessageType = match MessageType::new(122) {
     Some(kind) => kind,
     None => panic!("the highest bit is not set"),
 };
+/// Curule's entry and record for the feature level. Older versions must not skip it.
+const FEATURE_LEVEL: MessageType = MessageType::new(123).expect("the highest bit is not set");
 /// Flags entries that older versions may skip.
-const IGNORABLE: u8 = 128;
+pub(crate) const IGNORABLE: u8 = 128;
 
 /// An invalid command or record.
 #[derive(Debug)]
 pub enum Error {
     Empty,
     UnknownKind(u8),
+    UnknownLevel(Level),
     Body(msgpack::Error),
     State(state_bin::Error),
 }
@@ -47,6 +51,9 @@ impl fmt::Display for Error {
         match self {
             Error::Empty => f.write_str("empty entry"),
             Error::UnknownKind(kind) => write!(f, "unknown message type {kind}"),
+            Error::UnknownLevel(level) => {
+                write!(f, "it needs feature level {level}, and this version supports {}", Level::LATEST)
+            }
             Error::Body(error) => error.fmt(f),
             Error::State(error) => error.fmt(f),
         }
@@ -87,13 +94,13 @@ pub fn encode(command: &Command) -> Result<Vec<u8>, Error> {
         Command::Intention(request) => log_entry::encode(MessageType::INTENTION, request),
         Command::ManualIps(request) => log_entry::encode(MessageType::UPDATE_VIRTUAL_IP, request),
         Command::FeatureGate(update) => log_entry::encode(FEATURE_GATES, update).map(ignorable),
+        Command::FeatureLevel(level) => log_entry::encode(FEATURE_LEVEL, level),
         Command::Acl(command) => encode_acl(command),
         Command::Ca(CaCommand::Change(request)) => log_entry::encode(MessageType::CONNECT_CA, request),
         Command::Ca(CaCommand::Leaf(request)) => {
             log_entry::encode(MessageType::CONNECT_CA_LEAF, request).map(ignorable)
         }
-        // Older servers skip this entry.
-        Command::SystemMetadata(request) => log_entry::encode(MessageType::SYSTEM_METADATA, request).map(ignorable),
+        Command::SystemMetadata(request) => log_entry::encode(MessageType::SYSTEM_METADATA, request),
     };
     Ok(entry?)
 }
@@ -138,6 +145,7 @@ pub fn word(command: &Command) -> &'static str {
         Command::ManualIps(_) => "virtual_ip",
         Command::SystemMetadata(_) => "system_metadata",
         Command::FeatureGate(_) => "feature_gate",
+        Command::FeatureLevel(_) => "feature_level",
         Command::Ca(CaCommand::Change(_)) => "ca",
         Command::Ca(CaCommand::Leaf(_)) => "ca.leaf",
         Command::Acl(AclCommand::Legacy(_)) => "acl",
@@ -181,10 +189,16 @@ pub fn decode(entry: &[u8]) -> Result<Option<Command>, Error> {
         MessageType::CONNECT_CA => Command::Ca(CaCommand::Change(msgpack::from_slice(body)?)),
         MessageType::CONNECT_CA_LEAF => Command::Ca(CaCommand::Leaf(msgpack::from_slice(body)?)),
         FEATURE_GATES => Command::FeatureGate(msgpack::from_slice(body)?),
+        FEATURE_LEVEL => Command::FeatureLevel(known_level(body)?),
         _ if ignorable => return Ok(None),
         unknown => return Err(Error::UnknownKind(unknown.number())),
     };
     Ok(Some(command))
+}
+
+fn known_level(body: &[u8]) -> Result<Level, Error> {
+    let level = msgpack::from_slice(body)?;
+    if level <= Level::LATEST { Ok(level) } else { Err(Error::UnknownLevel(level)) }
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -196,16 +210,23 @@ struct IndexRow {
 
 /// Writes a state as `state.bin` of an archive, which Consul reads as well.
 pub fn write_state(state: &State, out: &mut dyn Write) -> Result<(), Error> {
-    write_records(state, state.records(), out)
+    write_records(header(state), state.records(), out)
 }
 
 /// Writes a state for Curule servers, including records that Consul does not support.
 pub fn write_snapshot(state: &State, out: &mut dyn Write) -> Result<(), Error> {
-    write_records(state, state.records().chain(state.own_records()), out)
+    write_records(header(state), state.records().chain(state.own_records()), out)
 }
 
-fn write_records(state: &State, records: impl Iterator<Item = Record>, out: &mut dyn Write) -> Result<(), Error> {
-    let header = state_bin::Header { last_index: state.applied().0 };
+fn header(state: &State) -> state_bin::Header {
+    state_bin::Header { last_index: state.applied().0 }
+}
+
+pub(crate) fn write_records(
+    header: state_bin::Header,
+    records: impl Iterator<Item = Record>,
+    out: &mut dyn Write,
+) -> Result<(), Error> {
     let mut writer = state_bin::Writer::new(out, header)?;
     for record in records {
         write_record(&mut writer, record)?;
@@ -241,6 +262,7 @@ fn write_record(writer: &mut state_bin::Writer<&mut dyn Write>, record: Record) 
         Record::FeatureGates(table) => writer.write(FEATURE_GATES, &table),
         Record::LockDelay(delay) => writer.write(LOCK_DELAY, &delay),
         Record::Restored(index) => writer.write(RESTORED, &index),
+        Record::FeatureLevel(level) => writer.write(FEATURE_LEVEL, &level),
         Record::Index { name, value } => writer.write(MessageType::INDEX, &IndexRow { key: name, value }),
         Record::Foreign(foreign) => {
             let kind = MessageType::new(foreign.kind).ok_or(Error::UnknownKind(foreign.kind))?;
@@ -275,8 +297,12 @@ fn read_record(kind: MessageType, body: &[u8], no_session: &Arc<str>) -> Result<
     fn value<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
         Ok(msgpack::from_slice(body)?)
     }
+    let foreign = || Record::Foreign(Foreign { kind: kind.number(), body: body.to_vec().into() });
     Ok(match kind {
-        MessageType::REGISTER => Record::Register(value(body)?),
+        MessageType::REGISTER => match value::<Box<RegisterRequest>>(body)? {
+            local if local.peer_name.is_empty() => Record::Register(local),
+            _ => foreign(),
+        },
         MessageType::COORDINATE_BATCH_UPDATE => Record::Coordinates(value(body)?),
         MessageType::SESSION => Record::Session(value(body)?),
         MessageType::KVS => {
@@ -304,13 +330,12 @@ fn read_record(kind: MessageType, body: &[u8], no_session: &Arc<str>) -> Result<
         FEATURE_GATES => Record::FeatureGates(value(body)?),
         LOCK_DELAY => Record::LockDelay(value(body)?),
         RESTORED => Record::Restored(value(body)?),
+        FEATURE_LEVEL => Record::FeatureLevel(known_level(body)?),
         MessageType::INDEX => {
             let IndexRow { key, value } = value(body)?;
             Record::Index { name: key, value }
         }
-        known if known.number() <= LAST_KNOWN => {
-            Record::Foreign(Foreign { kind: known.number(), body: body.to_vec().into() })
-        }
+        known if known.number() <= LAST_KNOWN => foreign(),
         unknown => return Err(Error::UnknownKind(unknown.number())),
     })
 }

@@ -22,6 +22,8 @@ mod cluster_tests;
 pub mod codec;
 mod configuration;
 pub mod consul_log;
+pub mod digest;
+mod feature_level;
 pub mod founding;
 pub mod leader;
 mod leadership;
@@ -44,7 +46,7 @@ use std::sync::Arc;
 
 use raft::eraftpb::{ConfChange, Entry, EntryType, Message, MessageType};
 use raft::{Config, RawNode, StateRole};
-use state::{Applied, Command, Index, Limits, Outcome, State, Touched};
+use state::{Applied, Command, Index, Level, Limits, Outcome, State, Touched};
 use wire::time::GoTime;
 
 use crate::catch_up::CatchUp;
@@ -129,6 +131,8 @@ pub struct Turn {
     pub force_leave: Vec<String>,
     /// Log messages from the leader's tasks.
     pub notices: Vec<leader::Notice>,
+    /// The last checkpoint that the turn applied.
+    pub checkpoint: Option<Box<digest::Checkpoint>>,
 }
 
 /// Raft statistics for operators.
@@ -230,7 +234,7 @@ impl Replica {
         outbox: Box<dyn Outbox>,
     ) -> Result<(Self, Turn), Error> {
         let mut store = store;
-        let (state, applied) = match &store.recovered().snapshot {
+        let (mut state, applied) = match &store.recovered().snapshot {
             None => (State::new(settings.limits), SnapshotMeta::default()),
             Some(meta) => {
                 let mut state = store.load_snapshot(settings.limits).map_err(|error| {
@@ -250,7 +254,11 @@ impl Replica {
         let is_new = store.recovered().hard_state.term == 0;
         let catch_up = CatchUp::new(store.last_index());
         let unobserved_until = store.last_index().saturating_sub(OBSERVED_REPLAY_MAX);
-        let view = LogView::new(store, configuration, me, applied);
+        let mut view = LogView::new(store, configuration, me, applied);
+        if let Some(marker) = feature_level::find_marker(&*view.store, &state).map_err(fatal)? {
+            state.raise_level(Level::MESH);
+            view.withheld_until = marker;
+        }
         let mut replica = Replica {
             node: node(view, me, settings.timing)?,
             me,
@@ -509,7 +517,10 @@ impl Replica {
                 None if is_piece => Some(self.apply_piece(&entry, index, now, turn)),
                 None => {
                     self.state.advance(index);
-                    None
+                    digest::checkpoint_id(&entry.data).map(|id| {
+                        turn.checkpoint = Some(Box::new(digest::Checkpoint { id, state: self.state.clone() }));
+                        Outcome::Done
+                    })
                 }
             };
             if is_change {
@@ -553,7 +564,11 @@ impl Replica {
         }
         let probe: &mut dyn Probe = if is_observed { &mut *self.probe } else { &mut NoProbe };
         probe.applying(&command);
+        let level = self.state.level();
         let applied = self.state.apply(index, command);
+        if self.state.level() > level {
+            turn.notices.push(self.tasks.level_raised(self.state.level(), now));
+        }
         probe.changed(&self.state, &applied);
         let Applied { outcome, touched, effects, .. } = applied;
         probe.applied();

@@ -6,6 +6,7 @@
 //! Not here: the meaning of messages, and a snapshot's state, which is sent after the message.
 
 use raft::eraftpb::{ConfChange, Entry, EntryType, Message, MessageType};
+use state::Level;
 
 use crate::configuration::Configuration;
 
@@ -28,6 +29,20 @@ pub struct RaftMessage {
     pub message: Message,
     /// The configuration at the snapshot's index, or the current one for servers without a log.
     pub configuration: Option<Configuration>,
+}
+
+/// Tells the leader the highest feature level that the sender accepts, if this is a follower's response.
+///
+/// Compat: older servers refuse longer messages, so the level travels in a field that raft uses only for votes.
+pub(crate) fn offer_level(message: &mut Message, level: Level) {
+    if matches!(message.get_msg_type(), MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse) {
+        message.commit_term = level.0;
+    }
+}
+
+/// The level in a follower's response. The releases of levels 1 and 2 send none.
+pub(crate) fn offered_level(response: &Message) -> Option<Level> {
+    (response.commit_term > 0).then_some(Level(response.commit_term))
 }
 
 /// The message types that servers exchange, indexed by their wire code.

@@ -9,8 +9,12 @@ use raft::{INVALID_ID, SnapshotStatus};
 use state::State;
 
 use crate::configuration::Peer;
-use crate::message::RaftMessage;
+use crate::leader::Offer;
+use crate::message::{RaftMessage, offer_level, offered_level};
 use crate::{Error, Moment, Replica, SnapshotMeta};
+
+/// After this many heartbeats without a response, a server may have been restarted with another version.
+const OFFER_HEARTBEATS: i64 = 3;
 
 /// A message to a peer.
 #[derive(Debug)]
@@ -83,6 +87,8 @@ impl Replica {
         let answers = matches!(message.get_msg_type(), M::MsgAppendResponse | M::MsgHeartbeatResponse);
         if answers && self.node.raft.prs().get(message.from).is_some() {
             self.answered.insert(message.from, now);
+            let expires = now.after_ns(OFFER_HEARTBEATS * self.settings.timing.heartbeat_ns());
+            self.tasks.level_offered(message.from, Offer { level: offered_level(&message), expires }, now);
         }
         if speaks_for_leader && message.term >= self.node.raft.term {
             self.heard = Some(now);
@@ -132,7 +138,8 @@ impl Replica {
     }
 
     pub(crate) fn send(&mut self, messages: Vec<Message>) {
-        for message in messages {
+        for mut message in messages {
+            offer_level(&mut message, self.task_settings.max_level);
             let number = message.to;
             let Some(peer) = self.peer_or_sender(number) else { continue };
             let mut parcel = RaftMessage { cluster: self.configuration().cluster, message, configuration: None };

@@ -75,7 +75,7 @@ impl Restoring {
 
     /// Adds a piece. After the last one, returns the archive's state, with an index above both `applied` and the
     /// archive's.
-    pub fn take(&mut self, entry: &[u8], applied: Index, limits: Limits) -> (Outcome, Option<State>) {
+    pub fn take(&mut self, entry: &[u8], applied: Index, current: &State) -> (Outcome, Option<State>) {
         let failed = |text: &str| (Outcome::Failed(Error::failed(text.to_owned())), None);
         let Some(Ok(piece)) = entry.get(1..).map(msgpack::from_slice::<Piece>) else {
             return failed("failed to restore snapshot: a piece cannot be read");
@@ -92,9 +92,9 @@ impl Restoring {
             return (Outcome::Done, None);
         }
         let archive = std::mem::take(self).archive;
-        match read(&archive, limits) {
+        match read(&archive, current.limits) {
             Ok((mut state, index)) => {
-                state.restored_at(Index(index.0.max(applied.0) + 1));
+                state.restored_at(Index(index.0.max(applied.0) + 1), current.level());
                 (Outcome::Done, Some(state))
             }
             Err(text) => failed(&text),

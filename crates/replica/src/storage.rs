@@ -61,7 +61,7 @@ impl Replica {
         let configuration = self.configuration().clone();
         let mut store = self.node.mut_store().take_store();
         let restarted = store.reset_after(meta);
-        state.restored_at(Index(meta.index));
+        state.restored_at(Index(meta.index), self.state.level());
         self.ahead = state.applied().0.saturating_sub(meta.index);
         self.state = state;
         self.probe.replaced(&self.state);
@@ -104,7 +104,7 @@ impl Replica {
 
     /// Applies a piece of an archive; the last one replaces the state.
     pub(crate) fn apply_piece(&mut self, entry: &Entry, index: Index, now: Moment, turn: &mut Turn) -> Outcome {
-        let (outcome, state) = self.restoring.take(&entry.data, index, self.settings.limits);
+        let (outcome, state) = self.restoring.take(&entry.data, index, &self.state);
         match state {
             None => self.state.advance(index),
             Some(state) => {
@@ -153,7 +153,8 @@ impl Replica {
     pub(crate) fn restart_raft(&mut self, now: Moment) -> Result<(), Error> {
         let (configuration, applied) = (self.configuration().clone(), self.node.store().applied);
         let store = self.node.mut_store().take_store();
-        let view = LogView::new(store, configuration, self.me, applied);
+        let mut view = LogView::new(store, configuration, self.me, applied);
+        view.withheld_until = self.node.store().withheld_until;
         self.node = node(view, self.me, self.settings.timing)?;
         self.silent_until = now.after_ns(self.settings.timing.silence_ns());
         Ok(())

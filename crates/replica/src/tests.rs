@@ -137,6 +137,8 @@ fn same(one: &State, other: &State) -> bool {
 fn proposals_are_batched_and_recovered() {
     let store = Store::default();
     let mut replica = store.open(at(0));
+    replica.turn(at(0)).unwrap();
+    assert_eq!(replica.state().level(), state::Level::LATEST);
     assert!(replica.is_leader());
     for id in 0..100 {
         replica.propose(ProposalId(id), codec::encode(&kvs(Op::Set, &format!("k{id}"), "")).unwrap()).unwrap();

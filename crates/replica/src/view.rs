@@ -25,6 +25,9 @@ pub(crate) struct LogView {
     pub configuration: Configuration,
     /// An archive is being restored, so the state lacks the pieces that the log has: see `restore`.
     pub is_restoring: bool,
+    /// Followers that lack entries before this one get a snapshot. They could not know which rules those entries need:
+    /// see `feature_level`.
+    pub withheld_until: u64,
     /// Whether this is the only server, so that everything stored here is committed.
     alone: bool,
     /// The newest stored entries, without gaps.
@@ -45,6 +48,7 @@ impl LogView {
             applied,
             configuration,
             is_restoring: false,
+            withheld_until: 0,
             alone,
             cache: VecDeque::new(),
             cached_bytes: 0,
@@ -119,6 +123,10 @@ impl Storage for LogView {
         max_size: impl Into<Option<u64>>,
         context: GetEntriesContext,
     ) -> raft::Result<Vec<Entry>> {
+        // Only entries for followers can be fetched asynchronously.
+        if low < self.withheld_until && self.withheld_until <= self.applied.index && context.can_async() {
+            return Err(raft::Error::Store(StorageError::Compacted));
+        }
         let max = max_size.into().unwrap_or(u64::MAX);
         if self.cached(low).is_none() {
             return self.store.entries(low, high, max).or_else(|error| {

@@ -42,12 +42,13 @@ fn kind(record: &Record) -> &'static str {
         Record::FeatureGates(_) => "feature gates",
         Record::LockDelay(_) => "lock-delay",
         Record::Restored(_) => "restored",
+        Record::FeatureLevel(_) => "feature level",
         Record::Index { .. } => "index",
         Record::Foreign(_) => "foreign",
     }
 }
 
-const KINDS: usize = 24;
+const KINDS: usize = 25;
 
 fn decode<T: DeserializeOwned>(text: &str) -> T {
     json::from_slice(text.as_bytes(), Options::STRICT).unwrap()
@@ -55,7 +56,7 @@ fn decode<T: DeserializeOwned>(text: &str) -> T {
 
 fn full() -> State {
     let mut state = read_state(&BEGINNING.concat()[..], Limits::default()).unwrap();
-    state.restored_at(Index(1000));
+    state.restored_at(Index(1000), state::Level::LATEST);
     let entry = br#"{"Kind": "service-defaults", "Name": "web", "Protocol": "http", "Meta": {"a": "b"}}"#;
     let entry = Box::new(Entry::from_tree(&json::from_slice(entry, Options::STRICT).unwrap()).unwrap());
     let commands = [

@@ -56,7 +56,11 @@ impl Server {
     pub async fn servers_report(&self) -> Result<Report, Error> {
         let (answer, told) = oneshot::channel();
         self.inbox.send(Request::Report { answer })?;
-        self.await_answer(told).await?.ok_or(Error::NoLeader)
+        let mut report = self.await_answer(told).await?.ok_or(Error::NoLeader)?;
+        for server in &mut report.servers {
+            server.curule.state_digest = self.shared.digests.comparison(&server.id);
+        }
+        Ok(report)
     }
 
     /// Raft's configuration as the leader sees it, with how much of the log each server has.

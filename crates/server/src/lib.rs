@@ -14,9 +14,11 @@ pub mod ca;
 mod change_times;
 #[cfg(test)]
 mod cluster_tests;
+mod digest;
 pub mod endpoint;
 mod error;
 mod failover;
+mod feature_level;
 mod federation;
 mod founding;
 mod history;
@@ -226,6 +228,7 @@ pub(crate) struct Shared {
     replicated: replication::Replicated,
     mirrors: mirror::Mirrors,
     ca: ca::Ca,
+    digests: digest::Digests,
     /// Held while this server tries to bootstrap a cluster.
     founding: tokio::sync::Mutex<()>,
     raft_runtime: raft_runtime::RaftRuntime,
@@ -426,6 +429,7 @@ impl Server {
             replicated: replication::Replicated::default(),
             mirrors: mirror::Mirrors::new(config.mirrors.clone()),
             ca: ca::Ca::default(),
+            digests: digest::Digests::default(),
             founding: tokio::sync::Mutex::new(()),
             raft_runtime,
             thread: Mutex::new(None),
@@ -637,6 +641,7 @@ impl Server {
                 return Ok(Box::pin(std::future::ready(Ok(Outcome::Txn(TxnResponse::failed(refusals))))));
             }
         }
+        let level = state.level();
         drop(state);
         if let Command::Txn(request) = &command
             && request.is_read_only()
@@ -647,6 +652,12 @@ impl Server {
                 self.confirm().await?;
                 let found = state::execute(&read, &self.state(), &mut ReadSet::default(), may)?;
                 Ok(Outcome::Txn(found.answer))
+            }));
+        }
+        if command.level() > level {
+            return Ok(Box::pin(async move {
+                self.require_level(command.level()).await?;
+                self.propose(command, may)?.await
             }));
         }
         let started = Instant::now();
@@ -724,6 +735,7 @@ impl Server {
         let read = tokio::task::spawn_blocking(move || replica::restore::read(&bytes, limits)).await;
         let read = read.map_err(|error| Error::BadArchive(error.to_string()))?;
         let (state, index) = read.map_err(Error::BadArchive)?;
+        self.require_level(state.level()).await?;
         if self.has_peers() {
             drop(state);
             self.restore_through_the_log(&archive).await?;
@@ -743,13 +755,18 @@ impl Server {
             return Err(Error::BadArchive("the archive is too large".to_owned()));
         }
         for data in replica::restore::entries(rand::random(), archive) {
-            let (answer, outcome) = oneshot::channel();
-            self.inbox.send(Request::Write(Write { data, locks: Locks::None, answer }))?;
-            if let Outcome::Failed(error) = self.await_answer(outcome).await?? {
+            if let Outcome::Failed(error) = self.append(data).await? {
                 return Err(Error::BadArchive(error.to_string()));
             }
         }
         Ok(())
+    }
+
+    /// Replicates a log entry that is not a command.
+    async fn append(&self, data: Vec<u8>) -> Result<Outcome, Error> {
+        let (answer, outcome) = oneshot::channel();
+        self.inbox.send(Request::Write(Write { data, locks: Locks::None, answer }))?;
+        self.await_answer(outcome).await?
     }
 
     async fn await_answer<T>(&self, answer: oneshot::Receiver<T>) -> Result<T, Error> {

@@ -63,6 +63,7 @@ impl Server {
         gauge!("consul.raft.peers").set(self.raft_configuration().len() as f64);
         gauge!("consul.session_ttl.active").set(if self.is_leader() { stats.timed_sessions as f64 } else { 0.0 });
         gauge!("consul.rpc.queries_blocking").set(self.registry().parked() as f64);
+        gauge!("curule.state.diverged").set(self.shared.digests.diverged() as f64);
         let log_age = meters.log_age.lock().sample(stats.first_log_index, stats.last_log_index, Instant::now());
         let (healthy, tolerance) = match self.servers_report().await {
             Ok(report) => {

@@ -302,6 +302,9 @@ impl ReplicaLoop {
             self.shared.history.wake_readers();
         }
         leadership::log(&turn.notices);
+        if let Some(checkpoint) = turn.checkpoint {
+            self.shared.digests.keep(*checkpoint);
+        }
         if !turn.force_leave.is_empty() {
             self.shared.force_leaves.send_replace(turn.force_leave);
         }
@@ -436,7 +439,7 @@ impl ReplicaLoop {
         let meta = replica.restore_meta(archive);
         if let Some(dir) = &self.shared.config.data_dir {
             let mut state = state.clone();
-            state.restored_at(Index(meta.index));
+            state.restored_at(Index(meta.index), replica.state().level());
             disk::write_snapshot(dir, meta, &mut |out| codec::write_snapshot(&state, out).map_err(io_error)).map_err(
                 |error| match error {
                     StoreError::Full(reason) => Error::StorageFull(reason),

@@ -7,8 +7,8 @@ use ::acl::Authorizer;
 
 use crate::watch::Journal;
 use crate::{
-    Error, Index, State, Topic, Touched, acl, autopilot, ca, catalog, config_entry, coordinate, feature_gate,
-    intention, kv, prepared_query, session, system_metadata, tombstone, txn, virtual_ip,
+    Error, Index, Level, State, Topic, Touched, acl, autopilot, ca, catalog, config_entry, coordinate, feature_gate,
+    feature_level, intention, kv, prepared_query, session, system_metadata, tombstone, txn, virtual_ip,
 };
 
 /// A change of state, ready to be replicated.
@@ -31,6 +31,8 @@ pub enum Command {
     Ca(ca::CaCommand),
     SystemMetadata(system_metadata::SystemMetadataRequest),
     FeatureGate(feature_gate::FeatureGateUpdate),
+    /// Raises the feature level. Consul has no such command.
+    FeatureLevel(Level),
 }
 
 /// The result of a command. Each command documents which variant it returns.
@@ -137,6 +139,7 @@ impl Command {
             Command::Acl(command) => command.authorize(may),
             Command::SystemMetadata(request) => request.authorize(may),
             Command::FeatureGate(update) => update.authorize(may),
+            Command::FeatureLevel(_) => feature_level::authorize(may),
         }
     }
 
@@ -148,7 +151,7 @@ impl Command {
             Command::Deregister(request) => request.prepare(state),
             Command::Kvs(request) => request.prepare(state),
             Command::Session(request) => request.prepare(state),
-            Command::Tombstone(_) | Command::FeatureGate(_) => Ok(()),
+            Command::Tombstone(_) | Command::FeatureGate(_) | Command::FeatureLevel(_) => Ok(()),
             Command::CoordinateBatchUpdate(batch) => coordinate::prepare(batch),
             Command::PreparedQuery(request) => request.prepare(state),
             Command::Txn(request) => request.prepare(state),
@@ -189,5 +192,6 @@ pub(crate) fn dispatch(state: &mut State, apply: &mut Apply, command: Command) -
         Command::Acl(command) => acl::apply(state, apply, command),
         Command::SystemMetadata(request) => system_metadata::apply(state, apply, request),
         Command::FeatureGate(update) => feature_gate::apply(state, apply, update),
+        Command::FeatureLevel(level) => feature_level::apply(state, level),
     }
 }

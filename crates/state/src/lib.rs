@@ -7,6 +7,7 @@
 //! Invariants:
 //! - `apply` is total and deterministic: commands carry their ids and timestamps, a committed command never panics, and
 //!   the same command on the same state always has the same result.
+//! - A command keeps the result that it had when it was written (see [`Level`]).
 //! - Writing unchanged data advances no index and touches no topic.
 //! - A table is written only by the module that owns it; cascades call one way: catalog → session → kv, and
 //!   session → prepared query.
@@ -25,6 +26,7 @@ pub mod discovery_chain;
 mod error;
 pub mod event;
 pub mod feature_gate;
+mod feature_level;
 pub mod health;
 mod index;
 pub mod intention;
@@ -33,6 +35,7 @@ mod octets;
 pub mod peering;
 pub mod prepared_query;
 mod query;
+mod rules;
 #[cfg(test)]
 mod scenario;
 pub mod session;
@@ -47,8 +50,10 @@ pub mod watch;
 
 pub use command::{Applied, Apply, Command, Effect, Outcome};
 pub use error::Error;
+pub use feature_level::Level;
 pub use index::{Index, Indexes};
 pub use query::{Found, Query, execute};
+use rules::Rule;
 pub use topic::{ReadSet, Topic, Touched};
 
 /// Everything that is replicated, as one immutable value. Cloning copies a few pointers.
@@ -58,6 +63,7 @@ pub struct State {
     applied: Index,
     /// The index of the last restore from an archive; zero if there was none.
     restored: Index,
+    level: Level,
     /// Consul's `index` table: highest index per table and per service.
     pub(crate) indexes: Indexes,
     pub(crate) catalog: catalog::Table,
@@ -101,10 +107,10 @@ impl Default for Limits {
 }
 
 impl State {
-    /// The empty state.
+    /// The state before the first entry of a log.
     #[must_use]
     pub fn new(limits: Limits) -> Self {
-        State { limits, ..State::default() }
+        State { limits, level: Level::FIRST, ..State::default() }
     }
 
     /// Index of the last applied log entry; zero before the first.
@@ -131,12 +137,18 @@ impl State {
     }
 
     /// Marks this state as restored from an archive at `index`, which must exceed all indexes of the old and new
-    /// states.
+    /// states. `level` is that of the cluster.
     ///
     /// From now on no query reports a lower index, so clients blocking on an old index see the change.
-    pub fn restored_at(&mut self, index: Index) {
+    pub fn restored_at(&mut self, index: Index, level: Level) {
         self.advance(index);
-        self.restored = index;
+        self.level = level;
+        if self.follows(Rule::RestoreRaisesIndexes) {
+            self.restored = index;
+        }
+        if !self.follows(Rule::RestoreKeepsImportedServices) {
+            self.foreign.retain(|record| record.kind != wire::log_entry::MessageType::REGISTER.number());
+        }
     }
 
     /// Advances to `index` for a log entry that does not change the state.

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::{
-    Index, State, acl, autopilot, ca, catalog, config_entry, coordinate, feature_gate, intention, kv, prepared_query,
-    session, system_metadata, tombstone, virtual_ip,
+    Index, Level, State, acl, autopilot, ca, catalog, config_entry, coordinate, feature_gate, intention, kv,
+    prepared_query, session, system_metadata, tombstone, virtual_ip,
 };
 
 /// One record of a snapshot.
@@ -63,6 +63,8 @@ pub enum Record {
     LockDelay(session::LockDelay),
     /// The index of the last restore. Only in Curule's own snapshots.
     Restored(Index),
+    /// Only in Curule's own snapshots.
+    FeatureLevel(Level),
     /// Type 16: one row of the index table.
     Index { name: String, value: Index },
     /// Anything else that Consul is known to write.
@@ -87,7 +89,8 @@ impl State {
     /// The records that Curule's own snapshots contain in addition to [`State::records`].
     pub fn own_records(&self) -> impl Iterator<Item = Record> + '_ {
         let restored = (!self.restored.is_zero()).then_some(Record::Restored(self.restored));
-        self.lock_delays().cloned().map(Record::LockDelay).chain(restored)
+        let level = (self.level >= Level::RECORDED).then_some(Record::FeatureLevel(self.level));
+        self.lock_delays().cloned().map(Record::LockDelay).chain(restored).chain(level)
     }
 
     /// All records that Consul supports, in the order in which it writes them.
@@ -140,7 +143,7 @@ impl Restore {
     /// Starts from nothing; `limits` are the configured ones, `at` is the archive's last index.
     #[must_use]
     pub fn new(limits: crate::Limits, at: Index) -> Self {
-        Restore { state: State { limits, ..State::default() }, at, ..Restore::default() }
+        Restore { state: State::new(limits), at, ..Restore::default() }
     }
 
     /// Restores one record.
@@ -179,6 +182,7 @@ impl Restore {
             Record::FeatureGates(table) => state.feature_gate = table,
             Record::LockDelay(delay) => state.session.lock_delays.restore(delay),
             Record::Restored(index) => state.restored = index,
+            Record::FeatureLevel(level) => state.raise_level(level),
             Record::Index { name, value } => state.indexes.restore(&name, value),
             Record::Foreign(foreign) => state.foreign.push_back(foreign),
         }
@@ -190,6 +194,7 @@ impl Restore {
         intention::restore_legacy(&mut self.state, self.legacy_intentions);
         self.state.kv = self.keys.finish();
         self.state.applied = self.at;
+        self.state.raise_level(self.state.implied_level());
         self.state
     }
 }

@@ -8,7 +8,7 @@ use acl::{Authorizer, Need, Resource};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use crate::{Apply, Error, Index, Indexes, Outcome, State, virtual_ip};
+use crate::{Apply, Error, Index, Indexes, Level, Outcome, State, virtual_ip};
 
 /// A metadata entry (`structs.SystemMetadataEntry`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,6 +79,7 @@ pub(crate) fn apply(state: &mut State, apply: &mut Apply, request: SystemMetadat
             let starts_virtual_ips = fact.key == virtual_ip::ENABLED;
             state.system_metadata.facts.insert(fact.key.clone(), Arc::new(fact));
             if starts_virtual_ips {
+                state.raise_level(Level::MESH);
                 virtual_ip::assign_all(state, apply);
             }
         }

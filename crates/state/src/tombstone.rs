@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::byte_map::ByteMap;
 use crate::kv::Key;
-use crate::{Apply, Effect, Error, Index, Indexes, Outcome, State};
+use crate::{Apply, Effect, Error, Index, Indexes, Outcome, Rule, State};
 
 /// A deleted key, or the prefix of a deleted tree, as snapshot archives carry it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,9 +54,11 @@ impl Table {
 /// One tombstone is enough for watchers of this prefix and of shorter ones. Watchers of a longer prefix use the table's
 /// index, unless there is an older tombstone below their prefix: so those are updated, too.
 pub(crate) fn bury_tree(state: &mut State, apply: &mut Apply, prefix: &Key) {
-    let below: Vec<Key> = state.tombstone.by_key.with_prefix(prefix).map(|(key, _)| key.into()).collect();
-    for key in below {
-        state.tombstone.by_key.insert(&key, apply.index);
+    if state.follows(Rule::TreeDeleteMovesTombstones) {
+        let below: Vec<Key> = state.tombstone.by_key.with_prefix(prefix).map(|(key, _)| key.into()).collect();
+        for key in below {
+            state.tombstone.by_key.insert(&key, apply.index);
+        }
     }
     bury(state, apply, prefix);
 }

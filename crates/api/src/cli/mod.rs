@@ -99,6 +99,7 @@ pub struct Version {
     pub protocol: u32,
     pub protocol_min: u32,
     pub protocol_max: u32,
+    pub curule: crate::Build,
 }
 
 /// The arguments of `validate`.

@@ -201,6 +201,7 @@ pub(crate) fn program() -> Program {
             version: "1.22.0".to_owned(),
             prerelease: "dev".to_owned(),
             build_date: "1970-01-01T00:00:01Z".to_owned(),
+            curule: crate::Build { version: "0.1.0", commit: "0a1b2c3d" },
             protocol: 2,
             protocol_min: 2,
             protocol_max: 3,

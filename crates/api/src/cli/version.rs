@@ -2,6 +2,7 @@
 
 use go::flags::{Flag, Kind};
 use serde::Serialize;
+use state::Level;
 
 use crate::cli::{Command, Exit, Invocation, text};
 
@@ -25,6 +26,15 @@ struct VersionOutput<'a> {
     build_date: &'a str,
     #[serde(rename = "RPC")]
     rpc: Protocols,
+    curule: Curule,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Curule {
+    version: &'static str,
+    commit: &'static str,
+    max_feature_level: Level,
 }
 
 #[derive(Serialize)]
@@ -37,6 +47,8 @@ struct Protocols {
 
 fn run(invocation: &mut Invocation<'_>) -> Exit {
     let version = &invocation.program.version;
+    let curule =
+        Curule { version: version.curule.version, commit: version.curule.commit, max_feature_level: Level::LATEST };
     let out = match invocation.parsed.text("format") {
         "pretty" => {
             let dash = if version.prerelease.is_empty() { "" } else { "-" };
@@ -57,7 +69,8 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
                 "Build Date {}\nProtocol {} spoken by default, understands {} to {}{more}\n",
                 version.build_date, version.protocol, version.protocol_min, version.protocol_max
             ));
-            out
+            let Curule { version, commit, max_feature_level } = curule;
+            out + &format!("Curule {version}, commit {commit}, feature level {max_feature_level}\n")
         }
         "json" => {
             let shown = VersionOutput {
@@ -66,6 +79,7 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
                 prerelease: &version.prerelease,
                 build_date: &version.build_date,
                 rpc: Protocols { default: version.protocol, min: version.protocol_min, max: version.protocol_max },
+                curule,
             };
             let compact =
                 wire::json::to_string(&shown).map_err(|error| format!("Failed to marshal version info: {error}"))?;

@@ -8,7 +8,7 @@ use acl::{Access, Need, Resource};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use server::endpoint::{RaftConfiguration, Transferred};
-use server::leader::ServerReport;
+use server::leader::{CuruleReport, ServerReport};
 use server::rpc::Methods;
 use server::{MirrorList, ReadMode};
 use state::autopilot::{AutopilotGet, AutopilotSetConfigRequest, Config};
@@ -310,6 +310,8 @@ struct StateServer {
     status: &'static str,
     meta: BTreeMap<String, String>,
     node_type: &'static str,
+    #[serde(skip_serializing_if = "CuruleReport::is_empty")]
+    curule: CuruleReport,
 }
 
 #[derive(Serialize)]
@@ -321,6 +323,8 @@ struct AutopilotState {
     servers: BTreeMap<String, StateServer>,
     leader: String,
     voters: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    feature_level: Option<state::Level>,
 }
 
 async fn autopilot_state(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
@@ -345,6 +349,7 @@ async fn autopilot_state(api: &Api, req: &mut Request, caller: &Caller) -> Resul
             status: if server.leader { "leader" } else { kind },
             meta: server.meta.clone(),
             node_type: kind,
+            curule: server.curule.clone(),
         };
         (server.id.clone(), shown)
     });
@@ -355,6 +360,7 @@ async fn autopilot_state(api: &Api, req: &mut Request, caller: &Caller) -> Resul
         servers: servers.collect(),
         leader: leader.map(|server| server.id.clone()).unwrap_or_default(),
         voters,
+        feature_level: report.level,
     }))
 }
 

@@ -96,6 +96,7 @@ pub static AGENT: Schema = Schema {
         integer("raft_snapshot_threshold"),
         text("raft_snapshot_interval"),
         integer("raft_trailing_logs"),
+        integer("max_feature_level"),
         boolean("raft_prevote_disabled"),
         text("reconnect_timeout"),
         text("reconnect_timeout_wan"),

@@ -30,6 +30,7 @@ mod explained;
 mod fail_in_turn;
 mod failover;
 mod feature_gates;
+mod feature_levels;
 mod federated_acl;
 mod files;
 mod format_1;

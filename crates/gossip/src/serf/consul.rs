@@ -16,6 +16,10 @@ use super::member::{Member, MemberStatus, Tags};
 
 /// The tag with which a client overrides how long it is remembered after failing.
 pub const RECONNECT_TIMEOUT_TAG: &str = "rc_tm";
+/// Curule's own version and commit.
+pub const CURULE_BUILD_TAG: &str = "curule";
+/// The highest feature level that a version of Curule supports.
+pub const CURULE_LEVEL_TAG: &str = "curule_level";
 /// The minimum and maximum Consul protocol versions (`vsn_min`, `vsn_max`).
 pub const PROTOCOL_MIN: u8 = 2;
 pub const PROTOCOL_MAX: u8 = 3;
@@ -30,6 +34,8 @@ pub struct AgentTags {
     pub protocol: u8,
     /// Version and revision: `1.22.0:0a1b2c3d`.
     pub build: String,
+    /// Tags that Consul does not have.
+    pub extra: Tags,
 }
 
 /// The additional tags that a server advertises.
@@ -68,7 +74,9 @@ fn common(agent: &AgentTags, role: &str) -> Tags {
         ("build", agent.build.clone()),
     ]
     .map(|(tag, value)| (tag.to_owned(), value))
-    .into()
+    .into_iter()
+    .chain(agent.extra.clone())
+    .collect()
 }
 
 /// The tags of a client agent.

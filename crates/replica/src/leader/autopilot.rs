@@ -4,11 +4,15 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
+use state::Level;
 use state::autopilot::Config;
 use wire::time::GoTime;
 
 use super::TaskContext;
+use super::feature_level::Offers;
 use super::member::{Admission, Member, ServerMember, Status};
+use crate::digest::Comparison;
 use crate::{Moment, Peer, number_of};
 
 /// The leader's view of a server's replication progress.
@@ -79,6 +83,9 @@ fn of_member(look: &TaskContext<'_>, member: &Member, server: &ServerMember, sev
         let reason =
             "Two nodes are in bootstrap mode. Only one node should be in bootstrap mode, not adding Raft peer.";
         Admission::Refused(reason.to_owned())
+    } else if server.level < look.state.level() {
+        let (supported, needed) = (server.level, look.state.level());
+        Admission::Refused(format!("it supports feature level {supported}, and the cluster is at {needed}: upgrade it"))
     } else {
         server.admission.clone()
     };
@@ -177,6 +184,26 @@ pub struct ServerReport {
     pub stable_since: i64,
     /// The metadata of its node.
     pub meta: BTreeMap<String, String>,
+    pub curule: CuruleReport,
+}
+
+/// The part of a server's report that Consul does not have.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct CuruleReport {
+    /// Curule's own version and commit; empty if it advertises none.
+    pub build: String,
+    /// The highest feature level that it accepts; `None` if it is silent.
+    pub max_feature_level: Option<Level>,
+    /// `None` if its state was not compared in the last round.
+    pub state_digest: Option<Comparison>,
+}
+
+impl CuruleReport {
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        *self == CuruleReport::default()
+    }
 }
 
 /// The health of the servers, as operators see it.
@@ -186,9 +213,17 @@ pub struct Report {
     pub failure_tolerance: u64,
     /// The servers of raft's configuration, in the order of their ids.
     pub servers: Vec<ServerReport>,
+    /// The feature level; `None` if the leader does not report one.
+    pub level: Option<Level>,
 }
 
-pub(super) fn report(look: &TaskContext<'_>, servers: &[ServerFacts], stability: &Stability) -> Report {
+pub(super) fn report(
+    look: &TaskContext<'_>,
+    servers: &[ServerFacts],
+    stability: &Stability,
+    offers: &Offers,
+) -> Report {
+    let gossiped = |id: &str| look.members.iter().find(|member| member.id == id)?.server.as_ref();
     let in_raft = servers.iter().filter_map(|server| Some((server, server.peer.as_ref()?)));
     let shown: Vec<ServerReport> = in_raft
         .map(|(server, peer)| ServerReport {
@@ -206,12 +241,18 @@ pub(super) fn report(look: &TaskContext<'_>, servers: &[ServerFacts], stability:
             healthy: server.healthy,
             stable_since: stability.wall(&server.id),
             meta: look.state.node_by_name(&server.name).and_then(|node| node.meta.clone()).unwrap_or_default(),
+            curule: CuruleReport {
+                build: gossiped(&server.id).map(|server| server.build.clone()).unwrap_or_default(),
+                max_feature_level: offers.accepted_by(number_of(&peer.id), look),
+                state_digest: None,
+            },
         })
         .collect();
     Report {
         healthy: !shown.is_empty() && shown.iter().all(|server| server.healthy),
         failure_tolerance: u64::try_from(failure_tolerance(servers)).unwrap_or(u64::MAX),
         servers: shown,
+        level: Some(look.state.level()),
     }
 }
 
@@ -233,7 +274,7 @@ mod tests {
             let look = scene.look();
             let servers = servers(&look, &Config::default());
             stability.note(&servers, at(now), GoTime::from_unix(now, 0));
-            report(&look, &servers, &stability)
+            report(&look, &servers, &stability, &Default::default())
         };
         let well = look(&scene, 1);
         assert!(well.healthy && well.failure_tolerance == 1 && well.servers.len() == 3, "{well:?}");

@@ -5,6 +5,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use state::Level;
+
 /// The status of a member in gossip.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Status {
@@ -51,6 +53,10 @@ pub struct ServerMember {
     pub read_replica: bool,
     /// It was started with `-bootstrap`.
     pub bootstrap: bool,
+    /// The highest feature level that its version supports.
+    pub level: Level,
+    /// Curule's own version and commit; empty if it advertises none.
+    pub build: String,
     pub admission: Admission,
 }
 

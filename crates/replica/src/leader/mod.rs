@@ -20,6 +20,7 @@ mod autopilot;
 mod catalog;
 mod config_entries;
 mod feature_gates;
+mod feature_level;
 mod lock_delay;
 mod member;
 mod raft_membership;
@@ -33,10 +34,11 @@ use ::acl::Secret;
 use state::catalog::Node;
 use state::config_entry::Entry;
 use state::session::Session;
-use state::{Command, Effect, Index, Outcome, State};
+use state::{Command, Effect, Index, Level, Outcome, State};
 use wire::time::GoTime;
 
-pub use self::autopilot::{Progress, Report, ServerReport};
+pub use self::autopilot::{CuruleReport, Progress, Report, ServerReport};
+pub(crate) use self::feature_level::Offer;
 pub use self::member::{Admission, Member, ServerMember, Status};
 use self::raft_membership::Step;
 use crate::{Change, Configuration, Error, Moment, number_of};
@@ -58,7 +60,7 @@ const STEPS_MAX: u32 = 64;
 /// A failed server keeps its vote for this long unless the configuration says otherwise.
 pub const DEAD_SERVER_PATIENCE_NS: i64 = 10 * 60 * 1_000_000_000;
 
-/// Settings for the leader's tasks. By default, only the timers run.
+/// Settings for the leader's tasks. By default, only the timers run and the feature level rises.
 #[derive(Debug, Clone)]
 pub struct Settings {
     pub datacenter: String,
@@ -76,6 +78,8 @@ pub struct Settings {
     pub feature_gates: BTreeMap<String, bool>,
     /// How long a failed server keeps its vote without a replacement.
     pub dead_server_patience_ns: i64,
+    /// This server holds the feature level back at this one, also as a follower.
+    pub max_level: Level,
 }
 
 impl Default for Settings {
@@ -89,6 +93,7 @@ impl Default for Settings {
             config_entries: Vec::new(),
             feature_gates: BTreeMap::new(),
             dead_server_patience_ns: DEAD_SERVER_PATIENCE_NS,
+            max_level: Level::LATEST,
         }
     }
 }
@@ -130,11 +135,19 @@ enum Task {
     Catalog,
     ConfigEntries,
     FeatureGates,
+    FeatureLevel,
     RaftMembership,
 }
 
-const TASKS: [Task; 6] =
-    [Task::Acl, Task::ApiGateways, Task::Catalog, Task::ConfigEntries, Task::FeatureGates, Task::RaftMembership];
+const TASKS: [Task; 7] = [
+    Task::FeatureLevel,
+    Task::Acl,
+    Task::ApiGateways,
+    Task::Catalog,
+    Task::ConfigEntries,
+    Task::FeatureGates,
+    Task::RaftMembership,
+];
 
 /// An action for the leader to execute.
 #[derive(Debug)]
@@ -187,6 +200,7 @@ pub(crate) struct Tasks {
     catalog: catalog::Catalog,
     membership: raft_membership::RaftMembership,
     stability: autopilot::Stability,
+    offers: feature_level::Offers,
     /// When each task runs next.
     next_look: BTreeMap<Task, Moment>,
     /// The tasks' pending proposals, by proposal number.
@@ -280,6 +294,19 @@ impl Tasks {
         }
     }
 
+    /// Called for each response of a follower.
+    pub(crate) fn level_offered(&mut self, server: u64, offer: Offer, now: Moment) {
+        if self.offers.note(server, offer, now) {
+            self.look_soon(Task::FeatureLevel, now);
+        }
+    }
+
+    /// Schedules every task, since it may have commands that needed this level.
+    pub(crate) fn level_raised(&mut self, level: Level, now: Moment) -> Notice {
+        self.next_look = TASKS.map(|task| (task, now)).into();
+        Notice::info(format!("the feature level of the cluster is now {level}"))
+    }
+
     /// Called when tokens or policies have changed.
     pub(crate) fn acls_changed(&mut self, now: Moment) {
         self.look_soon(Task::Acl, now.after_ns(RETRY_NS));
@@ -311,8 +338,13 @@ impl Tasks {
         self.next_look.get(&task).is_some_and(|at| *at <= now) && !self.waits(task)
     }
 
+    /// All tasks wait for a new level, and a new level waits for a change of membership. Otherwise an old server could
+    /// be added while the level rises.
     fn waits(&self, task: Task) -> bool {
-        self.proposed.values().any(|proposed| proposed.task == task)
+        self.proposed.values().any(|proposed| match (task, proposed.task) {
+            (_, Task::FeatureLevel) | (Task::FeatureLevel, Task::RaftMembership) => true,
+            (task, pending) => task == pending,
+        })
     }
 
     /// Whether every task has run and no proposal is pending.
@@ -320,7 +352,7 @@ impl Tasks {
         self.proposed.is_empty() && self.next_look.values().all(|at| *at > now)
     }
 
-    /// Runs the tasks that are due and returns their actions.
+    /// Runs the tasks that are due and returns their actions. Commands above the feature level wait until it rises.
     pub(crate) fn due(&mut self, look: &TaskContext<'_>) -> (Vec<Action>, Vec<Notice>) {
         let timer = |command| Action { task: None, about: String::new(), what: ActionKind::Write(command) };
         let mut actions: Vec<Action> = self.sessions.due(look.state, look.now).into_iter().map(timer).collect();
@@ -330,9 +362,19 @@ impl Tasks {
             if self.is_due(task, look.now) {
                 let (found, pause_ns) = self.run(task, look, &mut notices);
                 self.next_look.insert(task, look.now.after_ns(pause_ns));
+                let raises_level = task == Task::FeatureLevel && !found.is_empty();
                 actions.extend(found.into_iter().map(|(what, about)| Action { task: Some(task), about, what }));
+                if raises_level {
+                    break;
+                }
             }
         }
+        actions.retain(|action| match &action.what {
+            ActionKind::Write(command) => {
+                action.task == Some(Task::FeatureLevel) || command.level() <= look.state.level()
+            }
+            ActionKind::Change(_) | ActionKind::ForceLeave(_) => true,
+        });
         (actions, notices)
     }
 
@@ -368,6 +410,11 @@ impl Tasks {
                 let (command, pause_ns) = feature_gates::bootstrap(look, notices);
                 let step = command.map(|command| (command, "failed to bootstrap feature gates".to_owned()));
                 (written(step.into_iter().collect()), pause_ns)
+            }
+            Task::FeatureLevel => {
+                let step = self.offers.raise(look).map(|command| (command, "failed to raise the feature level".into()));
+                let may_rise = look.state.level() < look.settings.max_level;
+                (written(step.into_iter().collect()), if may_rise { CHECK_INTERVAL_NS } else { i64::MAX })
             }
             Task::RaftMembership => {
                 if look.members.is_empty() {
@@ -417,7 +464,7 @@ impl Tasks {
         let config = look.state.autopilot_config().cloned().unwrap_or_default();
         let servers = autopilot::servers(look, &config);
         self.stability.note(&servers, look.now, look.wall);
-        autopilot::report(look, &servers, &self.stability)
+        autopilot::report(look, &servers, &self.stability, &self.offers)
     }
 
     /// Describes an action in a log message.

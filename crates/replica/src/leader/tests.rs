@@ -35,6 +35,8 @@ pub(crate) fn client(name: &str) -> Member {
 pub(crate) fn server(name: &str) -> Member {
     let address: std::net::IpAddr = [10, 0, 1, name.as_bytes()[0]].into();
     let server = ServerMember {
+        level: state::Level::LATEST,
+        build: String::new(),
         address: (address, 8300).into(),
         read_replica: false,
         bootstrap: false,
@@ -187,4 +189,18 @@ fn a_change_that_cannot_be_made_yet_is_tried_again() {
     let report: Report = tasks.report(&scene.look());
     assert_eq!((report.servers.len(), report.failure_tolerance), (3, 1));
     assert_eq!(autopilot::servers(&scene.look(), &Default::default()).len(), 4);
+}
+
+#[test]
+fn a_server_below_the_feature_level_is_not_added() {
+    let run = |level| {
+        let (mut scene, mut newcomer) = (Scene::with_servers(&["a", "b", "c"]), server("d"));
+        newcomer.server.as_mut().unwrap().level = level;
+        scene.members.push(newcomer);
+        let (actions, notices) = Tasks::new(&scene.state, scene.now).due(&scene.look());
+        let is_added = actions.iter().any(|action| matches!(action.what, ActionKind::Change(_)));
+        (is_added, notices.iter().any(|notice| notice.text.contains("it supports feature level 2")))
+    };
+    assert_eq!(run(state::Level::LATEST), (true, false));
+    assert_eq!(run(state::Level::MESH), (false, true));
 }

@@ -4,20 +4,16 @@
 //! Invariants: the step stores everything in one command or nothing, and writes nothing if nothing differs.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use acl::{AllowAll, Authorizer, ForwardedToken, Secret};
 use ca::settings::Common;
 use ca::{Certificate, Csr};
 use state::ca::{Authority, CaCommand, CaRoots, Config, Root, Roots};
-use state::{Command, Index};
+use state::{Command, Index, Level};
 
 use super::provider::{Keys, Provider};
 use super::{STATE_IS_READ_ONLY, SignIntermediate, refused, unix_now};
 use crate::{Error, QueryResult, ReadMode, ReadOptions, Server, wall_clock};
-
-/// How long another server may take to say whether it has a CA.
-const PEER_WAIT: Duration = Duration::from_millis(500);
 
 impl Server {
     /// Applies an operator's configuration, or checks the current one. `primary` has the roots of the primary
@@ -27,6 +23,8 @@ impl Server {
         requested: Option<Config>,
         primary: Option<&Roots>,
     ) -> Result<Common, Error> {
+        // Before a provider is asked to create anything.
+        self.require_level(Level::MESH).await?;
         let _changing = self.shared.ca.changing.lock().await;
         let (stored, index) = {
             let state = self.state();
@@ -54,7 +52,6 @@ impl Server {
 
         let next = successor(&stored, config, root, &provider)?;
         if next != *stored {
-            self.require_peers_with_ca().await?;
             self.write(Command::Ca(CaCommand::replace(index, next)), &AllowAll).await?;
             provider.keep_session(self);
             let event = if is_new { "CA has a new active root" } else { "CA updated" };
@@ -145,23 +142,6 @@ impl Server {
         let roots =
             self.datacenters()?.read_all(primary, &CaRoots {}, &options, Secret::default(), "roots are missing");
         roots.await.map(Some).map_err(|error| refused(format!("failed to get CA roots from primary DC: {error}")))
-    }
-
-    /// Fails during a rolling upgrade from a version without a CA, whose servers cannot apply our command.
-    async fn require_peers_with_ca(&self) -> Result<(), Error> {
-        let client = &self.ca_settings()?.peers;
-        let position = self.position().borrow().clone();
-        for peer in position.configuration.peers.values().filter(|peer| peer.id != self.node_id()) {
-            let Ok(address) = self.address_of(peer).parse() else { continue };
-            // No version has this method. The error says whether the service exists.
-            let probe = client.ask::<_, ()>(address, "ConnectCA.Probe", &CaRoots {}, &AllowAll);
-            if let Ok(Err(Error::Remote(text))) = tokio::time::timeout(PEER_WAIT, probe).await
-                && text.starts_with("rpc: can't find service")
-            {
-                return Err(refused(format!("the server at {address} must be upgraded before the CA can be used")));
-            }
-        }
-        Ok(())
     }
 }
 

@@ -21,14 +21,13 @@ use std::time::Duration;
 
 use acl::{AllowAll, Authorizer, Secret};
 use parking_lot::Mutex;
-use state::ReadSet;
 use state::ca::{CaRoots, Config, Roots};
+use state::{Level, ReadSet};
 use tokio::sync::Notify;
 
 pub use self::endpoint::{ConfigurationGet, ConfigurationSet, STATE_IS_READ_ONLY, Sign, SignIntermediate};
 pub use self::keys::generate_key;
 pub use self::limit::{RATE_LIMITED, is_rate_limited};
-use crate::rpc::RpcClient;
 use crate::{Error, QueryResult, ReadOptions, Server};
 
 /// How long a request waits for the first root of a new cluster.
@@ -44,8 +43,6 @@ pub struct CaSettings {
     pub token_dirs: Vec<PathBuf>,
     /// The current token for requests to the primary datacenter.
     pub replication_token: Box<dyn Fn() -> Secret + Send + Sync>,
-    /// Calls the other servers of this datacenter.
-    pub peers: RpcClient,
 }
 
 /// What a server keeps about the authority outside the replicated state.
@@ -81,6 +78,9 @@ impl Server {
     /// Fails if the service mesh is off. In a new cluster, waits briefly for the first root.
     pub async fn await_ca(&self) -> Result<(), Error> {
         self.require_connect()?;
+        if self.is_leader() {
+            self.require_level(Level::MESH).await?;
+        }
         let (state, mut seen) = (self.state(), ReadSet::default());
         if state.trust_domain(&mut seen).is_none() && self.ca_settings().is_ok() {
             let registration = self.watch(&seen, &state);

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use state::Index;
+use state::{Index, Level};
 
 use crate::{Error, Server};
 
@@ -28,6 +28,9 @@ impl Server {
     }
 
     async fn check_ca_repeatedly(&self) {
+        while self.state().level() < Level::MESH {
+            tokio::time::sleep(RETRY_MIN).await;
+        }
         let (mut retry, mut logged) = (RETRY_MIN, None);
         loop {
             let (pause, primary_index) = match self.check_ca().await {

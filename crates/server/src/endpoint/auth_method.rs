@@ -9,7 +9,7 @@ use state::acl::{
     AclCommand, AuthMethod, AuthMethodBatchDelete, AuthMethodBatchSet, BindingRule, BindingRuleBatchDelete,
     BindingRuleBatchSet, BindingRuleRead,
 };
-use state::{ReadSet, execute};
+use state::{Level, ReadSet, execute};
 
 use super::{Endpoint, fresh_id};
 use crate::auth_method::{binding_rule, token_name_format};
@@ -42,7 +42,10 @@ impl Endpoint for AuthMethodSet {
         let mut method = admit::auth_method(&state, self.auth_method, Lifetimes::default(), true)?;
         drop(state);
         server.shared.verifier.check(&method).await?;
-        token_name_format(&mut method)?;
+        // The default format must not make the request need a higher level.
+        if server.state().level() >= Level::MESH || !method.token_name_format.is_empty() {
+            token_name_format(&mut method)?;
+        }
         let name = method.name.clone();
         let batch = AuthMethodBatchSet { auth_methods: vec![method] };
         let state = server.change_acls(AclCommand::AuthMethodSet(batch)).await?;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use acl::{Authorizer, Need, Resource};
-use replica::leader::{Report, ServerReport};
+use replica::leader::{CuruleReport, Report, ServerReport};
 use serde::{Deserialize, Serialize};
 use wire::time::GoTime;
 
@@ -56,6 +56,8 @@ pub struct State {
     servers: BTreeMap<String, ServerState>,
     leader: String,
     voters: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    feature_level: Option<state::Level>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -66,6 +68,8 @@ struct ServerState {
     state: String,
     stats: Stats,
     health: Health,
+    #[serde(skip_serializing_if = "CuruleReport::is_empty")]
+    curule: CuruleReport,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -127,7 +131,10 @@ impl From<Report> for State {
                 is_leader: server.leader,
                 node_type: if server.read_replica { "read-replica" } else { "voter" }.to_owned(),
             };
-            (server.id, ServerState { server: described, state: state.to_owned(), stats, health })
+            (
+                server.id,
+                ServerState { server: described, state: state.to_owned(), stats, health, curule: server.curule },
+            )
         });
         State {
             healthy: told.healthy,
@@ -135,29 +142,37 @@ impl From<Report> for State {
             servers: servers.collect(),
             leader: leader.unwrap_or_default(),
             voters,
+            feature_level: told.level,
         }
     }
 }
 
 impl From<State> for Report {
     fn from(state: State) -> Self {
-        let servers = state.servers.into_values().map(|ServerState { server, state, stats, health }| ServerReport {
-            id: server.id,
-            name: server.name,
-            address: server.address,
-            version: server.version,
-            serf_status: if server.node_status == "unknown" { "none".to_owned() } else { server.node_status },
-            leader: state == "leader",
-            voter: state == "leader" || state == "voter",
-            read_replica: server.node_type == "read-replica",
-            last_contact: Some(stats.last_contact).filter(|span| *span >= 0),
-            last_index: stats.last_index,
-            last_term: stats.last_term,
-            healthy: health.healthy,
-            stable_since: health.stable_since.unix_nanos(),
-            meta: server.meta,
-        });
-        Report { healthy: state.healthy, failure_tolerance: state.failure_tolerance, servers: servers.collect() }
+        let servers =
+            state.servers.into_values().map(|ServerState { server, state, stats, health, curule }| ServerReport {
+                id: server.id,
+                name: server.name,
+                address: server.address,
+                version: server.version,
+                serf_status: if server.node_status == "unknown" { "none".to_owned() } else { server.node_status },
+                leader: state == "leader",
+                voter: state == "leader" || state == "voter",
+                read_replica: server.node_type == "read-replica",
+                last_contact: Some(stats.last_contact).filter(|span| *span >= 0),
+                last_index: stats.last_index,
+                last_term: stats.last_term,
+                healthy: health.healthy,
+                stable_since: health.stable_since.unix_nanos(),
+                meta: server.meta,
+                curule,
+            });
+        Report {
+            healthy: state.healthy,
+            failure_tolerance: state.failure_tolerance,
+            servers: servers.collect(),
+            level: state.feature_level,
+        }
     }
 }
 
@@ -230,6 +245,7 @@ mod tests {
         let told = Report {
             healthy: true,
             failure_tolerance: 1,
+            level: Some(state::Level::FIRST),
             servers: vec![server("a", true, Some(0)), server("b", false, None)],
         };
         let bytes = wire::msgpack::to_vec(&State::from(told.clone())).unwrap();

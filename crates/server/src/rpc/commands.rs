@@ -34,7 +34,8 @@ pub fn method(command: &Command) -> Option<&'static str> {
         | Command::ManualIps(_)
         | Command::Ca(_)
         | Command::SystemMetadata(_)
-        | Command::FeatureGate(_) => None,
+        | Command::FeatureGate(_)
+        | Command::FeatureLevel(_) => None,
     }
 }
 
@@ -62,7 +63,8 @@ pub(crate) fn pack(command: &Command) -> Result<Vec<u8>, msgpack::Error> {
         | Command::ManualIps(_)
         | Command::Ca(_)
         | Command::SystemMetadata(_)
-        | Command::FeatureGate(_) => msgpack::to_vec(&Empty {}),
+        | Command::FeatureGate(_)
+        | Command::FeatureLevel(_) => msgpack::to_vec(&Empty {}),
     }
 }
 

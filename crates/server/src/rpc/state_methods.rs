@@ -51,6 +51,7 @@ pub(super) fn all() -> Vec<Method> {
         run::<endpoint::LegacyApply>(),
         run::<ChangeTimesOf>(),
         run::<MirrorList>(),
+        run::<crate::digest::StateDigest>(),
         run::<crate::LeaderIndex>(),
         run::<endpoint::AutopilotState>(),
         run::<endpoint::ServerHealth>(),

@@ -43,6 +43,12 @@ fn fingerprint(entry: &Entry) -> u64 {
 }
 
 impl Chronicle {
+    /// The chronicle of an empty log.
+    #[must_use]
+    pub fn new(limits: Limits) -> Self {
+        Chronicle { state: State::new(limits), ..Chronicle::default() }
+    }
+
     /// The raft index of the last entry.
     #[must_use]
     pub fn last(&self) -> u64 {
@@ -90,7 +96,7 @@ impl Chronicle {
             return Ok(event);
         }
         if restore::is_piece(&entry.data) {
-            let (outcome, state) = self.restoring.take(&entry.data, index, Limits::default());
+            let (outcome, state) = self.restoring.take(&entry.data, index, &self.state);
             event.outcome = Some(outcome);
             match state {
                 None => self.state.advance(index),

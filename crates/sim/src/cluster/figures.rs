@@ -32,6 +32,10 @@ pub enum Counter {
     SnapshotsTaken,
     SnapshotsInstalled,
     Restores,
+    Upgrades,
+    Downgrades,
+    /// Levels that were raised while faults were going on.
+    LevelsRaised,
     HandOvers,
     Changes,
     SessionsExpired,

@@ -45,6 +45,9 @@ pub enum Planted {
     LocksOvertake,
     /// Snapshots omit lock-delays.
     DelaysNotInSnapshots,
+    // ---- versions ----
+    /// Old servers offer the newest feature level.
+    LevelsOverstated,
     // ---- bootstrap ----
     /// A promise does not survive a crash.
     PromisesForgotten,
@@ -82,7 +85,7 @@ pub enum RunKind {
 
 impl Planted {
     /// All bugs that must be detected.
-    pub const ALL: [Planted; 27] = [
+    pub const ALL: [Planted; 28] = [
         Planted::Unsynced,
         Planted::BitRot,
         Planted::SnapshotsLie,
@@ -100,6 +103,7 @@ impl Planted {
         Planted::DelaysIgnored,
         Planted::LocksOvertake,
         Planted::DelaysNotInSnapshots,
+        Planted::LevelsOverstated,
         Planted::PromisesForgotten,
         Planted::PromisesTwice,
         Planted::SilenceIsConsent,
@@ -154,6 +158,8 @@ pub struct Rates {
     pub changes: f64,
     /// An archive is restored.
     pub restores: f64,
+    /// A server restarts with another version. If this is set, all servers begin with the oldest.
+    pub version_changes: f64,
 }
 
 impl Rates {
@@ -172,6 +178,7 @@ impl Rates {
         hand_overs: 0.0,
         changes: 0.0,
         restores: 0.0,
+        version_changes: 0.0,
     };
 
     /// A mix of all faults, mild enough that there is usually a leader.
@@ -189,6 +196,7 @@ impl Rates {
         hand_overs: 0.1,
         changes: 0.25,
         restores: 0.04,
+        version_changes: 0.0,
     };
 }
 
@@ -210,8 +218,10 @@ impl Plan {
     #[must_use]
     pub fn of_seed(seed: u64) -> Self {
         let servers = if seed.is_multiple_of(4) { 5 } else { 3 };
-        let rates = Rates::USUAL;
-        Plan { seed, servers, clients: 8, seconds: 40, rates, down_ms: 3000, planted: Planted::Nothing }
+        // Whether an old server may be added is decided from gossip, which these runs do not have.
+        let upgrading = Rates { version_changes: 0.7, changes: 0.0, hand_overs: 0.3, ..Rates::USUAL };
+        let (rates, down_ms) = if seed.is_multiple_of(5) { (upgrading, 500) } else { (Rates::USUAL, 3000) };
+        Plan { seed, servers, clients: 8, seconds: 40, rates, down_ms, planted: Planted::Nothing }
     }
 
     /// A plan with a planted bug and the faults that expose it.
@@ -229,10 +239,11 @@ impl Plan {
             Planted::WildClocks | Planted::ContactMadeUp => Rates { partitions: 0.3, ..calm },
             Planted::AnswersBeforeState | Planted::LocksOvertake => Rates { slow_disks: 0.5, ..calm },
             Planted::DelaysNotInSnapshots => Rates { snapshots: 2.0, crashes: 0.3, ..calm },
+            Planted::LevelsOverstated => Rates { version_changes: 0.3, ..calm },
             _ => calm,
         };
         // More clients make a stale read more likely to be observed.
         let clients = if rates.pauses > 0.0 { 20 } else { 8 };
-        Plan { planted, rates, servers: 3, clients, seconds: 15, ..Plan::of_seed(seed) }
+        Plan { planted, rates, servers: 3, clients, seconds: 15, down_ms: 3000, ..Plan::of_seed(seed) }
     }
 }

@@ -337,7 +337,8 @@ impl World {
             // With a different name and address, the machine cannot be recognized.
             let (name, shown) = if is_strange { (id.clone(), number_of(&id) as u8) } else { (name, shown) };
             let address = address(shown).parse().ok()?;
-            let server = ServerMember { address, read_replica: false, bootstrap: false, admission };
+            let (level, build) = (state::Level::LATEST, String::new());
+            let server = ServerMember { address, read_replica: false, bootstrap: false, level, build, admission };
             let version = "1.22.0".to_owned();
             Some(Member { name, id, address: address.ip(), version, status, server: Some(server) })
         };

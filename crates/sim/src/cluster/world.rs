@@ -8,6 +8,7 @@ mod clients;
 mod ending;
 mod faults;
 mod servers;
+mod versions;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
@@ -17,7 +18,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use replica::{Lease, Moment, Outgoing, Peer, RaftMessage, Replica, SnapshotMeta, Turn};
 use state::kv::Octets;
-use state::{Command, Limits, State};
+use state::{Command, Level, Limits, State};
 
 use crate::cluster::chronicle::Chronicle;
 use crate::cluster::disk::Disk;
@@ -113,6 +114,7 @@ struct Writing {
 struct Server {
     id: String,
     disk: Disk,
+    version: versions::Version,
     replica: Option<Replica>,
     said: Arc<Mutex<Vec<SentMessage>>>,
     lease: Lease,
@@ -148,10 +150,11 @@ struct Server {
 }
 
 impl Server {
-    fn new(id: String, disk: Disk, dice: &mut StdRng) -> Self {
+    fn new(id: String, disk: Disk, level: Level, dice: &mut StdRng) -> Self {
         Server {
             id,
             disk,
+            version: versions::Version::of(level),
             replica: None,
             said: Arc::default(),
             lease: Lease::default(),
@@ -281,8 +284,9 @@ fn peer(id: &str, voter: bool) -> Peer {
 impl World {
     fn new(plan: Plan) -> Self {
         let mut dice = StdRng::seed_from_u64(plan.seed);
+        let level = if plan.rates.version_changes > 0.0 { Level::FIRST } else { Level::LATEST };
         let servers = (0..plan.servers)
-            .map(|at| Server::new(format!("server-{at}"), Disk::new(plan.planted.lie()), &mut dice))
+            .map(|at| Server::new(format!("server-{at}"), Disk::new(plan.planted.lie()), level, &mut dice))
             .collect();
         let mut world = World {
             plan,
@@ -301,7 +305,7 @@ impl World {
             generation: 0,
             quiet: false,
             clients_rest: false,
-            chronicle: Chronicle::default(),
+            chronicle: Chronicle::new(LIMITS),
             linearizable: Linearizable::default(),
             acknowledged: Acknowledged::default(),
             sessions: Sessions::new(TTL_NS),

@@ -24,6 +24,15 @@ fn no_seed_breaks_a_promise() {
 }
 
 #[test]
+fn servers_are_upgraded_and_downgraded_at_any_moment() {
+    let (wrong, figures) = run_seeds(1, 6, |seed| world::run(Plan { clients: 2, ..Plan::of_seed(5 * seed) }));
+    assert_eq!(wrong, [], "{figures}");
+    for what in [Counter::Upgrades, Counter::Downgrades, Counter::LevelsRaised, Counter::Elections, Counter::Restores] {
+        assert!(figures.of(what) > 0, "{what:?}\n{figures}");
+    }
+}
+
+#[test]
 fn there_is_one_cluster_however_it_begins() {
     let (wrong, figures) = run_seeds(1, 10, |seed| founding::run(seed, Planted::Nothing));
     assert_eq!(wrong, [], "{figures}");

@@ -24,7 +24,7 @@ fn a_change_that_is_based_on_an_old_state_is_refused() {
     assert_eq!(replace(&mut state, 0, "a").outcome, Outcome::Done);
     assert!(matches!(replace(&mut state, 0, "b").outcome, Outcome::Failed(_)));
     // The archive of another cluster may have the same indexes.
-    state.restored_at(Index(10));
+    state.restored_at(Index(10), state.level());
     assert!(matches!(replace(&mut state, 1, "b").outcome, Outcome::Failed(_)));
     assert_eq!(state.ca().active_root().unwrap().id, "a");
     assert!(!replace(&mut state, 10, "b").touched.is_empty());

@@ -45,11 +45,8 @@ fn describe(node: &Node) -> RegisterRequest {
 }
 
 /// Restores one record. `at` is the index of the archive, for objects that have none of their own. The indexes of
-/// tables and services are set later, from their own records. Services exported by peers are left out.
+/// tables and services are set later, from their own records.
 pub(crate) fn restore(state: &mut State, at: Index, record: RegisterRequest) {
-    if !record.peer_name.is_empty() {
-        return;
-    }
     if record.changes_node(state.catalog.node(&record.node)) {
         let mut node = record.described_node();
         if node.create_index.is_zero() {

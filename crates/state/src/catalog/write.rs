@@ -9,7 +9,7 @@ use super::index;
 use super::node::{Node, StringMap, fold};
 use super::service::{NodeService, Weights};
 use super::table::Instance;
-use crate::{Apply, Error, Index, State, Topic, coordinate, health, session, virtual_ip};
+use crate::{Apply, Error, Index, Rule, State, Topic, coordinate, health, session, virtual_ip};
 
 /// The check that shows whether gossip sees a node alive.
 pub const SERF_HEALTH: &str = "serfHealth";
@@ -75,7 +75,7 @@ fn refuse_taken_name(state: &State, node: &Node, claim: bool) -> Result<(), Erro
     let Some(holder) = state.catalog.node(&node.node).filter(|holder| holder.id != node.id) else {
         return Ok(());
     };
-    if claim && holder.address == node.address {
+    if claim && holder.address == node.address && state.follows(Rule::ReinstalledNodeKeepsName) {
         return Ok(());
     }
     let alive = state.health.check(&holder.node, SERF_HEALTH).is_some_and(|check| check.status != health::CRITICAL);

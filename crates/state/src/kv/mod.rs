@@ -28,7 +28,7 @@ pub use self::query::{KeyList, KeyQuery, KvGet, KvKeys, KvList};
 pub use self::record::EntryRecord;
 use crate::byte_map::{self, ByteMap};
 pub use crate::octets::Octets;
-use crate::{Apply, Error, Index, Indexes, Outcome, State, Topic, tombstone};
+use crate::{Apply, Error, Index, Indexes, Outcome, Rule, State, Topic, tombstone};
 
 /// How many entries a snapshot loads into the cache at a time.
 const PREFETCHED: usize = 32;
@@ -297,13 +297,15 @@ pub(crate) enum Holder {
 
 /// Writes an entry, and returns it as stored.
 ///
-/// A plain write keeps the lock's holder and `LockIndex`. In Consul, it resets `LockIndex` to zero.
+/// A plain write keeps the lock's holder.
 pub(crate) fn set(state: &mut State, apply: &mut Apply, mut entry: Entry, holder: Holder) -> Arc<Entry> {
     let existing = state.kv.get(&entry.key);
     entry.create_index = existing.map_or(apply.index, |existing| existing.create_index);
     if holder == Holder::Keep {
-        let lock = existing.map(|existing| (Arc::clone(&existing.session), existing.lock_index));
-        (entry.session, entry.lock_index) = lock.unwrap_or_default();
+        entry.session = existing.map(|existing| Arc::clone(&existing.session)).unwrap_or_default();
+        if state.follows(Rule::PlainWriteKeepsLockIndex) {
+            entry.lock_index = existing.map_or(0, |existing| existing.lock_index);
+        }
     }
     if let Some(existing) = existing
         && existing.same_content(&entry)

@@ -157,10 +157,20 @@ impl Table {
 /// The command that turns assignment on, unless it is on.
 #[must_use]
 pub fn enabling(state: &State) -> Option<Command> {
-    (!is_enabled(state)).then(|| Command::SystemMetadata(SystemMetadataRequest::set(ENABLED, "true".into())))
+    (!is_enabled(state)).then(marker)
 }
 
-fn is_enabled(state: &State) -> bool {
+pub(crate) fn marker() -> Command {
+    Command::SystemMetadata(SystemMetadataRequest::set(ENABLED, "on".into()))
+}
+
+/// Whether this is the marker as the release of level 2 wrote it. Later releases write another value.
+#[must_use]
+pub fn is_marker_of_level_2_release(command: &Command) -> bool {
+    matches!(command, Command::SystemMetadata(set) if set.entry.key == ENABLED && set.entry.value == "true")
+}
+
+pub(crate) fn is_enabled(state: &State) -> bool {
     state.system_metadata(ENABLED).is_some()
 }
 

@@ -157,7 +157,7 @@ fn simulate(seed: u64) -> Vec<Reset> {
             0 => (may, scope) = (Except(dice.pick(&NAMES)), scope + 1),
             1 => {
                 state = states[dice.below(states.len())].clone();
-                state.restored_at(index);
+                state.restored_at(index, state.level());
                 states.push(state.clone());
                 (history, published) = (History::starting_at(index), History::starting_at(index));
             }

@@ -67,6 +67,7 @@ class Servers extends View {
               <th class="right">Entries behind</th>
               <th>Last contact</th>
               <th>Version</th>
+              <th>Data</th>
             </tr>
           </thead>
           <tbody>
@@ -80,7 +81,8 @@ class Servers extends View {
                 <td>${copyable(server.Address)}</td>
                 <td class="right">${server.Leader ? "–" : number(Math.max(0, newest - server.LastIndex))}</td>
                 <td>${server.Leader ? "–" : brief(facts.LastContact ?? "")}</td>
-                <td>${facts.Version ?? ""}</td>
+                <td>${version(facts)}</td>
+                <td>${comparison(facts.Curule?.StateDigest)}</td>
               </tr>`;
             })}
           </tbody>
@@ -88,10 +90,23 @@ class Servers extends View {
       </div>
       <dl class="facts">
         <div><dt>newest entry of the log</dt><dd>${number(newest)}</dd></div>
+        ${state.FeatureLevel ? html`<div><dt>feature level</dt><dd>${state.FeatureLevel}</dd></div>` : null}
         <div><dt>datacenters</dt><dd>${/** @type {string[]} */ (this.data["datacenters"]).join(", ")}</dd></div>
       </dl>
     `;
   }
+}
+
+/** @param {{ Version?: string, Curule?: { Build: string, MaxFeatureLevel: number | null } }} server */
+function version({ Version, Curule }) {
+  const name = Curule?.Build ? `Curule ${Curule.Build}` : (Version ?? "");
+  return Curule?.MaxFeatureLevel ? `${name}, level ${Curule.MaxFeatureLevel}` : name;
+}
+
+/** Whether a server has the same data as the others. @param {{ Differences: string[] } | null | undefined} digest */
+function comparison(digest) {
+  if (!digest) return "–";
+  return digest.Differences.length ? badge("critical", `differs: ${digest.Differences.join(", ")}`) : "equal";
 }
 
 /** What happens if servers fail. @param {number} voters @param {number} spare */

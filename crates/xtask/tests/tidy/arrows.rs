@@ -52,6 +52,9 @@ const TEST_CRATES: &[(&str, &[&str])] = &[
     ("xtask", &["conformance"]),
 ];
 
+/// The tests of the program falsify a log, which needs its format.
+const ONLY_IN_TESTS: (&str, &str) = ("curule", "disk");
+
 #[test]
 fn crates_use_only_what_lies_below_them() {
     let mut wrong = Vec::new();
@@ -62,7 +65,8 @@ fn crates_use_only_what_lies_below_them() {
             continue;
         };
         for used in package.dependencies.iter().filter(|used| used.ours) {
-            let proves = used.dev && TEST_CRATES.iter().any(|(name, _)| *name == used.name);
+            let is_test_crate = TEST_CRATES.iter().any(|(name, _)| *name == used.name);
+            let proves = used.dev && (is_test_crate || (&*package.name, &*used.name) == ONLY_IN_TESTS);
             if !proves && !allowed.contains(&used.name.as_str()) {
                 wrong.push(format!("{} must not use {}", package.name, used.name));
             }

@@ -232,7 +232,19 @@ fn process_stats(api: &Api) -> BTreeMap<&'static str, BTreeMap<&'static str, Str
             ]),
         ),
     ]);
+    stats.insert("curule", curule_stats(api));
     stats.extend(server_stats(api));
+    stats
+}
+
+/// Curule's own version. Only servers know the level of the cluster.
+fn curule_stats(api: &Api) -> BTreeMap<&'static str, String> {
+    let mut stats = BTreeMap::from([
+        ("version", api.settings.curule.version.to_owned()),
+        ("commit", api.settings.curule.commit.to_owned()),
+        ("supported_feature_level", state::Level::LATEST.to_string()),
+    ]);
+    stats.extend(api.cluster.server().map(|server| ("feature_level", server.state().level().to_string())));
     stats
 }
 

@@ -7,6 +7,7 @@ use go::flags::{Flag, Kind};
 use go::quote;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use server::leader::CuruleReport;
 use wire::duration::GoDuration;
 
 use crate::cli::client::{CLIENT, Request, SERVER};
@@ -176,6 +177,8 @@ struct State {
     redundancy_zones: BTreeMap<String, Zone>,
     #[serde(skip_serializing_if = "Option::is_none")]
     upgrade: Option<Upgrade>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    feature_level: Option<state::Level>,
 }
 
 #[derive(Debug, Default, Deserialize, Serialize)]
@@ -200,6 +203,8 @@ struct Server {
     status: String,
     meta: Option<BTreeMap<String, String>>,
     node_type: String,
+    #[serde(skip_serializing_if = "CuruleReport::is_empty")]
+    curule: CuruleReport,
 }
 
 #[derive(Debug, Default, Deserialize, Serialize)]
@@ -286,6 +291,9 @@ impl State {
         if let Some(upgrade) = &self.upgrade {
             out.push_str(&upgrade.pretty());
         }
+        if let Some(level) = self.feature_level {
+            let _ = writeln!(out, "Feature Level:                {level}");
+        }
         out.push_str("Servers:\n");
         for server in self.servers.iter().flat_map(BTreeMap::values) {
             out.push_str(&server.pretty());
@@ -339,6 +347,25 @@ impl Server {
         }
         if self.read_replica {
             line("Read Replica:", "true");
+        }
+        if !self.curule.build.is_empty() {
+            line("Curule:", &self.curule.build);
+        }
+        if let Some(level) = self.curule.max_feature_level {
+            line("Max Level:", &level.to_string());
+        }
+        match &self.curule.state_digest {
+            Some(digest) if digest.differences.is_empty() => {
+                line("State Digest:", &format!("equal at index {}", digest.index))
+            }
+            Some(digest) => {
+                line(
+                    "State Digest:",
+                    &format!("DIFFERENT at index {}: {}", digest.index, digest.differences.join(", ")),
+                );
+            }
+            None if !self.curule.is_empty() => line("State Digest:", "not compared"),
+            None => {}
         }
         let meta: Vec<_> = self.meta.iter().flatten().collect();
         if !meta.is_empty() {

@@ -20,6 +20,7 @@ fn agent() -> AgentTags {
         node_id: "209c650f-c360-79a3-add0-5169b984369e".into(),
         protocol: 2,
         build: "1.22.0dev:".into(),
+        extra: Tags::new(),
     }
 }
 

@@ -3,6 +3,7 @@
 pub mod acknowledged;
 pub mod equal_states;
 pub mod leases;
+pub mod levels;
 pub mod linearizable;
 pub mod locks;
 pub mod majority_leads;

@@ -3,7 +3,7 @@
 use super::{QUIET, SECOND, TTL_NS, Ticket, World};
 use crate::cluster::disk::DiskFault;
 use crate::cluster::invariants::linearizable::Action;
-use crate::cluster::invariants::{equal_states, recovery};
+use crate::cluster::invariants::{equal_states, levels, recovery};
 use crate::cluster::plan::Planted;
 
 impl World {
@@ -12,6 +12,7 @@ impl World {
     pub(super) fn check_recovery(&mut self) {
         self.quiet = true;
         self.blocked.clear();
+        self.finish_upgrade();
         for server in &mut self.servers {
             server.down_until = 0;
             server.paused_until = 0;
@@ -38,6 +39,7 @@ impl World {
         let members = self.servers.iter().enumerate().filter(|(_, server)| configuration.peer(&server.id).is_some());
         let members: Vec<_> = members.map(|(at, server)| (at, server.published.clone())).collect();
         self.judge(recovery::settled(leader, &self.chronicle.state, &members));
+        self.judge(levels::settled(&self.chronicle.state));
         for (at, state) in members {
             let index = self.servers[at].looked;
             self.judge(equal_states::look(&self.chronicle, at, index, &state));

@@ -70,6 +70,9 @@ impl World {
         if self.happens(rates.changes) {
             self.change_configuration();
         }
+        if self.happens(rates.version_changes) {
+            self.change_version(at);
+        }
         if self.happens(rates.restores) {
             self.restore();
         }

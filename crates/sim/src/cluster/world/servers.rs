@@ -9,13 +9,13 @@ use replica::{
     Configuration, Error, Lease, LogStore, Moment, NoProbe, Outbox, Outgoing, ProposalId, RaftMessage, Replica,
     Settings, SnapshotMeta, Timing, codec, message, number_of,
 };
-use state::{State, Topic, Touched};
+use state::{Level, State, Topic, Touched};
 
 use super::{Delivery, LIMITS, MILLISECOND, Request, SentMessage, SimOutbox, Unpublished, Waiting, World};
 use crate::cluster::figures::Counter;
 use crate::cluster::invariants::equal_states::bytes_of;
 use crate::cluster::invariants::linearizable::Action;
-use crate::cluster::invariants::{equal_states, recovery};
+use crate::cluster::invariants::{equal_states, levels, recovery};
 use crate::cluster::plan::Planted;
 
 /// A server's state is compared with the chronicle's once in this many turns.
@@ -42,7 +42,7 @@ impl World {
         let now = self.local(at);
         // With this planted bug, the server believes that it started long ago, so it votes at once.
         let opened_at = if self.is_planted(Planted::VotesAtOnce) { Moment(now.0.saturating_sub(1 << 30)) } else { now };
-        let seed = self.dice.random();
+        let (seed, tasks) = (self.dice.random(), self.task_settings(at));
         let server = &mut self.servers[at];
         let settings = Settings {
             id: server.id.clone(),
@@ -55,7 +55,8 @@ impl World {
         let post = SimOutbox { said: Arc::clone(&server.said), disk: server.disk.clone() };
         let opened = Replica::open(server.disk.open(), settings, opened_at, Box::new(NoProbe), Box::new(post));
         let verdict = recovery::started(at, opened.as_ref().map(drop));
-        if let Ok((replica, _)) = opened {
+        if let Ok((mut replica, _)) = opened {
+            replica.set_tasks(tasks);
             server.lease = replica.lease();
             server.published = replica.state().clone();
             server.has_caught_up = replica.has_caught_up();
@@ -198,6 +199,7 @@ impl World {
             }
         };
         self.look_at_log(at, &turn.touched);
+        self.judge(levels::look(at, self.servers[at].version.supported, &state));
         let server = &self.servers[at];
         let takes = server.append_ns * (server.disk.appends() - appends);
         self.say(at, said, appends, takes);
@@ -258,6 +260,10 @@ impl World {
             };
             self.note(Counter::Committed, [entry.index, entry.term]);
             self.acknowledged.applied(&event);
+            self.judge(levels::applied(&event, &self.chronicle.state));
+            if self.chronicle.state.level() > event.before.level() && !self.quiet {
+                self.figures.count(Counter::LevelsRaised);
+            }
             let expired = self.sessions.applied(&event, &self.chronicle.state);
             let given = self.locks.applied(&event, &self.chronicle.state);
             for (what, count) in [(Counter::SessionsExpired, expired), (Counter::LocksGiven, given)] {
@@ -399,6 +405,10 @@ impl World {
         }
         let mut bytes = Vec::new();
         let _ = codec::write_state(state, &mut bytes);
+        // A level's record has the same bytes as its command.
+        if state.level() >= Level::RECORDED {
+            bytes.extend(codec::encode(&state.level().command()).unwrap_or_default());
+        }
         bytes
     }
 }

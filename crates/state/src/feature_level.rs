@@ -1,0 +1,173 @@
+//! The feature level of a cluster: which commands its log may hold, and by which rules they are applied.
+//!
+//! Invariants:
+//! - The level changes only through the log, and never falls. A restored archive does not change it.
+//! - The rules of a released level never change. A new command, field or rule needs a new level.
+//! - Up to level 2, logs and snapshots hold nothing that the release of that level cannot read.
+//!
+//! Not here: when the level is raised (`replica::leader`), and what differs between levels (`rules.rs`).
+
+use std::fmt;
+
+use acl::{Authorizer, Need, Resource};
+use serde::{Deserialize, Serialize};
+
+use crate::acl::AclCommand;
+use crate::catalog::NodeService;
+use crate::config_entry::{Body, ConfigEntryRequest};
+use crate::{Command, Error, Outcome, State, kv, txn, virtual_ip};
+
+/// A feature level. Other servers may advertise levels that this version does not know.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Level(pub u64);
+
+impl Level {
+    /// Every log begins at this level.
+    pub const FIRST: Level = Level(1);
+    /// Adds the service mesh, multi-port services, feature gates and keys that are not UTF-8. It has no record of its
+    /// own: it begins with the marker that turns virtual IPs on.
+    pub const MESH: Level = Level(2);
+    /// From here on, the log and the snapshots record the level.
+    pub const RECORDED: Level = Level(3);
+    /// The highest level that this version supports.
+    pub const LATEST: Level = Level::RECORDED;
+
+    /// The command that raises a cluster to this level.
+    #[must_use]
+    pub fn command(self) -> Command {
+        if self == Level::MESH { virtual_ip::marker() } else { Command::FeatureLevel(self) }
+    }
+
+    fn required_if(self, is_used: bool) -> Level {
+        if is_used { self } else { Level::FIRST }
+    }
+}
+
+impl Default for Level {
+    fn default() -> Self {
+        Level::LATEST
+    }
+}
+
+impl fmt::Display for Level {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl State {
+    #[must_use]
+    pub fn level(&self) -> Level {
+        self.level
+    }
+
+    /// Applies all further commands by the rules of at least this level.
+    pub fn raise_level(&mut self, level: Level) {
+        self.level = self.level.max(level);
+    }
+
+    /// The level that the records prove, if none of them names one.
+    pub(crate) fn implied_level(&self) -> Level {
+        let has_gates = self.feature_gate_policy().is_some();
+        Level::MESH.required_if(virtual_ip::is_enabled(self) || has_gates || !self.restored.is_zero())
+    }
+}
+
+pub(crate) fn authorize(may: &dyn Authorizer) -> Result<(), Error> {
+    Ok(may.require(Need::write(Resource::Operator))?)
+}
+
+/// Returns [`Outcome::Done`].
+pub(crate) fn apply(state: &mut State, level: Level) -> Outcome {
+    state.raise_level(level);
+    Outcome::Done
+}
+
+impl Command {
+    /// The lowest level whose servers understand all of this command. Older ones would stop, or drop a field.
+    #[must_use]
+    pub fn level(&self) -> Level {
+        match self {
+            Command::Deregister(_)
+            | Command::Session(_)
+            | Command::Tombstone(_)
+            | Command::CoordinateBatchUpdate(_)
+            | Command::PreparedQuery(_)
+            | Command::Autopilot(_) => Level::FIRST,
+            Command::Register(request) => highest(request.service.as_deref().map(of_service)),
+            Command::Kvs(request) => of_key(&request.dir_ent.key),
+            Command::Txn(request) => highest(request.ops.iter().map(of_operation)),
+            Command::ConfigEntry(request) => of_config_entry(request),
+            Command::Acl(command) => of_acl(command),
+            Command::Intention(_)
+            | Command::ManualIps(_)
+            | Command::Ca(_)
+            | Command::SystemMetadata(_)
+            | Command::FeatureGate(_) => Level::MESH,
+            Command::FeatureLevel(level) => *level,
+        }
+    }
+}
+
+fn highest(levels: impl IntoIterator<Item = Level>) -> Level {
+    levels.into_iter().max().unwrap_or(Level::FIRST)
+}
+
+fn of_key(key: &kv::Key) -> Level {
+    Level::MESH.required_if(str::from_utf8(key).is_err())
+}
+
+fn of_service(service: &NodeService) -> Level {
+    Level::MESH.required_if(!service.ports.is_empty())
+}
+
+fn of_operation(operation: &txn::Op) -> Level {
+    let txn::Op { kv, service, node: _, check: _, session: _ } = operation;
+    highest(kv.iter().map(|op| of_key(&op.dir_ent.key)).chain(service.iter().map(|op| of_service(&op.service))))
+}
+
+fn of_config_entry(request: &ConfigEntryRequest) -> Level {
+    match &request.entry.body {
+        Body::ExportedServices(_)
+        | Body::FileSystemCertificate(_)
+        | Body::IngressGateway(_)
+        | Body::JwtProvider(_)
+        | Body::ProxyDefaults(_)
+        | Body::SamenessGroup(_)
+        | Body::ServiceDefaults(_)
+        | Body::ServiceIntentions(_)
+        | Body::ServiceResolver(_)
+        | Body::ServiceRouter(_)
+        | Body::ServiceSplitter(_)
+        | Body::TerminatingGateway(_) => Level::FIRST,
+        Body::Mesh(mesh) => {
+            let mut directions = mesh.tls.iter().flat_map(|tls| tls.incoming.iter().chain(&tls.outgoing));
+            Level::MESH.required_if(directions.any(|tls| !tls.ecdh_curves.is_empty()))
+        }
+        Body::ApiGateway(_)
+        | Body::BoundApiGateway(_)
+        | Body::HttpRoute(_)
+        | Body::InlineCertificate(_)
+        | Body::TcpRoute(_) => Level::MESH,
+    }
+}
+
+fn of_acl(command: &AclCommand) -> Level {
+    match command {
+        AclCommand::TokenSet(batch) => Level::MESH.required_if(batch.tokens.iter().any(|token| !token.name.is_empty())),
+        AclCommand::AuthMethodSet(batch) => {
+            Level::MESH.required_if(batch.auth_methods.iter().any(|method| !method.token_name_format.is_empty()))
+        }
+        AclCommand::Legacy(_)
+        | AclCommand::Bootstrap(_)
+        | AclCommand::TokenDelete(_)
+        | AclCommand::PolicySet(_)
+        | AclCommand::PolicyDelete(_)
+        | AclCommand::RoleSet(_)
+        | AclCommand::RoleDelete(_)
+        | AclCommand::BindingRuleSet(_)
+        | AclCommand::BindingRuleDelete(_)
+        | AclCommand::AuthMethodDelete(_) => Level::FIRST,
+    }
+}
