@@ -10,8 +10,9 @@ use state::acl::AclCommand;
 use state::ca::CaCommand;
 use state::catalog::RegisterRequest;
 use state::config_entry::{ConfigEntryRequest, Entry, KINDS, Op};
-use state::kv::EntryRecord;
+use state::kv::{EntryRecord, Key};
 use state::snapshot::{Foreign, Record, Restore};
+use state::tombstone::Tombstone;
 use state::{Command, Index, Level, Limits, State};
 use wire::log_entry::{self, MessageType};
 use wire::msgpack::{self, RawValue};
@@ -208,6 +209,15 @@ struct IndexRow {
     value: Index,
 }
 
+/// Consul reads and writes `ModifyIndex`. The releases of levels 1 and 2 use `Index`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct TombstoneRow {
+    key: Key,
+    index: Index,
+    modify_index: Index,
+}
+
 /// Writes a state as `state.bin` of an archive, which Consul reads as well.
 pub fn write_state(state: &State, out: &mut dyn Write) -> Result<(), Error> {
     write_records(header(state), state.records(), out)
@@ -234,13 +244,22 @@ pub(crate) fn write_records(
     Ok(())
 }
 
+/// The msgpack body of a record.
+pub fn record_body(record: Record) -> Result<Vec<u8>, Error> {
+    let mut out = Vec::new();
+    write_records(state_bin::Header { last_index: 0 }, std::iter::once(record), &mut out)?;
+    Ok(out.split_off(msgpack::skip_value(&out)? + 1))
+}
+
 fn write_record(writer: &mut state_bin::Writer<&mut dyn Write>, record: Record) -> Result<(), Error> {
     match record {
         Record::Register(request) => writer.write(MessageType::REGISTER, &request),
         Record::Coordinates(batch) => writer.write(MessageType::COORDINATE_BATCH_UPDATE, &batch),
         Record::Session(session) => writer.write(MessageType::SESSION, &session),
         Record::Kv(entry) => writer.write(MessageType::KVS, &EntryRecord::from(&*entry)),
-        Record::Tombstone(stone) => writer.write(MessageType::TOMBSTONE, &stone),
+        Record::Tombstone(Tombstone { key, index }) => {
+            writer.write(MessageType::TOMBSTONE, &TombstoneRow { key, index, modify_index: index })
+        }
         Record::PreparedQuery(query) => writer.write(MessageType::PREPARED_QUERY, &query),
         Record::Autopilot(config) => writer.write(MessageType::AUTOPILOT, &config),
         Record::ConfigEntry(entry) => {
@@ -308,7 +327,10 @@ fn read_record(kind: MessageType, body: &[u8], no_session: &Arc<str>) -> Result<
         MessageType::KVS => {
             Record::Kv(Arc::new(msgpack::Decoder::new(body).decode::<EntryRecord<'_>>()?.into_entry(no_session)))
         }
-        MessageType::TOMBSTONE => Record::Tombstone(value(body)?),
+        MessageType::TOMBSTONE => {
+            let TombstoneRow { key, index, modify_index } = value(body)?;
+            Record::Tombstone(Tombstone { key, index: index.max(modify_index) })
+        }
         MessageType::PREPARED_QUERY => Record::PreparedQuery(value(body)?),
         MessageType::AUTOPILOT => Record::Autopilot(value(body)?),
         // Entries of unsupported kinds are preserved unchanged.

@@ -21,8 +21,9 @@ pub struct Extracted {
     pub snapshot: Option<PathBuf>,
     /// How many entries of the log came after it.
     pub entries: u64,
-    /// Counts of unsupported entries, by kind. They are not included in the archive.
+    /// Counts of unsupported entries, records and fields.
     pub passed_over: BTreeMap<String, u64>,
+    pub warning: Option<String>,
 }
 
 /// Writes the state of a stopped Consul server as an archive. Its data directory is only read.
@@ -38,8 +39,9 @@ pub fn extract_consul_archive(data_dir: &Path, out: &mut dyn Write) -> Result<Ex
     let meta = archive::SnapshotMeta::new(replayed.index, replayed.term, taken_ms, servers, changed);
     archive::write(out, &meta.with_size(body.len() as u64), &body[..], taken_ms / 1000)
         .map_err(|error| error.to_string())?;
+    let warning = replayed.warning();
     let (index, entries, passed_over) = (replayed.index, replayed.entries, replayed.passed_over);
-    Ok(Extracted { index, snapshot, entries, passed_over })
+    Ok(Extracted { index, snapshot, entries, passed_over, warning })
 }
 
 /// Encodes a state as an archive.

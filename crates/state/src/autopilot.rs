@@ -4,7 +4,7 @@ use acl::{Authorizer, Need, Resource};
 use serde::{Deserialize, Serialize};
 use wire::duration::GoDuration;
 
-use crate::{Apply, Error, Found, Index, Indexes, Outcome, Query, ReadSet, State, Topic};
+use crate::{Apply, Error, Found, Index, Indexes, Outcome, Query, ReadSet, Rule, State, Topic};
 
 /// The settings of autopilot (`structs.AutopilotConfig`). Durations are strings in JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,7 +101,7 @@ pub(crate) fn apply(state: &mut State, apply: &mut Apply, request: AutopilotSetC
     let create_index = existing.map_or(apply.index, |config| config.create_index);
     let stored = existing.map(|config| config.modify_index).unwrap_or_default();
     let config = Config { create_index, modify_index: stored, ..request.config };
-    if existing == Some(&config) {
+    if existing == Some(&config) && state.follows(Rule::UnchangedObjectKeepsIndex) {
         return Outcome::Decided(true);
     }
     state.autopilot.config = Some(Config { modify_index: apply.index, ..config });

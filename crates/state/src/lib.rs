@@ -21,6 +21,7 @@ pub mod ca;
 pub mod catalog;
 mod command;
 pub mod config_entry;
+pub mod consul;
 pub mod coordinate;
 pub mod discovery_chain;
 mod error;
@@ -64,6 +65,8 @@ pub struct State {
     /// The index of the last restore from an archive; zero if there was none.
     restored: Index,
     level: Level,
+    /// Set while the log of this version of Consul is replayed. Its rules then replace those of the level.
+    consul: Option<consul::Version>,
     /// Consul's `index` table: highest index per table and per service.
     pub(crate) indexes: Indexes,
     pub(crate) catalog: catalog::Table,

@@ -3,6 +3,7 @@
 //! A log entry is a request, not a result. If a rule moves a `ModifyIndex` differently, each later check-and-set has
 //! another outcome. So no rule is ever changed: a new one is added here, and starts at a new level.
 
+use crate::consul::Version;
 use crate::{Level, State};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,16 +18,69 @@ pub(crate) enum Rule {
     RestoreRaisesIndexes,
     /// A restore keeps the nodes and services that Consul imported from peers.
     RestoreKeepsImportedServices,
+    /// Writing the same value to a key does not move its `ModifyIndex`.
+    UnchangedKeyKeepsIndex,
+    /// The same for config entries, ACL objects, prepared queries and settings.
+    UnchangedObjectKeepsIndex,
+    /// Otherwise, a check that differs only in fields like `Type` is stored, with its old `ModifyIndex`.
+    UnchangedCheckIsNotStored,
+    /// A node whose name differs only in case is unchanged.
+    NodeNamesIgnoreCase,
+    /// A node with another locality has changed.
+    NodeLocalityIsCompared,
+    /// A service with another locality or socket path has changed.
+    ServiceLocalityIsCompared,
+    /// The index in a lock request says when it was made (see `session::lock_delay`).
+    LockNamesRequestIndex,
+    /// Otherwise, a transaction goes on if it cannot store a service.
+    RefusedServiceFailsTxn,
+    /// The same for a check-and-set of a node or a check that has the expected index.
+    RefusedCasFailsTxn,
+    /// Checks of the type `session` show whether a session exists.
+    SessionChecks,
+    /// Config entries give their service a virtual IP.
+    EntriesHaveVirtualIps,
+    /// Built-in policies have the rules that this program gives them.
+    BuiltinPoliciesAreOurs,
+    /// Otherwise, the leader gives a legacy token its accessor and its policy in a later command.
+    LegacyTokensAreComplete,
+    /// The CA has one key, which is replaced together with its roots.
+    CaHasOneKey,
+}
+
+impl Rule {
+    /// The first feature level and the first version of Consul with this rule.
+    fn since(self) -> (Level, Option<[u64; 3]>) {
+        match self {
+            Rule::UnchangedKeyKeepsIndex => (Level::FIRST, Some([1, 6, 0])),
+            Rule::RefusedServiceFailsTxn => (Level::FIRST, Some([1, 8, 0])),
+            Rule::UnchangedCheckIsNotStored => (Level::FIRST, Some([1, 9, 0])),
+            Rule::NodeNamesIgnoreCase => (Level::FIRST, Some([1, 11, 4])),
+            Rule::EntriesHaveVirtualIps => (Level::MESH, Some([1, 16, 0])),
+            Rule::SessionChecks => (Level::FIRST, Some([1, 21, 0])),
+            Rule::UnchangedObjectKeepsIndex
+            | Rule::NodeLocalityIsCompared
+            | Rule::ServiceLocalityIsCompared
+            | Rule::LockNamesRequestIndex
+            | Rule::RefusedCasFailsTxn
+            | Rule::BuiltinPoliciesAreOurs
+            | Rule::LegacyTokensAreComplete
+            | Rule::CaHasOneKey => (Level::FIRST, None),
+            Rule::PlainWriteKeepsLockIndex
+            | Rule::TreeDeleteMovesTombstones
+            | Rule::ReinstalledNodeKeepsName
+            | Rule::RestoreRaisesIndexes => (Level::MESH, None),
+            Rule::RestoreKeepsImportedServices => (Level::RECORDED, None),
+        }
+    }
 }
 
 impl State {
     pub(crate) fn follows(&self, rule: Rule) -> bool {
-        match rule {
-            Rule::PlainWriteKeepsLockIndex
-            | Rule::TreeDeleteMovesTombstones
-            | Rule::ReinstalledNodeKeepsName
-            | Rule::RestoreRaisesIndexes => self.level >= Level::MESH,
-            Rule::RestoreKeepsImportedServices => self.level >= Level::RECORDED,
+        let (level, consul) = rule.since();
+        match self.consul {
+            None => self.level >= level,
+            Some(version) => consul.is_some_and(|first| version >= Version(first)),
         }
     }
 }

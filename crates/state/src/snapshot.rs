@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::consul::ConsulState;
 use crate::{
     Index, Level, State, acl, autopilot, ca, catalog, config_entry, coordinate, feature_gate, intention, kv,
     prepared_query, session, system_metadata, tombstone, virtual_ip,
@@ -186,6 +187,13 @@ impl Restore {
             Record::Index { name, value } => state.indexes.restore(&name, value),
             Record::Foreign(foreign) => state.foreign.push_back(foreign),
         }
+    }
+
+    /// The state of a Consul server, to apply its log to.
+    #[must_use]
+    pub fn finish_for_consul(mut self) -> ConsulState {
+        let intentions = intention::LegacyTable::of(std::mem::take(&mut self.legacy_intentions));
+        ConsulState::new(self.finish(), intentions)
     }
 
     /// The restored state.

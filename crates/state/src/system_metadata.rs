@@ -8,7 +8,7 @@ use acl::{Authorizer, Need, Resource};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use crate::{Apply, Error, Index, Indexes, Level, Outcome, State, virtual_ip};
+use crate::{Apply, Error, Index, Indexes, Level, Outcome, Rule, State, virtual_ip};
 
 /// A metadata entry (`structs.SystemMetadataEntry`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,9 +70,10 @@ impl SystemMetadataRequest {
 pub(crate) fn apply(state: &mut State, apply: &mut Apply, request: SystemMetadataRequest) -> Outcome {
     let SystemMetadataRequest { op, entry, .. } = request;
     let existing = state.system_metadata.facts.get(&entry.key).cloned();
+    let is_same = existing.as_ref().is_some_and(|existing| existing.value == entry.value);
     match op.as_str() {
         UPSERT if entry.key.is_empty() => return Outcome::Failed(Error::failed("missing key on system metadata")),
-        UPSERT if existing.as_ref().is_some_and(|existing| existing.value == entry.value) => return Outcome::Done,
+        UPSERT if is_same && state.follows(Rule::UnchangedObjectKeepsIndex) => return Outcome::Done,
         UPSERT => {
             let create_index = existing.map_or(apply.index, |existing| existing.create_index);
             let fact = MetadataEntry { create_index, modify_index: apply.index, ..entry };

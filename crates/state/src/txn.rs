@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::catalog::{Node, NodeService, Permit};
 use crate::health::HealthCheck;
 use crate::session::Session;
-use crate::{Apply, Error, Found, Outcome, Query, ReadSet, State, Topic, catalog, health, kv, session};
+use crate::{Apply, Error, Found, Outcome, Query, ReadSet, Rule, State, Topic, catalog, health, kv, session};
 
 /// An operation on a node, service or check.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -434,6 +434,11 @@ fn kv_result(entry: &Arc<kv::Entry>, show: ResultDetail) -> TxnResult {
     TxnResult { kv: Some(entry), ..TxnResult::default() }
 }
 
+/// The result of an operation whose record could not be stored.
+fn refused(state: &State, rule: Rule, error: Error) -> Result<Vec<TxnResult>, Error> {
+    if state.follows(rule) { Err(error) } else { Ok(Vec::new()) }
+}
+
 fn run_node(state: &mut State, apply: &mut Apply, op: NodeOp) -> Result<Vec<TxnResult>, Error> {
     let (name, id) = (op.node.node.clone(), op.node.id.clone());
     let stale = |what: &str| Error::failed(format!("failed to {what} node {name:?}, index is stale"));
@@ -445,7 +450,9 @@ fn run_node(state: &mut State, apply: &mut Apply, op: NodeOp) -> Result<Vec<TxnR
             if !catalog::as_expected(current, op.node.modify_index) {
                 return Err(stale("set"));
             }
-            catalog::put_node(state, apply, op.node)?;
+            if let Err(error) = catalog::put_node(state, apply, op.node) {
+                return refused(state, Rule::RefusedCasFailsTxn, error);
+            }
         }
         Verb::Delete => {
             catalog::remove_node(state, apply, &name);
@@ -472,13 +479,14 @@ fn run_service(state: &mut State, apply: &mut Apply, op: ServiceOp) -> Result<Ve
     let stale = |what: &str| Error::failed(format!("failed to {what} service {id:?} on node {node:?}, index is stale"));
     match op.verb {
         Verb::Get => {}
-        Verb::Set => catalog::put_service(state, apply, &node, &op.service)?,
-        Verb::Cas => {
+        Verb::Set | Verb::Cas => {
             let current = state.catalog.instance(&node, &id).map(|instance| instance.service.modify_index);
-            if !catalog::as_expected(current, op.service.modify_index) {
+            if op.verb == Verb::Cas && !catalog::as_expected(current, op.service.modify_index) {
                 return Err(stale("set"));
             }
-            catalog::put_service(state, apply, &node, &op.service)?;
+            if let Err(error) = catalog::put_service(state, apply, &node, &op.service) {
+                return refused(state, Rule::RefusedServiceFailsTxn, error);
+            }
         }
         Verb::Delete => {
             catalog::remove_service(state, apply, &node, &id);
@@ -513,7 +521,9 @@ fn run_check(state: &mut State, apply: &mut Apply, op: CheckOp) -> Result<Vec<Tx
             if !catalog::as_expected(current, op.check.modify_index) {
                 return Err(stale("set"));
             }
-            health::put_check(state, apply, op.check)?;
+            if let Err(error) = health::put_check(state, apply, op.check) {
+                return refused(state, Rule::RefusedCasFailsTxn, error);
+            }
         }
         Verb::Delete => {
             health::remove_check(state, apply, &node, &id);

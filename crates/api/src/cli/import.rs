@@ -68,8 +68,10 @@ fn report(consul: &ConsulServer, data_dir: &Path) -> Result<String, String> {
     }
     rows.extend(counts.into_iter().map(|(label, count)| (label, count.to_string())));
     for (kind, count) in &replayed.passed_over {
-        rows.push(("Left out", format!("{kind} ({count} log entries): not supported yet")));
+        rows.push(("Left out", format!("{kind} ({count} log entries or records): not supported yet")));
     }
+    rows.extend(replayed.version.map(|version| ("Consul", version.to_string())));
+    rows.extend(replayed.warning().map(|warning| ("Warning", warning)));
     let rows: Vec<_> = rows.into_iter().map(|(label, value)| vec![format!("{label}:"), value]).collect();
     Ok(text::columns(&rows))
 }

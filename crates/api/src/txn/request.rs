@@ -189,6 +189,7 @@ impl From<ApiService> for NodeService {
             socket_path: sent.socket_path,
             weights: Some(weights).filter(|weights| weights.passing != 0 || weights.warning != 0),
             enable_tag_override: sent.enable_tag_override,
+            empty_fields: Default::default(),
             locality: None,
             proxy: sent.proxy.unwrap_or_default(),
             connect: sent.connect.unwrap_or_default(),
@@ -244,6 +245,7 @@ impl From<ApiCheck> for HealthCheck {
             exposed_port: sent.exposed_port,
             peer_name: sent.peer_name,
             definition: sent.definition,
+            empty_fields: Default::default(),
             create_index: sent.create_index,
             modify_index: sent.modify_index,
         }

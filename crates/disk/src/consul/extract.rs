@@ -39,21 +39,38 @@ pub struct Extracted {
 
 /// Reads the state of a stopped Consul server.
 pub fn extract_consul_state(data_dir: &Path) -> Result<Extracted, StoreError> {
-    let raft = raft_dir(data_dir);
-    let (boltdb, wal) = (raft.join("raft.db"), raft.join("wal"));
-    // Compat: if both exist, Consul reads the older format.
-    let log = if boltdb.exists() { boltdb } else { wal };
-    if !log.exists() {
-        return Err(StoreError::Broken(format!("{} holds no raft log of a Consul server", raft.display())));
-    }
-    let (mut replay, snapshot) = newest_snapshot(&raft.join("snapshots"))?;
-    let read = if log.is_dir() {
-        wal::entries(&log, &mut |entry| replay.add(Coding::Binary, entry))
-    } else {
-        Bolt::open(&log).and_then(|bolt| bolt.entries("logs", &mut |_, entry| replay.add(Coding::Msgpack, entry)))
+    log_path(data_dir)?;
+    let (start, snapshot) = newest_snapshot(&raft_dir(data_dir).join("snapshots"))?;
+    let run = |mut replay: Replay| {
+        read_consul_log(data_dir, &mut |coding, entry| replay.add(coding, entry)).map(|()| replay.finish())
     };
-    read.map_err(|error| StoreError::Broken(format!("{}: {error}", log.display())))?;
-    Ok(Extracted { replayed: replay.finish(), snapshot })
+    let mut replayed = run(start.clone())?;
+    // After an upgrade, Consul has applied the whole log by the rules of the new version.
+    if let Some(last) = replayed.state.consul_version().filter(|last| Some(*last) != replayed.version) {
+        replayed = run(start.by_rules_of(last))?;
+    }
+    Ok(Extracted { replayed, snapshot })
+}
+
+/// Visits the entries of a stopped Consul server's log in order.
+pub fn read_consul_log(
+    data_dir: &Path,
+    visit: &mut impl FnMut(Coding, &[u8]) -> Result<(), String>,
+) -> Result<(), StoreError> {
+    let log = log_path(data_dir)?;
+    let read = if log.is_dir() {
+        wal::entries(&log, &mut |entry| visit(Coding::Binary, entry))
+    } else {
+        Bolt::open(&log).and_then(|bolt| bolt.entries("logs", &mut |_, entry| visit(Coding::Msgpack, entry)))
+    };
+    read.map_err(|error| StoreError::Broken(format!("{}: {error}", log.display())))
+}
+
+fn log_path(data_dir: &Path) -> Result<PathBuf, StoreError> {
+    let raft = raft_dir(data_dir);
+    // Compat: if both exist, Consul reads the older format.
+    let log = [raft.join("raft.db"), raft.join("wal")].into_iter().find(|path| path.exists());
+    log.ok_or_else(|| StoreError::Broken(format!("{} holds no raft log of a Consul server", raft.display())))
 }
 
 /// Reads the newest intact snapshot. An older one also works, because the log reaches back over the last few snapshots.

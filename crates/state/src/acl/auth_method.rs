@@ -13,7 +13,7 @@ use serde_json::{Map, Value};
 use wire::duration::GoDuration;
 
 use super::{AUTH_METHODS, binding_rule, token};
-use crate::{Apply, Error, Index, Indexes, State, Topic};
+use crate::{Apply, Error, Index, Indexes, Rule, State, Topic};
 
 /// A way to log in (`structs.ACLAuthMethod`).
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -141,6 +141,7 @@ pub(super) fn set(state: &mut State, apply: &mut Apply, mut method: AuthMethod) 
     method.create_index = existing.map_or(apply.index, |existing| existing.create_index);
     method.modify_index = apply.index;
     if let Some(existing) = existing
+        && state.follows(Rule::UnchangedObjectKeepsIndex)
         && **existing == (AuthMethod { modify_index: existing.modify_index, ..method.clone() })
     {
         return Ok(());

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::BINDING_RULES;
 use super::identity::Variables;
-use crate::{Apply, Error, Index, Indexes, State, Topic};
+use crate::{Apply, Error, Index, Indexes, Rule, State, Topic};
 
 /// A rule that grants permissions at login (`structs.ACLBindingRule`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,6 +60,7 @@ pub(super) fn set(state: &mut State, apply: &mut Apply, mut rule: BindingRule) -
     rule.create_index = existing.map_or(apply.index, |existing| existing.create_index);
     rule.modify_index = apply.index;
     if let Some(existing) = existing
+        && state.follows(Rule::UnchangedObjectKeepsIndex)
         && **existing == (BindingRule { modify_index: existing.modify_index, ..rule.clone() })
     {
         return Ok(());

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::identity::Link;
 use super::policy;
 use super::token::{self, Token};
-use crate::{Apply, Error, Index, State};
+use crate::{Apply, Error, Index, Rule, State};
 
 /// A legacy token (`structs.ACL` of 1.7).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,8 +104,15 @@ fn convert(state: &State, apply: &Apply, request: LegacyRequest) -> Result<Token
         return Err(Error::failed("Missing ACL ID"));
     }
     let existing = state.acl.stored_token_by_secret(id.expose());
+    let is_complete = state.follows(Rule::LegacyTokensAreComplete);
     // The anonymous token is not a legacy token, but old clients may still set its rules.
-    let is_open = |token: &Token| token.is_legacy() || (token.is_anonymous() && token.grants_nothing());
+    let is_open = |token: &Token| {
+        if is_complete {
+            token.is_legacy() || (token.is_anonymous() && token.grants_nothing())
+        } else {
+            token.is_legacy() && token.grants_nothing()
+        }
+    };
     if existing.is_some_and(|existing| !is_open(existing)) {
         return Err(Error::failed(
             "failed inserting acl token: cannot use legacy endpoint to modify a non-legacy token",
@@ -121,7 +128,7 @@ fn convert(state: &State, apply: &Apply, request: LegacyRequest) -> Result<Token
         secret_id: id,
         description: name,
         policies: match r#type.as_str() {
-            MANAGEMENT => vec![Link { id: policy::MANAGEMENT_ID.to_owned(), name: String::new() }],
+            MANAGEMENT if is_complete => management_links(),
             _ => Vec::new(),
         },
         r#type,
@@ -130,4 +137,23 @@ fn convert(state: &State, apply: &Apply, request: LegacyRequest) -> Result<Token
     };
     token.set_hash();
     Ok(token)
+}
+
+fn management_links() -> Vec<Link> {
+    vec![Link { id: policy::MANAGEMENT_ID.to_owned(), name: String::new() }]
+}
+
+/// Consul lets a legacy token manage by its type alone, and may store it without a hash. Here, it needs both.
+pub(crate) fn complete_legacy_tokens(state: &mut State) {
+    let legacy: Vec<Token> =
+        state.acl.tokens.values().filter(|token| token.is_legacy()).map(|token| Token::clone(token)).collect();
+    for mut token in legacy {
+        if token.hash.0.is_empty() {
+            token.set_hash();
+        }
+        if token.r#type == MANAGEMENT && token.policies.is_empty() {
+            token.policies = management_links();
+        }
+        state.acl.put_token(token);
+    }
 }

@@ -17,6 +17,7 @@ pub mod duty;
 pub(crate) mod hash;
 mod identity;
 mod legacy;
+pub(crate) mod lost_methods;
 mod policy;
 mod query;
 pub mod replication;
@@ -39,6 +40,7 @@ pub use self::identity::{
     Link, NODE_TEMPLATE, NodeIdentity, SERVICE_TEMPLATE, ServiceIdentity, TEMPLATES, Template, TemplatedPolicy,
     Variables, distinct_nodes, distinct_services, distinct_templated, template,
 };
+pub(crate) use self::legacy::complete_legacy_tokens;
 pub use self::legacy::{CLIENT, DELETE, LegacyRequest, LegacyToken, MANAGEMENT, SET};
 pub use self::policy::{MANAGEMENT_ID, Policy, PolicyBatchDelete, PolicyBatchSet, PolicyStub, READ_ONLY_ID, builtin};
 pub use self::query::{

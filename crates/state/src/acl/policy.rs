@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::hash::Content;
 use super::{POLICIES, bytes_or_text, fold};
 use crate::octets::Octets;
-use crate::{Apply, Error, Index, Indexes, State, Topic};
+use crate::{Apply, Error, Index, Indexes, Rule, State, Topic};
 
 /// A named set of rules (`structs.ACLPolicy`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -174,7 +174,9 @@ pub(super) fn set(state: &mut State, apply: &mut Apply, mut policy: Policy) -> R
     let existing = state.acl.policy(&policy.id);
     if let Some(name) = builtin_name(&policy.id).filter(|_| existing.is_some()) {
         // Compare with this version's built-in rules rather than the stored ones, so that an upgrade can change them.
-        if builtin().iter().all(|builtin| builtin.id != policy.id || builtin.rules != policy.rules) {
+        if state.follows(Rule::BuiltinPoliciesAreOurs)
+            && builtin().iter().all(|builtin| builtin.id != policy.id || builtin.rules != policy.rules)
+        {
             return Err(Error::failed(format!("Changing the Rules for the builtin {name} policy is not permitted")));
         }
         if !policy.datacenters.is_empty() {
@@ -191,6 +193,7 @@ pub(super) fn set(state: &mut State, apply: &mut Apply, mut policy: Policy) -> R
     policy.create_index = existing.map_or(apply.index, |existing| existing.create_index);
     policy.modify_index = apply.index;
     if let Some(existing) = existing
+        && state.follows(Rule::UnchangedObjectKeepsIndex)
         && **existing == (Policy { modify_index: existing.modify_index, ..policy.clone() })
     {
         return Ok(());

@@ -10,7 +10,7 @@ use super::hash::Content;
 use super::identity::{self, Link, NodeIdentity, ServiceIdentity, TemplatedPolicy};
 use super::{ROLES, bytes_or_text, fold, policy_links};
 use crate::octets::Octets;
-use crate::{Apply, Error, Index, Indexes, State, Topic};
+use crate::{Apply, Error, Index, Indexes, Rule, State, Topic};
 
 /// Policies and identities under one name (`structs.ACLRole`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,6 +93,7 @@ pub(super) fn set(state: &mut State, apply: &mut Apply, mut role: Role, allow_mi
     role.create_index = existing.map_or(apply.index, |existing| existing.create_index);
     role.modify_index = apply.index;
     if let Some(existing) = existing
+        && state.follows(Rule::UnchangedObjectKeepsIndex)
         && **existing == (Role { modify_index: existing.modify_index, ..role.clone() })
     {
         return Ok(());

@@ -17,7 +17,7 @@ use super::hash::{Content, blake2b_256};
 use super::identity::{Link, NodeIdentity, ServiceIdentity, TemplatedPolicy};
 use super::{AuthMethod, TOKENS, bytes_or_text, fold, policy, policy_links, role};
 use crate::octets::Octets;
-use crate::{Apply, Error, Index, State, Topic};
+use crate::{Apply, Error, Index, Rule, State, Topic};
 
 /// A token (`structs.ACLToken`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -298,7 +298,7 @@ pub(super) fn set(state: &mut State, apply: &mut Apply, mut token: Token, rules:
     if rules.from_replication && token.local {
         return Err(Error::failed("Cannot replicate local tokens"));
     }
-    let existing = state.acl.stored_token(&token.accessor_id).cloned();
+    let existing = state.acl.stored_token(&token.accessor_id).or_else(|| awaiting_accessor(state, &token)).cloned();
     if rules.cas {
         let stored = existing.as_ref().map(|existing| existing.modify_index).unwrap_or_default();
         if stored != token.modify_index {
@@ -337,13 +337,23 @@ pub(super) fn set(state: &mut State, apply: &mut Apply, mut token: Token, rules:
     token.create_index = existing.as_ref().map_or(apply.index, |existing| existing.create_index);
     token.modify_index = apply.index;
     if let Some(existing) = &existing
+        && state.follows(Rule::UnchangedObjectKeepsIndex)
         && **existing == (Token { modify_index: existing.modify_index, ..token.clone() })
     {
         return Ok(());
     }
     touch(state, apply, &token.accessor_id);
+    if let Some(existing) = existing {
+        state.acl.drop_token(&existing.accessor_id);
+    }
     state.acl.put_token(token);
     Ok(())
+}
+
+/// The legacy token with this secret, if Consul's leader may still have to give it an accessor.
+fn awaiting_accessor<'a>(state: &'a State, token: &Token) -> Option<&'a Arc<Token>> {
+    let stored = state.acl.stored_token_by_secret(token.secret_id.expose());
+    stored.filter(|stored| stored.is_legacy() && !state.follows(Rule::LegacyTokensAreComplete))
 }
 
 fn role_links(state: &State, links: &mut [Link], allow_missing: bool) -> Result<usize, Error> {

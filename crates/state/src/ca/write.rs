@@ -9,7 +9,7 @@ use acl::{Authorizer, Need, Resource};
 use serde::{Deserialize, Serialize};
 
 use super::{Authority, Config, KEYS_INDEX, ProviderState, ROOTS_INDEX, Root};
-use crate::{Apply, Error, Index, Outcome, State, Topic};
+use crate::{Apply, Error, Index, Outcome, Rule, State, Topic};
 
 const REPLACE: &str = "replace";
 /// Consul keeps its last serial number in the index table. Our serial numbers are random.
@@ -99,13 +99,18 @@ fn changed(state: &State, request: CaRequest) -> Result<Authority, Error> {
             }
             next.config = Some(config);
         }
-        ("set-provider-state", _, keys @ Some(_)) => next.keys.extend(keys),
+        ("set-provider-state", _, Some((id, key))) => {
+            next.keys.insert(id, ProviderState { modify_index: Index(0), ..key });
+        }
         ("delete-provider-state", _, Some((id, _))) => drop(next.keys.remove(&id)),
         _ => return Err(Error::failed(format!("Invalid CA operation '{op}'"))),
     }
     if let ("set-config" | "set-roots-config", Some(config)) = (op.as_str(), &mut next.config) {
         // The same holds for the index of the configuration.
         config.modify_index = Index(0);
+        if let Some(stored) = state.ca.config.as_ref().filter(|_| config.cluster_id.is_empty()) {
+            config.cluster_id.clone_from(&stored.cluster_id);
+        }
     }
     Ok(next)
 }
@@ -129,7 +134,9 @@ fn store(state: &mut State, apply: &mut Apply, mut next: Authority) {
         apply.touch(Topic::Ca);
     }
     if next.keys != old.keys {
-        for (id, key) in &mut next.keys {
+        for (id, key) in
+            next.keys.iter_mut().filter(|(_, key)| key.modify_index.is_zero() || state.follows(Rule::CaHasOneKey))
+        {
             (key.create_index, key.modify_index) = (old.keys.get(id).map_or(index, |old| old.create_index), index);
         }
         state.indexes.raise(KEYS_INDEX, index);

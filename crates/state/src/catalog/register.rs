@@ -276,17 +276,24 @@ pub(crate) fn register(state: &mut State, apply: &mut Apply, request: RegisterRe
 }
 
 fn try_register(state: &mut State, apply: &mut Apply, mut request: RegisterRequest) -> Result<(), Error> {
-    if request.changes_node(state.catalog.node(&request.node)) {
+    let stored = state.catalog.node(&request.node);
+    let is_respelled =
+        stored.is_some_and(|stored| !request.skip_node_update && !state.is_same_node(&stored.node, &request.node));
+    if request.changes_node(stored) || is_respelled {
         write::put_node(state, apply, request.described_node())
             .map_err(|error| Error::failed(format!("failed inserting node: {error}")))?;
     }
-    if let Some(service) = &request.service {
+    // Consul compares the service before it fills in defaults and virtual IPs, too.
+    let is_stored = |service: &NodeService| {
+        state.service_on(&request.node, &service.id).is_some_and(|stored| stored.same_content(service))
+    };
+    if let Some(service) = request.service.as_ref().filter(|service| state.consul.is_none() || !is_stored(service)) {
         write::put_service(state, apply, &request.node, service)
             .map_err(|error| Error::failed(format!("failed inserting service: {error}")))?;
     }
     let first = request.check.take();
     for check in first.into_iter().chain(request.checks) {
-        if fold(&check.node) != fold(&request.node) {
+        if !state.is_same_node(&check.node, &request.node) {
             let (checked, node) = (check.node, request.node);
             return Err(Error::failed(format!("check node {checked:?} does not match node {node:?}")));
         }

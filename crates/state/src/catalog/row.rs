@@ -96,6 +96,7 @@ impl<'de> Deserialize<'de> for ServiceNode {
             ..Node::default()
         };
         let service = NodeService {
+            empty_fields: Default::default(),
             kind: flat.service_kind,
             id: flat.service_id,
             service: flat.service_name,

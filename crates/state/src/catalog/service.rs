@@ -12,6 +12,7 @@ use super::node::{Locality, StringMap};
 use super::port::ServicePort;
 use super::proxy::{Proxy, ServiceConnect};
 use crate::Index;
+use crate::consul::EmptyFields;
 
 /// Kind of a sidecar or other mesh proxy.
 pub const CONNECT_PROXY: &str = "connect-proxy";
@@ -73,6 +74,8 @@ pub struct NodeService {
     pub peer_name: String,
     pub create_index: Index,
     pub modify_index: Index,
+    #[serde(skip)]
+    pub empty_fields: EmptyFields,
 }
 
 fn none_when_empty<'de, D: Deserializer<'de>>(
@@ -126,6 +129,12 @@ impl NodeService {
     /// Whether registering `other` over this would change nothing but indexes.
     #[must_use]
     pub fn same_content(&self, other: &NodeService) -> bool {
+        self.same_for_consul(other) && self.socket_path == other.socket_path && self.locality == other.locality
+    }
+
+    /// Consul ignores the socket path and the locality here. If only they change, the write is lost, and its agents try to
+    /// sync forever.
+    pub(super) fn same_for_consul(&self, other: &NodeService) -> bool {
         self.kind == other.kind
             && self.id == other.id
             && self.service == other.service
@@ -139,10 +148,7 @@ impl NodeService {
             && self.enable_tag_override == other.enable_tag_override
             && self.proxy == other.proxy
             && self.connect == other.connect
-            // Consul ignores the next two in its second comparison. If only they change, the write is lost
-            // there, and its agents try to sync forever. So they are compared here.
-            && self.socket_path == other.socket_path
-            && self.locality == other.locality
+            && self.empty_fields == other.empty_fields
     }
 }
 

@@ -30,7 +30,7 @@ pub(crate) fn put_node(state: &mut State, apply: &mut Apply, mut node: Node) -> 
     if !node.id.is_empty() {
         match state.catalog.node_by_id(&node.id).cloned() {
             Some(known) => {
-                if fold(&known.node) != key {
+                if !state.is_same_node(&known.node, &node.node) {
                     refuse_taken_name(state, &node, false).map_err(|error| {
                         let (id, address) = (&node.id, &node.address);
                         Error::failed(format!("Error while renaming Node ID: {id:?} ({address}): {error}"))
@@ -44,7 +44,7 @@ pub(crate) fn put_node(state: &mut State, apply: &mut Apply, mut node: Node) -> 
         }
     }
     if let Some(existing) = existing.or_else(|| state.catalog.node(&node.node).cloned()) {
-        if existing.same_content(&node) {
+        if is_unchanged_node(state, &existing, &node) {
             return Ok(());
         }
         if existing.id != node.id && !existing.id.is_empty() {
@@ -64,6 +64,31 @@ pub(crate) fn put_node(state: &mut State, apply: &mut Apply, mut node: Node) -> 
     index::instances_changed(state, apply, &key);
     apply.touch(Topic::Node(key));
     Ok(())
+}
+
+impl State {
+    /// Whether replacing one name of a node by the other is no change.
+    pub(crate) fn is_same_node(&self, one: &str, other: &str) -> bool {
+        one == other || (self.follows(Rule::NodeNamesIgnoreCase) && fold(one) == fold(other))
+    }
+}
+
+fn is_unchanged_node(state: &State, stored: &Node, node: &Node) -> bool {
+    let is_same = if state.follows(Rule::NodeLocalityIsCompared) {
+        stored.same_content(node)
+    } else {
+        stored.same_content(&Node { locality: stored.locality.clone(), ..node.clone() })
+    };
+    is_same && state.is_same_node(&stored.node, &node.node)
+}
+
+fn is_unchanged_service(state: &State, stored: &Instance, node: &str, service: &NodeService) -> bool {
+    let is_same = if state.follows(Rule::ServiceLocalityIsCompared) {
+        NodeService::same_content
+    } else {
+        NodeService::same_for_consul
+    };
+    is_same(&stored.service, service) && state.is_same_node(&stored.node, node)
 }
 
 /// Checks whether a node may take a name. The holder keeps its name while gossip sees it alive. A holder that has
@@ -128,7 +153,7 @@ pub(crate) fn put_service(
     virtual_ip::tag(state, apply, &mut service);
     service.create_index = apply.index;
     if let Some(existing) = &existing {
-        if existing.service.same_content(&service) {
+        if is_unchanged_service(state, existing, node, &service) {
             return Ok(());
         }
         service.create_index = existing.service.create_index;

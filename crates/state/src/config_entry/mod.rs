@@ -62,7 +62,7 @@ pub use self::service_router::ServiceRouter;
 pub use self::service_splitter::ServiceSplitter;
 use crate::catalog::{Records, faults_text};
 use crate::discovery_chain::{Entries as _, Watched};
-use crate::{Apply, Error, Index, Indexes, Outcome, ReadSet, State, Topic, virtual_ip};
+use crate::{Apply, Error, Index, Indexes, Outcome, ReadSet, Rule, State, Topic, virtual_ip};
 
 /// Index of all entries.
 pub(crate) const INDEX: &str = "config-entries";
@@ -427,7 +427,9 @@ fn upsert(state: &mut State, apply: &mut Apply, op: Op, existing: Option<&Entry>
     let entry =
         if matches!(op, Op::UpsertWithStatusCas | Op::StatusCas) { entry } else { entry.with_status_of(existing) };
     // Compat: writing the same content succeeds, whatever index was expected.
-    if existing.is_some_and(|existing| existing.has_same_content(&entry)) {
+    if existing.is_some_and(|existing| existing.has_same_content(&entry))
+        && state.follows(Rule::UnchangedObjectKeepsIndex)
+    {
         return Ok(true);
     }
     let found = existing.map(|existing| existing.modify_index).unwrap_or_default();

@@ -31,6 +31,7 @@ pub(crate) use self::write::{
 };
 use crate::Index;
 use crate::catalog::fold;
+use crate::consul::EmptyFields;
 
 /// The states of checks.
 pub const PASSING: &str = "passing";
@@ -74,6 +75,8 @@ pub struct HealthCheck {
     pub definition: Definition,
     pub create_index: Index,
     pub modify_index: Index,
+    #[serde(skip)]
+    pub empty_fields: EmptyFields,
 }
 
 /// How a check is run, as far as the catalog stores it (`structs.HealthCheckDefinition`). Durations are text in JSON
@@ -156,6 +159,7 @@ impl HealthCheck {
             && self.service_name == other.service_name
             && self.service_tags == other.service_tags
             && self.definition == other.definition
+            && self.empty_fields == other.empty_fields
     }
 }
 

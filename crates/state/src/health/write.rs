@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{CRITICAL, HealthCheck};
 use crate::catalog::{self, fold, index};
-use crate::{Apply, Error, State, Topic, session};
+use crate::{Apply, Error, Rule, State, Topic, session};
 
 /// The id that a check gets: its own, or else its name.
 pub(crate) fn effective_id(check: &HealthCheck) -> &str {
@@ -43,9 +43,17 @@ pub(crate) fn put_check(state: &mut State, apply: &mut Apply, mut check: HealthC
         let instance = instance.ok_or_else(|| Error::failed("Missing service registration"))?;
         check.service_name.clone_from(&instance.service.service);
         check.service_tags.clone_from(&instance.service.tags);
+        check.empty_fields.tags = instance.service.empty_fields.tags;
     }
-    let same = existing.as_ref().is_some_and(|existing| existing.same_content(&check));
-    if !same {
+    let same = existing
+        .as_ref()
+        .filter(|existing| existing.same_content(&check) && state.is_same_node(&existing.node, &check.node));
+    if let Some(same) = same {
+        if !state.follows(Rule::UnchangedCheckIsNotStored) {
+            (check.create_index, check.modify_index) = (same.create_index, same.modify_index);
+            state.health.put(Arc::new(check.clone()));
+        }
+    } else {
         check.create_index = existing.as_ref().map_or(apply.index, |existing| existing.create_index);
         check.modify_index = apply.index;
         let check = Arc::new(check.clone());

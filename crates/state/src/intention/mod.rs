@@ -6,6 +6,7 @@
 //! Invariants: lists are sorted by precedence, so the first intention that matches a connection decides it.
 
 mod filter;
+mod legacy;
 mod query;
 mod request;
 #[cfg(test)]
@@ -22,6 +23,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 use wire::time::GoTime;
 
 pub use self::filter::intention_shape;
+pub use self::legacy::LegacyChange;
+pub(crate) use self::legacy::LegacyTable;
 pub use self::query::{
     Connection, Decision, IntentionCheck, IntentionGet, IntentionList, IntentionMatch, MatchEntry, MatchSide, NOT_FOUND,
 };

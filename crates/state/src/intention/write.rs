@@ -50,6 +50,12 @@ pub(super) struct Mutation {
 }
 
 impl IntentionRequest {
+    /// Whether this entry is a [`super::LegacyChange`].
+    #[must_use]
+    pub fn is_legacy(&self) -> bool {
+        self.mutation.is_none()
+    }
+
     pub(crate) fn authorize(&self, state: &State, may: &dyn Authorizer) -> Result<(), Error> {
         self.mutation.as_ref().ok_or_else(denied)?.authorize(state, may)
     }

@@ -309,6 +309,7 @@ pub(crate) fn set(state: &mut State, apply: &mut Apply, mut entry: Entry, holder
     }
     if let Some(existing) = existing
         && existing.same_content(&entry)
+        && state.follows(Rule::UnchangedKeyKeepsIndex)
     {
         return Arc::clone(existing);
     }
@@ -336,7 +337,8 @@ pub(crate) fn check_and_set(state: &mut State, apply: &mut Apply, entry: Entry) 
 
 /// Whether a lock-delay of this key began after the lock was requested.
 pub(crate) fn is_delayed(state: &State, entry: &Entry) -> bool {
-    state.session.lock_delays.has_begun_since(&entry.key, entry.modify_index)
+    state.follows(Rule::LockNamesRequestIndex)
+        && state.session.lock_delays.has_begun_since(&entry.key, entry.modify_index)
 }
 
 /// Takes the lock for a session that exists, unless another session holds it or its lock-delay has just begun.

@@ -21,7 +21,7 @@ pub use self::remote::PreparedQueryExecuteRemote;
 use crate::catalog::{CheckServiceNode, ServiceQuery as InstanceQuery};
 use crate::coordinate::{self, Source};
 use crate::health::HealthServiceNodes;
-use crate::{Apply, Error, Found, Index, Indexes, Outcome, Query, ReadSet, State, Topic};
+use crate::{Apply, Error, Found, Index, Indexes, Outcome, Query, ReadSet, Rule, State, Topic};
 
 /// A stored query (`structs.PreparedQuery`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -323,7 +323,7 @@ fn set(state: &mut State, apply: &mut Apply, mut query: PreparedQuery) -> Result
     query.modify_index = apply.index;
     if let Some(existing) = existing {
         let same = PreparedQuery { modify_index: existing.modify_index, ..query.clone() };
-        if same == **existing {
+        if same == **existing && state.follows(Rule::UnchangedObjectKeepsIndex) {
             return Ok(());
         }
     }

@@ -25,7 +25,7 @@ pub use self::lock_delay::LockDelay;
 pub use self::query::{NodeSessions, SessionGet, SessionList};
 use crate::health::HealthCheck;
 use crate::kv::Key;
-use crate::{Apply, Effect, Error, Index, Indexes, Outcome, State, Topic, catalog, health, kv, prepared_query};
+use crate::{Apply, Effect, Error, Index, Indexes, Outcome, Rule, State, Topic, catalog, health, kv, prepared_query};
 
 /// The maximum lock-delay.
 pub const LOCK_DELAY_MAX_NS: i64 = 60 * 1_000_000_000;
@@ -236,7 +236,7 @@ fn check_bindings(state: &State, session: &Session) -> Result<(), Error> {
             return Err(Error::failed(format!("Missing check '{id}' registration")));
         };
         // A check whose status comes from sessions is critical until the first one exists.
-        if check.status == "critical" && check.r#type != "session" {
+        if check.status == "critical" && !is_mirror(state, check) {
             return Err(Error::failed(format!("Check '{id}' is in {} state", check.status)));
         }
     }
@@ -328,7 +328,7 @@ fn mirror_status(state: &mut State, apply: &mut Apply, session: &Session, status
     let mirrors: Vec<Arc<HealthCheck>> = state
         .health
         .on_node(&catalog::fold(&session.node))
-        .filter(|check| check.r#type == "session" && check.definition.session_name == session.name)
+        .filter(|check| is_mirror(state, check) && check.definition.session_name == session.name)
         .cloned()
         .collect();
     for check in mirrors {
@@ -341,6 +341,10 @@ fn mirror_status(state: &mut State, apply: &mut Apply, session: &Session, status
         // The node exists, so this cannot be refused; and a session mirror binds no sessions itself.
         let _ = health::put_check(state, apply, changed);
     }
+}
+
+fn is_mirror(state: &State, check: &HealthCheck) -> bool {
+    check.r#type == "session" && state.follows(Rule::SessionChecks)
 }
 
 fn touched(state: &mut State, apply: &mut Apply, session: &Session) {

@@ -9,7 +9,7 @@ use acl::{Authorizer, Need, Resource};
 use serde::{Deserialize, Serialize};
 
 use super::{Assignment, PeeredName, look_up, store};
-use crate::{Apply, Error, Outcome, ReadSet, State};
+use crate::{Apply, Error, Outcome, ReadSet, Rule, State};
 
 const PER_SERVICE_MAX: usize = 8;
 
@@ -90,7 +90,7 @@ pub(crate) fn apply(state: &mut State, apply: &mut Apply, request: ManualIpsRequ
         other.manual_ips.retain(|address| !request.addresses.contains(address));
         store(state, apply, other);
     }
-    if !own.manual_ips.iter().eq(&request.addresses) {
+    if !own.manual_ips.iter().eq(&request.addresses) || !state.follows(Rule::UnchangedObjectKeepsIndex) {
         store(state, apply, Assignment { manual_ips: request.addresses.into_iter().collect(), ..own });
     }
     Outcome::Decided(true)

@@ -9,6 +9,7 @@
 //! - Assignment starts at one position in the log (see [`enabling`]), so servers that replay an older log from
 //!   different snapshots reach the same addresses.
 
+pub(crate) mod consul;
 mod manual;
 mod query;
 #[cfg(test)]
@@ -199,7 +200,9 @@ pub(crate) fn assign_all(state: &mut State, apply: &mut Apply) {
 
 /// Sets the tagged addresses of an instance that is about to be stored.
 pub(crate) fn tag(state: &mut State, apply: &mut Apply, service: &mut NodeService) {
-    let tagged = |address: Ipv4Addr, port| ServiceAddress { address: address.to_string(), port };
+    if state.consul.is_some() {
+        return consul::tag(state, apply, service);
+    }
     if let Some(address) = service.mesh_destination().and_then(|name| assign(state, apply, name)) {
         service.tagged_addresses.get_or_insert_default().insert(TAG.into(), tagged(address, service.port));
     }
@@ -215,8 +218,15 @@ pub(crate) fn tag(state: &mut State, apply: &mut Apply, service: &mut NodeServic
     }
 }
 
+fn tagged(address: Ipv4Addr, port: i64) -> ServiceAddress {
+    ServiceAddress { address: address.to_string(), port }
+}
+
 /// Call it after an instance was removed or renamed.
 pub(crate) fn instance_left(state: &mut State, apply: &mut Apply, instance: &Instance) {
+    if state.consul.is_some() {
+        return consul::instance_left(state, apply, instance);
+    }
     for key in instance.mesh_key.iter().chain([&instance.name_key]) {
         release_if_unused(state, apply, key);
     }
@@ -224,6 +234,9 @@ pub(crate) fn instance_left(state: &mut State, apply: &mut Apply, instance: &Ins
 
 /// Call it after an entry was written or deleted.
 pub(crate) fn entry_changed(state: &mut State, apply: &mut Apply, old: Option<&Entry>, new: Option<&Entry>) {
+    if state.consul.is_some() {
+        return consul::entry_changed(state, apply, old, new);
+    }
     if !is_enabled(state) {
         return;
     }
@@ -259,6 +272,11 @@ fn assign(state: &mut State, apply: &mut Apply, service: &str) -> Option<Ipv4Add
     if !is_enabled(state) || matches!(service, "" | "*") {
         return None;
     }
+    address_of(state, apply, service)
+}
+
+/// Assigns an address if the service has none.
+fn address_of(state: &mut State, apply: &mut Apply, service: &str) -> Option<Ipv4Addr> {
     if let Some(assignment) = state.virtual_ip.assigned.get(&fold(service)) {
         return Some(assignment.address());
     }
@@ -271,15 +289,27 @@ fn assign(state: &mut State, apply: &mut Apply, service: &str) -> Option<Ipv4Add
 
 fn release_if_unused(state: &mut State, apply: &mut Apply, key: &Arc<str>) {
     if state.virtual_ip.assigned.contains_key(key) && is_enabled(state) && !is_used(state, key) {
-        state.virtual_ip.released = state.virtual_ip.assigned.remove(key).map(|assignment| assignment.offset);
-        touched(state, apply, Arc::clone(key));
+        release(state, apply, key);
     }
+}
+
+fn release(state: &mut State, apply: &mut Apply, key: &Arc<str>) {
+    state.virtual_ip.released = state.virtual_ip.assigned.remove(key).map(|assignment| assignment.offset);
+    touched(state, apply, Arc::clone(key));
 }
 
 fn is_used(state: &State, key: &Arc<str>) -> bool {
     state.catalog.instances_of(key).chain(state.catalog.mesh_instances_of(key)).next().is_some()
-        || KINDS.iter().any(|kind| state.config_entry.get(kind, key).is_some())
-        || state.config_entry.of_kind(TERMINATING).flat_map(|entry| services_of(entry)).any(|name| fold(name) == *key)
+        || has_entry(state, key)
+        || is_linked(state, key)
+}
+
+fn has_entry(state: &State, key: &str) -> bool {
+    KINDS.iter().any(|kind| state.config_entry.get(kind, key).is_some())
+}
+
+fn is_linked(state: &State, key: &str) -> bool {
+    state.config_entry.of_kind(TERMINATING).flat_map(|entry| services_of(entry)).any(|name| *fold(name) == *key)
 }
 
 fn store(state: &mut State, apply: &mut Apply, assignment: Assignment) {

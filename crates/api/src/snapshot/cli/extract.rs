@@ -36,7 +36,7 @@ fn extract(invocation: &mut Invocation<'_>) -> Exit {
     });
     // After success, the file was renamed; after a failure, it is useless.
     let _ = std::fs::remove_file(&unverified);
-    let Extracted { index, snapshot, entries, passed_over } = extracted?;
+    let Extracted { index, snapshot, entries, passed_over, warning } = extracted?;
     let io = &mut invocation.io;
     match snapshot {
         Some(snapshot) => io.say(format_args!("Read {} and {entries} later log entries", snapshot.display())),
@@ -44,6 +44,9 @@ fn extract(invocation: &mut Invocation<'_>) -> Exit {
     }
     for (kind, count) in passed_over {
         io.say(format_args!("Left out, since it is not supported yet: {kind} ({count} entries)"));
+    }
+    if let Some(warning) = warning {
+        io.say(format_args!("Warning: {warning}"));
     }
     io.say(format_args!("Saved and verified snapshot to index {index}"));
     Ok(0)
