@@ -16,6 +16,7 @@ mod sim;
 mod step;
 mod tally;
 mod ui;
+mod upgrade;
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -33,6 +34,7 @@ const USAGE: &str = "Usage: cargo xtask <command>
   fuzz [target] [seconds]   fuzzes one target (default: each in turn), 60 seconds unless told
   properties [cases] [seed] property tests with other inputs than `test` uses (default: 10000 cases, a new seed)
   sim [seeds] [first]       simulates clusters and how they begin (default: 100 seeds, from 1), and breaks rules on purpose
+  upgrade <commit>          upgrades clusters under load from that commit, in every order, and goes back once
   python                    only the Python flows of `test`
   ui                        only the checks of the web UI in `test`
   ui measure                how large and how fast the web UI is
@@ -53,6 +55,7 @@ fn main() -> ExitCode {
         ["manual", page] => proof::manual_only(page),
         ["package"] => package::package(None),
         ["package", binary] => package::package(Some(binary)),
+        ["upgrade", commit] => upgrade::from_commit(commit),
         ["fix"] => fix(),
         ["order"] => order::order(),
         ["fuzz", ref rest @ ..] => fuzz::run(rest),

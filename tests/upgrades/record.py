@@ -1,0 +1,51 @@
+"""Runs the random workload on one server, and packs its log with archives of the states that it had.
+
+`crates/disk/tests/recorded_logs` replays the log and compares the result with each archive.
+"""
+
+import argparse
+import tarfile
+import tempfile
+import time
+from pathlib import Path
+
+from agent import Agent, wait_until
+from workload import Workload
+
+# The leader removes tombstones after 15 minutes. No setting changes that.
+TOMBSTONE_SECONDS = 16 * 60
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("binary", help="any version of Curule or Consul")
+    parser.add_argument("output", help="a .tar.gz file")
+    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--states", type=int, default=30, help="one is saved after every 100 steps")
+    parser.add_argument("--address", default="127.0.22.1")
+    parser.add_argument("--quick", action="store_true", help="do not wait until tombstones are removed")
+    options = parser.parse_args()
+    with tempfile.TemporaryDirectory() as home:
+        agent = Agent(Path(home), "server", options.address, server=True, bootstrap=True)
+        agent.start(options.binary)
+        try:
+            wait_until("the server leads", lambda: agent.get("catalog/service/consul") and agent.get("acl/policies"))
+            workload, states = Workload(agent, options.seed), agent.data / "states"
+            states.mkdir()
+            for number in range(1, options.states + 1):
+                if number == options.states and not options.quick:
+                    time.sleep(TOMBSTONE_SECONDS)
+                for _ in range(100):
+                    workload.step()
+                status, archive = agent.send("GET", "snapshot")
+                assert status == 200, archive
+                (states / f"{number:03}.snap").write_bytes(archive)
+        finally:
+            agent.stop(kill=True)
+        with tarfile.open(options.output, "w:gz") as output:
+            for name in ("raft", "states"):
+                output.add(agent.data / name, name, filter=lambda file: None if "snapshots" in file.name else file)
+
+
+if __name__ == "__main__":
+    main()
