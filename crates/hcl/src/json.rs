@@ -11,6 +11,8 @@ mod tests;
 
 pub use self::standard::standard;
 
+use std::cell::Cell;
+
 use go::quote_byte;
 
 use crate::tree::{Entry, Kind, Object, Position, Value};
@@ -58,7 +60,8 @@ fn read(text: &str, is_within_hcl: bool) -> Result<(Value, Option<Position>), Er
     if text.len() > MAX_TEXT_BYTES {
         return Err(Error::bare(Position::START, format!("text is longer than {MAX_TEXT_BYTES} bytes")));
     }
-    let mut reader = Reader { text, is_within_hcl, offset: 0, line: 1, line_start: 0, depth: 0, out_of_range: None };
+    let mut reader =
+        Reader { text, is_within_hcl, offset: 0, line: 1, counted: Cell::new((0, 1)), depth: 0, out_of_range: None };
     reader.skip_space();
     let value = reader.value()?;
     reader.skip_space();
@@ -75,7 +78,8 @@ struct Reader<'a> {
     is_within_hcl: bool,
     offset: usize,
     line: usize,
-    line_start: usize,
+    /// An offset in this line, and its column. Counting goes on from there, so that a long line takes linear time.
+    counted: Cell<(usize, usize)>,
     depth: usize,
     /// Compat: Consul checks the syntax of the whole text before it looks at any number.
     out_of_range: Option<Error>,
@@ -87,7 +91,11 @@ impl<'a> Reader<'a> {
     }
 
     fn position(&self) -> Position {
-        let column = self.text.get(self.line_start..self.offset).map_or(1, |line| line.chars().count() + 1);
+        let (offset, mut column) = self.counted.get();
+        if let Some(passed) = self.text.get(offset..self.offset) {
+            column += passed.chars().count();
+            self.counted.set((self.offset, column));
+        }
         Position { line: self.line, column }
     }
 
@@ -95,7 +103,7 @@ impl<'a> Reader<'a> {
         while let Some(b' ' | b'\t' | b'\r' | b'\n') = self.peek() {
             if self.peek() == Some(b'\n') {
                 self.line += 1;
-                self.line_start = self.offset + 1;
+                self.counted.set((self.offset + 1, 1));
             }
             self.offset += 1;
         }

@@ -2,6 +2,8 @@
 //!
 //! Invariants: nesting is bounded by [`MAX_DEPTH`]; an error of the scanner is reported instead of the parser's own.
 
+use std::collections::BTreeSet;
+
 use crate::scan::{Scanner, Token, TokenKind};
 use crate::tree::{Entry, Kind, Object, Position, Value};
 use crate::{Error, MAX_DEPTH, literal};
@@ -74,7 +76,7 @@ impl<'a> Parser<'a> {
 
     fn entries(&mut self, within: Within) -> Result<Object, Error> {
         let mut object = Object::default();
-        let mut assigned: Vec<&str> = Vec::new();
+        let mut assigned = BTreeSet::new();
         loop {
             if within == Within::Braces && self.peek() == TokenKind::RightBrace {
                 return Ok(object);
@@ -86,10 +88,9 @@ impl<'a> Parser<'a> {
                 TokenKind::Assign => {
                     if self.repeats == Repeats::Refused {
                         for key in &keys {
-                            if assigned.contains(&key.token.text) {
+                            if !assigned.insert(key.token.text) {
                                 return Err(repeated(key));
                             }
-                            assigned.push(key.token.text);
                         }
                     }
                     match self.value()? {

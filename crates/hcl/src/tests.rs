@@ -226,3 +226,10 @@ proptest! {
         prop_assert!(object.last("a").and_then(Value::as_text) == Some(value.as_str()));
     }
 }
+
+#[test]
+fn columns_of_json_count_characters_from_the_start_of_the_line() {
+    let object = json::parse("{\"é\": 1, \"ü\": 2,\n \"ß\": 3, \"x\": 4}").unwrap();
+    let places: Vec<_> = object.entries.iter().map(|entry| (entry.position.line, entry.position.column)).collect();
+    assert_eq!(places, [(1, 2), (1, 10), (2, 2), (2, 10)]);
+}

@@ -7,7 +7,8 @@
 //! In a struct whose serde name ends in `!`, keys with underscores do not match. [`decode_plain`] works without the
 //! hooks: it refuses a one-element list for a single value, and a string for a duration.
 //!
-//! Invariants: a mismatch never stops the decoding. The field keeps its zero value, and the error is noted.
+//! Invariants: a field with a mismatch keeps its zero value, and the error is noted. Decoding goes on until there are
+//! [`FAULTS_MAX`] errors.
 //! Not here: what the values mean. Recursion is bounded by the depth of the tree, which its parser bounds.
 
 use std::cell::RefCell;
@@ -26,6 +27,10 @@ use crate::json;
 
 /// The name by which the decoder recognises a duration, which may be written as a string.
 const DURATION: &str = "time.Duration";
+/// Further errors are not reported, and the rest of each list is skipped.
+const FAULTS_MAX: usize = 100;
+/// A path shows this many characters of a map's key. Every value below the key has a copy of the path.
+const KEY_SHOWN_MAX: usize = 128;
 
 /// Decodes a tree. Also returns the paths of all keys that matched no field, sorted.
 pub fn decode<T: DeserializeOwned>(tree: &Value) -> Result<(T, Vec<String>), String> {
@@ -140,7 +145,10 @@ struct Weak<'a> {
 
 impl<'a> Weak<'a> {
     fn fault(&self, text: String) {
-        self.notes.borrow_mut().faults.push(text);
+        let faults = &mut self.notes.borrow_mut().faults;
+        if faults.len() < FAULTS_MAX {
+            faults.push(text);
+        }
     }
 
     fn mismatch(&self, expected: &str) {
@@ -467,7 +475,7 @@ impl<'de> Deserializer<'de> for Weak<'_> {
             Value::Null => {}
             Value::Object(object) => {
                 members.extend(object.iter().map(|(key, value)| {
-                    let path = format!("{}[{key}]", it.path);
+                    let path = format!("{}[{key:.KEY_SHOWN_MAX$}]", it.path);
                     (key.clone(), value, path)
                 }));
             }
@@ -476,7 +484,7 @@ impl<'de> Deserializer<'de> for Weak<'_> {
                     match item {
                         Value::Object(object) => {
                             members.extend(object.iter().map(|(key, value)| {
-                                let path = format!("{}[{at}][{key}]", it.path);
+                                let path = format!("{}[{at}][{key:.KEY_SHOWN_MAX$}]", it.path);
                                 (key.clone(), value, path)
                             }));
                         }
@@ -545,7 +553,8 @@ impl<'de> SeqAccess<'de> for Items<'_> {
     type Error = Fault;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Fault> {
-        let Some(value) = self.items.get(self.at) else { return Ok(None) };
+        let goes_on = self.notes.borrow().faults.len() < FAULTS_MAX;
+        let Some(value) = self.items.get(self.at).filter(|_| goes_on) else { return Ok(None) };
         let path = format!("{}[{}]", self.path, self.at);
         self.at += 1;
         seed.deserialize(Weak { value, path, notes: self.notes }).map(Some)

@@ -194,11 +194,17 @@ impl Reader {
                 return Ok(());
             }
         };
+        // Each rule gets a copy of the name. Repeated ones have no effect, and would take quadratic memory.
+        let mut distinct = Vec::new();
         for body in bodies {
             let at = format!("{path}[{count}]");
             let level = self.word(body, &at, "Policy")?;
             let intentions = if kind == Kind::Service { self.word(body, &at, "Intentions")? } else { String::new() };
-            into.push(Raw { kind, exact, name: rule.key_octets(), level, intentions });
+            let meaning = (ParsedLevel::parse(&level), ParsedLevel::parse(&intentions), intentions.is_empty());
+            if !distinct.contains(&meaning) {
+                distinct.push(meaning);
+                into.push(Raw { kind, exact, name: rule.key_octets(), level, intentions });
+            }
             *count += 1;
         }
         Ok(())

@@ -190,3 +190,10 @@ fn legacy_names_are_prefixes() {
     assert_eq!(error.to_string(), r#"Invalid agent policy: &acl.AgentRule{Node:"x", Policy:"list"}"#);
     assert_eq!(Level::Deny.word(), "deny");
 }
+
+#[test]
+fn repeated_bodies_of_one_name_are_kept_once() {
+    let text = r#"{"key": {"a": [{"policy": "read"}, {"policy": "deny"}, {"policy": "read"}]}}"#;
+    let levels: Vec<_> = Rules::parse(text).unwrap().named.iter().map(|rule| rule.level.level).collect();
+    assert_eq!(levels, [Level::Read, Level::Deny]);
+}

@@ -15,6 +15,10 @@ pub fn standard(text: &str) -> String {
             '/' | '#' => comment_length(rest),
             _ => 0,
         };
+        if length == 0 && rest.starts_with("/*") {
+            // The comment has no end, so parsing stops here. Searching again at each later `/*` takes quadratic time.
+            return out + rest;
+        }
         if length > 0 && c != '"' {
             out.extend(rest[..length].chars().map(|c| if c == '\n' { '\n' } else { ' ' }));
             rest = &rest[length..];
