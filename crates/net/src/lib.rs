@@ -5,6 +5,7 @@
 //! Not here: application protocols.
 
 pub mod connections;
+pub mod costly;
 pub mod dial;
 pub mod gossip;
 pub mod grpc;

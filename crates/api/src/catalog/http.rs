@@ -10,7 +10,7 @@ use state::catalog::{
 use crate::Api;
 use crate::http::{
     Caller, Failure, Filtering, Guard, Rendered, Reply, Request, Route, answer_key, decode, node_meta, read_options,
-    serve_query, source,
+    serve_query, source, tags,
 };
 
 /// The routes of this module.
@@ -167,7 +167,7 @@ async fn service(
     if name.is_empty() {
         return Err(Failure::bad_request("Missing service name"));
     }
-    let tags: Vec<String> = req.params("tag").map(str::to_owned).collect();
+    let tags = tags(req);
     let query = CatalogServiceNodes(ServiceQuery {
         service_name: name,
         tag_filter: !tags.is_empty(),

@@ -9,7 +9,7 @@ use super::{explain, summary};
 use crate::Api;
 use crate::http::{
     Caller, Failure, Filtering, Guard, Rendered, Reply, Request, Route, answer_key, node_meta, read_options,
-    serve_query, source,
+    serve_query, source, tags,
 };
 
 /// The routes of this module.
@@ -165,7 +165,7 @@ pub(super) fn service_query(api: &Api, req: &Request, prefix: &str) -> Result<Se
             None => Failure::internal("sameness groups are not supported in consul CE"),
         });
     }
-    let tags: Vec<String> = req.params("tag").map(str::to_owned).collect();
+    let tags = tags(req);
     let only_passing = passing(req)?;
     Ok(ServiceQuery {
         service_name: name,

@@ -5,6 +5,7 @@
 //! is either a [`Reply`] or a [`Failure`]; it never touches the connection.
 
 mod body_limit;
+mod cost;
 pub mod decode;
 mod encode;
 mod encrypted;
@@ -52,7 +53,7 @@ pub use self::read::{BodyMeta, FILTERED, Rendered, X_CACHE, failed, serve_query,
 pub use self::reply::{Body, JSON, PLAIN, Reply};
 pub use self::request::{Incoming, Request};
 pub use self::route::{Answer, Caller, Decides, Guard, Handler, Route, Routes};
-pub use self::row_params::{Filtering, answer_key, node_meta, source};
+pub use self::row_params::{Filtering, answer_key, node_meta, source, tags};
 pub use self::serve::{Listener, SocketOwner, serve};
 use crate::Api;
 
@@ -87,20 +88,21 @@ fn answer<'a>(api: &'a Api, head: &Head<'_>, body: Incoming, remote: Option<Sock
         measured.took(method, started.elapsed());
         encoded(api, result, pretty, is_gzip)
     };
+    let body_bytes = http_body::Body::size_hint(&body).upper();
     let Ok(mut req) = Request::new(head, path, remote, body) else {
         // The text of the query may hold a token.
         let error = "invalid escape or separator";
         tracing::error!(target: "agent.http", from = %log::Origin(remote), error, "Failed to decode query");
         return Box::pin(std::future::ready(conclude(&head.method, Err(Failure::internal("")), false)));
     };
-    Box::pin(async move {
+    cost::Cost::of(&req, body_bytes).run(Box::pin(async move {
         let result = dispatch(api, &measured.route, &mut req).await;
         if let Err(failure) = &result {
             Logged::new(&req).failed(&failure.text);
         }
         log::finished(&req, started);
         conclude(&req.method, result, req.has("pretty"))
-    })
+    }))
 }
 
 /// The decoded path, or the response if the request is refused or redirected before it is routed.

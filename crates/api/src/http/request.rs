@@ -158,6 +158,14 @@ impl Request {
 
     /// Reads the whole body, refusing more than `limit` bytes with `too_large`.
     pub async fn body(&mut self, limit: usize, too_large: impl Fn(u64) -> Failure) -> Result<Bytes, Failure> {
+        let body = self.receive(limit, too_large).await?;
+        if body.len() > net::costly::CHEAP_BYTES_MAX {
+            net::costly::begin().await;
+        }
+        Ok(body)
+    }
+
+    async fn receive(&mut self, limit: usize, too_large: impl Fn(u64) -> Failure) -> Result<Bytes, Failure> {
         if let Some(length) = self.content_length()
             && length > limit as u64
         {

@@ -1,6 +1,6 @@
 //! The parameters that choose and order rows: `?filter`, `?node-meta`, `?near`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use filter::{Filter, Record, Shape};
@@ -69,6 +69,13 @@ pub fn node_meta(req: &Request) -> BTreeMap<String, String> {
             (key.to_owned(), value.to_owned())
         })
         .collect()
+}
+
+/// `?tag`, repeatable. Each tag is kept once, because every instance is compared with all of them.
+#[must_use]
+pub fn tags(req: &Request) -> Vec<String> {
+    let mut seen = BTreeSet::new();
+    req.params("tag").filter(|tag| seen.insert(tag.to_lowercase())).map(str::to_owned).collect()
 }
 
 /// `?near`: a node name, or `_agent`.

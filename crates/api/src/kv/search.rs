@@ -16,6 +16,8 @@ const MATCHES_MAX: usize = 1000;
 const BYTES_MAX: usize = 32 << 20;
 /// The fixed cost per key, in addition to its bytes.
 const KEY_COST: usize = 64;
+/// Maximum length of the text. The time of a search can grow with the product of this and the bytes searched.
+const TEXT_BYTES_MAX: usize = 2000;
 /// Maximum length of the excerpt around a match.
 const LINE_MAX: usize = 120;
 
@@ -46,11 +48,12 @@ pub(super) struct Search {
 
 impl Search {
     pub(super) fn new(text: &str, limit: Option<usize>) -> Result<Self, Failure> {
+        let too_long = || Failure::bad_request("The text to search for is too long");
+        if text.len() > TEXT_BYTES_MAX {
+            return Err(too_long());
+        }
         let text = RegexBuilder::new(&regex::escape(text)).case_insensitive(true).build();
-        Ok(Search {
-            text: text.map_err(|_| Failure::bad_request("The text to search for is too long"))?,
-            limit: limit.unwrap_or(MATCHES_DEFAULT).min(MATCHES_MAX),
-        })
+        Ok(Search { text: text.map_err(|_| too_long())?, limit: limit.unwrap_or(MATCHES_DEFAULT).min(MATCHES_MAX) })
     }
 
     /// Searches the key names after `prefix`, and the values. If it stops early, it also returns the last key searched.

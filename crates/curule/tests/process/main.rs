@@ -18,6 +18,7 @@ mod cluster_acl;
 mod cluster_net;
 mod commands;
 mod configuration;
+mod costly_requests;
 mod damage;
 mod datacenters;
 mod datacenters_net;

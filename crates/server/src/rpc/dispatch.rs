@@ -151,11 +151,13 @@ impl Handler for Dispatcher {
         _peer: SocketAddr,
     ) -> futures_util::future::BoxFuture<'static, CallResult> {
         let (dispatcher, method) = (self.clone(), method.to_owned());
-        Box::pin(async move { dispatcher.answer(&method, args).await })
+        let is_large = args.len() > net::costly::CHEAP_BYTES_MAX;
+        let answer = Box::pin(async move { dispatcher.answer(&method, args).await });
+        if is_large { net::costly::run(true, answer) } else { answer }
     }
 
     fn enroll(&self, method: &str, args: Bytes) -> futures_util::future::BoxFuture<'static, CallResult> {
-        Box::pin(self.clone().answer_enrollment(method.to_owned(), args))
+        net::costly::run(true, Box::pin(self.clone().answer_enrollment(method.to_owned(), args)))
     }
 
     fn is_server(&self, address: IpAddr) -> bool {

@@ -2,15 +2,17 @@
 
 use std::sync::Arc;
 
-use acl::{DefaultPolicy, Grants, Named, Need, Rules};
+use acl::{DefaultPolicy, Grants, Named, Need, Resource, Rules};
 use http::{Method, StatusCode};
 use server::endpoint::{AuthorizationRequest, Authorize, Explain, Explained, ReplicationStatus};
 
 use crate::Api;
-use crate::http::{Caller, Failure, Reply, Request, decode, read_options};
+use crate::http::{Caller, Decides, Failure, Reply, Request, decode, read_options};
 
 /// Maximum number of authorization checks per request.
 const REQUESTS_MAX: usize = 64;
+/// Anybody may try rules up to this size. Larger ones need `acl:read`.
+const OPEN_RULES_BYTES_MAX: usize = 64 << 10;
 
 pub(super) async fn authorize(_api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let body = decode::whole(req).await?;
@@ -38,6 +40,9 @@ pub(super) async fn explain(api: &Api, req: &mut Request, caller: &Caller) -> Re
         AuthorizationRequest { resource: param("resource"), segment: param("segment"), access: param("access") };
     if req.method == Method::PUT {
         let body = decode::whole(req).await?;
+        if body.len() > OPEN_RULES_BYTES_MAX {
+            api.resolve(&caller.token, Decides::Here).await?.may.require(Need::read(Resource::Acl))?;
+        }
         return Ok(Reply::json(&try_rules(wanted, &body, api.settings.default_policy)?));
     }
     let request = Explain { accessor_id: param("accessor"), wanted };

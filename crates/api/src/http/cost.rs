@@ -1,0 +1,45 @@
+//! Decides which requests may compute for long. They run through [`net::costly`].
+
+use futures_util::future::BoxFuture;
+use net::costly;
+
+use super::{Request, Wire};
+
+/// The work for each row of a response can grow with the length of the path and the query.
+const CHEAP_URL_BYTES_MAX: usize = 4 << 10;
+
+#[derive(Clone, Copy)]
+pub(super) enum Cost {
+    Low,
+    /// High once a large body has arrived: see [`Request::body`].
+    DependsOnBody,
+    High,
+}
+
+impl Cost {
+    /// `body_bytes` is `None` if the length of the body is not known yet.
+    pub(super) fn of(req: &Request, body_bytes: Option<u64>) -> Cost {
+        // Even a short regular expression can take long to compile.
+        let has_pattern = req.param("filter").is_some_and(|filter| filter.contains("matches"))
+            || req.has("search")
+            || req.has_params() && req.path.starts_with("/v1/event/fire/");
+        // The value of a key is not decoded.
+        let may_decode_much =
+            body_bytes.is_none_or(|bytes| bytes > costly::CHEAP_BYTES_MAX as u64) && !req.path.starts_with("/v1/kv/");
+        if has_pattern || req.path.len() + req.raw_query.len() > CHEAP_URL_BYTES_MAX {
+            Cost::High
+        } else if may_decode_much {
+            Cost::DependsOnBody
+        } else {
+            Cost::Low
+        }
+    }
+
+    pub(super) fn run(self, answer: BoxFuture<'_, Wire>) -> BoxFuture<'_, Wire> {
+        match self {
+            Cost::Low => answer,
+            Cost::DependsOnBody => costly::run(false, answer),
+            Cost::High => costly::run(true, answer),
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! Large inputs get an answer. With quadratic work, each of them would outlast the client's timeout or use up the memory.
+
+use crate::cluster_acl::{ACL, ROOT};
+use crate::harness::{Home, Process, wait_until};
+
+const EXPLAIN: &str = "/v1/acl/explain?resource=key&segment=a&access=read";
+
+fn guarded() -> (Home, Process) {
+    let home = Home::dev().config(ACL);
+    let agent = home.start_alone();
+    wait_until("the first token works", || agent.put("/v1/kv/a", "").header("X-Consul-Token", ROOT).send().code == 200);
+    (home, agent)
+}
+
+#[test]
+fn large_rules_need_a_permission_and_are_answered() {
+    let (_home, agent) = guarded();
+    assert_eq!(agent.put(EXPLAIN, r#"key "a" { policy = "read" }"#).json()["Allowed"], true);
+    let bodies = vec![r#"{"policy":"read"}"#; 20_000].join(",");
+    for (rules, status) in [
+        (format!(r#"{{"key":[{}0]}}"#, "0,".repeat(1_500_000)), 400),
+        (format!("{{{}", "/* ".repeat(1_000_000)), 400),
+        ((0..200_000).map(|at| format!("a{at}=1")).collect::<Vec<_>>().join(" "), 200),
+        (format!(r#"{{"key":{{"{}":[{bodies}]}}}}"#, "a".repeat(100_000)), 200),
+    ] {
+        agent.put(EXPLAIN, &rules).status(403).contains("acl:read");
+        agent.put(EXPLAIN, &rules).chunked().status(403);
+        agent.put(EXPLAIN, &rules).header("X-Consul-Token", ROOT).status(status);
+    }
+}
+
+#[test]
+fn the_error_about_a_large_config_entry_is_short() {
+    let (_home, agent) = guarded();
+    let (name, targets) = ("a".repeat(10_000), "0,".repeat(40_000));
+    let entry =
+        format!(r#"{{"Kind":"service-resolver","Name":"a","Failover":{{"{name}":{{"Targets":[{targets}0]}}}}}}"#);
+    assert!(agent.put("/v1/config", entry).status(400).contains("100 error(s)").body.len() < 32 << 10);
+}
+
+#[test]
+fn a_long_search_text_is_refused() {
+    let (_home, agent) = guarded();
+    agent.get(format!("/v1/kv/?search={}", "a".repeat(2000))).status(200);
+    agent.get(format!("/v1/kv/?search={}", "a".repeat(2001))).status(400);
+}
