@@ -34,7 +34,6 @@ pub struct Settings {
     /// `allow` or `deny`, as shown in `X-Consul-Default-Acl-Policy`.
     pub default_policy: &'static str,
     pub default_intention: state::intention::DefaultIntention,
-    pub key_list_policy: bool,
     pub kv_max_value_size: usize,
     pub txn_max_req_len: usize,
     pub validates_kv_keys: bool,

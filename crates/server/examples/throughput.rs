@@ -29,6 +29,7 @@ fn config(dir: &Path) -> Config {
         limits: Limits::default(),
         raft_multiplier: 1,
         acls: None,
+        key_list_policy: false,
         bootstrap: true,
         tls: net::tls::rpc::Policy::default(),
         tasks: Default::default(),

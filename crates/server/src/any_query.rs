@@ -17,6 +17,9 @@ pub trait AnyQuery: Any + Send + Sync {
     /// See [`Query::captured_token`].
     fn own_token(&self, state: &State) -> Option<Secret>;
 
+    /// See [`Query::listed_prefix`].
+    fn lists(&self) -> Option<&[u8]>;
+
     /// See [`state::execute`].
     fn execute(
         &self,
@@ -33,6 +36,10 @@ impl<Q: Query> AnyQuery for Q {
 
     fn own_token(&self, state: &State) -> Option<Secret> {
         self.captured_token(state)
+    }
+
+    fn lists(&self) -> Option<&[u8]> {
+        self.listed_prefix()
     }
 
     fn execute(

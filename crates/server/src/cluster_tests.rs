@@ -54,6 +54,7 @@ impl Running {
             limits: Limits::default(),
             raft_multiplier: 1,
             acls: None,
+            key_list_policy: false,
             bootstrap: false,
             tls: Policy::default(),
             mirrors: Vec::new(),

@@ -119,6 +119,8 @@ pub struct Config {
     pub raft_multiplier: u32,
     /// The policy that applies if no rule matches; `None` if ACLs are disabled.
     pub acls: Option<DefaultPolicy>,
+    /// Whether listing keys needs `key:list` (`acl.enable_key_list_policy`).
+    pub key_list_policy: bool,
     /// Bootstraps a single-server cluster if this server has none yet (`-bootstrap`, `-bootstrap-expect=1`, `-dev`).
     pub bootstrap: bool,
     /// The TLS policy for connections to other servers.

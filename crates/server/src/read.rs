@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use acl::{AllowAll, Authorizer, Secret};
+use acl::{AllowAll, Authorizer, Need, Resource, Secret};
 use futures_util::TryFutureExt;
 use rand::Rng;
 use state::kv::{Entry, KvGet};
@@ -264,8 +264,23 @@ impl Server {
         Ok(())
     }
 
+    /// Requires `key:list` on each prefix, if this server has `acl.enable_key_list_policy`.
+    pub fn authorize_listing<'a>(
+        &self,
+        prefixes: impl IntoIterator<Item = &'a [u8]>,
+        may: &dyn Authorizer,
+    ) -> Result<(), Error> {
+        if self.shared.config.key_list_policy {
+            for prefix in prefixes {
+                may.require(Need::list(Resource::KeyPrefix(prefix))).map_err(state::Error::from)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the result if it is new enough, and otherwise what to wait for.
     fn evaluate(&self, reading: &mut Reading<'_>) -> Result<ControlFlow<CacheableResult, Registration>, Error> {
+        self.authorize_listing(reading.query.lists(), &*reading.may)?;
         if let Some(key) = reading.key.filter(|_| reading.options.mode != ReadMode::Consistent) {
             if let Some(encoded) = self.answers().get(key).filter(|encoded| reading.accepts(encoded.index)) {
                 return Ok(ControlFlow::Break(CacheableResult::Kept(encoded)));

@@ -30,6 +30,7 @@ pub(crate) fn config(data_dir: Option<&std::path::Path>) -> Config {
         limits: state::Limits::default(),
         raft_multiplier: 1,
         acls: None,
+        key_list_policy: false,
         bootstrap: true,
         tls: net::tls::rpc::Policy::default(),
         mirrors: Vec::new(),

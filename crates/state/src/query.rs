@@ -36,6 +36,11 @@ pub trait Query: Clone + Send + Sync + Serialize + DeserializeOwned + 'static {
     /// Checks the permissions for the whole query. Returns `Ok(())` if `redact` filters the rows instead.
     fn authorize(&self, state: &State, may: &dyn Authorizer) -> Result<(), Error>;
 
+    /// The prefix whose keys this query lists. A server with `acl.enable_key_list_policy` requires `key:list` on it.
+    fn listed_prefix(&self) -> Option<&[u8]> {
+        None
+    }
+
     /// Evaluates on one state. Everything that the response depends on is noted in `seen`.
     fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error>;
 

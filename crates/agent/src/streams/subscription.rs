@@ -31,6 +31,8 @@ pub struct Subscription {
     follows: bool,
     catch_up: Option<CatchUp>,
     member: Option<Member>,
+    /// The permissions that were last found to allow listing the selected prefixes.
+    may_list: Option<Arc<dyn Authorizer>>,
 }
 
 enum CatchUp {
@@ -49,7 +51,17 @@ impl Agent {
 impl Subscription {
     pub(super) fn new(permit: Permit, origin: Origin, selection: Selection, cursor: Cursor, follows: bool) -> Self {
         let selection = Arc::new(selection);
-        Subscription { permit, origin, selection, cursor, has_started: false, follows, catch_up: None, member: None }
+        Subscription {
+            permit,
+            origin,
+            selection,
+            cursor,
+            has_started: false,
+            follows,
+            catch_up: None,
+            member: None,
+            may_list: None,
+        }
     }
 
     pub(super) fn follows(&self) -> bool {
@@ -83,6 +95,7 @@ impl Subscription {
             };
             if let Some(server) = self.origin.cluster.server() {
                 let may = self.authorizer(server).await?;
+                authorize_listing(server, &self.selection, &may, &mut self.may_list)?;
                 if self.cursor.scope != Some(server.watch_scope(&*may)) {
                     break;
                 }
@@ -122,6 +135,7 @@ impl Subscription {
         // The token is resolved last, so that its permissions are at least as new as the data.
         let (state, history) = server.state_with_history();
         let may = self.authorizer(server).await?;
+        authorize_listing(server, &self.selection, &may, &mut self.may_list)?;
         let source = Source { state: &state, history: &history, may: &*may, scope: server.watch_scope(&*may) };
         Ok(reader.read(&self.selection, &source)?)
     }
@@ -177,4 +191,19 @@ impl Subscription {
         }
         server.authorizer(self.origin.token.expose())
     }
+}
+
+/// Checks the selected prefixes unless these permissions are the `checked` ones. The scope cannot tell when to check,
+/// because it is the same for `read` and `list`.
+fn authorize_listing(
+    server: &Server,
+    selection: &Selection,
+    may: &Arc<dyn Authorizer>,
+    checked: &mut Option<Arc<dyn Authorizer>>,
+) -> Result<(), Error> {
+    if checked.as_ref().is_none_or(|checked| !Arc::ptr_eq(checked, may)) {
+        server.authorize_listing(selection.prefixes(), &**may)?;
+        *checked = Some(Arc::clone(may));
+    }
+    Ok(())
 }

@@ -105,7 +105,7 @@ async fn keys(api: &Api, req: &Request, caller: &Caller, prefix: Key) -> Result<
     // A Curule extension: pagination for folders with many keys.
     let limit = limit(req)?;
     let after = req.param_octets("after").map(Key::from);
-    let query = KeyList { prefix, separator, list_policy: api.settings.key_list_policy };
+    let query = KeyList { prefix, separator };
     serve_query(api, req, caller, &options, &KvKeys(query.clone()), None, |entries| {
         let mut keys = query.cut(&entries);
         if let Some(after) = &after {

@@ -47,6 +47,7 @@ mod https;
 mod import;
 mod intentions;
 mod key_bytes;
+mod key_list_policy;
 mod key_names;
 mod kill;
 mod kv_pages;

@@ -23,9 +23,6 @@ pub struct KeyList {
     /// Consul's own spelling.
     #[serde(rename = "Seperator")]
     pub separator: Key,
-    /// `acl.enable_key_list_policy`: the list itself needs `key:list`.
-    #[serde(skip)]
-    pub list_policy: bool,
 }
 
 /// One key.
@@ -66,6 +63,10 @@ impl Query for KvList {
         Ok(())
     }
 
+    fn listed_prefix(&self) -> Option<&[u8]> {
+        Some(&self.0.key)
+    }
+
     fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         let (index, entries) = list(state, seen, &self.0.key);
         Ok(Found::new(index, entries))
@@ -86,11 +87,12 @@ impl Query for KvKeys {
     /// Entries, because redaction comes before keys are cut and merged: see [`KeyList::cut`].
     type Answer = Vec<Arc<Entry>>;
 
-    fn authorize(&self, _state: &State, may: &dyn Authorizer) -> Result<(), Error> {
-        if self.0.list_policy {
-            may.require(Need::list(Resource::KeyPrefix(&self.0.prefix)))?;
-        }
+    fn authorize(&self, _state: &State, _may: &dyn Authorizer) -> Result<(), Error> {
         Ok(())
+    }
+
+    fn listed_prefix(&self) -> Option<&[u8]> {
+        Some(&self.0.prefix)
     }
 
     fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {

@@ -120,6 +120,11 @@ impl Selection {
         Ok(self.names(Kind::Key).try_for_each(|key| may.require(Need::read(Resource::Key(key))))?)
     }
 
+    /// The prefixes whose keys this selection lists.
+    pub fn prefixes(&self) -> impl Iterator<Item = &[u8]> {
+        self.names(Kind::Prefix).map(|prefix| &**prefix)
+    }
+
     pub(super) fn fingerprint(&self) -> u64 {
         self.selectors().fold(Fingerprint::EMPTY, |hash, Selector(kind, name)| hash.and(&[kind as u8]).and(&name)).0
     }
