@@ -96,14 +96,13 @@ pub fn answer_key(req: &Request, what: &str) -> Option<String> {
     if req.has("near") {
         return None;
     }
-    let mut key = format!("{what} {}", req.path);
+    let mut key = String::with_capacity(req.path.len() + req.raw_query.len() + 64);
+    // Each value follows its length, so that no value can pass for several.
+    let mut add =
+        |name: &str, value: &str| key.extend([name, " ", itoa::Buffer::new().format(value.len()), ":", value]);
+    add(what, &req.path);
     for name in ["node-meta", "tag", "passing", "filter", "peer", "merge-central-config"] {
-        for value in req.params(name) {
-            key.push('\n');
-            key.push_str(name);
-            key.push('=');
-            key.push_str(value);
-        }
+        req.params(name).for_each(|value| add(name, value));
     }
     Some(key)
 }

@@ -1,6 +1,6 @@
 //! Watchers of the same data share one response, on a server and through client agents, but only with equal permissions.
 
-use conformance::{Agent, Value};
+use conformance::{Agent, Value, json};
 
 use crate::cluster::client;
 use crate::cluster_acl::{ACL, ROOT, token};
@@ -35,5 +35,22 @@ fn a_shared_response_is_current_and_respects_tokens() {
             assert!(after_write.1 > index);
             watchers.into_iter().for_each(|watcher| assert_eq!(watcher.join().unwrap(), after_write));
         });
+    }
+}
+
+#[test]
+fn a_value_that_looks_like_several_parameters_has_its_own_response() {
+    const CONFIG: &str = "disable_http_unprintable_char_filter = true";
+    let server = server("dc1", "s1", CONFIG, None);
+    let client = client("c1", CONFIG, std::slice::from_ref(&server));
+    let web = json!({"Node": "a", "Address": "127.0.0.9", "Service": {"Service": "web", "Tags": ["v1"]}});
+    wait_until("the client reaches the leader", || client.1.put_json("/v1/catalog/register", &web).send().code == 200);
+    for agent in [&server.1, &client.1] {
+        for mode in ["", "&stale", "&cached", "&index=1"] {
+            let count = |rest| agent.get(format!("/v1/health/service/{rest}{mode}")).json().as_array().unwrap().len();
+            for odd in ["web?tag=v1%0Apassing=1", "web%0Atag=v1?passing=1", "web?tag=v1passing+1:1"] {
+                assert_eq!((count(odd), count("web?tag=v1&passing=1")), (0, 1), "{odd}{mode}");
+            }
+        }
     }
 }
