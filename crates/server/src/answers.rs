@@ -1,14 +1,14 @@
 //! Caches encoded responses, so that identical requests are encoded only once. A change to the data invalidates the
 //! entry.
 //!
-//! Invariants: a cached response was correct at some moment after the request arrived; the cache size is bounded, and
-//! stale entries are evicted promptly.
+//! Invariants: a cached response is correct for a state at least as new as any that was published before the request
+//! arrived; the cache size is bounded, and stale entries are evicted promptly.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use acl::Authorizer;
 use bytes::Bytes;
@@ -65,6 +65,8 @@ pub struct ResponseCache {
     registry: Arc<Registry>,
     kept: RwLock<CacheEntries>,
     bytes_max: usize,
+    /// Set while readers can see a state whose changes have not invalidated the cache yet.
+    is_suspended: AtomicBool,
     /// Hashes of recent request keys, indexed by hash. On a collision the newer key wins.
     asked: Box<[AtomicU64]>,
     hashing: RandomState,
@@ -74,7 +76,14 @@ impl ResponseCache {
     #[must_use]
     pub fn new(registry: Arc<Registry>, bytes_max: usize) -> Self {
         let asked = std::iter::repeat_with(AtomicU64::default).take(RECENT_KEYS_MAX).collect();
-        ResponseCache { registry, kept: RwLock::default(), bytes_max, asked, hashing: RandomState::new() }
+        ResponseCache {
+            registry,
+            kept: RwLock::default(),
+            bytes_max,
+            is_suspended: AtomicBool::new(false),
+            asked,
+            hashing: RandomState::new(),
+        }
     }
 
     /// Adds the caller's permissions to a key. `None` if responses for this caller cannot be shared.
@@ -93,9 +102,22 @@ impl ResponseCache {
         place.load(Ordering::Relaxed) == hash || place.swap(hash, Ordering::Relaxed) == hash
     }
 
+    /// Serves nothing while `publish` stores a new state and invalidates the responses that it changes. Otherwise a
+    /// client could read the new state, and then get a response from the old one.
+    pub(crate) fn suspended<T>(&self, publish: impl FnOnce() -> T) -> T {
+        self.is_suspended.store(true, Ordering::SeqCst);
+        let published = publish();
+        self.is_suspended.store(false, Ordering::SeqCst);
+        published
+    }
+
     /// The cached response for this key, unless it is stale.
     #[must_use]
     pub fn get(&self, key: &str) -> Option<Encoded> {
+        // Read before the signal is checked.
+        if self.is_suspended.load(Ordering::SeqCst) {
+            return None;
+        }
         let kept = self.kept.read();
         let found = kept.by_question.get(key)?;
         (!found.registration.signal().is_touched()).then(|| found.encoded.clone())
@@ -194,7 +216,10 @@ mod tests {
         seen.note(Topic::Nodes);
         cache.put("nodes", &seen, &state(1), encoded(10));
         assert!(cache.get("nodes").is_some());
-        registry.wake(touch(Topic::Services), Index(2));
+        cache.suspended(|| {
+            assert!(cache.get("nodes").is_none(), "the new state may have changed it");
+            registry.wake(touch(Topic::Services), Index(2));
+        });
         assert!(cache.get("nodes").is_some());
         registry.wake(touch(Topic::Nodes), Index(3));
         assert!(cache.get("nodes").is_none());

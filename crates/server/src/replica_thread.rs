@@ -255,8 +255,14 @@ impl ReplicaLoop {
     fn publish(&mut self, turn: Turn) {
         let Some(replica) = &self.replica else { return };
         let index = replica.state().applied();
+        self.keys_written += turn.touched.topics().filter(|topic| matches!(topic, Topic::Key(_))).count() as u64;
+        let state = turn.changed.then(|| Arc::new(replica.state().clone()));
+        let (old_state, marked) = self.shared.answers.suspended(|| {
+            (state.map(|state| self.shared.state.swap(state)), self.shared.registry.mark(turn.touched, index))
+        });
+        // Freeing a state can take long, so the cache does not wait for it.
+        drop(old_state);
         if turn.changed {
-            self.shared.state.store(Arc::new(replica.state().clone()));
             self.shared.stats.store(Arc::new(replica.stats()));
         }
         let has_caught_up = replica.has_caught_up();
@@ -274,8 +280,6 @@ impl ReplicaLoop {
             self.publish_cluster_view();
         }
         let is_full = replica.refuses_writes();
-        self.keys_written += turn.touched.topics().filter(|topic| matches!(topic, Topic::Key(_))).count() as u64;
-        let marked = self.shared.registry.mark(turn.touched, index);
         if !turn.answers.is_empty() {
             metrics::counter!("consul.raft.apply").increment(turn.answers.len() as u64);
             metrics::gauge!("consul.raft.commitNumLogs").set(turn.answers.len() as f64);

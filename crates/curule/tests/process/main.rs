@@ -70,6 +70,7 @@ mod plain_reads;
 mod pool;
 mod programs;
 mod rate_limits;
+mod read_history;
 mod refusals;
 mod reinstalled;
 mod rejoining;
