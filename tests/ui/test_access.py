@@ -182,6 +182,42 @@ class On(Tests):
         self.reported("The token is deleted.")
         expect(self.link("for a test")).to_have_count(0)
 
+    def come_back(self) -> None:
+        """Makes the view load its data again, as a return from another tab does."""
+        self.page.evaluate("document.querySelector('acl-view').refresh()")
+
+    def test_ticks_stay_with_their_names_when_the_lists_change(self) -> None:
+        for kind, field in [("policy", "Policies"), ("role", "Roles")]:
+            route = f"/v1/acl/{kind}"
+            ids = {name: self.agent.call("PUT", route, {"Name": f"{name}-{kind}"})["ID"] for name in "klmn"}
+            self.go("acls/tokens/new")
+            if kind == "policy":
+                self.log_in(ROOT)
+            self.page.get_by_label("Description").fill(field)
+            for name in "lmn":
+                self.page.get_by_label(f"{name}-{kind}").check()
+            for name in "abcdefg":
+                self.agent.call("PUT", route, {"Name": f"{name}-{kind}"})
+            self.agent.call("DELETE", f"{route}/{ids['l']}")
+            self.agent.call("PUT", f"{route}/{ids['n']}", {"Name": f"h-{kind}"})
+            self.come_back()
+            expect(self.page.get_by_label(f"h-{kind}")).to_be_checked()
+            self.button("Save").click()
+            expect(self.button("Delete…")).to_be_visible()
+            made = next(one for one in self.agent.call("GET", "/v1/acl/tokens") if one["Description"] == field)
+            self.assertCountEqual([link["ID"] for link in made[field]], [ids["m"], ids["n"]])
+
+    def test_typed_rules_stay_when_the_policy_is_loaded_again(self) -> None:
+        policy = self.agent.call("PUT", "/v1/acl/policy", {"Name": "typed", "Rules": 'acl = "write"'})["ID"]
+        self.go(f"acls/policies/{policy}")
+        self.log_in(ROOT)
+        rules = self.view.locator("textarea")
+        rules.fill('acl = "read"')
+        self.agent.call("PUT", f"/v1/acl/policy/{policy}", {"Name": "retyped", "Rules": 'acl = "write"'})
+        self.come_back()
+        expect(self.view.get_by_role("heading", name="retyped")).to_be_visible()
+        expect(rules).to_have_value('acl = "read"')
+
     def test_auth_methods_and_binding_rules_are_made_from_json(self) -> None:
         key = ec.generate_private_key(ec.SECP256R1()).public_key()
         public = key.public_bytes(serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo)

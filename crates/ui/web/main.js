@@ -112,7 +112,7 @@ function frame() {
         ? html`<label class="datacenter">
             <span class="unseen">Datacenter</span>
             <select @change=${changeDatacenter}>
-              ${datacenters.map((name) => html`<option value=${name} selected=${name === datacenter}>${name}</option>`)}
+              ${datacenters.map((name) => html`<option value=${name} .selected=${name === datacenter}>${name}</option>`)}
             </select>
           </label>`
         : html`<p class="datacenter" title="Datacenter">${datacenter}</p>`}

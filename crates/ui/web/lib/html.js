@@ -11,7 +11,7 @@
  *   - as a listener: `@click=${listener}`; as a property: `.value=${text}` (names in lower case).
  */
 
-/** @typedef {{ strings: TemplateStringsArray, values: unknown[] }} Template */
+/** @typedef {{ strings: TemplateStringsArray, values: unknown[], key?: string }} Template */
 
 /** Attributes that contain a URL. URLs that would run a script are dropped. */
 const ADDRESSES = new Set(["href", "src", "action", "formaction"]);
@@ -23,6 +23,18 @@ const MARK = "\u2063";
  * @returns {Template}
  */
 export const html = (strings, ...values) => ({ strings, values });
+
+/**
+ * Ties the elements of a list item to a key instead of a position. Items with inputs or buttons need this, so that a tick
+ * or the focus stays with its item when the list changes.
+ * @param {string} key
+ * @param {Template} template
+ * @returns {Template}
+ */
+export const keyed = (key, template) => ({ ...template, key });
+
+/** @param {unknown} value @returns {string | undefined} */
+export const keyOfItem = (value) => (isTemplate(value) ? value.key : undefined);
 
 /** @param {unknown} value @returns {value is Template} */
 const isTemplate = (value) => typeof value === "object" && value !== null && "strings" in value && "values" in value;
@@ -123,7 +135,7 @@ class Part {
     const own = values.slice(first, first + texts.length - 1);
     if (own.length === this.last.length && own.every((value, at) => value === this.last[at])) {
       // Users can change these properties, so the current value may differ from the last one set.
-      if (name !== ".value" && name !== ".checked") return;
+      if (name !== ".value" && name !== ".checked" && name !== ".selected") return;
     }
     const before = this.last[0];
     this.last = own;
@@ -184,6 +196,8 @@ class Region {
   /** @param {Node} marker the nodes are inserted before it */
   constructor(marker) {
     this.marker = marker;
+    /** @type {string | number} in a list, the key of the item, or else its position */
+    this.key = 0;
     /** @type {Instance | null} */
     this.instance = null;
     /** @type {Region[] | null} */
@@ -203,21 +217,45 @@ class Region {
   /** @param {unknown[]} values */
   showList(values) {
     if (!this.list) this.clear();
-    const list = (this.list ??= []);
-    while (list.length > values.length) {
-      const last = list.pop();
-      last?.clear();
-      last?.marker.parentNode?.removeChild(last.marker);
-    }
-    values.forEach((value, at) => {
-      let region = list[at];
-      if (!region) {
-        region = new Region(document.createComment(""));
-        this.insert(region.marker);
-        list.push(region);
+    const keys = values.map((value, at) => keyOfItem(value) ?? at);
+    const places = new Map(keys.map((key, at) => [key, at]));
+    /** @type {Region[]} */
+    const list = new Array(values.length);
+    for (const region of this.list ?? []) {
+      const at = places.get(region.key);
+      if (at !== undefined && !list[at]) {
+        list[at] = region;
+      } else {
+        region.clear();
+        region.marker.parentNode?.removeChild(region.marker);
       }
-      region.show(value);
-    });
+    }
+    // From the end, so that each item goes before the next one. Items that are in place do not move, and keep the focus.
+    let next = this.marker;
+    for (let at = values.length - 1; at >= 0; at -= 1) {
+      const region = (list[at] ??= new Region(document.createComment("")));
+      region.key = keys[at] ?? at;
+      if (region.marker.nextSibling !== next) region.moveBefore(next);
+      next = region.first();
+    }
+    this.list = list;
+    list.forEach((region, at) => region.show(values[at]));
+  }
+
+  /** The first of this region's nodes. The last one is its marker. @returns {Node} */
+  first() {
+    const [node] = this.instance?.nodes ?? [];
+    const [part] = this.instance?.parts ?? [];
+    const inner = part && part.node === node ? part.region : this.list?.[0];
+    return inner?.first() ?? node ?? this.single ?? this.marker;
+  }
+
+  /** @param {Node} next */
+  moveBefore(next) {
+    /** @type {Node[]} */
+    const nodes = [];
+    for (let node = this.first(); node !== this.marker; node = node.nextSibling ?? this.marker) nodes.push(node);
+    for (const node of [...nodes, this.marker]) next.parentNode?.insertBefore(node, next);
   }
 
   /** @param {Template} template */

@@ -4,7 +4,7 @@
  * All rows are equally tall. The arrow keys move between them; Home and End go to the first and the last.
  */
 
-import { html, render } from "./html.js";
+import { html, keyOfItem, keyed, render } from "./html.js";
 
 /** Rows that are drawn beyond both edges of the window. */
 const SPARE = 12;
@@ -63,17 +63,20 @@ export class Rows extends HTMLElement {
     this.last = Math.min(this.rows.length, Math.max(from, to) + SPARE);
     this.style.height = `${this.rows.length * each}px`;
     render(
-      this.rows.slice(this.first, this.last).map(
-        (item, at) => html`<div
+      this.rows.slice(this.first, this.last).map((item, at) => {
+        const columns = this.drawn(item);
+        const row = html`<div
           class="row"
           role="listitem"
           data-at=${this.first + at}
           aria-posinset=${this.first + at + 1}
           aria-setsize=${this.rows.length}
         >
-          ${this.drawn(item)}
-        </div>`,
-      ),
+          ${columns}
+        </div>`;
+        const key = keyOfItem(columns);
+        return key === undefined ? row : keyed(key, row);
+      }),
       this,
     );
     this.querySelectorAll(".row").forEach((row) => {

@@ -7,7 +7,7 @@
 
 import { call, path } from "../lib/api.js";
 import { attempt, confirmed } from "../lib/ask.js";
-import { html } from "../lib/html.js";
+import { html, keyed } from "../lib/html.js";
 import { badge, copyable, header, tags } from "../lib/parts.js";
 import { go, to } from "../lib/router.js";
 import { View } from "../lib/view.js";
@@ -74,7 +74,6 @@ class Acl extends View {
   loaded(/** @type {string} */ name) {
     if (name !== "row") return;
     this.row = structuredClone(this.data["row"]);
-    this.typed = {};
     this.isReady = true;
   }
 
@@ -88,6 +87,8 @@ class Acl extends View {
       saved = (await call(path("acl", this.kind.item, ...id), { method: "PUT", body: this.filled(form) })).data;
     });
     if (!done) return;
+    this.row = saved;
+    this.typed = {};
     if (this.isNew) go(to("acls", this.name, saved[this.kind.id]), { replace: true });
     else this.refresh();
   }
@@ -231,10 +232,13 @@ class Acl extends View {
 const boxes = (title, name, all, chosen) => html`
   <fieldset class="boxes">
     <legend>${title}</legend>
-    ${(all ?? []).map(
-      (row) => html`<label class="line">
-        <input type="checkbox" name=${name} value=${row["ID"]} checked=${chosen.has(row["ID"])} /> ${row["Name"]}
-      </label>`,
+    ${(all ?? []).map((row) =>
+      keyed(
+        row["ID"],
+        html`<label class="line">
+          <input type="checkbox" name=${name} value=${row["ID"]} checked=${chosen.has(row["ID"])} /> ${row["Name"]}
+        </label>`,
+      ),
     )}
     ${all?.length ? null : html`<span class="quiet">There are none yet.</span>`}
   </fieldset>

@@ -20,7 +20,7 @@ const SHOWN_MAX = 200_000;
 /** Maximum number of sibling keys in the sidebar. */
 const BESIDE_MAX = 200;
 
-/** Unsaved drafts by key, so that they survive navigation. @type {Map<string, Draft>} */
+/** Unsaved drafts by datacenter and key, so that they survive navigation. @type {Map<string, Draft>} */
 const drafts = new Map();
 
 addEventListener("beforeunload", (event) => {
@@ -76,8 +76,12 @@ class Key extends View {
     return this.place.query.has("edit");
   }
 
+  get draftName() {
+    return JSON.stringify([this.place.datacenter, this.key]);
+  }
+
   get draft() {
-    return drafts.get(this.key);
+    return drafts.get(this.draftName);
   }
 
   start() {
@@ -105,7 +109,7 @@ class Key extends View {
   /** Starts editing the current value. */
   begin() {
     const text = textOf(fromBase64(this.entry?.Value)) ?? "";
-    drafts.set(this.key, { text, before: text, format: guessed(this.key, text), fault: "", index: this.entry?.ModifyIndex ?? 0 });
+    drafts.set(this.draftName, { text, before: text, format: guessed(this.key, text), fault: "", index: this.entry?.ModifyIndex ?? 0 });
   }
 
   edit() {
@@ -115,7 +119,7 @@ class Key extends View {
 
   /** Stops editing and discards the draft. */
   leave() {
-    drafts.delete(this.key);
+    drafts.delete(this.draftName);
     go(toKey(this.key), { replace: true });
   }
 
@@ -218,7 +222,7 @@ class Key extends View {
         ? html`<p class="note">
             <span>You have changes that are not saved.</span>
             <button type="button" class="link" @click=${() => this.edit()}>Go on editing</button>
-            <button type="button" class="link" @click=${() => (drafts.delete(this.key), this.update())}>Discard them</button>
+            <button type="button" class="link" @click=${() => (drafts.delete(this.draftName), this.update())}>Discard them</button>
           </p>`
         : null}
       ${bytes.length === 0

@@ -4,7 +4,7 @@ import { call, isOwnNode, path } from "../lib/api.js";
 import { attempt, confirmed } from "../lib/ask.js";
 import { Filtered, pairs } from "../lib/filtered.js";
 import { counted, number } from "../lib/format.js";
-import { html } from "../lib/html.js";
+import { html, keyed } from "../lib/html.js";
 import { glyphs } from "../lib/icons.js";
 import { copyable, facts, header, mark, tags, urgency, worst } from "../lib/parts.js";
 import { to } from "../lib/router.js";
@@ -24,6 +24,9 @@ import { checks, dated } from "./checks.js";
 const SHOWN = 50;
 /** Maximum number of failing instances that start expanded. */
 const OPEN_MAX = 5;
+
+/** @param {{ Node: { Node: string }, Service: { ID: string } }} instance */
+const idOf = ({ Node, Service }) => `${Node.Node}/${Service.ID}`;
 
 class Service extends Filtered {
   constructor() {
@@ -130,7 +133,7 @@ class Service extends Filtered {
       ${this.bar("Instance, node, address, tag or metadata", all.map(status))}
       ${this.filtered.has("instances") ? partly("node:read") : null}
       ${shown.length
-        ? html`<div class="panel instances">${shown.map((instance, at) => this.item(instance, at))}</div>`
+        ? html`<div class="panel instances">${shown.map((instance, at) => keyed(idOf(instance), this.item(instance, at)))}</div>`
         : nothing({ what: "instances", isSearch: true })}
       ${found.length > shown.length
         ? html`<p class="center">
@@ -145,7 +148,7 @@ class Service extends Filtered {
   /** @param {Instance} instance @param {number} at */
   item(instance, at) {
     const { Node, Service, Checks } = instance;
-    const id = `${Node.Node}/${Service.ID}`;
+    const id = idOf(instance);
     const isOpen = this.open.get(id) ?? (!instance.Returned && at < OPEN_MAX);
     const toggle = () => {
       this.open.set(id, !isOpen);
