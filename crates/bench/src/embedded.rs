@@ -106,7 +106,7 @@ fn api_settings() -> api::Settings {
         default_intention: state::intention::DefaultIntention::ALLOW,
         kv_max_value_size: 512 << 10,
         txn_max_req_len: 512 << 10,
-        validates_kv_keys: true,
+        validates_kv_keys: false,
         printable_paths_only: true,
         translate_wan_addrs: false,
         block_endpoints: Vec::new(),

@@ -236,7 +236,7 @@ impl Reader<'_> {
             disable_coordinates: self.bool("disable_coordinates"),
             disable_host_node_id: self.bool("disable_host_node_id"),
             disable_keyring_file: self.bool("disable_keyring_file"),
-            disable_kv_key_validation: self.bool("disable_kv_key_validation"),
+            disable_kv_key_validation: merged.bool("disable_kv_key_validation").unwrap_or(true),
             disable_http_unprintable_char_filter: self.bool("disable_http_unprintable_char_filter"),
             disable_remote_exec: self.bool("disable_remote_exec"),
             disable_update_check: self.bool("disable_update_check"),

@@ -74,6 +74,7 @@ pub struct Runtime {
     pub disable_coordinates: bool,
     pub disable_host_node_id: bool,
     pub disable_keyring_file: bool,
+    /// True unless the key is set to false: applications may have keys with any name.
     pub disable_kv_key_validation: bool,
     pub disable_http_unprintable_char_filter: bool,
     pub disable_remote_exec: bool,

@@ -307,17 +307,8 @@ fn refusals() {
 }
 
 #[test]
-fn names_with_parent_segments_or_outer_spaces_are_refused() {
+fn names_may_have_inner_spaces_dots_and_escapes() {
     let (prefix, _undo) = prefix();
-    for key in [format!("%20{prefix}a"), format!("{prefix}a%20")] {
-        agent()
-            .put(format!("/v1/kv/{key}"), "v")
-            .expect(500, "invalid key name, leading/trailing spaces are not allowed");
-    }
-    for key in [format!("..%2F{prefix}a"), format!("{prefix}%252e%252e%252fa")] {
-        agent().put(format!("/v1/kv/{key}"), "v").expect(500, "invalid key name, path traversal is not allowed");
-    }
-    agent().get(format!("/v1/kv/{prefix}?keys")).status(404);
     for name in ["a%20b", "a..b", "a%252Fb", "100%25", "folder/"] {
         put(&format!("{prefix}{name}"), "v");
     }

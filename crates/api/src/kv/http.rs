@@ -102,8 +102,9 @@ async fn keys(api: &Api, req: &Request, caller: &Caller, prefix: Key) -> Result<
     // Compat: the first releases misspelt the parameter and clients still do.
     let separator = req.param_octets("separator").or_else(|| req.param_octets("seperator")).unwrap_or_default().into();
     let is_root = prefix.is_empty();
-    // A Curule extension: pagination for folders with many keys.
-    let limit = limit(req)?;
+    // A Curule extension: pagination for folders with many keys. Compat: Consul ignores `limit` here, so a value
+    // that is no page size is not an error.
+    let limit = limit(req).unwrap_or_default();
     let after = req.param_octets("after").map(Key::from);
     let query = KeyList { prefix, separator };
     serve_query(api, req, caller, &options, &KvKeys(query.clone()), None, |entries| {

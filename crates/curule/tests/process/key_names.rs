@@ -37,3 +37,21 @@ fn existing_keys_stay_usable_when_validation_is_turned_on() {
     assert_eq!(run(&agent, "", &["kv", "get", " cli"]), (0, "v\n".to_owned()));
     assert_eq!(run(&agent, "", &["kv", "put", " new", "v"]).0, 1);
 }
+
+#[test]
+fn odd_names_are_refused_only_on_request() {
+    let (lenient, strict) = (Home::dev(), Home::dev().config("disable_kv_key_validation = false"));
+    let agents = [lenient.start(), strict.start()];
+    let (spaces, dots) = ("leading/trailing spaces are not allowed", "path traversal is not allowed");
+    for (name, fault) in
+        [("%20a", spaces), ("a%20", spaces), ("a%2520", spaces), ("..%2Fa", dots), ("%252e%252e%252fa", dots)]
+    {
+        let path = format!("/v1/kv/{name}");
+        assert!(agents[0].put(&path, "v").expect(200, "true").header("X-Consul-Kv-Warning").contains(fault));
+        agents[1].put(&path, "v").expect(500, &format!("invalid key name, {fault}"));
+    }
+    let (_, export) = run(&agents[0], "", &["kv", "export"]);
+    agents[0].delete("/v1/kv/?recurse").status(200);
+    assert_eq!(run(&agents[0], "", &["kv", "import", &export]).0, 0);
+    assert_eq!(run(&agents[0], "", &["kv", "export"]).1, export);
+}

@@ -47,7 +47,8 @@ fn pages_have_each_key_once() {
     assert_eq!(all("p/?keys&limit=7").len(), 1);
     assert_eq!(all("p/b/?keys&limit=1000"), [vec!["p/b/1", "p/b/2", "p/b/3"]]);
     for limit in ["0", "-1", "x"] {
-        let answer = agent.get(format!("/v1/kv/p/?keys&limit={limit}")).status(400);
+        assert_eq!(all(&format!("p/?keys&limit={limit}")), all("p/?keys"));
+        let answer = agent.get(format!("/v1/kv/p/?search=a&limit={limit}")).status(400);
         assert!(answer.text().contains("?limit must be a number"), "{}", answer.text());
     }
     agent.get("/v1/kv/p/?keys&after=p%2Fz").status(404);
