@@ -142,11 +142,11 @@ fn parameters() {
 }
 
 #[test]
-fn registrations_and_check_updates_are_limited_to_512_kib() {
+fn registrations_and_check_updates_are_limited() {
     let body = |size: usize| " ".repeat(size - 2) + "{}";
     for path in ["/v1/agent/service/register", "/v1/agent/check/register", "/v1/agent/check/update/none"] {
         agent().put(path, body(512 << 10)).status(400);
-        agent().put(path, body((512 << 10) + 1)).status(413);
-        agent().put(path, body((512 << 10) + 1)).chunked().status(413);
+        agent().put(path, body((4 << 20) + 1)).status(413);
+        agent().put(path, body((4 << 20) + 1)).chunked().status(413);
     }
 }

@@ -1,5 +1,4 @@
-//! The size limit of bodies that are decoded before the request can be authorized, because the permission depends on
-//! their content.
+//! The size limit of `connect/authorize`, whose body is decoded before the request can be authorized.
 //!
 //! Invariants: the limit is enforced before the token is resolved, with or without `Content-Length`.
 
@@ -8,13 +7,7 @@ use super::{Failure, Request, decode};
 const BODY_MAX: usize = 512 << 10;
 
 pub(super) fn applies_to(pattern: &str) -> bool {
-    matches!(
-        pattern,
-        "/v1/agent/check/register"
-            | "/v1/agent/check/update/"
-            | "/v1/agent/connect/authorize"
-            | "/v1/agent/service/register"
-    )
+    pattern == "/v1/agent/connect/authorize"
 }
 
 /// Reads the body and leaves it in the request for the handler.

@@ -51,6 +51,7 @@ mod key_list_policy;
 mod key_names;
 mod kill;
 mod kv_pages;
+mod large_reports;
 mod leaderless_dns;
 mod leaving;
 mod lifecycle;
