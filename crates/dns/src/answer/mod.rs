@@ -132,8 +132,8 @@ fn answer_once(
         }
     };
     let settings = context.settings;
-    let recursion_available = !settings.recursors.is_empty();
-    let recurses = recursion_available && request.recursion_desired;
+    // Compat: a query is passed on even without the RD flag.
+    let recurses = !settings.recursors.is_empty();
     let zone = Zone::of(&request.question.name, settings);
     // A DS record belongs to the parent zone.
     let above = recurses && request.question.rtype == Rtype::DS;
@@ -156,9 +156,7 @@ fn answer_once(
             } else {
                 // Compat: neither authoritative nor with an OPT record.
                 let request = Request { edns: None, ..request };
-                let mut refusal = Reply::new(Rcode::REFUSED);
-                refusal.recursion_available = recursion_available;
-                refusal.write(&request, !settings.disable_compression, reply);
+                Reply::new(Rcode::REFUSED).write(&request, !settings.disable_compression, reply);
                 Outcome::Reply
             };
             Handled { outcome, subject: Subject::Elsewhere }

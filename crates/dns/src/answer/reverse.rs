@@ -41,7 +41,7 @@ impl<R: Rng> Answerer<'_, R> {
                 reply.answer.push(Record { owner: question.name.clone(), ttl_s: 0, content: Content::Ptr(target) });
             }
             // If the catalog has no name for the address, upstream resolvers may have one.
-            _ if reply.recursion_available && self.request.recursion_desired => {
+            _ if reply.recursion_available => {
                 fail_recursion(self.request, compress, octets);
                 return Handled { outcome: Outcome::Recurse, subject: Subject::Reverse };
             }

@@ -648,7 +648,7 @@ fn upstream_resolvers_are_named_but_not_asked() {
 }
 
 #[test]
-fn a_question_is_passed_on_only_if_it_asks_for_recursion() {
+fn a_question_is_passed_on_even_if_it_does_not_ask_for_recursion() {
     let mut ask = TestQuery::new();
     ask.settings.recursors.push(([127, 0, 0, 1], 53).into());
     let outcome = |name: &str, rtype| {
@@ -657,9 +657,8 @@ fn a_question_is_passed_on_only_if_it_asks_for_recursion() {
         let (answered, reply) = ask.raw(&request, &AllowAll);
         (answered.outcome, lines(&reply))
     };
-    assert_eq!(outcome("foo.com", Rtype::A), (Outcome::Reply, vec!["REFUSED ra".to_owned()]));
-    let unknown = vec!["NXDOMAIN aa ra".to_owned(), SOA.to_owned()];
-    assert_eq!(outcome("200.9.18.198.in-addr.arpa", Rtype::PTR), (Outcome::Reply, unknown));
+    assert_eq!(outcome("foo.com", Rtype::A).0, Outcome::Recurse);
+    assert_eq!(outcome("200.9.18.198.in-addr.arpa", Rtype::PTR).0, Outcome::Recurse);
     // Our own answers are complete: resolvers that know us as the server of the zone do not ask for recursion.
     assert!(matches!(outcome("ext.service.consul", Rtype::A).0, Outcome::Resolve(..)));
 }
