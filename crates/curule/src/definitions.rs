@@ -58,18 +58,31 @@ fn service_body(written: &Definition) -> Value {
     body
 }
 
+/// Checks the cloud providers of a join list, and returns warnings. A provider that only Consul has is an error only if
+/// the list has no other way to join.
+fn check_providers(key: &str, addresses: &[String]) -> Result<Vec<String>, String> {
+    let has_other_way = addresses.iter().any(|text| !discover::is_missing_provider(text));
+    let mut warnings = Vec::new();
+    for text in addresses.iter().filter(|text| discover::is_provider_spec(text)) {
+        match discover::check(text) {
+            Ok(_) => {}
+            Err(error) if has_other_way && discover::is_missing_provider(text) => {
+                warnings.push(format!("{key}: {error}. Only the other entries are used"));
+            }
+            Err(error) => return Err(format!("{key}: {error}")),
+        }
+    }
+    Ok(warnings)
+}
+
 /// Rejects definitions that cannot be registered, naming each one, and warns about those with minor problems.
 pub(crate) fn checked(mut loaded: Loaded) -> Result<Loaded, String> {
     let runtime = &loaded.runtime;
-    for (key, join) in [("retry_join", &runtime.joining.lan), ("retry_join_wan", &runtime.joining.wan)] {
-        for text in join.addresses.iter().filter(|text| discover::is_provider_spec(text)) {
-            discover::check(text).map_err(|error| format!("{key}: {error}"))?;
-        }
-    }
+    let mut warnings = check_providers("retry_join", &runtime.joining.lan.addresses)?;
+    warnings.extend(check_providers("retry_join_wan", &runtime.joining.wan.addresses)?);
     crate::authority::initial(runtime)?;
     crate::enrollment::check(runtime)?;
     let Definitions { services, checks } = Definitions::of(runtime)?;
-    let mut warnings = Vec::new();
     for (mut definition, written) in services.into_iter().zip(&runtime.service_definitions) {
         let name = definition.name.clone();
         for check in definition.all_checks() {

@@ -25,6 +25,15 @@ use crate::request::ProviderClient;
 pub type Variables<'a> = &'a (dyn Fn(&str) -> Option<String> + Sync);
 
 const PROVIDERS: [&str; 6] = ["aws", "azure", "digitalocean", "gce", "k8s", "srv"];
+/// Consul has these as well.
+const MISSING_PROVIDERS: [&str; 11] =
+    ["aliyun", "hcp", "linode", "mdns", "os", "packet", "scaleway", "softlayer", "tencentcloud", "triton", "vsphere"];
+
+/// Whether this text names a provider that only Consul has.
+#[must_use]
+pub fn is_missing_provider(text: &str) -> bool {
+    Arguments::parse(text).is_ok_and(|arguments| MISSING_PROVIDERS.contains(&arguments.get("provider")))
+}
 
 /// Whether this text names a provider, not an address.
 #[must_use]

@@ -69,3 +69,19 @@ fn the_join_api_asks_no_provider() {
     // A provider would complain about its missing arguments.
     home.start().put("/v1/agent/join/provider=srv", "").status(500).contains("Failed to resolve provider=srv");
 }
+
+#[test]
+fn a_provider_of_consul_is_a_warning_beside_another_way_to_join() {
+    let home = Home::dev();
+    let first = home.start();
+    let with = |provider: &str| {
+        let list =
+            format!(r#"retry_join = ["provider={provider} password=s3cret", "{}"]"#, crate::cluster::lan(&first));
+        Home::dev().flag("-node=second").config(&list)
+    };
+    assert!(with("vspehre").refused().contains("provider=vspehre"));
+    let home = with("vsphere");
+    let second = home.start();
+    wait_until("they have met", || second.get("/v1/agent/members").json().as_array().is_some_and(|all| all.len() == 2));
+    assert!(home.log().contains("provider=vsphere is not supported yet") && !home.log().contains("s3cret"));
+}
