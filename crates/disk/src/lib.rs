@@ -33,7 +33,7 @@ use std::path::{Path, PathBuf};
 
 use replica::{LogStore, StoreError};
 
-pub use crate::consul::{Extracted, copy_without_raft, extract_consul_state, read_consul_log, refuse_consul_state};
+pub use crate::consul::{Extracted, copy_without_raft, extract_consul_state, missing_wal_segment, read_consul_log, refuse_consul_state};
 use crate::files::RealFiles;
 use crate::log::DiskLog;
 pub use crate::snapshot::{prune_snapshots, write_snapshot};

@@ -41,6 +41,12 @@ impl ConsulServer {
         Ok(Self { data_dir: data_dir.to_owned(), node_id: node_id.trim().to_lowercase(), raft, servers })
     }
 
+    /// The newest segment of the write-ahead log, if its file is missing.
+    #[must_use]
+    pub fn missing_segment(&self) -> Option<String> {
+        disk::missing_wal_segment(&self.data_dir)
+    }
+
     /// Creates the data directory `target`, completely or not at all.
     pub fn import(&self, target: &Path, source: StateSource) -> Result<(), String> {
         let copied = disk::copy_without_raft(&self.data_dir, target, |dir| match source {

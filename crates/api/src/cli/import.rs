@@ -62,6 +62,9 @@ fn report(consul: &ConsulServer, data_dir: &Path) -> Result<String, String> {
         ("LAN gossip keys", count_keys(&data_dir.join("serf/local.keyring"))?.to_string()),
         ("WAN gossip keys", count_keys(&data_dir.join("serf/remote.keyring"))?.to_string()),
     ];
+    if let Some(name) = consul.missing_segment() {
+        rows.push(("Missing log segment", format!("{name}: taken as empty, as after a crash of Consul")));
+    }
     let mut counts = BTreeMap::<_, usize>::new();
     for label in replayed.state.records().filter_map(|record| label(&record)) {
         *counts.entry(label).or_default() += 1;

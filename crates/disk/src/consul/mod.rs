@@ -16,6 +16,7 @@ use replica::StoreError;
 
 pub use self::copy::copy_without_raft;
 pub use self::extract::{Extracted, extract_consul_state, read_consul_log};
+pub use self::wal::missing_wal_segment;
 use crate::raft_dir;
 
 /// Where Consul keeps its log, by `raft_logstore.backend`: a BoltDB file, or a directory with a write-ahead log.
