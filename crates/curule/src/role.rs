@@ -1,5 +1,6 @@
 //! The agent's role: a server, which holds the state, or a client, which forwards requests to servers.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use agent::{Agent, Cluster, Servers};
@@ -22,11 +23,21 @@ pub(crate) enum Role {
     Client { agent: Agent },
 }
 
+/// Turns bootstrapping off for a directory of `import -join`. Gossip then does not offer this server as a founder either.
+fn as_imported(runtime: &Runtime) -> Result<Cow<'_, Runtime>, String> {
+    let must_join = settings::data_dir(runtime).map_or(Ok(false), |dir| server::import::must_join(&dir));
+    if !must_join.map_err(|error| format!("Failed to start Consul server: {error}"))? {
+        return Ok(Cow::Borrowed(runtime));
+    }
+    tracing::info!(target: "agent.server", "this server was imported with -join, so it never bootstraps a cluster");
+    Ok(Cow::Owned(Runtime { bootstrap: false, bootstrap_expect: 0, ..runtime.clone() }))
+}
+
 impl Role {
     /// Starts the configured role. `tasks` configures the leader's tasks.
     pub(crate) async fn start(runtime: &Runtime, node_id: &str, tasks: Settings, tls: Policy) -> Result<Self, String> {
         if runtime.server {
-            Self::server(runtime, node_id, tasks, tls).await
+            Self::server(&*as_imported(runtime)?, node_id, tasks, tls).await
         } else {
             Self::client(runtime, node_id, tls).await
         }

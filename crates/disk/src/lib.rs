@@ -5,6 +5,7 @@
 //! ```text
 //! raft/lock                                  held while the directory is in use
 //! raft/configuration                         the cluster's servers, preceded by a checksum
+//! raft/import-*                              how an imported server starts (see import_note.rs)
 //! raft/log/<number>.log                      segments of the log, in the order of their numbers (see segment.rs)
 //! raft/snapshots/<term>-<index>-<millis>/    meta.json, state.bin
 //! ```
@@ -22,6 +23,7 @@
 mod configuration;
 mod consul;
 mod files;
+mod import_note;
 mod load;
 mod log;
 mod segment;
@@ -35,6 +37,7 @@ use replica::{LogStore, StoreError};
 
 pub use crate::consul::{Extracted, copy_without_raft, extract_consul_state, missing_wal_segment, read_consul_log, refuse_consul_state};
 use crate::files::RealFiles;
+pub use crate::import_note::ImportNote;
 use crate::log::DiskLog;
 pub use crate::snapshot::{prune_snapshots, write_snapshot};
 

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use disk::ImportNote;
 use replica::{Configuration, SnapshotMeta, StoreError, codec};
 use state::snapshot::Record;
 
@@ -15,7 +16,8 @@ use state::snapshot::Record;
 #[derive(Debug)]
 pub struct ConsulServer {
     data_dir: PathBuf,
-    pub node_id: String,
+    /// `None` if only the configuration of this server has its ID.
+    pub node_id: Option<String>,
     pub raft: disk::Extracted,
     /// The RPC address of each server in the catalog, by node ID.
     pub servers: BTreeMap<String, String>,
@@ -34,11 +36,24 @@ impl ConsulServer {
     /// Reads a data directory without changing it.
     pub fn read(data_dir: &Path) -> Result<Self, String> {
         let raft = disk::extract_consul_state(data_dir).map_err(|error| error.to_string())?;
-        let servers = raft.replayed.state.records().filter_map(server_address).collect();
+        let servers: BTreeMap<_, _> = raft.replayed.state.records().filter_map(server_address).collect();
         let path = data_dir.join("node-id");
-        let node_id =
-            fs::read_to_string(&path).map_err(|error| format!("open {}: {}", path.display(), go::reason(&error)))?;
-        Ok(Self { data_dir: data_dir.to_owned(), node_id: node_id.trim().to_lowercase(), raft, servers })
+        let node_id = match fs::read_to_string(&path) {
+            Ok(id) => Some(id.trim().to_lowercase()),
+            // Consul does not store an ID that is configured.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                servers.keys().next().filter(|_| servers.len() == 1).cloned()
+            }
+            Err(error) => return Err(format!("open {}: {}", path.display(), go::reason(&error))),
+        };
+        Ok(Self { data_dir: data_dir.to_owned(), node_id, raft, servers })
+    }
+
+    /// Sets the ID that the configuration of this server has.
+    pub fn set_node_id(&mut self, id: &str) -> Result<(), String> {
+        let id: uuid::fmt::Hyphenated = id.parse().map_err(|_| format!("the node ID {id:?} is not a UUID"))?;
+        self.node_id = Some(id.to_string());
+        Ok(())
     }
 
     /// The newest segment of the write-ahead log, if its file is missing.
@@ -49,21 +64,25 @@ impl ConsulServer {
 
     /// Creates the data directory `target`, completely or not at all.
     pub fn import(&self, target: &Path, source: StateSource) -> Result<(), String> {
-        let copied = disk::copy_without_raft(&self.data_dir, target, |dir| match source {
-            StateSource::OwnLog => self.write_raft(dir),
-            StateSource::Leader => Ok(()),
+        let copied = disk::copy_without_raft(&self.data_dir, target, self.node_id.as_deref(), |dir| {
+            ImportNote::Fresh.write(dir, "")?;
+            match source {
+                StateSource::OwnLog => self.write_raft(dir),
+                StateSource::Leader => ImportNote::Joins.write(dir, ""),
+            }
         });
         copied.map_err(|error| error.to_string())
     }
 
     fn write_raft(&self, data_dir: &Path) -> Result<(), StoreError> {
-        let Some(address) = self.servers.get(&self.node_id) else {
+        let voter = self.node_id.as_ref().and_then(|id| self.servers.get_key_value(id));
+        if voter.is_none() && (self.node_id.is_some() || self.servers.is_empty()) {
             return Err(StoreError::Broken(format!(
-                "the node {} is not a server in its own catalog; it may have left the cluster. Import the state of \
-                 another server",
-                self.node_id
+                "the node {} is not a server in its own catalog. If its configuration sets node_id, pass that as \
+                 -node-id. If it has left the cluster, import the state of another server",
+                self.node_id.as_deref().unwrap_or("of this directory")
             )));
-        };
+        }
         let replayed = &self.raft.replayed;
         let meta = SnapshotMeta { index: replayed.index, term: replayed.term };
         let mut store = disk::open(data_dir)?;
@@ -74,9 +93,36 @@ impl ConsulServer {
         let mut hard_state = store.recovered().hard_state;
         (hard_state.term, hard_state.commit) = (meta.term, meta.index);
         store.append(&[], Some(&hard_state))?;
-        let only_voter = [(self.node_id.clone(), address.clone())];
-        store.set_configuration(Configuration::founding(rand::random_range(1..u64::MAX), only_voter).encode())
+        match voter {
+            Some((id, address)) => store.set_configuration(only_voter(id, address)),
+            None => ImportNote::Founds.write(data_dir, &self.servers.keys().cloned().collect::<Vec<_>>().join("\n")),
+        }
     }
+}
+
+/// Whether this directory was imported to join a cluster. If its server bootstrapped, it would start an empty one.
+pub fn must_join(data_dir: &Path) -> Result<bool, StoreError> {
+    Ok(ImportNote::Joins.read(data_dir)?.is_some())
+}
+
+/// Makes a starting server the only voter, if the import did not know its node ID.
+pub(crate) fn finish(data_dir: &Path, node_id: &str, address: &str) -> Result<(), StoreError> {
+    let Some(ids) = ImportNote::Founds.read(data_dir)? else { return Ok(()) };
+    let mut store = disk::open(data_dir)?;
+    if store.configuration().is_none() {
+        if !ids.lines().any(|id| id == node_id) {
+            return Err(StoreError::Broken(format!(
+                "the node {node_id} is not a server of the imported cluster: set node_id as it was for Consul"
+            )));
+        }
+        store.set_configuration(only_voter(node_id, address))?;
+    }
+    ImportNote::Founds.remove(data_dir)
+}
+
+/// The stored configuration of a new cluster with one server.
+fn only_voter(node_id: &str, address: &str) -> Vec<u8> {
+    Configuration::founding(rand::random_range(1..u64::MAX), [(node_id.to_owned(), address.to_owned())]).encode()
 }
 
 /// The node ID and the RPC address, if this record registers a server.

@@ -366,6 +366,8 @@ impl Server {
             None => Box::new(MemoryLog::default()),
             Some(dir) => {
                 disk::refuse_consul_state(dir).map_err(|error| Error::CannotStart(error.to_string()))?;
+                import::finish(dir, &config.node_id, &config.address)
+                    .map_err(|error| Error::CannotStart(error.to_string()))?;
                 recovery::recover(dir, &replica_settings(&config, None)).map_err(Error::CannotStart)?;
                 disk::open(dir).map_err(|error| Error::CannotStart(error.to_string()))?
             }

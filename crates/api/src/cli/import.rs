@@ -24,6 +24,7 @@ pub(crate) const COMMANDS: &[Command] = &[Command {
     flags: &[&[
         Flag::new("first", Kind::Bool, "Imports the replicated state. This server starts the new cluster."),
         Flag::new("join", Kind::Bool, "Leaves out the replicated state. This server gets it from the first one."),
+        Flag::new("node-id", Kind::Text, "The node_id of this server's configuration, if it has one."),
     ]],
     run: Some(run),
 }];
@@ -31,7 +32,11 @@ pub(crate) const COMMANDS: &[Command] = &[Command {
 fn run(invocation: &mut Invocation<'_>) -> Exit {
     invocation.at_most(2)?;
     let data_dir = PathBuf::from(invocation.argument(0).ok_or("Missing CONSUL_DATA_DIR argument")?);
-    let consul = ConsulServer::read(&data_dir)?;
+    let mut consul = ConsulServer::read(&data_dir)?;
+    let node_id = invocation.parsed.text("node-id");
+    if !node_id.is_empty() {
+        consul.set_node_id(node_id)?;
+    }
     invocation.io.say(report(&consul, &data_dir)?);
     let (first, join) = (invocation.parsed.bool("first"), invocation.parsed.bool("join"));
     let Some(target) = invocation.argument(1).map(PathBuf::from) else {
@@ -53,7 +58,7 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
 fn report(consul: &ConsulServer, data_dir: &Path) -> Result<String, String> {
     let replayed = &consul.raft.replayed;
     let mut rows = vec![
-        ("Node ID", consul.node_id.clone()),
+        ("Node ID", consul.node_id.as_deref().unwrap_or("not stored; keep node_id in the configuration").to_owned()),
         ("Term", replayed.term.to_string()),
         ("Index", replayed.index.to_string()),
         ("Snapshot", consul.raft.snapshot.as_ref().map_or("none".to_owned(), |path| path.display().to_string())),

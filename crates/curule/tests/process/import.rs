@@ -62,6 +62,7 @@ fn a_refused_import_changes_nothing() {
         ("-first s1 s2/../s1/new", "inside of the Consul data directory"),
         ("-first s1 missing/new", "cannot create missing/new"),
         ("-first s3 new", "is not a server in its own catalog"),
+        ("-first -node-id=x s1 new", "is not a UUID"),
         ("-first missing new", "holds no raft log"),
     ] {
         let (succeeded, output) = import(&home, arguments);
@@ -106,4 +107,50 @@ fn an_imported_cluster_keeps_its_state_and_identity() {
         assert_eq!(agent.get("/v1/connect/intentions/check?source=web&destination=db").json()["Allowed"], true);
         assert!(contents(old.path()) == before, "Consul's directories have changed");
     });
+}
+
+/// Imports a server into a new home, where it knows no other servers.
+fn imported_alone(old: &Home, arguments: &str) -> Home {
+    let home = Home::bare();
+    let data_dir = home.data_dir().display().to_string();
+    let (succeeded, output) = import(old, &format!("{arguments} {data_dir}"));
+    assert!(succeeded, "{output}");
+    fs::remove_dir_all(home.data_dir().join("serf")).expect("it was copied");
+    home.config(&format!(r#"server = true  data_dir = "{data_dir}"  server_rejoin_age_max = "876000h""#))
+}
+
+#[test]
+fn a_joining_server_never_bootstraps() {
+    let old = stopped_cluster();
+    for flag in ["-bootstrap", "-bootstrap-expect=1", "-bootstrap-expect=3"] {
+        let home = imported_alone(&old, "-join s2").flag(flag);
+        for _ in 0..2 {
+            let agent = home.start_alone();
+            let tags = &agent.get("/v1/agent/self").json()["Member"]["Tags"];
+            assert!(tags["role"] == "consul" && tags["bootstrap"].is_null() && tags["expect"].is_null(), "{tags}");
+            assert!(!home.data_dir().join("raft/configuration").exists(), "{flag}");
+            agent.crash();
+        }
+    }
+}
+
+#[test]
+fn a_configured_node_id_comes_from_the_flag_or_from_the_first_start() {
+    let old = stopped_cluster();
+    let stored = old.path().join("s2/node-id");
+    let id = fs::read_to_string(&stored).unwrap();
+    // A configured ID overrides one that Consul stored earlier.
+    fs::write(&stored, READER).unwrap();
+    let by_flag = imported_alone(&old, &format!("-first -node-id={id} s2"));
+    fs::remove_file(&stored).unwrap();
+    imported_alone(&old, "-join s2");
+    let by_start = imported_alone(&old, "-first s2");
+    assert!(by_start.refused().contains("is not a server of the imported cluster"));
+    for home in [by_flag, by_start.flag(format!("-node-id={id}"))].map(|home| home.flag("-node=s2")) {
+        for _ in 0..2 {
+            let agent = home.start_alone();
+            wait_until("the server leads", || agent.get("/v1/kv/app/late?raw").send().body == b"2");
+            agent.crash();
+        }
+    }
 }

@@ -3,18 +3,20 @@
 //! The source is only read. The copy is built next to the target and renamed when it is complete and synced.
 
 use std::fs::{self, File, Metadata};
-use std::io;
+use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, lchown, symlink};
 use std::path::{Path, PathBuf};
 
 use replica::StoreError;
 
-use crate::{broken, raft_dir, sync_dir};
+use crate::{broken, private, raft_dir, sync_dir};
 
 /// Creates `target`, which must be absent or empty. `add_raft` may add a Raft state to the unfinished copy.
+/// `node_id` replaces the ID that the source has stored.
 pub fn copy_without_raft(
     source: &Path,
     target: &Path,
+    node_id: Option<&str>,
     add_raft: impl FnOnce(&Path) -> Result<(), StoreError>,
 ) -> Result<(), StoreError> {
     let source = fs::canonicalize(source).map_err(|error| broken(source, "cannot open", &error))?;
@@ -29,12 +31,29 @@ pub fn copy_without_raft(
     fs::DirBuilder::new().mode(0o700).create(&staging).map_err(|error| broken(&staging, "cannot create", &error))?;
     let filled = add_raft(&staging).and_then(|()| copy_entries(&source, &staging, &raft_dir(&source)));
     let published = filled
+        .and_then(|()| node_id.map_or(Ok(()), |id| write_node_id(&source, &staging, id)))
         .and_then(|()| publish(&source, &staging, &target).map_err(|error| broken(&target, "cannot create", &error)));
     if published.is_err() {
         // The first error is the one to report.
         let _ = fs::remove_dir_all(&staging);
     }
     published.and_then(|()| target.parent().map_or(Ok(()), sync_dir))
+}
+
+fn write_node_id(source: &Path, staging: &Path, id: &str) -> Result<(), StoreError> {
+    let path = staging.join("node-id");
+    let write = || {
+        // The copy may be a link to a file of Consul.
+        if path.symlink_metadata().is_ok() {
+            fs::remove_file(&path)?;
+        }
+        let mut file = private().write(true).create_new(true).open(&path)?;
+        file.write_all(id.as_bytes())?;
+        file.sync_all()?;
+        set_owner(&path, &fs::metadata(source)?)
+    };
+    write().map_err(|error| broken(&path, "cannot write", &error))?;
+    sync_dir(staging)
 }
 
 /// The canonical form of a path whose last part need not exist.
