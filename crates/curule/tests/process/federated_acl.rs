@@ -171,3 +171,20 @@ fn an_insufficient_replication_token_is_reported() {
     wait_until("policies are copied", || table("acl-policies")["InSync"] == true);
     assert_eq!(table("acl-tokens")["InSync"], false);
 }
+
+#[test]
+fn a_restored_secondary_follows_at_once_and_drops_revoked_tokens() {
+    let (_home1, first) = independent("dc1", "a1");
+    assert_eq!(put(&first, ROOT, "/v1/acl/policy", &policy("app")).0, 200);
+    let (_, made) = put(&first, ROOT, "/v1/acl/token", &token("app", false));
+    // Like the archive of a Consul secondary, it has the primary's objects and no record of following.
+    let archive = first.get("/v1/snapshot").header("X-Consul-Token", ROOT).status(200).body;
+    let accessor = made["AccessorID"].as_str().expect("it has one");
+    first.delete(format!("/v1/acl/token/{accessor}")).header("X-Consul-Token", ROOT).status(200);
+    let (_home2, second) = follower("dc2", "b1", "enable_token_replication = true");
+    federate(&second, &first);
+    wait_until("it follows", || replication(&second)["InSync"] == true);
+    second.put("/v1/snapshot", archive).header("X-Consul-Token", ROOT).status(200);
+    let secret = made["SecretID"].as_str().expect("it has one");
+    wait_until("the token is revoked", || put(&second, secret, "/v1/kv/app/x", &json!(1)).0 == 403);
+}

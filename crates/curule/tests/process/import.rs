@@ -7,6 +7,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::cluster::RECOVERY;
+use crate::datacenters::federate;
 use crate::harness::{Home, files_in, unpack, wait_until};
 use crate::netns::in_own_network;
 
@@ -153,4 +155,24 @@ fn a_configured_node_id_comes_from_the_flag_or_from_the_first_start() {
             agent.crash();
         }
     }
+}
+
+#[test]
+fn an_imported_secondary_follows_at_once_and_drops_revoked_tokens() {
+    let old = stopped_cluster();
+    let acl = format!(
+        r#"acl {{ enabled = true  default_policy = "deny"  enable_token_replication = true
+            tokens {{ default = "{MANAGEMENT}"  replication = "{MANAGEMENT}"  agent_recovery = "{RECOVERY}" }} }}
+        primary_datacenter = "dc1""#
+    );
+    // Both have the same ACLs, as a primary and its secondary do.
+    let homes = ["-datacenter=dc1", "-datacenter=dc2"]
+        .map(|flag| imported_alone(&old, "-first s2").config(&acl).flag("-node=s2").flag(flag));
+    let [primary, secondary] = homes.each_ref().map(Home::start_alone);
+    let token = primary.get("/v1/acl/token/self").header("X-Consul-Token", READER).json();
+    primary.delete(format!("/v1/acl/token/{}", token["AccessorID"].as_str().unwrap())).status(200);
+    let read = || secondary.get("/v1/kv/app/late").header("X-Consul-Token", READER).send().code;
+    assert_eq!(read(), 200);
+    federate(&secondary, &primary);
+    wait_until("the token is revoked", || read() == 403);
 }

@@ -16,7 +16,7 @@ use std::time::Duration;
 use acl::Secret;
 use metrics::gauge;
 use state::acl::replication::{Table, singles};
-use state::{Command, Index, Outcome};
+use state::{Command, Index, Outcome, ReadSet, Topic};
 use tokio::time::Instant;
 
 pub(crate) use self::status::Replicated;
@@ -47,14 +47,14 @@ pub struct ReplicationSettings {
 impl Server {
     /// Replicates whenever this server is the leader. Runs until the server stops, so spawn it as a cancellable task.
     pub async fn replicate(self, settings: ReplicationSettings) {
-        let Some(primary) = self.remote_primary().map(str::to_owned) else { return };
+        let Some(primary) = self.remote_primary().map(str::to_owned) else { return self.forget_import() };
         let tables = Table::copied(settings.acls, self.keeps_tokens());
         let mut position = self.position();
         loop {
             if position.borrow_and_update().leads {
                 let source = Source { server: &self, primary: &primary, settings: &settings };
                 tokio::select! {
-                    () = source.copy(&tables) => {}
+                    () = source.copy_across_restores(&tables) => {}
                     changed = position.wait_for(|position| !position.leads) => if changed.is_err() { return },
                 }
             }
@@ -74,12 +74,26 @@ struct Source<'a> {
 }
 
 impl Source<'_> {
+    /// Starts over after each restore, because an archive may lack the record of following, or have revoked tokens.
+    async fn copy_across_restores(&self, tables: &[Table]) {
+        let (mut everything, mut was_restored) = (ReadSet::default(), false);
+        everything.note(Topic::Everything);
+        loop {
+            let restore = self.server.watch(&everything, &self.server.state());
+            tokio::select! {
+                biased;
+                () = restore.touched() => was_restored |= restore.signal().is_replaced(),
+                () = self.copy(tables, was_restored) => return,
+            }
+        }
+    }
+
     /// Copies the tables until it is stopped.
-    async fn copy(&self, tables: &[Table]) {
+    async fn copy(&self, tables: &[Table], was_restored: bool) {
         let status = self.server.replicated();
         status.start(self.primary, tables);
         let mut pause = RETRY_MIN;
-        while let Err(error) = self.join(tables).await {
+        while let Err(error) = self.join(tables, was_restored).await {
             for table in tables {
                 status.failed(*table, &error);
             }
@@ -87,6 +101,7 @@ impl Source<'_> {
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(RETRY_MAX);
         }
+        self.server.forget_import();
         futures_util::future::join_all(tables.iter().map(|table| self.keep_copied(*table))).await;
     }
 
