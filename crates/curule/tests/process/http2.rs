@@ -45,7 +45,8 @@ fn the_api_is_served_over_http2() {
     assert!(curl("/v1/kv/a?raw", &["--http1.1"]) == format!("{value} 1.1 200"));
     assert_eq!(curl("/v1/kv/b?index=1000000&wait=10ms", &[]), " 2 404");
     assert!(curl("/v1/kv/a", &["--head"]).ends_with("\r\n\r\n 2 405"));
-    assert!(curl("/v1/txn", &["--upload-file", "value"]).ends_with(" 2 413"));
+    home.write("value", &value.repeat(2));
+    assert!(curl("/v1/agent/service/register", &["--upload-file", "value"]).ends_with(" 2 413"));
     // Raw quotes are accepted through HTTP/1.1.
     assert_eq!(curl("/v1/catalog/nodes?filter=Node==\"none\"", &[]), "[] 1.1 200");
 }

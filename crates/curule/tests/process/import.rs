@@ -166,8 +166,10 @@ fn an_imported_secondary_follows_at_once_and_drops_revoked_tokens() {
         primary_datacenter = "dc1""#
     );
     // Both have the same ACLs, as a primary and its secondary do.
-    let homes = ["-datacenter=dc1", "-datacenter=dc2"]
-        .map(|flag| imported_alone(&old, "-first s2").config(&acl).flag("-node=s2").flag(flag));
+    let homes = [1, 2].map(|number| {
+        let names = [format!("-node=s{number}"), format!("-datacenter=dc{number}")];
+        names.into_iter().fold(imported_alone(&old, &format!("-first s{number}")).config(&acl), Home::flag)
+    });
     let [primary, secondary] = homes.each_ref().map(Home::start_alone);
     let token = primary.get("/v1/acl/token/self").header("X-Consul-Token", READER).json();
     primary.delete(format!("/v1/acl/token/{}", token["AccessorID"].as_str().unwrap())).status(200);
