@@ -18,20 +18,26 @@ use crate::registration::with_ids;
 use crate::service::ServiceDefinition;
 use crate::sidecar::default_checks;
 
-/// Catalog ids are case-insensitive, so two local records can map to one catalog record.
-fn is_same(one: &str, other: &str) -> bool {
-    one == other || one.to_lowercase() == other.to_lowercase()
+/// Each check gets a copy of the ID, name and tags of its service. This bounds the copies of one registration.
+const COPIED_BYTES_MAX: usize = 32 << 20;
+
+/// A test for this id. Catalog ids are case-insensitive, so two local records can map to one catalog record.
+fn same_as(id: &str) -> impl Fn(&str) -> bool {
+    let folded = id.to_lowercase();
+    move |other| other == id || other.to_lowercase() == folded
 }
 
 impl Records for Local {
     fn services(&self, _node: &str, id: &str) -> Vec<Arc<NodeService>> {
         let services = Local::services(self).map(|local| &local.service);
-        services.filter(|service| is_same(&service.id, id)).cloned().collect()
+        let is_same = same_as(id);
+        services.filter(|service| is_same(&service.id)).cloned().collect()
     }
 
     fn checks(&self, _node: &str, id: &str) -> Vec<Arc<HealthCheck>> {
         let checks = Local::checks(self).map(|local| &local.check);
-        checks.filter(|check| is_same(&check.check_id, id)).cloned().collect()
+        let is_same = same_as(id);
+        checks.filter(|check| is_same(&check.check_id)).cloned().collect()
     }
 }
 
@@ -50,8 +56,15 @@ impl Agent {
     }
 
     fn may_register(&self, service: NodeService, checks: Vec<CheckType>, may: &dyn Authorizer) -> Result<(), Error> {
-        let checks = with_ids(checks, &service).map(|check| self.shown_check(&check, Some(&service))).collect();
         let node = self.settings().node_name.clone();
+        // The service comes first, because building its checks is costly.
+        self.with_local(|local| Permit { records: local, node: &node, may }.put_service(&service))?;
+        let copied = [&service.id, &service.service].into_iter().chain(&service.tags);
+        let copied_bytes: usize = copied.map(|text| size_of::<String>() + text.len()).sum();
+        if copied_bytes.saturating_mul(checks.len()) > COPIED_BYTES_MAX {
+            return Err(Error::invalid("Too many checks for a service with names and tags of this size"));
+        }
+        let checks = with_ids(checks, &service).map(|check| self.shown_check(&check, Some(&service))).collect();
         let request = RegisterRequest { node, service: Some(Arc::new(service)), checks, ..RegisterRequest::default() };
         self.with_local(|local| request.authorize_contents(local, may))
     }

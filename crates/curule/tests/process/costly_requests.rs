@@ -1,5 +1,7 @@
 //! Large inputs get an answer. With quadratic work, each of them would outlast the client's timeout or use up the memory.
 
+use conformance::json;
+
 use crate::cluster_acl::{ACL, ROOT};
 use crate::harness::{Home, Process, wait_until};
 
@@ -43,4 +45,13 @@ fn a_long_search_text_is_refused() {
     let (_home, agent) = guarded();
     agent.get(format!("/v1/kv/?search={}", "a".repeat(2000))).status(200);
     agent.get(format!("/v1/kv/?search={}", "a".repeat(2001))).status(400);
+}
+
+#[test]
+fn many_tags_are_not_copied_into_many_checks() {
+    let (_home, agent) = guarded();
+    let service = json!({"Name": "web", "Tags": vec!["a"; 2000], "Checks": vec![json!({"TTL": "1s"}); 2000]});
+    let register = || agent.put_json("/v1/agent/service/register", &service);
+    register().status(403);
+    register().header("X-Consul-Token", ROOT).status(400).contains("Too many checks");
 }
