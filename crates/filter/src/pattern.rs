@@ -31,6 +31,8 @@ const MAX_COMPILED_BYTES: usize = 10 * 1024 * 1024;
 const MAX_COMPILED_BYTES_TOTAL: usize = 32 * 1024 * 1024;
 /// The maximum number of named Unicode classes per expression. Each expands to hundreds of ranges before compilation.
 const MAX_PROPERTIES: usize = 1000;
+/// The maximum number of wide classes that ignore case, per filter. Folding one can take milliseconds.
+const MAX_FOLDED_CLASSES: usize = 64;
 /// Go's engine refuses more repetitions than this, nested ones multiplied.
 const MAX_REPEAT: u32 = 1000;
 /// Deepest nesting of groups and repetitions. Go allows 1000, but the compiler of the `regex` crate recurses.
@@ -46,6 +48,8 @@ pub(crate) struct Compiler {
     /// Memory limit for each pattern.
     share: usize,
     properties: usize,
+    /// Wide classes after an `i` flag.
+    folded_classes: usize,
     /// Names of Unicode classes that were found to exist.
     known: BTreeSet<String>,
 }
@@ -54,22 +58,25 @@ impl Compiler {
     /// For an expression with this many patterns.
     pub(crate) fn new(patterns: usize) -> Self {
         let share = (MAX_COMPILED_BYTES_TOTAL / patterns.max(1)).min(MAX_COMPILED_BYTES);
-        Compiler { share, properties: 0, known: BTreeSet::new() }
+        Compiler { share, properties: 0, folded_classes: 0, known: BTreeSet::new() }
     }
 
     pub(crate) fn compile(&mut self, text: &str) -> Result<Regex, Error> {
-        self.build(text).map_err(|why| {
+        self.build(text, MAX_FOLDED_CLASSES).map_err(|why| {
             Error(format!("Failed to compile regular expression {}: error parsing regexp: {why}", quote(text)))
         })
     }
 
     /// Refuses what Go's engine refuses, without keeping anything.
     pub(crate) fn check(&mut self, text: &str) -> Result<(), Error> {
-        self.build(text).map(drop).map_err(|why| Error(format!("error parsing regexp: {why}")))
+        self.build(text, usize::MAX).map(drop).map_err(|why| Error(format!("error parsing regexp: {why}")))
     }
 
-    fn build(&mut self, text: &str) -> Result<Regex, String> {
+    fn build(&mut self, text: &str, folded_classes_max: usize) -> Result<Regex, String> {
         let ours = Reader::new(text, self).read()?;
+        if self.folded_classes > folded_classes_max {
+            return Err(refusal(TOO_LARGE, text));
+        }
         RegexBuilder::new(&ours)
             .size_limit(self.share)
             .dfa_size_limit(self.share)
@@ -113,13 +120,24 @@ struct Reader<'t, 'c> {
     atom: Option<Atom>,
     /// The text from the previous repetition on, if that ends right here.
     repetition: Option<&'t str>,
+    /// Whether an `i` flag has been set anywhere so far.
+    may_fold: bool,
     compiler: &'c mut Compiler,
 }
 
 impl<'t, 'c> Reader<'t, 'c> {
     fn new(whole: &'t str, compiler: &'c mut Compiler) -> Self {
         let groups = vec![Group::default()];
-        Reader { whole, rest: whole, out: String::new(), groups, atom: None, repetition: None, compiler }
+        Reader {
+            whole,
+            rest: whole,
+            out: String::new(),
+            groups,
+            atom: None,
+            repetition: None,
+            may_fold: false,
+            compiler,
+        }
     }
 
     fn read(mut self) -> Result<String, String> {
@@ -267,6 +285,7 @@ impl<'t, 'c> Reader<'t, 'c> {
                 '-' if off.is_none() => off = Some(BTreeSet::new()),
                 ':' | ')' if !off.as_ref().is_some_and(BTreeSet::is_empty) => {
                     let off = off.unwrap_or_default();
+                    self.may_fold |= on.contains(&'i');
                     let mut flags: String = on.difference(&off).collect();
                     if !off.is_empty() {
                         flags.push('-');
@@ -306,7 +325,9 @@ impl<'t, 'c> Reader<'t, 'c> {
     }
 
     fn property(&mut self) -> Result<Option<Property>, String> {
-        Property::read(&mut self.rest, self.compiler)
+        let property = Property::read(&mut self.rest, self.compiler)?;
+        self.compiler.folded_classes += usize::from(self.may_fold && property.is_some());
+        Ok(property)
     }
 }
 

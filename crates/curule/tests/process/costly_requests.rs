@@ -55,3 +55,19 @@ fn many_tags_are_not_copied_into_many_checks() {
     register().status(403);
     register().header("X-Consul-Token", ROOT).status(400).contains("Too many checks");
 }
+
+#[test]
+fn a_filter_has_few_wide_classes_that_ignore_case() {
+    let (_home, agent) = guarded();
+    let ask = |flags: &str, class: &str, count| {
+        let filter = format!("Node matches `{flags}{}`", class.repeat(count));
+        let escaped: Vec<_> = filter.bytes().map(|byte| format!("%{byte:02x}")).collect();
+        agent.get(format!("/v1/catalog/nodes?filter={}", escaped.concat()))
+    };
+    for class in [r"[\x00-\x{10ffff}]", r"\p{Any}", r"[a\S]", "[a[:^digit:]]"] {
+        ask("", class, 100).status(200);
+        ask("(?i)", class, 1).status(200);
+        ask("(?i)", class, 100).status(500).contains("expression too large");
+    }
+    ask("(?i)", "[a-z]", 100).status(200);
+}

@@ -9,6 +9,9 @@ use regex::Regex;
 use super::escape::{character, escaped};
 use super::{Compiler, MAX_PROPERTIES, Reader, TOO_LARGE, refusal};
 
+/// A range of more characters is slow to fold.
+const NARROW_RANGE_MAX: u32 = 4096;
+
 /// The content of a class that matches nothing. Used for surrogates, which Go accepts but no text can contain.
 const NOTHING: &str = "a&&b";
 
@@ -135,6 +138,7 @@ impl Reader<'_, '_> {
             if !is_known(&after[..end]) {
                 return Err(refusal("invalid character class range", named));
             }
+            self.compiler.folded_classes += usize::from(self.may_fold && named.starts_with("[:^"));
             self.out.push_str(named);
             self.rest = rest;
             return Ok(());
@@ -147,6 +151,7 @@ impl Reader<'_, '_> {
         if chars.next() == Some('\\')
             && let Some(class) = chars.next().and_then(shorthand)
         {
+            self.compiler.folded_classes += usize::from(self.may_fold && class.starts_with("[^"));
             self.out.push_str(class);
             self.rest = chars.as_str();
             return Ok(());
@@ -165,6 +170,7 @@ impl Reader<'_, '_> {
                 return Err(refusal("invalid character class range", &before[..before.len() - self.rest.len()]));
             }
         }
+        self.compiler.folded_classes += usize::from(self.may_fold && high - low > NARROW_RANGE_MAX);
         range(&mut self.out, low, high);
         Ok(())
     }

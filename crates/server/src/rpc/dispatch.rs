@@ -143,6 +143,13 @@ pub(super) fn options_of(args: &Bytes) -> Options {
     msgpack::from_slice(args).or_else(|_| fields_of(args)?.read()).unwrap_or_default()
 }
 
+/// Whether a call is large, or may have a filter with a regular expression. The value of a key is not decoded.
+fn is_costly(method: &str, args: &[u8]) -> bool {
+    const OPERATOR: &[u8] = b"matches";
+    method != "KVS.Apply"
+        && (args.len() > net::costly::CHEAP_BYTES_MAX || args.windows(OPERATOR.len()).any(|part| part == OPERATOR))
+}
+
 impl Handler for Dispatcher {
     fn call(
         &self,
@@ -151,9 +158,9 @@ impl Handler for Dispatcher {
         _peer: SocketAddr,
     ) -> futures_util::future::BoxFuture<'static, CallResult> {
         let (dispatcher, method) = (self.clone(), method.to_owned());
-        let is_large = args.len() > net::costly::CHEAP_BYTES_MAX;
+        let is_costly = is_costly(&method, &args);
         let answer = Box::pin(async move { dispatcher.answer(&method, args).await });
-        if is_large { net::costly::run(true, answer) } else { answer }
+        if is_costly { net::costly::run(true, answer) } else { answer }
     }
 
     fn enroll(&self, method: &str, args: Bytes) -> futures_util::future::BoxFuture<'static, CallResult> {
