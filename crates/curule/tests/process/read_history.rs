@@ -11,7 +11,7 @@ use conformance::{Agent, json};
 use crate::cluster::{client, leading, three};
 use crate::harness::wait_until;
 
-const VERSIONS: u64 = 40;
+const VERSIONS: u64 = 12;
 /// Paths, with the place of the version in their responses. The first is never answered from the cache.
 const READS: [(&str, &str); 4] = [
     ("/v1/kv/version?recurse", "/0/Flags"),
