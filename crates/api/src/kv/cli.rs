@@ -362,16 +362,24 @@ fn import(invocation: &mut Invocation<'_>) -> Exit {
     for entry in exported.unwrap_or_default() {
         let value = wire::base64::decode(entry.value.as_bytes())
             .map_err(|error| format!("Error base 64 decoding value for key {}: {error}", entry.key))?;
-        let mut key = joined(&prefix, &entry.key);
-        if entry.key.ends_with('/') {
-            key = [&*key, b"/"].concat().into();
-        }
+        let key = imported_name(&prefix, &entry.key);
         let words = format!("Error! Failed writing data for key {key}");
         let request = write(&key, value, entry.flags).map_err(|failure| format!("{words}: {failure}"))?;
         invocation.ask(request.with_some("ns", &entry.namespace), &words)?;
         invocation.io.say(format_args!("Imported: {key}"));
     }
     Ok(0)
+}
+
+/// Compat: a name is cleaned like a path. One with a `..` segment is kept, because it would replace another key.
+fn imported_name(prefix: &str, name: &str) -> Key {
+    if name.split('/').any(|segment| segment == "..") {
+        let folder = joined(prefix, "");
+        let slash = if folder.is_empty() { "" } else { "/" };
+        return [&*folder, slash.as_bytes(), name.as_bytes()].concat().into();
+    }
+    let key = joined(prefix, name);
+    if name.ends_with('/') { [&*key, b"/"].concat().into() } else { key }
 }
 
 fn put(invocation: &mut Invocation<'_>) -> Exit {

@@ -43,9 +43,14 @@ fn odd_names_are_refused_only_on_request() {
     let (lenient, strict) = (Home::dev(), Home::dev().config("disable_kv_key_validation = false"));
     let agents = [lenient.start(), strict.start()];
     let (spaces, dots) = ("leading/trailing spaces are not allowed", "path traversal is not allowed");
-    for (name, fault) in
-        [("%20a", spaces), ("a%20", spaces), ("a%2520", spaces), ("..%2Fa", dots), ("%252e%252e%252fa", dots)]
-    {
+    for (name, fault) in [
+        ("%20a", spaces),
+        ("a%20", spaces),
+        ("a%2520", spaces),
+        ("..%2Fa", dots),
+        ("b%2F..%2Fa", dots),
+        ("%252e%252e%252fa", dots),
+    ] {
         let path = format!("/v1/kv/{name}");
         assert!(agents[0].put(&path, "v").expect(200, "true").header("X-Consul-Kv-Warning").contains(fault));
         agents[1].put(&path, "v").expect(500, &format!("invalid key name, {fault}"));
