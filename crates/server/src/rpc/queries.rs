@@ -98,12 +98,6 @@ one_field!(InternalServiceGateways, "Nodes");
 one_field!(InternalNodeInfo, "Dump");
 one_field!(InternalNodeDump, "Dump");
 one_field!(InternalServiceDump, "Nodes", |rows, text| retain(rows, text, check_service_node_shape()));
-one_field!(
-    HealthServiceNodes,
-    "Nodes",
-    |rows, text| retain(rows, text, check_service_node_shape()),
-    |instances, to| to.of_instances(instances)
-);
 one_field!(ChecksInState, "HealthChecks", |rows, text| retain_shared(rows, text, check_shape()));
 one_field!(HealthNodeChecks, "HealthChecks", |rows, text| retain_shared(rows, text, check_shape()));
 one_field!(HealthServiceChecks, "HealthChecks", |rows, text| retain_shared(rows, text, check_shape()));
@@ -125,6 +119,27 @@ one_field!(RoleBatchRead, "Roles");
 one_field!(BindingRuleRead, "BindingRule");
 one_field!(BindingRuleList, "BindingRules");
 one_field!(AuthMethodRead, "AuthMethod");
+
+impl RpcQuery for HealthServiceNodes {
+    fn pack(&self, answer: Self::Answer) -> Result<Fields, msgpack::Error> {
+        Fields::of("Nodes", &answer)
+    }
+
+    /// Older servers ignore `HealthFilterType`, so the caller filters too.
+    fn unpack(&self, fields: &Fields) -> Result<Self::Answer, msgpack::Error> {
+        let mut instances: Vec<CheckServiceNode> = fields.get("Nodes")?;
+        instances.retain(|instance| instance.passes(self.0.health_filter_type, &[]));
+        Ok(instances)
+    }
+
+    fn filter(&self, answer: &mut Self::Answer, expression: &str) -> Result<(), Error> {
+        retain(answer, expression, check_service_node_shape())
+    }
+
+    fn translate(&self, answer: &mut Self::Answer, to: WanAddress) {
+        to.of_instances(answer);
+    }
+}
 
 // Agents compare the results of these two queries with their local state.
 
@@ -424,7 +439,8 @@ impl RpcQuery for AutopilotGet {
 mod tests {
     use std::collections::BTreeMap;
 
-    use state::catalog::{CheckServiceNode, NodesQuery};
+    use state::catalog::{CheckServiceNode, NodesQuery, ServiceQuery};
+    use state::health::{HealthCheck, HealthFilter, HealthServiceNodes};
     use state::prepared_query::{Executed, PreparedQueryExecute};
     use state::usage::{OperatorUsage, ServiceUsage};
 
@@ -432,6 +448,19 @@ mod tests {
     use crate::rpc::Fields;
     use crate::rpc::envelope::pack_answer;
     use crate::rpc::tests::{meta, round_trip};
+
+    #[test]
+    fn unhealthy_instances_are_left_out_if_the_server_ignores_the_filter() {
+        let instances = ["passing", "warning", "critical"].map(|status| CheckServiceNode {
+            checks: vec![HealthCheck { status: status.into(), ..HealthCheck::default() }.into()],
+            ..CheckServiceNode::default()
+        });
+        let filters = [(HealthFilter::OnlyPassing, 1), (HealthFilter::NotCritical, 2), (HealthFilter::All, 3)];
+        for (health_filter_type, kept) in filters {
+            let query = HealthServiceNodes(ServiceQuery { health_filter_type, ..ServiceQuery::default() });
+            assert_eq!(round_trip(&query, instances.to_vec()).answer, instances[..kept]);
+        }
+    }
 
     #[test]
     fn responses_include_the_datacenter_where_expected() {
