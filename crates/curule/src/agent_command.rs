@@ -260,6 +260,7 @@ impl Running {
             Signal::Hangup => return None,
             Signal::Interrupt => !runtime.skip_leave_on_interrupt,
             Signal::Terminate => runtime.leave_on_terminate,
+            Signal::Replace => false,
         };
         if graceful {
             tracing::info!(target: "agent", "Gracefully shutting down agent...");
@@ -280,8 +281,6 @@ impl Running {
             agent.leave().await;
             let drain_time = self.runtime.lock().performance.leave_drain_time;
             agent.drain(drain_time.to_std()).await;
-        } else {
-            agent.stop_gossip();
         }
         if let Some(left) = left {
             let _ = left.send(Ok(()));
@@ -289,6 +288,10 @@ impl Running {
         tracing::info!(target: "agent", "Requesting shutdown");
         agent.end_streams();
         self.listeners.close().await;
+        if !graceful {
+            // Only now: while slow requests finish, the other members would declare a silent agent failed.
+            agent.stop_gossip();
+        }
         drop(self.grpc);
         agent.stop();
         self.role.end().await;

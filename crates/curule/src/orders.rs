@@ -28,6 +28,8 @@ pub(crate) enum Signal {
     Hangup,
     Interrupt,
     Terminate,
+    /// `SIGUSR2`: stop without leaving the cluster, because another agent takes over.
+    Replace,
 }
 
 impl fmt::Display for Signal {
@@ -37,6 +39,7 @@ impl fmt::Display for Signal {
             Signal::Hangup => "hangup",
             Signal::Interrupt => "interrupt",
             Signal::Terminate => "terminated",
+            Signal::Replace => "user defined signal 2",
         })
     }
 }
@@ -57,6 +60,7 @@ pub(crate) fn listen() -> Result<(mpsc::Sender<ControlCommand>, mpsc::Receiver<C
     let open = |kind| signal(kind).map_err(|error| format!("cannot install signal handlers: {error}"));
     let (mut hangup, mut interrupt, mut terminate) =
         (open(SignalKind::hangup())?, open(SignalKind::interrupt())?, open(SignalKind::terminate())?);
+    let mut replace = open(SignalKind::user_defined2())?;
     let (orders, inbox) = mpsc::channel(WAITING_MAX);
     let signals = orders.clone();
     tokio::spawn(async move {
@@ -65,6 +69,7 @@ pub(crate) fn listen() -> Result<(mpsc::Sender<ControlCommand>, mpsc::Receiver<C
                 _ = hangup.recv() => Signal::Hangup,
                 _ = interrupt.recv() => Signal::Interrupt,
                 _ = terminate.recv() => Signal::Terminate,
+                _ = replace.recv() => Signal::Replace,
             };
             if signals.send(ControlCommand::Signal(signal)).await.is_err() {
                 return;
