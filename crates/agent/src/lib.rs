@@ -18,6 +18,7 @@ pub mod enrollment;
 mod events;
 pub mod exec;
 mod exposed;
+mod file_names;
 mod following;
 pub mod host;
 pub mod local;

@@ -73,6 +73,11 @@ pub struct LocalCheck {
 }
 
 impl LocalCheck {
+    /// Whether this is a TTL check that waits for its last status from the catalog.
+    pub(crate) fn awaits_catalog(&self) -> bool {
+        self.awaits_result && self.check.r#type == "ttl"
+    }
+
     /// Takes the last result from the catalog.
     fn take_over(&mut self, theirs: &HealthCheck) {
         let check = Arc::make_mut(&mut self.check);
@@ -395,6 +400,9 @@ impl Local {
                 }
                 same_check(local, theirs)
             });
+            if local.awaits_catalog() {
+                local.awaits_result = false;
+            }
         }
         self.gone_checks.extend(checks.into_keys().filter(|id| *id != "serfHealth").map(|id| (id.to_owned(), ())));
     }

@@ -17,12 +17,12 @@ use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 use state::catalog::NodeService;
 use state::health::HealthCheck;
 
 use crate::check::definition::CheckType;
 use crate::check::ttl::PersistedState;
+use crate::file_names::FileNames;
 
 /// A service as stored on disk.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -58,8 +58,19 @@ impl Persist {
     }
 
     fn path(&self, kind: &str, id: &str) -> Option<PathBuf> {
-        let name: String = Sha256::digest(id.as_bytes()).iter().map(|byte| format!("{byte:02x}")).collect();
-        self.dir.as_ref().map(|dir| dir.join(kind).join(name))
+        self.dir.as_ref().map(|dir| dir.join(kind).join(FileNames::Sha256.of(id)))
+    }
+
+    /// Renames the files of an older Consul. Otherwise they would outlive the removal of their service or check.
+    pub(crate) fn adopt_old_files(&self) {
+        if let Some(Err(error)) = self.dir.as_ref().map(|dir| FileNames::Sha256.apply(dir)) {
+            tracing::error!(%error, "cannot rename persisted registrations");
+        }
+    }
+
+    /// Whether a state of this TTL check is stored, even an expired one.
+    pub(crate) fn has_state(&self, check_id: &str) -> bool {
+        self.path("checks/state", check_id).is_some_and(|path| path.exists())
     }
 
     pub fn save_service(&self, kept: &PersistedService) -> io::Result<()> {

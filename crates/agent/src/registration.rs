@@ -234,7 +234,38 @@ impl Agent {
             };
             self.shared.persist.save_check(&persisted).map_err(not_persisted)?;
         }
-        self.start_check(check, shown, token, source)
+        let id = shown.check_id.clone();
+        self.start_check(check, shown, token, source)?;
+        if source == Source::Api {
+            self.save_ttl_status(&id).map_err(not_persisted)?;
+        }
+        Ok(())
+    }
+
+    /// Stores the status of a TTL check that has had no update, so that it survives a restart.
+    fn save_ttl_status(&self, id: &str) -> std::io::Result<()> {
+        let definition = self.shared.definitions.lock().get(id).cloned();
+        let ttl = definition.filter(|check| check.kind() == Some(Kind::Ttl)).map(|check| check.ttl.to_std());
+        let check = self.with_local(|local| local.check(id).map(|local| Arc::clone(&local.check)));
+        let Some((ttl, check)) = ttl.zip(check) else { return Ok(()) };
+        if check.status == "critical" || self.shared.persist.has_state(id) {
+            return Ok(());
+        }
+        self.shared.persist.save_state(&PersistedState {
+            check_id: id.to_owned(),
+            output: check.output.clone(),
+            status: check.status.clone(),
+            expires: unix_after(ttl),
+        })
+    }
+
+    /// Stores the status that these TTL checks have taken from the catalog.
+    pub(crate) fn keep_adopted_statuses(&self, ids: &[String]) {
+        for id in ids {
+            if let Err(error) = self.save_ttl_status(id) {
+                tracing::error!(check = %id, %error, "failed to persist the status of a check");
+            }
+        }
     }
 
     fn start_check(&self, check: CheckType, mut shown: HealthCheck, token: &str, source: Source) -> Result<(), Error> {
@@ -293,7 +324,7 @@ impl Agent {
         let Some((output, span)) = self.shared.runners.heartbeat(id, output) else {
             return Err(Error::failed(no_ttl_text(id)));
         };
-        let expires = unix_now().saturating_add(i64::try_from(span.as_secs()).unwrap_or(i64::MAX));
+        let expires = unix_after(span);
         let kept = PersistedState {
             check_id: id.to_owned(),
             output: output.clone(),
@@ -438,6 +469,9 @@ impl Agent {
                 self.deregister_service(&id)?;
             }
         }
+        if !*self.shared.is_configured.borrow() {
+            self.load_remaining_checks();
+        }
         self.shared.is_configured.send_replace(true);
         self.note_change();
         Ok(())
@@ -445,6 +479,7 @@ impl Agent {
 
     /// Registers the services and checks that are stored in the data directory.
     pub(crate) fn load_persisted(&self) {
+        self.shared.persist.adopt_old_files();
         for kept in self.shared.persist.services() {
             let Some(service) = kept.service else { continue };
             self.with_local(|local| {
@@ -452,33 +487,59 @@ impl Agent {
             });
         }
         for kept in self.shared.persist.checks() {
-            let Some(mut shown) = kept.check else { continue };
-            let is_orphan =
-                !shown.service_id.is_empty() && self.with_local(|local| local.service(&shown.service_id).is_none());
-            if is_orphan {
-                tracing::warn!(check = %shown.check_id, "removing a persisted check of an unknown service");
-                self.shared.persist.remove_check(&shown.check_id);
-                continue;
-            }
-            shown.node.clone_from(&self.settings().node_name);
-            let Some(check) = kept.chk_type else {
-                self.with_local(|local| local.put_check(shown, kept.token, Source::Api, Instant::now()));
-                continue;
-            };
-            if let Err(error) = self.permit_script(&check, Source::Api) {
-                tracing::error!(check = %shown.check_id, %error, "failed to start a persisted check");
-                continue;
-            }
-            // Compat: after a restart a check is critical, unless its TTL has not expired yet. Checks that run at
-            // intervals adopt their last status from the catalog.
-            "critical".clone_into(&mut shown.status);
-            shown.output.clear();
-            let id = shown.check_id.clone();
-            if let Err(error) = self.start_check(check, shown, &kept.token, Source::Api) {
-                tracing::error!(check = %id, %error, "failed to start a persisted check");
+            if kept.check.as_ref().is_some_and(|check| self.has_service_of(check)) {
+                self.restore_check(kept);
             }
         }
         self.check_bare_sidecars();
+    }
+
+    /// Registers the stored checks of services in configuration files, and removes those without any service.
+    fn load_remaining_checks(&self) {
+        for kept in self.shared.persist.checks() {
+            let Some(check) = &kept.check else { continue };
+            if !self.has_service_of(check) {
+                tracing::warn!(check = %check.check_id, "removing a persisted check of an unknown service");
+                self.shared.persist.remove_check(&check.check_id);
+            } else if self.with_local(|local| {
+                let service = local.service(&check.service_id);
+                service.is_some_and(|service| service.source == Source::Config)
+                    && local.check(&check.check_id).is_none()
+            }) {
+                self.restore_check(kept);
+            }
+        }
+    }
+
+    fn has_service_of(&self, check: &HealthCheck) -> bool {
+        check.service_id.is_empty() || self.with_local(|local| local.service(&check.service_id).is_some())
+    }
+
+    fn restore_check(&self, kept: PersistedCheck) {
+        let Some(mut shown) = kept.check else { return };
+        shown.node.clone_from(&self.settings().node_name);
+        let service = self.with_local(|local| local.service(&shown.service_id).map(|local| Arc::clone(&local.service)));
+        if let Some(service) = service {
+            shown.service_name.clone_from(&service.service);
+            shown.service_tags.clone_from(&service.tags);
+        }
+        let Some(check) = kept.chk_type else {
+            return self.with_local(|local| local.put_check(shown, kept.token, Source::Api, Instant::now()));
+        };
+        let id = shown.check_id.clone();
+        // Compat: Consul stores no state before the first update. Only the catalog knows whether the TTL has expired.
+        let asks_catalog =
+            check.kind() == Some(Kind::Ttl) && shown.status != "critical" && !self.shared.persist.has_state(&id);
+        // Compat: after a restart a check is critical, unless its TTL has not expired yet. Checks that run at
+        // intervals adopt their last status from the catalog.
+        "critical".clone_into(&mut shown.status);
+        shown.output.clear();
+        let permitted = self.permit_script(&check, Source::Api);
+        match permitted.and_then(|()| self.start_check(check, shown, &kept.token, Source::Api)) {
+            Ok(()) if asks_catalog => self.with_local(|local| local.await_result(&id)),
+            Ok(()) => {}
+            Err(error) => tracing::error!(check = %id, %error, "failed to start a persisted check"),
+        }
     }
 
     /// Compat: Consul does not store the default checks of sidecars; it creates them again.
@@ -538,6 +599,10 @@ fn unknown_check(id: &str) -> Error {
 
 fn not_persisted(error: std::io::Error) -> Error {
     Error::failed(format!("failed to persist: {error}"))
+}
+
+fn unix_after(span: Duration) -> i64 {
+    unix_now().saturating_add(i64::try_from(span.as_secs()).unwrap_or(i64::MAX))
 }
 
 fn unix_now() -> i64 {

@@ -124,14 +124,18 @@ async fn find_differences(agent: &Agent) -> Result<(), Error> {
     let services = agent.cluster().read(&CatalogNodeServiceList(node.clone()), &options, &may).await?.answer;
     let checks = agent.cluster().read(&HealthNodeChecks(node), &options, &may).await?.answer;
     let identity = agent.identity();
-    agent.with_local(|local| {
+    let adopted = agent.with_local(|local| {
+        let waiting = local.checks().filter(|local| local.awaits_catalog());
+        let waiting: Vec<_> = waiting.map(|local| local.check.check_id.clone()).collect();
         local.compare(
             &identity,
             services.node.as_deref(),
             services.services.iter().map(|service| &**service),
             checks.iter().map(|check| &**check),
         );
+        waiting
     });
+    agent.keep_adopted_statuses(&adopted);
     // Re-evaluate alias checks, since checks may have adopted their last status from the catalog.
     agent.shared.runners.changed.notify_waiters();
     Ok(())

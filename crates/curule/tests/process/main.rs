@@ -76,6 +76,7 @@ mod refusals;
 mod reinstalled;
 mod rejoining;
 mod reload;
+mod replacing;
 mod request_log;
 mod restart;
 mod restored_watchers;
