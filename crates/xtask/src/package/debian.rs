@@ -19,7 +19,9 @@ pub(super) fn build(root: &Tree, architecture: &str, package: &Path) -> Result<(
         .replace("@SIZE@", size.split('\t').next().unwrap_or_default())
         .replace("@LIBRARIES@", &libraries(&root.path("usr/bin/curule"))?);
     root.write("DEBIAN/control", control, FILE)?;
-    for (name, mode) in [("conffiles", FILE), ("postinst", PROGRAM), ("prerm", PROGRAM), ("postrm", PROGRAM)] {
+    for (name, mode) in
+        [("conffiles", FILE), ("preinst", PROGRAM), ("postinst", PROGRAM), ("prerm", PROGRAM), ("postrm", PROGRAM)]
+    {
         root.copy(format!("packaging/debian/{name}"), &format!("DEBIAN/{name}"), mode)?;
     }
     let mut dpkg = Command::new("dpkg-deb");

@@ -55,6 +55,7 @@ fn installed_files(binary: &Path) -> Result<Tree> {
     root.copy(binary, "usr/bin/curule", PROGRAM)?;
     for (source, target) in [
         ("packaging/consul.service", "usr/lib/systemd/system/consul.service"),
+        ("packaging/curule-user.service", "usr/lib/systemd/system/curule-user.service"),
         ("packaging/consul.hcl", "etc/consul.d/consul.hcl"),
         ("packaging/consul.env", "etc/consul.d/consul.env"),
         ("packaging/completions/curule.bash", "usr/share/bash-completion/completions/curule"),
