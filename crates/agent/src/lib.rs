@@ -17,6 +17,7 @@ mod datacenters;
 pub mod enrollment;
 mod events;
 pub mod exec;
+pub mod export;
 mod exposed;
 mod file_names;
 mod following;

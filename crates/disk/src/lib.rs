@@ -35,7 +35,10 @@ use std::path::{Path, PathBuf};
 
 use replica::{LogStore, StoreError};
 
-pub use crate::consul::{Extracted, copy_without_raft, extract_consul_state, missing_wal_segment, read_consul_log, refuse_consul_state};
+pub use crate::consul::export::{copy_stopped_raft, forget_members, write_consul_snapshot};
+pub use crate::consul::{
+    Extracted, copy_without_raft, extract_consul_state, missing_wal_segment, read_consul_log, refuse_consul_state,
+};
 use crate::files::RealFiles;
 pub use crate::import_note::ImportNote;
 use crate::log::DiskLog;

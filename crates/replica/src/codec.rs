@@ -220,23 +220,21 @@ struct TombstoneRow {
 
 /// Writes a state as `state.bin` of an archive, which Consul reads as well.
 pub fn write_state(state: &State, out: &mut dyn Write) -> Result<(), Error> {
-    write_records(header(state), state.records(), out)
+    write_records(state, state.records(), out)
 }
 
 /// Writes a state for Curule servers, including records that Consul does not support.
 pub fn write_snapshot(state: &State, out: &mut dyn Write) -> Result<(), Error> {
-    write_records(header(state), state.records().chain(state.own_records()), out)
+    write_records(state, state.records().chain(state.own_records()), out)
 }
 
-fn header(state: &State) -> state_bin::Header {
-    state_bin::Header { last_index: state.applied().0 }
+/// Writes a `state.bin` with these records in place of those of the state.
+pub fn write_records(state: &State, records: impl Iterator<Item = Record>, out: &mut dyn Write) -> Result<(), Error> {
+    write_at(state.applied(), records, out)
 }
 
-pub(crate) fn write_records(
-    header: state_bin::Header,
-    records: impl Iterator<Item = Record>,
-    out: &mut dyn Write,
-) -> Result<(), Error> {
+pub(crate) fn write_at(index: Index, records: impl Iterator<Item = Record>, out: &mut dyn Write) -> Result<(), Error> {
+    let header = state_bin::Header { last_index: index.0 };
     let mut writer = state_bin::Writer::new(out, header)?;
     for record in records {
         write_record(&mut writer, record)?;
@@ -247,7 +245,7 @@ pub(crate) fn write_records(
 /// The msgpack body of a record.
 pub fn record_body(record: Record) -> Result<Vec<u8>, Error> {
     let mut out = Vec::new();
-    write_records(state_bin::Header { last_index: 0 }, std::iter::once(record), &mut out)?;
+    write_at(Index(0), std::iter::once(record), &mut out)?;
     Ok(out.split_off(msgpack::skip_value(&out)? + 1))
 }
 

@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use state::snapshot::Record;
 use state::{Index, State};
-use wire::state_bin;
 
 use crate::codec;
 
@@ -60,7 +59,7 @@ impl Digest {
         let mut records = state.records().filter_map(|record| Some((table(&record)?, record))).peekable();
         while let Some(&(table, _)) = records.peek() {
             let run = std::iter::from_fn(|| records.next_if(|(next, _)| *next == table)).map(|(_, record)| record);
-            codec::write_records(state_bin::Header { last_index: 0 }, run, hashes.entry(table).or_default())?;
+            codec::write_at(Index(0), run, hashes.entry(table).or_default())?;
         }
         let tables = hashes.into_iter().map(|(table, hash)| (table.to_owned(), format!("{:x}", hash.finalize())));
         Ok(Digest { index: state.applied(), tables: tables.collect() })

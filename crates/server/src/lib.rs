@@ -17,6 +17,7 @@ mod cluster_tests;
 mod digest;
 pub mod endpoint;
 mod error;
+pub mod export;
 mod failover;
 mod feature_level;
 mod federation;

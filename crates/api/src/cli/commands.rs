@@ -3,12 +3,13 @@
 //! Invariants: a command exists only if it is listed here, and it is listed only if the routes that it needs are
 //! built.
 
-use crate::cli::{Command, import, keygen, tls, validate, version};
+use crate::cli::{Command, export, import, keygen, tls, validate, version};
 
 const TABLE: &[&[Command]] = &[
     version::COMMANDS,
     validate::COMMANDS,
     import::COMMANDS,
+    export::COMMANDS,
     keygen::COMMANDS,
     tls::COMMANDS,
     crate::agent::cli::COMMANDS,

@@ -7,6 +7,7 @@
 pub mod child;
 pub mod client;
 pub mod commands;
+mod export;
 pub(crate) mod file;
 mod import;
 mod keygen;

@@ -28,6 +28,7 @@ mod early_answers;
 mod encodings;
 mod exec;
 mod explained;
+mod export;
 mod fail_in_turn;
 mod failover;
 mod feature_gates;

@@ -66,7 +66,7 @@ fn resolve(path: &Path) -> io::Result<PathBuf> {
 }
 
 /// Copies files, directories and symbolic links. Sockets are left out.
-fn copy_entries(from: &Path, to: &Path, except: &Path) -> Result<(), StoreError> {
+pub(crate) fn copy_entries(from: &Path, to: &Path, except: &Path) -> Result<(), StoreError> {
     let entries = fs::read_dir(from).and_then(Iterator::collect::<io::Result<Vec<_>>>);
     for entry in entries.map_err(|error| broken(from, "cannot list", &error))? {
         let (from, to) = (entry.path(), to.join(entry.file_name()));

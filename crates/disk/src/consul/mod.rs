@@ -6,6 +6,7 @@
 
 mod bolt;
 mod copy;
+pub(crate) mod export;
 mod extract;
 mod wal;
 
