@@ -21,6 +21,7 @@ pub mod http;
 pub mod intention;
 pub mod kv;
 pub mod lock;
+mod migrate;
 pub mod operator;
 pub mod prepared_query;
 mod proxy;

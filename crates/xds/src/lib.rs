@@ -19,4 +19,4 @@ mod resource;
 mod version;
 
 pub use crate::resource::{Kind, Resources};
-pub use crate::version::{ENVOY_RELEASES, Version};
+pub use crate::version::{ENVOY_MIN, ENVOY_RELEASES, Version};

@@ -12,7 +12,7 @@ pub const ENVOY_RELEASES: [Version; 5] = [
     Version::new(1, 36, 4),
 ];
 /// Older proxies are refused. Versions from here on are accepted, so that proxies of a Consul cluster can stay.
-const ENVOY_MIN: Version = Version::new(1, 32, 0);
+pub const ENVOY_MIN: Version = Version::new(1, 32, 0);
 
 /// Envoy's `SemanticVersion`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Message)]

@@ -27,6 +27,7 @@ const TABLE: &[&[Command]] = &[
     crate::intention::expose::COMMANDS,
     crate::kv::cli::COMMANDS,
     crate::lock::cli::COMMANDS,
+    crate::migrate::cli::COMMANDS,
     crate::operator::cli::COMMANDS,
     crate::proxy::cli::COMMANDS,
     crate::snapshot::cli::COMMANDS,

@@ -11,7 +11,8 @@ use super::Builder;
 use crate::envoy::{extension, if_set};
 
 /// Extensions that may be left out unless they are required.
-const HARMLESS: [&str; 3] = ["builtin/aws/lambda", "builtin/otel-access-logging", "builtin/property-override"];
+pub const HARMLESS_EXTENSIONS: [&str; 3] =
+    ["builtin/aws/lambda", "builtin/otel-access-logging", "builtin/property-override"];
 
 /// The effect of a service's extensions.
 #[derive(Clone, Default)]
@@ -63,7 +64,7 @@ impl Builder<'_, '_> {
             ("builtin/lua", _) => {
                 return Err(format!("{name} needs a sidecar, and inbound or outbound as its Listener"));
             }
-            (name, _) if !required && HARMLESS.contains(&name) => {
+            (name, _) if !required && HARMLESS_EXTENSIONS.contains(&name) => {
                 self.warn(format!("EnvoyExtensions: {name} is not supported yet and is left out"));
             }
             _ => return Err(format!("{name} is not supported yet")),

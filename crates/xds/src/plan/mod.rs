@@ -31,6 +31,7 @@ use state::catalog::{CONNECT_PROXY, ExposePath, NodeService, Proxy};
 use state::config_entry::{Body, Mesh};
 
 use self::extension::Extensions;
+pub use self::extension::HARMLESS_EXTENSIONS;
 use self::options::Options;
 use self::reader::Reader;
 use crate::access_log::access_log;

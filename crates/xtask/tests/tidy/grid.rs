@@ -11,7 +11,7 @@ const PIPELINES: [&str; 2] = ["cli", "http"];
 /// Concepts without replicated state of their own: they are about the agent, the servers, or other concepts.
 const API_ONLY: [&str; 5] = ["agent", "debug", "operator", "status", "ui"];
 /// Concepts with commands only, which send requests that belong to other concepts.
-const CLI_ONLY: [&str; 4] = ["connect", "exec", "lock", "proxy"];
+const CLI_ONLY: [&str; 5] = ["connect", "exec", "lock", "migrate", "proxy"];
 
 fn folders(of: &str) -> Vec<String> {
     let entries = fs::read_dir(root().join(of)).expect("the crate is there");

@@ -1,0 +1,134 @@
+//! Judges the config entries, proxies and certificate authority of a Consul cluster.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+use server::export::{Release, values_at};
+use state::config_entry::Entry;
+use xds::plan::HARMLESS_EXTENSIONS;
+use xds::{ENVOY_MIN, Version};
+
+use super::findings::{Findings, some_of};
+use super::survey::{Survey, release, text};
+
+/// What the operator has said about the proxies.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Envoy {
+    Unknown,
+    Unused,
+    Oldest(Version),
+}
+
+/// Earlier releases of Consul support no Envoy that Curule accepts.
+const COMMON_ENVOY: Release = Release(1, 18);
+const NO_API_GATEWAYS: &str = "API gateways are not supported";
+
+/// Fields of config entries and of proxy registrations that Curule stores but does not apply, by consequence.
+const UNSUPPORTED: [(&str, &[&str]); 5] = [
+    ("the traffic would be denied", &["JWT", "Sources.Permissions.JWT"]),
+    ("the port would stay closed", &["TLS.SDS", "Listeners.TLS.SDS", "Listeners.Services.TLS.SDS"]),
+    ("the addresses would not be reachable through the mesh", &["Destination", "TransparentProxy.DialedDirectly"]),
+    ("the peer would not be reachable", &["Redirect.Peer", "Failover.*.Targets.Peer", "Upstreams.DestinationPeer"]),
+    (
+        "`connect envoy` would fail",
+        &["Config.envoy_bootstrap_json_tpl", "Config.envoy_telemetry_collector_bind_socket_dir"],
+    ),
+];
+
+pub(super) fn judge(survey: &Survey, envoy: Envoy, findings: &mut Findings) {
+    for entry in &survey.config_entries {
+        judge_entry(entry, findings);
+    }
+    let agents: BTreeSet<_> = survey.members.iter().map(|member| text(&member["Name"])).collect();
+    for proxy in &survey.proxies {
+        let subject = format!("Proxy {}", proxy["ServiceName"]);
+        judge_fields(&subject, &proxy["ServiceProxy"], findings);
+        if proxy["ServiceKind"] == "api-gateway" {
+            findings.blockers.insert(format!("{subject}: {NO_API_GATEWAYS}"));
+        }
+        if !agents.contains(text(&proxy["Node"])) {
+            let node = &proxy["Node"];
+            findings
+                .blockers
+                .insert(format!("{subject}: node {node} has no agent, and Consul Dataplane is not supported"));
+        }
+    }
+    if !survey.proxies.is_empty() {
+        judge_envoy(survey, envoy, findings);
+    }
+    findings.blockers.extend(unsupported_authority(&survey.ca).map(|what| format!("The CA: {what} is not supported")));
+}
+
+fn judge_entry(entry: &Value, findings: &mut Findings) {
+    let kind = text(&entry["Kind"]);
+    let subject = format!("Config entry {kind} {:?}", entry["Name"].as_str().unwrap_or(kind));
+    if ["api-gateway", "http-route", "tcp-route"].contains(&kind) {
+        findings.blockers.insert(format!("{subject}: {NO_API_GATEWAYS}"));
+        return;
+    }
+    if let Err(error) = Entry::from_tree(entry) {
+        let error = error.split_whitespace().collect::<Vec<_>>().join(" ");
+        findings.blockers.insert(format!("{subject} cannot be stored: {error}"));
+    }
+    if ["Services.Consumers.Peer", "Sources.Peer"].iter().any(|path| !values_at(entry, path).is_empty()) {
+        findings.warnings.insert(format!("{subject}: its peers have no effect without cluster peering"));
+    }
+    judge_fields(&subject, entry, findings);
+}
+
+fn judge_fields(subject: &str, record: &Value, findings: &mut Findings) {
+    for (consequence, paths) in UNSUPPORTED {
+        let used = paths.iter().filter(|path| !values_at(record, path).is_empty());
+        findings.blockers.extend(used.map(|path| format!("{subject}: {path} is not supported; {consequence}")));
+    }
+    if record["MutualTLSMode"] == "permissive" {
+        findings
+            .blockers
+            .insert(format!("{subject}: permissive MutualTLSMode is not supported; plain callers would fail"));
+    }
+    for extension in values_at(record, "EnvoyExtensions") {
+        let name = text(&extension["Name"]);
+        let is_for_sidecar = values_at(extension, "Arguments.ProxyType").iter().all(|kind| *kind == "connect-proxy");
+        if name == "builtin/lua" && is_for_sidecar {
+            continue;
+        }
+        let is_left_out = HARMLESS_EXTENSIONS.contains(&name) && extension["Required"] != true;
+        let consequence = if is_left_out { "it would be left out" } else { "the proxy would pass no traffic" };
+        // A Lambda function is reached only through its extension.
+        let list =
+            if is_left_out && name != "builtin/aws/lambda" { &mut findings.warnings } else { &mut findings.blockers };
+        list.insert(format!("{subject}: the extension {name:?} is not supported; {consequence}"));
+    }
+}
+
+fn judge_envoy(survey: &Survey, envoy: Envoy, findings: &mut Findings) {
+    let names = some_of(&survey.proxies.iter().map(|proxy| text(&proxy["ServiceName"])).collect());
+    let subject = format!("The Envoy version of the proxies {names}");
+    let need = format!("Curule needs Envoy {ENVOY_MIN} or newer; an older one would keep outdated intentions");
+    let nodes: BTreeSet<_> = survey.proxies.iter().map(|proxy| text(&proxy["Node"])).collect();
+    let oldest = survey.members.iter().filter(|member| nodes.contains(text(&member["Name"]))).filter_map(release).min();
+    match (envoy, oldest) {
+        (Envoy::Unused, _) => findings.notes.insert(format!("{subject}: none, as stated")),
+        (Envoy::Oldest(version), _) if version < ENVOY_MIN => {
+            findings.blockers.insert(format!("{subject}: {version}. {need}"))
+        }
+        (Envoy::Oldest(version), _) => findings.notes.insert(format!("{subject}: {version}, as stated")),
+        (Envoy::Unknown, Some(consul)) if consul < COMMON_ENVOY => findings.blockers.insert(format!(
+            "{subject}: {need}. Consul {consul} supports only older ones. Name the new version with -envoy-version"
+        )),
+        (Envoy::Unknown, _) => findings.unchecked.insert(format!("{subject}: name it with -envoy-version. {need}")),
+    };
+}
+
+fn unsupported_authority(ca: &Value) -> Option<String> {
+    let setting = |path: &str| values_at(&ca["Config"], path).pop().unwrap_or(&Value::Null);
+    let (login, bits) = (text(setting("AuthMethod.Type")), setting("PrivateKeyBits"));
+    let needs_machine = matches!(login, "gcp" | "azure") && setting("AuthMethod.Params.jwt").is_null();
+    if !matches!(text(&ca["Provider"]), "" | "consul" | "vault") {
+        Some(format!("the provider {}", ca["Provider"]))
+    } else if needs_machine || matches!(login, "aws" | "alicloud") {
+        Some(format!("the login to Vault with {login} credentials"))
+    } else {
+        (bits == 224 || bits == "224").then(|| "a P-224 key".to_owned())
+    }
+}

@@ -1,0 +1,61 @@
+//! The rules of `migrate check`, for clusters that the tests cannot start.
+
+use serde_json::{Value, json};
+
+use super::findings::Findings;
+use super::mesh::Envoy;
+use super::survey::Survey;
+use super::{cluster, mesh, permissions};
+
+fn server(tags: Value) -> Vec<Value> {
+    vec![json!({"Name": "s1", "Status": 1, "Tags": tags})]
+}
+
+#[track_caller]
+fn blocks(survey: &Survey, cause: &str) {
+    let mut findings = Findings::default();
+    cluster::judge(survey, &mut findings);
+    mesh::judge(survey, Envoy::Unknown, &mut findings);
+    assert!(!findings.is_ready() && findings.text().contains(cause), "{}", findings.text());
+}
+
+#[test]
+fn unsupported_members_block() {
+    for (tags, cause) in [
+        (json!({"build": "1.6.10:abc"}), "only 1.7 to 2.1"),
+        (json!({"build": "2.2.0"}), "only 1.7 to 2.1"),
+        (json!({}), "cannot be read"),
+        (json!({"build": "1.16.3", "wanfed": "1"}), "mesh gateways"),
+    ] {
+        blocks(&Survey { members: server(tags), ..Survey::default() }, cause);
+    }
+    blocks(&Survey { agent: json!({"Config": {"Version": "1.16.3+ent"}}), ..Survey::default() }, "Enterprise");
+    blocks(&Survey { datacenters: vec!["dc2".into()], ..Survey::default() }, "ask a server");
+}
+
+#[test]
+fn unsupported_mesh_features_block() {
+    for (entry, cause) in [
+        (json!({"Kind": "service-defaults", "Name": "a", "FromTheFuture": 1}), "FromTheFuture"),
+        (json!({"Kind": "service-resolver", "Name": "a", "Failover": {"v1": {"Targets": [{"Peer": "p"}]}}}), "peer"),
+        (json!({"Kind": "ingress-gateway", "Name": "a", "Listeners": [{"TLS": {"SDS": {"ClusterName": "c"}}}]}), "SDS"),
+    ] {
+        blocks(&Survey { config_entries: vec![entry], ..Survey::default() }, cause);
+    }
+    blocks(&Survey { ca: json!({"Provider": "aws-pca"}), ..Survey::default() }, "aws-pca");
+    let ca = json!({"Provider": "vault", "Config": {"AuthMethod": {"type": "aws"}}});
+    blocks(&Survey { ca, ..Survey::default() }, "aws credentials");
+    let proxies = vec![json!({"Node": "s1", "ServiceName": "proxy"})];
+    blocks(&Survey { proxies: proxies.clone(), ..Survey::default() }, "Dataplane");
+    blocks(&Survey { proxies, members: server(json!({"build": "1.21.0"})), ..Survey::default() }, "incomplete");
+}
+
+#[test]
+fn one_denied_name_makes_a_token_insufficient() {
+    let [_, read_only] = state::acl::builtin();
+    let all = json!({"Rules": read_only.rules});
+    let deny = |datacenter| json!({"Rules": r#"session "a" { policy = "deny" }"#, "Datacenters": [datacenter]});
+    assert!(permissions::read_everything(&[all.clone(), deny("dc2")], "dc1"));
+    assert!(!permissions::read_everything(&[all, deny("dc1")], "dc1"));
+    assert!(!permissions::read_everything(&[json!({"Rules": r#"operator = "write""#})], "dc1"));
+}
