@@ -44,3 +44,23 @@ install_server() {
     dpkg -i ./curule_*.deb
     echo 'server = true  bootstrap_expect = 1  bind_addr = "127.0.0.1"' >/etc/consul.d/server.hcl
 }
+
+# Builds a package `consul` around our binary. Like HashiCorp's, it stops the agent when it is removed, and deletes the
+# user when it is purged.
+build_consul_stand_in() {
+    dpkg -x ./curule_*.deb stand-in
+    (
+        cd stand-in
+        rm -r usr/share usr/bin/consul usr/lib/systemd/system/curule-user.service
+        mv usr/bin/curule usr/bin/consul
+        sed -i 's|bin/curule|bin/consul|; /^Alias/d' usr/lib/systemd/system/consul.service
+        mkdir DEBIAN && cd DEBIAN
+        printf '%s\n' 'Package: consul' 'Version: 1' 'Architecture: all' 'Maintainer: none' 'Description: none' >control
+        printf '/etc/consul.d/%s\n' consul.env consul.hcl >conffiles
+        printf '#!/bin/sh\n%s\n' 'id consul || useradd -rU -u 543 consul; install -d -o consul /opt/consul' >postinst
+        printf '#!/bin/sh\n%s\n' 'systemctl disable --now consul || true' >prerm
+        printf '#!/bin/sh\n%s\n' "[ \$1 != purge ] || userdel consul" >postrm
+        chmod +x p*
+    )
+    dpkg-deb -Znone -b stand-in consul_1.deb
+}
