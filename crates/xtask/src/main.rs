@@ -7,6 +7,7 @@ mod cargo_install;
 mod fuzz;
 mod install;
 mod manual;
+mod moving;
 mod order;
 mod package;
 mod proof;
@@ -31,6 +32,7 @@ const USAGE: &str = "Usage: cargo xtask <command>
   fix                       formats, and applies what clippy can fix by itself
   package [binary]          builds a tarball, a Debian package and a container image into target/packages
   manual [page]             only the commands of the manual in `test`, which also test the packages
+  moving [test]             only the moves from real Consul and back in `test`; set CONSUL_ORACLE or CONSUL_1_7
   fuzz [target] [seconds]   fuzzes one target (default: each in turn), 60 seconds unless told
   properties [cases] [seed] property tests with other inputs than `test` uses (default: 10000 cases, a new seed)
   sim [seeds] [first]       simulates clusters and how they begin (default: 100 seeds, from 1), and breaks rules on purpose
@@ -53,6 +55,8 @@ fn main() -> ExitCode {
         ["screenshots"] => screenshots(),
         ["manual"] => proof::manual_only(""),
         ["manual", page] => proof::manual_only(page),
+        ["moving"] => proof::moving_only(""),
+        ["moving", test] => proof::moving_only(test),
         ["package"] => package::package(None),
         ["package", binary] => package::package(Some(binary)),
         ["upgrade", commit] => upgrade::from_commit(commit),

@@ -18,7 +18,7 @@ use crate::tally::Tally;
 const PAGE_SECONDS_MAX: &str = "600";
 const PACKAGES: &str = "target/debug/packages";
 const DEBIAN_ROOT: &str = "target/debian-root";
-const NAMESPACES: [&str; 6] = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
+pub(crate) const NAMESPACES: [&str; 6] = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
 
 /// Where a page runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

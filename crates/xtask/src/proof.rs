@@ -7,12 +7,13 @@ use anyhow::{Result, bail};
 use crate::cargo_install;
 use crate::install;
 use crate::manual;
+use crate::moving;
 use crate::python;
 use crate::step::{Steps, cargo, line, run, succeeds};
 use crate::tally::Tally;
 use crate::ui;
 
-const STEPS: usize = 6 + python::STEPS + ui::STEPS;
+const STEPS: usize = 6 + python::STEPS + moving::STEPS + ui::STEPS;
 
 pub(crate) fn test() -> Result<()> {
     for component in ["rustfmt", "clippy"] {
@@ -34,6 +35,7 @@ pub(crate) fn test() -> Result<()> {
     }
     tested?;
     python::flows(&mut steps)?;
+    moving::check("", &mut steps, &mut tally)?;
     ui::check(&mut steps, &mut tally)?;
     manual::check("", &mut steps, &mut tally)?;
     steps.announce("installation from a git repository");
@@ -57,6 +59,10 @@ pub(crate) fn ui_only() -> Result<()> {
 
 pub(crate) fn manual_only(page: &str) -> Result<()> {
     build_and_check(1, |steps, tally| manual::check(page, steps, tally))
+}
+
+pub(crate) fn moving_only(test: &str) -> Result<()> {
+    build_and_check(moving::STEPS, |steps, tally| moving::check(test, steps, tally))
 }
 
 fn build_and_check(step_count: usize, check: impl FnOnce(&mut Steps, &mut Tally) -> Result<()>) -> Result<()> {

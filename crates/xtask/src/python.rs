@@ -14,7 +14,7 @@ use crate::install::install;
 use crate::step::{Steps, run, succeeds};
 
 /// The clients: the environment's name and what is installed there.
-const CLIENTS: [(&str, &[&str]); 2] =
+pub(crate) const CLIENTS: [(&str, &[&str]); 2] =
     [("python-consul", &["python-consul==1.1.0", "requests"]), ("py-consul", &["py-consul==1.8.0", "requests"])];
 
 /// How many steps [`flows`] announces: an environment and three agents for each client.
