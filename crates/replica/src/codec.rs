@@ -220,7 +220,7 @@ struct TombstoneRow {
 
 /// Writes a state as `state.bin` of an archive, which Consul reads as well.
 pub fn write_state(state: &State, out: &mut dyn Write) -> Result<(), Error> {
-    write_records(state, state.records(), out)
+    write_records(state, state.archive_records(), out)
 }
 
 /// Writes a state for Curule servers, including records that Consul does not support.

@@ -122,3 +122,19 @@ fn nothing_is_lost_on_the_way_through_a_snapshot() {
     assert!(state.records().eq(restored.records()));
     assert_eq!(restored.own_records().count(), 0);
 }
+
+#[test]
+fn an_archive_needs_only_the_level_that_its_data_needs() {
+    let archived = |state: &State| {
+        let mut archive = Vec::new();
+        write_state(state, &mut archive).unwrap();
+        read_state(&archive[..], Limits::default()).unwrap()
+    };
+    let mut plain = State::default();
+    plain.apply(Index(1), state::Level::MESH.command());
+    plain.apply(Index(2), Command::Kvs(decode(r#"{"Op": "set", "DirEnt": {"Key": "a"}}"#)));
+    assert!(archived(&plain).records().all(|record| !matches!(record, Record::SystemMetadata(_))));
+    plain
+        .apply(Index(3), Command::Register(decode(r#"{"Node": "n", "Service": {"ID": "a", "Ports": [{"Port": 1}]}}"#)));
+    assert_eq!(archived(&plain).level(), state::Level::MESH);
+}

@@ -12,9 +12,10 @@ use std::fmt;
 use acl::{Authorizer, Need, Resource};
 use serde::{Deserialize, Serialize};
 
-use crate::acl::AclCommand;
+use crate::acl::{AclCommand, AuthMethod, Token};
 use crate::catalog::NodeService;
-use crate::config_entry::{Body, ConfigEntryRequest};
+use crate::config_entry::{Body, Entry};
+use crate::snapshot::Record;
 use crate::{Command, Error, Outcome, State, kv, txn, virtual_ip};
 
 /// A feature level. Other servers may advertise levels that this version does not know.
@@ -67,6 +68,18 @@ impl State {
         self.level = self.level.max(level);
     }
 
+    /// The records of an archive. Consul 1.8 and older crash on the marker of level 2, so it is left out unless other
+    /// records need that level. The leader writes it again after a restore.
+    pub fn archive_records(&self) -> impl Iterator<Item = Record> + '_ {
+        let mut needed = Level::FIRST;
+        // The marker comes after the records that decide this.
+        self.records().filter(move |record| {
+            needed = needed.max(of_record(record));
+            needed > Level::FIRST
+                || !matches!(record, Record::SystemMetadata(entry) if entry.key == virtual_ip::ENABLED)
+        })
+    }
+
     /// The level that the records prove, if none of them names one.
     pub(crate) fn implied_level(&self) -> Level {
         let has_gates = self.feature_gate_policy().is_some();
@@ -98,7 +111,7 @@ impl Command {
             Command::Register(request) => highest(request.service.as_deref().map(of_service)),
             Command::Kvs(request) => of_key(&request.dir_ent.key),
             Command::Txn(request) => highest(request.ops.iter().map(of_operation)),
-            Command::ConfigEntry(request) => of_config_entry(request),
+            Command::ConfigEntry(request) => of_config_entry(&request.entry),
             Command::Acl(command) => of_acl(command),
             Command::Intention(_)
             | Command::ManualIps(_)
@@ -114,6 +127,27 @@ fn highest(levels: impl IntoIterator<Item = Level>) -> Level {
     levels.into_iter().max().unwrap_or(Level::FIRST)
 }
 
+/// The lowest level that loses nothing of a record. Level 1 carries the types that it does not know along.
+fn of_record(record: &Record) -> Level {
+    match record {
+        Record::VirtualIp(_) | Record::FreeVirtualIp(_) => Level::MESH,
+        Record::Register(request) => highest(request.service.as_deref().map(of_service)),
+        Record::Kv(entry) => of_key(&entry.key),
+        Record::ConfigEntry(entry) => of_config_entry(entry),
+        Record::AclToken(token) => of_token(token),
+        Record::AclAuthMethod(method) => of_auth_method(method),
+        _ => Level::FIRST,
+    }
+}
+
+fn of_token(token: &Token) -> Level {
+    Level::MESH.required_if(!token.name.is_empty())
+}
+
+fn of_auth_method(method: &AuthMethod) -> Level {
+    Level::MESH.required_if(!method.token_name_format.is_empty())
+}
+
 fn of_key(key: &kv::Key) -> Level {
     Level::MESH.required_if(str::from_utf8(key).is_err())
 }
@@ -127,8 +161,8 @@ fn of_operation(operation: &txn::Op) -> Level {
     highest(kv.iter().map(|op| of_key(&op.dir_ent.key)).chain(service.iter().map(|op| of_service(&op.service))))
 }
 
-fn of_config_entry(request: &ConfigEntryRequest) -> Level {
-    match &request.entry.body {
+fn of_config_entry(entry: &Entry) -> Level {
+    match &entry.body {
         Body::ExportedServices(_)
         | Body::FileSystemCertificate(_)
         | Body::IngressGateway(_)
@@ -155,10 +189,8 @@ fn of_config_entry(request: &ConfigEntryRequest) -> Level {
 
 fn of_acl(command: &AclCommand) -> Level {
     match command {
-        AclCommand::TokenSet(batch) => Level::MESH.required_if(batch.tokens.iter().any(|token| !token.name.is_empty())),
-        AclCommand::AuthMethodSet(batch) => {
-            Level::MESH.required_if(batch.auth_methods.iter().any(|method| !method.token_name_format.is_empty()))
-        }
+        AclCommand::TokenSet(batch) => highest(batch.tokens.iter().map(of_token)),
+        AclCommand::AuthMethodSet(batch) => highest(batch.auth_methods.iter().map(of_auth_method)),
         AclCommand::Legacy(_)
         | AclCommand::Bootstrap(_)
         | AclCommand::TokenDelete(_)
