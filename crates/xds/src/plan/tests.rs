@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
+use state::config_entry::Entry;
 use state::discovery_chain::{DiscoveryChainGet, Overrides};
 use state::{ReadSet, State};
 
@@ -32,6 +33,18 @@ fn known(input: &Input) -> Reading {
 
 /// The plan for a sidecar of `web` with the upstream `api`. `except` gives the reading of one type of input.
 fn plan(mut proxy: Value, except: Option<(&str, Reading)>) -> Plan {
+    proxy["DestinationServiceName"] = json!("web");
+    if proxy["Upstreams"].is_null() {
+        proxy["Upstreams"] = json!([{"DestinationName": "api", "LocalBindPort": 9000}]);
+    }
+    let read = |input: Input| match &except {
+        Some((name, reading)) if format!("{input:?}").starts_with(name) => (input, reading.clone()),
+        _ => (input.clone(), known(&input)),
+    };
+    plan_with(json!({"Kind": "connect-proxy", "Port": 21000, "Proxy": proxy}), &read)
+}
+
+fn plan_with(service: Value, read: &dyn Fn(Input) -> (Input, Reading)) -> Plan {
     let settings = Settings {
         datacenter: "dc1".into(),
         agent_address: [10, 0, 0, 1].into(),
@@ -40,16 +53,8 @@ fn plan(mut proxy: Value, except: Option<(&str, Reading)>) -> Plan {
         default_allows: true,
         uses_central_defaults: true,
     };
-    proxy["DestinationServiceName"] = json!("web");
-    if proxy["Upstreams"].is_null() {
-        proxy["Upstreams"] = json!([{"DestinationName": "api", "LocalBindPort": 9000}]);
-    }
-    let service = serde_json::from_value(json!({"Kind": "connect-proxy", "Port": 21000, "Proxy": proxy})).unwrap();
+    let service = serde_json::from_value(service).unwrap();
     let registration = Registration { service, exposed_checks: Vec::new(), envoy_version: None };
-    let read = |input: Input| match &except {
-        Some((name, reading)) if format!("{input:?}").starts_with(name) => (input, reading.clone()),
-        _ => (input.clone(), known(&input)),
-    };
     // Each round finds the inputs that those before lead to.
     (0..5).fold(Plan::default(), |plan, _| {
         Plan::new(&settings, &registration, &plan.inputs.into_iter().map(read).collect::<Readings>())
@@ -153,4 +158,34 @@ fn endpoints_follow_health_weights_and_addresses() {
         shown.collect::<Value>(),
         json!([["10.0.0.1", "HEALTHY", 2], ["10.0.0.2", "UNHEALTHY", 128], ["10.9.9.9", "HEALTHY", 128]])
     );
+}
+
+#[test]
+fn a_terminating_gateway_rewrites_the_host_if_the_servers_do_not_mention_it() {
+    for is_disabled in [false, true] {
+        let linked = json!([{"Gateway": {"Name": "out"}, "Service": {"Name": "api"}}]);
+        let entry = json!({"Kind": "terminating-gateway", "Name": "out",
+            "Services": [{"Name": "api", "DisableAutoHostRewrite": is_disabled}]});
+        let read = |input: Input| {
+            let content = match &input {
+                Input::GatewayServices { .. } => {
+                    Content::GatewayServices(serde_json::from_value(linked.clone()).unwrap())
+                }
+                Input::Entry { kind: "terminating-gateway", .. } => {
+                    Content::Entry(Some(Entry::from_tree(&entry).unwrap().into()))
+                }
+                Input::Defaults { .. } => {
+                    Content::Defaults(serde_json::from_value(json!({"ProxyConfig": {"protocol": "http"}})).unwrap())
+                }
+                _ => return (input.clone(), known(&input)),
+            };
+            (input, Reading::Known(Arc::new(content)))
+        };
+        let plan = plan_with(json!({"Kind": "terminating-gateway", "Service": "out", "Port": 8443}), &read);
+        let all = plan.resources.unwrap();
+        let resources: String =
+            Kind::ALL.into_iter().flat_map(|kind| all.of(kind).values()).map(|one| &*one.json).collect();
+        assert!(resources.contains("virtual_hosts"));
+        assert_eq!(resources.contains("auto_host_rewrite"), !is_disabled);
+    }
 }

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 use state::catalog::{GatewayService, Proxy};
+use state::config_entry::Body;
 
 use super::{for_server_name, reading_server_names};
 use crate::envoy::{client_tls, if_set, with};
@@ -43,6 +44,7 @@ impl Builder<'_, '_> {
         let protocol = Protocol::named(&options::decode::<Options>(defaults.config.as_ref(), self.warnings).protocol);
         let extensions = &self.extensions_of(&defaults);
         let stat_prefix = &format!("upstream.{service}.default.default.{}", self.settings.datacenter);
+        let rewrites_host = linked.auto_host_rewrite || !self.disables_host_rewrite(linked)?;
         let mut chains = Vec::new();
         for (name, subset) in self.server_names(service, &resolver) {
             let mut cluster =
@@ -51,11 +53,21 @@ impl Builder<'_, '_> {
             let endpoints = self.endpoints(instances, &subset);
             self.add_remote_cluster(cluster, endpoints);
             let action = to_cluster(&name, resolver.request_timeout, resolver.load_balancer.as_ref());
-            let action = with(action, "auto_host_rewrite", if_set(linked.auto_host_rewrite));
+            let action = with(action, "auto_host_rewrite", if_set(rewrites_host));
             let destination = Destination { service, protocol, extensions, stat_prefix, route_name: &name, action };
             chains.push(for_server_name(self.inbound_chain(destination)?, &name));
         }
         Some(chains)
+    }
+
+    /// Older servers never set `AutoHostRewrite`, so only the config entry tells whether it is turned off.
+    fn disables_host_rewrite(&mut self, linked: &GatewayService) -> Option<bool> {
+        let Some(Body::TerminatingGateway(gateway)) = self.reader.entry("terminating-gateway", &linked.gateway.name)?
+        else {
+            return Some(false);
+        };
+        let name = if linked.from_wildcard { "*" } else { &linked.service.name };
+        Some(gateway.services.iter().flatten().any(|service| service.name == name && service.disable_auto_host_rewrite))
     }
 }
 
