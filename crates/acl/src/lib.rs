@@ -16,7 +16,7 @@ pub mod rules;
 pub mod secret;
 
 pub use fingerprint::Fingerprint;
-pub use grants::{Because, DefaultPolicy, Explanation, Grants, Named, TokenAuthorizer};
+pub use grants::{Because, DefaultPolicy, Explanation, Grants, Named, TokenAuthorizer, prefixes};
 pub use need::{Access, Denied, Need, Resource};
 pub use rules::Rules;
 pub use secret::Secret;

@@ -10,6 +10,7 @@
 //!
 //! Each rule remembers the policy that it came from, so that a decision can be explained.
 
+pub mod prefixes;
 #[cfg(test)]
 mod tests;
 
