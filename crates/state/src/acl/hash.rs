@@ -118,6 +118,15 @@ fn mix(v: &mut [u64; 16], &[a, b, c, d]: &[usize; 4], x: u64, y: u64) {
     }
 }
 
+/// The first 16 bytes of a hash, written as a UUID.
+pub(crate) fn as_uuid(hash: &Octets) -> String {
+    let mut text = format!("{:032x}", hash.0.iter().take(16).fold(0, |bits, byte| bits << 8 | u128::from(*byte)));
+    for at in [8, 13, 18, 23] {
+        text.insert(at, '-');
+    }
+    text
+}
+
 #[cfg(test)]
 mod tests {
     use super::blake2b_256;

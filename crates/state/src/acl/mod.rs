@@ -18,6 +18,7 @@ pub(crate) mod hash;
 mod identity;
 mod legacy;
 pub(crate) mod lost_methods;
+mod older_peers;
 mod policy;
 mod query;
 pub mod replication;
@@ -42,6 +43,7 @@ pub use self::identity::{
 };
 pub(crate) use self::legacy::complete_legacy_tokens;
 pub use self::legacy::{CLIENT, DELETE, LegacyRequest, LegacyToken, MANAGEMENT, SET};
+pub use self::older_peers::Substitutes;
 pub use self::policy::{MANAGEMENT_ID, Policy, PolicyBatchDelete, PolicyBatchSet, PolicyStub, READ_ONLY_ID, builtin};
 pub use self::query::{
     AuthMethodList, AuthMethodRead, BindingRuleList, BindingRuleRead, Expanded, PolicyBatchRead, PolicyList,

@@ -54,6 +54,22 @@ pub struct Connection {
     pub destination_name: String,
 }
 
+impl Connection {
+    /// See [`IntentionMatch::with_namespaces`].
+    #[must_use]
+    pub fn with_namespaces(mut self) -> Self {
+        name_namespace(&mut self.source_ns);
+        name_namespace(&mut self.destination_ns);
+        self
+    }
+}
+
+fn name_namespace(namespace: &mut String) {
+    if namespace.is_empty() {
+        namespace.push_str(super::DEFAULT);
+    }
+}
+
 /// One intention, by its id or else by its names.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -159,6 +175,13 @@ impl IntentionMatch {
     #[must_use]
     pub fn new(side: MatchSide, entries: Vec<MatchEntry>) -> Self {
         IntentionMatch { r#match: Match { r#type: side, entries } }
+    }
+
+    /// Names the default namespace. Consul 1.7 finds no intention in the empty one.
+    #[must_use]
+    pub fn with_namespaces(mut self) -> Self {
+        self.r#match.entries.iter_mut().for_each(|entry| name_namespace(&mut entry.namespace));
+        self
     }
 
     /// The intentions for connections to one service.
