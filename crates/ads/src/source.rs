@@ -166,7 +166,12 @@ impl Source {
         Box::pin(async move {
             let (mut index, mut retry) = (Index(0), RETRY_MIN);
             loop {
-                match read(index).await {
+                let found = match (read(index).await, &self.input) {
+                    // Servers that do not know a kind have no such entry.
+                    (Err(Error::Unsupported(_)), Input::Entry { .. }) => Ok((Content::Entry(None), None)),
+                    (found, _) => found,
+                };
+                match found {
                     Ok((content, next)) => {
                         self.publish(Reading::Known(Arc::new(content)));
                         retry = RETRY_MIN;

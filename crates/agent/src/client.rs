@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use crate::Agent;
 use crate::routing::{RemoteServer, Routing, servers_among};
+use crate::server_versions::advertised;
 
 /// Timeout for the ping that a server must answer before it becomes the preferred server.
 const PING_WAIT: Duration = Duration::from_secs(5);
@@ -88,6 +89,7 @@ impl Agent {
             let members = self.lan_view().unwrap_or_default();
             let known = servers_among(members.iter(), &self.settings().datacenter);
             let names = known.iter().map(|server| server.name.clone()).collect();
+            self.cluster().far().versions.follow(&members.iter().filter_map(advertised).collect::<Vec<_>>());
             servers.follow(known);
             self.note_servers_up(&mut up, names);
             let rebalance_at = servers.0.routing.lock().rebalance_at();

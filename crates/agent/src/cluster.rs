@@ -21,9 +21,11 @@ use serde::de::DeserializeOwned;
 use server::endpoint::Endpoint;
 use server::limits::{CallLimits, Exceeded};
 use server::lookup::{Source, TokenCache};
-use server::rpc::{Datacenters, RetryWindow, RpcClient, method_of};
-use server::{Error, QueryMeta, ReadMode, ReadOptions, Registration, ResponseCache, Server, Target};
-use state::acl::{TokenAnswer, TokenRead};
+use server::rpc::{Datacenters, Fields, RetryWindow, RpcClient, method_of};
+use server::versions::Version;
+use server::{Error, QueryMeta, ReadMode, Registration, ResponseCache, Server, Target};
+use state::acl::Policy;
+use state::catalog::{NodeService, RegisterRequest};
 use state::coordinate::Coordinate;
 use state::session::Session;
 use state::{Command, Index, Outcome, ReadSet, State, Topic};
@@ -154,6 +156,21 @@ impl Cluster {
         match self {
             Cluster::Local { far, .. } | Cluster::Remote { far, .. } | Cluster::OtherDatacenter { far, .. } => far,
         }
+    }
+
+    /// Whether the servers that store intentions are known to be too old to find one by its names.
+    #[must_use]
+    pub fn needs_intention_ids(&self) -> bool {
+        let owner = self.server().and_then(Server::remote_primary).unwrap_or(&self.far().datacenter);
+        self.far().versions.oldest_in(owner).is_some_and(|server| server.version < Version::INTENTION_ENTRIES)
+    }
+
+    /// Fails if the servers of this client agent are too old to store this service.
+    pub fn require_support_for(&self, service: NodeService) -> Result<(), Error> {
+        let Cluster::Remote { far, servers, .. } = self else { return Ok(()) };
+        let command =
+            Command::Register(RegisterRequest { service: Some(service.into()), ..RegisterRequest::default() });
+        servers.pick().map_or(Ok(()), |server| far.require_support_for(server, &command))
     }
 
     pub fn set_call_limits(&self, limits: CallLimits) {
@@ -484,9 +501,12 @@ impl Source for Cluster {
         &self.far().datacenter
     }
 
-    async fn tell(&self, query: &TokenRead, may: &Arc<dyn Authorizer>) -> Result<TokenAnswer, Error> {
-        let options = ReadOptions { mode: ReadMode::Stale, ..ReadOptions::default() };
-        Ok(self.read_promptly(query, &options, may).await?.answer)
+    async fn call(&self, method: &'static str, args: &Fields, may: &dyn Authorizer) -> Result<Fields, Error> {
+        self.read_promptly(method, args, may).await
+    }
+
+    fn withheld_policy(&self, _id: &str) -> Result<Option<Arc<Policy>>, Error> {
+        Ok(None)
     }
 }
 

@@ -35,6 +35,7 @@ mod registration;
 mod retry;
 mod routing;
 mod rpc_methods;
+mod server_versions;
 mod servers;
 pub mod service;
 mod settings;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use acl::{Access, Authorizer, Need, Resource};
 use serde::{Deserialize, Serialize};
-use server::endpoint::{AutopilotState, Endpoint, RaftRead, RaftRemove, TransferLeader};
+use server::endpoint::{AutopilotState, Endpoint, RaftRead, RaftRemove, ServerHealth, TransferLeader};
 use server::leader::Report;
 use server::rpc::Call;
 use server::{Error, RaftServer, Target};
@@ -31,7 +31,11 @@ impl Cluster {
     /// The health of the servers, as the leader sees it.
     pub async fn servers_report(&self, may: &Arc<dyn Authorizer>) -> Result<Report, Error> {
         self.permit(Need::read(Resource::Operator), &**may)?;
-        Ok(self.run(&AutopilotState {}, may).await?.into())
+        match self.run(&AutopilotState {}, may).await {
+            // A refusal for another datacenter arrives as the error of a server.
+            Err(Error::Unsupported(_) | Error::Remote(_)) => Ok(self.run(&ServerHealth {}, may).await?.into()),
+            state => Ok(state?.into()),
+        }
     }
 
     /// Transfers leadership to the server `id`, or by default to the most up-to-date server.

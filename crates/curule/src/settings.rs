@@ -129,6 +129,7 @@ pub(crate) fn far(runtime: &Runtime, tls: Policy) -> RpcClient {
         datacenter: runtime.datacenter.as_str().into(),
         hold: runtime.performance.rpc_hold_timeout.to_std(),
         limiter: Arc::default(),
+        versions: Arc::default(),
     }
 }
 

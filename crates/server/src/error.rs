@@ -3,6 +3,7 @@
 use std::fmt;
 
 use crate::limits::Exceeded;
+use crate::versions::Unsupported;
 
 /// A failed read or write.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,6 +34,8 @@ pub enum Error {
     Unreachable(String),
     /// The connection broke before the response arrived. The request may have been executed.
     Interrupted(String),
+    /// The servers that would get the request are too old for it. It was not sent.
+    Unsupported(Box<Unsupported>),
     /// A peer sent invalid or unacceptable data.
     Connection(String),
     /// The archive cannot be restored; nothing was changed.
@@ -53,6 +56,7 @@ impl fmt::Display for Error {
             Error::LeadershipLost => f.write_str("leadership lost while committing log"),
             // Compat: Consul's prefix for errors from another server.
             Error::Remote(text) => write!(f, "rpc error making call: {text}"),
+            Error::Unsupported(unsupported) => unsupported.fmt(f),
             Error::Unreachable(reason) | Error::Interrupted(reason) => f.write_str(reason),
             Error::Connection(reason) | Error::BadArchive(reason) | Error::CannotStart(reason) => f.write_str(reason),
         }

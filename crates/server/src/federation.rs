@@ -4,15 +4,15 @@
 
 use std::sync::Arc;
 
-use acl::{Authorizer, ForwardedToken, Secret};
-use state::Index;
-use state::acl::{TokenAnswer, TokenRead};
+use acl::{Authorizer, Denied, ForwardedToken, Secret};
+use state::acl::{Policy, PolicyRead, TokenAnswer, TokenRead};
+use state::{Query, ReadSet};
 
 use crate::endpoint::Endpoint;
-use crate::lookup::{Source, TokenCache};
+use crate::lookup::{Source, TokenCache, fetch_token};
 use crate::replication::Replicated;
-use crate::rpc::Datacenters;
-use crate::{Error, ReadMode, ReadOptions, Server};
+use crate::rpc::{Datacenters, Fields, unfit};
+use crate::{Error, Server};
 
 /// The other datacenters and the federation settings.
 pub struct Federation {
@@ -64,7 +64,7 @@ impl Server {
         let primary = self.remote_primary()?;
         let belongs_to_primary = match method {
             "ConfigEntry.Apply" | "ConfigEntry.Delete" => true,
-            "ACL.TokenRead" | "ACL.TokenList" | "ACL.TokenBatchRead" => !self.keeps_tokens(),
+            "ACL.TokenRead" | "ACL.TokenList" | "ACL.TokenBatchRead" | "ACL.Get" | "ACL.List" => !self.keeps_tokens(),
             _ => false,
         };
         belongs_to_primary.then_some(primary)
@@ -97,6 +97,16 @@ impl Server {
         self.shared.tokens.told(token, may.ok());
     }
 
+    /// A token with its policies and roles, from the primary datacenter if it is not stored here.
+    pub(crate) async fn expanded_token(&self, token: &Secret) -> Result<TokenAnswer, Error> {
+        if self.remote_primary().is_some() && !self.has_token(token) {
+            return Box::pin(fetch_token(&Primary(self), token)).await;
+        }
+        let secret = if token.is_empty() { state::acl::ANONYMOUS_SECRET } else { token.expose() };
+        let query = TokenRead { token_id: secret.to_owned(), token_id_type: "secret".to_owned(), expanded: true };
+        Ok(query.run(&self.state(), &mut ReadSet::default())?.answer)
+    }
+
     /// Whether the token can be resolved locally. Once tokens have been replicated, a local miss is authoritative too.
     fn has_token(&self, token: &Secret) -> bool {
         let state = self.state();
@@ -123,11 +133,18 @@ impl Source for Primary<'_> {
         &self.0.shared.config.datacenter
     }
 
-    async fn tell(&self, query: &TokenRead, may: &Arc<dyn Authorizer>) -> Result<TokenAnswer, Error> {
+    async fn call(&self, method: &'static str, args: &Fields, may: &dyn Authorizer) -> Result<Fields, Error> {
         let (datacenters, primary) = (self.0.datacenters()?, self.0.remote_primary().ok_or(Error::NoPath)?);
-        let options = &ReadOptions { mode: ReadMode::Stale, min_index: Index(0), ..ReadOptions::default() };
         let far = &datacenters.far(primary);
-        let ask = |server| async move { far.read(server, query, options, &**may).await };
-        Ok(datacenters.ask(primary, |error| matches!(error, Error::Unreachable(_)), ask).await?.answer)
+        let ask = |server| async move { far.ask(server, method, args, may).await };
+        let fields: Fields = datacenters.ask(primary, |error| matches!(error, Error::Unreachable(_)), ask).await?;
+        // Older servers do not say where a token comes from.
+        Ok(fields.and(Fields::of("SourceDatacenter", primary).map_err(|error| unfit(&error))?))
+    }
+
+    fn withheld_policy(&self, id: &str) -> Result<Option<Arc<Policy>>, Error> {
+        let query = PolicyRead { policy_id: id.to_owned(), ..PolicyRead::default() };
+        let copy = query.run(&self.0.state(), &mut ReadSet::default())?.answer;
+        copy.map(Some).ok_or_else(|| Error::Refused(Denied::because("a policy is not replicated yet").into()))
     }
 }

@@ -42,6 +42,7 @@ mod target;
 mod tests;
 mod tokens;
 mod transport;
+pub mod versions;
 mod watch;
 
 use std::path::PathBuf;

@@ -4,6 +4,8 @@
 //! Invariants: a token that a server does not know grants nothing, whatever was cached; cached responses older than
 //! `acl.token_ttl` are used only while no server answers, and only if the down policy allows it.
 
+mod fetch;
+
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,11 +13,13 @@ use std::time::Duration;
 
 use acl::{AllowAll, Authorizer, DefaultPolicy, Denied, ForwardedToken, Grants, Secret, TokenAuthorizer};
 use parking_lot::Mutex;
-use state::acl::{ANONYMOUS_SECRET, Resolved, TokenAnswer, TokenRead};
+use state::acl::{Policy, Resolved, TokenAnswer};
 use tokio::time::Instant;
 
+pub(crate) use self::fetch::fetch_token;
 use crate::Error;
 use crate::monitoring::TOKENS;
+use crate::rpc::Fields;
 
 /// How many tokens are cached. When the cache is full, it is cleared.
 const CACHED_TOKENS_MAX: usize = 4096;
@@ -45,12 +49,16 @@ pub struct LookupSettings {
 pub trait Source: Sync {
     /// The datacenter in which the permissions are needed.
     fn datacenter(&self) -> &str;
-    /// Looks up a token. Must fail fast, so that the caller can fall back to the cache.
-    fn tell(
+    /// Calls a method that only reads. Must fail fast, so that the caller can fall back to the cache.
+    fn call(
         &self,
-        query: &TokenRead,
-        may: &Arc<dyn Authorizer>,
-    ) -> impl Future<Output = Result<TokenAnswer, Error>> + Send;
+        method: &'static str,
+        args: &Fields,
+        may: &dyn Authorizer,
+    ) -> impl Future<Output = Result<Fields, Error>> + Send;
+    /// A policy that the servers did not send, because it does not apply in their datacenter. `None` if it does not
+    /// apply here either.
+    fn withheld_policy(&self, id: &str) -> Result<Option<Arc<Policy>>, Error>;
 }
 
 /// Cached token lookups.
@@ -185,9 +193,7 @@ impl TokenCache {
     }
 
     async fn ask(&self, cluster: &impl Source, token: &Secret) -> Result<(TokenAnswer, Arc<dyn Authorizer>), Error> {
-        let secret = if token.is_empty() { ANONYMOUS_SECRET } else { token.expose() };
-        let query = TokenRead { token_id: secret.to_owned(), token_id_type: "secret".to_owned(), expanded: true };
-        let answer = cluster.tell(&query, &self.carrier(token)).await?;
+        let answer = fetch_token(cluster, token).await?;
         let resolved = Resolved::told(answer.clone(), cluster.datacenter(), crate::wall_clock());
         let resolved = resolved.map_err(state::Error::from)?;
         Ok((answer, Arc::new(resolved.authorizer(self.settings.default))))

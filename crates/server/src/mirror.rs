@@ -193,6 +193,9 @@ impl Server {
         let there = self.datacenters()?.read_all(&mirror.datacenter, query, options, token, refusal).await?;
         let here = execute(query, &self.state(), &mut ReadSet::default(), &AllowAll)?.answer;
         let ops = changes(&here, &there.answer);
+        let deleted = ops.iter().filter_map(|op| op.kv.as_ref()).filter(|op| op.verb == Verb::Delete);
+        let deleted = deleted.map(|op| ("key", String::from_utf8_lossy(&op.dir_ent.key).into_owned())).collect();
+        self.datacenters()?.require_readable(&mirror.datacenter, mirror.token.clone(), deleted).await?;
         for ops in ops.chunks(BATCH) {
             let request = TxnRequest { ops: ops.to_vec(), ..TxnRequest::default() };
             match self.write_unguarded(Command::Txn(request), &AllowAll).await? {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, TryFutureExt};
 use server::limits::Exceeded;
-use server::rpc::{AnyRpcQuery, RpcQuery, unpack};
+use server::rpc::{AnyRpcQuery, Fields, RpcQuery, unpack};
 use server::{AnyAnswer, CacheableResult, Error, QueryResult, ReadMode, ReadOptions, Server, Target};
 use state::Found;
 use state::kv::{Entry, KvGet};
@@ -195,18 +195,18 @@ impl Cluster {
     }
 
     /// Sends a query, trying each server once without waiting. For callers that can continue without a result.
-    pub(crate) async fn read_promptly<Q: RpcQuery>(
+    pub(crate) async fn read_promptly(
         &self,
-        query: &Q,
-        options: &ReadOptions,
-        may: &Arc<dyn Authorizer>,
-    ) -> Result<QueryResult<Q::Answer>, Error> {
-        let Cluster::Remote { far, servers, .. } = self else { return self.read(query, options, may).await };
-        self.admit(Q::METHOD)?;
+        method: &'static str,
+        args: &Fields,
+        may: &dyn Authorizer,
+    ) -> Result<Fields, Error> {
+        let Cluster::Remote { far, servers, .. } = self else { return Err(Error::NoPath) };
+        self.admit(method)?;
         let mut failed = Error::NoLeader;
         for _ in 0..servers.len() {
             let Some(server) = servers.pick() else { break };
-            match far.read(server, query, options, &**may).await {
+            match far.ask(server, method, args, may).await {
                 Err(error) if is_unreachable(&error) || error == Error::RateLimited(Exceeded::Server) => {
                     servers.failed(server);
                     failed = error;

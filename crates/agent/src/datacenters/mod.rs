@@ -12,6 +12,7 @@ use server::rpc::WanServer;
 use state::coordinate::Coordinate;
 
 use crate::Agent;
+use crate::server_versions::advertised;
 
 /// `structs.DatacenterMap`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -36,6 +37,9 @@ impl Agent {
             let known = WanServer { name: server.name, address: server.address, is_alive };
             datacenters.entry(server.datacenter).or_default().push(known);
         }
+        let mut foreign: Vec<_> = members.iter().filter_map(advertised).collect();
+        foreign.retain(|server| server.datacenter != self.settings().datacenter);
+        self.cluster().far().versions.follow(&foreign);
         federation.datacenters.follow(datacenters);
         federation.datacenters.sort(self.own_datacenters().await);
     }

@@ -1,10 +1,11 @@
 //! `/v1/catalog`.
 
 use bytes::Bytes;
+use server::rpc::FilteredServices;
 use state::Command;
 use state::catalog::{
-    CatalogGatewayServices, CatalogListNodes, CatalogListServices, CatalogNodeServiceList, CatalogNodeServices,
-    CatalogServiceNodes, DeregisterRequest, NodeQuery, NodesQuery, RegisterRequest, ServiceQuery, tags_by_name,
+    CatalogGatewayServices, CatalogListNodes, CatalogNodeServiceList, CatalogNodeServices, CatalogServiceNodes,
+    DeregisterRequest, NodeQuery, NodesQuery, RegisterRequest, ServiceQuery, tags_by_name,
 };
 
 use crate::Api;
@@ -145,11 +146,14 @@ async fn nodes(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, F
 
 async fn services(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
-    let query = CatalogListServices(NodesQuery { node_meta_filters: node_meta(req), ..NodesQuery::default() });
+    let expression = req.filled("filter").unwrap_or_default().to_owned();
+    let query = FilteredServices { node_meta_filters: node_meta(req), filter: expression };
     let filter = Filtering::of(req, state::catalog::service_node_shape())?;
     let key = answer_key(req, "services");
-    serve_query(api, req, caller, &options, &query, key.as_deref(), |mut rows| {
-        filter.retain(&mut rows);
+    serve_query(api, req, caller, &options, &query, key.as_deref(), |(mut rows, is_filtered)| {
+        if !is_filtered {
+            filter.retain(&mut rows);
+        }
         Ok(Rendered::json(&tags_by_name(&rows)))
     })
     .await

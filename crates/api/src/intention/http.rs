@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use http::{Method, StatusCode};
+use server::ReadOptions;
 use state::intention::{
     Connection, Decision, Intention, IntentionApply, IntentionCheck, IntentionGet, IntentionList, IntentionMatch,
     MatchEntry, MatchSide, NOT_FOUND, Op, intention_shape, is_default_tenant,
@@ -83,11 +84,33 @@ async fn by_id(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, F
 
 async fn by_names(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let names = connection(req, req.method == Method::GET)?;
+    if caller.cluster(api).needs_intention_ids() && names.source_peer.is_empty() {
+        return by_listed_id(api, req, caller, names).await;
+    }
     match req.method {
         Method::PUT => write(api, caller, Op::Upsert, intention_for(names, body(req).await?)).await,
         Method::DELETE => write(api, caller, Op::Delete, intention_for(names, Intention::default())).await,
         _ => get(api, req, caller, IntentionGet { id: String::new(), exact: Some(names) }).await,
     }
+}
+
+/// Looks up the ID first, for servers that cannot find an intention by its names.
+async fn by_listed_id(api: &Api, req: &mut Request, caller: &Caller, names: Connection) -> Result<Reply, Failure> {
+    let names = names.with_namespaces();
+    let listed = caller.cluster(api).read(&IntentionList {}, &ReadOptions::default(), &caller.may).await?.answer;
+    let found = listed.into_iter().find(|known| {
+        (&known.source_ns, &known.source_name) == (&names.source_ns, &names.source_name)
+            && (&known.destination_ns, &known.destination_name) == (&names.destination_ns, &names.destination_name)
+    });
+    let (op, intention) = match (req.method.clone(), found.map(|found| found.id)) {
+        (Method::PUT, None) => (Op::Create, intention_for(names, body(req).await?)),
+        (Method::PUT, Some(id)) => (Op::Update, Intention { id, ..intention_for(names, body(req).await?) }),
+        (Method::DELETE, Some(id)) => (Op::Delete, Intention { id, ..Intention::default() }),
+        (_, Some(id)) => return get(api, req, caller, IntentionGet { id, exact: None }).await,
+        // A delete fails too: the intention may only be hidden from this token.
+        (_, None) => return Err(Failure::new(StatusCode::NOT_FOUND, NOT_FOUND)),
+    };
+    write(api, caller, op, intention).await.map(|_| Reply::json(&true))
 }
 
 async fn body(req: &mut Request) -> Result<Intention, Failure> {
@@ -144,7 +167,7 @@ async fn matches(api: &Api, req: &Request, caller: &Caller) -> Result<Reply, Fai
 
 /// With `?explain`, the response also names the intention that decided.
 async fn check(api: &Api, req: &Request, caller: &Caller) -> Result<Reply, Failure> {
-    let options = server::ReadOptions { min_index: state::Index(0), ..read_options(api, req)?.read };
+    let options = ReadOptions { min_index: state::Index(0), ..read_options(api, req)?.read };
     let mut check = connection(req, false)?;
     if let Some(source_type) = req.param("source-type") {
         check.source_type = source_type.into();

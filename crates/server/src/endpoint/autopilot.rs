@@ -203,6 +203,29 @@ struct OneHealth {
     stable_since: GoTime,
 }
 
+impl From<HealthReply> for Report {
+    fn from(reply: HealthReply) -> Self {
+        let servers = reply.servers.into_iter().map(|server| ServerReport {
+            id: server.id,
+            name: server.name,
+            address: server.address,
+            serf_status: STATUSES.get(server.serf_status).copied().unwrap_or("none").to_owned(),
+            version: server.version,
+            leader: server.leader,
+            last_contact: Some(server.last_contact).filter(|span| *span >= 0),
+            last_term: server.last_term,
+            last_index: server.last_index,
+            healthy: server.healthy,
+            voter: server.voter,
+            stable_since: server.stable_since.unix_nanos(),
+            ..ServerReport::default()
+        });
+        let summary =
+            Report { healthy: reply.healthy, failure_tolerance: reply.failure_tolerance, ..Report::default() };
+        Report { servers: servers.collect(), ..summary }
+    }
+}
+
 impl From<Report> for HealthReply {
     fn from(told: Report) -> Self {
         let servers = told.servers.into_iter().map(|server| OneHealth {

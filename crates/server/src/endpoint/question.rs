@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use acl::{Authorizer, Because, DefaultPolicy, Denied, Explanation, Need, Resource, Secret};
+use acl::{Authorizer, Because, DefaultPolicy, Denied, Explanation, Need, Resource};
 use serde::{Deserialize, Serialize};
+use state::ReadSet;
 use state::acl::replication::Table;
-use state::acl::{Expanded, Policy, Role, TokenRead, resolve};
-use state::{ReadSet, execute};
+use state::acl::{Expanded, Policy, Role, Substitutes, Token, resolve};
 use wire::time::GoTime;
 
 use super::Endpoint;
@@ -67,12 +67,10 @@ impl Endpoint for Authorize {
 }
 
 /// The caller's token with its policies and roles.
-fn own(server: &Server, may: &dyn Authorizer) -> Result<Expanded, Error> {
+async fn own(server: &Server, may: &dyn Authorizer) -> Result<(Arc<Token>, Expanded), Error> {
     server.permit_acls()?;
-    let token_id = may.secret().map_or("", Secret::expose).to_owned();
-    let query = TokenRead { token_id, token_id_type: "secret".to_owned(), expanded: true };
-    let found = execute(&query, &server.state(), &mut ReadSet::default(), may)?;
-    found.answer.expanded.ok_or_else(|| state::Error::from(Denied::unknown_token()).into())
+    let found = server.expanded_token(&may.secret().cloned().unwrap_or_default()).await?;
+    found.token.zip(found.expanded).ok_or_else(|| state::Error::from(Denied::unknown_token()).into())
 }
 
 /// Fetches policies by id; they must be linked to the caller's token (`structs.ACLPolicyBatchGetRequest`). Consul's
@@ -90,12 +88,10 @@ impl Endpoint for PolicyResolve {
     type Answer = Fields;
 
     async fn run(self, server: &Server, may: &Arc<dyn Authorizer>) -> Result<Fields, Error> {
-        let Expanded { policies, roles } = own(server, &**may)?;
-        let state = server.state();
-        let token = state.acl_token_by_secret(may.secret().map_or("", Secret::expose));
-        let links = token.iter().flat_map(|token| &token.policies);
-        let links = links.chain(roles.iter().flat_map(|role| &role.policies));
-        let ids: Vec<&str> = links.map(|link| link.id.as_str()).collect();
+        let (token, Expanded { mut policies, roles }) = own(server, &**may).await?;
+        policies.extend(Substitutes::ALL.policies(&token, &roles)?);
+        let links = token.policies.iter().chain(roles.iter().flat_map(|role| &role.policies));
+        let ids: Vec<&str> = links.map(|link| &*link.id).chain(policies.iter().map(|policy| &*policy.id)).collect();
         if self.policy_ids.iter().any(|wanted| !ids.contains(&wanted.as_str())) {
             return Err(state::Error::from(Denied::because("")).into());
         }
@@ -119,9 +115,8 @@ impl Endpoint for RoleResolve {
     type Answer = Fields;
 
     async fn run(self, server: &Server, may: &Arc<dyn Authorizer>) -> Result<Fields, Error> {
-        let Expanded { roles, .. } = own(server, &**may)?;
-        let token = server.state().acl_token_by_secret(may.secret().map_or("", Secret::expose));
-        let is_own = |id: &String| token.iter().flat_map(|token| &token.roles).any(|link| link.id == *id);
+        let (token, Expanded { roles, .. }) = own(server, &**may).await?;
+        let is_own = |id: &String| token.roles.iter().any(|link| link.id == *id);
         if !self.role_ids.iter().all(is_own) {
             return Err(state::Error::from(Denied::because("")).into());
         }

@@ -4,10 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use state::Index;
 use state::acl::replication::{BATCH, Object, Rows, Table};
-use state::acl::{
-    AuthMethodList, AuthMethodRead, BindingRuleList, PolicyBatchRead, PolicyList, RoleList, TokenBatchRead, TokenList,
-};
-use state::config_entry::{ConfigEntryListAll, KINDS};
+use state::acl::{AuthMethodList, AuthMethodRead, BindingRuleList, PolicyBatchRead, PolicyList, RoleList, TokenList};
 
 use super::Source;
 use crate::Error;
@@ -38,7 +35,7 @@ impl Source<'_> {
             Table::Tokens => {
                 let query = TokenList { include_global: true, ..TokenList::default() };
                 let found = self.read(&query, known).await?;
-                Listing::whole(found.meta.index, Rows::of_tokens(&found.answer), [])
+                Listing::whole(found.meta.index, Rows::of_tokens(&self.with_hashes(found.answer).await?), [])
             }
             Table::Roles => {
                 let found = self.read(&RoleList::default(), known).await?;
@@ -65,10 +62,9 @@ impl Source<'_> {
                 Listing::whole(found.meta.index, rows, found.answer.into_iter().map(Object::BindingRule))
             }
             Table::ConfigEntries => {
-                let kinds = KINDS.iter().map(|kind| (*kind).to_owned()).collect();
-                let found = self.read(&ConfigEntryListAll { kinds }, known).await?;
-                let rows = Rows::of_config_entries(&found.answer);
-                Listing::whole(found.meta.index, rows, found.answer.into_iter().map(Object::ConfigEntry))
+                let (index, entries) = self.config_entries(known).await?;
+                let rows = Rows::of_config_entries(&entries);
+                Listing::whole(index, rows, entries.into_iter().map(Object::ConfigEntry))
             }
         })
     }
@@ -83,12 +79,12 @@ impl Source<'_> {
                     objects.extend(found.answer.into_iter().map(Object::Policy));
                 }
                 Table::Tokens => {
-                    let found = self.read(&TokenBatchRead { accessor_ids: ids.to_vec() }, Index(0)).await?;
-                    if found.answer.iter().any(|token| token.secret_id.is_placeholder()) {
+                    let tokens = self.tokens(ids).await?;
+                    if tokens.iter().any(|token| token.secret_id.is_placeholder()) {
                         let text = "the replication token may not read secrets: it needs acl = \"write\"";
                         return Err(Error::Refused(state::Error::failed(text)));
                     }
-                    objects.extend(found.answer.into_iter().map(Object::Token));
+                    objects.extend(tokens.into_iter().map(Object::Token));
                 }
                 _ => objects.extend(ids.iter().filter_map(|id| there.objects.get(id)).cloned()),
             }

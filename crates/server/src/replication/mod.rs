@@ -8,6 +8,7 @@
 
 mod joining;
 mod listing;
+mod older_primary;
 mod status;
 
 use std::sync::Arc;
@@ -143,7 +144,9 @@ impl Source<'_> {
         let difference = table.rows(&self.server.state()).difference(&there.rows);
         // Fetch everything before making any change.
         let objects = self.fetch(table, &there, &difference.wanted).await?;
+        self.require_visible(table, &difference.surplus).await?;
         self.write_all(table.changes(&self.server.state(), difference.surplus, objects)).await?;
+        self.require_complete(table).await?;
         let index = there.index;
         self.server.replicated().copied(table, &there, Instant::now());
         Ok(index)

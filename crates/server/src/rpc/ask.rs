@@ -19,6 +19,7 @@ use wire::msgpack;
 use super::commands;
 use super::envelope::{AnyRpcQuery, Options, RpcQuery, pack_query};
 use crate::limits::{CallLimiter, Exceeded};
+use crate::versions::ServerVersions;
 use crate::{AnyAnswer, Error, QueryResult, ReadMode, ReadOptions};
 
 /// The initial delay between retries.
@@ -58,6 +59,7 @@ pub struct RpcClient {
     /// `rpc_hold_timeout`.
     pub hold: Duration,
     pub limiter: Arc<CallLimiter>,
+    pub versions: Arc<ServerVersions>,
 }
 
 impl RpcClient {
@@ -82,7 +84,16 @@ impl RpcClient {
         args: Vec<u8>,
         wait: Duration,
     ) -> BoxFuture<'a, Result<Bytes, Error>> {
+        if let Err(error) = self.versions.require_support(server, method, &args) {
+            return Box::pin(std::future::ready(Err(error)));
+        }
         Box::pin(self.pool.call(server, method, args, wait).map_err(failed))
+    }
+
+    /// Fails if [`RpcClient::write`] would refuse this command because of the server's version.
+    pub fn require_support_for(&self, server: SocketAddr, command: &Command) -> Result<(), Error> {
+        let args = commands::pack(command).map_err(|error| unfit(&error))?;
+        self.versions.require_support(server, commands::method(command).unwrap_or_default(), &args)
     }
 
     /// Calls a method with the given token.
@@ -167,7 +178,7 @@ pub(crate) struct Renewal {
     pub session: String,
 }
 
-fn unfit(error: &msgpack::Error) -> Error {
+pub(crate) fn unfit(error: &msgpack::Error) -> Error {
     Error::Remote(format!("failed to decode the response: {error}"))
 }
 

@@ -135,6 +135,8 @@ pub(crate) fn unpack_outcome(command: &Command, body: &Bytes) -> Result<Outcome,
     let decided = || msgpack::from_slice(body).map(Outcome::Decided);
     match command {
         Command::Kvs(request) if matches!(request.op, Op::Cas | Op::Lock | Op::Unlock | Op::DeleteCas) => decided(),
+        // Servers before Consul 1.11 return nothing.
+        Command::ConfigEntry(request) if request.op == ConfigOp::Delete => Ok(Outcome::Decided(true)),
         Command::ConfigEntry(request) if request.op.deletes() => {
             msgpack::from_slice::<Deleted>(body).map(|answer| Outcome::Decided(answer.deleted))
         }

@@ -7,12 +7,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::Serialize;
-use state::config_entry::{
-    ConfigEntryGet, ConfigEntryList, ConfigEntryListAll, ConfigEntryResolveServiceConfig, Entry, ServiceConfig,
-};
+use state::config_entry::{ConfigEntryGet, ConfigEntryList, ConfigEntryListAll, Entry};
+use state::intention::Dialect;
 use wire::msgpack::{self, Decoder, Error, RawValue};
 
+use super::Call;
 use super::envelope::{Fields, RpcQuery};
+use crate::versions::Version;
 
 type Packed = Result<Vec<u8>, Error>;
 
@@ -32,7 +33,7 @@ impl Wrapping {
 }
 
 /// Decodes arguments that are in a byte string after their kind; `None` for other arguments.
-fn unwrapped(args: &[u8]) -> Option<(String, Fields)> {
+pub(crate) fn unwrapped(args: &[u8]) -> Option<(String, Fields)> {
     let inner: Bytes = msgpack::from_slice(args).ok()?;
     let mut decoder = Decoder::new(&inner);
     Some((decoder.decode().ok()?, decoder.decode().ok()?))
@@ -127,6 +128,21 @@ fn own_kind(packed: &RawValue) -> Result<String, Error> {
 
 /// The number of entries, each entry after its kind, then the metadata.
 impl RpcQuery for ConfigEntryListAll {
+    fn pack_for(&self, mut answer: Self::Answer, call: &Call) -> Result<Fields, Error> {
+        // Consul 1.7 fails on a list with gateways. Its request looks like that of 1.8, which needs them.
+        let federates_with =
+            |minor| call.server.federates_with(Version::new(1, minor, 0)..Version::new(1, minor + 1, 0));
+        if self.kinds.is_empty() && federates_with(7) && !federates_with(8) {
+            answer.retain(|entry| !matches!(entry.kind(), "ingress-gateway" | "terminating-gateway"));
+        }
+        let knows = |kind: &str| self.kinds.iter().any(|known| known == kind);
+        if !knows("file-system-certificate") {
+            let dialect = if knows("jwt-provider") { Dialect::Jwt } else { Dialect::Http };
+            answer = answer.into_iter().filter_map(|entry| dialect.entry(entry)).collect();
+        }
+        self.pack(answer)
+    }
+
     fn pack(&self, answer: Self::Answer) -> Result<Fields, Error> {
         let kinds: Vec<&str> = answer.iter().map(|entry| entry.kind()).collect();
         Ok(Fields::of("Kinds", &kinds)?.and(Fields::of("Entries", &packed(&answer)?)?))
@@ -157,26 +173,6 @@ impl RpcQuery for ConfigEntryListAll {
         }
         let facts: Fields = decoder.decode()?;
         Ok(facts.and(Fields::of("Kinds", &kinds)?).and(Fields::of("Entries", &entries)?))
-    }
-}
-
-/// A regular map, wrapped in a byte string.
-impl RpcQuery for ConfigEntryResolveServiceConfig {
-    fn pack(&self, answer: Self::Answer) -> Result<Fields, Error> {
-        Fields::all(&answer)
-    }
-
-    fn unpack(&self, fields: &Fields) -> Result<ServiceConfig, Error> {
-        fields.read()
-    }
-
-    fn seal(&self, fields: Fields) -> Packed {
-        Wrapping::default().with(&fields)?.close()
-    }
-
-    fn open(&self, body: &[u8]) -> Result<Fields, Error> {
-        let inner: Bytes = msgpack::from_slice(body)?;
-        Fields::decode(&inner)
     }
 }
 

@@ -18,6 +18,7 @@ use rand::Rng;
 use tokio::sync::watch;
 
 use super::{RpcClient, RpcQuery};
+use crate::versions::ServerVersions;
 use crate::{Error, QueryResult, ReadOptions};
 
 /// Compat: Consul's message for a known datacenter with no reachable server.
@@ -114,6 +115,10 @@ impl Datacenters {
     pub fn far(&self, datacenter: &str) -> RpcClient {
         let known = self.known.borrow().get(datacenter).map(|(far, _)| far.clone());
         known.unwrap_or_else(|| self.own.of_datacenter(datacenter))
+    }
+
+    pub(crate) fn versions(&self) -> &ServerVersions {
+        &self.own.versions
     }
 
     /// Updates the order of the datacenters by distance.
@@ -263,6 +268,7 @@ mod tests {
             datacenter: "dc1".into(),
             hold: Duration::ZERO,
             limiter: Default::default(),
+            versions: Default::default(),
         }
     }
 

@@ -11,6 +11,7 @@ use state::catalog::WanAddress;
 use state::{Error, Index, Query};
 use wire::msgpack::{self, RawValue};
 
+use super::Call;
 use crate::{AnyAnswer, AnyQuery, QueryMeta, QueryResult, ReadMode, ReadOptions};
 
 /// The fields of a struct on the wire, by name.
@@ -51,6 +52,12 @@ impl Fields {
         self.0.get(name).map_or_else(|| Ok(T::default()), RawValue::decode)
     }
 
+    /// Consul sends every field that it knows, even an empty one. So this tells its versions apart.
+    #[must_use]
+    pub fn has(&self, name: &str) -> bool {
+        self.0.contains_key(name)
+    }
+
     /// Decodes the fields as a struct.
     pub fn read<T: DeserializeOwned>(&self) -> Result<T, msgpack::Error> {
         msgpack::from_slice(&self.encode()?)
@@ -75,6 +82,21 @@ pub trait RpcQuery: Query {
     /// Encodes the result, without metadata.
     fn pack(&self, answer: Self::Answer) -> Result<Fields, msgpack::Error>;
     fn unpack(&self, fields: &Fields) -> Result<Self::Answer, msgpack::Error>;
+
+    /// Encodes the query so that servers of all versions understand it.
+    fn pack_arguments(&self) -> Result<Vec<u8>, msgpack::Error> {
+        msgpack::to_vec(self)
+    }
+
+    /// Decodes the query of a caller of any version.
+    fn unpack_arguments(args: &[u8]) -> Result<Self, msgpack::Error> {
+        msgpack::from_slice(args)
+    }
+
+    /// Like `pack`, in the form that this caller understands. Not for queries whose responses are shared.
+    fn pack_for(&self, answer: Self::Answer, _call: &Call) -> Result<Fields, msgpack::Error> {
+        self.pack(answer)
+    }
 
     /// Adds the datacenter to responses that include it.
     fn place(&self, fields: Fields, _datacenter: &str) -> Result<Fields, msgpack::Error> {
@@ -114,7 +136,7 @@ pub trait AnyRpcQuery: AnyQuery {
 
 impl<Q: RpcQuery> AnyRpcQuery for Q {
     fn encode(&self) -> Result<Vec<u8>, msgpack::Error> {
-        msgpack::to_vec(self)
+        self.pack_arguments()
     }
 
     fn decode_result(&self, body: &[u8], mode: ReadMode) -> Result<QueryResult<AnyAnswer>, msgpack::Error> {
@@ -145,6 +167,8 @@ pub(crate) struct Options {
     pub max_age: i64,
     pub must_revalidate: bool,
     pub stale_if_error: i64,
+    /// When encoding, the query may supply this field.
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub filter: String,
     pub allow_not_modified_response: bool,
     /// Only decoded. When encoding, the query supplies this field.

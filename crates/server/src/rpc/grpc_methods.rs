@@ -177,6 +177,7 @@ impl RpcClient {
         id: Option<&str>,
         may: &dyn Authorizer,
     ) -> Result<(), Error> {
+        self.versions.require_support(server, "Operator.TransferLeader", &[])?;
         let token = may.secret().and_then(|token| HeaderValue::from_str(token.expose()).ok());
         let metadata = token.map(|token| (TOKEN, token)).into_iter().collect();
         let request = TransferLeaderRequest { id: id.unwrap_or_default().to_owned() }.encode_to_vec();
@@ -217,6 +218,7 @@ mod tests {
             datacenter: "dc1".into(),
             hold: Duration::ZERO,
             limiter: Default::default(),
+            versions: Default::default(),
         };
         Dispatcher { server, far, methods: Methods::new(Vec::new()), streaming }
     }

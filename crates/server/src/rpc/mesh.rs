@@ -3,26 +3,69 @@
 use state::catalog::WanAddress;
 use state::discovery_chain::DiscoveryChainGet;
 use state::intention::{
-    Intention, IntentionCheck, IntentionDestinations, IntentionGet, IntentionList, IntentionMatch, IntentionUpstreams,
-    NOT_FOUND, intention_shape,
+    Dialect, Intention, IntentionCheck, IntentionDestinations, IntentionGet, IntentionList, IntentionMatch,
+    IntentionUpstreams, NOT_FOUND, intention_shape,
 };
 use state::peering::{ExportsByPeer, ImportedServices};
 use state::virtual_ip::VirtualIpGet;
 use state::{Error, Query};
 use wire::msgpack;
 
+use super::Call;
 use super::envelope::{Fields, RpcQuery};
 use super::queries::{one_field, retain};
 
 one_field!(DiscoveryChainGet, "Chain");
-one_field!(IntentionList, "Intentions", |rows, text| retain(rows, text, intention_shape()));
 one_field!(ImportedServices, "Services");
 one_field!(ExportsByPeer, "Services");
 one_field!(IntentionUpstreams, "Services");
 one_field!(IntentionDestinations, "Services");
 
+impl RpcQuery for IntentionList {
+    fn pack(&self, answer: Self::Answer) -> Result<Fields, msgpack::Error> {
+        Ok(Fields::of("Intentions", &answer)?.and(Fields::of("DataOrigin", "config")?))
+    }
+
+    fn pack_for(&self, answer: Self::Answer, call: &Call) -> Result<Fields, msgpack::Error> {
+        let args = Fields::decode(&call.args)?;
+        // A new secondary datacenter of Consul enforces no intentions until the primary's table of 1.8 is empty.
+        if args.get("Legacy")? {
+            return Fields::of("DataOrigin", "legacy");
+        }
+        // Before 1.9, the request is the general one for lists.
+        self.pack(if args.has("NodeMetaFilters") { Dialect::Connections.list(answer) } else { answer })
+    }
+
+    fn unpack(&self, fields: &Fields) -> Result<Self::Answer, msgpack::Error> {
+        fields.get("Intentions")
+    }
+
+    fn filter(&self, answer: &mut Self::Answer, expression: &str) -> Result<(), Error> {
+        retain(answer, expression, intention_shape())
+    }
+}
+
 /// Compat: a service without intentions has nil, which agents show as `null`.
 impl RpcQuery for IntentionMatch {
+    fn pack_arguments(&self) -> Result<Vec<u8>, msgpack::Error> {
+        msgpack::to_vec(&self.clone().with_namespaces())
+    }
+
+    fn pack_for(&self, answer: Self::Answer, call: &Call) -> Result<Fields, msgpack::Error> {
+        let args = Fields::decode(&call.args)?;
+        // Only Consul sends this field here.
+        let dialect = if !args.has("IntentionID") {
+            return self.pack(answer);
+        } else if !args.has("Exact") {
+            Dialect::Connections
+        } else if args.get::<Fields>("Match")?.has("WithSamenessGroups") {
+            Dialect::Jwt
+        } else {
+            Dialect::Http
+        };
+        self.pack(answer.into_iter().map(|list| dialect.list(list)).collect())
+    }
+
     fn pack(&self, answer: Self::Answer) -> Result<Fields, msgpack::Error> {
         let lists = answer.iter().map(|list| Some(list).filter(|list| !list.is_empty()));
         Fields::of("Matches", &lists.collect::<Vec<_>>())
@@ -45,6 +88,10 @@ impl RpcQuery for IntentionGet {
 }
 
 impl RpcQuery for IntentionCheck {
+    fn pack_arguments(&self) -> Result<Vec<u8>, msgpack::Error> {
+        msgpack::to_vec(&IntentionCheck { check: self.check.clone().with_namespaces() })
+    }
+
     fn pack(&self, answer: Self::Answer) -> Result<Fields, msgpack::Error> {
         Fields::all(&answer)
     }

@@ -13,20 +13,27 @@ mod datacenters;
 mod dispatch;
 mod enrollment;
 mod envelope;
+mod filtered_services;
 mod grpc_methods;
+mod legacy_acl;
 mod mesh;
 mod method;
 mod queries;
 mod serve_query;
+mod service_config;
 mod state_methods;
 #[cfg(test)]
 mod tests;
+mod tokens;
 
+pub(crate) use self::ask::unfit;
 pub use self::ask::{RetryWindow, RpcClient, unpack};
 pub use self::commands::method as method_of;
+pub(crate) use self::config_entries::unwrapped;
 pub use self::datacenters::{Datacenters, WanServer};
 pub use self::dispatch::Dispatcher;
 pub use self::enrollment::{AUTO_CONFIG, AUTO_ENCRYPT};
 pub(crate) use self::envelope::Meta;
 pub use self::envelope::{AnyRpcQuery, Fields, RpcQuery};
+pub use self::filtered_services::FilteredServices;
 pub use self::method::{Call, HandledBy, Method, Methods};

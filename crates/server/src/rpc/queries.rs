@@ -7,9 +7,8 @@ use filter::{Filter, Record, Shape};
 use rand::seq::SliceRandom;
 use serde::{Deserialize, Serialize};
 use state::acl::{
-    AuthMethod, AuthMethodList, AuthMethodRead, BindingRuleList, BindingRuleRead, Expanded, Policy, PolicyBatchRead,
-    PolicyList, PolicyRead, RoleBatchRead, RoleList, RoleRead, Token, TokenAnswer, TokenBatchRead, TokenList,
-    TokenRead,
+    AuthMethod, AuthMethodList, AuthMethodRead, BindingRuleList, BindingRuleRead, Policy, PolicyBatchRead, PolicyList,
+    PolicyRead, RoleBatchRead, RoleList, RoleRead,
 };
 use state::autopilot::{AutopilotGet, Config};
 use state::catalog::{
@@ -33,7 +32,6 @@ use state::{Error, Query};
 use wire::msgpack;
 
 use super::envelope::{Fields, RpcQuery};
-use crate::wall_clock;
 
 fn parse(expression: &str, shape: &'static Shape) -> Result<Option<Filter>, Error> {
     if expression.is_empty() {
@@ -110,7 +108,6 @@ one_field!(PreparedQueryGet, "Queries");
 one_field!(PreparedQueryList, "Queries");
 one_field!(KvList, "Entries");
 one_field!(ConfigEntryResolvedExports, "Services");
-one_field!(TokenBatchRead, "Tokens");
 one_field!(PolicyRead, "Policy");
 one_field!(PolicyBatchRead, "Policies");
 one_field!(RoleRead, "Role");
@@ -269,35 +266,8 @@ macro_rules! stubs {
     };
 }
 
-stubs!(TokenList, "Tokens", Token);
 stubs!(PolicyList, "Policies", Policy);
 stubs!(AuthMethodList, "AuthMethods", AuthMethod);
-
-/// `structs.ACLTokenResponse`
-impl RpcQuery for TokenRead {
-    fn refuse(&self, answer: &TokenAnswer) -> Result<(), Error> {
-        match &answer.token {
-            None => Err(Error::not_found("token does not exist: ACL not found")),
-            Some(token) if token.is_expired(wall_clock()) => Err(Error::not_found("token has expired: ACL not found")),
-            Some(_) => Ok(()),
-        }
-    }
-
-    fn pack(&self, answer: Self::Answer) -> Result<Fields, msgpack::Error> {
-        let fields = Fields::of("Token", &answer.token)?;
-        let Some(Expanded { policies, roles }) = answer.expanded else { return Ok(fields) };
-        Ok(fields.and(Fields::of("ExpandedPolicies", &policies)?).and(Fields::of("ExpandedRoles", &roles)?))
-    }
-
-    fn unpack(&self, fields: &Fields) -> Result<Self::Answer, msgpack::Error> {
-        let expanded = if self.expanded {
-            Some(Expanded { policies: fields.get("ExpandedPolicies")?, roles: fields.get("ExpandedRoles")? })
-        } else {
-            None
-        };
-        Ok(TokenAnswer { token: fields.get("Token")?, expanded })
-    }
-}
 
 fn pack_execution(mut answer: Executed, limit: i64) -> Result<Fields, msgpack::Error> {
     if !answer.is_sorted {

@@ -33,7 +33,9 @@ impl<Q: RpcQuery> Served for Q {
         if !call.options.filter.is_empty() {
             self.filter(&mut answer, &call.options.filter)?;
         }
-        self.pack(answer).and_then(|fields| self.place(fields, &call.datacenter)).map_err(|error| unreadable(&error))
+        self.pack_for(answer, call)
+            .and_then(|fields| self.place(fields, &call.datacenter))
+            .map_err(|error| unreadable(&error))
     }
 
     fn body(&self, fields: Fields) -> Result<Vec<u8>, msgpack::Error> {
@@ -45,7 +47,7 @@ type Decode = fn(&Call) -> Result<Box<dyn Served>, Error>;
 
 /// The RPC method of a query.
 pub(super) fn query<Q: RpcQuery>() -> Method {
-    method(Q::METHOD, |call| Ok(Box::new(call.read::<Q>()?)))
+    method(Q::METHOD, |call| Ok(Box::new(Q::unpack_arguments(&call.args).map_err(|error| unreadable(&error))?)))
 }
 
 fn method(name: &'static str, decode: Decode) -> Method {

@@ -1,5 +1,7 @@
 //! Round trips of queries and commands over RPC, and the permissions that methods need.
 
+mod older_peers;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -127,6 +129,7 @@ async fn guarded() -> Dispatcher {
         datacenter: "dc1".into(),
         hold: Duration::ZERO,
         limiter: Default::default(),
+        versions: Default::default(),
     };
     let dispatcher = Dispatcher { server, far, methods: Methods::new(Vec::new()), streaming: false };
     for (method, args) in WRITES {

@@ -1,12 +1,14 @@
 //! The legacy ACL API of Consul 1.1, which identifies tokens by their secrets, and translation of legacy rules.
 
+use std::sync::Arc;
+
 use acl::{Denied, Need, Resource, Secret};
 use http::StatusCode;
 use http::header::HeaderName;
 use serde::{Deserialize, Serialize};
 use server::endpoint::LegacyApply;
 use server::{ReadMode, ReadOptions, wall_clock};
-use state::acl::{CLIENT, DELETE, LegacyToken, SET, TokenAnswer, TokenList, TokenRead};
+use state::acl::{CLIENT, DELETE, LegacyToken, SET, Token, TokenAnswer, TokenBatchRead, TokenList, TokenRead};
 
 use super::run;
 use crate::Api;
@@ -103,18 +105,28 @@ pub(super) async fn clone(api: &Api, req: &Request, caller: &Caller) -> Result<R
 const INDEX: HeaderName = HeaderName::from_static("x-consul-index");
 
 pub(super) async fn list(api: &Api, req: &Request, caller: &Caller) -> Result<Reply, Failure> {
-    let options = read_options(api, req)?;
+    let mut options = read_options(api, req)?;
     let query = TokenList { include_global: true, ..TokenList::default() };
-    // Legacy ids are secrets, so listing needs `acl:write`. On a client agent, the server has already redacted them.
-    if caller.cluster(api).server().is_some() {
-        caller.may.require(Need::write(Resource::Acl)).map_err(|denied| failed(req, denied.into()))?;
-    }
-    serve_query(api, req, caller, &options, &query, None, |tokens| {
+    let render = |tokens: Vec<Arc<Token>>| {
+        // Legacy ids are secrets, so listing needs `acl:write`. Without it, a remote server hides them.
+        if tokens.iter().any(|token| token.secret_id.is_placeholder()) {
+            return Err(Failure::from(Denied::because("")));
+        }
         let now = wall_clock();
         let legacy = tokens.iter().filter(|token| !token.is_expired(now)).filter_map(|token| token.as_legacy());
         Ok(Rendered::json(&legacy.collect::<Vec<_>>()))
-    })
-    .await
+    };
+    if caller.cluster(api).server().is_some() {
+        caller.may.require(Need::write(Resource::Acl)).map_err(|denied| failed(req, denied.into()))?;
+    }
+    // The listing of another server has no types and rules, and before Consul 1.11 no secrets.
+    let listed = caller.cluster(api).read(&query, &options.read, &caller.may).await?;
+    let accessor_ids =
+        listed.answer.iter().map(|token| token.accessor_id.clone()).filter(|id| !id.is_empty()).collect();
+    options.read.min_index = state::Index(0);
+    let reply = serve_query(api, req, caller, &options, &TokenBatchRead { accessor_ids }, None, render).await?;
+    // A token may have been added since the listing.
+    Ok(reply.with_header(INDEX, &listed.meta.index.0.to_string()))
 }
 
 pub(super) async fn translate(_api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {

@@ -88,6 +88,9 @@ async fn show(api: &Api, req: &Request, caller: &Caller, query: TokenRead) -> Re
         if token.is_expired(wall_clock()) {
             return refuse("token has expired: ACL not found");
         }
+        if query.expanded && expanded.is_none() {
+            return Err(Failure::internal("expanded tokens need servers of Consul 1.12.0 or later"));
+        }
         let Some(expanded) = expanded else { return Ok(Rendered::json(&token)) };
         Ok(Rendered::json(&Expanded {
             token: &token,

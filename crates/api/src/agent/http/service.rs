@@ -107,6 +107,7 @@ async fn register(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply
         decode::strict(&body).map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))?;
     definition.validate()?;
     api.agent.may_register_service(&definition, &*caller.may)?;
+    api.agent.cluster().require_support_for(definition.node_service())?;
     // Compat: a token in the definition is only used in configuration files.
     api.agent.register_service(&definition, &caller.token, Source::Api, replace)?;
     // One warning is enough: a single request must not fill the log.

@@ -1,0 +1,82 @@
+//! Which requests are refused for which versions.
+
+use std::net::SocketAddr;
+
+use serde_json::{Value, json};
+use state::config_entry::{ConfigEntryRequest, Entry, Op};
+use wire::msgpack;
+
+use super::additions::unknown_to;
+use super::{Advertised, ServerVersions, Version};
+
+/// The first minor version since 1.7 that gets this call.
+fn needs(method: &str, args: &impl serde::Serialize) -> i64 {
+    let args = msgpack::to_vec(args).unwrap();
+    (7..=22).find(|minor| unknown_to(Version::new(1, *minor, 3), method, &args).is_none()).unwrap()
+}
+
+#[test]
+fn a_field_counts_only_if_it_is_used() {
+    for (method, args, minor) in [
+        ("Health.ServiceNodes", json!({"PeerName": "", "Ingress": false, "MergeCentralConfig": null}), 7),
+        ("Health.ServiceNodes", json!({"Ingress": true}), 8),
+        ("Health.ServiceNodes", json!({"PeerName": "other"}), 13),
+        ("Catalog.Register", json!({"Service": {"Ports": []}, "Checks": [{"Definition": {"SessionName": ""}}]}), 7),
+        ("Catalog.Register", json!({"Checks": [{}, {"Definition": {"SessionName": "a"}}]}), 21),
+        ("Catalog.Register", json!({"Service": {"Ports": [{"Port": 80}]}}), 22),
+        ("Txn.Read", json!({"Ops": [{"KV": null}, {"KV": {"Verb": "get"}}]}), 7),
+        ("Txn.Read", json!({"Ops": [{"KV": {"Verb": "get-or-empty"}}]}), 14),
+        ("ACL.AuthMethodSet", json!({"AuthMethod": {"MaxTokenTTL": 0, "TokenLocality": "local"}}), 7),
+        ("ACL.AuthMethodSet", json!({"AuthMethod": {"MaxTokenTTL": 60}}), 8),
+        ("ConfigEntry.Get", json!({"Kind": "mesh"}), 10),
+        ("Operator.Usage", json!({}), 15),
+    ] {
+        assert_eq!(needs(method, &args), minor, "{method} {args}");
+    }
+}
+
+#[test]
+fn config_entries_need_the_version_of_their_newest_field() {
+    let request = |op, kind: &str, mut entry: Value| {
+        (entry["Kind"], entry["Name"]) = (json!(kind), json!("global"));
+        ConfigEntryRequest::new(op, Entry::from_tree(&entry).unwrap())
+    };
+    let header = json!({"HTTP": {"Header": [{"Name": "a", "Contains": "b"}]}});
+    let unenforced = json!({"PassiveHealthCheck": {"EnforcingConsecutive5xx": 0}});
+    for (kind, entry, minor) in [
+        ("service-defaults", json!({"Protocol": "http"}), 7),
+        ("service-defaults", json!({"UpstreamConfig": {"Defaults": {"PassiveHealthCheck": {"MaxFailures": 1}}}}), 10),
+        ("service-defaults", json!({"UpstreamConfig": {"Overrides": [unenforced]}}), 14),
+        ("proxy-defaults", json!({"Config": {"protocol": "http"}}), 7),
+        ("proxy-defaults", json!({"Mode": "transparent"}), 10),
+        ("service-resolver", json!({"Failover": {"*": {"Datacenters": ["dc2"]}}}), 7),
+        ("service-resolver", json!({"Failover": {"v1": {"Targets": [{"Service": "b"}]}}}), 14),
+        ("service-router", json!({"Routes": [{"Destination": {"Service": "b"}}]}), 7),
+        ("service-intentions", json!({"Sources": [{"Name": "a", "Action": "deny"}]}), 9),
+        ("service-intentions", json!({"Sources": [{"Name": "a", "Permissions": [header]}]}), 20),
+    ] {
+        assert_eq!(needs("ConfigEntry.Apply", &request(Op::UpsertCas, kind, entry.clone())), minor, "{kind} {entry}");
+    }
+    assert_eq!(needs("ConfigEntry.Delete", &request(Op::Delete, "service-defaults", json!({}))), 7);
+    assert_eq!(needs("ConfigEntry.Delete", &request(Op::DeleteCas, "service-defaults", json!({}))), 11);
+}
+
+#[test]
+fn the_oldest_live_server_counts_for_its_datacenter() {
+    let address = |minor| SocketAddr::from(([127, 0, 0, 1], minor));
+    let server = |datacenter: &str, minor: u16, is_alive| Advertised {
+        name: format!("s{minor}"),
+        datacenter: datacenter.into(),
+        address: address(minor),
+        version: Version::new(1, minor.into(), 0),
+        is_alive,
+        has_acls: false,
+    };
+    let versions = ServerVersions::default();
+    versions.follow(&[server("a", 16, true), server("a", 14, true), server("b", 15, true), server("b", 7, false)]);
+    assert_eq!(versions.require_support(address(15), "Operator.Usage", &[]), Ok(()));
+    assert_eq!(
+        versions.require_support(address(16), "Operator.Usage", &[]).unwrap_err().to_string(),
+        r#"Operator.Usage needs servers of Consul 1.15.0 or later, but server "s14" runs 1.14.0"#
+    );
+}
