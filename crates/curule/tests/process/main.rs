@@ -18,6 +18,7 @@ mod cluster_acl;
 mod cluster_net;
 mod commands;
 mod configuration;
+mod consul_versions;
 mod costly_requests;
 mod damage;
 mod datacenters;

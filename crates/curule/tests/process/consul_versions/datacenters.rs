@@ -1,0 +1,116 @@
+//! A primary and a secondary datacenter.
+
+use conformance::json;
+
+use super::Program::{self, Consul1_7, Consul1_16, Curule};
+use super::{
+    Node, PATIENCE, may_write, only_healthy_instances_are_found, requests_that_would_change_their_meaning_are_refused,
+};
+use crate::harness::wait_within;
+use crate::tls::Authority;
+
+#[test]
+fn curule_alone() {
+    check(Curule, Curule);
+}
+
+#[test]
+fn primary_of_1_7() {
+    check(Consul1_7, Curule);
+}
+
+#[test]
+fn primary_of_1_16() {
+    check(Consul1_16, Curule);
+}
+
+#[test]
+fn secondary_of_1_7() {
+    check(Curule, Consul1_7);
+}
+
+#[test]
+fn secondary_of_1_16() {
+    check(Curule, Consul1_16);
+}
+
+#[test]
+fn tokens_stay_in_curule() {
+    check_without_token_replication(Curule, Curule);
+}
+
+#[test]
+fn tokens_stay_in_1_7() {
+    check_without_token_replication(Consul1_7, Curule);
+}
+
+#[test]
+fn tokens_stay_in_1_16() {
+    check_without_token_replication(Consul1_16, Consul1_16);
+}
+
+fn check(primary: Program, secondary: Program) {
+    let authority = Authority::new();
+    let Some(primary) = Node::start(primary, &authority, "dc1-server", &json!({})) else { return };
+    let intention = json!({"SourceName": "web", "DestinationName": "db", "Action": "allow"});
+    let intention = primary.write("POST /v1/connect/intentions", intention).json();
+    let token = primary.token_with_role();
+    let config = json!({"retry_join_wan": [primary.wan], "acl": {"enable_token_replication": true}});
+    let Some(secondary) = Node::start(secondary, &authority, "dc2-server", &config) else { return };
+    only_healthy_instances_are_found(&primary, "dc1", &secondary);
+    only_healthy_instances_are_found(&secondary, "dc2", &primary);
+    wait_within(PATIENCE, "the token is replicated", || secondary.may_register(&token, "in-dc2"));
+    assert!(!secondary.may_register(&token, "in-dc1"));
+    secondary.wait_for("/v1/agent/connect/ca/leaf/web", |leaf| leaf["Service"] == "web");
+
+    secondary.wait_for_decision("web", true);
+    secondary.write(&format!("DELETE /v1/connect/intentions/{}", intention["ID"].as_str().expect("an ID")), json!({}));
+    secondary.wait_for_decision("web", false);
+    if primary.program != Consul1_7 {
+        primary.write("PUT /v1/config", json!({"Kind": "terminating-gateway", "Name": "out"}));
+        primary.write("PUT /v1/connect/intentions/exact?source=api&destination=db", json!({"Action": "allow"}));
+        secondary.wait_for_decision("api", true);
+    }
+    secondary.write("PUT /v1/config", json!({"Kind": "service-defaults", "Name": "db", "Protocol": "http"}));
+    secondary.wait_for("/v1/config/service-defaults/db", |entry| entry["Protocol"] == "http");
+
+    if primary.program != Consul1_16 && secondary.program != Consul1_16 {
+        for service in ["first", "second", "third"] {
+            primary.write("PUT /v1/acl/create", json!({"ID": "old", "Rules": may_write(service)}));
+            wait_within(PATIENCE, "the legacy rules are replicated", || secondary.may_register("old", service));
+        }
+    }
+    if secondary.program == Curule {
+        requests_that_would_change_their_meaning_are_refused(&secondary, primary.program);
+        secondary.wait_for("/v1/acl/replication", |status| status["InSync"] == true);
+        a_lost_permission_deletes_nothing(&primary, &secondary);
+    }
+}
+
+fn a_lost_permission_deletes_nothing(primary: &Node, secondary: &Node) {
+    primary.write("PUT /v1/acl/policy", json!({"Name": "acls", "Rules": r#"acl = "write""#}));
+    let token = primary.token(json!({"Policies": [{"Name": "acls"}]}));
+    secondary.write("PUT /v1/agent/token/replication", json!({"Token": token}));
+    wait_within(PATIENCE, "replication reports the missing permission", || {
+        // Each change ends the query that is waiting.
+        primary.write("PUT /v1/config", json!({"Kind": "service-defaults", "Name": conformance::unique("other")}));
+        secondary.agent.get("/v1/acl/replication").json()["LastErrorMessage"].to_string().contains("may not")
+    });
+    secondary.agent.get("/v1/config/service-defaults/db").status(200);
+}
+
+fn check_without_token_replication(primary: Program, client: Program) {
+    let authority = Authority::new();
+    let Some(primary) = Node::start(primary, &authority, "dc1-server", &json!({})) else { return };
+    let global = primary.token_with_role();
+    let local = primary.token(json!({"Local": true, "Roles": [{"Name": "role"}]}));
+    let secondary = Node::start(Curule, &authority, "dc2-server", &json!({"retry_join_wan": [primary.wan]}))
+        .expect("Curule is always there");
+    let Some(client) = Node::start(client, &authority, "dc2-client", &json!({"retry_join": [secondary.lan]})) else {
+        return;
+    };
+    for agent in [&secondary, &client] {
+        wait_within(PATIENCE, "the token works", || agent.may_register(&global, "in-dc2"));
+        assert!(!agent.may_register(&global, "in-dc1") && !agent.may_register(&local, "identity"));
+    }
+}
