@@ -132,7 +132,8 @@ mod tests {
             let response = match method {
                 "ACL.TokenRead" => self.0.clone(),
                 "ACL.RoleResolve" => json!({"Roles": [{"ID": "role",
-                    "Policies": [{"ID": "write"}, {"ID": "elsewhere"}], "ServiceIdentities": [{"ServiceName": "web"}]}]}),
+                    "Policies": [{"ID": "write"}, {"ID": "elsewhere"}],
+                    "ServiceIdentities": [{"ServiceName": "web"}]}]}),
                 _ if ids.iter().any(|id| id == "elsewhere") => return Err(Error::Refused(Denied::because("").into())),
                 _ => json!({"Policies": ids.iter().map(policy).collect::<Vec<_>>()}),
             };

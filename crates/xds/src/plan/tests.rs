@@ -56,7 +56,7 @@ fn plan_with(service: Value, read: &dyn Fn(Input) -> (Input, Reading)) -> Plan {
     let service = serde_json::from_value(service).unwrap();
     let registration = Registration { service, exposed_checks: Vec::new(), envoy_version: None };
     // Each round finds the inputs that those before lead to.
-    (0..5).fold(Plan::default(), |plan, _| {
+    (0..8).fold(Plan::default(), |plan, _| {
         Plan::new(&settings, &registration, &plan.inputs.into_iter().map(read).collect::<Readings>())
     })
 }
@@ -186,6 +186,6 @@ fn a_terminating_gateway_rewrites_the_host_if_the_servers_do_not_mention_it() {
         let resources: String =
             Kind::ALL.into_iter().flat_map(|kind| all.of(kind).values()).map(|one| &*one.json).collect();
         assert!(resources.contains("virtual_hosts"));
-        assert_eq!(resources.contains("auto_host_rewrite"), !is_disabled);
+        assert_eq!(resources.contains(r#""auto_host_rewrite":true"#), !is_disabled);
     }
 }
