@@ -1,7 +1,7 @@
 //! Clients that disappear without closing their connections, as in a network outage, do not count against the limit
 //! forever.
 
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
@@ -46,6 +46,10 @@ fn an_outage_leaves_no_connections_behind() {
         let open = || node.run(&format!("ss -Htn state established sport = :{}", agent.http.port()));
         wait_until("the agent has given them up", || open().is_empty());
         run("ip link set control1 up");
+        // An ARP request from the time of the outage may still fail. A closed port tests the path without taking a place.
+        wait_until("the node is reachable", || {
+            TcpStream::connect((agent.http.ip(), 1)).is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
+        });
         let mut again: Vec<TcpStream> = (0..CONNECTIONS).map(|_| ask(agent.http, "/v1/status/leader")).collect();
         assert!(again.iter_mut().all(is_answered), "places are still taken");
     });
