@@ -1,0 +1,121 @@
+//! Replays logs that earlier releases and real Consul servers wrote, and compares the result with the states that they
+//! saved on the way. `tests/upgrades/record.py` makes the recordings.
+//!
+//! If a change makes this fail, it changes the meaning of existing logs. Do not record them again: add a feature level.
+//! `RECORDINGS` names another directory of recordings, for example with more seeds.
+
+mod recording;
+
+use std::collections::BTreeSet;
+
+use replica::consul_log::Replay;
+use replica::{Configuration, LogStore, MemoryLog, Moment, NoProbe, Replica, Settings, Timing, Unconnected, codec};
+use state::{Level, Limits, State};
+use wire::log_entry;
+
+use crate::recording::{Program, Recording, difference};
+
+#[test]
+fn each_level_replays_its_own_log() {
+    let mut faults = Vec::new();
+    for level in (Level::FIRST.0..=Level::LATEST.0).map(Level) {
+        for recording in Recording::all(&format!("level-{level}")) {
+            let log = disk::open(recording.dir()).unwrap();
+            for saved in recording.states() {
+                let state = open_at(&*log, saved.index);
+                assert_eq!(state.level(), level);
+                faults.extend(difference(
+                    Program::Curule,
+                    &state,
+                    &codec::read_state(&saved.bytes[..], Limits::default()).unwrap(),
+                    &saved.name,
+                ));
+            }
+        }
+    }
+    assert!(faults.is_empty(), "{}", faults.concat());
+}
+
+/// The state of a server that starts with the log up to this index.
+fn open_at(log: &dyn LogStore, index: u64) -> State {
+    let (mut store, mut hard_state) = (MemoryLog::default(), log.recovered().hard_state);
+    hard_state.commit = index;
+    store
+        .append(&log.entries(1, index + 1, u64::MAX).expect("the log is intact"), Some(&hard_state))
+        .expect("memory takes it");
+    let founding = Some(Configuration::founding(1, [("server".to_owned(), "127.0.0.1:8300".to_owned())]));
+    let settings = Settings {
+        id: "server".to_owned(),
+        limits: Limits::default(),
+        timing: Timing::of_multiplier(1),
+        seed: 1,
+        founding,
+    };
+    let opened = Replica::open(Box::new(store), settings, Moment(1), Box::new(NoProbe), Box::new(Unconnected));
+    opened.expect("the log can be applied").0.state().clone()
+}
+
+#[test]
+fn the_newest_recording_has_every_type_of_command() {
+    let recording = Recording::all(&format!("level-{}", Level::LATEST)).remove(0);
+    let log = disk::open(recording.dir()).unwrap();
+    let entries = log.entries(1, log.last_index() + 1, u64::MAX).unwrap();
+    let recorded: BTreeSet<u8> =
+        entries.iter().filter_map(|entry| Some(log_entry::split(&entry.data)?.kind.number())).collect();
+    let known = (0..128).filter(|kind| !matches!(codec::decode(&[*kind]), Err(codec::Error::UnknownKind(_))));
+    assert_eq!(recorded, known.collect());
+}
+
+#[test]
+fn consul_1_7_is_replayed_by_its_rules() {
+    replay_consul("consul-1.7.3", Program::OldConsul);
+}
+
+#[test]
+fn consul_1_16_is_replayed_by_its_rules() {
+    replay_consul("consul-1.16.3", Program::Consul);
+}
+
+/// Reaches each saved state from the start of the log, and from the state before it.
+fn replay_consul(name: &str, program: Program) {
+    let (mut faults, mut left_out) = (Vec::new(), BTreeSet::new());
+    for recording in Recording::all(name) {
+        let mut log = Vec::new();
+        disk::read_consul_log(recording.dir(), &mut |coding, entry| {
+            log.push((coding, entry.to_vec()));
+            Ok(())
+        })
+        .expect("the log is intact");
+        let run = |mut replay: Replay, after: u64, until: u64| {
+            log[after as usize..until as usize]
+                .iter()
+                .try_for_each(|(coding, entry)| replay.add(*coding, entry))
+                .map(|()| replay)
+        };
+        let (mut whole, mut previous) = (Replay::default(), Replay::default());
+        for saved in recording.states() {
+            let snapshot =
+                Replay::after_snapshot(&saved.bytes[..], saved.index, saved.term).expect("the state is intact");
+            let expected = snapshot.clone().finish();
+            let after = whole.index();
+            whole = run(whole, after, saved.index).expect("the whole log decides every outcome");
+            let replayed = whole.clone().finish();
+            faults.extend(difference(program, &replayed.state, &expected.state, &saved.name));
+            match run(std::mem::replace(&mut previous, snapshot), 0, saved.index) {
+                Ok(replay) => faults.extend(difference(
+                    program,
+                    &replay.finish().state,
+                    &expected.state,
+                    &format!("{}, from the one before", saved.name),
+                )),
+                Err(error) => assert!(program == Program::OldConsul && error.contains("outcome"), "{error}"),
+            }
+            left_out.extend(replayed.passed_over.into_keys().chain(expected.passed_over.into_keys()));
+        }
+    }
+    // Both states went through our decoder, so this shows that it drops no field.
+    left_out.retain(|what| {
+        what != "FederationState" && !(program == Program::OldConsul && what.starts_with("Auth method"))
+    });
+    assert!(faults.is_empty() && left_out.is_empty(), "left out: {left_out:?}\n{}", faults.concat());
+}

@@ -1,0 +1,134 @@
+//! Unpacks recordings, and compares states record by record.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use replica::codec;
+use state::config_entry::Body;
+use state::config_entry::api_gateway::{ApiGateway, TcpRoute};
+use state::snapshot::Record;
+use state::{Index, State};
+use tempfile::TempDir;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Program {
+    Curule,
+    Consul,
+    /// Its snapshots lack auth methods and the indexes of nodes.
+    OldConsul,
+}
+
+/// A data directory with a complete log, and archives below `states`.
+pub(crate) struct Recording {
+    file: PathBuf,
+    dir: TempDir,
+}
+
+pub(crate) struct Saved {
+    pub name: String,
+    pub index: u64,
+    pub term: u64,
+    /// Its `state.bin`.
+    pub bytes: Vec<u8>,
+}
+
+impl Recording {
+    pub(crate) fn all(prefix: &str) -> Vec<Recording> {
+        let dir = std::env::var("RECORDINGS").unwrap_or_else(|_| "tests/recorded_logs".to_owned());
+        files(dir.as_ref(), prefix).into_iter().map(Recording::unpack).collect()
+    }
+
+    fn unpack(file: PathBuf) -> Recording {
+        let dir = tempfile::tempdir().expect("there is a temporary directory");
+        assert!(
+            Command::new("tar")
+                .arg("xzf")
+                .arg(&file)
+                .arg("-C")
+                .arg(dir.path())
+                .status()
+                .expect("there is tar")
+                .success()
+        );
+        Recording { file, dir }
+    }
+
+    pub(crate) fn dir(&self) -> &Path {
+        self.dir.path()
+    }
+
+    pub(crate) fn states(&self) -> impl Iterator<Item = Saved> {
+        files(&self.dir().join("states"), "").into_iter().map(|path| {
+            let mut bytes = Vec::new();
+            let meta = wire::archive::read(File::open(path).expect("it was listed"), &mut bytes, u64::MAX)
+                .expect("the archive is intact");
+            Saved {
+                name: format!("{} at index {}", self.file.display(), meta.index),
+                index: meta.index,
+                term: meta.term,
+                bytes,
+            }
+        })
+    }
+}
+
+fn files(dir: &Path, prefix: &str) -> Vec<PathBuf> {
+    let entries = fs::read_dir(dir).expect("the directory exists").flatten();
+    let mut paths: Vec<_> = entries
+        .filter(|entry| entry.file_name().to_string_lossy().starts_with(prefix))
+        .map(|entry| entry.path())
+        .collect();
+    assert!(!paths.is_empty(), "{} has no file {prefix}*", dir.display());
+    paths.sort();
+    paths
+}
+
+pub(crate) fn difference(program: Program, replayed: &State, expected: &State, name: &str) -> Option<String> {
+    let (replayed, expected) = (records(program, replayed), records(program, expected));
+    let only = |one: &Records, other: &Records| -> String {
+        one.iter().filter(|(bytes, _)| !other.contains_key(*bytes)).map(|(_, record)| format!("{record:?}\n")).collect()
+    };
+    replayed
+        .keys()
+        .ne(expected.keys())
+        .then(|| format!("{name}\nreplayed:\n{}expected:\n{}", only(&replayed, &expected), only(&expected, &replayed)))
+}
+
+/// Records by their bytes.
+type Records = BTreeMap<Vec<u8>, Record>;
+
+fn records(program: Program, state: &State) -> Records {
+    let records = state
+        .records()
+        .filter_map(|record| if program == Program::Curule { Some(record) } else { comparable(program, record) });
+    records.map(|record| (codec::record_body(record.clone()).expect("records can be encoded"), record)).collect()
+}
+
+/// A record without what Consul does not have in this form.
+fn comparable(program: Program, mut record: Record) -> Option<Record> {
+    match &mut record {
+        // Each program has its own set of table indexes. Unsupported records are reported as left out.
+        Record::Index { .. } | Record::Foreign(_) => return None,
+        Record::AclAuthMethod(_) if program == Program::OldConsul => return None,
+        Record::ConfigEntry(entry) => {
+            entry.hash = 0;
+            // Consul's leader changes stored conditions in place, before it logs them.
+            if let Body::ApiGateway(ApiGateway { status, .. }) | Body::TcpRoute(TcpRoute { status, .. }) =
+                &mut entry.body
+            {
+                status.conditions = None;
+            }
+        }
+        Record::Register(node) => {
+            // Consul leaves it out of snapshots.
+            node.locality = None;
+            if program == Program::OldConsul {
+                (node.create_index, node.modify_index) = (Index(0), Index(0));
+            }
+        }
+        _ => {}
+    }
+    Some(record)
+}
