@@ -23,12 +23,16 @@ fn a_refused_export_writes_nothing() {
     agent
         .put_json("/v1/config", &json!({"Kind": "service-defaults", "Name": "a", "MaxInboundConnections": 1}))
         .status(200);
+    let defaults = json!({"Kind": "proxy-defaults", "Name": "global", "Mode": "transparent", "Meta": {"a": "b"}});
+    agent.put_json("/v1/config", &defaults).status(200);
     run(&home, "export -consul-version=1.16.3 data new", 1, "still running");
     agent.crash();
     let before = files_in(home.path());
     for (arguments, cause) in [
         ("1.6.0 data new", "from 1.7"),
         ("1.7.3 data new", "the field MaxInboundConnections"),
+        ("1.8.0 data new", "the field Meta"),
+        ("1.9.0 data new", r#"proxy-defaults "global": the field Mode"#),
         ("1.16.3 -first -join data new", "only one"),
         ("1.16.3 -first data", "Missing TARGET"),
         ("1.16.3 -client data", "belongs to a server"),

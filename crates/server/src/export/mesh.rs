@@ -11,6 +11,7 @@ use state::snapshot::Record;
 
 use super::convert::{Conversion, INTENTION_ENTRIES, PEERING, derived_id};
 use super::release::Release;
+use crate::versions::unknown_in_entry;
 
 const JWT: Release = Release(1, 16);
 /// The first release with `Contains` and `IgnoreCase` in the headers of intentions.
@@ -33,10 +34,10 @@ impl Conversion<'_> {
             self.lose(format!("{kind} {name:?}"));
             return Vec::new();
         }
-        if self.release < Release(1, 9) && entry.meta.as_ref().is_some_and(|meta| !meta.is_empty()) {
-            self.lose(format!("{kind} {name:?}: the field Meta"));
+        let encoded = wire::msgpack::to_vec(&entry).expect("stored entries can be encoded");
+        for field in unknown_in_entry(self.release.version(), kind, &encoded) {
+            self.lose(format!("{kind} {name:?}: the field {field}"));
         }
-        self.note_later_fields(kind, name, &entry);
         vec![Record::ConfigEntry(entry)]
     }
 

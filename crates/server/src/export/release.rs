@@ -1,79 +1,31 @@
-//! Releases of Consul, and the first release that has each kind of config entry and each field.
+//! Releases of Consul, and the first release that has each field of a stored record.
 //!
 //! A field that came with a patch release counts from the next minor release.
+//! Not here: the kinds and fields of config entries (`versions`).
 
 use std::fmt;
 
 use serde_json::Value;
+use state::config_entry::KINDS;
+
+use super::convert::PEERING;
+use crate::versions::{Version, unknown_in_entry};
 
 /// The major and minor version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Release(pub u32, pub u32);
 
-/// The kinds of config entries of the community edition, by minor version of Consul 1.
-const KINDS: [(u32, &[&str]); 8] = [
-    (7, &["proxy-defaults", "service-defaults", "service-resolver", "service-router", "service-splitter"]),
-    (8, &["ingress-gateway", "terminating-gateway"]),
-    (9, &["service-intentions"]),
-    (10, &["mesh"]),
-    (13, &["exported-services"]),
-    (15, &["api-gateway", "bound-api-gateway", "http-route", "tcp-route", "inline-certificate"]),
-    (16, &["jwt-provider"]),
-    (19, &["file-system-certificate"]),
-];
-
 /// Fields that are newer than their record: the kind of record, the first release, and paths for [`values_at`].
 const FIELDS: &[(&str, Release, &str)] = &[
-    ("api-gateway", Release(1, 17), "Listeners.Override Listeners.Default"),
     ("auth method", Release(1, 8), "MaxTokenTTL"),
     ("auth method", Release(2, 1), "TokenNameFormat"),
-    ("exported-services", Release(1, 14), "Services.Consumers.Peer"),
-    ("http-route", Release(1, 17), "Rules.ResponseFilters Rules.Services.ResponseFilters"),
-    ("http-route", Release(1, 17), "Rules.Filters.RetryFilter Rules.Filters.TimeoutFilter Rules.Filters.JWT"),
-    ("ingress-gateway", Release(1, 11), "TLS.SDS Listeners.TLS Listeners.Services.TLS"),
-    ("ingress-gateway", Release(1, 11), "Listeners.Services.RequestHeaders Listeners.Services.ResponseHeaders"),
-    ("ingress-gateway", Release(1, 12), "TLS.CipherSuites TLS.TLSMinVersion TLS.TLSMaxVersion"),
-    ("ingress-gateway", Release(1, 12), "Listeners.TLS.CipherSuites Listeners.TLS.TLSMinVersion"),
-    ("ingress-gateway", Release(1, 12), "Listeners.TLS.TLSMaxVersion"),
-    ("ingress-gateway", Release(1, 14), "Defaults Listeners.Services.MaxConcurrentRequests"),
-    ("ingress-gateway", Release(1, 14), "Listeners.Services.MaxConnections Listeners.Services.MaxPendingRequests"),
-    ("ingress-gateway", Release(1, 16), "Defaults.PassiveHealthCheck Listeners.Services.PassiveHealthCheck"),
-    ("jwt-provider", Release(1, 17), "JSONWebKeySet.Remote.JWKSCluster"),
-    ("jwt-provider", Release(1, 21), "JSONWebKeySet.Remote.UseSNI"),
-    ("mesh", Release(1, 12), "TLS"),
-    ("mesh", Release(1, 13), "HTTP"),
-    ("mesh", Release(1, 14), "Peering"),
-    ("mesh", Release(1, 16), "AllowEnablingPermissiveMutualTLS"),
-    ("mesh", Release(1, 20), "ValidateClusters"),
-    ("mesh", Release(1, 21), "HTTP.Incoming"),
-    ("mesh", Release(2, 1), "TLS.*.ECDHCurves"),
     ("prepared query", Release(1, 14), "Service.Failover.Targets Service.Peer"),
-    ("proxy-defaults", Release(1, 10), "Mode TransparentProxy"),
-    ("proxy-defaults", Release(1, 15), "AccessLogs EnvoyExtensions"),
-    ("proxy-defaults", Release(1, 16), "FailoverPolicy MutualTLSMode PrioritizeByLocality"),
     ("service", Release(1, 10), "SocketPath Proxy.Mode Proxy.TransparentProxy"),
     ("service", Release(1, 10), "Proxy.LocalServiceSocketPath Proxy.Upstreams.LocalBindSocketPath"),
     ("service", Release(1, 13), "Proxy.Upstreams.DestinationPeer"),
     ("service", Release(1, 15), "Proxy.AccessLogs Proxy.EnvoyExtensions"),
     ("service", Release(1, 16), "Locality"),
     ("service", Release(1, 22), "Ports"),
-    ("service-defaults", Release(1, 10), "Mode TransparentProxy UpstreamConfig"),
-    ("service-defaults", Release(1, 13), "Destination MaxInboundConnections"),
-    ("service-defaults", Release(1, 14), "BalanceInboundConnections LocalConnectTimeoutMs LocalRequestTimeoutMs"),
-    ("service-defaults", Release(1, 14), "UpstreamConfig.*.BalanceOutboundConnections"),
-    ("service-defaults", Release(1, 14), "UpstreamConfig.*.PassiveHealthCheck.EnforcingConsecutive5xx"),
-    ("service-defaults", Release(1, 15), "EnvoyExtensions UpstreamConfig.*.Peer"),
-    ("service-defaults", Release(1, 16), "MutualTLSMode UpstreamConfig.*.PassiveHealthCheck.BaseEjectionTime"),
-    ("service-defaults", Release(1, 16), "UpstreamConfig.*.PassiveHealthCheck.MaxEjectionPercent"),
-    ("service-resolver", Release(1, 9), "LoadBalancer"),
-    ("service-resolver", Release(1, 14), "Failover.*.Targets Redirect.Peer"),
-    ("service-resolver", Release(1, 16), "Failover.*.Policy PrioritizeByLocality RequestTimeout"),
-    ("service-router", Release(1, 11), "Routes.Destination.RequestHeaders Routes.Destination.ResponseHeaders"),
-    ("service-router", Release(1, 14), "Routes.Destination.RetryOn"),
-    ("service-router", Release(1, 15), "Routes.Destination.IdleTimeout"),
-    ("service-router", Release(1, 18), "Routes.Match.HTTP.CaseInsensitive"),
-    ("service-splitter", Release(1, 11), "Splits.RequestHeaders Splits.ResponseHeaders"),
-    ("terminating-gateway", Release(1, 19), "Services.DisableAutoHostRewrite"),
 ];
 
 impl Release {
@@ -93,10 +45,14 @@ impl Release {
         (Release::OLDEST..=Release::NEWEST).contains(&self)
     }
 
-    /// The kinds of config entries that this release has.
+    /// The kinds of config entries that the community edition of this release has.
     pub fn config_kinds(self) -> impl Iterator<Item = &'static str> {
-        let known = KINDS.into_iter().filter(move |(minor, _)| self >= Release(1, *minor));
-        known.flat_map(|(_, kinds)| kinds.iter().copied())
+        let known = KINDS.iter().copied().filter(move |kind| unknown_in_entry(self.version(), kind, &[]).is_empty());
+        known.filter(move |kind| *kind != "sameness-group" && (*kind != "exported-services" || self >= PEERING))
+    }
+
+    pub(super) fn version(self) -> Version {
+        Version::new(self.0.into(), self.1.into(), 0)
     }
 
     /// The fields of this kind of record that only later releases have.

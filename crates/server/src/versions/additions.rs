@@ -31,12 +31,25 @@ pub(super) fn unknown_to(version: Version, method: &str, args: &[u8]) -> Option<
     }
 }
 
+/// The fields of an encoded config entry that a version does not know. An empty name stands for the whole kind.
+pub(crate) fn unknown_in_entry(version: Version, kind: &str, entry: &[u8]) -> Vec<&'static str> {
+    later_in_use(ENTRIES, version, kind, entry).map(|(field, _)| field).collect()
+}
+
 fn find(table: &[Addition], version: Version, name: &str, args: &[u8]) -> Option<(String, Version)> {
-    let mut newer = table.iter().filter(|(prefix, since, _)| version.0 < *since && name.starts_with(prefix));
-    newer.find_map(|(_, since, conditions)| {
-        let used = conditions.iter().find(|condition| holds(condition, args))?;
-        Some((if used.is_empty() { name.to_owned() } else { format!("{name} with {used}") }, Version(*since)))
-    })
+    let (used, since) = later_in_use(table, version, name, args).next()?;
+    Some((if used.is_empty() { name.to_owned() } else { format!("{name} with {used}") }, since))
+}
+
+fn later_in_use(
+    table: &[Addition],
+    version: Version,
+    name: &str,
+    args: &[u8],
+) -> impl Iterator<Item = (&'static str, Version)> {
+    let later = table.iter().filter(move |(prefix, since, _)| version.0 < *since && name.starts_with(prefix));
+    let conditions = later.flat_map(|(_, since, conditions)| conditions.iter().map(|used| (*used, Version(*since))));
+    conditions.filter(|(condition, _)| holds(condition, args))
 }
 
 /// The method or kind itself is new.

@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 
+pub(crate) use self::additions::unknown_in_entry;
 use crate::{Error, Server};
 
 /// A version of Consul, or the one that a Curule server is compatible with.
