@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use acl::{Authorizer, Denied, Need, Resource, Secret};
 use agent::Agent;
+use cluster::Error;
 use net::grpc::{Code, Status};
-use server::Error;
 
 /// Checks the proxy's token, and returns the token that its inputs are read with.
 ///

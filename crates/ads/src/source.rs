@@ -7,10 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use acl::{Authorizer, Secret};
-use agent::{Agent, Cluster, LeafRequest, Watched};
+use agent::{Agent, LeafRequest, Watched};
+use cluster::rpc::RpcQuery;
+use cluster::{Cluster, Error};
 use futures_util::future::BoxFuture;
-use server::rpc::RpcQuery;
-use server::{Error, ReadMode, ReadOptions};
+use server::{ReadMode, ReadOptions};
 use state::Index;
 use state::catalog::{
     CatalogGatewayServices, CatalogServiceList, CompoundName, DumpQuery, InternalServiceDump, MeshGateway, NodesQuery,

@@ -7,7 +7,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use server::{Error, ReadMode, ReadOptions};
+use cluster::Error;
+use server::{ReadMode, ReadOptions};
 use state::Index;
 use state::catalog::NodeService;
 use state::config_entry::{ConfigEntryListAll, ConfigEntryResolveServiceConfig, is_completed};

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use acl::Authorizer;
+use cluster::{Cluster, Error, had_no_effect, remote_address};
 use gossip::serf::consul::{self, ConsulEvent, EventPayload};
 use parking_lot::Mutex;
-use server::Error;
 use state::Found;
 use state::event::{Ring, SIZE_MAX, UserEvent, validate};
 use state::kv::Octets;
@@ -13,9 +13,8 @@ use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
 use wire::rpc::Empty;
 
-use crate::cluster::{had_no_effect, remote_address};
 use crate::rpc_methods::EventFire;
-use crate::{Agent, Cluster, exec};
+use crate::{Agent, exec};
 
 /// The version of the payload that is written.
 const PAYLOAD_VERSION: u64 = 1;
@@ -52,20 +51,19 @@ fn encoded(event: &UserEvent) -> bytes::Bytes {
     payload.encode()
 }
 
-impl Cluster {
+impl Agent {
     /// Fires an event in another datacenter through one of its servers.
-    pub async fn fire_event(&self, event: &UserEvent, may: &dyn Authorizer) -> Result<(), Error> {
+    pub async fn fire_remote_event(cluster: &Cluster, event: &UserEvent, may: &dyn Authorizer) -> Result<(), Error> {
         fits(event).map_err(|error| Error::Refused(state::Error::failed(error)))?;
         let asked = &EventFire { name: event.name.clone(), payload: Octets(encoded(event)) };
-        self.ask(false, had_no_effect, |target| async move {
-            let fired = self.far().ask(remote_address(target)?, "Internal.EventFire", asked, may).await;
-            fired.map(|Empty {}| ())
-        })
-        .await
+        cluster
+            .ask(false, had_no_effect, |target| async move {
+                let fired = cluster.far().ask(remote_address(target)?, "Internal.EventFire", asked, may).await;
+                fired.map(|Empty {}| ())
+            })
+            .await
     }
-}
 
-impl Agent {
     /// Broadcasts an event to all members of the LAN pool, including this one.
     pub async fn fire_event(&self, mut event: UserEvent) -> Result<(), String> {
         fits(&event)?;

@@ -8,8 +8,8 @@ use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use export::{Release, values_at};
 use serde_json::Value;
-use server::export::{Release, values_at};
 
 use crate::file_names::FileNames;
 use crate::persist::write_private;

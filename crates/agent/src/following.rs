@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use acl::Secret;
-use server::ReplicationSettings;
+use cluster::ReplicationSettings;
 
 use crate::Agent;
 

@@ -7,11 +7,9 @@
 //! - A deregistered check no longer runs.
 
 mod ca;
-mod cache;
 mod central;
 pub mod check;
 mod client;
-mod cluster;
 mod coordinates;
 mod datacenters;
 pub mod enrollment;
@@ -32,8 +30,6 @@ mod pool;
 pub mod profile;
 pub mod program;
 mod registration;
-mod retry;
-mod routing;
 mod rpc_methods;
 mod server_versions;
 mod servers;
@@ -50,23 +46,19 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use cluster::Cluster;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 
 pub use crate::ca::{LeafRequest, LeafSubject, Watched};
-pub use crate::cache::{CacheControl, Cached};
 pub use crate::check::running::Counts;
-pub use crate::client::Servers;
-pub use crate::cluster::{Cluster, Read};
-pub use crate::coordinates::CoordinateBatches;
 pub use crate::datacenters::DatacenterMap;
 pub use crate::following::FollowSettings;
 pub use crate::pool::{GossipSettings, JoinSettings, KeyringOperation, KeyringResponse, Member, PoolSettings};
 pub use crate::registration::Health;
 pub use crate::settings::{Reloadable, Settings};
 pub use crate::tokens::{OwnToken, OwnTokens};
-pub use server::lookup::{DownPolicy, LookupSettings, TokenCache};
 
 use crate::check::Report;
 use crate::check::definition::CheckType;

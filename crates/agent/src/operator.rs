@@ -1,59 +1,12 @@
-//! Operator requests: raft configuration, leadership transfer, server health and gossip keys.
-//!
-//! Not here: the server-side handlers (`server::endpoint`). The keyring handler is here because the agent owns the
-//! gossip pools.
-
-use std::sync::Arc;
+//! Operations on the gossip keys of all pools and datacenters.
 
 use acl::{Access, Authorizer, Need, Resource};
+use cluster::rpc::Call;
+use cluster::{Error, had_no_effect, remote_address};
 use serde::{Deserialize, Serialize};
-use server::endpoint::{AutopilotState, Endpoint, RaftRead, RaftRemove, ServerHealth, TransferLeader};
-use server::leader::Report;
-use server::rpc::Call;
-use server::{Error, RaftServer, Target};
 
-use crate::cluster::{had_no_effect, remote_address};
+use crate::Agent;
 use crate::pool::{KeyringOperation, KeyringResponse};
-use crate::{Agent, Cluster};
-
-impl Cluster {
-    /// Raft's configuration as the leader sees it.
-    pub async fn raft_configuration(&self, may: &Arc<dyn Authorizer>) -> Result<Vec<RaftServer>, Error> {
-        self.permit(Need::read(Resource::Operator), &**may)?;
-        Ok(self.run(&RaftRead {}, may).await?.servers)
-    }
-
-    /// Removes the server with this node id from raft's configuration.
-    pub async fn remove_server(&self, id: String, may: &Arc<dyn Authorizer>) -> Result<(), Error> {
-        self.run(&RaftRemove { id, address: String::new() }, may).await.map(drop)
-    }
-
-    /// The health of the servers, as the leader sees it.
-    pub async fn servers_report(&self, may: &Arc<dyn Authorizer>) -> Result<Report, Error> {
-        self.permit(Need::read(Resource::Operator), &**may)?;
-        match self.run(&AutopilotState {}, may).await {
-            // A refusal for another datacenter arrives as the error of a server.
-            Err(Error::Unsupported(_) | Error::Remote(_)) => Ok(self.run(&ServerHealth {}, may).await?.into()),
-            state => Ok(state?.into()),
-        }
-    }
-
-    /// Transfers leadership to the server `id`, or by default to the most up-to-date server.
-    pub async fn transfer_leadership(&self, id: Option<&str>, may: &Arc<dyn Authorizer>) -> Result<(), Error> {
-        self.permit(Need::write(Resource::Operator), &**may)?;
-        self.ask(true, had_no_effect, |target| async move {
-            match target {
-                Target::Here(server) => {
-                    let asked = TransferLeader { id: id.unwrap_or_default().to_owned() };
-                    asked.run(&server, may).await.map(drop)
-                }
-                // Compat: Consul's servers accept this only over gRPC.
-                Target::There(address) => self.far().transfer_leadership(address, id, &**may).await,
-            }
-        })
-        .await
-    }
-}
 
 /// Requests a keyring operation on all pools (`structs.KeyringRequest`).
 #[derive(Default, Serialize, Deserialize)]

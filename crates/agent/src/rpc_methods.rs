@@ -1,12 +1,12 @@
 //! RPC methods for this agent and its pools: events, keys, coordinates and streaming watches.
 //!
-//! Not here: methods that access the state (`server::rpc`).
+//! Not here: methods that access the state (`cluster::rpc`).
 
 use acl::{Need, Resource};
+use cluster::Error;
+use cluster::rpc::{Call, HandledBy, Method};
 use gossip::serf::consul;
 use serde::{Deserialize, Serialize};
-use server::Error;
-use server::rpc::{Call, HandledBy, Method};
 use state::kv::Octets;
 use wire::rpc::Empty;
 
@@ -15,7 +15,7 @@ use crate::datacenters::DatacenterMap;
 use crate::operator::answer_keyring;
 
 impl Agent {
-    /// The methods that this agent serves in addition to those in `server::rpc`.
+    /// The methods that this agent serves in addition to those in `cluster::rpc`.
     #[must_use]
     pub fn rpc_methods(&self) -> Vec<Method> {
         vec![

@@ -1,8 +1,8 @@
 //! Reads the versions of servers from their gossip tags.
 
+use cluster::versions::{Advertised, Version};
 use gossip::serf::consul;
 use gossip::serf::member::{Member, MemberStatus};
-use server::versions::{Advertised, Version};
 
 /// The `build` tag of Curule's first release. Releases of Consul have a commit after the colon.
 const FIRST_CURULE_BUILD: &str = "1.22.0:";

@@ -8,15 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use acl::Authorizer;
+use cluster::Error;
 use rand::Rng;
-use server::{Error, ReadMode, ReadOptions};
+use server::{ReadMode, ReadOptions, Registration};
 use state::catalog::{CatalogNodeServiceList, NodeQuery, NodeService, RegisterRequest};
 use state::health::HealthNodeChecks;
 use state::txn::{CheckOp, Op, ServiceOp, TxnRequest, TxnResponse, Verb};
 use state::{Command, Index, Outcome};
 use tokio::time::Instant;
-
-use server::Registration;
 
 use crate::Agent;
 use crate::local::Step;

@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use acl::{Authorizer, DefaultPolicy, ForwardedToken, Grants, Named, Rules, Secret, TokenAuthorizer};
+use cluster::Error;
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
-use server::Error;
 
 use crate::Agent;
 use crate::persist::write_private;

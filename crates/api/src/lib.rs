@@ -38,9 +38,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use ::acl::{ForwardedToken, Secret};
+use ::agent::Agent;
 use ::agent::logbook::Logbook;
 use ::agent::telemetry::Telemetry;
-use ::agent::{Agent, Cluster};
+use cluster::Cluster;
 use net::connections::Connections;
 
 use crate::http::{Caller, Decides, Failure, Route, Routes};

@@ -6,14 +6,15 @@ use std::time::{Duration, SystemTime};
 
 use agent::logbook::Logbook;
 use agent::telemetry::Telemetry;
-use agent::{Agent, Cluster, Reloadable};
+use agent::{Agent, Reloadable};
 use anyhow::Result;
 use api::http::Routes;
 use api::{Api, Hooks};
+use cluster::Cluster;
+use cluster::rpc::RpcClient;
 use net::connections::Connections;
 use net::rpc::Pool;
 use server::Server;
-use server::rpc::RpcClient;
 
 const NODE: &str = "bench";
 const DATACENTER: &str = "dc1";
@@ -29,7 +30,11 @@ pub(crate) fn start() -> Result<Api> {
         limiter: Arc::default(),
         versions: Arc::default(),
     };
-    let cluster = Cluster::local(Server::start(server_config())?, Default::default(), client);
+    let cluster = Cluster::local(
+        cluster::LocalServer::new(Server::start(server_config())?, Vec::new()),
+        Default::default(),
+        client,
+    );
     let reloadable = Reloadable { node_meta: Default::default(), discard_check_output: false, enable_debug: false };
     let unused = || -> api::Ordered { Box::pin(async { Err("this route does not exist here".to_owned()) }) };
     Ok(Api {
@@ -60,7 +65,6 @@ fn server_config() -> server::Config {
         key_list_policy: false,
         bootstrap: true,
         tls: Default::default(),
-        mirrors: Vec::new(),
         tasks: Default::default(),
     }
 }

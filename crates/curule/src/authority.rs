@@ -2,10 +2,10 @@
 
 use agent::Agent;
 use ca::settings::{AWS, BUILT_IN, Settings, Written};
+use cluster::LocalServer;
+use cluster::ca::CaSettings;
 use config::Runtime;
 use serde_json::Value;
-use server::Server;
-use server::ca::CaSettings;
 use state::ca::Config;
 
 use crate::settings::follows_primary;
@@ -35,7 +35,7 @@ pub(crate) fn initial(runtime: &Runtime) -> Result<Config, String> {
 }
 
 /// Maintains the authority until the agent stops.
-pub(crate) fn start(runtime: &Runtime, agent: &Agent, server: &Server) -> Result<(), String> {
+pub(crate) fn start(runtime: &Runtime, agent: &Agent, server: &LocalServer) -> Result<(), String> {
     let (agent, tokens, server) = (agent.clone(), agent.clone(), server.clone());
     let token_dirs = runtime.merged.text("token_dirs").unwrap_or_default().split_terminator(',');
     server.configure_ca(CaSettings {

@@ -5,12 +5,12 @@ use agent::Agent;
 use agent::enrollment::message::{Acl, Config, Encryption, Gossip, Tls};
 use agent::enrollment::{Credential, Enrollment, EnrollmentSettings, Registrar};
 use ca::Names;
+use cluster::auth_method::Introductions;
 use config::sources::Source;
 use config::{Format, Runtime};
 use net::tls::enrolled::IssuedIdentity;
 use net::tls::rpc::Policy;
 use serde_json::{Map, Value, json};
-use server::auth_method::Introductions;
 
 use crate::settings;
 

@@ -30,7 +30,7 @@ impl Monitoring {
         let mut tasks = JoinSet::new();
         tasks.spawn(report_health(agent.clone()));
         if let Some(server) = agent.cluster().server() {
-            server.time_all_calls(telemetry.allows(server::RPC_CALL_METRIC));
+            server.time_all_calls(telemetry.allows(cluster::RPC_CALL_METRIC));
             tasks.spawn(report_usage(agent.clone()));
         }
         if runtime.merged.bool("telemetry.enable_host_metrics") == Some(true) {

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use agent::Cluster;
+use cluster::Cluster;
+use cluster::limits::{CallLimits, Rate, RequestLimits};
 use config::Runtime;
-use server::limits::{CallLimits, Rate, RequestLimits};
 
 /// The default of `cache.entry_fetch_max_burst`.
 const CACHE_BURST: i64 = 2;

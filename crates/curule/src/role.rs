@@ -3,12 +3,13 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use agent::{Agent, Cluster, Servers};
+use agent::Agent;
+use cluster::rpc::{Dispatcher, Methods};
+use cluster::{Cluster, LocalServer, Servers};
 use config::runtime::{Listen, Runtime};
 use net::tls::rpc::Policy;
 use server::Server;
 use server::leader::Settings;
-use server::rpc::{Dispatcher, Methods};
 use state::State;
 
 use tokio::task::JoinHandle;
@@ -19,7 +20,7 @@ use crate::{last_seen, rate_limits, settings};
 
 /// A running agent and its role-specific parts.
 pub(crate) enum Role {
-    Server { agent: Agent, server: Server, listening: JoinHandle<()>, stop: CancellationToken },
+    Server { agent: Agent, server: LocalServer, listening: JoinHandle<()>, stop: CancellationToken },
     Client { agent: Agent },
 }
 
@@ -51,6 +52,7 @@ impl Role {
             .await
             .map_err(|error| error.to_string())?
             .map_err(|error| format!("Failed to start Consul server: {error}"))?;
+        let server = LocalServer::new(server, runtime.kv_mirrors.iter().map(settings::mirror).collect());
         last_seen::keep_writing(runtime);
         let far = settings::far(runtime, tls.clone());
         server.federate(settings::federation(runtime, far.clone())?);
@@ -70,7 +72,7 @@ impl Role {
         let listening = listen(dispatcher, runtime, tls, stop.clone())?;
         agent.start_gossip(settings::gossip(runtime, node_id)).await?;
         let expect = usize::try_from(runtime.bootstrap_expect).unwrap_or(0);
-        tokio::spawn(agent.clone().maintain_server_membership(server.clone(), expect));
+        tokio::spawn(agent.clone().maintain_server_membership(Server::clone(&server), expect));
         tokio::spawn(agent.clone().keep_following(settings::replication(runtime)));
         tokio::spawn(agent.clone().keep_mirroring());
         Ok(Role::Server { agent, server, listening, stop })

@@ -8,8 +8,10 @@ use std::sync::atomic::AtomicUsize;
 use std::time::{Duration, SystemTime};
 
 use acl::DefaultPolicy;
-use agent::{DownPolicy, LookupSettings, logbook, telemetry};
+use agent::{logbook, telemetry};
 use api::http::SocketOwner;
+use cluster::rpc::{Datacenters, RpcClient};
+use cluster::{lookup::DownPolicy, lookup::LookupSettings};
 use config::host::Cidr;
 use config::runtime::{Gossip, Join, RecursorStrategy, Runtime, Tls, UnixSockets};
 use gossip::memberlist;
@@ -18,7 +20,6 @@ use http::header::{HeaderName, HeaderValue};
 use net::rpc::{Pool, PoolLimits};
 use net::tls;
 use net::tls::rpc::{Outgoing, Policy};
-use server::rpc::{Datacenters, RpcClient};
 use state::Limits;
 use state::catalog::Locality;
 use state::intention::DefaultIntention;
@@ -50,14 +51,13 @@ pub(crate) fn server(runtime: &Runtime, node_id: &str, tls: Policy) -> server::C
         key_list_policy: runtime.acl.enable_key_list_policy,
         bootstrap: runtime.dev_mode || runtime.bootstrap || runtime.bootstrap_expect == 1,
         tls,
-        mirrors: runtime.kv_mirrors.iter().map(mirror).collect(),
         tasks: Default::default(),
     }
 }
 
-fn mirror(written: &config::runtime::KvMirror) -> server::Mirror {
+pub(crate) fn mirror(written: &config::runtime::KvMirror) -> cluster::Mirror {
     let config::runtime::KvMirror { datacenter, prefix, token } = written.clone();
-    server::Mirror { datacenter, prefix, token }
+    cluster::Mirror { datacenter, prefix, token }
 }
 
 /// The default ACL policy; `None` if ACLs are disabled.
@@ -66,7 +66,7 @@ fn acls(runtime: &Runtime) -> Option<DefaultPolicy> {
 }
 
 /// The cache for tokens that are resolved remotely. An unknown down policy fails with Consul's error.
-pub(crate) fn lookups(runtime: &Runtime) -> Result<agent::TokenCache, String> {
+pub(crate) fn lookups(runtime: &Runtime) -> Result<cluster::lookup::TokenCache, String> {
     let down = match runtime.acl.down_policy.as_str() {
         "allow" => DownPolicy::Allow,
         "deny" => DownPolicy::Deny,
@@ -74,7 +74,7 @@ pub(crate) fn lookups(runtime: &Runtime) -> Result<agent::TokenCache, String> {
         other => return Err(format!("Unsupported down ACL policy: {other}")),
     };
     let role_ttl = if runtime.merged.has("acl.role_ttl") { runtime.acl.role_ttl } else { runtime.acl.policy_ttl };
-    Ok(agent::TokenCache::new(LookupSettings {
+    Ok(cluster::lookup::TokenCache::new(LookupSettings {
         enabled: runtime.acl.enabled,
         default: default_policy(runtime),
         down,
@@ -134,9 +134,9 @@ pub(crate) fn far(runtime: &Runtime, tls: Policy) -> RpcClient {
 }
 
 /// Settings for WAN federation.
-pub(crate) fn federation(runtime: &Runtime, far: RpcClient) -> Result<server::Federation, String> {
+pub(crate) fn federation(runtime: &Runtime, far: RpcClient) -> Result<cluster::Federation, String> {
     let primary = &runtime.primary_datacenter;
-    Ok(server::Federation {
+    Ok(cluster::Federation {
         datacenters: Datacenters::new(far),
         primary: Some(primary.clone()).filter(|_| follows_primary(runtime)),
         replicates_tokens: runtime.acl.enable_token_replication,
@@ -167,9 +167,9 @@ pub(crate) fn rpc_limits(runtime: &Runtime) -> net::rpc::Limits {
 }
 
 /// How coordinates are written to the catalog.
-pub(crate) fn coordinates(runtime: &Runtime) -> agent::CoordinateBatches {
+pub(crate) fn coordinates(runtime: &Runtime) -> cluster::CoordinateBatches {
     let count = |configured| usize::try_from(configured).unwrap_or(0).max(1);
-    agent::CoordinateBatches {
+    cluster::CoordinateBatches {
         period: runtime.sync.coordinate_update_period.to_std(),
         size: count(runtime.sync.coordinate_update_batch_size),
         count: count(runtime.sync.coordinate_update_max_batches),

@@ -33,7 +33,6 @@ fn config(dir: &Path) -> Config {
         bootstrap: true,
         tls: net::tls::rpc::Policy::default(),
         tasks: Default::default(),
-        mirrors: Vec::new(),
     }
 }
 

@@ -49,7 +49,7 @@ impl<Q: Query> AnyQuery for Q {
         may: &dyn Authorizer,
     ) -> Result<Found<AnyAnswer>, state::Error> {
         let Found { index, answer, filtered } = state::execute(self, state, seen, may)?;
-        Ok(Found { index, answer: AnyAnswer(Box::new(answer)), filtered })
+        Ok(Found { index, answer: AnyAnswer::new(answer), filtered })
     }
 }
 
@@ -58,6 +58,11 @@ impl<Q: Query> AnyQuery for Q {
 pub struct AnyAnswer(pub(crate) Box<dyn Any + Send + Sync>);
 
 impl AnyAnswer {
+    #[must_use]
+    pub fn new(answer: impl Any + Send + Sync) -> Self {
+        AnyAnswer(Box::new(answer))
+    }
+
     /// `Q` must be the type of the query that was asked.
     #[must_use]
     pub fn of<Q: Query>(self) -> Q::Answer {

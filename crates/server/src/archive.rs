@@ -63,7 +63,9 @@ pub(crate) fn write(state: &State, configuration: &Configuration, stats: &Stats)
     Ok(out.into())
 }
 
-pub(crate) fn now_millis() -> u64 {
+/// The wall-clock time in milliseconds since 1970.
+#[must_use]
+pub fn now_millis() -> u64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     since.map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }

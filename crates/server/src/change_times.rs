@@ -7,15 +7,11 @@
 //! server caught up have no time. The times are for display only.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
-use acl::Authorizer;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use state::Index;
 
-use crate::endpoint::Endpoint;
-use crate::{Error, Server};
+use crate::Server;
 
 /// Enough for more than an hour at full resolution with one change per second.
 const SAMPLES_MAX: usize = 4096;
@@ -71,22 +67,11 @@ fn thin_out(samples: &mut VecDeque<Sample>, now: i64) {
     *samples = kept;
 }
 
-/// Asks any server when the changes with these indexes were applied. Curule extension.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct ChangeTimesOf {
-    pub indexes: Vec<u64>,
-}
-
-impl Endpoint for ChangeTimesOf {
-    const METHOD: &'static str = "Curule.ChangeTimes";
-    const BY_LEADER: bool = false;
-    /// Seconds since 1970, in the order of the indexes; zero where the time is not known.
-    type Answer = Vec<i64>;
-
-    async fn run(self, server: &Server, _may: &Arc<dyn Authorizer>) -> Result<Vec<i64>, Error> {
-        let times = &server.shared.change_times;
-        Ok(self.indexes.into_iter().map(|index| times.at(Index(index)).unwrap_or(0)).collect())
+impl Server {
+    /// When the change with this index was applied, in seconds since 1970.
+    #[must_use]
+    pub fn change_time(&self, index: Index) -> Option<i64> {
+        self.shared.change_times.at(index)
     }
 }
 

@@ -57,7 +57,6 @@ impl Running {
             key_list_policy: false,
             bootstrap: false,
             tls: Policy::default(),
-            mirrors: Vec::new(),
             tasks: Default::default(),
         };
         let server = start(config).unwrap();

@@ -13,7 +13,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Server {
     /// Fails unless the cluster has this level. The level never falls, so a success stays true.
-    pub(crate) async fn require_level(&self, needed: Level) -> Result<(), Error> {
+    pub async fn require_level(&self, needed: Level) -> Result<(), Error> {
         let deadline = Instant::now() + WAIT;
         while self.state().level() < needed {
             let mut behind = self.servers_report().await?.servers;

@@ -10,14 +10,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use acl::Authorizer;
 use arc_swap::ArcSwap;
-use serde::{Deserialize, Serialize};
 use state::watch::{Commit, History};
 use state::{Applied, Index, State};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
-use crate::endpoint::Endpoint;
-use crate::{Error, ReadMode, Server, now};
+use crate::{Server, now};
 
 /// The size of the history on a server with streams.
 const BYTES_MAX: usize = 32 << 20;
@@ -97,23 +95,5 @@ impl Server {
     #[must_use]
     pub fn watch_scope(&self, may: &dyn Authorizer) -> u64 {
         may.read_fingerprint().and(&self.shared.position.borrow().configuration.cluster.to_le_bytes()).0
-    }
-}
-
-/// Asks the leader for an index that covers all acknowledged writes. Every read shows indexes, so this needs no
-/// permission.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct LeaderIndex {
-    pub require_consistent: bool,
-}
-
-impl Endpoint for LeaderIndex {
-    const METHOD: &'static str = "Curule.LeaderIndex";
-    type Answer = Index;
-
-    async fn run(self, server: &Server, _may: &Arc<dyn Authorizer>) -> Result<Index, Error> {
-        server.prove(if self.require_consistent { ReadMode::Consistent } else { ReadMode::Default }).await?;
-        Ok(server.state().applied())
     }
 }

@@ -6,14 +6,30 @@ use std::time::Duration;
 
 use replica::leader::{Admission, Member, Notice, Report};
 use replica::{Moment, Replica, Timing, Turn, founding::BootstrapRequest};
+use serde::{Deserialize, Serialize};
 use tokio::sync::{oneshot, watch};
 
 use crate::replica_thread::failed;
 use crate::transport::ask;
-use crate::{Error, RaftServer, Request, Server, now, wall_clock};
+use crate::{Error, Request, Server, now, wall_clock};
 
 /// The maximum number of turns that a single server runs before serving requests. Each turn applies its own proposals.
 const FIRST_TURNS_MAX: usize = 64;
+
+/// One server of raft's configuration (`structs.RaftServer`).
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct RaftServer {
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// The node name; empty if unknown.
+    pub node: String,
+    pub address: String,
+    pub leader: bool,
+    pub protocol_version: String,
+    pub voter: bool,
+    pub last_index: u64,
+}
 
 /// Creates the first tokens, nodes and config entries of a single server before it answers requests.
 pub(crate) fn settle(replica: &mut Replica) -> Result<(), replica::Error> {

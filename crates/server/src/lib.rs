@@ -9,46 +9,32 @@
 mod answers;
 mod any_query;
 mod archive;
-pub mod auth_method;
-pub mod ca;
 mod change_times;
 #[cfg(test)]
 mod cluster_tests;
 mod digest;
-pub mod endpoint;
 mod error;
-pub mod export;
-mod failover;
 mod feature_level;
-mod federation;
 mod founding;
 mod history;
 pub mod import;
 mod leadership;
-pub mod limits;
-pub mod lookup;
-mod mirror;
 mod monitoring;
 mod queue;
 mod raft_runtime;
 mod read;
 mod recovery;
 mod replica_thread;
-mod replication;
-pub mod rpc;
-mod streaming;
-mod target;
 #[cfg(test)]
 mod tests;
 mod tokens;
 mod transport;
-pub mod versions;
 mod watch;
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::Sender;
-use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use acl::{Authorizer, DefaultPolicy};
@@ -71,23 +57,18 @@ use tokio_util::task::AbortOnDropHandle;
 
 pub use crate::answers::{Encoded, ResponseCache};
 pub use crate::any_query::{AnyAnswer, AnyQuery};
-pub use crate::archive::{Extracted, extract_consul_archive};
-pub use crate::change_times::ChangeTimesOf;
-pub use crate::endpoint::RaftServer;
+pub use crate::archive::{Extracted, extract_consul_archive, now_millis};
 pub use crate::error::Error;
-pub use crate::federation::Federation;
-pub use crate::history::LeaderIndex;
-pub use crate::mirror::{Mirror, MirrorList, MirrorStatus};
-pub use crate::monitoring::RPC_CALL_METRIC;
+pub use crate::leadership::RaftServer;
+pub use crate::monitoring::TOKENS;
+pub use crate::recovery::commit_everything;
 pub use replica::founding::BootstrapOutcome;
 pub use replica::leader;
 pub use replica::{Peer, Role, Stats, number_of};
 
-pub use crate::replication::{ReplicationSettings, TableStatus};
 pub use crate::tokens::wall_clock;
 
 pub use crate::read::{CacheableResult, QueryMeta, QueryResult, ReadMode, ReadOptions, WaitLimits};
-pub use crate::target::Target;
 pub use crate::watch::{Registration, Registry, Signal, Woken};
 
 /// The maximum size of the requests queued for the replica thread. Further writes are rejected immediately. Peer
@@ -127,8 +108,6 @@ pub struct Config {
     pub bootstrap: bool,
     /// The TLS policy for connections to other servers.
     pub tls: Policy,
-    /// Keys that are copied from other datacenters.
-    pub mirrors: Vec<Mirror>,
     /// Settings for the leader's tasks.
     pub tasks: leader::Settings,
 }
@@ -206,9 +185,6 @@ pub(crate) struct Shared {
     state: ArcSwap<State>,
     stats: ArcSwap<Stats>,
     leads: AtomicBool,
-    /// Whether this server has left the cluster and is about to stop.
-    has_left: AtomicBool,
-    request_limiter: limits::RequestLimiter,
     /// Whether the state is complete enough to serve reads. Never reset.
     has_caught_up: AtomicBool,
     lease: Lease,
@@ -220,18 +196,10 @@ pub(crate) struct Shared {
     registry: Arc<Registry>,
     answers: ResponseCache,
     tokens: tokens::Tokens,
-    verifier: auth_method::Verifier,
-    feeds: streaming::Feeds,
     history: Arc<history::Published>,
     change_times: change_times::ChangeTimes,
     meters: monitoring::Meters,
     queued_bytes: Arc<AtomicUsize>,
-    /// Set once, if there can be other datacenters.
-    federation: OnceLock<Federation>,
-    /// The progress of replication from the primary datacenter.
-    replicated: replication::Replicated,
-    mirrors: mirror::Mirrors,
-    ca: ca::Ca,
     digests: digest::Digests,
     /// Held while this server tries to bootstrap a cluster.
     founding: tokio::sync::Mutex<()>,
@@ -346,7 +314,8 @@ impl Locks {
 }
 
 /// Monotonic time that includes system suspend, so that leases expire during a suspend too.
-pub(crate) fn now() -> Moment {
+#[must_use]
+pub fn now() -> Moment {
     let now = nix::time::clock_gettime(nix::time::ClockId::CLOCK_BOOTTIME).map_or(Duration::MAX, Duration::from);
     Moment(u64::try_from(now.as_nanos()).unwrap_or(u64::MAX))
 }
@@ -415,26 +384,18 @@ impl Server {
             state: ArcSwap::from_pointee(replica.state().clone()),
             stats: ArcSwap::from_pointee(replica.stats()),
             leads: AtomicBool::new(replica.is_leader()),
-            has_left: AtomicBool::new(false),
-            request_limiter: limits::RequestLimiter::default(),
             has_caught_up: AtomicBool::new(replica.has_caught_up()),
             lease: replica.lease(),
             position: changing::Sender::new(Arc::new(replica_thread::position(&replica))),
             force_leaves: changing::Sender::new(Vec::new()),
             heard: AtomicU64::new(0),
             answers: ResponseCache::new(Arc::clone(&registry), answers::BYTES_MAX),
-            verifier: auth_method::Verifier::default(),
             tokens: tokens::Tokens::new(&config.datacenter, config.acls),
-            feeds: streaming::Feeds::default(),
             history,
             change_times,
             meters: monitoring::Meters::default(),
             registry,
             queued_bytes,
-            federation: OnceLock::new(),
-            replicated: replication::Replicated::default(),
-            mirrors: mirror::Mirrors::new(config.mirrors.clone()),
-            ca: ca::Ca::default(),
             digests: digest::Digests::default(),
             founding: tokio::sync::Mutex::new(()),
             raft_runtime,
@@ -500,6 +461,11 @@ impl Server {
     #[must_use]
     pub fn has_peers(&self) -> bool {
         self.shared.position.borrow().configuration.peers.len() != 1
+    }
+
+    #[must_use]
+    pub fn config(&self) -> &Config {
+        &self.shared.config
     }
 
     /// This server's node id.
@@ -618,15 +584,7 @@ impl Server {
     ///
     /// The command is proposed by this call, so that the future does not have to hold it.
     pub fn write<'a>(&'a self, command: Command, may: &'a dyn Authorizer) -> BoxFuture<'a, Result<Outcome, Error>> {
-        let timer = self.time_call(rpc::method_of(&command), None);
-        let proposed =
-            self.shared.mirrors.refuse(&command).map_err(Error::from).and_then(|()| self.propose(command, may));
-        Box::pin(async move { proposed?.await.inspect(|_| timer.succeeded()) })
-    }
-
-    /// Like `write`, but may also modify keys that are mirrored from another datacenter.
-    async fn write_unguarded(&self, command: Command, may: &dyn Authorizer) -> Result<Outcome, Error> {
-        self.propose(command, may)?.await
+        self.propose(command, may).unwrap_or_else(|error| Box::pin(std::future::ready(Err(error))))
     }
 
     /// Checks a command and queues it for the replica. The future waits for the outcome.
@@ -750,8 +708,7 @@ impl Server {
             self.inbox.send(Request::Restore { state: Box::new(state), archive: index, answer })?;
             self.await_answer(restored).await??;
         }
-        // The archive may have no certificate authority.
-        self.shared.ca.check.notify_one();
+
         Ok(())
     }
 

@@ -17,20 +17,20 @@ use net::meter::millis;
 use parking_lot::Mutex;
 
 pub(crate) use self::probe::ReplicaMeter;
-pub use self::requests::RPC_CALL_METRIC;
+
 pub(crate) use self::saturation::Saturation;
 use crate::Server;
 
 const NS_PER_MS: f64 = 1e6;
 
 /// Shared by the token caches of servers and client agents.
-pub(crate) static TOKENS: LazyLock<TokenMeter> = LazyLock::new(|| TokenMeter {
+pub static TOKENS: LazyLock<TokenMeter> = LazyLock::new(|| TokenMeter {
     resolve: histogram!("consul.acl.ResolveToken"),
     hits: counter!("consul.acl.token.cache_hit"),
     misses: counter!("consul.acl.token.cache_miss"),
 });
 
-pub(crate) struct TokenMeter {
+pub struct TokenMeter {
     pub resolve: Histogram,
     pub hits: Counter,
     pub misses: Counter,

@@ -7,7 +7,7 @@
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+
 use std::time::Duration;
 
 use acl::{AllowAll, Authorizer, Need, Resource, Secret};
@@ -199,7 +199,6 @@ impl Server {
             Reading { query, options, may: Arc::clone(may), key, reason: WakeReason::First, known: Index(0) };
         async move {
             self.shared.meters.requests.queries.increment(1);
-            let timer = self.time_call(Some(reading.query.method()), Some(reading.options));
             let mut deadline = None;
             loop {
                 let is_proven = self.prove(reading.options.mode).await?;
@@ -208,7 +207,6 @@ impl Server {
                     // The lease has expired meanwhile: confirm leadership and try again.
                     ControlFlow::Break(_) if !is_proven && !self.holds_lease() => continue,
                     ControlFlow::Break(result) => {
-                        timer.succeeded();
                         self.shared.meters.services.count(reading.query, &result);
                         return Ok(result);
                     }
@@ -224,8 +222,8 @@ impl Server {
         }
     }
 
-    /// Reads a key if that succeeds at once, on the leader of the primary datacenter without rate limits. If this or
-    /// `render` returns `None`, the read is not counted, and the caller must use [`Server::read`].
+    /// Reads a key if that succeeds at once, on the leader. If this or `render` returns `None`, the read is not counted,
+    /// and the caller must use [`Server::read`].
     ///
     /// `token` is needed if ACLs are on. Without it, this avoids the reference counts that all requests contend for.
     pub fn read_now<T>(
@@ -235,11 +233,7 @@ impl Server {
         render: impl FnOnce(Found<Option<Arc<Entry>>>) -> Option<T>,
     ) -> Option<T> {
         let meter = &self.shared.meters.requests;
-        if !self.holds_lease()
-            || self.limits_reads()
-            || meter.times_all_calls.load(Ordering::Relaxed)
-            || self.remote_primary().is_some()
-        {
+        if !self.holds_lease() {
             return None;
         }
         let may = if self.acls_enabled() { Some(self.authorizer(token?.expose()).ok()?) } else { None };
@@ -333,7 +327,7 @@ impl Server {
 
     /// Fails if this server must not answer in this mode. Returns whether a state read from now on is fresh enough; if
     /// not, the lease must still be valid after reading the state.
-    pub(crate) async fn prove(&self, mode: ReadMode) -> Result<bool, Error> {
+    pub async fn prove(&self, mode: ReadMode) -> Result<bool, Error> {
         match mode {
             ReadMode::Stale if !self.has_caught_up() => Err(Error::NoLeader),
             ReadMode::Stale => Ok(true),

@@ -115,7 +115,7 @@ fn begin_with(data_dir: &Path, settings: &Settings, peers: BTreeMap<u64, Peer>) 
     replica.snapshot_taken(meta, 0).map_err(|error| error.to_string())
 }
 
-pub(crate) fn commit_everything(store: &mut dyn LogStore, configuration: &Configuration) -> Result<(), String> {
+pub fn commit_everything(store: &mut dyn LogStore, configuration: &Configuration) -> Result<(), String> {
     let mut hard_state = store.recovered().hard_state;
     hard_state.commit = store.last_index();
     store.append(&[], Some(&hard_state)).map_err(|error| error.to_string())?;

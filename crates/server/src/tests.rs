@@ -33,20 +33,7 @@ pub(crate) fn config(data_dir: Option<&std::path::Path>) -> Config {
         key_list_policy: false,
         bootstrap: true,
         tls: net::tls::rpc::Policy::default(),
-        mirrors: Vec::new(),
         tasks: Default::default(),
-    }
-}
-
-impl Server {
-    /// Creates the built-in policies and the first tokens, as the leader's tasks would.
-    pub(crate) async fn settle_acls(&self, initial_management: &acl::Secret) -> Result<(), Error> {
-        let accessor = || uuid::Uuid::new_v4().to_string();
-        let now = crate::wall_clock();
-        while let Some(step) = state::acl::duty::next_acl_task(&self.state(), initial_management, &accessor(), now) {
-            self.write(Command::Acl(step), &AllowAll).await?;
-        }
-        Ok(())
     }
 }
 

@@ -165,6 +165,21 @@ impl Server {
         self.shared.tokens.default.is_some()
     }
 
+    /// Like `authorizer`, for this state. Records in `seen` the topics that the result depends on.
+    pub fn watched_authorizer(
+        &self,
+        state: &State,
+        secret: &str,
+        seen: &mut ReadSet,
+    ) -> Result<Arc<dyn Authorizer>, Error> {
+        self.shared.tokens.watched(state, secret, seen)
+    }
+
+    /// Stores a token resolved by another datacenter; `None` means that it is unknown there.
+    pub fn set_remote_token(&self, token: &Secret, may: Option<Arc<dyn Authorizer>>) {
+        self.shared.tokens.told(token, may);
+    }
+
     /// Sets this agent's recovery token, replacing any previous one.
     pub fn set_recovery_token(&self, may: Option<TokenAuthorizer>) {
         self.shared.tokens.recovery.store(may.map(Arc::new));

@@ -9,8 +9,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use acl::Secret;
+use cluster::Error;
 use parking_lot::Mutex;
-use server::{Error, ReadOptions, wall_clock};
+use server::{ReadOptions, wall_clock};
 use sha2::{Digest as _, Sha256};
 use state::ca::IssuedCert;
 use tokio::sync::{Notify, watch};

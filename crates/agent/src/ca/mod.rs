@@ -9,7 +9,7 @@ pub(crate) mod schedule;
 
 use std::sync::{Arc, OnceLock};
 
-use server::Error;
+use cluster::Error;
 use state::ca::Roots;
 use tokio::sync::watch;
 

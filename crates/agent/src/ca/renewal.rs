@@ -9,16 +9,17 @@ use std::time::Duration;
 
 use acl::Secret;
 use ca::{Certificate, Csr, KeyKind, Names, SpiffeId, Subject};
+use cluster::ca::{Sign, generate_key, is_rate_limited};
+use cluster::{Cluster, Error};
 use metrics::{Label, counter, gauge};
-use server::ca::{Sign, generate_key, is_rate_limited};
-use server::{Error, wall_clock};
+use server::wall_clock;
 use state::Index;
 use state::ca::{IssuedCert, Roots};
 use wire::time::GoTime;
 
 use super::leaves::{Key, Slot};
 use super::{LeafSubject, Watched, current, publish, schedule};
-use crate::{Agent, Cluster};
+use crate::Agent;
 
 /// A certificate that was not requested for this long is dropped instead of renewed.
 const IDLE_MAX: Duration = Duration::from_secs(72 * 3600);

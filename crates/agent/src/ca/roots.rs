@@ -5,14 +5,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use acl::{AllowAll, Authorizer};
-use server::{Error, QueryResult, ReadMode, ReadOptions};
+use cluster::Cluster;
+use server::QueryResult;
 use state::Index;
-use state::ca::{CaRoots, Roots};
+use state::ca::Roots;
 use tokio::sync::watch;
 
 use super::{Latest, Watched, publish, schedule};
-use crate::{Agent, Cluster};
+use crate::Agent;
 
 /// A server that answers blocking queries at once must not make this agent spin.
 const UNCHANGED_PAUSE: Duration = Duration::from_millis(100);
@@ -36,23 +36,6 @@ impl Agent {
             }
         });
         receiver
-    }
-}
-
-impl Cluster {
-    /// Call this before reading [`CaRoots`]. On a server, it does what the RPC method does for other agents.
-    pub async fn await_ca(&self) -> Result<(), Error> {
-        match self.server() {
-            Some(server) => server.await_ca().await,
-            None => Ok(()),
-        }
-    }
-
-    /// The roots of any server, once their index is above `known`.
-    pub(crate) async fn roots(&self, known: Index) -> Result<QueryResult<Roots>, Error> {
-        self.await_ca().await?;
-        let options = ReadOptions::blocking(known, None, ReadMode::Stale, &mut rand::rng());
-        self.read(&CaRoots {}, &options, &(Arc::new(AllowAll) as Arc<dyn Authorizer>)).await
     }
 }
 

@@ -4,11 +4,11 @@ mod distance;
 
 use std::collections::BTreeMap;
 
+use cluster::Error;
+use cluster::rpc::WanServer;
 use gossip::serf::consul;
 use gossip::serf::member::MemberStatus;
 use serde::{Deserialize, Serialize};
-use server::Error;
-use server::rpc::WanServer;
 use state::coordinate::Coordinate;
 
 use crate::Agent;

@@ -10,14 +10,15 @@ use std::time::Duration;
 use acl::Secret;
 use bytes::Bytes;
 use ca::{Certificate, Names, SpiffeId, Subject};
+use cluster::Cluster;
+use cluster::ca::Sign;
+use cluster::rpc::{AUTO_CONFIG, AUTO_ENCRYPT};
 use net::tls::enrolled::IssuedIdentity;
 use net::tls::rpc::Policy;
 use parking_lot::Mutex;
 use prost::Message as _;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use server::ca::Sign;
-use server::rpc::{AUTO_CONFIG, AUTO_ENCRYPT};
 use server::wall_clock;
 use state::ca::Roots;
 use wire::msgpack;
@@ -26,7 +27,7 @@ use super::message::{Config, Grant, Request, Signed};
 use crate::ca::{current, new_request, schedule};
 use crate::pool::resolve_servers;
 use crate::tokens::Tokens;
-use crate::{Agent, Cluster, Settings};
+use crate::{Agent, Settings};
 
 /// In the data directory. It lets an agent restart after its intro token has expired.
 const FILE: &str = "auto-config.json";
@@ -128,7 +129,7 @@ impl Enrollment {
                 self.accept(grant, &key)
             }
             // The intro token may have expired long ago, so it is the last resort.
-            Err(error) if matches!(error, server::Error::Refused(_)) || expiry <= wall_clock().unix_seconds() => {
+            Err(error) if matches!(error, cluster::Error::Refused(_)) || expiry <= wall_clock().unix_seconds() => {
                 self.enroll(&token, known).await.map_err(|second| format!("{error}; {second}"))
             }
             Err(error) => Err(error.to_string()),

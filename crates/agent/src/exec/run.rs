@@ -94,7 +94,7 @@ impl Run {
     }
 
     /// All agents read the job at the same moment, so the leader is asked only if a follower does not have it yet.
-    async fn fetch(&self) -> Result<Option<Arc<Entry>>, server::Error> {
+    async fn fetch(&self) -> Result<Option<Arc<Entry>>, cluster::Error> {
         let query = KvGet(KeyQuery { key: (self.notice.directory() + JOB_KEY).into() });
         let may = self.agent.acting()?;
         for mode in [ReadMode::Stale, ReadMode::Default] {

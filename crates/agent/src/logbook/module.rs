@@ -17,7 +17,7 @@ const MODULES: [(&str, &str); 27] = [
     ("server::leader", "agent.leader"),
     ("server::session", "agent.server"),
     ("server::snapshot", "agent.server.snapshot"),
-    ("server::rpc", "agent.server.rpc"),
+    ("cluster::rpc", "agent.server.rpc"),
     ("server::forward", "agent.server.rpc"),
     ("server", "agent.server"),
     ("replica", "agent.server.raft"),

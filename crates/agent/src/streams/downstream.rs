@@ -3,9 +3,10 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use cluster::Error;
+use cluster::rpc::Call;
 use parking_lot::Mutex;
-use server::rpc::Call;
-use server::{Error, ReadMode};
+use server::ReadMode;
 use state::watch::{Selection, Selector};
 use tokio::sync::oneshot;
 

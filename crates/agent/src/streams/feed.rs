@@ -5,8 +5,9 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster::Error;
 use parking_lot::Mutex;
-use server::{Error, ReadMode, Server};
+use server::{ReadMode, Server};
 use state::Index;
 use state::watch::{Cursor, Selection, Stage};
 use tokio::time::{Instant, interval, sleep_until};

@@ -6,8 +6,8 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+use cluster::Error;
 use parking_lot::Mutex;
-use server::Error;
 use state::Index;
 use state::watch::{Change, Selection, Selector, SelectorMap};
 use tokio::sync::Notify;

@@ -18,16 +18,17 @@ mod upstream;
 use std::time::Duration;
 
 use acl::Secret;
+use cluster::{Cluster, Error};
 use metrics::gauge;
 use parking_lot::Mutex;
-use server::{Error, ReadMode};
+use server::ReadMode;
 use state::watch::{Selection, Selector};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::downstream::answer;
 pub use self::subscription::Subscription;
 pub(crate) use self::upstream::METHOD;
-use crate::{Agent, Cluster};
+use crate::Agent;
 
 /// How often a subscription without changes reports its position and checks its token.
 pub const HEARTBEAT: Duration = Duration::from_secs(5);

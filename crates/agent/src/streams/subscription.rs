@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use acl::{AllowAll, Authorizer};
-use server::{Error, LeaderIndex, ReadMode, Server};
+use cluster::endpoint::LeaderIndex;
+use cluster::{Error, LocalServer};
+use server::ReadMode;
 use state::watch::{Batch, Cursor, Reader, Selection, Source};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -36,7 +38,7 @@ pub struct Subscription {
 }
 
 enum CatchUp {
-    Local(Server, Reader),
+    Local(LocalServer, Reader),
     Remote(Box<Upstream>),
 }
 
@@ -127,7 +129,7 @@ impl Subscription {
         Ok(batch)
     }
 
-    async fn read_local(&mut self, server: &Server, reader: &mut Reader) -> Result<Batch, Error> {
+    async fn read_local(&mut self, server: &LocalServer, reader: &mut Reader) -> Result<Batch, Error> {
         if !self.has_started {
             self.wait_until_current(server).await?;
         }
@@ -161,7 +163,7 @@ impl Subscription {
 
     /// Waits until this server has applied all acknowledged writes. A stale stream does so only if it would otherwise
     /// go back in time.
-    async fn wait_until_current(&self, server: &Server) -> Result<(), Error> {
+    async fn wait_until_current(&self, server: &LocalServer) -> Result<(), Error> {
         let Origin { cluster, mode, .. } = &self.origin;
         if *mode == ReadMode::Stale && server.has_caught_up() && self.cursor.index <= server.state().applied() {
             return Ok(());
@@ -182,21 +184,21 @@ impl Subscription {
     }
 
     /// The token's current permissions. Fails if this server may be too far behind to know them.
-    async fn authorizer(&self, server: &Server) -> Result<Arc<dyn Authorizer>, Error> {
+    async fn authorizer(&self, server: &LocalServer) -> Result<Arc<dyn Authorizer>, Error> {
         if self.origin.mode != ReadMode::Stale && !server.is_leader() && server.last_contact() > LEADERLESS_MAX {
             return Err(Error::NoLeader);
         }
         if server.remote_primary().is_some() {
             Box::pin(server.learn(&self.origin.token)).await;
         }
-        server.authorizer(self.origin.token.expose())
+        Ok(server.authorizer(self.origin.token.expose())?)
     }
 }
 
 /// Checks the selected prefixes unless these permissions are the `checked` ones. The scope cannot tell when to check,
 /// because it is the same for `read` and `list`.
 fn authorize_listing(
-    server: &Server,
+    server: &LocalServer,
     selection: &Selection,
     may: &Arc<dyn Authorizer>,
     checked: &mut Option<Arc<dyn Authorizer>>,

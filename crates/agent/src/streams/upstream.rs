@@ -7,15 +7,15 @@
 use std::time::Duration;
 
 use acl::Secret;
+use cluster::remote_address;
+use cluster::rpc::RetryWindow;
+use cluster::{Cluster, Error};
 use serde::{Deserialize, Serialize};
-use server::rpc::RetryWindow;
-use server::{Error, ReadMode};
+use server::ReadMode;
 use state::watch::{Batch, Cursor, Selector};
 use wire::msgpack;
 
 use super::{HEARTBEAT, Origin, UNSUPPORTED};
-use crate::Cluster;
-use crate::cluster::remote_address;
 
 pub(crate) const METHOD: &str = "Curule.Watch";
 /// How long a call may take, beyond the time that the server waits for changes or for a leader.
@@ -153,7 +153,7 @@ pub(super) fn explain_unsupported(error: Error) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use server::Error;
+    use cluster::Error;
 
     use super::{UNSUPPORTED, explain_unsupported};
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use acl::{Need, Resource};
 use agent::LeafRequest;
+use cluster::ca::{ConfigurationGet, ConfigurationSet, STATE_IS_READ_ONLY};
 use http::header::HeaderName;
-use server::ca::{ConfigurationGet, ConfigurationSet, STATE_IS_READ_ONLY};
 use state::ca::{CaRoots, Config};
 
 use crate::Api;

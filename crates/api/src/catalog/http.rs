@@ -1,7 +1,7 @@
 //! `/v1/catalog`.
 
 use bytes::Bytes;
-use server::rpc::FilteredServices;
+use cluster::rpc::FilteredServices;
 use state::Command;
 use state::catalog::{
     CatalogGatewayServices, CatalogListNodes, CatalogNodeServiceList, CatalogNodeServices, CatalogServiceNodes,

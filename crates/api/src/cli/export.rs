@@ -7,8 +7,8 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use agent::export::Registrations;
+use export::{Exported, Release, Report, StoppedServer};
 use go::flags::{Flag, Kind};
-use server::export::{Exported, Release, Report, StoppedServer};
 
 use crate::cli::{Command, Exit, Invocation, text};
 

@@ -1,9 +1,9 @@
 //! `operator feature`: lists, reads and sets feature gates.
 
+use cluster::endpoint::FeatureGateChange;
 use go::flags::{self, Flag, Kind};
 use go::quote;
 use serde_json::json;
-use server::endpoint::FeatureGateChange;
 use state::feature_gate::{FeatureGate, UNINITIALIZED};
 
 use super::http::{ALL, ONE, UNINITIALIZED_HEADER};

@@ -1,8 +1,8 @@
 //! `/v1/operator/features` and `/v1/operator/feature/<name>`.
 
+use cluster::endpoint::FeatureGateSet;
 use http::{HeaderName, Method, StatusCode};
 use serde::Deserialize;
-use server::endpoint::FeatureGateSet;
 use state::Index;
 use state::feature_gate::{FeatureGateGet, UNINITIALIZED};
 

@@ -3,9 +3,9 @@
 use std::borrow::Cow;
 use std::fmt;
 
+use cluster::limits::Exceeded;
 use http::StatusCode;
 use http::header::{HeaderName, HeaderValue};
-use server::limits::Exceeded;
 
 /// An error response. Its body is the bare text, without a newline.
 #[derive(Debug)]
@@ -77,14 +77,14 @@ impl From<state::Error> for Failure {
     }
 }
 
-impl From<server::Error> for Failure {
-    fn from(error: server::Error) -> Self {
+impl From<cluster::Error> for Failure {
+    fn from(error: cluster::Error) -> Self {
         match error {
-            server::Error::Refused(error) => error.into(),
-            server::Error::RateLimited(Exceeded::Leader) => {
+            cluster::Error::Refused(error) => error.into(),
+            cluster::Error::RateLimited(Exceeded::Leader) => {
                 Failure::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
             }
-            server::Error::Busy | server::Error::RateLimited(_) => {
+            cluster::Error::Busy | cluster::Error::RateLimited(_) => {
                 Failure::new(StatusCode::TOO_MANY_REQUESTS, error.to_string())
             }
             other => Failure::internal(other.to_string()),

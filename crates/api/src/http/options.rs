@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use agent::CacheControl;
+use cluster::CacheControl;
 use http::StatusCode;
 use server::{ReadMode, ReadOptions};
 use state::Index;

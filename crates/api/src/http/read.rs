@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use agent::{CacheControl, Cached, Cluster, Read};
 use bytes::Bytes;
+use cluster::rpc::RpcQuery;
+use cluster::{CacheControl, Cached, Cluster, Read};
 use http::HeaderMap;
 use http::header::{HeaderName, HeaderValue};
 use serde::Serialize;
-use server::rpc::RpcQuery;
 use server::{AnyAnswer, CacheableResult, Encoded, QueryMeta, QueryResult, ReadMode, ReadOptions, ResponseCache};
 use state::catalog::WanAddress;
 
@@ -86,7 +86,7 @@ impl Served<'_> {
         &self,
         read: Read<'_>,
         control: &CacheControl,
-    ) -> Result<(CacheableResult, Option<Duration>), server::Error> {
+    ) -> Result<(CacheableResult, Option<Duration>), cluster::Error> {
         if self.cluster.server().is_some() {
             // Our own state is newer than any cache, and needs no leader.
             let options = &ReadOptions { mode: ReadMode::Stale, ..read.options.clone() };

@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use acl::{Access, Authorizer, Need, Resource};
-use agent::Cluster;
+use cluster::Cluster;
 use foldhash::HashMap;
 use http::Method;
 use metrics::{Histogram, histogram};

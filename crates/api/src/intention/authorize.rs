@@ -4,8 +4,8 @@
 //! caller has verified the client's certificate; only the name in it matters here.
 
 use acl::{Need, Resource};
-use agent::{CacheControl, Cached};
 use ca::{SpiffeId, Subject};
+use cluster::{CacheControl, Cached};
 use serde::{Deserialize, Serialize};
 use server::{ReadMode, ReadOptions};
 use state::intention::{Decision, IntentionMatch, is_default_tenant};

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use export::{Release, values_at};
 use serde_json::Value;
-use server::export::{Release, values_at};
 
 use super::findings::{Findings, some_of};
 use super::survey::{Survey, is_server, text};

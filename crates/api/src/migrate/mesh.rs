@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use export::{Release, values_at};
 use serde_json::Value;
-use server::export::{Release, values_at};
 use state::config_entry::Entry;
 use xds::plan::HARMLESS_EXTENSIONS;
 use xds::{ENVOY_MIN, Version};

@@ -2,8 +2,8 @@
 
 use acl::rules::Syntax;
 use acl::{DefaultPolicy, Grants, Named, Need, Resource, Rules};
+use export::values_at;
 use serde_json::Value;
-use server::export::values_at;
 
 use super::survey::text;
 

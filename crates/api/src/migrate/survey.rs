@@ -5,10 +5,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use export::{Release, values_at};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
-use server::export::{Release, values_at};
 
 use super::permissions;
 use crate::cli::client::{Client, Failure, Path, Request};

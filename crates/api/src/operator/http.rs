@@ -5,12 +5,13 @@ mod keyring;
 use std::collections::BTreeMap;
 
 use acl::{Access, Need, Resource};
+use cluster::MirrorList;
+use cluster::endpoint::{RaftConfiguration, Transferred};
+use cluster::rpc::Methods;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
-use server::endpoint::{RaftConfiguration, Transferred};
+use server::ReadMode;
 use server::leader::{CuruleReport, ServerReport};
-use server::rpc::Methods;
-use server::{MirrorList, ReadMode};
 use state::autopilot::{AutopilotGet, AutopilotSetConfigRequest, Config};
 use state::catalog::NodesQuery;
 use state::usage::{OperatorUsage, ServiceUsage};

@@ -1,11 +1,11 @@
 //! `/v1/query`.
 
-use agent::Cached;
 use bytes::Bytes;
+use cluster::Cached;
+use cluster::rpc::RpcQuery;
 use http::{Method, StatusCode};
 use rand::seq::SliceRandom;
 use serde::Serialize;
-use server::rpc::RpcQuery;
 use server::{ReadMode, ReadOptions};
 use state::catalog::{CheckServiceNode, WanAddress};
 use state::coordinate::Source;

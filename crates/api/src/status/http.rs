@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use server::ChangeTimesOf;
+use cluster::endpoint::ChangeTimesOf;
 use wire::time::GoTime;
 
 use crate::Api;

@@ -71,7 +71,7 @@ impl EventWriter {
         let _ = chunks.try_send(Ok(format!("event: error\ndata: {data}\n\n").into()));
     }
 
-    async fn follow(&mut self, subscription: &mut Subscription, mut batch: Batch) -> server::Error {
+    async fn follow(&mut self, subscription: &mut Subscription, mut batch: Batch) -> cluster::Error {
         loop {
             self.write_batch(batch).await;
             let mut next = pin!(subscription.next());

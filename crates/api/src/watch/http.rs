@@ -146,7 +146,7 @@ fn read_body(body: &[u8], add: AddSelector<'_>) -> Result<(), String> {
     Ok(())
 }
 
-pub(super) fn failure(error: server::Error) -> Failure {
+pub(super) fn failure(error: cluster::Error) -> Failure {
     let failure = Failure::from(error);
     match &*failure.text {
         TOO_MANY => Failure { status: StatusCode::TOO_MANY_REQUESTS, ..failure },

@@ -12,8 +12,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use acl::Authorizer;
-use agent::{CacheControl, Cluster};
-use server::rpc::RpcQuery;
+use cluster::rpc::RpcQuery;
+use cluster::{CacheControl, Cluster};
 use server::{QueryResult, ReadOptions};
 use state::catalog::WanAddress;
 use state::prepared_query::{Executed, PreparedQueryExecute};
@@ -131,15 +131,15 @@ impl Fetched {
     }
 }
 
-fn known<Q: RpcQuery>(read: Result<QueryResult<Q::Answer>, server::Error>) -> Known {
+fn known<Q: RpcQuery>(read: Result<QueryResult<Q::Answer>, cluster::Error>) -> Known {
     let found: Result<Found<Q::Answer>, Error> = match read {
         Ok(answer) => {
             crate::serve::count_if_stale(answer.meta.last_contact);
             Ok(Found::new(answer.meta.index, answer.answer))
         }
-        Err(server::Error::Refused(error)) => Err(error),
+        Err(cluster::Error::Refused(error)) => Err(error),
         // Compat: an unknown datacenter results in NXDOMAIN.
-        Err(error @ server::Error::NoPath) => Err(Error::not_found(error.to_string())),
+        Err(error @ cluster::Error::NoPath) => Err(Error::not_found(error.to_string())),
         Err(error) => Err(Error::failed(error.to_string())),
     };
     Arc::new(found)

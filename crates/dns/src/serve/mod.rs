@@ -18,10 +18,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use acl::Authorizer;
-use agent::{CacheControl, Cluster};
 use arc_swap::ArcSwap;
+use cluster::{CacheControl, Cluster};
 use domain::base::Message;
-use server::{ReadMode, ReadOptions, Server};
+use server::{ReadMode, ReadOptions};
 use state::State;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
@@ -146,7 +146,7 @@ impl Responder {
 
     /// Whether the state is complete. After a restart it may lack entries until there is a leader again.
     fn is_loaded(&self) -> bool {
-        self.sources.cluster.as_ref().and_then(Cluster::server).is_none_or(Server::has_caught_up)
+        self.sources.cluster.as_ref().and_then(Cluster::server).is_none_or(|server| server.has_caught_up())
     }
 
     /// Records metrics for a reply and writes the request log.

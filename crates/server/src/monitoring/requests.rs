@@ -1,18 +1,7 @@
-//! Metrics about the queries, commands and RPC methods that this server executes.
-//!
-//! Invariants: frequent requests look up no metric by name, unless `consul.rpc.server.call` is turned on.
+//! Metrics about the queries and commands that this server executes.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Instant;
-
-use metrics::{Counter, Histogram, Label, counter, histogram};
-use net::meter::millis;
+use metrics::{Counter, Histogram, counter, histogram};
 use state::Command;
-
-use crate::{ReadMode, ReadOptions, Server};
-
-/// The timer of all methods. Filters block it by default, since it has many series.
-pub const RPC_CALL_METRIC: &str = "consul.rpc.server.call";
 
 pub(crate) struct RequestMeter {
     pub queries: Counter,
@@ -23,7 +12,6 @@ pub(crate) struct RequestMeter {
     kv: Histogram,
     session: Histogram,
     txn: Histogram,
-    pub times_all_calls: AtomicBool,
 }
 
 impl Default for RequestMeter {
@@ -37,13 +25,12 @@ impl Default for RequestMeter {
             kv: histogram!("consul.kvs.apply"),
             session: histogram!("consul.session.apply"),
             txn: histogram!("consul.txn.apply"),
-            times_all_calls: AtomicBool::new(false),
         }
     }
 }
 
 impl RequestMeter {
-    /// The timer of a frequent command. The others are in [`timer_name`].
+    /// The timer of a frequent command.
     pub(crate) fn timer(&self, command: &Command) -> Option<&Histogram> {
         match command {
             Command::Register(_) => Some(&self.register),
@@ -53,108 +40,5 @@ impl RequestMeter {
             Command::Txn(_) => Some(&self.txn),
             _ => None,
         }
-    }
-}
-
-#[inline]
-fn timer_name(method: &str) -> Option<&'static str> {
-    Some(match method {
-        "ACL.AuthMethodDelete" => "consul.acl.authmethod.delete",
-        "ACL.AuthMethodSet" => "consul.acl.authmethod.upsert",
-        "ACL.BindingRuleDelete" => "consul.acl.bindingrule.delete",
-        "ACL.BindingRuleSet" => "consul.acl.bindingrule.upsert",
-        "ACL.Login" => "consul.acl.login",
-        "ACL.Logout" => "consul.acl.logout",
-        "ACL.PolicyDelete" => "consul.acl.policy.delete",
-        "ACL.PolicySet" => "consul.acl.policy.upsert",
-        "ACL.RoleDelete" => "consul.acl.role.delete",
-        "ACL.RoleSet" => "consul.acl.role.upsert",
-        "ACL.TokenClone" => "consul.acl.token.clone",
-        "ACL.TokenDelete" => "consul.acl.token.delete",
-        "ACL.TokenSet" => "consul.acl.token.upsert",
-        "ConfigEntry.Apply" => "consul.config_entry.apply",
-        "ConfigEntry.Delete" => "consul.config_entry.delete",
-        "ConfigEntry.Get" => "consul.config_entry.get",
-        "ConfigEntry.List" => "consul.config_entry.list",
-        "ConfigEntry.ListAll" => "consul.config_entry.listAll",
-        "ConfigEntry.ResolveServiceConfig" => "consul.config_entry.resolve_service_config",
-        "DiscoveryChain.Get" => "consul.discovery_chain.get",
-        "Intention.Apply" => "consul.intention.apply",
-        "PreparedQuery.Apply" => "consul.prepared-query.apply",
-        "PreparedQuery.Execute" => "consul.prepared-query.execute",
-        "PreparedQuery.ExecuteRemote" => "consul.prepared-query.execute_remote",
-        "PreparedQuery.Explain" => "consul.prepared-query.explain",
-        "Txn.Read" => "consul.txn.read",
-        _ => return None,
-    })
-}
-
-/// Times a call until it is dropped. Boxed, because parked queries hold it and most have no timer.
-pub(crate) struct CallTimer(Option<Box<Call>>);
-
-struct Call {
-    name: Option<&'static str>,
-    /// For [`RPC_CALL_METRIC`], if it is on.
-    labels: Option<Vec<Label>>,
-    errored: bool,
-    started: Instant,
-}
-
-impl CallTimer {
-    /// A call that ends without this counts as an error.
-    pub(crate) fn succeeded(self) {
-        if let Some(mut call) = self.0 {
-            call.errored = false;
-        }
-    }
-}
-
-impl Drop for Call {
-    fn drop(&mut self) {
-        let took = millis(self.started.elapsed());
-        if let Some(name) = self.name {
-            histogram!(name).record(took);
-        }
-        if let Some(mut labels) = self.labels.take() {
-            labels.insert(1, flag("errored", self.errored));
-            histogram!(RPC_CALL_METRIC, labels).record(took);
-        }
-    }
-}
-
-fn flag(name: &'static str, value: bool) -> Label {
-    Label::new(name, if value { "true" } else { "false" })
-}
-
-impl Server {
-    /// Turns [`RPC_CALL_METRIC`] on or off.
-    pub fn time_all_calls(&self, on: bool) {
-        self.shared.meters.requests.times_all_calls.store(on, Ordering::Relaxed);
-    }
-
-    /// Starts the timers of a method. `read` has the options of a query.
-    #[inline]
-    pub(crate) fn time_call(&self, method: Option<&'static str>, read: Option<&ReadOptions>) -> CallTimer {
-        let name = method.and_then(timer_name);
-        let times_all = self.shared.meters.requests.times_all_calls.load(Ordering::Relaxed);
-        let labels = method.filter(|_| times_all).map(|method| self.call_labels(method, read));
-        let is_timed = name.is_some() || labels.is_some();
-        CallTimer(is_timed.then(|| Box::new(Call { name, labels, errored: true, started: Instant::now() })))
-    }
-
-    fn call_labels(&self, method: &'static str, read: Option<&ReadOptions>) -> Vec<Label> {
-        let mut labels = vec![
-            Label::new("method", method),
-            Label::new("request_type", if read.is_some() { "read" } else { "write" }),
-            Label::new("rpc_type", "net/rpc"),
-            flag("leader", self.is_leader()),
-        ];
-        if let Some(read) = read {
-            labels.push(flag("allow_stale", read.mode == ReadMode::Stale));
-            labels.push(flag("blocking", !read.min_index.is_zero()));
-        }
-        labels.push(Label::new("target_datacenter", self.shared.config.datacenter.clone()));
-        labels.push(Label::new("locality", "local"));
-        labels
     }
 }

@@ -21,27 +21,38 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("disk", &["replica", "state", "wire"]),
     ("net", &["go", "gossip", "wire"]),
     ("discover", &["net", "wire"]),
-    ("server", &["go", "acl", "ca", "discover", "disk", "filter", "net", "replica", "state", "wire"]),
-    ("agent", &["go", "acl", "ca", "discover", "filter", "gossip", "net", "server", "state", "wire"]),
+    ("server", &["go", "acl", "disk", "net", "replica", "state", "wire"]),
+    ("cluster", &["go", "acl", "ca", "discover", "disk", "filter", "net", "replica", "server", "state", "wire"]),
+    ("export", &["acl", "ca", "cluster", "disk", "replica", "server", "state", "wire"]),
+    (
+        "agent",
+        &["go", "acl", "ca", "cluster", "export", "discover", "filter", "gossip", "net", "server", "state", "wire"],
+    ),
     // Interfaces.
     ("ui", &[]),
-    ("api", &["go", "acl", "ca", "agent", "discover", "filter", "hcl", "net", "server", "state", "ui", "wire", "xds"]),
-    ("dns", &["acl", "agent", "net", "server", "state", "wire"]),
-    ("ads", &["acl", "agent", "net", "server", "state", "wire", "xds"]),
+    (
+        "api",
+        &[
+            "go", "acl", "ca", "agent", "cluster", "export", "discover", "filter", "hcl", "net", "server", "state",
+            "ui", "wire", "xds",
+        ],
+    ),
+    ("dns", &["acl", "agent", "cluster", "net", "server", "state", "wire"]),
+    ("ads", &["acl", "agent", "cluster", "net", "server", "state", "wire", "xds"]),
     // Assembly.
     ("config", &["go", "acl", "hcl", "wire"]),
     (
         "curule",
         &[
-            "go", "acl", "ads", "ca", "agent", "api", "config", "discover", "dns", "gossip", "net", "server", "state",
-            "wire", "xds",
+            "go", "acl", "ads", "ca", "agent", "api", "cluster", "config", "discover", "dns", "gossip", "net",
+            "server", "state", "wire", "xds",
         ],
     ),
 ];
 
 /// The crates for tests and measurements. Crates that ship may use them only in their tests.
 const TEST_CRATES: &[(&str, &[&str])] = &[
-    ("bench", &["agent", "api", "gossip", "net", "server", "state", "wire"]),
+    ("bench", &["agent", "api", "cluster", "gossip", "net", "server", "state", "wire"]),
     // It uses no crate of ours, so that it tests Consul in the same way.
     ("conformance", &[]),
     (

@@ -1,7 +1,7 @@
 //! `/v1/acl/auth-method` and `/v1/acl/binding-rule`, with their lists.
 
+use cluster::endpoint::{AuthMethodDelete, AuthMethodSet, BindingRuleDelete, BindingRuleSet};
 use http::Method;
-use server::endpoint::{AuthMethodDelete, AuthMethodSet, BindingRuleDelete, BindingRuleSet};
 use state::acl::{AuthMethod, AuthMethodList, AuthMethodRead, BindingRule, BindingRuleList, BindingRuleRead};
 
 use super::{decoded, delete, id_below, one, refuse, run};

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use acl::{Denied, Need, Resource, Secret};
+use cluster::endpoint::LegacyApply;
 use http::StatusCode;
 use http::header::HeaderName;
 use serde::{Deserialize, Serialize};
-use server::endpoint::LegacyApply;
 use server::{ReadMode, ReadOptions, wall_clock};
 use state::acl::{CLIENT, DELETE, LegacyToken, SET, Token, TokenAnswer, TokenBatchRead, TokenList, TokenRead};
 

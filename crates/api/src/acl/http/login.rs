@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use acl::{Authorizer, ForwardedToken, Secret};
+use cluster::endpoint::{BootstrapTokens, Login, LoginParams, Logout};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
-use server::endpoint::{BootstrapTokens, Login, LoginParams, Logout};
 use state::acl::Token;
 
 use crate::Api;
@@ -60,7 +60,7 @@ pub(super) async fn logout(api: &Api, caller: &Caller) -> Result<Reply, Failure>
         return Err(Failure::new(StatusCode::UNAUTHORIZED, "Supplied token does not exist"));
     }
     caller.cluster(api).run(&Logout {}, &caller.may).await.map_err(|error| match error {
-        server::Error::Refused(state::Error::NotFound(text)) => Failure::new(StatusCode::FORBIDDEN, text),
+        cluster::Error::Refused(state::Error::NotFound(text)) => Failure::new(StatusCode::FORBIDDEN, text),
         error => error.into(),
     })?;
     Ok(Reply::json(&true))

@@ -12,10 +12,10 @@ mod role;
 mod template;
 mod token;
 
+use cluster::endpoint::Endpoint;
+use cluster::rpc::RpcQuery;
 use http::{Method, StatusCode};
 use serde::de::DeserializeOwned;
-use server::endpoint::Endpoint;
-use server::rpc::RpcQuery;
 
 use crate::Api;
 use crate::http::{
@@ -138,7 +138,7 @@ async fn decoded<T: DeserializeOwned>(req: &mut Request, what: &str) -> Result<T
 async fn run<E: Endpoint>(api: &Api, caller: &Caller, request: &E) -> Result<E::Answer, Failure> {
     // Compat: on writes, a missing object is a 403, not a 404.
     let refused = |error| match error {
-        server::Error::Refused(state::Error::NotFound(text)) => Failure::new(StatusCode::FORBIDDEN, text),
+        cluster::Error::Refused(state::Error::NotFound(text)) => Failure::new(StatusCode::FORBIDDEN, text),
         error => error.into(),
     };
     caller.cluster(api).run(request, &caller.may).await.map_err(refused)
@@ -148,7 +148,7 @@ async fn run<E: Endpoint>(api: &Api, caller: &Caller, request: &E) -> Result<E::
 async fn delete<E: Endpoint>(api: &Api, caller: &Caller, request: &E, what: &str) -> Result<Reply, Failure> {
     match caller.cluster(api).run(request, &caller.may).await {
         Ok(_) => Ok(Reply::json(&true)),
-        Err(server::Error::Refused(state::Error::NotFound(_))) => {
+        Err(cluster::Error::Refused(state::Error::NotFound(_))) => {
             Err(Failure::not_found(format!("Cannot find {what} to delete")))
         }
         Err(error) => Err(error.into()),

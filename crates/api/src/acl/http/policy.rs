@@ -1,7 +1,7 @@
 //! `/v1/acl/policies` and `/v1/acl/policy`.
 
+use cluster::endpoint::{PolicyDelete, PolicySet};
 use http::Method;
-use server::endpoint::{PolicyDelete, PolicySet};
 use state::acl::{Policy, PolicyList, PolicyRead};
 
 use super::{decoded, delete, id_below, one, refuse, run};

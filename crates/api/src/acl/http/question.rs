@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use acl::{DefaultPolicy, Grants, Named, Need, Resource, Rules};
+use cluster::endpoint::{AuthorizationRequest, Authorize, Explain, Explained, ReplicationStatus};
 use http::{Method, StatusCode};
-use server::endpoint::{AuthorizationRequest, Authorize, Explain, Explained, ReplicationStatus};
 
 use crate::Api;
 use crate::http::{Caller, Decides, Failure, Reply, Request, decode, read_options};
@@ -47,7 +47,7 @@ pub(super) async fn explain(api: &Api, req: &mut Request, caller: &Caller) -> Re
     }
     let request = Explain { accessor_id: param("accessor"), wanted };
     let explained = caller.cluster(api).run(&request, &caller.may).await.map_err(|error| match error {
-        server::Error::Refused(state::Error::NotFound(text)) => Failure::new(StatusCode::NOT_FOUND, text),
+        cluster::Error::Refused(state::Error::NotFound(text)) => Failure::new(StatusCode::NOT_FOUND, text),
         error => error.into(),
     })?;
     Ok(Reply::json(&explained))

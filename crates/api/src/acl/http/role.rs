@@ -1,7 +1,7 @@
 //! `/v1/acl/roles` and `/v1/acl/role`.
 
+use cluster::endpoint::{RoleDelete, RoleSet};
 use http::Method;
-use server::endpoint::{RoleDelete, RoleSet};
 use state::acl::{Role, RoleList, RoleRead};
 
 use super::{decoded, delete, id_below, one, refuse, run};

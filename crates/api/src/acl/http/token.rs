@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use acl::Secret;
 use agent::OwnToken;
+use cluster::endpoint::{TokenClone, TokenDelete, TokenSet};
 use http::{Method, StatusCode};
 use serde::{Deserialize, Serialize};
-use server::endpoint::{TokenClone, TokenDelete, TokenSet};
 use server::wall_clock;
 use state::acl::{Policy, Role, Token, TokenAnswer, TokenList, TokenRead};
 

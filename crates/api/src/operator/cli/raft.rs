@@ -1,8 +1,8 @@
 //! `operator raft`: lists the servers in the Raft configuration, removes one, and transfers leadership.
 
+use cluster::endpoint::{RaftConfiguration, Transferred};
 use go::flags::{Flag, Kind};
 use go::quote;
-use server::endpoint::{RaftConfiguration, Transferred};
 
 use crate::cli::client::{CLIENT, Request, SERVER};
 use crate::cli::text::columns;

@@ -81,7 +81,7 @@ fn a_caller_without_an_agent_certificate_can_only_ask_for_one() {
     let is_let_in =
         || runtime.block_on(async { pool().call(address, "Status.Ping", vec![0x80], WAIT_TIMEOUT).await }).is_ok();
     let signed = enroll("AutoEncrypt.Sign", json!({"CSR": request, "Token": ROOT})).unwrap();
-    let issued: state::ca::IssuedCert = server::rpc::Fields::decode(&signed).unwrap().get("IssuedCert").unwrap();
+    let issued: state::ca::IssuedCert = cluster::rpc::Fields::decode(&signed).unwrap().get("IssuedCert").unwrap();
     identity.set(&issued.cert_pem, key.pem().expose()).unwrap();
     wait_until("an agent is let in", is_let_in);
     let _raft = runtime.block_on(async { pool().raft(address).await });

@@ -1,0 +1,141 @@
+//! The certificate authority of a running server. Only the leader signs certificates and changes the authority.
+//!
+//! Invariants: the replicated state is the only record of the authority, so a new leader signs at once. Signing never
+//! waits for a change of the authority.
+//!
+//! `change` computes the next authority, `upkeep` decides when, `provider` has the keys, `endpoint` the RPC methods.
+//! This is not a task in `replica::leader`, because it generates keys and waits for Vault and for other datacenters.
+
+mod built_in;
+mod change;
+mod endpoint;
+mod keys;
+mod limit;
+mod provider;
+mod upkeep;
+mod vault;
+
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use acl::{AllowAll, Authorizer, Secret};
+use parking_lot::Mutex;
+use server::{QueryResult, ReadMode, ReadOptions};
+use state::ca::{CaRoots, Config, Roots};
+use state::{Index, Level, ReadSet};
+use tokio::sync::Notify;
+
+pub use self::endpoint::{ConfigurationGet, ConfigurationSet, STATE_IS_READ_ONLY, Sign, SignIntermediate};
+pub use self::keys::generate_key;
+pub use self::limit::{RATE_LIMITED, is_rate_limited};
+use crate::{Cluster, Error, LocalServer};
+
+/// How long a request waits for the first root of a new cluster.
+const FIRST_ROOT_WAIT: Duration = Duration::from_secs(3);
+
+/// The authority's part of a server's configuration.
+pub struct CaSettings {
+    /// Used only while the state has no configuration.
+    pub initial: Config,
+    /// The DNS domain, which is part of the name in servers' certificates.
+    pub domain: String,
+    /// The directories from which credentials for Vault may be read (`token_dirs`). Empty for the default ones.
+    pub token_dirs: Vec<PathBuf>,
+    /// The current token for requests to the primary datacenter.
+    pub replication_token: Box<dyn Fn() -> Secret + Send + Sync>,
+}
+
+/// What a server keeps about the authority outside the replicated state.
+#[derive(Default)]
+pub(crate) struct Ca {
+    settings: OnceLock<CaSettings>,
+    /// Held from reading the authority until its replacement is stored.
+    changing: tokio::sync::Mutex<()>,
+    /// Makes the leader check the authority now.
+    pub(crate) check: Notify,
+    /// The session of the stored configuration, if that uses Vault.
+    vault: Mutex<Option<Arc<vault::Vault>>>,
+    limiter: limit::Limiter,
+}
+
+impl LocalServer {
+    /// Call this once, before the server answers requests, and then run [`Server::maintain_ca`].
+    pub fn configure_ca(&self, settings: CaSettings) {
+        assert!(self.parts.ca.settings.set(settings).is_ok(), "the CA is configured once");
+    }
+
+    /// Whether the service mesh is on, which is the default.
+    #[must_use]
+    pub fn connect_enabled(&self) -> bool {
+        self.require_connect().is_ok()
+    }
+
+    /// Fails if the service mesh is off.
+    pub fn require_connect(&self) -> Result<(), Error> {
+        Ok(self.state().require_mesh()?)
+    }
+
+    /// Fails if the service mesh is off. In a new cluster, waits briefly for the first root.
+    pub async fn await_ca(&self) -> Result<(), Error> {
+        self.require_connect()?;
+        if self.is_leader() {
+            self.require_level(Level::MESH).await?;
+        }
+        let (state, mut seen) = (self.state(), ReadSet::default());
+        if state.trust_domain(&mut seen).is_none() && self.ca_settings().is_ok() {
+            let registration = self.watch(&seen, &state);
+            drop(state);
+            // If the root does not come, the request itself reports that.
+            let _ = tokio::time::timeout(FIRST_ROOT_WAIT, registration.touched()).await;
+        }
+        Ok(())
+    }
+
+    /// The roots in this server's state. They are public, so no token is looked up.
+    pub(crate) async fn ca_roots(&self, options: &ReadOptions) -> Result<QueryResult<Roots>, Error> {
+        self.await_ca().await?;
+        let may: Arc<dyn Authorizer> = Arc::new(AllowAll);
+        self.read(&CaRoots {}, options, &may).await
+    }
+
+    fn ca_settings(&self) -> Result<&CaSettings, Error> {
+        self.parts.ca.settings.get().ok_or_else(|| refused("CA has not finished initializing"))
+    }
+
+    /// The stored configuration, or else the one that the authority will begin with.
+    fn ca_config(&self) -> Result<Config, Error> {
+        self.state().ca().config.clone().map_or_else(|| Ok(self.ca_settings()?.initial.clone()), Ok)
+    }
+}
+
+impl From<ca::Error> for Error {
+    fn from(error: ca::Error) -> Self {
+        Error::Refused(error.into())
+    }
+}
+
+fn refused(text: impl Into<String>) -> Error {
+    Error::Refused(state::Error::failed(text.into()))
+}
+
+fn unix_now() -> i64 {
+    server::wall_clock().unix_seconds()
+}
+
+impl Cluster {
+    /// Call this before reading [`CaRoots`]. On a server, it does what the RPC method does for other agents.
+    pub async fn await_ca(&self) -> Result<(), Error> {
+        match self.server() {
+            Some(server) => server.await_ca().await,
+            None => Ok(()),
+        }
+    }
+
+    /// The roots of any server, once their index is above `known`.
+    pub async fn roots(&self, known: Index) -> Result<QueryResult<Roots>, Error> {
+        self.await_ca().await?;
+        let options = ReadOptions::blocking(known, None, ReadMode::Stale, &mut rand::rng());
+        self.read(&CaRoots {}, &options, &(Arc::new(AllowAll) as Arc<dyn Authorizer>)).await
+    }
+}

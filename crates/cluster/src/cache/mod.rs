@@ -1,0 +1,352 @@
+//! A client agent's cache of server responses: for `?cached`, and for DNS with `dns_config.use_cache`.
+//!
+//! There are two modes, as in Consul (Consul documentation, "Agent Caching"). Most responses are refreshed in
+//! the background by a blocking query, so that they are up to date while a server can be reached. Executed prepared
+//! queries are fetched only on request, and `Cache-Control` says how old they may be.
+//!
+//! Invariants: a response is served only to the token that it was fetched with, and only while that token has the same
+//! permissions (this agent learns of changes within `acl.token_ttl`); a query that the servers reject is evicted
+//! immediately.
+//! Not here: servers. They answer from their own state, which is never older than this cache.
+
+mod shelf;
+
+use std::sync::{Arc, Once};
+use std::time::Duration;
+
+use acl::{Authorizer, Secret};
+use parking_lot::Mutex;
+use rand::Rng;
+use server::{AnyAnswer, QueryResult, ReadMode, ReadOptions};
+use state::Index;
+use tokio::sync::watch;
+use tokio::task::AbortHandle;
+use tokio::time::Instant;
+
+use self::shelf::{BoundedEntries, CachedResponse, Key};
+use crate::limits::Bucket;
+use crate::rpc::{AnyRpcQuery, unpack};
+use crate::{Cluster, Error};
+
+/// Each entry may keep a blocking query open, and a server accepts a limited number of them.
+const ENTRIES_MAX: usize = 1024;
+const BYTES_MAX: usize = 64 << 20;
+/// How long a query in the background blocks. Servers answer sooner if something changes.
+const REFRESH_WAIT: Duration = Duration::from_secs(600);
+/// The pause after a first failure, roughly. Each further failure doubles it.
+const RETRY_MIN: Duration = Duration::from_millis(250);
+/// The longest pause, so that a server that is back is noticed soon.
+const RETRY_MAX: Duration = Duration::from_secs(8);
+/// How often unused entries are dropped.
+const SWEEP: Duration = Duration::from_secs(600);
+/// If a blocking query returns unchanged data sooner than this, the next one waits as after a failure.
+const TOO_SOON: Duration = Duration::from_secs(1);
+
+/// The `Cache-Control` directives of a request. They do not apply to entries that are refreshed in the background.
+#[derive(Debug, Clone, Default)]
+pub struct CacheControl {
+    /// Ask the servers if the answer is older.
+    pub max_age: Option<Duration>,
+    /// Always ask the servers.
+    pub must_revalidate: bool,
+    /// If the servers are unreachable, accept a cached response up to this age.
+    pub stale_if_error: Option<Duration>,
+}
+
+/// An answer that may come from the cache.
+#[derive(Debug)]
+pub struct Cached<A> {
+    pub answer: QueryResult<A>,
+    /// The age of an answer from the cache; `None` if the servers were asked.
+    pub age: Option<Duration>,
+}
+
+/// The background task of an entry, and the channel that announces its changes.
+#[derive(Debug)]
+struct EntryTask {
+    news: watch::Sender<EntryUpdate>,
+    /// Refreshes the answer; ends with the entry.
+    refreshing: Option<AbortHandle>,
+}
+
+impl Drop for EntryTask {
+    fn drop(&mut self) {
+        if let Some(refreshing) = &self.refreshing {
+            refreshing.abort();
+        }
+    }
+}
+
+/// Sent to readers that wait for an entry.
+#[derive(Debug, Clone, Default)]
+enum EntryUpdate {
+    #[default]
+    Stored,
+    /// The entry was evicted: its response is too large, or the cache was full.
+    Dropped,
+    /// There is no answer, and the entry is gone.
+    Failed(Error),
+}
+
+/// The response cache. Clones share the same entries.
+#[derive(Debug, Clone)]
+pub struct ReadCache {
+    /// A mutex, since each access is a look-up or a short change.
+    shelf: Arc<Mutex<BoundedEntries<EntryTask>>>,
+    /// Starts the task that drops old entries.
+    sweeper: Arc<Once>,
+}
+
+impl Default for ReadCache {
+    fn default() -> Self {
+        ReadCache {
+            shelf: Arc::new(Mutex::new(BoundedEntries::new(ENTRIES_MAX, BYTES_MAX))),
+            sweeper: Arc::new(Once::new()),
+        }
+    }
+}
+
+/// One read through the cache.
+pub(crate) struct CacheRead<'a> {
+    pub query: &'a dyn AnyRpcQuery,
+    pub options: &'a ReadOptions,
+    pub may: &'a Arc<dyn Authorizer>,
+    /// Identifies the token's permissions: the number changes when they change.
+    pub rights: Option<u64>,
+    /// The `?filter=` expression: each filter has its own entry.
+    pub filter: &'a str,
+    pub control: &'a CacheControl,
+}
+
+impl CacheRead<'_> {
+    fn key(&self, datacenter: &str) -> Result<Key, Error> {
+        let query = self.query.encode().map_err(|error| Error::Remote(error.to_string()))?;
+        let token = self.may.secret().map_or("", Secret::expose);
+        let parts: [&[u8]; 5] =
+            [self.query.method().as_bytes(), datacenter.as_bytes(), token.as_bytes(), self.filter.as_bytes(), &query];
+        Ok(Key::of(&parts, self.rights))
+    }
+
+    fn open(&self, kept: &CachedResponse, age: Option<Duration>) -> Result<Cached<AnyAnswer>, Error> {
+        Ok(Cached { answer: unpack(self.query, &kept.body, self.options.mode)?, age })
+    }
+}
+
+impl ReadCache {
+    /// Answers from the cache, or asks the servers.
+    pub(crate) async fn read(&self, cluster: &Cluster, question: &CacheRead<'_>) -> Result<Cached<AnyAnswer>, Error> {
+        let key = question.key(&cluster.far().datacenter)?;
+        if question.query.method() == "PreparedQuery.Execute" {
+            Box::pin(self.fetched(cluster, question, key)).await
+        } else {
+            self.refreshed(cluster, question, key).await
+        }
+    }
+
+    /// An answer that is refreshed in the background. With an index this waits for a newer one.
+    async fn refreshed(
+        &self,
+        cluster: &Cluster,
+        question: &CacheRead<'_>,
+        key: Key,
+    ) -> Result<Cached<AnyAnswer>, Error> {
+        let (min_index, last_read) = (question.options.min_index, Instant::now());
+        let deadline = last_read + question.options.wait;
+        let mut first_restores = None;
+        let mut has_waited = false;
+        loop {
+            let (kept, mut news) = self.follow(cluster, question, key);
+            if let Some(kept) = &kept {
+                let now = Instant::now();
+                // After a restore, indexes start over. Return the new answer, so that the reader drops its old index.
+                let is_restored = *first_restores.get_or_insert(kept.restores) != kept.restores;
+                let is_late = !min_index.is_zero() && now >= deadline;
+                if min_index.is_zero() || kept.index > min_index || is_restored || is_late {
+                    let is_hit = !has_waited || kept.lost_at.is_some();
+                    return question.open(kept, is_hit.then(|| kept.lost_for(now)));
+                }
+            }
+            has_waited = true;
+            let changed =
+                async { if news.changed().await.is_err() { EntryUpdate::Dropped } else { news.borrow().clone() } };
+            // Without a cached answer, wait for the first attempt, which has its own time limit.
+            let changed = match &kept {
+                Some(_) => tokio::time::timeout_at(deadline, changed).await.unwrap_or_default(),
+                None => changed.await,
+            };
+            match changed {
+                EntryUpdate::Stored => {}
+                EntryUpdate::Dropped => {
+                    let options = question.options.after(last_read.elapsed());
+                    let answer = cluster.read_any(question.query, &options, question.may).await?;
+                    return Ok(Cached { answer, age: None });
+                }
+                EntryUpdate::Failed(error) => return Err(error),
+            }
+        }
+    }
+
+    /// The entry's current answer, and a receiver for its changes. Creates the entry if there is none.
+    fn follow(
+        &self,
+        cluster: &Cluster,
+        question: &CacheRead<'_>,
+        key: Key,
+    ) -> (Option<CachedResponse>, watch::Receiver<EntryUpdate>) {
+        let (mut shelf, now) = (self.shelf.lock(), Instant::now());
+        if let Some((kept, attached)) = shelf.ask(&key, now) {
+            return (kept, attached.news.subscribe());
+        }
+        let refreshing =
+            tokio::spawn(refresh(self.clone(), cluster.clone(), question.query.boxed(), Arc::clone(question.may), key));
+        let attached = EntryTask { news: watch::Sender::default(), refreshing: Some(refreshing.abort_handle()) };
+        let news = shelf.begin(&key, attached, now).news.subscribe();
+        drop(shelf);
+        self.sweep();
+        (None, news)
+    }
+
+    /// An answer that is fetched on request.
+    async fn fetched(&self, cluster: &Cluster, question: &CacheRead<'_>, key: Key) -> Result<Cached<AnyAnswer>, Error> {
+        let control = question.control;
+        let kept = self.shelf.lock().ask(&key, Instant::now()).and_then(|(kept, _)| kept);
+        let age = kept.as_ref().map(|kept| kept.age(Instant::now()));
+        if let (Some(kept), Some(age)) = (&kept, age)
+            && !control.must_revalidate
+            && control.max_age.is_none_or(|max_age| age <= max_age)
+        {
+            return question.open(kept, Some(age));
+        }
+        let options = ReadOptions { mode: ReadMode::Stale, max_stale: None, ..question.options.clone() };
+        let read = cluster.read_packed(question.query, &options, question.may).await;
+        count_fetch(&read);
+        match read {
+            Ok(body) => {
+                let answer = unpack(question.query, &body, question.options.mode)?;
+                let (mut shelf, now) = (self.shelf.lock(), Instant::now());
+                if shelf.ask(&key, now).is_none() {
+                    let attached = EntryTask { news: watch::Sender::default(), refreshing: None };
+                    shelf.begin(&key, attached, now);
+                }
+                shelf.store(&key, body, answer.meta.index, now);
+                drop(shelf);
+                self.sweep();
+                Ok(Cached { answer, age: None })
+            }
+            Err(error @ Error::Refused(_)) => {
+                self.shelf.lock().remove(&key);
+                Err(error)
+            }
+            Err(error) => match (kept, age) {
+                (Some(kept), Some(age)) if control.stale_if_error.is_some_and(|limit| age <= limit) => {
+                    question.open(&kept, Some(age))
+                }
+                _ => Err(error),
+            },
+        }
+    }
+
+    /// Drops an entry and tells its waiting readers why.
+    fn give_up(&self, key: &Key, why: EntryUpdate) {
+        if let Some(attached) = self.shelf.lock().remove(key) {
+            attached.news.send_replace(why);
+        }
+    }
+
+    /// Starts the task that drops old entries, once.
+    fn sweep(&self) {
+        self.sweeper.call_once(|| {
+            let shelf = Arc::downgrade(&self.shelf);
+            tokio::spawn(async move {
+                while let Some(shelf) = shelf.upgrade() {
+                    shelf.lock().expire(Instant::now());
+                    drop(shelf);
+                    tokio::time::sleep(SWEEP).await;
+                }
+            });
+        });
+    }
+}
+
+/// Keeps one answer up to date until its entry is dropped.
+async fn refresh(cache: ReadCache, cluster: Cluster, query: Box<dyn AnyRpcQuery>, may: Arc<dyn Authorizer>, key: Key) {
+    let mut index = Index(0);
+    let mut failures = 0;
+    let mut has_answer = false;
+    let mut bucket = Bucket::default();
+    loop {
+        if let Some(rate) = cluster.far().limiter.limits().cache_refresh
+            && let Err(wait) = bucket.take(rate, Instant::now().into_std())
+        {
+            // In steps, since a reload may raise the rate.
+            tokio::time::sleep(wait.min(RETRY_MAX)).await;
+            continue;
+        }
+        let options = ReadOptions { min_index: index, wait: REFRESH_WAIT, mode: ReadMode::Stale, max_stale: None };
+        let last_read = Instant::now();
+        let read = cluster.read_packed(&*query, &options, &may).await;
+        let read = read.and_then(|body| Ok((unpack(&*query, &body, ReadMode::Stale)?.meta.index, body)));
+        count_fetch(&read);
+        match read {
+            Ok((new_index, body)) => {
+                let is_news = !has_answer || new_index != index || last_read.elapsed() > TOO_SOON;
+                failures = if is_news { 0 } else { failures + 1 };
+                (index, has_answer) = (new_index, true);
+                let is_kept = match cache.shelf.lock().store(&key, body, index, Instant::now()) {
+                    Some(attached) => {
+                        attached.news.send_replace(EntryUpdate::Stored);
+                        true
+                    }
+                    None => false,
+                };
+                if !is_kept {
+                    return cache.give_up(&key, EntryUpdate::Dropped);
+                }
+            }
+            Err(error) if !has_answer || matches!(error, Error::Refused(_)) => {
+                return cache.give_up(&key, EntryUpdate::Failed(error));
+            }
+            Err(error) => {
+                tracing::debug!(target: "agent.cache", method = query.method(), %error, "cannot refresh a cached answer");
+                if !cache.shelf.lock().lose(&key, Instant::now()) {
+                    return;
+                }
+                failures += 1;
+                // The servers may have been restored meanwhile. A query without an index is answered at once.
+                index = Index(0);
+            }
+        }
+        if failures > 0 {
+            let pause = pause(failures, &mut rand::rng());
+            tokio::time::sleep(pause).await;
+        }
+    }
+}
+
+fn count_fetch<T>(result: &Result<T, Error>) {
+    let name = if result.is_ok() { "consul.cache.fetch_success" } else { "consul.cache.fetch_error" };
+    metrics::counter!(name).increment(1);
+}
+
+/// The pause after this many failures in a row. Random, so that agents do not all retry at the same moment.
+fn pause(failures: u32, rng: &mut impl Rng) -> Duration {
+    let pause = RETRY_MIN.saturating_mul(1 << (failures - 1).min(16)).min(RETRY_MAX);
+    pause.mul_f64(rng.random_range(0.5..=1.0))
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::SeedableRng as _;
+    use rand::rngs::StdRng;
+
+    use super::{RETRY_MAX, RETRY_MIN, pause};
+
+    #[test]
+    fn backoff_grows_with_jitter_up_to_a_limit() {
+        let mut rng = StdRng::seed_from_u64(1);
+        let first: Vec<_> = (0..100).map(|_| pause(1, &mut rng)).collect();
+        assert!(first.iter().all(|pause| (RETRY_MIN / 2..=RETRY_MIN).contains(pause)));
+        assert!(first.iter().any(|pause| *pause != first[0]));
+        assert!((6..200).all(|failures| (RETRY_MAX / 2..=RETRY_MAX).contains(&pause(failures, &mut rng))));
+    }
+}

@@ -1,0 +1,133 @@
+//! Endpoints that write and delete auth methods and binding rules.
+
+use std::sync::Arc;
+
+use acl::Authorizer;
+use serde::{Deserialize, Serialize};
+use state::acl::admit::{self, Lifetimes};
+use state::acl::{
+    AclCommand, AuthMethod, AuthMethodBatchDelete, AuthMethodBatchSet, BindingRule, BindingRuleBatchDelete,
+    BindingRuleBatchSet, BindingRuleRead,
+};
+use state::{Level, ReadSet, execute};
+
+use super::{Endpoint, fresh_id};
+use crate::auth_method::{binding_rule, token_name_format};
+use crate::{Error, LocalServer};
+
+fn missing(what: &str) -> Error {
+    state::Error::not_found(format!("{what} does not exist: ACL not found")).into()
+}
+
+/// Creates or updates an auth method (`structs.ACLAuthMethodSetRequest`).
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct AuthMethodSet {
+    pub auth_method: AuthMethod,
+}
+
+impl Endpoint for AuthMethodSet {
+    const METHOD: &'static str = "ACL.AuthMethodSet";
+    type Answer = AuthMethod;
+
+    fn belongs_to_primary(&self, server: &LocalServer, _may: &dyn Authorizer) -> bool {
+        self.auth_method.makes_global_tokens() || server.has_global_method(&self.auth_method.name)
+    }
+
+    async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<AuthMethod, Error> {
+        let state = server.permit_acl_change(&**may)?;
+        if !server.keeps_tokens() {
+            return Err(state::Error::failed("Token replication is required for auth methods to function").into());
+        }
+        let mut method = admit::auth_method(&state, self.auth_method, Lifetimes::default(), true)?;
+        drop(state);
+        server.parts.verifier.check(&method).await?;
+        // The default format must not make the request need a higher level.
+        if server.state().level() >= Level::MESH || !method.token_name_format.is_empty() {
+            token_name_format(&mut method)?;
+        }
+        let name = method.name.clone();
+        let batch = AuthMethodBatchSet { auth_methods: vec![method] };
+        let state = server.change_acls(AclCommand::AuthMethodSet(batch)).await?;
+        Ok(state.acl_auth_method(&name).map(Arc::unwrap_or_clone).unwrap_or_default())
+    }
+}
+
+/// Deletes an auth method along with its binding rules and tokens (`structs.ACLAuthMethodDeleteRequest`).
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct AuthMethodDelete {
+    pub auth_method_name: String,
+}
+
+impl Endpoint for AuthMethodDelete {
+    const METHOD: &'static str = "ACL.AuthMethodDelete";
+    type Answer = bool;
+
+    fn belongs_to_primary(&self, server: &LocalServer, _may: &dyn Authorizer) -> bool {
+        server.has_global_method(&self.auth_method_name)
+    }
+
+    async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<bool, Error> {
+        let state = server.permit_acl_change(&**may)?;
+        state.acl_auth_method(&self.auth_method_name).ok_or_else(|| missing("auth method"))?;
+        let auth_method_names = vec![self.auth_method_name];
+        server.change_acls(AclCommand::AuthMethodDelete(AuthMethodBatchDelete { auth_method_names })).await?;
+        Ok(true)
+    }
+}
+
+/// Creates or updates a binding rule (`structs.ACLBindingRuleSetRequest`).
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct BindingRuleSet {
+    pub binding_rule: BindingRule,
+}
+
+impl Endpoint for BindingRuleSet {
+    const METHOD: &'static str = "ACL.BindingRuleSet";
+    type Answer = BindingRule;
+
+    fn belongs_to_primary(&self, server: &LocalServer, _may: &dyn Authorizer) -> bool {
+        let known = server.state().acl_binding_rule(&self.binding_rule.id);
+        let method = known.map_or_else(|| self.binding_rule.auth_method.clone(), |known| known.auth_method.clone());
+        server.has_global_method(&method)
+    }
+
+    async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<BindingRule, Error> {
+        let state = server.permit_acl_change(&**may)?;
+        let rule = binding_rule(&state, self.binding_rule, &fresh_id())?;
+        let id = rule.id.clone();
+        let batch = BindingRuleBatchSet { binding_rules: vec![rule] };
+        let state = server.change_acls(AclCommand::BindingRuleSet(batch)).await?;
+        Ok(state.acl_binding_rule(&id).map(Arc::unwrap_or_clone).unwrap_or_default())
+    }
+}
+
+/// Deletes a binding rule (`structs.ACLBindingRuleDeleteRequest`).
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BindingRuleDelete {
+    #[serde(rename = "BindingRuleID")]
+    pub binding_rule_id: String,
+}
+
+impl Endpoint for BindingRuleDelete {
+    const METHOD: &'static str = "ACL.BindingRuleDelete";
+    type Answer = bool;
+
+    fn belongs_to_primary(&self, server: &LocalServer, _may: &dyn Authorizer) -> bool {
+        let known = server.state().acl_binding_rule(&self.binding_rule_id);
+        known.is_some_and(|known| server.has_global_method(&known.auth_method))
+    }
+
+    async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<bool, Error> {
+        let state = server.permit_acl_change(&**may)?;
+        let known = BindingRuleRead { binding_rule_id: self.binding_rule_id.clone() };
+        let known = execute(&known, &state, &mut ReadSet::default(), &**may)?.answer;
+        known.ok_or_else(|| missing("binding rule"))?;
+        let binding_rule_ids = vec![self.binding_rule_id];
+        server.change_acls(AclCommand::BindingRuleDelete(BindingRuleBatchDelete { binding_rule_ids })).await?;
+        Ok(true)
+    }
+}

@@ -1,0 +1,76 @@
+//! ACL bootstrap: creates a cluster's first management token.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use acl::{Authorizer, Secret};
+use serde::{Deserialize, Serialize};
+use server::wall_clock;
+use state::Index;
+use state::acl::{AclCommand, Token, TokenBootstrap, admit};
+
+use super::{Endpoint, fresh_id};
+use crate::{Error, LocalServer};
+
+/// A file in the leader's data directory. An operator who has lost all tokens writes the index of the last bootstrap to
+/// it to allow another bootstrap.
+const RESET_FILE: &str = "acl-bootstrap-reset";
+
+/// Creates the first management token; allowed only once (`structs.ACLInitialTokenBootstrapRequest`).
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct BootstrapTokens {
+    /// The token's secret. Generated if empty.
+    #[serde(with = "acl::secret::exposed")]
+    pub bootstrap_secret: Secret,
+}
+
+impl Endpoint for BootstrapTokens {
+    const METHOD: &'static str = "ACL.BootstrapTokens";
+    type Answer = Token;
+
+    async fn run(self, server: &LocalServer, _may: &Arc<dyn Authorizer>) -> Result<Token, Error> {
+        server.permit_acls()?;
+        if let Some(primary) = server.remote_primary() {
+            let text = format!("ACLs are bootstrapped in the primary datacenter {primary:?}: its tokens work here too");
+            return Err(state::Error::failed(text).into());
+        }
+        let state = server.state();
+        let reset_index = match state.acl_bootstrapped() {
+            None => Index(0),
+            Some(reset) => consume_reset_file(server.config().data_dir.as_deref(), reset)?,
+        };
+        let secret = self.bootstrap_secret;
+        if !secret.is_empty() {
+            admit::uuid(secret.expose())?;
+            if state.acl_token_by_secret(secret.expose()).is_some() || state.acl_token(secret.expose()).is_some() {
+                let text = "Provided token cannot be used because a token with that secret already exists.";
+                return Err(state::Error::failed(text).into());
+            }
+        }
+        let secret = if secret.is_empty() { Secret::new(fresh_id()) } else { secret };
+        let accessor = fresh_id();
+        let token = Token::management(&accessor, secret, "Bootstrap Token (Global Management)", wall_clock());
+        let state = server.change_acls(AclCommand::Bootstrap(Box::new(TokenBootstrap { token, reset_index }))).await?;
+        let made = state.acl_token(&accessor).map(Arc::unwrap_or_clone);
+        made.ok_or_else(|| state::Error::failed("the token was deleted right after it was created").into())
+    }
+}
+
+/// Checks whether the reset file allows another bootstrap. A valid file is consumed even if the bootstrap then fails.
+fn consume_reset_file(data_dir: Option<&Path>, reset: Index) -> Result<Index, state::Error> {
+    let file = data_dir.map(|dir| dir.join(RESET_FILE));
+    let written = file.as_ref().and_then(|file| std::fs::read_to_string(file).ok());
+    let given: u64 = written.and_then(|text| text.trim().parse().ok()).unwrap_or(0);
+    if given == 0 {
+        return Err(state::Error::failed(format!("ACL bootstrap no longer allowed (reset index: {})", reset.0)));
+    }
+    if given != reset.0 {
+        let text = format!("Invalid bootstrap reset index (specified {given}, reset index: {})", reset.0);
+        return Err(state::Error::failed(text));
+    }
+    if let Some(Err(error)) = file.map(std::fs::remove_file) {
+        tracing::warn!(target: "agent.server.acl", %error, "failed to remove bootstrap file");
+    }
+    Ok(reset)
+}

@@ -1,0 +1,27 @@
+//! Writes of single intentions.
+
+use std::sync::Arc;
+
+use acl::Authorizer;
+use server::wall_clock;
+use state::Command;
+use state::intention::IntentionApply;
+
+use super::{Endpoint, fresh_id};
+use crate::{Error, LocalServer};
+
+impl Endpoint for IntentionApply {
+    const METHOD: &'static str = "Intention.Apply";
+    /// The id of the intention, if it has one.
+    type Answer = String;
+
+    fn belongs_to_primary(&self, _server: &LocalServer, _may: &dyn Authorizer) -> bool {
+        true
+    }
+
+    async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<String, Error> {
+        let (request, id) = self.admit(&server.state(), &**may, fresh_id(), wall_clock())?;
+        server.write(Command::Intention(request), &**may).await?;
+        Ok(id)
+    }
+}

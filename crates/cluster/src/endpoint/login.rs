@@ -1,0 +1,91 @@
+//! Logins and logouts.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use acl::{Authorizer, Secret};
+use serde::{Deserialize, Serialize};
+use server::wall_clock;
+use state::acl::admit::{self, Lifetimes, Origin};
+use state::acl::{AclCommand, Token, TokenBatchDelete};
+
+use super::Endpoint;
+use super::token::{fresh, store};
+use crate::{Error, LocalServer};
+
+/// Exchanges credentials verified by an auth method for a token (`structs.ACLLoginRequest`).
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Login {
+    pub auth: Option<LoginParams>,
+}
+
+/// `structs.ACLLoginParams`
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename = "ACLLoginParams", rename_all = "PascalCase")]
+pub struct LoginParams {
+    pub auth_method: String,
+    #[serde(with = "acl::secret::exposed")]
+    pub bearer_token: Secret,
+    /// Included in the token's description.
+    pub meta: BTreeMap<String, String>,
+}
+
+impl Endpoint for Login {
+    const METHOD: &'static str = "ACL.Login";
+    type Answer = Token;
+
+    fn belongs_to_primary(&self, server: &LocalServer, _may: &dyn Authorizer) -> bool {
+        self.auth.as_ref().is_some_and(|auth| server.has_global_method(&auth.auth_method))
+    }
+
+    async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Token, Error> {
+        server.permit_acls()?;
+        let Some(asked) = self.auth else {
+            return Err(state::Error::failed("Invalid Login request: Missing auth parameters").into());
+        };
+        if may.secret().is_some_and(|secret| !secret.is_empty()) {
+            return Err(state::Error::failed("do not provide a token when logging in").into());
+        }
+        let Some(method) = server.state().acl_auth_method(&asked.auth_method) else {
+            let name = go::quote(&asked.auth_method);
+            let text = format!("ACL not found: auth method {name} not found");
+            return Err(state::Error::from(acl::Denied::quoted(text)).into());
+        };
+        let identity = server.parts.verifier.verify(&method, &asked.bearer_token).await?;
+        let (state, description) = (server.state(), admit::description(&asked.meta));
+        // The method may have changed during verification. Do not apply its new rules to an identity verified by the
+        // old one.
+        if state.acl_auth_method(&asked.auth_method).is_none_or(|now| *now != *method) {
+            return Err(state::Error::failed("the auth method was changed during the login").into());
+        }
+        let selected = |selector: &str| identity.selected(selector);
+        let datacenter = &server.config().datacenter;
+        let mut token = admit::login(&state, &method, &identity.values, selected, datacenter, &description)?;
+        token.name = admit::token_name(&method, &identity.values, rand::random())?;
+        let token = admit::new_token(&state, token, fresh(), wall_clock(), Lifetimes::default(), Origin::Login)?;
+        store(server, token, Origin::Login).await
+    }
+}
+
+/// Deletes the caller's own token (`structs.ACLLogoutRequest`).
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Logout {}
+
+impl Endpoint for Logout {
+    const METHOD: &'static str = "ACL.Logout";
+    type Answer = bool;
+
+    fn belongs_to_primary(&self, server: &LocalServer, may: &dyn Authorizer) -> bool {
+        let token = server.state().acl_token_by_secret(may.secret().map_or("", Secret::expose));
+        token.is_none_or(|token| !token.local)
+    }
+
+    async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<bool, Error> {
+        server.permit_acls()?;
+        let token = admit::logout(&server.state(), may.secret().map_or("", Secret::expose))?;
+        let token_ids = vec![token.accessor_id.clone()];
+        server.change_acls(AclCommand::TokenDelete(TokenBatchDelete { token_ids })).await?;
+        Ok(true)
+    }
+}

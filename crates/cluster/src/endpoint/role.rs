@@ -1,0 +1,60 @@
+//! Endpoints that write and delete roles.
+
+use std::sync::Arc;
+
+use acl::Authorizer;
+use serde::{Deserialize, Serialize};
+use state::acl::{AclCommand, Role, RoleBatchDelete, RoleBatchSet, admit};
+
+use super::{Endpoint, fresh_id};
+use crate::{Error, LocalServer};
+
+/// Creates or updates a role (`structs.ACLRoleSetRequest`).
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct RoleSet {
+    pub role: Role,
+}
+
+impl Endpoint for RoleSet {
+    const METHOD: &'static str = "ACL.RoleSet";
+    type Answer = Role;
+
+    fn belongs_to_primary(&self, _server: &LocalServer, _may: &dyn Authorizer) -> bool {
+        true
+    }
+
+    async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Role, Error> {
+        let state = server.permit_acl_change(&**may)?;
+        let role = admit::role(&state, self.role, &fresh_id())?;
+        let id = role.id.clone();
+        let batch = RoleBatchSet { roles: vec![role], ..RoleBatchSet::default() };
+        let state = server.change_acls(AclCommand::RoleSet(batch)).await?;
+        Ok(state.acl_role(&id).map(Arc::unwrap_or_clone).unwrap_or_default())
+    }
+}
+
+/// Deletes a role; returns its name (`structs.ACLRoleDeleteRequest`).
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RoleDelete {
+    #[serde(rename = "RoleID")]
+    pub role_id: String,
+}
+
+impl Endpoint for RoleDelete {
+    const METHOD: &'static str = "ACL.RoleDelete";
+    type Answer = String;
+
+    fn belongs_to_primary(&self, _server: &LocalServer, _may: &dyn Authorizer) -> bool {
+        true
+    }
+
+    async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<String, Error> {
+        let state = server.permit_acl_change(&**may)?;
+        admit::deletable_role(&state, &self.role_id)?;
+        let name = state.acl_role(&self.role_id).map(|role| role.name.clone()).unwrap_or_default();
+        server.change_acls(AclCommand::RoleDelete(RoleBatchDelete { role_ids: vec![self.role_id] })).await?;
+        Ok(name)
+    }
+}

@@ -1,0 +1,23 @@
+//! Manual virtual IPs.
+
+use std::sync::Arc;
+
+use acl::Authorizer;
+use state::virtual_ip::{AssignManualIps, ManualIpsAssigned, ManualIpsRequest};
+use state::{Command, Outcome};
+
+use super::Endpoint;
+use crate::{Error, LocalServer};
+
+impl Endpoint for AssignManualIps {
+    const METHOD: &'static str = "Internal.AssignManualServiceVIPs";
+    type Answer = ManualIpsAssigned;
+
+    async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<ManualIpsAssigned, Error> {
+        let request = ManualIpsRequest::from(self);
+        // For information only: it misses an assignment that is still being replicated.
+        let unassigned_from = request.previous_owners(&server.state());
+        let outcome = server.write(Command::ManualIps(request), &**may).await?;
+        Ok(ManualIpsAssigned { found: outcome == Outcome::Decided(true), unassigned_from })
+    }
+}

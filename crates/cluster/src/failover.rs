@@ -1,0 +1,73 @@
+//! Prepared query failover: if there are no healthy local instances, tries the datacenters that the query specifies.
+//!
+//! Invariants: failover is limited to one hop. A remote server searches only its own datacenter.
+
+use std::sync::Arc;
+
+use acl::{Authorizer, ForwardedToken, Secret};
+use server::{QueryResult, ReadOptions};
+use state::prepared_query::{Executed, PreparedQueryExecute, PreparedQueryExecuteRemote};
+
+use crate::{Error, LocalServer};
+
+impl LocalServer {
+    /// If the local result is empty, fills it from the failover targets.
+    pub async fn fail_over(
+        &self,
+        found: QueryResult<Executed>,
+        asked: &PreparedQueryExecute,
+        options: &ReadOptions,
+        may: &Arc<dyn Authorizer>,
+    ) -> QueryResult<Executed> {
+        let QueryResult { answer: here, meta } = found;
+        let is_done = !here.nodes.is_empty() || here.failovers > 0 || here.query.service.failover.is_empty();
+        let Some(federation) = self.federation().filter(|_| !is_done) else {
+            return QueryResult { answer: here, meta };
+        };
+        let mut last = here.clone();
+        let targets = here.query.service.failover.targets_among(&federation.datacenters.nearest());
+        for (target, failovers) in targets.into_iter().zip(1..) {
+            let mut query = here.query.clone();
+            query.service.peer.clone_from(&target.peer);
+            let remote = PreparedQueryExecuteRemote { query, limit: asked.limit, connect: asked.connect };
+            last.failovers = failovers;
+            match self.execute_at(&target.datacenter, &remote, options, may).await {
+                Ok(there) => {
+                    let is_found = !there.nodes.is_empty();
+                    let datacenter =
+                        if there.datacenter.is_empty() { target.datacenter } else { there.datacenter.clone() };
+                    last = Executed { query: remote.query, nodes: there.nodes, is_sorted: true, datacenter, failovers };
+                    if is_found {
+                        break;
+                    }
+                }
+                Err(error) => tracing::warn!(
+                    target: "agent.server.prepared_query", service = remote.query.service.service,
+                    datacenter = target.datacenter, peer = target.peer, %error,
+                    "failed to query a failover datacenter"
+                ),
+            }
+        }
+        QueryResult { answer: last, meta }
+    }
+
+    /// Executes a query in the given datacenter, or locally if the name is empty.
+    async fn execute_at(
+        &self,
+        datacenter: &str,
+        query: &PreparedQueryExecuteRemote,
+        options: &ReadOptions,
+        may: &Arc<dyn Authorizer>,
+    ) -> Result<Executed, Error> {
+        if datacenter.is_empty() {
+            return Ok(self.read(query, options, may).await?.answer);
+        }
+        let datacenters = self.datacenters()?;
+        let far = &datacenters.far(datacenter);
+        let token = may.secret().map(|secret| self.token_to_forward(secret)).unwrap_or_default();
+        let may: &dyn Authorizer = &ForwardedToken::granting(Secret::clone(&token));
+        let ask = |server| async move { far.read(server, query, options, may).await };
+        let again = |error: &Error| matches!(error, Error::NoLeader | Error::Unreachable(_) | Error::Interrupted(_));
+        datacenters.ask(datacenter, again, ask).await.map(|answer| answer.answer)
+    }
+}

@@ -1,0 +1,201 @@
+//! Resolves tokens for agents that do not store them: client agents ask a server, and secondary datacenters ask the
+//! primary. Results are cached, and `acl.down_policy` applies if no server responds.
+//!
+//! Invariants: a token that a server does not know grants nothing, whatever was cached; cached responses older than
+//! `acl.token_ttl` are used only while no server answers, and only if the down policy allows it.
+
+mod fetch;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use acl::{AllowAll, Authorizer, DefaultPolicy, Denied, ForwardedToken, Grants, Secret, TokenAuthorizer};
+use parking_lot::Mutex;
+use state::acl::{Policy, Resolved, TokenAnswer};
+use tokio::time::Instant;
+
+pub(crate) use self::fetch::fetch_token;
+use crate::Error;
+use crate::rpc::Fields;
+use server::TOKENS;
+
+/// How many tokens are cached. When the cache is full, it is cleared.
+const CACHED_TOKENS_MAX: usize = 4096;
+
+/// The behavior when no server responds (`acl.down_policy`).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum DownPolicy {
+    Allow,
+    Deny,
+    /// Use the cached result regardless of its age, or the default policy if there is none.
+    #[default]
+    ExtendCache,
+}
+
+/// ACL settings for remote token resolution.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct LookupSettings {
+    /// If false, this agent allows everything. Servers may still deny requests.
+    pub enabled: bool,
+    pub default: DefaultPolicy,
+    pub down: DownPolicy,
+    /// The shortest of `acl.token_ttl`, `policy_ttl` and `role_ttl`: a token is cached with its policies and roles.
+    pub ttl: Duration,
+}
+
+/// Where tokens are looked up.
+pub trait Source: Sync {
+    /// The datacenter in which the permissions are needed.
+    fn datacenter(&self) -> &str;
+    /// Calls a method that only reads. Must fail fast, so that the caller can fall back to the cache.
+    fn call(
+        &self,
+        method: &'static str,
+        args: &Fields,
+        may: &dyn Authorizer,
+    ) -> impl Future<Output = Result<Fields, Error>> + Send;
+    /// A policy that the servers did not send, because it does not apply in their datacenter. `None` if it does not
+    /// apply here either.
+    fn withheld_policy(&self, id: &str) -> Result<Option<Arc<Policy>>, Error>;
+}
+
+/// Cached token lookups.
+#[derive(Clone, Default)]
+pub struct TokenCache {
+    settings: LookupSettings,
+    kept: Arc<Mutex<HashMap<Box<str>, CachedToken>>>,
+    /// The next permissions version number.
+    next: Arc<AtomicU64>,
+}
+
+#[derive(Clone)]
+struct CachedToken {
+    may: Arc<dyn Authorizer>,
+    until: Instant,
+    /// The servers' response. `number` changes when it changes.
+    said: Arc<TokenAnswer>,
+    number: u64,
+}
+
+/// The result of looking up a token.
+enum LookupResult {
+    /// A result younger than `acl.token_ttl`.
+    Fresh(CachedToken),
+    /// No server answers. The last cached response, if any.
+    Down(Option<CachedToken>),
+}
+
+impl TokenCache {
+    #[must_use]
+    pub fn new(settings: LookupSettings) -> Self {
+        TokenCache { settings, ..TokenCache::default() }
+    }
+
+    /// Whether ACLs are enabled on this agent.
+    #[must_use]
+    pub fn enabled(&self) -> bool {
+        self.settings.enabled
+    }
+
+    /// An authorizer that passes the token on to a server.
+    #[must_use]
+    pub fn carrier(&self, token: &Secret) -> Arc<dyn Authorizer> {
+        let token = token.clone();
+        Arc::new(if self.settings.enabled { ForwardedToken::refusing(token) } else { ForwardedToken::granting(token) })
+    }
+
+    /// Resolves a token to its authorizer.
+    pub async fn authorizer(&self, cluster: &impl Source, token: &Secret) -> Result<Arc<dyn Authorizer>, Error> {
+        if !self.settings.enabled {
+            return Ok(self.carrier(token));
+        }
+        let _timer = net::meter::Timer::start(TOKENS.resolve.clone());
+        Ok(match self.look_up(cluster, token).await? {
+            LookupResult::Fresh(known) => known.may,
+            LookupResult::Down(known) => self.while_down(token, known),
+        })
+    }
+
+    /// A number that changes with the token's permissions. Fails for unknown tokens, and for all tokens if the down
+    /// policy denies them.
+    pub async fn rights(&self, cluster: &impl Source, token: Option<&Secret>) -> Result<Option<u64>, Error> {
+        let Some(token) = token.filter(|_| self.settings.enabled) else { return Ok(None) };
+        match (self.look_up(cluster, token).await?, self.settings.down) {
+            (LookupResult::Down(_), DownPolicy::Deny) => {
+                let reason = "Permission denied: no server can be asked about the token (acl.down_policy)";
+                Err(state::Error::from(Denied::quoted(reason.to_owned())).into())
+            }
+            (LookupResult::Fresh(known) | LookupResult::Down(Some(known)), _) => Ok(Some(known.number)),
+            (LookupResult::Down(None), _) => Ok(None),
+        }
+    }
+
+    async fn look_up(&self, cluster: &impl Source, token: &Secret) -> Result<LookupResult, Error> {
+        let known = self.kept.lock().get(token.expose()).cloned();
+        if let Some(known) = known.as_ref().filter(|known| Instant::now() < known.until) {
+            TOKENS.hits.increment(1);
+            return Ok(LookupResult::Fresh(known.clone()));
+        }
+        TOKENS.misses.increment(1);
+        match self.ask(cluster, token).await {
+            Ok((said, may)) => {
+                let number = match known {
+                    Some(known) if *known.said == said => known.number,
+                    _ => self.next.fetch_add(1, Ordering::Relaxed),
+                };
+                Ok(LookupResult::Fresh(
+                    self.keep(token, CachedToken { may, until: Instant::now(), said: Arc::new(said), number }),
+                ))
+            }
+            // Compat: the error says that this agent denies access, whichever server it asked.
+            Err(Error::Refused(_)) => {
+                self.kept.lock().remove(token.expose());
+                Err(state::Error::from(Denied::unknown_token()).into())
+            }
+            // A client must not be able to bring the down policy into force by using up a rate limit.
+            Err(error @ Error::RateLimited(_)) => Err(error),
+            Err(error) => {
+                tracing::warn!(target: "agent.client.acl", %error, "failed to resolve token");
+                if let (DownPolicy::ExtendCache, Some(known)) = (self.settings.down, &known) {
+                    // Cache it again, so that the next request does not wait for the servers.
+                    self.keep(token, known.clone());
+                }
+                Ok(LookupResult::Down(known))
+            }
+        }
+    }
+
+    /// Caches a result for `acl.token_ttl`.
+    fn keep(&self, token: &Secret, known: CachedToken) -> CachedToken {
+        let mut kept = self.kept.lock();
+        if kept.len() >= CACHED_TOKENS_MAX {
+            kept.clear();
+        }
+        let known = CachedToken { until: Instant::now() + self.settings.ttl, ..known };
+        kept.insert(token.expose().into(), known.clone());
+        known
+    }
+
+    fn while_down(&self, token: &Secret, known: Option<CachedToken>) -> Arc<dyn Authorizer> {
+        // Compat: the accessor id that Consul logs for tokens that cannot be resolved.
+        let accessor: Option<Arc<str>> = (!token.is_empty()).then(|| "primary-dc-down".into());
+        let of = |default| {
+            Arc::new(TokenAuthorizer::new(token.clone(), accessor, Arc::new(Grants::compile(&[], default)))) as _
+        };
+        match (self.settings.down, known) {
+            (DownPolicy::ExtendCache, Some(known)) => known.may,
+            (DownPolicy::ExtendCache, None) => of(self.settings.default),
+            (DownPolicy::Deny, _) => of(DefaultPolicy::Deny),
+            (DownPolicy::Allow, _) => Arc::new(AllowAll),
+        }
+    }
+
+    async fn ask(&self, cluster: &impl Source, token: &Secret) -> Result<(TokenAnswer, Arc<dyn Authorizer>), Error> {
+        let answer = fetch_token(cluster, token).await?;
+        let resolved = Resolved::told(answer.clone(), cluster.datacenter(), server::wall_clock());
+        let resolved = resolved.map_err(state::Error::from)?;
+        Ok((answer, Arc::new(resolved.authorizer(self.settings.default))))
+    }
+}

@@ -1,0 +1,220 @@
+//! The table of RPC methods that read or write the state. Only listed methods can be called.
+//!
+//! Not here: methods for the agent and its gossip pools, which the agent registers itself.
+
+use std::sync::Arc;
+
+use acl::{Authorizer, ForwardedToken};
+use serde::Serialize;
+use server::ReadMode;
+use state::ca::CaRoots;
+use state::prepared_query::PreparedQueryExecute;
+use state::{Command, Query};
+use wire::duration::GoDuration;
+use wire::rpc::Empty;
+
+use super::Fields;
+use super::ask::Renewal;
+use super::commands::{self, Decode, assign_new_ids, pack_outcome};
+use super::envelope::{Meta, pack_answer};
+use super::method::{Call, HandledBy, Method, unreadable};
+use super::serve_query::query;
+use crate::endpoint::{self, Endpoint, Login};
+use crate::{Error, MirrorList};
+
+pub(super) fn all() -> Vec<Method> {
+    let writes = commands::METHODS.iter().map(|(name, decode)| write(name, *decode));
+    let others = [
+        Method::new("Status.Ping", HandledBy::AnyServer, |_| async { Ok(Empty {}) }),
+        Method::new("Status.Leader", HandledBy::AnyServer, leader),
+        Method::new("Status.Peers", HandledBy::AnyServer, peers),
+        Method::new("Status.RaftStats", HandledBy::AnyServer, raft_stats),
+        Method::packed("Session.Renew", HandledBy::Leader, renew),
+        run::<endpoint::BootstrapTokens>(),
+        run::<endpoint::TokenSet>(),
+        run::<endpoint::TokenClone>(),
+        run::<endpoint::TokenDelete>(),
+        run::<endpoint::PolicySet>(),
+        run::<endpoint::PolicyDelete>(),
+        run::<endpoint::PolicyResolve>(),
+        run::<endpoint::RoleSet>(),
+        run::<endpoint::RoleDelete>(),
+        run::<endpoint::RoleResolve>(),
+        run::<endpoint::AuthMethodSet>(),
+        run::<endpoint::AuthMethodDelete>(),
+        run::<endpoint::BindingRuleSet>(),
+        run::<endpoint::BindingRuleDelete>(),
+        login(),
+        run::<endpoint::Logout>(),
+        run::<endpoint::Authorize>(),
+        run::<endpoint::ReplicationStatus>(),
+        run::<endpoint::Explain>(),
+        run::<endpoint::LegacyApply>(),
+        Method::new("ACL.Get", HandledBy::AnyServerIfStale, super::legacy_acl::get),
+        Method::new("ACL.List", HandledBy::AnyServerIfStale, super::legacy_acl::list),
+        Method::new("ACL.GetPolicy", HandledBy::Leader, super::legacy_acl::get_policy),
+        run::<endpoint::ChangeTimesOf>(),
+        run::<MirrorList>(),
+        run::<crate::digest::StateDigest>(),
+        run::<endpoint::LeaderIndex>(),
+        run::<endpoint::AutopilotState>(),
+        run::<endpoint::ServerHealth>(),
+        run::<endpoint::FeatureGateSet>(),
+        run::<endpoint::RaftRead>(),
+        run::<endpoint::RaftRemove>(),
+        run_as::<endpoint::RaftRemove>("Operator.RaftRemovePeerByAddress"),
+        run::<endpoint::TransferLeader>(),
+        run::<crate::ca::ConfigurationGet>(),
+        run::<crate::ca::ConfigurationSet>(),
+        run::<crate::ca::Sign>(),
+        run::<crate::ca::SignIntermediate>(),
+        Method::packed(CaRoots::METHOD, HandledBy::AnyServerIfStale, ca_roots),
+        run::<state::intention::IntentionApply>(),
+        run::<state::virtual_ip::AssignManualIps>(),
+        query::<state::acl::TokenRead>(),
+        query::<state::acl::TokenList>(),
+        query::<state::acl::TokenBatchRead>(),
+        query::<state::acl::PolicyRead>(),
+        query::<state::acl::PolicyList>(),
+        query::<state::acl::PolicyBatchRead>(),
+        query::<state::acl::RoleRead>(),
+        query::<state::acl::RoleList>(),
+        query::<state::acl::RoleBatchRead>(),
+        query::<state::acl::BindingRuleRead>(),
+        query::<state::acl::BindingRuleList>(),
+        query::<state::acl::AuthMethodRead>(),
+        query::<state::acl::AuthMethodList>(),
+        query::<state::catalog::CatalogListNodes>(),
+        query::<state::catalog::CatalogListServices>(),
+        query::<state::catalog::CatalogServiceList>(),
+        query::<state::catalog::CatalogServiceNodes>(),
+        query::<state::catalog::CatalogNodeServices>(),
+        query::<state::catalog::CatalogNodeServiceList>(),
+        query::<state::catalog::CatalogGatewayServices>(),
+        query::<state::catalog::InternalCatalogOverview>(),
+        query::<state::catalog::InternalGatewayServiceDump>(),
+        query::<state::catalog::InternalNodeInfo>(),
+        query::<state::catalog::InternalNodeDump>(),
+        query::<state::catalog::InternalServiceDump>(),
+        query::<state::catalog::InternalServiceGateways>(),
+        query::<state::health::ChecksInState>(),
+        query::<state::health::HealthNodeChecks>(),
+        query::<state::health::HealthServiceChecks>(),
+        query::<state::health::HealthServiceNodes>(),
+        query::<state::intention::IntentionList>(),
+        query::<state::intention::IntentionGet>(),
+        query::<state::intention::IntentionMatch>(),
+        query::<state::intention::IntentionCheck>(),
+        query::<state::intention::IntentionUpstreams>(),
+        query::<state::intention::IntentionDestinations>(),
+        query::<state::discovery_chain::DiscoveryChainGet>(),
+        query::<state::virtual_ip::VirtualIpGet>(),
+        query::<state::peering::ImportedServices>(),
+        query::<state::peering::ExportsByPeer>(),
+        query::<state::kv::KvGet>(),
+        query::<state::kv::KvList>(),
+        query::<state::kv::KvKeys>(),
+        query::<state::session::SessionGet>(),
+        query::<state::session::SessionList>(),
+        query::<state::session::NodeSessions>(),
+        query::<state::coordinate::CoordinateListNodes>(),
+        query::<state::coordinate::CoordinateNode>(),
+        query::<state::prepared_query::PreparedQueryGet>(),
+        query::<state::prepared_query::PreparedQueryList>(),
+        Method::packed(PreparedQueryExecute::METHOD, HandledBy::AnyServerIfStale, execute),
+        query::<state::prepared_query::PreparedQueryExecuteRemote>(),
+        query::<state::prepared_query::PreparedQueryExplain>(),
+        query::<state::txn::TxnRead>(),
+        query::<state::usage::OperatorUsage>(),
+        query::<state::autopilot::AutopilotGet>(),
+        query::<state::feature_gate::FeatureGateGet>(),
+        query::<state::config_entry::ConfigEntryGet>(),
+        query::<state::config_entry::ConfigEntryList>(),
+        query::<state::config_entry::ConfigEntryListAll>(),
+        query::<state::config_entry::ConfigEntryResolveServiceConfig>(),
+        query::<state::config_entry::ConfigEntryResolvedExports>(),
+    ];
+    writes.chain(others).collect()
+}
+
+/// Replicates a command.
+fn write(name: &'static str, decode: Decode) -> Method {
+    Method::packed(name, HandledBy::Leader, move |call| async move {
+        let mut command = decode(&call.args).map_err(|error| unreadable(&error))?;
+        let may = call.may()?;
+        assign_new_ids(&mut command, || uuid::Uuid::new_v4().to_string());
+        let id = match &command {
+            Command::PreparedQuery(request) => request.query.id.clone(),
+            _ => String::new(),
+        };
+        let outcome = call.server.write(command, &*may).await?;
+        pack_outcome(&id, call.method, outcome).map_err(|error| unreadable(&error))
+    })
+}
+
+/// Executes a prepared query, failing over if it is configured to and no local instance is healthy.
+async fn execute(call: Call) -> Result<Vec<u8>, Error> {
+    let query: PreparedQueryExecute = call.read()?;
+    let (may, options) = (call.may()?, call.options.read_options());
+    let answer = call.server.read(&query, &options, &may).await?;
+    let answer = call.server.fail_over(answer, &query, &options, &may).await;
+    pack_answer(&query, answer, &call.datacenter).map_err(|error| unreadable(&error))
+}
+
+/// Runs an [`Endpoint`].
+fn run<E: Endpoint>() -> Method {
+    run_as::<E>(E::METHOD)
+}
+
+fn run_as<E: Endpoint>(name: &'static str) -> Method {
+    Method::new(name, if E::BY_LEADER { HandledBy::Leader } else { HandledBy::AnyServer }, |call| async move {
+        let may = call.may()?;
+        call.server.run(call.read::<E>()?, &may).await
+    })
+}
+
+/// Login skips token resolution, because the caller has no token yet.
+fn login() -> Method {
+    Method::new(Login::METHOD, HandledBy::Leader, |call| async move {
+        let may: Arc<dyn Authorizer> = Arc::new(ForwardedToken::refusing(call.options.token.clone()));
+        call.server.run(call.read::<Login>()?, &may).await
+    })
+}
+
+async fn ca_roots(call: Call) -> Result<Vec<u8>, Error> {
+    let answer = call.server.ca_roots(&call.options.read_options()).await?;
+    pack_answer(&CaRoots {}, answer, &call.datacenter).map_err(|error| unreadable(&error))
+}
+
+async fn renew(call: Call) -> Result<Vec<u8>, Error> {
+    let (server, may) = (&call.server, call.may()?);
+    let renewal: Renewal = call.read()?;
+    let id = if renewal.session_id.is_empty() { renewal.session } else { renewal.session_id };
+    let session = server.renew_session(&id, &*may).await?;
+    let meta = Meta::from(server.meta(server.state().applied(), ReadMode::Default));
+    Fields::of("Sessions", &session.map(|session| vec![session]))
+        .and_then(|fields| fields.and(Fields::all(&meta)?).encode())
+        .map_err(|error| unreadable(&error))
+}
+
+async fn leader(call: Call) -> Result<String, Error> {
+    Ok(call.server.leader_address().unwrap_or_default())
+}
+
+async fn peers(call: Call) -> Result<Vec<String>, Error> {
+    Ok(call.server.raft_configuration().into_iter().map(|peer| peer.address).collect())
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct RaftStats {
+    last_contact: String,
+    last_term: u64,
+    last_index: u64,
+}
+
+async fn raft_stats(call: Call) -> Result<RaftStats, Error> {
+    let stats = call.server.stats();
+    let last_contact = GoDuration::from(call.server.last_contact()).to_string();
+    Ok(RaftStats { last_contact, last_term: stats.last_log_term, last_index: stats.last_log_index })
+}

@@ -1,0 +1,46 @@
+//! Servers for the tests of this crate.
+
+use std::time::Duration;
+
+use acl::AllowAll;
+use server::{Config, Server};
+use state::Command;
+
+use crate::{Error, LocalServer};
+
+/// One server that leads at once.
+pub(crate) fn config() -> Config {
+    Config {
+        node_name: "n1".into(),
+        node_id: "id".into(),
+        datacenter: "dc1".into(),
+        address: "127.0.0.1:8300".into(),
+        data_dir: None,
+        snapshot_threshold: 50,
+        snapshot_interval: Duration::ZERO,
+        trailing_logs: 10,
+        limits: state::Limits::default(),
+        raft_multiplier: 1,
+        acls: None,
+        key_list_policy: false,
+        bootstrap: true,
+        tls: net::tls::rpc::Policy::default(),
+        tasks: Default::default(),
+    }
+}
+
+pub(crate) fn start(config: Config) -> LocalServer {
+    LocalServer::new(Server::start(config).unwrap(), Vec::new())
+}
+
+impl LocalServer {
+    /// Creates the built-in policies and the first tokens, as the leader's tasks would.
+    pub(crate) async fn settle_acls(&self, initial_management: &acl::Secret) -> Result<(), Error> {
+        let accessor = || uuid::Uuid::new_v4().to_string();
+        let now = server::wall_clock();
+        while let Some(step) = state::acl::duty::next_acl_task(&self.state(), initial_management, &accessor(), now) {
+            self.write(Command::Acl(step), &AllowAll).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,121 @@
+//! The versions of the servers that this agent calls, and the requests that they are too old for.
+//!
+//! Consul ignores fields that it does not know. A request that would then mean something else is not sent.
+//!
+//! Invariants: the oldest server of a datacenter counts for all, since any server may forward a request to it.
+//! Not here: requests and responses that can be translated (`rpc`), and the servers of one Raft cluster.
+
+mod additions;
+mod condition;
+mod filtered;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::SocketAddr;
+use std::ops::Range;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+
+pub use self::additions::unknown_in_entry;
+use crate::{Error, LocalServer};
+
+/// A version of Consul, or the one that a Curule server is compatible with.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Version(pub [i64; 3]);
+
+impl Version {
+    pub const OLDEST_SUPPORTED: Version = Version::new(1, 7, 0);
+    /// Older versions keep intentions in a table of their own, and find them only by ID.
+    pub const INTENTION_ENTRIES: Version = Version::new(1, 9, 0);
+    /// Curule's first release calls itself 1.22.0, but lacks what that version added.
+    pub const FIRST_CURULE: Version = Version::new(1, 21, i64::MAX);
+
+    #[must_use]
+    pub const fn new(major: i64, minor: i64, patch: i64) -> Self {
+        Version([major, minor, patch])
+    }
+}
+
+impl fmt::Display for Version {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Version::FIRST_CURULE => f.write_str("the first release of Curule"),
+            Version([major, minor, patch]) => write!(f, "{major}.{minor}.{patch}"),
+        }
+    }
+}
+
+/// What gossip says about a server.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Advertised {
+    pub name: String,
+    pub datacenter: String,
+    /// The RPC address.
+    pub address: SocketAddr,
+    pub version: Version,
+    pub is_alive: bool,
+    pub has_acls: bool,
+}
+
+/// For the address of each server, the oldest server of its datacenter.
+#[derive(Debug, Default)]
+pub struct ServerVersions(ArcSwap<BTreeMap<SocketAddr, Advertised>>);
+
+impl ServerVersions {
+    /// Replaces the known servers. A failed one counts only if no server of its datacenter is alive.
+    pub fn follow(&self, servers: &[Advertised]) {
+        let mut known = BTreeMap::new();
+        for server in servers {
+            let peers = servers.iter().filter(|peer| peer.datacenter == server.datacenter);
+            let oldest = peers.min_by_key(|peer| (!peer.is_alive, peer.version)).unwrap_or(server);
+            if server.version < Version::OLDEST_SUPPORTED && !self.0.load().contains_key(&server.address) {
+                tracing::error!(
+                    server = server.name, version = %server.version, needed = %Version::OLDEST_SUPPORTED,
+                    "this server's version of Consul is not supported"
+                );
+            }
+            known.insert(server.address, oldest.clone());
+        }
+        self.0.store(Arc::new(known));
+    }
+
+    #[must_use]
+    pub fn oldest_in(&self, datacenter: &str) -> Option<Advertised> {
+        self.0.load().values().find(|server| server.datacenter == datacenter).cloned()
+    }
+
+    /// Fails if this call uses something that the servers behind this address do not know.
+    pub(crate) fn require_support(&self, address: SocketAddr, method: &str, args: &[u8]) -> Result<(), Error> {
+        let known = self.0.load();
+        let Some(server) = known.get(&address) else { return Ok(()) };
+        additions::unknown_to(server.version, method, args).map_or(Ok(()), |(feature, since)| {
+            Err(Error::Unsupported(Box::new(Unsupported { feature, since, server: server.clone() })))
+        })
+    }
+}
+
+impl LocalServer {
+    /// Whether the oldest server of some other datacenter has one of these versions.
+    pub(crate) fn federates_with(&self, versions: Range<Version>) -> bool {
+        self.datacenters()
+            .is_ok_and(|all| all.versions().0.load().values().any(|server| versions.contains(&server.version)))
+    }
+}
+
+/// A feature that a server is too old for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Unsupported {
+    feature: String,
+    since: Version,
+    server: Advertised,
+}
+
+impl fmt::Display for Unsupported {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Unsupported { feature, since, server: Advertised { name, version, .. } } = self;
+        write!(f, "{feature} needs servers of Consul {since} or later, but server {name:?} runs {version}")
+    }
+}
