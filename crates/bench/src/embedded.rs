@@ -64,7 +64,7 @@ fn server_config() -> server::Config {
         acls: None,
         key_list_policy: false,
         bootstrap: true,
-        tls: Default::default(),
+        dialer: Default::default(),
         tasks: Default::default(),
     }
 }

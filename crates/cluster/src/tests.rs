@@ -24,7 +24,7 @@ pub(crate) fn config() -> Config {
         acls: None,
         key_list_policy: false,
         bootstrap: true,
-        tls: net::tls::rpc::Policy::default(),
+        dialer: Default::default(),
         tasks: Default::default(),
     }
 }

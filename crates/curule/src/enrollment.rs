@@ -101,7 +101,8 @@ pub(crate) async fn obtain(
         ips: ["127.0.0.1", "::1"].into_iter().chain(written(ip_key)).filter_map(|ip| ip.parse().ok()).collect(),
     };
     let (agent, servers, server_port) = (settings::agent(runtime, node_id), servers.clone(), runtime.ports.server);
-    Enrollment::obtain(EnrollmentSettings { agent, credential, servers, server_port, names, tls, identity }).await
+    let dialer = settings::dialer(runtime, tls);
+    Enrollment::obtain(EnrollmentSettings { agent, credential, servers, server_port, names, dialer, identity }).await
 }
 
 fn credential(runtime: &Runtime) -> Result<Credential, String> {

@@ -17,7 +17,7 @@ use config::runtime::{Gossip, Join, RecursorStrategy, Runtime, Tls, UnixSockets}
 use gossip::memberlist;
 use gossip::serf::consul::{self, AgentTags, PoolKind, ServerTags};
 use http::header::{HeaderName, HeaderValue};
-use net::rpc::{Pool, PoolLimits};
+use net::rpc::{Dialer, Pool, PoolLimits};
 use net::tls;
 use net::tls::rpc::{Outgoing, Policy};
 use state::Limits;
@@ -50,7 +50,7 @@ pub(crate) fn server(runtime: &Runtime, node_id: &str, tls: Policy) -> server::C
         acls: acls(runtime),
         key_list_policy: runtime.acl.enable_key_list_policy,
         bootstrap: runtime.dev_mode || runtime.bootstrap || runtime.bootstrap_expect == 1,
-        tls,
+        dialer: dialer(runtime, tls),
         tasks: Default::default(),
     }
 }
@@ -120,12 +120,14 @@ pub(crate) fn default_intention(runtime: &Runtime) -> DefaultIntention {
     }
 }
 
+pub(crate) fn dialer(runtime: &Runtime, tls: Policy) -> Dialer {
+    Dialer { source: Some(runtime.addresses.bind), tls }
+}
+
 /// The RPC client for calls to servers.
 pub(crate) fn far(runtime: &Runtime, tls: Policy) -> RpcClient {
-    let limits = PoolLimits { source: Some(runtime.addresses.bind), ..PoolLimits::default() };
-    let limits = if runtime.addresses.bind.is_unspecified() { PoolLimits::default() } else { limits };
     RpcClient {
-        pool: Pool::with_tls(limits, tls),
+        pool: Pool::dialing(PoolLimits::default(), dialer(runtime, tls)),
         datacenter: runtime.datacenter.as_str().into(),
         hold: runtime.performance.rpc_hold_timeout.to_std(),
         limiter: Arc::default(),

@@ -31,7 +31,7 @@ fn config(dir: &Path) -> Config {
         acls: None,
         key_list_policy: false,
         bootstrap: true,
-        tls: net::tls::rpc::Policy::default(),
+        dialer: Default::default(),
         tasks: Default::default(),
     }
 }

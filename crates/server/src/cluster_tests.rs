@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 
 use acl::{AllowAll, Authorizer};
 use net::rpc::FirstByte;
-use net::tls::rpc::Policy;
 use replica::LogStore;
 use state::kv::{Entry, KeyQuery, KvGet, KvsRequest, Octets, Op};
 use state::{Command, Limits, Outcome};
@@ -56,7 +55,7 @@ impl Running {
             acls: None,
             key_list_policy: false,
             bootstrap: false,
-            tls: Policy::default(),
+            dialer: Default::default(),
             tasks: Default::default(),
         };
         let server = start(config).unwrap();

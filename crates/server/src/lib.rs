@@ -42,7 +42,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use net::meter::{millis, record_ms};
-use net::tls::rpc::Policy;
+use net::rpc::Dialer;
 use parking_lot::Mutex;
 use replica::founding::{BootstrapRequest, BootstrapStatus};
 use replica::leader::{Member, Report};
@@ -106,8 +106,8 @@ pub struct Config {
     pub key_list_policy: bool,
     /// Bootstraps a single-server cluster if this server has none yet (`-bootstrap`, `-bootstrap-expect=1`, `-dev`).
     pub bootstrap: bool,
-    /// The TLS policy for connections to other servers.
-    pub tls: Policy,
+    /// Opens raft's connections to other servers.
+    pub dialer: Dialer,
     /// Settings for the leader's tasks.
     pub tasks: leader::Settings,
 }

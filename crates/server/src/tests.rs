@@ -32,7 +32,7 @@ pub(crate) fn config(data_dir: Option<&std::path::Path>) -> Config {
         acls: None,
         key_list_policy: false,
         bootstrap: true,
-        tls: net::tls::rpc::Policy::default(),
+        dialer: Default::default(),
         tasks: Default::default(),
     }
 }

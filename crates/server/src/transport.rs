@@ -16,15 +16,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use net::rpc::{BoxedStream, FirstByte, begin};
-use net::tls::rpc::Policy;
+use net::rpc::{BoxedStream, Dialer, FirstByte};
 use parking_lot::Mutex;
 use replica::founding::{BootstrapRequest, BootstrapStatus, Promise};
 use replica::{Outbox, Outgoing, RaftMessage, SnapshotMeta, codec, message};
 use serde::{Deserialize, Serialize};
 use state::{Limits, State};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio_util::io::SyncIoBridge;
@@ -43,8 +41,6 @@ const FRAME_HEAD: usize = 8;
 const CONNECT_WAIT: Duration = Duration::from_secs(2);
 /// A connection that was not used for this long is closed.
 const IDLE: Duration = Duration::from_secs(60);
-/// If data is not acknowledged within this time, the connection is closed and the data is lost.
-const UNACKNOWLEDGED: Duration = Duration::from_secs(5);
 const BACK_OFF_MAX: Duration = Duration::from_millis(500);
 /// The time limit for sending a snapshot and storing it.
 const STORE_WAIT: Duration = Duration::from_secs(600);
@@ -94,7 +90,7 @@ pub(crate) async fn ask(own: &Config, address: &str, wish: BootstrapRequest) -> 
     let greeting =
         Handshake { version: VERSION, id: own.node_id.clone(), address: String::new(), cluster, attempt, purpose };
     let asking = async {
-        let mut stream = connect(address, &greeting, &own.tls).await?;
+        let mut stream = connect(address, &greeting, &own.dialer).await?;
         let mut bytes = Vec::new();
         read_frame(&mut stream, &mut bytes, GREETING_MAX).await?;
         Ok::<_, std::io::Error>(bytes)
@@ -127,7 +123,7 @@ pub(crate) struct RaftSender {
     handle: Handle,
     id: String,
     address: String,
-    tls: Policy,
+    dialer: Dialer,
     acquaintances: PeerAddresses,
     inbox: Inbox,
     lines: HashMap<u64, PeerQueue>,
@@ -144,7 +140,7 @@ impl RaftSender {
             handle,
             id: own.node_id.clone(),
             address: own.address.clone(),
-            tls: own.tls.clone(),
+            dialer: own.dialer.clone(),
             acquaintances,
             inbox,
             lines: HashMap::new(),
@@ -169,8 +165,11 @@ impl RaftSender {
                 self.lines.retain(|_, line| !line.queue.is_closed());
             }
             let (queue, parcels) = channel(QUEUE);
-            let way =
-                PeerConnection { address: address.clone(), greeting: self.greeting(parcel), tls: self.tls.clone() };
+            let way = PeerConnection {
+                address: address.clone(),
+                greeting: self.greeting(parcel),
+                dialer: self.dialer.clone(),
+            };
             self.handle.spawn(carry(way, number, parcels, self.inbox.clone()));
             self.lines.insert(number, PeerQueue { address: address.clone(), queue });
         }
@@ -191,10 +190,10 @@ impl Outbox for RaftSender {
         };
         if let Some(state) = state {
             let greeting = Handshake { purpose: Purpose::Snapshot, ..self.greeting(&parcel) };
-            let (inbox, tls) = (self.inbox.clone(), self.tls.clone());
+            let (inbox, dialer) = (self.inbox.clone(), self.dialer.clone());
             self.handle.spawn(async move {
                 tracing::info!(target: "agent.server.raft", peer = address, "sending a snapshot");
-                let sent = send_snapshot(&address, &greeting, &tls, parcel, state).await;
+                let sent = send_snapshot(&address, &greeting, &dialer, parcel, state).await;
                 if let Err(error) = &sent {
                     tracing::warn!(target: "agent.server.raft", peer = address, %error, "a snapshot could not be sent");
                 }
@@ -209,14 +208,10 @@ impl Outbox for RaftSender {
     }
 }
 
-async fn connect(address: &str, greeting: &Handshake, tls: &Policy) -> std::io::Result<BoxedStream> {
+async fn connect(address: &str, greeting: &Handshake, dialer: &Dialer) -> std::io::Result<BoxedStream> {
     let address: SocketAddr = address.parse().map_err(std::io::Error::other)?;
     let connecting = async {
-        let socket = TcpStream::connect(address).await?;
-        socket.set_nodelay(true)?;
-        // Without it, messages for a host that vanished would queue in the kernel for a quarter of an hour.
-        socket2::SockRef::from(&socket).set_tcp_user_timeout(Some(UNACKNOWLEDGED))?;
-        let mut stream = begin(socket, FirstByte::Raft, tls).await?;
+        let mut stream = dialer.dial(address, FirstByte::Raft).await?;
         let mut head = Vec::new();
         frame(&mut head, &wire::msgpack::to_vec(greeting).map_err(std::io::Error::other)?);
         stream.write_all(&head).await?;
@@ -236,7 +231,7 @@ fn frame(out: &mut Vec<u8>, bytes: &[u8]) {
 struct PeerConnection {
     address: String,
     greeting: Handshake,
-    tls: Policy,
+    dialer: Dialer,
 }
 
 /// Sends queued messages to a peer. Returns after [`IDLE`] without messages.
@@ -255,7 +250,7 @@ async fn carry(way: PeerConnection, number: u64, mut parcels: Receiver<RaftMessa
         let sent = async {
             let mut open = match stream.take() {
                 Some(open) => open,
-                None => connect(&way.address, &way.greeting, &way.tls).await?,
+                None => connect(&way.address, &way.greeting, &way.dialer).await?,
             };
             open.write_all(&out).await?;
             open.flush().await?;
@@ -326,11 +321,11 @@ impl<W: Write> Write for Pieces<W> {
 async fn send_snapshot(
     address: &str,
     greeting: &Handshake,
-    tls: &Policy,
+    dialer: &Dialer,
     parcel: RaftMessage,
     state: State,
 ) -> std::io::Result<()> {
-    let stream = connect(address, greeting, tls).await?;
+    let stream = connect(address, greeting, dialer).await?;
     let sending = tokio::task::spawn_blocking(move || {
         let mut bridge = SyncIoBridge::new(stream);
         let mut begin = Vec::new();

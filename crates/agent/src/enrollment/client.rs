@@ -13,8 +13,8 @@ use ca::{Certificate, Names, SpiffeId, Subject};
 use cluster::Cluster;
 use cluster::ca::Sign;
 use cluster::rpc::{AUTO_CONFIG, AUTO_ENCRYPT};
+use net::rpc::Dialer;
 use net::tls::enrolled::IssuedIdentity;
-use net::tls::rpc::Policy;
 use parking_lot::Mutex;
 use prost::Message as _;
 use serde::Serialize;
@@ -55,7 +55,7 @@ pub struct EnrollmentSettings {
     pub server_port: u16,
     /// The DNS names and IP addresses for the certificate.
     pub names: Names,
-    pub tls: Policy,
+    pub dialer: Dialer,
     /// Receives each new certificate.
     pub identity: IssuedIdentity,
 }
@@ -187,7 +187,7 @@ impl Enrollment {
         args: impl Serialize,
     ) -> Result<A, String> {
         let args = msgpack::to_vec(&args).map_err(|error| error.to_string())?;
-        let answer = net::rpc::enroll(server, &self.settings.tls, method, &args).await;
+        let answer = net::rpc::enroll(server, &self.settings.dialer, method, &args).await;
         msgpack::from_slice(&answer.map_err(|error| format!("{method} RPC failed: {error}"))?)
             .map_err(|error| error.to_string())
     }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use net::rpc::{self, CallError, PoolLimits};
+use net::rpc::{self, CallError, Dialer, PoolLimits};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
@@ -54,13 +54,13 @@ struct Response {
 impl Agent {
     pub(super) fn new(number: usize, fleet_size: usize) -> Agent {
         let [.., high, low] = number.to_be_bytes();
-        let limits = PoolLimits { source: Some(Ipv4Addr::new(127, 7, high, low).into()), ..PoolLimits::default() };
+        let dialer = Dialer { source: Some(Ipv4Addr::new(127, 7, high, low).into()), ..Dialer::default() };
         let name = format!("{NAME_PREFIX}{number:05}");
         Agent {
             number,
             fleet_size,
             name,
-            sessions: rpc::Pool::new(limits),
+            sessions: rpc::Pool::dialing(PoolLimits::default(), dialer),
             server: number.into(),
             failures: 0.into(),
             watched_index: 1.into(),

@@ -7,17 +7,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tracing::warn;
 use wire::msgpack;
 use wire::rpc::{RequestHeader, ResponseHeader};
 
 use super::conversation::{Common, converse};
+use super::dialer::Dialer;
 use super::inbox::{Budget, Inbox};
 use super::stream::BoxedStream;
 use crate::tls::io_error_text;
-use crate::tls::rpc::Policy;
 
 /// The first byte of such a connection. TLS follows, and in it calls, without another first byte.
 pub(super) const ENROLLMENT: u8 = 7;
@@ -43,12 +42,12 @@ pub(super) async fn serve(stream: BoxedStream, peer: SocketAddr, common: &Common
 }
 
 /// Makes one call on such a connection.
-pub async fn enroll(server: SocketAddr, tls: &Policy, method: &str, args: &[u8]) -> Result<Bytes, String> {
-    let caller = tls.caller().ok_or("TLS is not configured")?;
+pub async fn enroll(server: SocketAddr, dialer: &Dialer, method: &str, args: &[u8]) -> Result<Bytes, String> {
+    let caller = dialer.tls.caller().ok_or("TLS is not configured")?;
     let header = RequestHeader { service_method: method.to_owned(), seq: 1 };
     let header = msgpack::to_vec(&header).map_err(|error| error.to_string())?;
     let send = async {
-        let mut socket = TcpStream::connect(server).await?;
+        let mut socket = dialer.connect(server).await?;
         socket.write_all(&[ENROLLMENT]).await?;
         let mut stream = caller.connect(socket).await?;
         stream.write_all(&[&header, args].concat()).await?;

@@ -2,14 +2,6 @@
 //!
 //! Not here: TLS without the byte [`TLS`] before it. A ClientHello as the first message closes the connection.
 
-use std::io;
-
-use tokio::io::AsyncWriteExt as _;
-use tokio::net::TcpStream;
-
-use super::stream::BoxedStream;
-use crate::tls::rpc::Policy;
-
 /// TLS follows, and in it another first byte.
 pub(super) const TLS: u8 = 3;
 
@@ -45,18 +37,4 @@ impl FirstByte {
             .into_iter()
             .find(|kind| kind.byte() == byte)
     }
-}
-
-/// Starts a connection to a server: performs the TLS handshake if the policy asks for it, and sends the first byte.
-pub async fn begin(mut socket: TcpStream, kind: FirstByte, tls: &Policy) -> io::Result<BoxedStream> {
-    let mut stream: BoxedStream = match tls.caller() {
-        Some(caller) => {
-            socket.write_all(&[TLS]).await?;
-            Box::new(caller.connect(socket).await?)
-        }
-        None => Box::new(socket),
-    };
-    stream.write_all(&[kind.byte()]).await?;
-    stream.flush().await?;
-    Ok(stream)
 }

@@ -7,6 +7,7 @@
 //! Not here: what methods and bodies mean, who may call them, the content of raft and snapshot streams.
 
 mod conversation;
+mod dialer;
 mod enrollment;
 mod first_byte;
 mod inbox;
@@ -17,8 +18,9 @@ mod serve;
 mod session;
 mod stream;
 
+pub use dialer::Dialer;
 pub use enrollment::enroll;
-pub use first_byte::{FirstByte, begin};
+pub use first_byte::FirstByte;
 pub use pool::{CallError, Pool, PoolLimits};
 pub use serve::{Handler, Limits, TCP_KEEP_ALIVE, serve, serve_stream};
 pub use stream::{BoxedStream, ByteStream};

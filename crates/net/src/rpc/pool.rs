@@ -14,7 +14,7 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt as _;
-use tokio::net::TcpSocket;
+
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -31,13 +31,12 @@ use wire::msgpack;
 use wire::rpc::{RequestHeader, ResponseHeader};
 use yamux::Mode;
 
-use super::first_byte::{FirstByte, begin};
+use super::dialer::Dialer;
+use super::first_byte::FirstByte;
 use super::inbox::{Budget, Inbox, Message};
-use super::serve::prepare;
 use super::session::{Session, SessionEvent};
 use super::stream::{BoxedStream, MuxStream};
 use crate::tls::TlsError;
-use crate::tls::rpc::Policy;
 
 /// The initial backoff after a failed dial, doubled after each further failure.
 const PAUSE_FIRST: Duration = Duration::from_millis(50);
@@ -60,8 +59,6 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug)]
 pub struct PoolLimits {
     pub dial_timeout: Duration,
-    /// The address to dial from.
-    pub source: Option<IpAddr>,
     /// The maximum number of concurrent calls per session.
     pub calls_per_session: usize,
     /// If all sessions are full, another one is opened, up to this number. A follower forwards the blocking queries of
@@ -83,7 +80,6 @@ impl Default for PoolLimits {
     fn default() -> PoolLimits {
         PoolLimits {
             dial_timeout: Duration::from_secs(10),
-            source: None,
             calls_per_session: 1024,
             // Servers accept 100 connections from one address by default.
             sessions_per_address: 64,
@@ -141,7 +137,7 @@ pub struct Pool {
 
 struct Shared {
     limits: PoolLimits,
-    tls: Policy,
+    dialer: Dialer,
     // Locked only for lookups.
     addresses: Mutex<HashMap<SocketAddr, Arc<Address>>>,
     budget: Budget,
@@ -152,16 +148,16 @@ struct Shared {
 impl Pool {
     /// Creates a pool without TLS.
     pub fn new(limits: PoolLimits) -> Pool {
-        Pool::with_tls(limits, Policy::default())
+        Pool::dialing(limits, Dialer::default())
     }
 
-    /// Creates a pool with this TLS policy.
-    pub fn with_tls(limits: PoolLimits, tls: Policy) -> Pool {
+    /// Creates a pool that connects with this dialer.
+    pub fn dialing(limits: PoolLimits, dialer: Dialer) -> Pool {
         let over = CancellationToken::new();
         Pool {
             shared: Arc::new(Shared {
                 limits,
-                tls,
+                dialer,
                 addresses: Mutex::default(),
                 // Responses need no memory budget, since the caller requested them.
                 budget: Budget::new(usize::MAX),
@@ -174,7 +170,8 @@ impl Pool {
     /// Creates a separate pool for the servers of another datacenter.
     #[must_use]
     pub fn of_datacenter(&self, datacenter: &str) -> Pool {
-        Pool::with_tls(self.shared.limits, self.shared.tls.of_datacenter(datacenter))
+        let Dialer { source, tls } = &self.shared.dialer;
+        Pool::dialing(self.shared.limits, Dialer { source: *source, tls: tls.of_datacenter(datacenter) })
     }
 
     /// Makes the next call to this address reconnect. Calls in flight continue.
@@ -293,16 +290,9 @@ impl Shared {
 
     /// Connects and sends the protocol byte.
     async fn dial(&self, address: SocketAddr, kind: FirstByte) -> io::Result<BoxedStream> {
-        let connect = async {
-            let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-            if let Some(source) = self.limits.source.filter(|source| source.is_ipv4() == address.is_ipv4()) {
-                socket.bind(SocketAddr::new(source, 0))?;
-            }
-            let stream = socket.connect(address).await?;
-            prepare(&stream)?;
-            begin(stream, kind, &self.tls).await
-        };
-        tokio::time::timeout(self.limits.dial_timeout, connect).await.map_err(io::Error::from)?
+        tokio::time::timeout(self.limits.dial_timeout, self.dialer.dial(address, kind))
+            .await
+            .map_err(io::Error::from)?
     }
 }
 

@@ -61,7 +61,7 @@ fn a_caller_without_an_agent_certificate_can_only_ask_for_one() {
         Settings { ca_file: Some(authority.authority()), outgoing: Outgoing::Verified, ..Settings::default() };
     let tls = settings.load_as(&Part::Client { identity: identity.clone(), authorities: String::new() }).unwrap();
     let enroll = |method, args: Value| {
-        runtime.block_on(net::rpc::enroll(address, &tls, method, &wire::msgpack::to_vec(&args).unwrap()))
+        runtime.block_on(net::rpc::enroll(address, &tls.clone().into(), method, &wire::msgpack::to_vec(&args).unwrap()))
     };
     let key = ca::PrivateKey::from_pem(&acl::Secret::new(key().serialize_pem())).unwrap();
     let id = ca::SpiffeId::parse("spiffe://unknown/agent/client/dc/dc1/id/c").unwrap();
@@ -77,7 +77,7 @@ fn a_caller_without_an_agent_certificate_can_only_ask_for_one() {
         assert!(error.contains(cause), "{cause}: {error}");
     }
 
-    let pool = || Pool::with_tls(PoolLimits::default(), tls.clone());
+    let pool = || Pool::dialing(PoolLimits::default(), tls.clone().into());
     let is_let_in =
         || runtime.block_on(async { pool().call(address, "Status.Ping", vec![0x80], WAIT_TIMEOUT).await }).is_ok();
     let signed = enroll("AutoEncrypt.Sign", json!({"CSR": request, "Token": ROOT})).unwrap();

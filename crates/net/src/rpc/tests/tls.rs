@@ -63,7 +63,7 @@ async fn port(settings: &Settings) -> Port {
 }
 
 fn caller(settings: &Settings) -> Pool {
-    Pool::with_tls(PoolLimits::default(), settings.load().unwrap())
+    Pool::dialing(PoolLimits::default(), settings.load().unwrap().into())
 }
 
 /// Calls once; the text of the failure if there is one.

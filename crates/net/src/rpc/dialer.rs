@@ -1,0 +1,67 @@
+//! Opens connections to the RPC port of a server.
+//!
+//! Invariants: every such connection comes from here, so all have the same source address and TLS policy.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::{TcpSocket, TcpStream};
+
+use super::first_byte::{FirstByte, TLS};
+use super::serve::prepare;
+use super::stream::BoxedStream;
+use crate::tls::rpc::Policy;
+
+/// A raft connection is closed if its data is not acknowledged within this time. Otherwise messages for a host that
+/// vanished would queue in the kernel for a quarter of an hour.
+const RAFT_UNACKNOWLEDGED: Duration = Duration::from_secs(5);
+
+/// How this agent connects to servers.
+#[derive(Clone, Debug, Default)]
+pub struct Dialer {
+    /// `bind_addr`, which is the address that firewalls admit. If it is missing or a wildcard, the system chooses.
+    pub source: Option<IpAddr>,
+    pub tls: Policy,
+}
+
+impl Dialer {
+    /// Connects, performs the TLS handshake if the policy asks for it, and sends the first byte. The caller sets the
+    /// time limit.
+    pub async fn dial(&self, address: SocketAddr, kind: FirstByte) -> io::Result<BoxedStream> {
+        let mut socket = self.connect(address).await?;
+        if kind == FirstByte::Raft {
+            socket2::SockRef::from(&socket).set_tcp_user_timeout(Some(RAFT_UNACKNOWLEDGED))?;
+        }
+        let mut stream: BoxedStream = match self.tls.caller() {
+            Some(caller) => {
+                socket.write_all(&[TLS]).await?;
+                Box::new(caller.connect(socket).await?)
+            }
+            None => Box::new(socket),
+        };
+        stream.write_all(&[kind.byte()]).await?;
+        stream.flush().await?;
+        Ok(stream)
+    }
+
+    pub(super) async fn connect(&self, address: SocketAddr) -> io::Result<TcpStream> {
+        let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+        if let Some(source) =
+            self.source.filter(|source| !source.is_unspecified() && source.is_ipv4() == address.is_ipv4())
+        {
+            socket.bind(SocketAddr::new(source, 0))?;
+        }
+        let stream = socket.connect(address).await?;
+        prepare(&stream)?;
+        Ok(stream)
+    }
+}
+
+/// A dialer that lets the system choose the source address.
+impl From<Policy> for Dialer {
+    fn from(tls: Policy) -> Self {
+        Dialer { source: None, tls }
+    }
+}
