@@ -154,6 +154,7 @@ impl<'a> Need<'a> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Denied {
     text: String,
+    is_unknown_token: bool,
 }
 
 impl Denied {
@@ -171,7 +172,7 @@ impl Denied {
         if accessor.is_none() {
             text.push_str(". The anonymous token is used implicitly when a request does not specify a token.");
         }
-        Denied { text }
+        Denied { text, is_unknown_token: false }
     }
 }
 
@@ -179,20 +180,31 @@ impl Denied {
     /// The token does not exist or has expired.
     #[must_use]
     pub fn unknown_token() -> Self {
-        Denied { text: "ACL not found".to_owned() }
+        Denied::unknown_token_as("ACL not found".to_owned())
+    }
+
+    /// The same in the words of another server.
+    #[must_use]
+    pub fn unknown_token_as(text: String) -> Self {
+        Denied { text, is_unknown_token: true }
+    }
+
+    #[must_use]
+    pub fn is_unknown_token(&self) -> bool {
+        self.is_unknown_token
     }
 
     /// A refusal by another server, with its text.
     #[must_use]
     pub fn quoted(text: String) -> Self {
-        Denied { text }
+        Denied { text, is_unknown_token: false }
     }
 
     /// A refusal that does not name a need, such as that of a login that would grant nothing.
     #[must_use]
     pub fn because(reason: &str) -> Self {
         let colon = if reason.is_empty() { "" } else { ": " };
-        Denied { text: format!("Permission denied{colon}{reason}") }
+        Denied::quoted(format!("Permission denied{colon}{reason}"))
     }
 }
 

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use acl::{Authorizer, Denied, Need, Resource, Secret};
+use acl::{Authorizer, Need, Resource, Secret};
 use agent::Agent;
 use cluster::Error;
 use net::grpc::{Code, Status};
@@ -30,17 +30,10 @@ pub(crate) async fn authorize(
 pub(crate) async fn authenticate(agent: &Agent, token: &Secret) -> Result<Arc<dyn Authorizer>, Status> {
     agent.cluster().learn(token).await;
     agent.authorizer(token).await.map_err(|error| match error {
-        error if lacks_permission(&error) => Status::new(Code::PermissionDenied, error.to_string()),
+        error if error.lacks_permission() => Status::new(Code::PermissionDenied, error.to_string()),
         Error::Refused(error) => Status::new(Code::Unauthenticated, format!("unauthenticated: {error}")),
         error => Status::new(Code::Unavailable, format!("error resolving acl token: {error}")),
     })
-}
-
-/// Whether a known token was refused. An unknown one may only be missing on a server that lags behind.
-pub(crate) fn lacks_permission(error: &Error) -> bool {
-    // Servers report both as text.
-    matches!(error, Error::Refused(state::Error::Denied(_)))
-        && !error.to_string().ends_with(&Denied::unknown_token().to_string())
 }
 
 fn or_default(agent: &Agent, token: &Secret) -> Secret {

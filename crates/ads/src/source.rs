@@ -26,8 +26,6 @@ use tokio::sync::watch;
 use wire::duration::GoDuration;
 use xds::input::{Content, Input, Reading};
 
-use crate::access::lacks_permission;
-
 /// How long a query blocks. This bounds how long a server that is cut off from its leader can hide a change.
 const WAIT: Duration = Duration::from_secs(60);
 /// Once there is a value, only a server that has heard from the leader within this time may replace it.
@@ -183,7 +181,7 @@ impl Source {
                     }
                     Err(error) => {
                         self.fail(&error, retry == RETRY_MIN);
-                        if lacks_permission(&error) {
+                        if error.lacks_permission() {
                             index = Index(0);
                         }
                         tokio::time::sleep(retry.mul_f64(rand::random_range(0.5..1.0))).await;
@@ -218,7 +216,7 @@ impl Source {
             tracing::warn!(target: "agent.envoy", input = ?self.input, %error, "failed to read data for a proxy");
         }
         let is_pending = *self.reading.borrow() == Reading::Pending;
-        if lacks_permission(error) {
+        if error.lacks_permission() {
             self.publish(Reading::Denied);
         } else if is_pending {
             self.publish(Reading::Failed);

@@ -99,7 +99,7 @@ pub(crate) async fn answer_keyring(agent: Agent, call: Call) -> Result<KeyringRe
         "install" => KeyringOperation::Install(key),
         "use" => KeyringOperation::Use(key),
         "remove" => KeyringOperation::Remove(key),
-        unknown => return Err(Error::Remote(format!("unrecognized keyring operation: {unknown}"))),
+        unknown => return Err(Error::Other(format!("unrecognized keyring operation: {unknown}"))),
     };
     let responses = if forwarded {
         agent.keyring(operation, relay_factor, true).await

@@ -62,6 +62,6 @@ async fn update_coordinate(agent: Agent, call: Call) -> Result<Empty, Error> {
 async fn fire_event(agent: Agent, call: Call) -> Result<Empty, Error> {
     let EventFire { name, payload } = call.read()?;
     call.may()?.require(Need::write(Resource::Event(&name))).map_err(state::Error::from)?;
-    agent.gossip_event(consul::event_name(&name), payload.0).await.map_err(Error::Remote)?;
+    agent.gossip_event(consul::event_name(&name), payload.0).await.map_err(Error::Other)?;
     Ok(Empty {})
 }

@@ -1,64 +1,182 @@
-//! The errors of requests. The API layers map it to status codes.
+//! The kinds of errors, and the only table between a kind, Consul's text and a gRPC code.
+//!
+//! RPC carries an error as text. [`Error::from_text`] recovers its kind, so a request fails with the same status and
+//! text on every agent. No other code may decide by the text of an error.
+
+#[cfg(test)]
+mod tests;
 
 use std::fmt;
+
+use acl::Denied;
+use net::rpc::CallError;
 
 use crate::limits::Exceeded;
 use crate::versions::Unsupported;
 
-/// A failed read or write.
+/// A failed request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Error {
     /// The request itself was refused; it changed nothing.
     Refused(state::Error),
-    /// There is no leader, or this server may no longer act for the cluster.
+    /// There is no leader, or the server may not act for the cluster. The request was not executed.
     NoLeader,
     /// There is no such datacenter.
     NoPath,
-    /// Storage is full. Writes fail until space is freed; reads still work.
-    StorageFull(String),
-    /// Storage is broken: this server has fenced itself.
-    StorageBroken(String),
-    /// The data directory is in use, corrupt or unreadable.
-    CannotStart(String),
+    /// No server of another datacenter can be reached. The request was not executed.
+    DatacenterDown,
     /// Too many writes are waiting.
     Busy,
     /// A configured rate limit was exceeded; nothing was done.
     RateLimited(Exceeded),
-    /// The write was submitted but timed out. It may still be applied.
+    /// The leader has too many certificates to sign.
+    SigningLimited,
+    /// The agent or the server has too many streaming watches.
+    TooManyStreams,
+    /// The servers have no streaming watches.
+    StreamsUnsupported,
+    /// The agent or the server is shutting down.
+    Stopping,
+    /// ACLs cannot be bootstrapped again. The text has the reset index.
+    AlreadyBootstrapped(String),
+    /// A new configuration of the CA changes `State`.
+    CaStateReadOnly,
+    /// The cluster has no feature gates yet.
+    GatesUninitialized,
+    /// The server does not have this RPC method.
+    UnknownMethod(String),
+    /// The servers that would get the request are too old for it. It was not sent.
+    Unsupported(Box<Unsupported>),
+    /// The server cannot be reached. The request was not executed.
+    Unreachable(String),
+    /// The response did not arrive. The request may have been executed.
+    Interrupted(String),
+    /// The request was submitted but timed out. It may still be executed.
     TimedOut,
     /// Leadership was lost after the write was submitted. It may still be applied.
     LeadershipLost,
-    /// An error message returned by another server.
-    Remote(String),
-    /// Another server is unreachable. The request was not executed.
-    Unreachable(String),
-    /// The connection broke before the response arrived. The request may have been executed.
-    Interrupted(String),
-    /// The servers that would get the request are too old for it. It was not sent.
-    Unsupported(Box<Unsupported>),
-    /// A peer sent invalid or unacceptable data.
-    Connection(String),
-    /// The archive cannot be restored; nothing was changed.
-    BadArchive(String),
+    /// Any other failure. The request may have been executed.
+    Other(String),
+}
+
+/// Consul's servers add this to an error each time they forward it. We keep it only for failed connections.
+const FORWARDED: &str = "rpc error making call: ";
+const UNKNOWN_TOKEN: &str = "ACL not found";
+
+/// The errors whose text is fixed. Compat: agents and clients recognize them by it.
+const FIXED: [(Error, &str); 15] = [
+    (Error::NoLeader, "No cluster leader"),
+    (Error::NoPath, "No path to datacenter"),
+    (Error::DatacenterDown, "Remote DC has no server currently reachable"),
+    (Error::Busy, "rate limit exceeded, try again later"),
+    (Error::RateLimited(Exceeded::Agent), "RPC rate limit exceeded"),
+    (Error::RateLimited(Exceeded::Server), "rate limit exceeded, try again later or against a different server"),
+    (
+        Error::RateLimited(Exceeded::Leader),
+        "rate limit exceeded for operation that can only be performed by the leader, try again later",
+    ),
+    (Error::SigningLimited, "Rate limit reached, try again later"),
+    (Error::TooManyStreams, "too many streaming watches or selectors on this agent, try again later"),
+    (
+        Error::StreamsUnsupported,
+        "streaming watches are not supported by the servers: they run Consul or an older Curule",
+    ),
+    (Error::Stopping, "the agent is shutting down"),
+    (Error::CaStateReadOnly, "CA Provider State is read-only"),
+    (Error::GatesUninitialized, state::feature_gate::UNINITIALIZED),
+    (Error::TimedOut, "raft apply failed: timed out enqueuing operation"),
+    (Error::LeadershipLost, "leadership lost while committing log"),
+];
+
+type Kind = fn(String) -> Error;
+
+const INVALID: Kind = |text| state::Error::invalid(text).into();
+const DENIED: Kind = |text| state::Error::from(Denied::quoted(text)).into();
+const NOT_FOUND: Kind = |text| state::Error::not_found(text).into();
+
+/// The errors that are known by the start of their text.
+const BY_START: [(&str, Kind); 9] = [
+    ("ACL bootstrap no longer allowed", Error::AlreadyBootstrapped),
+    ("rpc: can't find ", Error::UnknownMethod),
+    ("Cannot resolve root ACL", DENIED),
+    ("Invalid ACL resource requested", INVALID),
+    ("Invalid access level", INVALID),
+    ("Missing feature gate name", INVALID),
+    ("cannot match more than ", INVALID),
+    ("failed config entry lookup: index error: ", INVALID),
+    (state::intention::NOT_FOUND, NOT_FOUND),
+];
+
+/// The errors that are known by the end of their text. The first match counts.
+const BY_END: [(&str, Kind); 6] = [
+    ("Query not found", NOT_FOUND),
+    ("does not exist: ACL not found", NOT_FOUND),
+    ("token has expired: ACL not found", NOT_FOUND),
+    ("token is expired: ACL not found", NOT_FOUND),
+    ("no valid token ID provided: ACL not found", NOT_FOUND),
+    (UNKNOWN_TOKEN, |text| state::Error::from(Denied::unknown_token_as(text)).into()),
+];
+
+/// What a forwarding server says if it got no response.
+const NO_RESPONSE: [&str; 3] = ["EOF", "i/o deadline reached", ABANDONED];
+const ABANDONED: &str = "the server has stopped responding or is no longer the leader";
+
+impl Error {
+    /// The error that another server has sent as this text.
+    #[must_use]
+    pub fn from_text(text: &str) -> Error {
+        let text = text.trim_start_matches(FORWARDED);
+        if let Some((error, _)) = FIXED.into_iter().find(|(_, fixed)| *fixed == text) {
+            return error;
+        }
+        if NO_RESPONSE.contains(&text) {
+            return Error::Interrupted(format!("{FORWARDED}{text}"));
+        }
+        let by_start = BY_START.into_iter().find(|(start, _)| text.starts_with(start));
+        match by_start.or_else(|| BY_END.into_iter().find(|(end, _)| text.ends_with(end))) {
+            Some((_, kind)) => kind(text.to_owned()),
+            None if is_denial(text) => DENIED(text.to_owned()),
+            None => Error::Other(text.to_owned()),
+        }
+    }
+
+    /// The error of an attempt whose response is no longer awaited.
+    #[must_use]
+    pub fn abandoned() -> Error {
+        Error::Interrupted(format!("{FORWARDED}{ABANDONED}"))
+    }
+
+    pub fn other(error: impl ToString) -> Error {
+        Error::Other(error.to_string())
+    }
+
+    /// Whether a known token was refused. An unknown one may only be missing on a server that lags behind.
+    #[must_use]
+    pub fn lacks_permission(&self) -> bool {
+        matches!(self, Error::Refused(state::Error::Denied(denied)) if !denied.is_unknown_token())
+    }
+}
+
+/// Whether a clause of the text is a denial. Quoted names do not count, because users choose them.
+fn is_denial(text: &str) -> bool {
+    let mut clauses = text.split('"').step_by(2).flat_map(|unquoted| unquoted.split(": "));
+    clauses.any(|clause| clause.starts_with("Permission denied") || clause.starts_with(UNKNOWN_TOKEN))
 }
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Error::Refused(error) => error.fmt(f),
-            Error::NoLeader => f.write_str("No cluster leader"),
-            Error::NoPath => f.write_str("No path to datacenter"),
-            Error::StorageFull(reason) => write!(f, "raft apply failed: no space for the log: {reason}"),
-            Error::StorageBroken(reason) => write!(f, "raft apply failed: storage failed: {reason}"),
-            Error::Busy => f.write_str("rate limit exceeded, try again later"),
-            Error::RateLimited(limit) => f.write_str(limit.text()),
-            Error::TimedOut => f.write_str("raft apply failed: timed out enqueuing operation"),
-            Error::LeadershipLost => f.write_str("leadership lost while committing log"),
-            // Compat: Consul's prefix for errors from another server.
-            Error::Remote(text) => write!(f, "rpc error making call: {text}"),
             Error::Unsupported(unsupported) => unsupported.fmt(f),
-            Error::Unreachable(reason) | Error::Interrupted(reason) => f.write_str(reason),
-            Error::Connection(reason) | Error::BadArchive(reason) | Error::CannotStart(reason) => f.write_str(reason),
+            Error::AlreadyBootstrapped(text)
+            | Error::UnknownMethod(text)
+            | Error::Unreachable(text)
+            | Error::Interrupted(text)
+            | Error::Other(text) => f.write_str(text),
+            fixed => match FIXED.into_iter().find(|(error, _)| error == fixed) {
+                Some((_, text)) => f.write_str(text),
+                None => write!(f, "{fixed:?}"),
+            },
         }
     }
 }
@@ -76,14 +194,25 @@ impl From<server::Error> for Error {
         match error {
             server::Error::Refused(error) => Error::Refused(error),
             server::Error::NoLeader => Error::NoLeader,
-            server::Error::StorageFull(reason) => Error::StorageFull(reason),
-            server::Error::StorageBroken(reason) => Error::StorageBroken(reason),
-            server::Error::CannotStart(reason) => Error::CannotStart(reason),
             server::Error::Busy => Error::Busy,
             server::Error::TimedOut => Error::TimedOut,
             server::Error::LeadershipLost => Error::LeadershipLost,
-            server::Error::Connection(reason) => Error::Connection(reason),
-            server::Error::BadArchive(reason) => Error::BadArchive(reason),
+            server::Error::StorageFull(_)
+            | server::Error::StorageBroken(_)
+            | server::Error::CannotStart(_)
+            | server::Error::Connection(_)
+            | server::Error::BadArchive(_) => Error::other(error),
+        }
+    }
+}
+
+impl From<CallError> for Error {
+    fn from(error: CallError) -> Self {
+        match error {
+            CallError::Remote(text) => Error::from_text(&text),
+            error if error.never_sent() => Error::Unreachable(error.to_string()),
+            CallError::TimedOut => Error::TimedOut,
+            error => Error::Interrupted(error.to_string()),
         }
     }
 }

@@ -284,8 +284,6 @@ impl Cluster {
             (Error::NoLeader, Cluster::Remote { servers, .. }) if servers.is_empty() => {
                 Error::Unreachable("No known Consul servers".to_owned())
             }
-            // Compat: a client agent reports this as an error from a server.
-            (Error::NoLeader, Cluster::Remote { .. }) => Error::Remote(Error::NoLeader.to_string()),
             (failed, _) => failed,
         }
     }

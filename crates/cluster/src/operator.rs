@@ -28,7 +28,9 @@ impl Cluster {
         self.permit(Need::read(Resource::Operator), &**may)?;
         match self.run(&AutopilotState {}, may).await {
             // A refusal for another datacenter arrives as the error of a server.
-            Err(Error::Unsupported(_) | Error::Remote(_)) => Ok(self.run(&ServerHealth {}, may).await?.into()),
+            Err(Error::Unsupported(_) | Error::UnknownMethod(_) | Error::Other(_)) => {
+                Ok(self.run(&ServerHealth {}, may).await?.into())
+            }
             state => Ok(state?.into()),
         }
     }

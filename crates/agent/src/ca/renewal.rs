@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use acl::Secret;
 use ca::{Certificate, Csr, KeyKind, Names, SpiffeId, Subject};
-use cluster::ca::{Sign, generate_key, is_rate_limited};
+use cluster::ca::{Sign, generate_key};
 use cluster::{Cluster, Error};
 use metrics::{Label, counter, gauge};
 use server::wall_clock;
@@ -69,7 +69,7 @@ impl Renewal {
                     }
                 }
                 Err(error) => {
-                    if self.leaf().is_none() && !is_rate_limited(&error) {
+                    if self.leaf().is_none() && error != Error::SigningLimited {
                         publish(&self.slot.latest, Err(error));
                     }
                     tokio::select! {
@@ -125,7 +125,7 @@ impl Renewal {
     /// Logs and counts the result of a renewal. The error of a first request goes to the caller instead.
     fn report(&self, error: Option<&Error>, failures: u32) {
         let Some(old) = self.leaf() else { return };
-        let is_limited = error.is_some_and(is_rate_limited);
+        let is_limited = error == Some(&Error::SigningLimited);
         let outcome = match error {
             None => "consul.leaf-certs.renewal.success",
             Some(_) if is_limited => "consul.leaf-certs.renewal.failed_rate_limited",

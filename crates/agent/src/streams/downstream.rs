@@ -11,7 +11,7 @@ use state::watch::{Selection, Selector};
 use tokio::sync::oneshot;
 
 use super::upstream::{Open, WatchCall, WatchReply};
-use super::{Origin, Permit, Purpose, STOPPING, Subscription};
+use super::{Origin, Permit, Purpose, Subscription};
 use crate::Agent;
 
 /// How long a shared subscription is kept between calls. Its agent calls again at once.
@@ -60,7 +60,7 @@ pub(crate) async fn answer(agent: Agent, call: Call) -> Result<WatchReply, Error
     let Some(mut subscription) = opened.or(continued) else { return Ok(WatchReply::default()) };
     let batch = tokio::select! {
         biased;
-        () = agent.streams_ended() => return Err(Error::Remote(STOPPING.to_owned())),
+        () = agent.streams_ended() => return Err(Error::Stopping),
         _ = &mut replaced => return Ok(WatchReply::default()),
         batch = subscription.next() => batch?,
     };

@@ -38,12 +38,6 @@ const SUBSCRIPTIONS_MAX: usize = 100_000;
 const SELECTOR_BYTES_MAX: usize = 512 << 20;
 /// The estimated memory of a selector in a selection and a hub, without its name.
 const SELECTOR_BYTES: usize = 200;
-/// The error of a request that exceeds one of these limits.
-pub const TOO_MANY: &str = "too many streaming watches or selectors on this agent, try again later";
-/// The error of a request that reaches a server without streaming watches.
-pub const UNSUPPORTED: &str = "streaming watches are not supported by the servers: they run Consul or an older Curule";
-/// The error that ends the streams of a stopping agent.
-pub const STOPPING: &str = "the agent is shutting down";
 
 /// The datacenter, token and consistency mode of a subscription.
 #[derive(Clone)]
@@ -118,7 +112,7 @@ impl Permit {
         let mut usage = agent.shared.streams.usage.lock();
         let count: usize = usage.counts.iter().sum();
         if count >= SUBSCRIPTIONS_MAX || usage.selector_bytes + selector_bytes > SELECTOR_BYTES_MAX {
-            return Err(state::Error::failed(TOO_MANY).into());
+            return Err(Error::TooManyStreams);
         }
         usage.counts[purpose as usize] += 1;
         usage.selector_bytes += selector_bytes;

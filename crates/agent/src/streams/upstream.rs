@@ -15,7 +15,7 @@ use server::ReadMode;
 use state::watch::{Batch, Cursor, Selector};
 use wire::msgpack;
 
-use super::{HEARTBEAT, Origin, UNSUPPORTED};
+use super::{HEARTBEAT, Origin};
 
 pub(crate) const METHOD: &str = "Curule.Watch";
 /// How long a call may take, beyond the time that the server waits for changes or for a leader.
@@ -125,7 +125,7 @@ impl Drop for Upstream {
 }
 
 async fn send(cluster: &Cluster, call: WatchCall) -> Result<Option<Batch>, Error> {
-    let unfit = |error: msgpack::Error| Error::Connection(format!("invalid message of a streaming watch: {error}"));
+    let unfit = |error: msgpack::Error| Error::Other(format!("invalid message of a streaming watch: {error}"));
     let (far, args) = (cluster.far(), &msgpack::to_vec(&call).map_err(unfit)?);
     let wait = CALL_WAIT + if call.open.is_some() { far.hold } else { HEARTBEAT };
     let again = |error: &Error| matches!(error, Error::Unreachable(_) | Error::Interrupted(_));
@@ -133,7 +133,11 @@ async fn send(cluster: &Cluster, call: WatchCall) -> Result<Option<Batch>, Error
         let server = remote_address(target)?;
         let body = far.call(server, METHOD, args.clone(), wait).await;
         // This server is stopping, cut off, full or too old. Another one may do.
-        if let (Err(Error::NoLeader | Error::Remote(_)), Cluster::Remote { servers, .. }) = (&body, cluster) {
+        if let (
+            Err(Error::NoLeader | Error::Stopping | Error::TooManyStreams | Error::UnknownMethod(_)),
+            Cluster::Remote { servers, .. },
+        ) = (&body, cluster)
+        {
             servers.failed(server);
         }
         body
@@ -141,27 +145,22 @@ async fn send(cluster: &Cluster, call: WatchCall) -> Result<Option<Batch>, Error
     Ok(msgpack::from_slice::<WatchReply>(&body.await?).map_err(unfit)?.batch)
 }
 
-/// Names the cause if a server does not know a method. RPC errors are only text.
+/// Names the cause if a server does not know a method.
 pub(super) fn explain_unsupported(error: Error) -> Error {
-    match error {
-        Error::Remote(text) if text.contains("rpc: can't find ") || text == UNSUPPORTED => {
-            state::Error::failed(UNSUPPORTED).into()
-        }
-        error => error,
-    }
+    if matches!(error, Error::UnknownMethod(_)) { Error::StreamsUnsupported } else { error }
 }
 
 #[cfg(test)]
 mod tests {
     use cluster::Error;
 
-    use super::{UNSUPPORTED, explain_unsupported};
+    use super::explain_unsupported;
 
     #[test]
     fn servers_without_the_method_are_named_as_the_cause() {
         // The first is Consul's error, the second that of an older Curule.
         for text in ["rpc: can't find service Curule.Watch", "rpc: can't find method Curule.Watch"] {
-            assert_eq!(explain_unsupported(Error::Remote(text.to_owned())).to_string(), UNSUPPORTED);
+            assert_eq!(explain_unsupported(Error::from_text(text)), Error::StreamsUnsupported);
         }
     }
 }

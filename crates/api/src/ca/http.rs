@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use acl::{Need, Resource};
 use agent::LeafRequest;
-use cluster::ca::{ConfigurationGet, ConfigurationSet, STATE_IS_READ_ONLY};
+use cluster::ca::{ConfigurationGet, ConfigurationSet};
 use http::header::HeaderName;
 use state::ca::{CaRoots, Config};
 
@@ -86,14 +86,8 @@ async fn configuration(api: &Api, req: &mut Request, caller: &Caller) -> Result<
     }
     let config = decode::strict(&decode::whole(req).await?);
     let config = config.map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))?;
-    match caller.cluster(api).run(&ConfigurationSet { config }, &caller.may).await {
-        Ok(()) => Ok(Reply::empty()),
-        // It arrives as text if another server is the leader.
-        Err(error) if error.to_string().ends_with(STATE_IS_READ_ONLY) => Err(Failure::bad_request(
-            "Provider State is read-only. It must be omitted or identical to the current value",
-        )),
-        Err(error) => Err(error.into()),
-    }
+    caller.cluster(api).run(&ConfigurationSet { config }, &caller.may).await?;
+    Ok(Reply::empty())
 }
 
 async fn leaf(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {

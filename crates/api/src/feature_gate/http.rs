@@ -1,10 +1,11 @@
 //! `/v1/operator/features` and `/v1/operator/feature/<name>`.
 
+use cluster::Error;
 use cluster::endpoint::FeatureGateSet;
-use http::{HeaderName, Method, StatusCode};
+use http::{HeaderName, Method};
 use serde::Deserialize;
 use state::Index;
-use state::feature_gate::{FeatureGateGet, UNINITIALIZED};
+use state::feature_gate::FeatureGateGet;
 
 use crate::Api;
 use crate::http::{Caller, Failure, Guard, Rendered, Reply, Request, Route, decode, read_options, serve_query};
@@ -47,7 +48,7 @@ async fn read(api: &Api, req: &Request, caller: &Caller, query: FeatureGateGet) 
     let options = read_options(api, req)?;
     serve_query(api, req, caller, &options, &query, None, |gates| {
         if !query.name.is_empty() {
-            return gates.features.first().map(Rendered::json).ok_or_else(uninitialized);
+            return gates.features.first().map(Rendered::json).ok_or_else(|| Error::GatesUninitialized.into());
         }
         let reply = Reply::json(&gates.features);
         Ok(Rendered::Reply(Box::new(if gates.uninitialized {
@@ -73,12 +74,7 @@ async fn set(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Fai
         .map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))?;
     let enabled = body.enabled.ok_or_else(|| Failure::bad_request("Missing field Enabled"))?;
     let request = FeatureGateSet { name, enabled, expected_policy_index: Index(cas) };
-    match caller.cluster(api).run(&request, &caller.may).await {
-        Ok(change) => Ok(Reply::json(&change)),
-        // RPC carries errors as text.
-        Err(error) if error.to_string().ends_with(UNINITIALIZED) => Err(uninitialized()),
-        Err(error) => Err(error.into()),
-    }
+    Ok(Reply::json(&caller.cluster(api).run(&request, &caller.may).await?))
 }
 
 fn name(req: &Request) -> Result<String, Failure> {
@@ -86,8 +82,4 @@ fn name(req: &Request) -> Result<String, Failure> {
         "" => Err(Failure::bad_request("Missing feature gate name")),
         name => Ok(name.to_owned()),
     }
-}
-
-fn uninitialized() -> Failure {
-    Failure::new(StatusCode::SERVICE_UNAVAILABLE, UNINITIALIZED)
 }

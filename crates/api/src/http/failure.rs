@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
+use cluster::Error;
 use cluster::limits::Exceeded;
 use http::StatusCode;
 use http::header::{HeaderName, HeaderValue};
@@ -77,17 +78,23 @@ impl From<state::Error> for Failure {
     }
 }
 
-impl From<cluster::Error> for Failure {
-    fn from(error: cluster::Error) -> Self {
-        match error {
-            cluster::Error::Refused(error) => error.into(),
-            cluster::Error::RateLimited(Exceeded::Leader) => {
-                Failure::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        let status = match error {
+            Error::Refused(error) => return error.into(),
+            // Compat: a second bootstrap is reported as a permission error.
+            Error::AlreadyBootstrapped(text) => return acl::Denied::because(&text).into(),
+            Error::CaStateReadOnly => {
+                let text = "Provider State is read-only. It must be omitted or identical to the current value";
+                return Failure::bad_request(text);
             }
-            cluster::Error::Busy | cluster::Error::RateLimited(_) => {
-                Failure::new(StatusCode::TOO_MANY_REQUESTS, error.to_string())
+            Error::RateLimited(Exceeded::Leader) | Error::GatesUninitialized | Error::Stopping => {
+                StatusCode::SERVICE_UNAVAILABLE
             }
-            other => Failure::internal(other.to_string()),
-        }
+            Error::Busy | Error::RateLimited(_) | Error::TooManyStreams => StatusCode::TOO_MANY_REQUESTS,
+            Error::StreamsUnsupported => StatusCode::NOT_IMPLEMENTED,
+            _ => StatusCode::INTERNAL_SERVER_ERROR,
+        };
+        Failure::new(status, error.to_string())
     }
 }

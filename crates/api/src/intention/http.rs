@@ -133,13 +133,7 @@ async fn write(api: &Api, caller: &Caller, op: Op, intention: Intention) -> Resu
 
 async fn get(api: &Api, req: &Request, caller: &Caller, query: IntentionGet) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
-    let reply = serve_query(api, req, caller, &options, &query, None, |intention| Ok(Rendered::json(&intention))).await;
-    // RPC carries only the text of an error.
-    reply.map_err(|failure| match &failure.text {
-        text if text.ends_with(NOT_FOUND) => Failure { status: StatusCode::NOT_FOUND, ..failure },
-        text if text.contains("index error") => Failure { status: StatusCode::BAD_REQUEST, ..failure },
-        _ => failure,
-    })
+    serve_query(api, req, caller, &options, &query, None, |intention| Ok(Rendered::json(&intention))).await
 }
 
 async fn matches(api: &Api, req: &Request, caller: &Caller) -> Result<Reply, Failure> {

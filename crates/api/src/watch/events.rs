@@ -10,6 +10,7 @@ use std::sync::Arc;
 use agent::Agent;
 use agent::streams::{HEARTBEAT, Subscription};
 use bytes::Bytes;
+use cluster::Error;
 use serde::Serialize;
 use state::Index;
 use state::catalog::{CheckServiceNode, WanAddress};
@@ -19,7 +20,6 @@ use state::watch::{Batch, Change, Event, EventId, Numbering, Reset};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{Instant, timeout_at};
 
-use super::http::{failure, stopping};
 use crate::http::{Body, Failure};
 
 /// Events are joined into chunks of about this size.
@@ -64,14 +64,14 @@ impl EventWriter {
         let Failure { status, text, .. } = tokio::select! {
             biased;
             () = chunks.closed() => return,
-            () = agent.streams_ended() => stopping(),
-            error = self.follow(&mut subscription, first) => failure(error),
+            () = agent.streams_ended() => Failure::from(Error::Stopping),
+            error = self.follow(&mut subscription, first) => error.into(),
         };
         let data = serde_json::json!({"Status": status.as_u16(), "Error": text});
         let _ = chunks.try_send(Ok(format!("event: error\ndata: {data}\n\n").into()));
     }
 
-    async fn follow(&mut self, subscription: &mut Subscription, mut batch: Batch) -> cluster::Error {
+    async fn follow(&mut self, subscription: &mut Subscription, mut batch: Batch) -> Error {
         loop {
             self.write_batch(batch).await;
             let mut next = pin!(subscription.next());

@@ -1,7 +1,6 @@
 //! `/v1/watch`: parses the request and starts the stream.
 
-use agent::streams::{Origin, STOPPING, TOO_MANY, UNSUPPORTED};
-use http::StatusCode;
+use agent::streams::Origin;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName};
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
@@ -63,10 +62,10 @@ async fn watch(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, F
     let (numbering, cursor) = Numbering::new(&selection, last_event_id(req)?);
     let token = caller.may.secret().cloned().unwrap_or_default();
     let origin = Origin { cluster: caller.cluster(api).clone(), token, mode };
-    let mut subscription = api.agent.subscribe(origin, selection, cursor).map_err(failure)?;
+    let mut subscription = api.agent.subscribe(origin, selection, cursor)?;
     let first = tokio::select! {
-        first = subscription.next() => first.map_err(failure)?,
-        () = api.agent.streams_ended() => return Err(stopping()),
+        first = subscription.next() => first?,
+        () = api.agent.streams_ended() => return Err(cluster::Error::Stopping.into()),
     };
     let index = first.cursor.index.to_string();
     let (writer, body) = EventWriter::new(numbering, caller.elsewhere.is_some() && api.settings.translate_wan_addrs);
@@ -144,17 +143,4 @@ fn read_body(body: &[u8], add: AddSelector<'_>) -> Result<(), String> {
         }
     }
     Ok(())
-}
-
-pub(super) fn failure(error: cluster::Error) -> Failure {
-    let failure = Failure::from(error);
-    match &*failure.text {
-        TOO_MANY => Failure { status: StatusCode::TOO_MANY_REQUESTS, ..failure },
-        UNSUPPORTED => Failure { status: StatusCode::NOT_IMPLEMENTED, ..failure },
-        _ => failure,
-    }
-}
-
-pub(super) fn stopping() -> Failure {
-    Failure::new(StatusCode::SERVICE_UNAVAILABLE, STOPPING)
 }

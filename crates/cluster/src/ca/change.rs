@@ -13,7 +13,7 @@ use state::ca::{Authority, CaCommand, CaRoots, Config, Root, Roots};
 use state::{Command, Index, Level};
 
 use super::provider::{Keys, Provider};
-use super::{STATE_IS_READ_ONLY, SignIntermediate, refused, unix_now};
+use super::{SignIntermediate, refused, unix_now};
 use crate::{Error, LocalServer};
 
 impl LocalServer {
@@ -149,7 +149,7 @@ impl LocalServer {
 /// The configuration after an operator's request.
 fn updated(current: &Config, requested: Config) -> Result<Config, Error> {
     if !requested.state.is_empty() && requested.state != current.state {
-        return Err(refused(STATE_IS_READ_ONLY));
+        return Err(Error::CaStateReadOnly);
     }
     let is_same_provider = requested.provider == current.provider;
     if is_same_provider && requested.config == current.config {

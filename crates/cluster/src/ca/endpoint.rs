@@ -17,8 +17,6 @@ use crate::endpoint::Endpoint;
 use crate::rpc::{Fields, RpcQuery};
 use crate::{Error, LocalServer};
 
-/// The error for a configuration that changes `State`. The HTTP API recognizes it by this text.
-pub const STATE_IS_READ_ONLY: &str = "CA Provider State is read-only";
 /// Enough for a key and a long chain of certificates.
 const CONFIG_BYTES_MAX: usize = 128 << 10;
 

@@ -10,20 +10,11 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-use super::refused;
 use crate::Error;
 
-/// Agents recognize the refusal by this text, because RPC errors are only text.
-pub const RATE_LIMITED: &str = "Rate limit reached, try again later";
 const WAIT_MAX: Duration = Duration::from_millis(500);
 /// Applies whatever is configured, since each request may hold a connection to Vault.
 const CONCURRENT_MAX: usize = 256;
-
-/// Whether the leader has refused a signing request only because there are too many.
-#[must_use]
-pub fn is_rate_limited(error: &Error) -> bool {
-    error.to_string().ends_with(RATE_LIMITED)
-}
 
 #[derive(Default)]
 pub(super) struct Limiter {
@@ -39,7 +30,7 @@ impl Limiter {
         let now = Instant::now();
         let mut size = CONCURRENT_MAX;
         if limits.csr_max_per_second > 0.0 {
-            let wait = self.reserve(limits.csr_max_per_second, now).ok_or_else(|| refused(RATE_LIMITED))?;
+            let wait = self.reserve(limits.csr_max_per_second, now).ok_or(Error::SigningLimited)?;
             if !wait.is_zero() {
                 tokio::time::sleep(wait).await;
             }
@@ -47,7 +38,7 @@ impl Limiter {
             size = size.min(configured);
         }
         let permit = tokio::time::timeout_at(now + WAIT_MAX, self.slots(size).acquire_owned()).await;
-        permit.ok().and_then(Result::ok).ok_or_else(|| refused(RATE_LIMITED))
+        permit.ok().and_then(Result::ok).ok_or(Error::SigningLimited)
     }
 
     /// Reserves the next turn, unless it is too far away. Returns the time until then.

@@ -26,9 +26,8 @@ use state::ca::{CaRoots, Config, Roots};
 use state::{Index, Level, ReadSet};
 use tokio::sync::Notify;
 
-pub use self::endpoint::{ConfigurationGet, ConfigurationSet, STATE_IS_READ_ONLY, Sign, SignIntermediate};
+pub use self::endpoint::{ConfigurationGet, ConfigurationSet, Sign, SignIntermediate};
 pub use self::keys::generate_key;
-pub use self::limit::{RATE_LIMITED, is_rate_limited};
 use crate::{Cluster, Error, LocalServer};
 
 /// How long a request waits for the first root of a new cluster.

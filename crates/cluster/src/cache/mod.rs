@@ -120,7 +120,7 @@ pub(crate) struct CacheRead<'a> {
 
 impl CacheRead<'_> {
     fn key(&self, datacenter: &str) -> Result<Key, Error> {
-        let query = self.query.encode().map_err(|error| Error::Remote(error.to_string()))?;
+        let query = self.query.encode().map_err(Error::other)?;
         let token = self.may.secret().map_or("", Secret::expose);
         let parts: [&[u8]; 5] =
             [self.query.method().as_bytes(), datacenter.as_bytes(), token.as_bytes(), self.filter.as_bytes(), &query];

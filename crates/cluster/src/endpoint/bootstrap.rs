@@ -51,23 +51,32 @@ impl Endpoint for BootstrapTokens {
         let secret = if secret.is_empty() { Secret::new(fresh_id()) } else { secret };
         let accessor = fresh_id();
         let token = Token::management(&accessor, secret, "Bootstrap Token (Global Management)", wall_clock());
-        let state = server.change_acls(AclCommand::Bootstrap(Box::new(TokenBootstrap { token, reset_index }))).await?;
+        let stored = server.change_acls(AclCommand::Bootstrap(Box::new(TokenBootstrap { token, reset_index }))).await;
+        let state = stored.map_err(|error| match (error, server.state().acl_bootstrapped()) {
+            // Another request came first.
+            (Error::Refused(_), Some(reset)) if reset != reset_index => already_bootstrapped(reset),
+            (error, _) => error,
+        })?;
         let made = state.acl_token(&accessor).map(Arc::unwrap_or_clone);
         made.ok_or_else(|| state::Error::failed("the token was deleted right after it was created").into())
     }
 }
 
+fn already_bootstrapped(reset: Index) -> Error {
+    Error::AlreadyBootstrapped(format!("ACL bootstrap no longer allowed (reset index: {})", reset.0))
+}
+
 /// Checks whether the reset file allows another bootstrap. A valid file is consumed even if the bootstrap then fails.
-fn consume_reset_file(data_dir: Option<&Path>, reset: Index) -> Result<Index, state::Error> {
+fn consume_reset_file(data_dir: Option<&Path>, reset: Index) -> Result<Index, Error> {
     let file = data_dir.map(|dir| dir.join(RESET_FILE));
     let written = file.as_ref().and_then(|file| std::fs::read_to_string(file).ok());
     let given: u64 = written.and_then(|text| text.trim().parse().ok()).unwrap_or(0);
     if given == 0 {
-        return Err(state::Error::failed(format!("ACL bootstrap no longer allowed (reset index: {})", reset.0)));
+        return Err(already_bootstrapped(reset));
     }
     if given != reset.0 {
         let text = format!("Invalid bootstrap reset index (specified {given}, reset index: {})", reset.0);
-        return Err(state::Error::failed(text));
+        return Err(state::Error::failed(text).into());
     }
     if let Some(Err(error)) = file.map(std::fs::remove_file) {
         tracing::warn!(target: "agent.server.acl", %error, "failed to remove bootstrap file");

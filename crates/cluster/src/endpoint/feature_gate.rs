@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use acl::{Authorizer, Need, Resource};
 use serde::{Deserialize, Serialize};
-use state::feature_gate::{FeatureGate, FeatureGateGet, FeatureGateUpdate, FeatureGates, UNINITIALIZED};
+use state::feature_gate::{FeatureGate, FeatureGateGet, FeatureGateUpdate, FeatureGates};
 use state::{Command, Index, Outcome, Query, ReadSet, State};
 use wire::msgpack;
 
@@ -64,14 +64,9 @@ impl Endpoint for FeatureGateSet {
 }
 
 impl FeatureGateSet {
-    fn gate(&self, state: &State) -> Result<FeatureGate, state::Error> {
+    fn gate(&self, state: &State) -> Result<FeatureGate, Error> {
         let query = FeatureGateGet { name: self.name.clone(), ..FeatureGateGet::default() };
-        query
-            .run(state, &mut ReadSet::default())?
-            .answer
-            .features
-            .pop()
-            .ok_or_else(|| state::Error::failed(UNINITIALIZED))
+        query.run(state, &mut ReadSet::default())?.answer.features.pop().ok_or(Error::GatesUninitialized)
     }
 }
 

@@ -130,7 +130,7 @@ impl Endpoint for RoleResolve {
 fn answer<T: Serialize>(name: &str, rows: &[T], server: &LocalServer) -> Result<Fields, Error> {
     let facts = Meta::from(server.meta(server.state().applied(), ReadMode::Stale));
     let rows = Fields::of(name, rows).and_then(|rows| Ok(rows.and(Fields::all(&facts)?)));
-    rows.map_err(|error| Error::Remote(error.to_string()))
+    rows.map_err(Error::other)
 }
 
 /// The status of replication from the primary datacenter (`structs.ACLReplicationStatus`). The primary itself reports

@@ -21,22 +21,3 @@ pub enum Exceeded {
     /// The leader's limit on writes. No other server can help.
     Leader,
 }
-
-impl Exceeded {
-    /// Compat: agents and clients recognize these errors by their text.
-    pub(crate) fn text(self) -> &'static str {
-        match self {
-            Exceeded::Agent => "RPC rate limit exceeded",
-            Exceeded::Server => "rate limit exceeded, try again later or against a different server",
-            Exceeded::Leader => {
-                "rate limit exceeded for operation that can only be performed by the leader, try again later"
-            }
-        }
-    }
-
-    /// Recognizes the error of another server, which may have forwarded the call.
-    pub(crate) fn parse(text: &str) -> Option<Exceeded> {
-        let text = text.trim_start_matches("rpc error making call: ");
-        [Exceeded::Server, Exceeded::Leader].into_iter().find(|limit| limit.text() == text)
-    }
-}

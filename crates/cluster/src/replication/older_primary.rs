@@ -34,7 +34,7 @@ impl Source<'_> {
         let (newest, intentions) = match self.read(&IntentionList {}, Index(0)).await {
             Ok(found) => (found.meta.index.max(listed.meta.index), found.answer),
             // Since 1.9, this call fails if the mesh is turned off.
-            Err(Error::Remote(_)) if !has_table => (listed.meta.index, Vec::new()),
+            Err(Error::Other(_)) if !has_table => (listed.meta.index, Vec::new()),
             Err(error) => return Err(error),
         };
         let key = |entry: &Entry| (entry.kind(), entry.name().to_lowercase());

@@ -9,7 +9,6 @@ use std::net::SocketAddr;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use wire::msgpack::{self, ValueScanner};
 
-use super::commands;
 use super::envelope::Meta;
 use super::{Dispatcher, RpcClient};
 use crate::Error;
@@ -49,15 +48,15 @@ async fn read_head(stream: &mut BoxedStream) -> Result<(Bytes, Vec<u8>), Error> 
     let (mut bytes, mut scanner) = (Vec::new(), ValueScanner::new());
     loop {
         if stream.read_buf(&mut bytes).await.map_err(broken)? == 0 {
-            return Err(Error::Connection("truncated snapshot header".to_owned()));
+            return Err(Error::Other("truncated snapshot header".to_owned()));
         }
-        let found = scanner.advance(&bytes).map_err(|error| Error::Connection(error.to_string()))?;
+        let found = scanner.advance(&bytes).map_err(Error::other)?;
         if let Some(length) = found {
             let rest = bytes.split_off(length);
             return Ok((bytes.into(), rest));
         }
         if bytes.len() > HEAD_MAX {
-            return Err(Error::Connection("snapshot header is too long".to_owned()));
+            return Err(Error::Other("snapshot header is too long".to_owned()));
         }
     }
 }
@@ -66,7 +65,7 @@ async fn read_archive(stream: &mut BoxedStream, mut archive: Vec<u8>) -> Result<
     let max = replica::restore::ARCHIVE_MAX as u64;
     (&mut *stream).take(max + 1).read_to_end(&mut archive).await.map_err(broken)?;
     if archive.len() as u64 > max {
-        return Err(Error::BadArchive("the archive is too large".to_owned()));
+        return Err(Error::Other("the archive is too large".to_owned()));
     }
     Ok(archive.into())
 }
@@ -74,7 +73,7 @@ async fn read_archive(stream: &mut BoxedStream, mut archive: Vec<u8>) -> Result<
 /// Serves a connection whose first byte has been read.
 pub(super) async fn answer(dispatcher: &Dispatcher, mut stream: BoxedStream) -> Result<(), Error> {
     let (head, rest) = read_head(&mut stream).await?;
-    let request: Request = msgpack::from_slice(&head).map_err(|error| Error::Connection(error.to_string()))?;
+    let request: Request = msgpack::from_slice(&head).map_err(Error::other)?;
     let server = &dispatcher.server;
     if !request.datacenter.is_empty() && *request.datacenter != *dispatcher.far.datacenter {
         return relay(dispatcher, stream, request, rest).await;
@@ -92,7 +91,7 @@ pub(super) async fn answer(dispatcher: &Dispatcher, mut stream: BoxedStream) -> 
         Ok((meta, archive)) => (Response { meta, ..Response::default() }, archive),
         Err(error) => (Response { error: error.to_string(), ..Response::default() }, Bytes::new()),
     };
-    let head = msgpack::to_vec(&response).map_err(|error| Error::Connection(error.to_string()))?;
+    let head = msgpack::to_vec(&response).map_err(Error::other)?;
     stream.write_all(&head).await.map_err(broken)?;
     stream.write_all(&archive).await.map_err(broken)?;
     stream.shutdown().await.map_err(broken)
@@ -102,7 +101,7 @@ pub(super) async fn answer(dispatcher: &Dispatcher, mut stream: BoxedStream) -> 
 async fn relay(dispatcher: &Dispatcher, mut stream: BoxedStream, request: Request, rest: Vec<u8>) -> Result<(), Error> {
     let token = dispatcher.server.token_to_forward(&request.token);
     let datacenter = request.datacenter.clone();
-    let head = msgpack::to_vec(&Request { token, ..request }).map_err(|error| Error::Connection(error.to_string()))?;
+    let head = msgpack::to_vec(&Request { token, ..request }).map_err(Error::other)?;
     let connected = async {
         let datacenters = dispatcher.server.datacenters()?;
         let (far, head) = (&datacenters.far(&datacenter), &head);
@@ -119,7 +118,7 @@ async fn relay(dispatcher: &Dispatcher, mut stream: BoxedStream, request: Reques
         }
         Err(error) => {
             let response = Response { error: error.to_string(), ..Response::default() };
-            let head = msgpack::to_vec(&response).map_err(|error| Error::Connection(error.to_string()))?;
+            let head = msgpack::to_vec(&response).map_err(Error::other)?;
             stream.write_all(&head).await.map_err(broken)?;
             stream.shutdown().await.map_err(broken)
         }
@@ -147,7 +146,7 @@ async fn run(
             server.restore_snapshot(archive).await?;
             Ok((Meta::default(), Bytes::new()))
         }
-        unknown => Err(Error::Connection(format!("unrecognized snapshot op: {unknown}"))),
+        unknown => Err(Error::Other(format!("unrecognized snapshot op: {unknown}"))),
     }
 }
 
@@ -158,18 +157,16 @@ impl RpcClient {
     }
 
     async fn exchange(&self, server: SocketAddr, request: &Request, archive: &[u8]) -> Result<(Meta, Bytes), Error> {
-        let head = msgpack::to_vec(request).map_err(|error| Error::Remote(error.to_string()))?;
+        let head = msgpack::to_vec(request).map_err(Error::other)?;
         let far = self.pool.snapshot(server, head).await;
         let mut far = far.map_err(|error| Error::Unreachable(error.to_string()))?;
         far.write_all(archive).await.map_err(broken)?;
         far.shutdown().await.map_err(broken)?;
         let (head, rest) = read_head(&mut far).await?;
-        let response: Response = msgpack::from_slice(&head).map_err(|error| Error::Remote(error.to_string()))?;
+        let response: Response = msgpack::from_slice(&head).map_err(Error::other)?;
         match response.error.as_str() {
             "" => Ok((response.meta, read_archive(&mut far, rest).await?)),
-            "No cluster leader" => Err(Error::NoLeader),
-            "No path to datacenter" => Err(Error::NoPath),
-            text => Err(commands::refusal(text).map_or_else(|| Error::Remote(text.to_owned()), Error::Refused)),
+            text => Err(Error::from_text(text)),
         }
     }
 

@@ -8,7 +8,7 @@ use acl::Authorizer;
 use bytes::Bytes;
 use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
-use net::rpc::{CallError, Pool};
+use net::rpc::Pool;
 use rand::Rng;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -20,7 +20,7 @@ use wire::msgpack;
 use super::commands;
 use super::envelope::{AnyRpcQuery, Options, RpcQuery, pack_query};
 use crate::Error;
-use crate::limits::{CallLimiter, Exceeded};
+use crate::limits::CallLimiter;
 use crate::versions::ServerVersions;
 
 /// The initial delay between retries.
@@ -88,7 +88,7 @@ impl RpcClient {
         if let Err(error) = self.versions.require_support(server, method, &args) {
             return Box::pin(std::future::ready(Err(error)));
         }
-        Box::pin(self.pool.call(server, method, args, wait).map_err(failed))
+        Box::pin(self.pool.call(server, method, args, wait).map_err(Error::from))
     }
 
     /// Fails if [`RpcClient::write`] would refuse this command because of the server's version.
@@ -106,9 +106,9 @@ impl RpcClient {
         may: &dyn Authorizer,
     ) -> Result<R, Error> {
         let args = msgpack::to_vec(asked).and_then(|args| commands::with_token(args, &self.datacenter, may.secret()));
-        let args = args.map_err(|error| Error::Remote(error.to_string()))?;
+        let args = args.map_err(Error::other)?;
         let body = self.call(server, method, args, self.timeout()).await?;
-        msgpack::from_slice(&body).map_err(|error| Error::Remote(error.to_string()))
+        msgpack::from_slice(&body).map_err(Error::other)
     }
 
     /// Runs a query on the remote server.
@@ -180,19 +180,5 @@ pub(crate) struct Renewal {
 }
 
 pub(crate) fn unfit(error: &msgpack::Error) -> Error {
-    Error::Remote(format!("failed to decode the response: {error}"))
-}
-
-pub(crate) fn failed(error: CallError) -> Error {
-    match error {
-        CallError::Remote(text) if text == "No cluster leader" => Error::NoLeader,
-        CallError::Remote(text) if text == "No path to datacenter" => Error::NoPath,
-        CallError::Remote(text) => match Exceeded::parse(&text) {
-            Some(limit) => Error::RateLimited(limit),
-            None => commands::refusal(&text).map_or(Error::Remote(text), Error::Refused),
-        },
-        error if error.never_sent() => Error::Unreachable(error.to_string()),
-        CallError::TimedOut => Error::TimedOut,
-        error => Error::Interrupted(error.to_string()),
-    }
+    Error::Other(format!("failed to decode the response: {error}"))
 }

@@ -1,12 +1,12 @@
 //! The RPC encoding of commands and their responses. A command uses the same struct as its log entry.
 
-use acl::{Denied, Secret};
+use acl::Secret;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use state::config_entry::{ConfigEntryRequest, Op as ConfigOp};
 use state::kv::Op;
 use state::session::CREATE;
-use state::{Command, Error, Outcome, prepared_query};
+use state::{Command, Outcome, prepared_query};
 use wire::msgpack;
 use wire::rpc::Empty;
 
@@ -160,18 +160,4 @@ pub(crate) fn with_token(args: Vec<u8>, datacenter: &str, token: Option<&Secret>
     }
     let beside = Fields::all(&CallerFields { datacenter, token: token.map_or("", Secret::expose) })?;
     with_fields(&args, beside)
-}
-
-/// Converts a remote error message back into a typed error, for the errors that clients recognize by their text.
-pub(crate) fn refusal(text: &str) -> Option<Error> {
-    match text {
-        _ if text.ends_with("Query not found") || text.ends_with("does not exist: ACL not found") => {
-            Some(Error::not_found(format!("rpc error making call: {text}")))
-        }
-        // Compat: the message gets the RPC prefix, but the status is still that of an ACL denial.
-        _ if text.contains("Permission denied") || text.contains("ACL not found") => {
-            Some(Denied::quoted(format!("rpc error making call: {text}")).into())
-        }
-        _ => None,
-    }
 }

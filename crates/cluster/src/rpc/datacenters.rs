@@ -22,9 +22,6 @@ use super::{RpcClient, RpcQuery};
 use crate::Error;
 use crate::versions::ServerVersions;
 
-/// Compat: Consul's message for a known datacenter with no reachable server.
-const NOT_AVAILABLE: &str = "Remote DC has no server currently reachable";
-
 /// A server of another datacenter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WanServer {
@@ -229,8 +226,7 @@ fn unanswered(datacenter: &str, mut tried: Vec<(String, Error)>) -> Error {
     };
     tracing::error!(target: "agent.server.rpc", datacenter, tried = names, "no server in the datacenter responded");
     match last {
-        Error::NoLeader => Error::Remote(Error::NoLeader.to_string()),
-        Error::Unreachable(_) => Error::Unreachable(NOT_AVAILABLE.to_owned()),
+        Error::Unreachable(_) => Error::DatacenterDown,
         error => error,
     }
 }
@@ -339,7 +335,7 @@ mod tests {
     #[tokio::test]
     async fn each_server_is_asked_once() {
         let (answered, asked) = ask(&knowing("abc"), "abc", refused(), |_| true).await;
-        assert_eq!(answered, Err(Error::Unreachable("Remote DC has no server currently reachable".to_owned())));
+        assert_eq!(answered, Err(Error::DatacenterDown));
         assert_eq!(asked.len(), 3);
         let nobody = ask(&Datacenters::new(far()), "", refused(), |_| true).await;
         assert_eq!(nobody, (Err(Error::NoPath), String::new()));
@@ -352,7 +348,7 @@ mod tests {
         let (answered, asked) = ask(&knowing("abc"), "abc", broken.clone(), not_heard).await;
         assert_eq!((answered, asked.len()), (Err(broken), 1));
         // Every other server would reject the request too.
-        let refused = Error::Remote("Permission denied".to_owned());
+        let refused = Error::Other("Permission denied".to_owned());
         assert_eq!(ask(&knowing("abc"), "abc", refused, |_| true).await.1.len(), 1);
     }
 

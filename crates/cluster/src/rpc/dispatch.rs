@@ -65,7 +65,6 @@ impl Dispatcher {
                 Err(Error::Interrupted(_)) if method.by == HandledBy::AnyServerIfStale => {
                     return Err(Error::NoLeader.to_string());
                 }
-                Err(Error::Remote(text)) => return Err(text),
                 Err(error) => return Err(error.to_string()),
             }
         }
@@ -104,7 +103,6 @@ impl Dispatcher {
         };
         match answered.await {
             Ok(body) => Ok(body.to_vec()),
-            Err(Error::Remote(text)) => Err(text),
             Err(error) => Err(error.to_string()),
         }
     }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use acl::{Authorizer, Denied, Secret};
+use acl::{Authorizer, Secret};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use net::grpc::{Code, Messages, Reply, Replying, Service, Status, call, serve, unknown};
@@ -19,7 +19,7 @@ use state::peering::TrustBundles;
 use wire::duration::GoDuration;
 use wire::msgpack;
 
-use super::commands::{refusal, with_token};
+use super::commands::with_token;
 use super::envelope::{Meta, Options};
 use super::{Dispatcher, Fields, RpcClient};
 use crate::Error;
@@ -187,9 +187,7 @@ impl RpcClient {
         let called = tokio::time::timeout(self.timeout(), calling).await;
         called.map_err(|_| Error::TimedOut)?.map(drop).map_err(|status| match status.code {
             Code::Unavailable => Error::Interrupted(status.message),
-            // Compat: this error has no prefix, unlike those of other calls.
-            _ if refusal(&status.message).is_some() => Error::Refused(Denied::quoted(status.message).into()),
-            _ => Error::Refused(state::Error::failed(status.message)),
+            _ => Error::from_text(&status.message),
         })
     }
 }

@@ -49,7 +49,7 @@ impl Call {
 }
 
 pub(super) fn unreadable(error: &msgpack::Error) -> Error {
-    Error::Remote(format!("rpc: cannot decode: {error}"))
+    Error::Other(format!("rpc: cannot decode: {error}"))
 }
 
 /// One method.
@@ -68,7 +68,7 @@ impl Method {
     {
         Method::packed(name, by, move |call| {
             let answering = answer(call);
-            async { msgpack::to_vec(&answering.await?).map_err(|error| Error::Remote(error.to_string())) }
+            async { msgpack::to_vec(&answering.await?).map_err(Error::other) }
         })
     }
 

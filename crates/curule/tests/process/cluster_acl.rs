@@ -77,10 +77,7 @@ fn all_agents_return_the_same_denial() {
         let others = (0..servers.len()).filter(|at| *at != leader).map(|at| &servers[at].1);
         for other in others.chain([&client]) {
             let answer = call(other);
-            // Each agent that forwards a request adds this prefix to the error.
-            let text = answer.text();
-            let own = text.trim_start_matches("rpc error making call: ");
-            assert!(text.len() > own.len() && own == said.text() && answer.code == 403, "{method} {path}: {text}");
+            assert_eq!((answer.code, answer.text()), (403, said.text()), "{method} {path}");
         }
     };
     let asked = [("GET", "/v1/kv/b"), ("PUT", "/v1/kv/a"), ("DELETE", "/v1/kv/?recurse"), ("GET", "/v1/acl/tokens")];

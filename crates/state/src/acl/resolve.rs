@@ -57,8 +57,8 @@ impl std::error::Error for Refused {}
 impl From<Refused> for Error {
     fn from(refused: Refused) -> Self {
         match refused {
-            Refused::NotFound => Denied::unknown_token().into(),
-            Refused::NotBootstrapped | Refused::Root => Denied::quoted(refused.to_string()).into(),
+            Refused::NotFound | Refused::NotBootstrapped => Denied::unknown_token_as(refused.to_string()).into(),
+            Refused::Root => Denied::quoted(refused.to_string()).into(),
             Refused::BadPolicy(_) => Error::failed(refused.to_string()),
         }
     }

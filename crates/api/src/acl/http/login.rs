@@ -35,14 +35,7 @@ pub(super) async fn bootstrap(api: &Api, req: &mut Request, caller: &Caller) -> 
         decode::strict(&body).map_err(|error| Failure::bad_request(format!("Request decoding failed: {error}")))?
     };
     let request = BootstrapTokens { bootstrap_secret: asked.bootstrap_secret };
-    let token = caller.cluster(api).run(&request, &caller.may).await.map_err(|error| {
-        let text = error.to_string();
-        // Compat: a second bootstrap is reported as a permission error.
-        if text.contains("ACL bootstrap no longer allowed") {
-            return Failure::new(StatusCode::FORBIDDEN, format!("Permission denied: {text}"));
-        }
-        error.into()
-    })?;
+    let token = caller.cluster(api).run(&request, &caller.may).await?;
     Ok(Reply::json(&Bootstrapped { id: token.secret_id.clone(), token }))
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use acl::{DefaultPolicy, Grants, Named, Need, Resource, Rules};
 use cluster::endpoint::{AuthorizationRequest, Authorize, Explain, Explained, ReplicationStatus};
-use http::{Method, StatusCode};
+use http::Method;
 
 use crate::Api;
 use crate::http::{Caller, Decides, Failure, Reply, Request, decode, read_options};
@@ -46,10 +46,7 @@ pub(super) async fn explain(api: &Api, req: &mut Request, caller: &Caller) -> Re
         return Ok(Reply::json(&try_rules(wanted, &body, api.settings.default_policy)?));
     }
     let request = Explain { accessor_id: param("accessor"), wanted };
-    let explained = caller.cluster(api).run(&request, &caller.may).await.map_err(|error| match error {
-        cluster::Error::Refused(state::Error::NotFound(text)) => Failure::new(StatusCode::NOT_FOUND, text),
-        error => error.into(),
-    })?;
+    let explained = caller.cluster(api).run(&request, &caller.may).await?;
     Ok(Reply::json(&explained))
 }
 

@@ -81,8 +81,7 @@ pub(super) async fn own(api: &Api, req: &Request, caller: &Caller) -> Result<Rep
 
 async fn show(api: &Api, req: &Request, caller: &Caller, query: TokenRead) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
-    // Compat: a missing token is a 403.
-    let refuse = |text: &'static str| Err(failed(req, Failure::new(StatusCode::FORBIDDEN, text)));
+    let refuse = |text: &'static str| Err(failed(req, Failure::not_found(text)));
     serve_query(api, req, caller, &options, &query, None, |TokenAnswer { token, expanded }| {
         let Some(token) = token else { return refuse("token does not exist: ACL not found") };
         if token.is_expired(wall_clock()) {
@@ -104,6 +103,11 @@ async fn show(api: &Api, req: &Request, caller: &Caller, query: TokenRead) -> Re
         }))
     })
     .await
+    // Compat: a missing token is a 403.
+    .map_err(|failure| match failure.status {
+        StatusCode::NOT_FOUND => Failure { status: StatusCode::FORBIDDEN, ..failure },
+        _ => failure,
+    })
     // Consul's servers report a missing token as an error; map that to 403 too.
     .map_err(|failure| match failure.status {
         StatusCode::NOT_FOUND => Failure { status: StatusCode::FORBIDDEN, ..failure },

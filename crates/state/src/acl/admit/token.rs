@@ -189,7 +189,7 @@ pub fn logout(state: &State, secret: &str) -> Result<Arc<Token>, Error> {
     if secret.is_empty() {
         return Err(Error::not_found("no valid token ID provided: ACL not found"));
     }
-    let Some(token) = state.acl.token_of_bearer(secret) else { return Err(Error::not_found("ACL not found")) };
+    let Some(token) = state.acl.token_of_bearer(secret) else { return Err(Denied::unknown_token().into()) };
     if token.auth_method.is_empty() {
         return Err(Denied::because("token wasn't created via login").into());
     }
