@@ -28,7 +28,6 @@ pub(crate) async fn authorize(
 }
 
 pub(crate) async fn authenticate(agent: &Agent, token: &Secret) -> Result<Arc<dyn Authorizer>, Status> {
-    agent.cluster().learn(token).await;
     agent.authorizer(token).await.map_err(|error| match error {
         error if error.lacks_permission() => Status::new(Code::PermissionDenied, error.to_string()),
         Error::Refused(error) => Status::new(Code::Unauthenticated, format!("unauthenticated: {error}")),

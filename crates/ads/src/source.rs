@@ -116,16 +116,15 @@ impl Source {
     /// The cluster that has the input, and the authorizer to ask it with.
     async fn cluster(&self) -> Result<(Cluster, Arc<dyn Authorizer>), Error> {
         let cluster = self.agent.cluster();
-        cluster.learn(&self.token).await;
         match &self.input {
             Input::MeshInstances { datacenter, .. }
             | Input::MeshGateways { datacenter }
             | Input::PreparedQuery { datacenter, .. }
                 if *datacenter != self.agent.settings().datacenter =>
             {
-                Ok(cluster.abroad(datacenter, &self.token))
+                Ok(cluster.forward_to(datacenter, &self.token))
             }
-            _ => Ok((cluster.clone(), cluster.on_behalf_of(&self.token)?)),
+            _ => Ok((cluster.clone(), cluster.on_behalf_of(&self.token).await?)),
         }
     }
 

@@ -31,7 +31,7 @@ impl Agent {
             let own =
                 Coordinate { node: settings.node_name.clone(), coord: Some(coord.clone()), ..Coordinate::default() };
             let sent = match self.acting() {
-                Ok(may) => self.cluster().update_coordinate(own, &*may).await,
+                Ok(may) => self.cluster().run(&own, &may).await.map(drop),
                 Err(error) => Err(error),
             };
             match sent {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use acl::Authorizer;
-use cluster::{Cluster, Error, had_no_effect, remote_address};
+use cluster::{Cluster, Error};
 use gossip::serf::consul::{self, ConsulEvent, EventPayload};
 use parking_lot::Mutex;
 use state::Found;
@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
 use wire::rpc::Empty;
 
-use crate::rpc_methods::EventFire;
+use crate::rpc_methods::{EventFire, FIRE_EVENT};
 use crate::{Agent, exec};
 
 /// The version of the payload that is written.
@@ -53,15 +53,14 @@ fn encoded(event: &UserEvent) -> bytes::Bytes {
 
 impl Agent {
     /// Fires an event in another datacenter through one of its servers.
-    pub async fn fire_remote_event(cluster: &Cluster, event: &UserEvent, may: &dyn Authorizer) -> Result<(), Error> {
+    pub async fn fire_remote_event(
+        cluster: &Cluster,
+        event: &UserEvent,
+        may: &Arc<dyn Authorizer>,
+    ) -> Result<(), Error> {
         fits(event).map_err(|error| Error::Refused(state::Error::failed(error)))?;
         let asked = &EventFire { name: event.name.clone(), payload: Octets(encoded(event)) };
-        cluster
-            .ask(false, had_no_effect, |target| async move {
-                let fired = cluster.far().ask(remote_address(target)?, "Internal.EventFire", asked, may).await;
-                fired.map(|Empty {}| ())
-            })
-            .await
+        cluster.ask(&FIRE_EVENT, asked, may).await.map(|Empty {}| ())
     }
 
     /// Broadcasts an event to all members of the LAN pool, including this one.
@@ -81,6 +80,9 @@ impl Agent {
             ConsulEvent::User(_) => {}
             ConsulEvent::NewLeader => {
                 tracing::info!(target: "agent", payload = %String::from_utf8_lossy(&told.payload), "New leader elected");
+                if let Some(servers) = self.cluster().servers() {
+                    servers.note_election();
+                }
                 return;
             }
             ConsulEvent::Unknown | ConsulEvent::Foreign => return,

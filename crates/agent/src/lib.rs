@@ -54,7 +54,6 @@ use tokio::time::Instant;
 pub use crate::ca::{LeafRequest, LeafSubject, Watched};
 pub use crate::check::running::Counts;
 pub use crate::datacenters::DatacenterMap;
-pub use crate::following::FollowSettings;
 pub use crate::pool::{GossipSettings, JoinSettings, KeyringOperation, KeyringResponse, Member, PoolSettings};
 pub use crate::registration::Health;
 pub use crate::settings::{Reloadable, Settings};
@@ -145,7 +144,7 @@ impl Agent {
             settings,
         };
         let agent = Agent { shared: Arc::new(shared) };
-        agent.share_recovery_token();
+        agent.share_own_tokens();
         agent.load_persisted();
         if agent.settings().central_service_config {
             tokio::spawn(central::run(agent.clone()));

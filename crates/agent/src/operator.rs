@@ -1,12 +1,18 @@
 //! Operations on the gossip keys of all pools and datacenters.
 
+use std::sync::Arc;
+
 use acl::{Access, Authorizer, Need, Resource};
 use cluster::rpc::Call;
-use cluster::{Error, had_no_effect, remote_address};
+use cluster::{Error, MethodSpec, RateClass};
 use serde::{Deserialize, Serialize};
 
 use crate::Agent;
 use crate::pool::{KeyringOperation, KeyringResponse};
+
+/// Compat: Consul counts it as a read.
+pub(crate) const KEYRING: MethodSpec =
+    MethodSpec::write("Internal.KeyringOperation").on_any_server().counted_as(RateClass::Read);
 
 /// Requests a keyring operation on all pools (`structs.KeyringRequest`).
 #[derive(Default, Serialize, Deserialize)]
@@ -35,7 +41,7 @@ impl Agent {
         operation: KeyringOperation,
         relay_factor: u8,
         local_only: bool,
-        may: &dyn Authorizer,
+        may: &Arc<dyn Authorizer>,
     ) -> Result<Vec<KeyringResponse>, Error> {
         let cluster = self.cluster();
         let is_server = cluster.server().is_some();
@@ -54,11 +60,7 @@ impl Agent {
         if is_server {
             return Ok(self.keyring_in_other_datacenters(own, &asked, may).await);
         }
-        let asked = &asked;
-        let ask = |target| async move {
-            cluster.far().ask(remote_address(target)?, "Internal.KeyringOperation", asked, may).await
-        };
-        let answered: KeyringResponses = cluster.ask(true, had_no_effect, ask).await?;
+        let answered: KeyringResponses = cluster.ask(&KEYRING, &asked, may).await?;
         Ok(answered.responses)
     }
 
@@ -68,15 +70,10 @@ impl Agent {
         &self,
         mut responses: Vec<KeyringResponse>,
         asked: &KeyringRequest,
-        may: &dyn Authorizer,
+        may: &Arc<dyn Authorizer>,
     ) -> Vec<KeyringResponse> {
-        let federation = self.cluster().server().and_then(|server| server.federation());
-        for datacenter in federation.map(|federation| federation.datacenters.names()).unwrap_or_default() {
-            let there = &self.cluster().of_datacenter(&datacenter);
-            let ask = |target| async move {
-                there.far().ask(remote_address(target)?, "Internal.KeyringOperation", asked, may).await
-            };
-            match there.ask(false, had_no_effect, ask).await {
+        for datacenter in self.cluster().server().map(|server| server.datacenters().names()).unwrap_or_default() {
+            match self.cluster().of_datacenter(&datacenter).ask(&KEYRING, asked, may).await {
                 Ok(KeyringResponses { responses: answers }) => responses.extend(answers),
                 Err(error) => {
                     responses.push(KeyringResponse { datacenter, error: error.to_string(), ..Default::default() });
@@ -92,7 +89,7 @@ pub(crate) async fn answer_keyring(agent: Agent, call: Call) -> Result<KeyringRe
     let KeyringRequest { operation, key, relay_factor, local_only, forwarded } = call.read()?;
     let access = if operation == "list" { Access::Read } else { Access::Write };
     let need = Need { resource: Resource::Keyring, access };
-    let may = &*call.may()?;
+    let may = &call.may;
     may.require(need).map_err(state::Error::from)?;
     let operation = match operation.as_str() {
         "list" => KeyringOperation::List,

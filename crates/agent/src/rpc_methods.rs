@@ -1,40 +1,41 @@
-//! RPC methods for this agent and its pools: events, keys, coordinates and streaming watches.
+//! RPC methods for this agent and its pools: events, keys, datacenters and streaming watches.
 //!
 //! Not here: methods that access the state (`cluster::rpc`).
 
 use acl::{Need, Resource};
-use cluster::Error;
-use cluster::rpc::{Call, HandledBy, Method};
+use cluster::rpc::{Call, Method};
+use cluster::{Error, MethodSpec};
 use gossip::serf::consul;
 use serde::{Deserialize, Serialize};
 use state::kv::Octets;
 use wire::rpc::Empty;
 
 use crate::Agent;
-use crate::datacenters::DatacenterMap;
-use crate::operator::answer_keyring;
+use crate::datacenters::{DATACENTER_MAPS, DatacenterMap, LIST_DATACENTERS};
+use crate::operator::{KEYRING, answer_keyring};
+
+pub(crate) const FIRE_EVENT: MethodSpec = MethodSpec::write("Internal.EventFire").on_any_server();
 
 impl Agent {
     /// The methods that this agent serves in addition to those in `cluster::rpc`.
     #[must_use]
     pub fn rpc_methods(&self) -> Vec<Method> {
         vec![
-            self.method("Catalog.ListDatacenters", HandledBy::AnyServer, list_datacenters),
-            self.method("Coordinate.ListDatacenters", HandledBy::AnyServer, datacenter_maps),
-            self.method("Coordinate.Update", HandledBy::Leader, update_coordinate),
-            self.method(crate::streams::METHOD, HandledBy::AnyServer, crate::streams::answer),
-            self.method("Internal.EventFire", HandledBy::AnyServer, fire_event),
-            self.method("Internal.KeyringOperation", HandledBy::AnyServer, answer_keyring),
+            self.method(&LIST_DATACENTERS, list_datacenters),
+            self.method(&DATACENTER_MAPS, datacenter_maps),
+            self.method(&crate::streams::WATCH, crate::streams::answer),
+            self.method(&FIRE_EVENT, fire_event),
+            self.method(&KEYRING, answer_keyring),
         ]
     }
 
-    fn method<A, F>(&self, name: &'static str, by: HandledBy, answer: fn(Agent, Call) -> F) -> Method
+    fn method<A, F>(&self, spec: &'static MethodSpec, answer: fn(Agent, Call) -> F) -> Method
     where
         A: Serialize + 'static,
         F: Future<Output = Result<A, Error>> + Send + 'static,
     {
         let agent = self.clone();
-        Method::new(name, by, move |call| answer(agent.clone(), call))
+        Method::new(spec, move |call| answer(agent.clone(), call))
     }
 }
 
@@ -54,14 +55,9 @@ async fn datacenter_maps(agent: Agent, _call: Call) -> Result<Vec<DatacenterMap>
     Ok(agent.own_datacenter_maps().await)
 }
 
-async fn update_coordinate(agent: Agent, call: Call) -> Result<Empty, Error> {
-    agent.cluster().update_coordinate(call.read()?, &*call.may()?).await?;
-    Ok(Empty {})
-}
-
 async fn fire_event(agent: Agent, call: Call) -> Result<Empty, Error> {
     let EventFire { name, payload } = call.read()?;
-    call.may()?.require(Need::write(Resource::Event(&name))).map_err(state::Error::from)?;
+    call.may.require(Need::write(Resource::Event(&name))).map_err(state::Error::from)?;
     agent.gossip_event(consul::event_name(&name), payload.0).await.map_err(Error::Other)?;
     Ok(Empty {})
 }

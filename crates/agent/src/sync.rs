@@ -174,7 +174,7 @@ async fn write_steps(agent: &Agent, compared: CompareResult, is_last: bool) -> P
     let mut pushed = PushResult::All;
     for step in steps.into_iter().filter(|step| compared == CompareResult::Done || step.has_own_token()) {
         let written = match may_write(agent, &step) {
-            Ok(may) => write(agent, &step, &*may).await,
+            Ok(may) => write(agent, &step, &may).await,
             Err(error) => Err(error),
         };
         match written {
@@ -218,7 +218,7 @@ fn blocked_metric(step: &Step) -> &'static str {
 }
 
 /// Writes one step. `false` if the catalog has changed, so that it must be compared again.
-async fn write(agent: &Agent, step: &Step, may: &dyn Authorizer) -> Result<bool, Error> {
+async fn write(agent: &Agent, step: &Step, may: &Arc<dyn Authorizer>) -> Result<bool, Error> {
     let command = match step {
         Step::Service { id, request, if_index: Some(index), .. } => {
             let command = Command::Txn(unless_changed(request, *index));

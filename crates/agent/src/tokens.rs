@@ -223,7 +223,7 @@ impl Agent {
             return Err("Invalid token: this is the placeholder for a redacted secret".to_owned());
         }
         self.shared.tokens.set(which, token)?;
-        self.share_recovery_token();
+        self.share_own_tokens();
         // Writes that were denied may be allowed now.
         self.compare_soon();
         Ok(())
@@ -237,15 +237,16 @@ impl Agent {
             now.recompute();
             now.warn_of_overridden();
         }
-        self.share_recovery_token();
+        self.share_own_tokens();
     }
 
-    /// Passes the recovery token to the server in this process, which then accepts it too.
-    pub(crate) fn share_recovery_token(&self) {
+    /// Passes the recovery token and the replication token to the server in this process.
+    pub(crate) fn share_own_tokens(&self) {
         let Some(server) = self.cluster().server() else { return };
         let secret = self.with_own_tokens(|own| own.agent_recovery.clone());
         let is_one = !secret.is_empty() && !secret.is_placeholder();
         server.set_recovery_token(is_one.then(|| recovery(&self.settings().node_name, &secret)));
+        server.set_replication_token(self.with_own_tokens(|own| own.replication.clone()));
     }
 
     /// The permissions of a token for requests to this agent. Only this agent knows its recovery token.
@@ -262,20 +263,20 @@ impl Agent {
     #[must_use]
     pub fn dns_authorizer(&self) -> Arc<dyn Authorizer> {
         let token = self.with_own_tokens(|own| own.for_dns().clone());
-        let may = self.cluster().on_behalf_of(&token).or_else(|_| self.cluster().on_behalf_of(&Secret::default()));
+        let may = self.cluster().with_own_token(&token).or_else(|_| self.cluster().with_own_token(&Secret::default()));
         may.unwrap_or_else(|_| Arc::new(ForwardedToken::refusing(Secret::default())))
     }
 
     /// The authorizer for the agent's own requests.
     pub(crate) fn acting(&self) -> Result<Arc<dyn Authorizer>, Error> {
         let token = self.with_own_tokens(|own| own.for_agent().clone());
-        self.cluster().on_behalf_of(&token)
+        self.cluster().with_own_token(&token)
     }
 
     /// The authorizer for a service or check that was registered with `token`.
     pub(crate) fn acting_with(&self, token: &str) -> Result<Arc<dyn Authorizer>, Error> {
         let token = if token.is_empty() { self.with_own_tokens(|own| own.default.clone()) } else { Secret::new(token) };
-        self.cluster().on_behalf_of(&token)
+        self.cluster().with_own_token(&token)
     }
 }
 

@@ -123,12 +123,11 @@ impl Api {
     /// Resolves the caller of a request from its token.
     pub async fn resolve(&self, token: &str, decides: Decides) -> Result<Caller, Failure> {
         let secret = self.secret(token);
-        self.cluster.learn(&secret).await;
         let may = match decides {
             // Boxed, so that other requests do not keep room for it.
             Decides::Here => Box::pin(self.agent.authorizer(&secret)).await?,
             Decides::Nobody if self.settings.acls => Arc::new(ForwardedToken::refusing(secret)),
-            Decides::There | Decides::Nobody => self.cluster.on_behalf_of(&secret)?,
+            Decides::There | Decides::Nobody => self.cluster.on_behalf_of(&secret).await?,
         };
         Ok(Caller { token: token.to_owned(), may, elsewhere: None })
     }
@@ -136,7 +135,7 @@ impl Api {
     /// The same for a request to another datacenter, whose servers decide what the token may do.
     #[must_use]
     pub fn resolve_for(&self, datacenter: &str, token: &str) -> Caller {
-        let (cluster, may) = self.cluster.abroad(datacenter, &self.secret(token));
+        let (cluster, may) = self.cluster.forward_to(datacenter, &self.secret(token));
         Caller { token: token.to_owned(), may, elsewhere: Some(Box::new(cluster)) }
     }
 

@@ -22,19 +22,9 @@ const DATACENTER: &str = "dc1";
 const HOUR: Duration = Duration::from_secs(3600);
 
 pub(crate) fn start() -> Result<Api> {
-    let pool = Pool::new(Default::default());
-    let client = RpcClient {
-        pool,
-        datacenter: DATACENTER.into(),
-        hold: HOUR,
-        limiter: Arc::default(),
-        versions: Arc::default(),
-    };
-    let cluster = Cluster::local(
-        cluster::LocalServer::new(Server::start(server_config())?, Vec::new()),
-        Default::default(),
-        client,
-    );
+    let client = RpcClient::new(Pool::new(Default::default()), DATACENTER, HOUR);
+    let cluster =
+        Cluster::local(&cluster::LocalServer::new(Server::start(server_config())?, client, Default::default()));
     let reloadable = Reloadable { node_meta: Default::default(), discard_check_output: false, enable_debug: false };
     let unused = || -> api::Ordered { Box::pin(async { Err("this route does not exist here".to_owned()) }) };
     Ok(Api {

@@ -7,13 +7,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use acl::AllowAll;
+use acl::{AllowAll, Authorizer};
 use parking_lot::Mutex;
 use server::Server;
 use state::Command;
 use state::coordinate::{Coord, Coordinate};
+use wire::rpc::Empty;
 
-use crate::Error;
+use crate::endpoint::Endpoint;
+use crate::{Error, LocalServer, MethodSpec};
 
 /// Batching settings (`coordinate.update_period` and related keys).
 #[derive(Debug, Clone, Copy)]
@@ -34,7 +36,7 @@ impl Default for CoordinateBatches {
 
 /// Collects coordinates.
 #[derive(Clone)]
-pub struct Coordinates {
+pub(crate) struct Coordinates {
     batches: CoordinateBatches,
     /// By node and segment. A mutex, since updates are rare and short.
     waiting: Arc<Mutex<BTreeMap<(String, String), Coordinate>>>,
@@ -42,8 +44,7 @@ pub struct Coordinates {
 
 impl Coordinates {
     /// Starts the writer task, which ends when the last handle is dropped.
-    #[must_use]
-    pub fn new(server: Server, batches: CoordinateBatches) -> Self {
+    pub(crate) fn new(server: Server, batches: CoordinateBatches) -> Self {
         let waiting: Arc<Mutex<BTreeMap<(String, String), Coordinate>>> = Arc::default();
         let weak = Arc::downgrade(&waiting);
         tokio::spawn(async move {
@@ -62,7 +63,7 @@ impl Coordinates {
     }
 
     /// Queues a coordinate, or refuses an invalid one.
-    pub fn update(&self, coordinate: Coordinate) -> Result<(), Error> {
+    fn update(&self, coordinate: Coordinate) -> Result<(), Error> {
         let refuse = |text: &'static str| Err(Error::Refused(state::Error::failed(text)));
         let Some(coord) = &coordinate.coord else { return refuse("invalid coordinate") };
         if coord.vec.len() != Coord::default().vec.len() {
@@ -76,5 +77,16 @@ impl Coordinates {
             waiting.insert((coordinate.node.clone(), coordinate.segment.clone()), coordinate);
         }
         Ok(())
+    }
+}
+
+/// Queues a coordinate for the leader's next batch.
+impl Endpoint for Coordinate {
+    const SPEC: MethodSpec = MethodSpec::write("Coordinate.Update");
+    type Answer = Empty;
+
+    async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Empty, Error> {
+        self.authorize(&server.state(), &**may)?;
+        server.parts.coordinates.update(self).map(|()| Empty {})
     }
 }

@@ -8,15 +8,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use acl::{AllowAll, Authorizer};
+use acl::Authorizer;
 use futures_util::future::join_all;
 use replica::Peer;
 use replica::digest::{self, Digest};
 use serde::{Deserialize, Serialize};
 
+use crate::call::Remote;
 use crate::endpoint::Endpoint;
-use crate::rpc::RpcClient;
-use crate::{Error, LocalServer};
+use crate::handle::anonymous;
+
+use crate::{Error, LocalServer, MethodSpec};
 
 /// The shortest time between two comparisons.
 const INTERVAL: Duration = Duration::from_secs(15);
@@ -33,8 +35,7 @@ pub(crate) struct StateDigest {
 }
 
 impl Endpoint for StateDigest {
-    const METHOD: &'static str = "Status.StateDigest";
-    const BY_LEADER: bool = false;
+    const SPEC: MethodSpec = MethodSpec::read("Status.StateDigest").exempt().on_any_server();
     type Answer = Option<Digest>;
 
     async fn run(self, server: &LocalServer, _may: &Arc<dyn Authorizer>) -> Result<Option<Digest>, Error> {
@@ -55,33 +56,33 @@ struct Round {
 
 impl LocalServer {
     /// Compares the states whenever this server leads. Run it in a task that can be stopped.
-    pub async fn compare_states(self, client: RpcClient) {
+    pub async fn compare_states(self) {
         let mut position = self.position();
         while position.wait_for(|position| position.leads).await.is_ok() {
             tokio::select! {
-                () = Box::pin(self.compare_repeatedly(&client)) => {}
+                () = Box::pin(self.compare_repeatedly()) => {}
                 _ = position.wait_for(|position| !position.leads) => {}
             }
             self.report_comparison(BTreeMap::new());
         }
     }
 
-    async fn compare_repeatedly(&self, client: &RpcClient) {
+    async fn compare_repeatedly(&self) {
         let mut last = Round::default();
         loop {
             tokio::time::sleep(INTERVAL.max(last.hashing_took * PAUSE_FACTOR)).await;
             if !self.has_peers() {
                 self.report_comparison(BTreeMap::new());
             } else if let Ok(checkpoint) = self.checkpoint(last.is_reusable).await {
-                last = self.compare_at(checkpoint, client).await;
+                last = self.compare_at(checkpoint).await;
             }
         }
     }
 
-    async fn compare_at(&self, checkpoint: u64, client: &RpcClient) -> Round {
+    async fn compare_at(&self, checkpoint: u64) -> Round {
         let view = self.position().borrow().clone();
         let others: Vec<&Peer> = view.configuration.peers.values().filter(|peer| peer.id != self.node_id()).collect();
-        let asking = join_all(others.iter().map(|peer| self.digest_of(peer, checkpoint, client)));
+        let asking = join_all(others.iter().map(|peer| self.digest_of(peer, checkpoint)));
         let (own, answers) = tokio::join!(self.digest_at(checkpoint), asking);
         let Some((own, hashing_took)) = own else { return Round::default() };
         let is_reusable = !answers.contains(&Ok(None));
@@ -91,8 +92,9 @@ impl LocalServer {
         Round { hashing_took, is_reusable }
     }
 
-    async fn digest_of(&self, peer: &Peer, checkpoint: u64, client: &RpcClient) -> Result<Option<Digest>, Error> {
+    async fn digest_of(&self, peer: &Peer, checkpoint: u64) -> Result<Option<Digest>, Error> {
         let address = self.address_of(peer).parse().map_err(|_| Error::Unreachable(peer.address.clone()))?;
-        client.ask(address, StateDigest::METHOD, &StateDigest { checkpoint, server: peer.id.clone() }, &AllowAll).await
+        let remote = Remote { client: self.parts.client.clone(), address, may: anonymous() };
+        remote.ask(&StateDigest::SPEC, &StateDigest { checkpoint, server: peer.id.clone() }).await
     }
 }

@@ -1,10 +1,11 @@
 //! Prepared query failover: if there are no healthy local instances, tries the datacenters that the query specifies.
 //!
-//! Invariants: failover is limited to one hop. A remote server searches only its own datacenter.
+//! Invariants: failover is limited to one hop. A remote server searches only its own datacenter. Datacenters that
+//! are known to be down are skipped at once.
 
 use std::sync::Arc;
 
-use acl::{Authorizer, ForwardedToken, Secret};
+use acl::Authorizer;
 use server::{QueryResult, ReadOptions};
 use state::prepared_query::{Executed, PreparedQueryExecute, PreparedQueryExecuteRemote};
 
@@ -12,7 +13,7 @@ use crate::{Error, LocalServer};
 
 impl LocalServer {
     /// If the local result is empty, fills it from the failover targets.
-    pub async fn fail_over(
+    pub(crate) async fn fail_over(
         &self,
         found: QueryResult<Executed>,
         asked: &PreparedQueryExecute,
@@ -21,11 +22,11 @@ impl LocalServer {
     ) -> QueryResult<Executed> {
         let QueryResult { answer: here, meta } = found;
         let is_done = !here.nodes.is_empty() || here.failovers > 0 || here.query.service.failover.is_empty();
-        let Some(federation) = self.federation().filter(|_| !is_done) else {
+        if is_done {
             return QueryResult { answer: here, meta };
-        };
+        }
         let mut last = here.clone();
-        let targets = here.query.service.failover.targets_among(&federation.datacenters.nearest());
+        let targets = here.query.service.failover.targets_among(&self.datacenters().nearest());
         for (target, failovers) in targets.into_iter().zip(1..) {
             let mut query = here.query.clone();
             query.service.peer.clone_from(&target.peer);
@@ -62,12 +63,6 @@ impl LocalServer {
         if datacenter.is_empty() {
             return Ok(self.read(query, options, may).await?.answer);
         }
-        let datacenters = self.datacenters()?;
-        let far = &datacenters.far(datacenter);
-        let token = may.secret().map(|secret| self.token_to_forward(secret)).unwrap_or_default();
-        let may: &dyn Authorizer = &ForwardedToken::granting(Secret::clone(&token));
-        let ask = |server| async move { far.read(server, query, options, may).await };
-        let again = |error: &Error| matches!(error, Error::NoLeader | Error::Unreachable(_) | Error::Interrupted(_));
-        datacenters.ask(datacenter, again, ask).await.map(|answer| answer.answer)
+        Ok(self.in_datacenter(datacenter).prompt().read(query, options, &self.forwarded(may.secret())).await?.answer)
     }
 }

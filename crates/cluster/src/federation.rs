@@ -1,106 +1,144 @@
-//! Federation: how this server reaches other datacenters, and which datacenter owns ACLs and config entries.
+//! Federation: how this server reaches other datacenters, which one owns ACLs and config entries, and how a secondary
+//! datacenter resolves tokens that it does not store.
 //!
 //! Not here: replication from the primary datacenter (`replication`).
 
 use std::sync::Arc;
 
 use acl::{Authorizer, Denied, ForwardedToken, Secret};
+use arc_swap::ArcSwap;
+use futures_util::future::BoxFuture;
+use server::{QueryResult, ReadOptions};
 use state::acl::{Policy, PolicyRead, TokenAnswer, TokenRead};
 use state::{Query, ReadSet};
 
-use crate::endpoint::Endpoint;
-use crate::lookup::{Source, TokenCache, fetch_token};
+use crate::handle::Caller;
+use crate::lookup::{self, Source, TokenCache};
 use crate::replication::Replicated;
-use crate::rpc::{Datacenters, Fields, unfit};
-use crate::{Error, LocalServer};
+use crate::rpc::{Fields, RpcClient, RpcQuery, unfit};
+use crate::servers::Datacenters;
+use crate::{Cluster, Error, LocalServer, MethodSpec, Owner};
 
-/// The other datacenters and the federation settings.
-pub struct Federation {
-    pub datacenters: Datacenters,
+/// How this datacenter relates to the primary one.
+#[derive(Default)]
+pub struct FederationSettings {
     /// The datacenter that owns policies, roles, global tokens and config entries; `None` if it is this one.
     pub primary: Option<String>,
     /// Whether tokens are replicated from the primary, which also enables local tokens
     /// (`acl.enable_token_replication`).
     pub replicates_tokens: bool,
+    /// Whether local objects that the primary datacenter lacks may be deleted (`acl.replace_on_join`).
+    pub replaces_own: bool,
     /// Cached lookups in the primary datacenter, for tokens that are not replicated.
     pub lookups: TokenCache,
 }
 
-impl LocalServer {
-    /// Enables forwarding to other datacenters. Call once, before serving requests.
-    pub fn federate(&self, federation: Federation) {
-        assert!(self.parts.federation.set(federation).is_ok(), "a server is federated once");
-    }
+pub(crate) struct Federation {
+    pub settings: FederationSettings,
+    datacenters: Datacenters,
+    replication_token: ArcSwap<Secret>,
+}
 
+impl Federation {
+    pub(crate) fn new(settings: FederationSettings, client: RpcClient) -> Self {
+        Federation { settings, datacenters: Datacenters::new(client), replication_token: ArcSwap::default() }
+    }
+}
+
+impl LocalServer {
     #[must_use]
-    pub fn federation(&self) -> Option<&Federation> {
-        self.parts.federation.get()
+    pub fn datacenters(&self) -> &Datacenters {
+        &self.parts.federation.datacenters
     }
 
     /// The datacenter that owns access control and config entries, unless it is this one.
     #[must_use]
     pub fn remote_primary(&self) -> Option<&str> {
-        self.federation()?.primary.as_deref()
+        self.parts.federation.settings.primary.as_deref()
     }
 
     /// Whether local tokens can be created. Without token replication, tokens are resolved in the primary datacenter,
     /// which would not know a local token.
-    #[must_use]
-    pub fn keeps_tokens(&self) -> bool {
-        self.federation().is_none_or(|federation| federation.primary.is_none() || federation.replicates_tokens)
+    pub(crate) fn keeps_tokens(&self) -> bool {
+        self.remote_primary().is_none() || self.parts.federation.settings.replicates_tokens
     }
 
-    /// The token to forward to another datacenter. Local tokens are unknown there, so they are stripped.
-    #[must_use]
-    pub fn token_to_forward(&self, token: &Secret) -> Secret {
-        let known = self.state().acl_token_by_secret(token.expose());
-        if known.is_some_and(|known| known.local) { Secret::default() } else { token.clone() }
+    /// Sets the token for this server's own requests to the primary datacenter.
+    pub fn set_replication_token(&self, token: Secret) {
+        self.parts.federation.replication_token.store(Arc::new(token));
     }
 
-    /// The remote datacenter that must handle this method regardless of the one requested, if any. The primary handles
-    /// config entry writes, and token reads if tokens are not replicated.
-    #[must_use]
-    pub fn owner_of(&self, method: &str) -> Option<&str> {
-        let primary = self.remote_primary()?;
-        let belongs_to_primary = match method {
-            "ConfigEntry.Apply" | "ConfigEntry.Delete" => true,
-            "ACL.TokenRead" | "ACL.TokenList" | "ACL.TokenBatchRead" | "ACL.Get" | "ACL.List" => !self.keeps_tokens(),
-            _ => false,
-        };
-        belongs_to_primary.then_some(primary)
+    pub(crate) fn replication_token(&self) -> Secret {
+        Secret::clone(&self.parts.federation.replication_token.load())
     }
 
-    /// Runs an endpoint request, forwarding it to the primary datacenter if the primary owns the affected data.
-    pub async fn run<E: Endpoint>(&self, request: E, may: &Arc<dyn Authorizer>) -> Result<E::Answer, Error> {
-        let Some(primary) = self.remote_primary().filter(|_| request.belongs_to_primary(self, &**may)) else {
-            let timer = self.time_call(Some(E::METHOD), None);
-            return request.run(self, may).await.inspect(|_| timer.succeeded());
-        };
-        let datacenters = self.datacenters()?;
-        let far = &datacenters.far(primary);
-        let may: &dyn Authorizer =
-            &ForwardedToken::granting(self.token_to_forward(&may.secret().cloned().unwrap_or_default()));
-        let request = &request;
-        let ask = |server| async move { far.ask(server, E::METHOD, request, may).await };
-        datacenters.ask(primary, |error| matches!(error, Error::NoLeader | Error::Unreachable(_)), ask).await
-    }
-
-    /// Resolves a token in the primary datacenter and caches it for [`Server::authorizer`]. If the primary is
-    /// unreachable, `acl.down_policy` applies.
-    pub async fn learn(&self, token: &Secret) {
-        let Some(federation) = self.federation().filter(|federation| federation.primary.is_some()) else { return };
-        if !self.acls_enabled() || self.has_token(token) {
-            return;
+    /// The remote datacenter that must handle this method, if any.
+    pub(crate) fn owner_of(&self, spec: &MethodSpec) -> Option<&str> {
+        match spec.owner {
+            Owner::Asked => None,
+            Owner::Primary => self.remote_primary(),
+            Owner::TokenStore => self.remote_primary().filter(|_| !self.keeps_tokens()),
         }
-        // Boxed, so that other requests do not keep room for it.
-        let may = Box::pin(federation.lookups.authorizer(&Primary(self), token)).await;
-        self.set_remote_token(token, may.ok());
+    }
+
+    /// Carries a caller's token to another datacenter. Local tokens are unknown there, so they are stripped.
+    pub(crate) fn forwarded(&self, token: Option<&Secret>) -> Arc<dyn Authorizer> {
+        let is_local =
+            |token: &&Secret| self.state().acl_token_by_secret(token.expose()).is_some_and(|known| known.local);
+        Arc::new(ForwardedToken::granting(token.filter(|token| !is_local(token)).cloned().unwrap_or_default()))
+    }
+
+    /// A handle for this server's own requests to another datacenter.
+    pub(crate) fn in_datacenter(&self, datacenter: &str) -> Cluster {
+        self.cluster_for(Caller::Task).of_datacenter(datacenter)
+    }
+
+    /// Runs a query in another datacenter for replication. Fails with `refusal` if ACLs filtered the result, so that a
+    /// partial result is not mistaken for a complete one.
+    pub(crate) async fn read_all<Q: RpcQuery>(
+        &self,
+        datacenter: &str,
+        query: &Q,
+        options: &ReadOptions,
+        token: Secret,
+        refusal: &'static str,
+    ) -> Result<QueryResult<Q::Answer>, Error> {
+        let may: Arc<dyn Authorizer> = Arc::new(ForwardedToken::granting(token));
+        let answer = self.in_datacenter(datacenter).read(query, options, &may).await?;
+        if answer.meta.filtered { Err(state::Error::failed(refusal).into()) } else { Ok(answer) }
+    }
+
+    /// Resolves a token, in the primary datacenter if necessary.
+    pub async fn resolve(&self, token: &Secret) -> Result<Arc<dyn Authorizer>, Error> {
+        self.fetch_token(token).await;
+        Ok(self.authorizer(token.expose())?)
+    }
+
+    /// Resolves the token of a request, unless that was done when it arrived.
+    pub(crate) async fn decide(&self, may: &Arc<dyn Authorizer>) -> Result<Arc<dyn Authorizer>, Error> {
+        match may.secret().filter(|_| may.is_undecided()) {
+            Some(token) => self.resolve(token).await,
+            None => Ok(Arc::clone(may)),
+        }
+    }
+
+    /// If only the primary datacenter knows this token, resolves it there for [`server::Server::authorizer`]. If the
+    /// primary is unreachable, `acl.down_policy` applies.
+    pub(crate) async fn fetch_token(&self, token: &Secret) {
+        if self.remote_primary().is_some() && self.acls_enabled() && !self.has_token(token) {
+            self.set_remote_token(token, self.look_up(token).await);
+        }
+    }
+
+    /// Boxed, so that other requests do not keep room for it.
+    fn look_up<'a>(&'a self, token: &'a Secret) -> BoxFuture<'a, Option<Arc<dyn Authorizer>>> {
+        Box::pin(async { self.parts.federation.settings.lookups.authorizer(&Primary(self), token).await.ok() })
     }
 
     /// A token with its policies and roles, from the primary datacenter if it is not stored here.
     pub(crate) async fn expanded_token(&self, token: &Secret) -> Result<TokenAnswer, Error> {
         if self.remote_primary().is_some() && !self.has_token(token) {
-            return Box::pin(fetch_token(&Primary(self), token)).await;
+            return Box::pin(lookup::fetch_token(&Primary(self), token)).await;
         }
         let secret = if token.is_empty() { state::acl::ANONYMOUS_SECRET } else { token.expose() };
         let query = TokenRead { token_id: secret.to_owned(), token_id_type: "secret".to_owned(), expanded: true };
@@ -117,11 +155,6 @@ impl LocalServer {
     pub(crate) fn replicated(&self) -> &Replicated {
         &self.parts.replicated
     }
-
-    /// The routes to other datacenters. Fails if this server is not federated.
-    pub(crate) fn datacenters(&self) -> Result<&Datacenters, Error> {
-        self.federation().map(|federation| &federation.datacenters).ok_or(Error::NoPath)
-    }
 }
 
 /// Looks up tokens in the primary datacenter.
@@ -133,11 +166,9 @@ impl Source for Primary<'_> {
         &self.0.config().datacenter
     }
 
-    async fn call(&self, method: &'static str, args: &Fields, may: &dyn Authorizer) -> Result<Fields, Error> {
-        let (datacenters, primary) = (self.0.datacenters()?, self.0.remote_primary().ok_or(Error::NoPath)?);
-        let far = &datacenters.far(primary);
-        let ask = |server| async move { far.ask(server, method, args, may).await };
-        let fields: Fields = datacenters.ask(primary, |error| matches!(error, Error::Unreachable(_)), ask).await?;
+    async fn call(&self, spec: &'static MethodSpec, args: &Fields, may: &Arc<dyn Authorizer>) -> Result<Fields, Error> {
+        let primary = self.0.remote_primary().ok_or(Error::NoPath)?;
+        let fields: Fields = self.0.in_datacenter(primary).prompt().ask(spec, args, may).await?;
         // Older servers do not say where a token comes from.
         Ok(fields.and(Fields::of("SourceDatacenter", primary).map_err(|error| unfit(&error))?))
     }

@@ -1,18 +1,36 @@
 //! The server in this process, together with the parts that serve the cluster's methods.
+//!
+//! Not here: the route to it (`call.rs`). These functions execute a request that has arrived.
 
 use std::ops::Deref;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
 
 use acl::Authorizer;
-use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, TryFutureExt as _};
-use server::{AnyQuery, CacheableResult, QueryResult, ReadOptions, Server};
-use state::{Command, Outcome, Query};
+use server::{CacheableResult, QueryResult, ReadOptions, Server};
+use state::{Command, Outcome};
+
+use crate::ca::{Ca, CaSettings};
+use crate::coordinates::{CoordinateBatches, Coordinates};
+use crate::endpoint::Endpoint;
+use crate::federation::{Federation, FederationSettings};
 
 use crate::mirror::{Mirror, Mirrors};
-use crate::{Error, Federation, auth_method, ca, limits, replication, rpc, streaming};
+use crate::route::{Leader, View};
+use crate::rpc::{self, AnyRpcQuery, RpcClient, RpcQuery};
+use crate::{Error, auth_method, limits, replication, streaming};
+
+/// The settings of a server's part in the cluster.
+#[derive(Default)]
+pub struct Settings {
+    pub federation: FederationSettings,
+    /// Keys that are copied from other datacenters.
+    pub mirrors: Vec<Mirror>,
+    pub ca: CaSettings,
+    pub coordinates: CoordinateBatches,
+}
 
 /// The server in this process. Clones are handles to the same one.
 #[derive(Clone)]
@@ -22,18 +40,20 @@ pub struct LocalServer {
 
 pub(crate) struct Parts {
     pub server: Server,
+    /// For calls to the other servers of this datacenter.
+    pub client: RpcClient,
     /// Whether this server has left the cluster and is about to stop.
-    pub has_left: AtomicBool,
+    has_left: AtomicBool,
     pub times_all_calls: AtomicBool,
     pub request_limiter: limits::RequestLimiter,
     pub verifier: auth_method::Verifier,
     pub feeds: streaming::Feeds,
-    /// Set once, if there can be other datacenters.
-    pub federation: OnceLock<Federation>,
+    pub federation: Federation,
     /// The progress of replication from the primary datacenter.
     pub replicated: replication::Replicated,
     pub mirrors: Mirrors,
-    pub ca: ca::Ca,
+    pub ca: Ca,
+    pub coordinates: Coordinates,
 }
 
 impl Deref for LocalServer {
@@ -46,31 +66,55 @@ impl Deref for LocalServer {
 
 impl LocalServer {
     #[must_use]
-    pub fn new(server: Server, mirrors: Vec<Mirror>) -> Self {
+    pub fn new(server: Server, client: RpcClient, settings: Settings) -> Self {
         let parts = Parts {
-            server,
             has_left: AtomicBool::new(false),
             times_all_calls: AtomicBool::new(false),
             request_limiter: limits::RequestLimiter::default(),
             verifier: auth_method::Verifier::default(),
             feeds: streaming::Feeds::default(),
-            federation: OnceLock::new(),
+            federation: Federation::new(settings.federation, client.clone()),
             replicated: replication::Replicated::default(),
-            mirrors: Mirrors::new(mirrors),
-            ca: ca::Ca::default(),
+            mirrors: Mirrors::new(settings.mirrors),
+            ca: Ca::new(settings.ca),
+            coordinates: Coordinates::new(server.clone(), settings.coordinates),
+            server,
+            client,
         };
         LocalServer { parts: Arc::new(parts) }
     }
 
+    /// Notes that this server has left the cluster. Calls stop waiting for a leader here, so that their agents can repeat
+    /// them at another server.
+    pub fn mark_left(&self) {
+        self.parts.has_left.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn view(&self) -> View<'static> {
+        let leads = self.is_leader();
+        let leader = match (!leads).then(|| self.leader()) {
+            None => Leader::This,
+            Some(Some(leader)) if leader.id == self.node_id() => Leader::This,
+            Some(leader) => {
+                leader.and_then(|peer| self.address_of(&peer).parse().ok()).map_or(Leader::Unknown, Leader::Other)
+            }
+        };
+        View::Server { leads, leader, has_left: self.parts.has_left.load(Ordering::Relaxed) }
+    }
+
     /// Like [`Server::write`], but refuses to modify keys that are mirrored from another datacenter.
-    pub fn write<'a>(&'a self, command: Command, may: &'a dyn Authorizer) -> BoxFuture<'a, Result<Outcome, Error>> {
-        let timer = self.time_call(rpc::method_of(&command), None);
+    pub(crate) fn write<'a>(
+        &'a self,
+        command: Command,
+        may: &'a dyn Authorizer,
+    ) -> BoxFuture<'a, Result<Outcome, Error>> {
+        let timer = self.time_call(rpc::spec_of(&command), None);
         let proposed = self.parts.mirrors.refuse(&command).map(|()| self.parts.server.write(command, may));
         Box::pin(async move { Ok(proposed?.await.inspect(|_| timer.succeeded())?) })
     }
 
     /// See [`Server::read`].
-    pub fn read<'a, Q: Query>(
+    pub(crate) fn read<'a, Q: RpcQuery>(
         &'a self,
         query: &'a Q,
         options: &'a ReadOptions,
@@ -82,21 +126,22 @@ impl LocalServer {
     /// See [`Server::read_shared`].
     pub(crate) fn read_shared<'a>(
         &'a self,
-        query: &'a dyn AnyQuery,
+        query: &'a dyn AnyRpcQuery,
         options: &'a ReadOptions,
         may: &Arc<dyn Authorizer>,
         key: Option<&'a str>,
     ) -> impl Future<Output = Result<CacheableResult, Error>> + Send + use<'a> {
-        let timer = self.time_call(Some(query.method()), Some(options));
+        let timer = self.time_call(Some(query.spec()), Some(options));
         self.parts.server.read_shared(query, options, may, key).map(|result| Ok(result.inspect(|_| timer.succeeded())?))
     }
 
-    /// See [`Server::restore_snapshot`].
-    pub(crate) async fn restore_snapshot(&self, archive: Bytes) -> Result<(), Error> {
-        self.parts.server.restore_snapshot(archive).await?;
-        // The archive may have no certificate authority.
-        self.parts.ca.check.notify_one();
-        Ok(())
+    /// Runs an endpoint, or forwards it to the primary datacenter if that owns the affected data.
+    pub(crate) async fn run<E: Endpoint>(&self, request: E, may: &Arc<dyn Authorizer>) -> Result<E::Answer, Error> {
+        let Some(primary) = self.remote_primary().filter(|_| request.belongs_to_primary(self, &**may)) else {
+            let timer = self.time_call(Some(&E::SPEC), None);
+            return request.run(self, may).await.inspect(|_| timer.succeeded());
+        };
+        self.in_datacenter(primary).ask(&E::SPEC, &request, &self.forwarded(may.secret())).await
     }
 
     /// Whether a read needs no rate limit, no timer and no other datacenter.

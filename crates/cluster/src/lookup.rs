@@ -17,8 +17,8 @@ use state::acl::{Policy, Resolved, TokenAnswer};
 use tokio::time::Instant;
 
 pub(crate) use self::fetch::fetch_token;
-use crate::Error;
 use crate::rpc::Fields;
+use crate::{Error, MethodSpec};
 use server::TOKENS;
 
 /// How many tokens are cached. When the cache is full, it is cleared.
@@ -52,9 +52,9 @@ pub trait Source: Sync {
     /// Calls a method that only reads. Must fail fast, so that the caller can fall back to the cache.
     fn call(
         &self,
-        method: &'static str,
+        spec: &'static MethodSpec,
         args: &Fields,
-        may: &dyn Authorizer,
+        may: &Arc<dyn Authorizer>,
     ) -> impl Future<Output = Result<Fields, Error>> + Send;
     /// A policy that the servers did not send, because it does not apply in their datacenter. `None` if it does not
     /// apply here either.

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use wire::duration::GoDuration;
 
 use crate::endpoint::Endpoint;
-use crate::{Error, LocalServer};
+use crate::{Error, LocalServer, MethodSpec};
 
 /// The wait time of the blocking query.
 const WAIT: Duration = Duration::from_secs(60);
@@ -191,12 +191,12 @@ impl LocalServer {
         let options = &ReadOptions::blocking(known, Some(WAIT), ReadMode::Default, &mut rand::rng());
         let refusal = "the token of the mirror may not read all keys";
         let token = mirror.token.clone();
-        let there = self.datacenters()?.read_all(&mirror.datacenter, query, options, token, refusal).await?;
+        let there = self.read_all(&mirror.datacenter, query, options, token, refusal).await?;
         let here = execute(query, &self.state(), &mut ReadSet::default(), &AllowAll)?.answer;
         let ops = changes(&here, &there.answer);
         let deleted = ops.iter().filter_map(|op| op.kv.as_ref()).filter(|op| op.verb == Verb::Delete);
         let deleted = deleted.map(|op| ("key", String::from_utf8_lossy(&op.dir_ent.key).into_owned())).collect();
-        self.datacenters()?.require_readable(&mirror.datacenter, mirror.token.clone(), deleted).await?;
+        self.require_readable(&mirror.datacenter, mirror.token.clone(), deleted).await?;
         for ops in ops.chunks(BATCH) {
             let request = TxnRequest { ops: ops.to_vec(), ..TxnRequest::default() };
             match self.parts.server.write(Command::Txn(request), &AllowAll).await? {
@@ -239,7 +239,7 @@ fn changes(here: &[Arc<Entry>], there: &[Arc<Entry>]) -> Vec<Op> {
 pub struct MirrorList {}
 
 impl Endpoint for MirrorList {
-    const METHOD: &'static str = "Curule.KVMirrors";
+    const SPEC: MethodSpec = MethodSpec::read("Curule.KVMirrors");
     type Answer = Vec<MirrorStatus>;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Vec<MirrorStatus>, Error> {

@@ -4,17 +4,17 @@
 
 use std::sync::Arc;
 
-use acl::{Authorizer, Need, Resource};
+use acl::Authorizer;
 use server::RaftServer;
 use server::leader::Report;
 
+use crate::call::{Attempt, Request};
 use crate::endpoint::{AutopilotState, Endpoint, RaftRead, RaftRemove, ServerHealth, TransferLeader};
-use crate::{Cluster, Error, Target, had_no_effect};
+use crate::{Cluster, Error};
 
 impl Cluster {
     /// Raft's configuration as the leader sees it.
     pub async fn raft_configuration(&self, may: &Arc<dyn Authorizer>) -> Result<Vec<RaftServer>, Error> {
-        self.permit(Need::read(Resource::Operator), &**may)?;
         Ok(self.run(&RaftRead {}, may).await?.servers)
     }
 
@@ -25,7 +25,6 @@ impl Cluster {
 
     /// The health of the servers, as the leader sees it.
     pub async fn servers_report(&self, may: &Arc<dyn Authorizer>) -> Result<Report, Error> {
-        self.permit(Need::read(Resource::Operator), &**may)?;
         match self.run(&AutopilotState {}, may).await {
             // A refusal for another datacenter arrives as the error of a server.
             Err(Error::Unsupported(_) | Error::UnknownMethod(_) | Error::Other(_)) => {
@@ -37,17 +36,14 @@ impl Cluster {
 
     /// Transfers leadership to the server `id`, or by default to the most up-to-date server.
     pub async fn transfer_leadership(&self, id: Option<&str>, may: &Arc<dyn Authorizer>) -> Result<(), Error> {
-        self.permit(Need::write(Resource::Operator), &**may)?;
-        self.ask(true, had_no_effect, |target| async move {
-            match target {
-                Target::Here(server) => {
-                    let asked = TransferLeader { id: id.unwrap_or_default().to_owned() };
-                    asked.run(&server, may).await.map(drop)
-                }
+        let request = &TransferLeader { id: id.unwrap_or_default().to_owned() };
+        let attempt = |attempt| async move {
+            match attempt {
+                Attempt::Here(server, may) => server.run(request.clone(), &may).await.map(drop),
                 // Compat: Consul's servers accept this only over gRPC.
-                Target::There(address) => self.far().transfer_leadership(address, id, &**may).await,
+                Attempt::There(remote) => remote.transfer_leadership(id).await,
             }
-        })
-        .await
+        };
+        self.call(Request::new(&TransferLeader::SPEC, may), attempt).await
     }
 }

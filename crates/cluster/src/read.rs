@@ -15,10 +15,10 @@ use state::prepared_query::{Executed, PreparedQueryExecute};
 use tokio::time::Instant;
 
 use crate::cache::{CacheControl, CacheRead, Cached};
-use crate::handle::{REQUESTS, is_retryable_read_error, is_unreachable, remote_address, resolve_if_unknown};
-use crate::limits::Exceeded;
-use crate::rpc::{AnyRpcQuery, Fields, RpcQuery, unpack};
-use crate::{Cluster, Error, LocalServer, Target};
+use crate::call::{Attempt, REQUESTS, Request};
+use crate::handle::Role;
+use crate::rpc::{AnyRpcQuery, RpcQuery, unpack};
+use crate::{Cluster, Error, LocalServer};
 
 /// A query with everything that is needed to run it.
 #[derive(Clone, Copy)]
@@ -52,27 +52,25 @@ impl Cluster {
 
     /// Evaluates a query or returns the cached response. Retries on the leader if the result is too stale.
     pub async fn read_shared(&self, read: &Read<'_>) -> Result<CacheableResult, Error> {
-        if let Some(forwarded) = self.read_in_primary(read) {
-            return forwarded.await.map(CacheableResult::Uncacheable);
-        }
-        self.admit(read.query.method())?;
+        let spec = read.query.spec();
+        self.admit(spec)?;
         let began = (!read.options.min_index.is_zero()).then(Instant::now);
-        let answers_here = |server: &&LocalServer| read.options.mode == ReadMode::Stale || server.is_leader();
+        // The first attempt on this server needs no router and no allocation. If it fails, the router takes over.
+        let answers_here = |server: &&LocalServer| {
+            (!spec.needs_leader(read.options.mode) || server.is_leader()) && server.owner_of(spec).is_none()
+        };
         let mode = match self.server().filter(answers_here).filter(|_| !read.may.is_undecided()) {
-            Some(server) => {
-                REQUESTS.increment(1);
-                match server.read_shared(read.query, read.options, read.may, read.key).await {
-                    Ok(result) if self.is_too_stale(&result, read.options) => ReadMode::Default,
-                    Err(error) if is_retryable_read_error(&error) => read.options.mode,
-                    done => return done,
-                }
-            }
+            Some(server) => match server.read_shared(read.query, read.options, read.may, read.key).await {
+                Ok(result) if self.is_too_stale(&result, read.options) => ReadMode::Default,
+                Err(Error::NoLeader) => read.options.mode,
+                done => return done,
+            },
             None => read.options.mode,
         };
         self.read_with_retries(read, mode, began.unwrap_or_else(Instant::now)).await
     }
 
-    /// See [`Server::read_now`].
+    /// See [`server::Server::read_now`]. Declines if a rate limit applies, so it cannot skip one.
     pub fn read_now<T>(
         &self,
         query: &KvGet,
@@ -80,14 +78,8 @@ impl Cluster {
         render: impl FnOnce(Found<Option<Arc<Entry>>>) -> Option<T>,
     ) -> Option<T> {
         let server =
-            self.server().filter(|server| server.reads_plainly() && self.far().limiter.limits().rate.is_none())?;
+            self.server().filter(|server| server.reads_plainly() && self.client.limiter.limits().rate.is_none())?;
         server.read_now(query, token, render).inspect(|_| REQUESTS.increment(1))
-    }
-
-    /// Forwards the query if only the primary datacenter can answer it.
-    fn read_in_primary<'a>(&self, read: &'a Read<'_>) -> Option<BoxFuture<'a, Result<QueryResult<AnyAnswer>, Error>>> {
-        let (owner, may) = self.owner(Some(read.query.method()), &**read.may)?;
-        Some(async move { owner.read_any(read.query, read.options, &may).await }.boxed())
     }
 
     fn read_with_retries<'a>(
@@ -97,23 +89,18 @@ impl Cluster {
         began: Instant,
     ) -> BoxFuture<'a, Result<CacheableResult, Error>> {
         let remaining = move || ReadOptions { mode, ..read.options.after(began.elapsed()) };
-        let attempt = move |target| async move {
+        let attempt = move |attempt| async move {
             let options = remaining();
-            match target {
-                Target::Here(server) => {
-                    let known = resolve_if_unknown(&server, &**read.may)?;
-                    server.read_shared(read.query, &options, known.as_ref().unwrap_or(read.may), read.key).await
-                }
-                Target::There(address) => {
-                    let body = self.far().read_packed(address, read.query, &options, &**read.may).await?;
-                    unpack(read.query, &body, mode).map(CacheableResult::Uncacheable)
-                }
+            match attempt {
+                // Boxed, so that a query that waits on another server does not keep room for it.
+                Attempt::Here(server, may) => Box::pin(server.read_shared(read.query, &options, &may, read.key)).await,
+                Attempt::There(remote) => unpack(read.query, &remote.read(read.query, &options).await?, mode)
+                    .map(CacheableResult::Uncacheable),
             }
         };
         Box::pin(async move {
-            let result = self
-                .ask_blocking(mode != ReadMode::Stale, remaining().blocks(), is_retryable_read_error, attempt)
-                .await?;
+            let request = Request { spec: read.query.spec(), may: read.may, mode, blocks: remaining().blocks() };
+            let result = self.call_admitted(request, attempt).await?;
             if self.is_too_stale(&result, &remaining()) {
                 return self.read_with_retries(read, ReadMode::Default, began).await;
             }
@@ -151,11 +138,11 @@ impl Cluster {
         control: &'a CacheControl,
     ) -> BoxFuture<'a, Result<Cached<AnyAnswer>, Error>> {
         Box::pin(async move {
-            let Cluster::Remote { lookups, cache: Some(cache), .. } = self else {
+            let Role::Client { tokens, cache: Some(cache), .. } = &self.role else {
                 let options = ReadOptions { mode: ReadMode::Stale, ..options.clone() };
                 return Ok(Cached { answer: self.read_any(query, &options, may).await?, age: None });
             };
-            let rights = Box::pin(lookups.rights(self, may.secret())).await?;
+            let rights = Box::pin(tokens.rights(self, may.secret())).await?;
             let cached = cache.read(self, &CacheRead { query, options, may, rights, filter, control }).await?;
             match options.max_stale {
                 Some(max) if options.mode == ReadMode::Stale && cached.answer.meta.last_contact > max => {
@@ -187,35 +174,11 @@ impl Cluster {
         options: &ReadOptions,
         may: &Arc<dyn Authorizer>,
     ) -> Result<Bytes, Error> {
-        self.admit(query.method())?;
-        let (far, asked_at) = (self.far(), Instant::now());
-        self.ask_blocking(options.mode != ReadMode::Stale, options.blocks(), is_retryable_read_error, |target| {
-            let options = options.after(asked_at.elapsed());
-            async move { far.read_packed(remote_address(target)?, query, &options, &**may).await }
-        })
-        .await
-    }
-
-    /// Sends a query, trying each server once without waiting. For callers that can continue without a result.
-    pub(crate) async fn read_promptly(
-        &self,
-        method: &'static str,
-        args: &Fields,
-        may: &dyn Authorizer,
-    ) -> Result<Fields, Error> {
-        let Cluster::Remote { far, servers, .. } = self else { return Err(Error::NoPath) };
-        self.admit(method)?;
-        let mut failed = Error::NoLeader;
-        for _ in 0..servers.len() {
-            let Some(server) = servers.pick() else { break };
-            match far.ask(server, method, args, may).await {
-                Err(error) if is_unreachable(&error) || error == Error::RateLimited(Exceeded::Server) => {
-                    servers.failed(server);
-                    failed = error;
-                }
-                answer => return answer,
-            }
-        }
-        Err(failed)
+        let began = Instant::now();
+        let attempt = |attempt: Attempt<'_>| {
+            let (remote, options) = (attempt.remote(), options.after(began.elapsed()));
+            async move { remote?.read(query, &options).await }
+        };
+        self.call(Request { spec: query.spec(), may, mode: options.mode, blocks: options.blocks() }, attempt).await
     }
 }

@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use acl::AllowAll;
+use net::rpc::Pool;
 use server::{Config, Server};
 use state::Command;
 
+use crate::rpc::RpcClient;
 use crate::{Error, LocalServer};
 
 /// One server that leads at once.
@@ -30,7 +32,8 @@ pub(crate) fn config() -> Config {
 }
 
 pub(crate) fn start(config: Config) -> LocalServer {
-    LocalServer::new(Server::start(config).unwrap(), Vec::new())
+    let client = RpcClient::new(Pool::new(Default::default()), "dc1", Duration::ZERO);
+    LocalServer::new(Server::start(config).unwrap(), client, Default::default())
 }
 
 impl LocalServer {

@@ -9,43 +9,10 @@ use metrics::{Label, histogram};
 use net::meter::millis;
 use server::{ReadMode, ReadOptions};
 
-use crate::LocalServer;
+use crate::{LocalServer, MethodSpec};
 
 /// The timer of all methods. Filters block it by default, since it has many series.
 pub const RPC_CALL_METRIC: &str = "consul.rpc.server.call";
-
-#[inline]
-fn timer_name(method: &str) -> Option<&'static str> {
-    Some(match method {
-        "ACL.AuthMethodDelete" => "consul.acl.authmethod.delete",
-        "ACL.AuthMethodSet" => "consul.acl.authmethod.upsert",
-        "ACL.BindingRuleDelete" => "consul.acl.bindingrule.delete",
-        "ACL.BindingRuleSet" => "consul.acl.bindingrule.upsert",
-        "ACL.Login" => "consul.acl.login",
-        "ACL.Logout" => "consul.acl.logout",
-        "ACL.PolicyDelete" => "consul.acl.policy.delete",
-        "ACL.PolicySet" => "consul.acl.policy.upsert",
-        "ACL.RoleDelete" => "consul.acl.role.delete",
-        "ACL.RoleSet" => "consul.acl.role.upsert",
-        "ACL.TokenClone" => "consul.acl.token.clone",
-        "ACL.TokenDelete" => "consul.acl.token.delete",
-        "ACL.TokenSet" => "consul.acl.token.upsert",
-        "ConfigEntry.Apply" => "consul.config_entry.apply",
-        "ConfigEntry.Delete" => "consul.config_entry.delete",
-        "ConfigEntry.Get" => "consul.config_entry.get",
-        "ConfigEntry.List" => "consul.config_entry.list",
-        "ConfigEntry.ListAll" => "consul.config_entry.listAll",
-        "ConfigEntry.ResolveServiceConfig" => "consul.config_entry.resolve_service_config",
-        "DiscoveryChain.Get" => "consul.discovery_chain.get",
-        "Intention.Apply" => "consul.intention.apply",
-        "PreparedQuery.Apply" => "consul.prepared-query.apply",
-        "PreparedQuery.Execute" => "consul.prepared-query.execute",
-        "PreparedQuery.ExecuteRemote" => "consul.prepared-query.execute_remote",
-        "PreparedQuery.Explain" => "consul.prepared-query.explain",
-        "Txn.Read" => "consul.txn.read",
-        _ => return None,
-    })
-}
 
 /// Times a call until it is dropped. Boxed, because parked queries hold it and most have no timer.
 pub(crate) struct CallTimer(Option<Box<Call>>);
@@ -92,10 +59,10 @@ impl LocalServer {
 
     /// Starts the timers of a method. `read` has the options of a query.
     #[inline]
-    pub(crate) fn time_call(&self, method: Option<&'static str>, read: Option<&ReadOptions>) -> CallTimer {
-        let name = method.and_then(timer_name);
+    pub(crate) fn time_call(&self, spec: Option<&MethodSpec>, read: Option<&ReadOptions>) -> CallTimer {
+        let name = spec.and_then(|spec| spec.timer);
         let times_all = self.parts.times_all_calls.load(Ordering::Relaxed);
-        let labels = method.filter(|_| times_all).map(|method| self.call_labels(method, read));
+        let labels = spec.filter(|_| times_all).map(|spec| self.call_labels(spec.name, read));
         let is_timed = name.is_some() || labels.is_some();
         CallTimer(is_timed.then(|| Box::new(Call { name, labels, errored: true, started: Instant::now() })))
     }

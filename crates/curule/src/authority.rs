@@ -1,8 +1,6 @@
-//! Starts the certificate authority of a server from the `connect` block.
+//! The settings of a server's certificate authority, from the `connect` block.
 
-use agent::Agent;
 use ca::settings::{AWS, BUILT_IN, Settings, Written};
-use cluster::LocalServer;
 use cluster::ca::CaSettings;
 use config::Runtime;
 use serde_json::Value;
@@ -34,21 +32,11 @@ pub(crate) fn initial(runtime: &Runtime) -> Result<Config, String> {
     Ok(Config { cluster_id, provider: provider.unwrap_or(BUILT_IN).to_owned(), config, ..Config::default() })
 }
 
-/// Maintains the authority until the agent stops.
-pub(crate) fn start(runtime: &Runtime, agent: &Agent, server: &LocalServer) -> Result<(), String> {
-    let (agent, tokens, server) = (agent.clone(), agent.clone(), server.clone());
+pub(crate) fn settings(runtime: &Runtime) -> Result<CaSettings, String> {
     let token_dirs = runtime.merged.text("token_dirs").unwrap_or_default().split_terminator(',');
-    server.configure_ca(CaSettings {
+    Ok(CaSettings {
         initial: initial(runtime)?,
         domain: runtime.dns.domain.clone(),
         token_dirs: token_dirs.map(|directory| directory.trim().into()).collect(),
-        replication_token: Box::new(move || tokens.with_own_tokens(|own| own.replication.clone())),
-    });
-    tokio::spawn(async move {
-        tokio::select! {
-            () = server.maintain_ca() => {}
-            () = agent.stopped() => {}
-        }
-    });
-    Ok(())
+    })
 }

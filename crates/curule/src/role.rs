@@ -48,24 +48,21 @@ impl Role {
     async fn server(runtime: &Runtime, node_id: &str, tasks: Settings, tls: Policy) -> Result<Self, String> {
         last_seen::check(runtime)?;
         let config = server::Config { tasks, ..settings::server(runtime, node_id, tls.clone()) };
+        let cluster_settings = settings::cluster(runtime)?;
         let server = tokio::task::spawn_blocking(move || Server::start(config))
             .await
             .map_err(|error| error.to_string())?
             .map_err(|error| format!("Failed to start Consul server: {error}"))?;
-        let server = LocalServer::new(server, runtime.kv_mirrors.iter().map(settings::mirror).collect());
         last_seen::keep_writing(runtime);
-        let far = settings::far(runtime, tls.clone());
-        server.federate(settings::federation(runtime, far.clone())?);
-        let cluster = Cluster::local(server.clone(), settings::coordinates(runtime), far.clone());
+        let server = LocalServer::new(server, settings::rpc_client(runtime, tls.clone()), cluster_settings);
+        let cluster = Cluster::local(&server);
         rate_limits::apply(runtime, &cluster);
         let agent = Agent::start(settings::agent(runtime, node_id), settings::reloadable(runtime), cluster);
-        crate::authority::start(runtime, &agent, &server)?;
+        tokio::spawn(agent.clone().run_server_tasks(server.clone()));
         let enrollment = crate::enrollment::registrar(runtime, agent.clone(), tls.clone())?.start();
         let stop = CancellationToken::new();
-        tokio::spawn(stop.clone().run_until_cancelled_owned(server.clone().compare_states(far.clone())));
         let dispatcher = Dispatcher {
             server: server.clone(),
-            far,
             methods: Methods::new(agent.rpc_methods().into_iter().chain(enrollment).collect()),
             streaming: runtime.merged.bool("rpc.enable_streaming").unwrap_or(true),
         };
@@ -73,15 +70,13 @@ impl Role {
         agent.start_gossip(settings::gossip(runtime, node_id)).await?;
         let expect = usize::try_from(runtime.bootstrap_expect).unwrap_or(0);
         tokio::spawn(agent.clone().maintain_server_membership(Server::clone(&server), expect));
-        tokio::spawn(agent.clone().keep_following(settings::replication(runtime)));
-        tokio::spawn(agent.clone().keep_mirroring());
         Ok(Role::Server { agent, server, listening, stop })
     }
 
     /// Starts a client: its pool, and the servers that it finds there.
     async fn client(runtime: &Runtime, node_id: &str, tls: Policy) -> Result<Self, String> {
         let servers = Servers::default();
-        let cluster = Cluster::remote(settings::far(runtime, tls), servers.clone(), settings::lookups(runtime)?);
+        let cluster = Cluster::remote(settings::rpc_client(runtime, tls), servers.clone(), settings::lookups(runtime)?);
         rate_limits::apply(runtime, &cluster);
         let agent = Agent::start(settings::agent(runtime, node_id), settings::reloadable(runtime), cluster);
         agent.start_gossip(settings::gossip(runtime, node_id)).await?;

@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 use acl::DefaultPolicy;
 use agent::{logbook, telemetry};
 use api::http::SocketOwner;
-use cluster::rpc::{Datacenters, RpcClient};
+use cluster::rpc::RpcClient;
 use cluster::{lookup::DownPolicy, lookup::LookupSettings};
 use config::host::Cidr;
 use config::runtime::{Gossip, Join, RecursorStrategy, Runtime, Tls, UnixSockets};
@@ -55,7 +55,7 @@ pub(crate) fn server(runtime: &Runtime, node_id: &str, tls: Policy) -> server::C
     }
 }
 
-pub(crate) fn mirror(written: &config::runtime::KvMirror) -> cluster::Mirror {
+fn mirror(written: &config::runtime::KvMirror) -> cluster::Mirror {
     let config::runtime::KvMirror { datacenter, prefix, token } = written.clone();
     cluster::Mirror { datacenter, prefix, token }
 }
@@ -125,30 +125,25 @@ pub(crate) fn dialer(runtime: &Runtime, tls: Policy) -> Dialer {
 }
 
 /// The RPC client for calls to servers.
-pub(crate) fn far(runtime: &Runtime, tls: Policy) -> RpcClient {
-    RpcClient {
-        pool: Pool::dialing(PoolLimits::default(), dialer(runtime, tls)),
-        datacenter: runtime.datacenter.as_str().into(),
-        hold: runtime.performance.rpc_hold_timeout.to_std(),
-        limiter: Arc::default(),
-        versions: Arc::default(),
-    }
+pub(crate) fn rpc_client(runtime: &Runtime, tls: Policy) -> RpcClient {
+    let pool = Pool::dialing(PoolLimits::default(), dialer(runtime, tls));
+    RpcClient::new(pool, &runtime.datacenter, runtime.performance.rpc_hold_timeout.to_std())
 }
 
-/// Settings for WAN federation.
-pub(crate) fn federation(runtime: &Runtime, far: RpcClient) -> Result<cluster::Federation, String> {
-    let primary = &runtime.primary_datacenter;
-    Ok(cluster::Federation {
-        datacenters: Datacenters::new(far),
-        primary: Some(primary.clone()).filter(|_| follows_primary(runtime)),
+/// The settings of a server's part in the cluster.
+pub(crate) fn cluster(runtime: &Runtime) -> Result<cluster::Settings, String> {
+    let federation = cluster::FederationSettings {
+        primary: Some(runtime.primary_datacenter.clone()).filter(|_| follows_primary(runtime)),
         replicates_tokens: runtime.acl.enable_token_replication,
+        replaces_own: runtime.acl.replace_on_join,
         lookups: lookups(runtime)?,
+    };
+    Ok(cluster::Settings {
+        federation,
+        mirrors: runtime.kv_mirrors.iter().map(mirror).collect(),
+        ca: crate::authority::settings(runtime)?,
+        coordinates: coordinates(runtime),
     })
-}
-
-/// Settings for replication from the primary datacenter.
-pub(crate) fn replication(runtime: &Runtime) -> agent::FollowSettings {
-    agent::FollowSettings { acls: runtime.acl.enabled, replaces_own: runtime.acl.replace_on_join }
 }
 
 /// Whether another datacenter owns policies, roles, global tokens and config entries.
@@ -169,7 +164,7 @@ pub(crate) fn rpc_limits(runtime: &Runtime) -> net::rpc::Limits {
 }
 
 /// How coordinates are written to the catalog.
-pub(crate) fn coordinates(runtime: &Runtime) -> cluster::CoordinateBatches {
+fn coordinates(runtime: &Runtime) -> cluster::CoordinateBatches {
     let count = |configured| usize::try_from(configured).unwrap_or(0).max(1);
     cluster::CoordinateBatches {
         period: runtime.sync.coordinate_update_period.to_std(),

@@ -12,8 +12,6 @@ use crate::QueryResult;
 
 /// Any [`Query`].
 pub trait AnyQuery: Any + Send + Sync {
-    fn method(&self) -> &'static str;
-
     /// See [`Query::captured_token`].
     fn own_token(&self, state: &State) -> Option<Secret>;
 
@@ -30,10 +28,6 @@ pub trait AnyQuery: Any + Send + Sync {
 }
 
 impl<Q: Query> AnyQuery for Q {
-    fn method(&self) -> &'static str {
-        Q::METHOD
-    }
-
     fn own_token(&self, state: &State) -> Option<Secret> {
         self.captured_token(state)
     }

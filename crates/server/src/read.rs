@@ -342,16 +342,6 @@ impl Server {
         }
     }
 
-    /// Whether a cached response may be used in this mode.
-    #[must_use]
-    pub fn may_use_cache(&self, mode: ReadMode) -> bool {
-        match mode {
-            ReadMode::Stale => self.has_caught_up(),
-            ReadMode::Default => self.holds_lease(),
-            ReadMode::Consistent => false,
-        }
-    }
-
     /// The metadata of a response with this index.
     #[must_use]
     pub fn meta(&self, index: Index, mode: ReadMode) -> QueryMeta {

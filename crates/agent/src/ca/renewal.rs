@@ -96,8 +96,11 @@ impl Renewal {
     async fn issue(&self) -> Result<(Arc<IssuedCert>, Certificate, Roots), Error> {
         let Key { datacenter, subject, dns_names, .. } = &self.key;
         let own = self.agent.cluster();
-        own.learn(&self.token).await;
-        let may = if self.is_local() { own.on_behalf_of(&self.token)? } else { own.abroad(datacenter, &self.token).1 };
+        let may = if self.is_local() {
+            own.on_behalf_of(&self.token).await?
+        } else {
+            own.forward_to(datacenter, &self.token).1
+        };
         let roots = self.cluster.roots(Index(0)).await?.answer;
         let id = match subject {
             LeafSubject::Service(name) => SpiffeId::service(&roots.trust_domain, datacenter, name),

@@ -4,8 +4,8 @@ mod distance;
 
 use std::collections::BTreeMap;
 
-use cluster::Error;
-use cluster::rpc::WanServer;
+use cluster::route::KnownServer;
+use cluster::{Error, MethodSpec};
 use gossip::serf::consul;
 use gossip::serf::member::MemberStatus;
 use serde::{Deserialize, Serialize};
@@ -13,6 +13,11 @@ use state::coordinate::Coordinate;
 
 use crate::Agent;
 use crate::server_versions::advertised;
+
+pub(crate) const LIST_DATACENTERS: MethodSpec =
+    MethodSpec::read("Catalog.ListDatacenters").on_any_server().without_token();
+pub(crate) const DATACENTER_MAPS: MethodSpec =
+    MethodSpec::read("Coordinate.ListDatacenters").on_any_server().without_token();
 
 /// `structs.DatacenterMap`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -28,20 +33,20 @@ pub struct DatacenterMap {
 impl Agent {
     /// Tells the server which servers other datacenters have, and which datacenters are near.
     pub(crate) async fn follow_datacenters(&self) {
-        let Some(federation) = self.cluster().server().and_then(|server| server.federation()) else { return };
+        let Some(own) = self.cluster().server() else { return };
         let members = self.wan_view().unwrap_or_default();
-        let mut datacenters: BTreeMap<String, Vec<WanServer>> = BTreeMap::new();
+        let mut datacenters: BTreeMap<String, Vec<KnownServer>> = BTreeMap::new();
         let servers = members.iter().filter(|member| member.status != MemberStatus::Left).filter_map(consul::server);
         for server in servers {
             let is_alive = matches!(server.status, MemberStatus::Alive | MemberStatus::Leaving);
-            let known = WanServer { name: server.name, address: server.address, is_alive };
+            let known = KnownServer::new(server.name, server.address, is_alive);
             datacenters.entry(server.datacenter).or_default().push(known);
         }
         let mut foreign: Vec<_> = members.iter().filter_map(advertised).collect();
         foreign.retain(|server| server.datacenter != self.settings().datacenter);
-        self.cluster().far().versions.follow(&foreign);
-        federation.datacenters.follow(datacenters);
-        federation.datacenters.sort(self.own_datacenters().await);
+        self.cluster().versions().follow(&foreign);
+        own.datacenters().follow(datacenters);
+        own.datacenters().sort(self.own_datacenters().await);
     }
 
     /// The datacenters, the nearest first; a client agent asks a server.
@@ -49,7 +54,7 @@ impl Agent {
         if self.cluster().server().is_some() {
             Ok(self.own_datacenters().await)
         } else {
-            self.cluster().call_any("Catalog.ListDatacenters").await
+            self.cluster().ask_public(&LIST_DATACENTERS).await
         }
     }
 
@@ -67,7 +72,7 @@ impl Agent {
         if self.cluster().server().is_some() {
             Ok(self.own_datacenter_maps().await)
         } else {
-            self.cluster().call_any("Coordinate.ListDatacenters").await
+            self.cluster().ask_public(&DATACENTER_MAPS).await
         }
     }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use acl::Secret;
 use bytes::Bytes;
 use ca::{Certificate, Names, SpiffeId, Subject};
-use cluster::Cluster;
+use cluster::Servers;
 use cluster::ca::Sign;
 use cluster::rpc::{AUTO_CONFIG, AUTO_ENCRYPT};
 use net::rpc::Dialer;
@@ -114,12 +114,12 @@ impl Enrollment {
 
     async fn renew(&self, agent: &Agent, expiry: i64, roots: &Roots) -> Result<(), String> {
         let (cluster, token) = (agent.cluster(), agent.with_own_tokens(|own| own.for_agent().clone()));
-        let known = if let Cluster::Remote { servers, .. } = cluster { servers.pick() } else { None };
+        let known = cluster.servers().and_then(Servers::pick);
         if self.is_auto_encrypt() {
             return self.enroll(&token, known).await;
         }
         let (request, key) = self.new_request().await?;
-        let signed = async { cluster.run(&request, &cluster.on_behalf_of(&token)?).await };
+        let signed = async { cluster.run(&request, &cluster.on_behalf_of(&token).await?).await };
         match signed.await {
             Ok(leaf) => {
                 let mut grant = Grant { certificate: Some(leaf.into()), ..self.grant.lock().clone() };
@@ -162,7 +162,7 @@ impl Enrollment {
         let jwt = match &self.settings.credential {
             Credential::AgentToken => {
                 let args = serde_json::json!({"Datacenter": datacenter, "Token": token.expose(), "CSR": csr});
-                return self.call::<Signed>(server, AUTO_ENCRYPT, args).await.map(Grant::from);
+                return self.call::<Signed>(server, AUTO_ENCRYPT.name, args).await.map(Grant::from);
             }
             Credential::IntroToken(token) => token.expose().to_owned(),
             Credential::IntroTokenFile(path) => tokio::fs::read_to_string(path).await.map_err(|error| {
@@ -176,7 +176,7 @@ impl Enrollment {
             csr: csr.to_owned(),
             ..Request::default()
         };
-        let answer: Bytes = self.call(server, AUTO_CONFIG, Bytes::from(request.encode_to_vec())).await?;
+        let answer: Bytes = self.call(server, AUTO_CONFIG.name, Bytes::from(request.encode_to_vec())).await?;
         Grant::decode(answer).map_err(|error| error.to_string())
     }
 

@@ -11,7 +11,7 @@ use ca::{Csr, Subject};
 use cluster::Error;
 use cluster::auth_method::Introductions;
 use cluster::ca::Sign;
-use cluster::rpc::{AUTO_CONFIG, AUTO_ENCRYPT, Call, HandledBy, Method};
+use cluster::rpc::{AUTO_CONFIG, AUTO_ENCRYPT, Call, Method};
 use net::tls::enrolled::{MeshRoots, Part};
 use net::tls::rpc::Policy;
 use prost::Message as _;
@@ -46,8 +46,8 @@ impl Registrar {
         let one = Arc::new(self);
         let other = Arc::clone(&one);
         [
-            Method::new(AUTO_ENCRYPT, HandledBy::Leader, move |call| Arc::clone(&one).auto_encrypt(call)),
-            Method::new(AUTO_CONFIG, HandledBy::Leader, move |call| Arc::clone(&other).auto_config(call)),
+            Method::new(&AUTO_ENCRYPT, move |call| Arc::clone(&one).auto_encrypt(call)),
+            Method::new(&AUTO_CONFIG, move |call| Arc::clone(&other).auto_config(call)),
         ]
     }
 
@@ -55,9 +55,9 @@ impl Registrar {
         if !self.allows_auto_encrypt {
             return Err(refused("AutoEncrypt.AllowTLS must be enabled in order to use this endpoint"));
         }
-        let (request, may): (Sign, _) = (call.read()?, call.may()?);
+        let (request, may): (Sign, _) = (call.read()?, &call.may);
         node_of(&request.csr)?;
-        self.sign(request, &may).await
+        self.sign(request, may).await
     }
 
     async fn auto_config(self: Arc<Self>, call: Call) -> Result<Bytes, Error> {

@@ -35,7 +35,7 @@ pub(super) struct UpstreamKey {
 /// Joins the hub for this origin. If it has to be started, it begins at `cursor`.
 pub(super) fn join(agent: &Agent, origin: &Origin, selection: &Arc<Selection>, cursor: Cursor) -> Member {
     let key = origin.cluster.server().is_none().then(|| UpstreamKey {
-        datacenter: Arc::clone(&origin.cluster.far().datacenter),
+        datacenter: origin.cluster.datacenter().into(),
         token: origin.token.expose().into(),
         scope: cursor.scope,
         is_stale: origin.mode == ReadMode::Stale,

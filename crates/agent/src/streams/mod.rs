@@ -27,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::downstream::answer;
 pub use self::subscription::Subscription;
-pub(crate) use self::upstream::METHOD;
+pub(crate) use self::upstream::WATCH;
 use crate::Agent;
 
 /// How often a subscription without changes reports its position and checks its token.

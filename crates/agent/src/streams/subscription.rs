@@ -11,7 +11,7 @@ use state::watch::{Batch, Cursor, Reader, Selection, Source};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::hub::{Member, Queued};
-use super::upstream::{Upstream, explain_unsupported};
+use super::upstream::{Upstream, WATCH, explain_unsupported};
 use super::{HEARTBEAT, Origin, Permit, Purpose, feed};
 use crate::Agent;
 
@@ -45,13 +45,15 @@ enum CatchUp {
 impl Agent {
     /// Subscribes on behalf of an HTTP client. The token is checked when the first batch is read.
     pub fn subscribe(&self, origin: Origin, selection: Selection, cursor: Cursor) -> Result<Subscription, Error> {
-        origin.cluster.far().limiter.admit()?;
+        origin.cluster.admit(&WATCH)?;
         Ok(Subscription::new(Permit::acquire(self, Purpose::Stream, &selection)?, origin, selection, cursor, true))
     }
 }
 
 impl Subscription {
     pub(super) fn new(permit: Permit, origin: Origin, selection: Selection, cursor: Cursor, follows: bool) -> Self {
+        // A stream counts against the rate limits once, when it is opened.
+        let origin = Origin { cluster: origin.cluster.admitted(), ..origin };
         let selection = Arc::new(selection);
         Subscription {
             permit,
@@ -171,7 +173,7 @@ impl Subscription {
         let request = LeaderIndex { require_consistent: *mode == ReadMode::Consistent };
         let anonymous: Arc<dyn Authorizer> = Arc::new(AllowAll);
         let index = cluster.run(&request, &anonymous).await.map_err(explain_unsupported)?;
-        let applied = timeout(cluster.far().hold, async {
+        let applied = timeout(cluster.hold(), async {
             loop {
                 let published = server.next_state();
                 if server.state().applied() >= index {
@@ -188,10 +190,7 @@ impl Subscription {
         if self.origin.mode != ReadMode::Stale && !server.is_leader() && server.last_contact() > LEADERLESS_MAX {
             return Err(Error::NoLeader);
         }
-        if server.remote_primary().is_some() {
-            Box::pin(server.learn(&self.origin.token)).await;
-        }
-        Ok(server.authorizer(self.origin.token.expose())?)
+        server.resolve(&self.origin.token).await
     }
 }
 

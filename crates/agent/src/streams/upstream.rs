@@ -7,17 +7,18 @@
 use std::time::Duration;
 
 use acl::Secret;
-use cluster::remote_address;
-use cluster::rpc::RetryWindow;
-use cluster::{Cluster, Error};
+use cluster::{Backoff, Cluster, Error, MethodSpec};
 use serde::{Deserialize, Serialize};
 use server::ReadMode;
 use state::watch::{Batch, Cursor, Selector};
+use tokio::time::{Instant, sleep};
 use wire::msgpack;
 
 use super::{HEARTBEAT, Origin};
 
-pub(crate) const METHOD: &str = "Curule.Watch";
+/// The token is resolved by the subscription, so that it can be closed after the token is gone.
+pub(crate) const WATCH: MethodSpec = MethodSpec::read("Curule.Watch").on_any_server().without_token();
+const BACKOFF: Backoff = Backoff::millis(20, 500);
 /// How long a call may take, beyond the time that the server waits for changes or for a leader.
 const CALL_WAIT: Duration = Duration::from_secs(10);
 /// How long a running stream waits for a server before it ends with an error.
@@ -84,7 +85,7 @@ impl Upstream {
 
     /// Returns the next batch. Unless the stream `is_running`, it fails as quickly as an ordinary read.
     pub(super) async fn next(&mut self, is_running: bool) -> Result<Batch, Error> {
-        let mut window = RetryWindow::begin(if is_running { OUTAGE_MAX } else { self.origin.cluster.far().hold });
+        let deadline = Instant::now() + if is_running { OUTAGE_MAX } else { self.origin.cluster.hold() };
         let mut attempts = 0;
         loop {
             self.sequence += 1;
@@ -99,15 +100,17 @@ impl Upstream {
                 Err(error) => error,
             };
             self.is_open = false;
-            let may_retry = is_running || attempts < self.origin.cluster.known_servers();
-            if matches!(error, Error::Refused(_)) || !may_retry || !window.pause().await {
+            let may_retry = is_running || (attempts as usize) < self.origin.cluster.known_servers();
+            let pause = BACKOFF.pause(attempts, rand::random());
+            if matches!(error, Error::Refused(_)) || !may_retry || Instant::now() + pause >= deadline {
                 return Err(explain_unsupported(error));
             }
+            sleep(pause).await;
         }
     }
 
     fn call(&self, sequence: u64, open: Option<Open>) -> WatchCall {
-        let datacenter = self.origin.cluster.far().datacenter.to_string();
+        let datacenter = self.origin.cluster.datacenter().to_owned();
         WatchCall { datacenter, token: self.origin.token.clone(), subscription: self.id, sequence, open }
     }
 }
@@ -126,23 +129,9 @@ impl Drop for Upstream {
 
 async fn send(cluster: &Cluster, call: WatchCall) -> Result<Option<Batch>, Error> {
     let unfit = |error: msgpack::Error| Error::Other(format!("invalid message of a streaming watch: {error}"));
-    let (far, args) = (cluster.far(), &msgpack::to_vec(&call).map_err(unfit)?);
-    let wait = CALL_WAIT + if call.open.is_some() { far.hold } else { HEARTBEAT };
-    let again = |error: &Error| matches!(error, Error::Unreachable(_) | Error::Interrupted(_));
-    let body = cluster.ask(false, again, |target| async move {
-        let server = remote_address(target)?;
-        let body = far.call(server, METHOD, args.clone(), wait).await;
-        // This server is stopping, cut off, full or too old. Another one may do.
-        if let (
-            Err(Error::NoLeader | Error::Stopping | Error::TooManyStreams | Error::UnknownMethod(_)),
-            Cluster::Remote { servers, .. },
-        ) = (&body, cluster)
-        {
-            servers.failed(server);
-        }
-        body
-    });
-    Ok(msgpack::from_slice::<WatchReply>(&body.await?).map_err(unfit)?.batch)
+    let timeout = CALL_WAIT + if call.open.is_some() { cluster.hold() } else { HEARTBEAT };
+    let body = cluster.ask_packed(&WATCH, &msgpack::to_vec(&call).map_err(unfit)?, timeout).await?;
+    Ok(msgpack::from_slice::<WatchReply>(&body).map_err(unfit)?.batch)
 }
 
 /// Names the cause if a server does not know a method.

@@ -87,7 +87,7 @@ async fn register(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply
     let mut request: RegisterRequest = decode::strict(&body).map_err(|error| undecoded(&error))?;
     let there = of_body(api, caller, &mut request.datacenter);
     let caller = there.as_ref().unwrap_or(caller);
-    caller.cluster(api).write(Command::Register(request), &*caller.may).await?;
+    caller.cluster(api).write(Command::Register(request), &caller.may).await?;
     Ok(Reply::encoded(Bytes::from_static(b"true")))
 }
 
@@ -96,7 +96,7 @@ async fn deregister(api: &Api, req: &mut Request, caller: &Caller) -> Result<Rep
     let mut request: DeregisterRequest = decode::strict(&body).map_err(|error| undecoded(&error))?;
     let there = of_body(api, caller, &mut request.datacenter);
     let caller = there.as_ref().unwrap_or(caller);
-    caller.cluster(api).write(Command::Deregister(request), &*caller.may).await?;
+    caller.cluster(api).write(Command::Deregister(request), &caller.may).await?;
     Ok(Reply::encoded(Bytes::from_static(b"true")))
 }
 

@@ -146,7 +146,7 @@ async fn write(api: &Api, req: &Request, caller: &Caller, ops: (Op, Op), mut ent
         }
     };
     let request = ConfigEntryRequest { op, datacenter: api.settings.datacenter.clone(), entry: Box::new(entry) };
-    match caller.cluster(api).write(Command::ConfigEntry(request), &*caller.may).await? {
+    match caller.cluster(api).write(Command::ConfigEntry(request), &caller.may).await? {
         Outcome::Decided(done) => Ok(Reply::json(&done)),
         _ => Ok(Reply::json(&true)),
     }

@@ -98,6 +98,6 @@ async fn update(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, 
     let sent: Update =
         decode::strict(&body).map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))?;
     let coordinate = Coordinate { node: sent.node, segment: sent.segment, coord: sent.coord };
-    caller.cluster(api).update_coordinate(coordinate, &*caller.may).await?;
+    caller.cluster(api).run(&coordinate, &caller.may).await?;
     Ok(Reply::empty())
 }

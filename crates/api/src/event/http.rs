@@ -61,7 +61,7 @@ async fn fire(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Fa
         req.body(BODY_MAX, |size| Failure::body_too_large(size, BODY_MAX, "the limit of user events")).await?;
     event.payload = Octets(payload);
     match &caller.elsewhere {
-        Some(there) => agent::Agent::fire_remote_event(there, &event, &*caller.may).await?,
+        Some(there) => agent::Agent::fire_remote_event(there, &event, &caller.may).await?,
         None => api.agent.fire_event(event.clone()).await.map_err(Failure::internal)?,
     }
     Ok(Reply::json(&event))

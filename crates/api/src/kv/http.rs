@@ -201,7 +201,7 @@ async fn delete(api: &Api, req: &Request, caller: &Caller, key: Key) -> Result<R
 
 async fn write(api: &Api, caller: &Caller, op: Op, dir_ent: Entry) -> Result<Reply, Failure> {
     let request = KvsRequest { datacenter: api.settings.datacenter.clone(), op, dir_ent };
-    let done = match caller.cluster(api).write(Command::Kvs(request), &*caller.may).await? {
+    let done = match caller.cluster(api).write(Command::Kvs(request), &caller.may).await? {
         Outcome::Decided(done) => done,
         _ => true,
     };

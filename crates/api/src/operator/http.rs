@@ -229,7 +229,7 @@ async fn set_autopilot(api: &Api, req: &mut Request, caller: &Caller) -> Result<
         config.modify_index = Index(index);
     }
     let request = AutopilotSetConfigRequest { datacenter: api.settings.datacenter.clone(), config, cas: cas.is_some() };
-    match caller.cluster(api).write(Command::Autopilot(request), &*caller.may).await? {
+    match caller.cluster(api).write(Command::Autopilot(request), &caller.may).await? {
         Outcome::Decided(done) => Ok(Reply::json(&done)),
         _ => Ok(Reply::json(&true)),
     }

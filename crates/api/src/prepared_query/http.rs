@@ -81,7 +81,7 @@ async fn body(req: &mut Request) -> Result<PreparedQuery, Failure> {
 
 async fn write(api: &Api, caller: &Caller, op: &str, query: PreparedQuery) -> Result<Outcome, Failure> {
     let request = PreparedQueryRequest { datacenter: api.settings.datacenter.clone(), op: op.to_owned(), query };
-    Ok(caller.cluster(api).write(Command::PreparedQuery(request), &*caller.may).await?)
+    Ok(caller.cluster(api).write(Command::PreparedQuery(request), &caller.may).await?)
 }
 
 async fn specific(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {

@@ -181,12 +181,12 @@ async fn destroy(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply,
 
 async fn write(api: &Api, caller: &Caller, op: &str, session: Session) -> Result<Outcome, Failure> {
     let request = SessionRequest { datacenter: api.settings.datacenter.clone(), op: op.to_owned(), session };
-    Ok(caller.cluster(api).write(Command::Session(request), &*caller.may).await?)
+    Ok(caller.cluster(api).write(Command::Session(request), &caller.may).await?)
 }
 
 async fn renew(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let id = session_id(req, "/v1/session/renew/")?;
-    match caller.cluster(api).renew_session(&id, &*caller.may).await? {
+    match caller.cluster(api).renew_session(&id, &caller.may).await? {
         Some(session) => Ok(Reply::json(&[session])),
         None => Err(Failure::new(StatusCode::NOT_FOUND, format!("Session id '{id}' not found"))),
     }

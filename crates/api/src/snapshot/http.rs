@@ -29,7 +29,7 @@ async fn serve(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, F
 async fn save(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     // Compat: all other read options are ignored.
     let mode = if req.has("stale") { ReadMode::Stale } else { ReadMode::Default };
-    let (archive, meta) = caller.cluster(api).save_snapshot(mode, &*caller.may).await?;
+    let (archive, meta) = caller.cluster(api).save_snapshot(mode, &caller.may).await?;
     let mut reply = Reply { body: Body::Full(archive), ..Reply::empty() };
     reply.headers.insert(http::header::CONTENT_TYPE, http::HeaderValue::from_static("application/x-gzip"));
     set_meta(&mut reply.headers, &meta, false);
@@ -45,6 +45,6 @@ async fn restore(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply,
             )
         })
         .await?;
-    caller.cluster(api).restore_snapshot(archive, &*caller.may).await?;
+    caller.cluster(api).restore_snapshot(archive, &caller.may).await?;
     Ok(Reply::empty())
 }

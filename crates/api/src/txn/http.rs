@@ -129,7 +129,7 @@ fn operation(api: &Api, sent: ApiTxnOp) -> Result<Result<Op, String>, Failure> {
 
 async fn write(api: &Api, caller: &Caller, request: TxnRequest) -> Result<TxnResponse, Failure> {
     let delayed = lock_refusals(&request);
-    match caller.cluster(api).write(Command::Txn(request), &*caller.may).await? {
+    match caller.cluster(api).write(Command::Txn(request), &caller.may).await? {
         Outcome::Txn(response) => Ok(response),
         // A lock-delay is still active, so nothing was proposed.
         _ => Ok(TxnResponse::failed(delayed)),

@@ -31,7 +31,7 @@ impl LocalServer {
             let state = self.state();
             (Arc::clone(state.ca()), state.ca_index())
         };
-        let current = stored.config.as_ref().unwrap_or(&self.ca_settings()?.initial);
+        let current = stored.config.as_ref().unwrap_or(&self.ca_settings().initial);
         let is_requested = requested.is_some();
         let mut config = requested.map_or_else(|| Ok(current.clone()), |requested| updated(current, requested))?;
         if let Some(primary) = primary {
@@ -105,7 +105,7 @@ impl LocalServer {
     }
 
     async fn cross_sign(&self, stored: &Authority, root: &Certificate) -> Result<Certificate, Error> {
-        let signed = async { Ok(Provider::open(self, &self.ca_config()?, stored).await?.cross_sign(root).await?) };
+        let signed = async { Ok(Provider::open(self, &self.ca_config(), stored).await?.cross_sign(root).await?) };
         signed.await.map_err(|error: Error| {
             refused(format!(
                 "{error}. You can try again with ForceWithoutCrossSigning, but connections may fail until every proxy \
@@ -123,7 +123,7 @@ impl LocalServer {
     ) -> Result<Root, Error> {
         let theirs = primary.active().ok_or_else(|| refused("primary datacenter does not have an active root CA"))?;
         let mut root = stored.active_root().filter(|ours| ours.id == theirs.id).unwrap_or(theirs).clone();
-        let may: Arc<dyn Authorizer> = Arc::new(ForwardedToken::granting((self.ca_settings()?.replication_token)()));
+        let may: Arc<dyn Authorizer> = Arc::new(ForwardedToken::granting(self.replication_token()));
         let sign = |csr| async move {
             let pem = self.run(SignIntermediate { csr }, &may).await;
             let pem =
@@ -140,8 +140,7 @@ impl LocalServer {
         let Some(primary) = self.remote_primary() else { return Ok(None) };
         // A stale answer could bring back a root that was just replaced.
         let options = ReadOptions::blocking(known, None, ReadMode::Default, &mut rand::rng());
-        let roots =
-            self.datacenters()?.read_all(primary, &CaRoots {}, &options, Secret::default(), "roots are missing");
+        let roots = self.read_all(primary, &CaRoots {}, &options, Secret::default(), "roots are missing");
         roots.await.map(Some).map_err(|error| refused(format!("failed to get CA roots from primary DC: {error}")))
     }
 }

@@ -6,6 +6,7 @@ use acl::{AllowAll, Authorizer, Need, Resource};
 use ca::{Certificate, Csr};
 use serde::{Deserialize, Serialize};
 use server::ReadMode;
+use state::Query as _;
 use state::ca::admit::{self, Scope};
 use state::ca::{Authority, CaCommand, CaRoots, Config, IssuedCert, LeafRequest, Root, Roots};
 use state::{Command, Index};
@@ -15,12 +16,14 @@ use super::provider::{Keys, Provider};
 use super::{refused, unix_now};
 use crate::endpoint::Endpoint;
 use crate::rpc::{Fields, RpcQuery};
-use crate::{Error, LocalServer};
+use crate::{Error, LocalServer, MethodSpec};
 
 /// Enough for a key and a long chain of certificates.
 const CONFIG_BYTES_MAX: usize = 128 << 10;
 
 impl RpcQuery for CaRoots {
+    const SPEC: MethodSpec = MethodSpec::query(Self::METHOD).without_token();
+
     fn pack(&self, answer: Roots) -> Result<Fields, msgpack::Error> {
         Fields::all(&answer)
     }
@@ -35,13 +38,13 @@ impl RpcQuery for CaRoots {
 pub struct ConfigurationGet {}
 
 impl Endpoint for ConfigurationGet {
-    const METHOD: &'static str = "ConnectCA.ConfigurationGet";
+    const SPEC: MethodSpec = MethodSpec::read("ConnectCA.ConfigurationGet");
     type Answer = Config;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Config, Error> {
         admit_operator(server, &**may).await?;
         server.prove(ReadMode::Default).await?;
-        server.ca_config()
+        Ok(server.ca_config())
     }
 }
 
@@ -53,7 +56,7 @@ pub struct ConfigurationSet {
 }
 
 impl Endpoint for ConfigurationSet {
-    const METHOD: &'static str = "ConnectCA.ConfigurationSet";
+    const SPEC: MethodSpec = MethodSpec::write("ConnectCA.ConfigurationSet");
     type Answer = ();
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<(), Error> {
@@ -78,7 +81,7 @@ pub struct Sign {
 }
 
 impl Endpoint for Sign {
-    const METHOD: &'static str = "ConnectCA.Sign";
+    const SPEC: MethodSpec = MethodSpec::write("ConnectCA.Sign");
     type Answer = IssuedCert;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<IssuedCert, Error> {
@@ -89,7 +92,7 @@ impl Endpoint for Sign {
         let scope = Scope {
             trust_domain: &ca::trust_domain(&config.cluster_id),
             datacenter: &server.config().datacenter,
-            domain: &server.ca_settings()?.domain,
+            domain: &server.ca_settings().domain,
         };
         let id = admit::leaf(&csr, scope, &**may)?;
         let requested = std::mem::replace(&mut csr.names.uris, vec![id.to_string()]);
@@ -121,7 +124,7 @@ pub struct SignIntermediate {
 }
 
 impl Endpoint for SignIntermediate {
-    const METHOD: &'static str = "ConnectCA.SignIntermediate";
+    const SPEC: MethodSpec = MethodSpec::write("ConnectCA.SignIntermediate");
     type Answer = String;
 
     fn belongs_to_primary(&self, _server: &LocalServer, _may: &dyn Authorizer) -> bool {

@@ -16,10 +16,10 @@ mod upkeep;
 mod vault;
 
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
-use acl::{AllowAll, Authorizer, Secret};
+use acl::{AllowAll, Authorizer};
 use parking_lot::Mutex;
 use server::{QueryResult, ReadMode, ReadOptions};
 use state::ca::{CaRoots, Config, Roots};
@@ -34,6 +34,7 @@ use crate::{Cluster, Error, LocalServer};
 const FIRST_ROOT_WAIT: Duration = Duration::from_secs(3);
 
 /// The authority's part of a server's configuration.
+#[derive(Default)]
 pub struct CaSettings {
     /// Used only while the state has no configuration.
     pub initial: Config,
@@ -41,14 +42,12 @@ pub struct CaSettings {
     pub domain: String,
     /// The directories from which credentials for Vault may be read (`token_dirs`). Empty for the default ones.
     pub token_dirs: Vec<PathBuf>,
-    /// The current token for requests to the primary datacenter.
-    pub replication_token: Box<dyn Fn() -> Secret + Send + Sync>,
 }
 
 /// What a server keeps about the authority outside the replicated state.
 #[derive(Default)]
 pub(crate) struct Ca {
-    settings: OnceLock<CaSettings>,
+    settings: CaSettings,
     /// Held from reading the authority until its replacement is stored.
     changing: tokio::sync::Mutex<()>,
     /// Makes the leader check the authority now.
@@ -58,12 +57,13 @@ pub(crate) struct Ca {
     limiter: limit::Limiter,
 }
 
-impl LocalServer {
-    /// Call this once, before the server answers requests, and then run [`Server::maintain_ca`].
-    pub fn configure_ca(&self, settings: CaSettings) {
-        assert!(self.parts.ca.settings.set(settings).is_ok(), "the CA is configured once");
+impl Ca {
+    pub(crate) fn new(settings: CaSettings) -> Self {
+        Ca { settings, ..Ca::default() }
     }
+}
 
+impl LocalServer {
     /// Whether the service mesh is on, which is the default.
     #[must_use]
     pub fn connect_enabled(&self) -> bool {
@@ -82,7 +82,7 @@ impl LocalServer {
             self.require_level(Level::MESH).await?;
         }
         let (state, mut seen) = (self.state(), ReadSet::default());
-        if state.trust_domain(&mut seen).is_none() && self.ca_settings().is_ok() {
+        if state.trust_domain(&mut seen).is_none() {
             let registration = self.watch(&seen, &state);
             drop(state);
             // If the root does not come, the request itself reports that.
@@ -98,13 +98,13 @@ impl LocalServer {
         self.read(&CaRoots {}, options, &may).await
     }
 
-    fn ca_settings(&self) -> Result<&CaSettings, Error> {
-        self.parts.ca.settings.get().ok_or_else(|| refused("CA has not finished initializing"))
+    fn ca_settings(&self) -> &CaSettings {
+        &self.parts.ca.settings
     }
 
     /// The stored configuration, or else the one that the authority will begin with.
-    fn ca_config(&self) -> Result<Config, Error> {
-        self.state().ca().config.clone().map_or_else(|| Ok(self.ca_settings()?.initial.clone()), Ok)
+    fn ca_config(&self) -> Config {
+        self.state().ca().config.clone().unwrap_or_else(|| self.ca_settings().initial.clone())
     }
 }
 

@@ -41,7 +41,7 @@ impl Provider {
                 let vault = match session {
                     Some(vault) => vault,
                     None => {
-                        let connected = Vault::connect(*own, common.clone(), server.ca_settings()?).await;
+                        let connected = Vault::connect(*own, common.clone(), server.ca_settings()).await;
                         Arc::new(connected.map_err(|error| error.context(context))?)
                     }
                 };
@@ -50,7 +50,7 @@ impl Provider {
         };
         let id = SpiffeId::new(&ca::trust_domain(&config.cluster_id), Subject::Authority);
         let provider = Provider { common, id, keys };
-        if server.ca_config()?.config == config.config {
+        if server.ca_config().config == config.config {
             provider.keep_session(server);
         }
         Ok(provider)

@@ -90,7 +90,7 @@ enum EntryUpdate {
 
 /// The response cache. Clones share the same entries.
 #[derive(Debug, Clone)]
-pub struct ReadCache {
+pub(crate) struct ReadCache {
     /// A mutex, since each access is a look-up or a short change.
     shelf: Arc<Mutex<BoundedEntries<EntryTask>>>,
     /// Starts the task that drops old entries.
@@ -122,8 +122,13 @@ impl CacheRead<'_> {
     fn key(&self, datacenter: &str) -> Result<Key, Error> {
         let query = self.query.encode().map_err(Error::other)?;
         let token = self.may.secret().map_or("", Secret::expose);
-        let parts: [&[u8]; 5] =
-            [self.query.method().as_bytes(), datacenter.as_bytes(), token.as_bytes(), self.filter.as_bytes(), &query];
+        let parts: [&[u8]; 5] = [
+            self.query.spec().name.as_bytes(),
+            datacenter.as_bytes(),
+            token.as_bytes(),
+            self.filter.as_bytes(),
+            &query,
+        ];
         Ok(Key::of(&parts, self.rights))
     }
 
@@ -135,8 +140,8 @@ impl CacheRead<'_> {
 impl ReadCache {
     /// Answers from the cache, or asks the servers.
     pub(crate) async fn read(&self, cluster: &Cluster, question: &CacheRead<'_>) -> Result<Cached<AnyAnswer>, Error> {
-        let key = question.key(&cluster.far().datacenter)?;
-        if question.query.method() == "PreparedQuery.Execute" {
+        let key = question.key(cluster.datacenter())?;
+        if question.query.spec().name == "PreparedQuery.Execute" {
             Box::pin(self.fetched(cluster, question, key)).await
         } else {
             self.refreshed(cluster, question, key).await
@@ -275,7 +280,7 @@ async fn refresh(cache: ReadCache, cluster: Cluster, query: Box<dyn AnyRpcQuery>
     let mut has_answer = false;
     let mut bucket = Bucket::default();
     loop {
-        if let Some(rate) = cluster.far().limiter.limits().cache_refresh
+        if let Some(rate) = cluster.client.limiter.limits().cache_refresh
             && let Err(wait) = bucket.take(rate, Instant::now().into_std())
         {
             // In steps, since a reload may raise the rate.
@@ -307,7 +312,7 @@ async fn refresh(cache: ReadCache, cluster: Cluster, query: Box<dyn AnyRpcQuery>
                 return cache.give_up(&key, EntryUpdate::Failed(error));
             }
             Err(error) => {
-                tracing::debug!(target: "agent.cache", method = query.method(), %error, "cannot refresh a cached answer");
+                tracing::debug!(target: "agent.cache", method = query.spec().name, %error, "cannot refresh a cached answer");
                 if !cache.shelf.lock().lose(&key, Instant::now()) {
                     return;
                 }

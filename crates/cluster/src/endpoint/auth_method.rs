@@ -13,7 +13,7 @@ use state::{Level, ReadSet, execute};
 
 use super::{Endpoint, fresh_id};
 use crate::auth_method::{binding_rule, token_name_format};
-use crate::{Error, LocalServer};
+use crate::{Error, LocalServer, MethodSpec};
 
 fn missing(what: &str) -> Error {
     state::Error::not_found(format!("{what} does not exist: ACL not found")).into()
@@ -27,7 +27,7 @@ pub struct AuthMethodSet {
 }
 
 impl Endpoint for AuthMethodSet {
-    const METHOD: &'static str = "ACL.AuthMethodSet";
+    const SPEC: MethodSpec = MethodSpec::write("ACL.AuthMethodSet").timed("consul.acl.authmethod.upsert");
     type Answer = AuthMethod;
 
     fn belongs_to_primary(&self, server: &LocalServer, _may: &dyn Authorizer) -> bool {
@@ -61,7 +61,7 @@ pub struct AuthMethodDelete {
 }
 
 impl Endpoint for AuthMethodDelete {
-    const METHOD: &'static str = "ACL.AuthMethodDelete";
+    const SPEC: MethodSpec = MethodSpec::write("ACL.AuthMethodDelete").timed("consul.acl.authmethod.delete");
     type Answer = bool;
 
     fn belongs_to_primary(&self, server: &LocalServer, _may: &dyn Authorizer) -> bool {
@@ -85,7 +85,7 @@ pub struct BindingRuleSet {
 }
 
 impl Endpoint for BindingRuleSet {
-    const METHOD: &'static str = "ACL.BindingRuleSet";
+    const SPEC: MethodSpec = MethodSpec::write("ACL.BindingRuleSet").timed("consul.acl.bindingrule.upsert");
     type Answer = BindingRule;
 
     fn belongs_to_primary(&self, server: &LocalServer, _may: &dyn Authorizer) -> bool {
@@ -113,7 +113,7 @@ pub struct BindingRuleDelete {
 }
 
 impl Endpoint for BindingRuleDelete {
-    const METHOD: &'static str = "ACL.BindingRuleDelete";
+    const SPEC: MethodSpec = MethodSpec::write("ACL.BindingRuleDelete").timed("consul.acl.bindingrule.delete");
     type Answer = bool;
 
     fn belongs_to_primary(&self, server: &LocalServer, _may: &dyn Authorizer) -> bool {

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use wire::time::GoTime;
 
 use super::Endpoint;
-use crate::Error;
+use crate::{Error, MethodSpec};
 
 /// The last contact of a server that was never contacted; the reference counts any negative value as unhealthy.
 const NEVER: i64 = -1;
@@ -23,7 +23,7 @@ const STATUSES: [&str; 5] = ["none", "alive", "leaving", "left", "failed"];
 pub struct AutopilotState {}
 
 impl Endpoint for AutopilotState {
-    const METHOD: &'static str = "Operator.AutopilotState";
+    const SPEC: MethodSpec = MethodSpec::read("Operator.AutopilotState").exempt();
     type Answer = State;
 
     async fn run(self, server: &crate::LocalServer, may: &Arc<dyn Authorizer>) -> Result<State, Error> {
@@ -37,7 +37,7 @@ impl Endpoint for AutopilotState {
 pub struct ServerHealth {}
 
 impl Endpoint for ServerHealth {
-    const METHOD: &'static str = "Operator.ServerHealth";
+    const SPEC: MethodSpec = MethodSpec::read("Operator.ServerHealth").exempt();
     type Answer = HealthReply;
 
     async fn run(self, server: &crate::LocalServer, may: &Arc<dyn Authorizer>) -> Result<HealthReply, Error> {

@@ -10,7 +10,7 @@ use state::Index;
 use state::acl::{AclCommand, Token, TokenBootstrap, admit};
 
 use super::{Endpoint, fresh_id};
-use crate::{Error, LocalServer};
+use crate::{Error, LocalServer, MethodSpec, RateClass};
 
 /// A file in the leader's data directory. An operator who has lost all tokens writes the index of the last bootstrap to
 /// it to allow another bootstrap.
@@ -26,7 +26,8 @@ pub struct BootstrapTokens {
 }
 
 impl Endpoint for BootstrapTokens {
-    const METHOD: &'static str = "ACL.BootstrapTokens";
+    /// Compat: Consul counts it as a read.
+    const SPEC: MethodSpec = MethodSpec::write("ACL.BootstrapTokens").counted_as(RateClass::Read);
     type Answer = Token;
 
     async fn run(self, server: &LocalServer, _may: &Arc<dyn Authorizer>) -> Result<Token, Error> {

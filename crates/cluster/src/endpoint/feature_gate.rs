@@ -10,7 +10,7 @@ use wire::msgpack;
 
 use super::Endpoint;
 use crate::rpc::{Fields, RpcQuery};
-use crate::{Error, LocalServer};
+use crate::{Error, LocalServer, MethodSpec};
 
 /// How often a change is proposed while other changes come first.
 const ATTEMPTS_MAX: usize = 32;
@@ -34,7 +34,7 @@ pub struct FeatureGateChange {
 }
 
 impl Endpoint for FeatureGateSet {
-    const METHOD: &'static str = "Operator.FeatureGateSet";
+    const SPEC: MethodSpec = MethodSpec::write("Operator.FeatureGateSet").exempt();
     type Answer = FeatureGateChange;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<FeatureGateChange, Error> {
@@ -71,6 +71,8 @@ impl FeatureGateSet {
 }
 
 impl RpcQuery for FeatureGateGet {
+    const SPEC: MethodSpec = MethodSpec::query(Self::METHOD).exempt();
+
     fn pack(&self, answer: FeatureGates) -> Result<Fields, msgpack::Error> {
         Fields::all(&answer)
     }

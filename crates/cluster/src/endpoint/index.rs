@@ -8,7 +8,7 @@ use server::ReadMode;
 use state::Index;
 
 use super::Endpoint;
-use crate::{Error, LocalServer};
+use crate::{Error, LocalServer, MethodSpec};
 
 /// Asks the leader for an index that covers all acknowledged writes. Every read shows indexes, so this needs no
 /// permission.
@@ -19,7 +19,7 @@ pub struct LeaderIndex {
 }
 
 impl Endpoint for LeaderIndex {
-    const METHOD: &'static str = "Curule.LeaderIndex";
+    const SPEC: MethodSpec = MethodSpec::read("Curule.LeaderIndex");
     type Answer = Index;
 
     async fn run(self, server: &LocalServer, _may: &Arc<dyn Authorizer>) -> Result<Index, Error> {
@@ -36,8 +36,7 @@ pub struct ChangeTimesOf {
 }
 
 impl Endpoint for ChangeTimesOf {
-    const METHOD: &'static str = "Curule.ChangeTimes";
-    const BY_LEADER: bool = false;
+    const SPEC: MethodSpec = MethodSpec::read("Curule.ChangeTimes").on_any_server();
     /// Seconds since 1970, in the order of the indexes; zero where the time is not known.
     type Answer = Vec<i64>;
 

@@ -8,10 +8,10 @@ use state::Command;
 use state::intention::IntentionApply;
 
 use super::{Endpoint, fresh_id};
-use crate::{Error, LocalServer};
+use crate::{Error, LocalServer, MethodSpec};
 
 impl Endpoint for IntentionApply {
-    const METHOD: &'static str = "Intention.Apply";
+    const SPEC: MethodSpec = MethodSpec::write("Intention.Apply").timed("consul.intention.apply");
     /// The id of the intention, if it has one.
     type Answer = String;
 

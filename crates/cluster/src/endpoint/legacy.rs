@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use state::acl::{ANONYMOUS_SECRET, AclCommand, CLIENT, DELETE, LegacyRequest, LegacyToken, MANAGEMENT, SET, Token};
 
 use super::{Endpoint, fresh_id};
-use crate::{Error, LocalServer};
+use crate::{Error, LocalServer, MethodSpec};
 
 /// Sets or deletes a legacy token and returns its secret, which is also its id (`structs.ACLRequest`).
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -22,7 +22,7 @@ pub struct LegacyApply {
 }
 
 impl Endpoint for LegacyApply {
-    const METHOD: &'static str = "ACL.Apply";
+    const SPEC: MethodSpec = MethodSpec::write("ACL.Apply");
     type Answer = String;
 
     fn belongs_to_primary(&self, _server: &LocalServer, _may: &dyn Authorizer) -> bool {

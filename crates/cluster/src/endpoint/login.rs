@@ -11,7 +11,7 @@ use state::acl::{AclCommand, Token, TokenBatchDelete};
 
 use super::Endpoint;
 use super::token::{fresh, store};
-use crate::{Error, LocalServer};
+use crate::{Error, LocalServer, MethodSpec};
 
 /// Exchanges credentials verified by an auth method for a token (`structs.ACLLoginRequest`).
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -32,7 +32,7 @@ pub struct LoginParams {
 }
 
 impl Endpoint for Login {
-    const METHOD: &'static str = "ACL.Login";
+    const SPEC: MethodSpec = MethodSpec::write("ACL.Login").timed("consul.acl.login").without_token();
     type Answer = Token;
 
     fn belongs_to_primary(&self, server: &LocalServer, _may: &dyn Authorizer) -> bool {
@@ -73,7 +73,7 @@ impl Endpoint for Login {
 pub struct Logout {}
 
 impl Endpoint for Logout {
-    const METHOD: &'static str = "ACL.Logout";
+    const SPEC: MethodSpec = MethodSpec::write("ACL.Logout").timed("consul.acl.logout");
     type Answer = bool;
 
     fn belongs_to_primary(&self, server: &LocalServer, may: &dyn Authorizer) -> bool {

@@ -49,14 +49,12 @@ pub use self::question::{
 pub use self::raft::{RaftConfiguration, RaftRead, RaftRemove, TransferLeader, Transferred};
 pub use self::role::{RoleDelete, RoleSet};
 pub use self::token::{TokenClone, TokenDelete, TokenSet};
-use crate::{Error, LocalServer};
+use crate::{Error, LocalServer, MethodSpec};
 
 /// A request with a dedicated RPC method, such as `ACL.*`. Its fields match Consul's struct, minus the datacenter and
 /// the token.
 pub trait Endpoint: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
-    const METHOD: &'static str;
-    /// Whether the request must run on the leader rather than on any server.
-    const BY_LEADER: bool = true;
+    const SPEC: MethodSpec;
     type Answer: Serialize + DeserializeOwned + Send + 'static;
 
     /// Whether a secondary datacenter must forward the request to the primary.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use state::acl::{AclCommand, Policy, PolicyBatchDelete, PolicyBatchSet, admit};
 
 use super::{Endpoint, fresh_id};
-use crate::{Error, LocalServer};
+use crate::{Error, LocalServer, MethodSpec};
 
 /// Creates or updates a policy (`structs.ACLPolicySetRequest`).
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -17,7 +17,7 @@ pub struct PolicySet {
 }
 
 impl Endpoint for PolicySet {
-    const METHOD: &'static str = "ACL.PolicySet";
+    const SPEC: MethodSpec = MethodSpec::write("ACL.PolicySet").timed("consul.acl.policy.upsert");
     type Answer = Policy;
 
     fn belongs_to_primary(&self, _server: &LocalServer, _may: &dyn Authorizer) -> bool {
@@ -42,7 +42,7 @@ pub struct PolicyDelete {
 }
 
 impl Endpoint for PolicyDelete {
-    const METHOD: &'static str = "ACL.PolicyDelete";
+    const SPEC: MethodSpec = MethodSpec::write("ACL.PolicyDelete").timed("consul.acl.policy.delete");
     type Answer = String;
 
     fn belongs_to_primary(&self, _server: &LocalServer, _may: &dyn Authorizer) -> bool {

@@ -13,7 +13,7 @@ use wire::time::GoTime;
 use super::Endpoint;
 use crate::replication::TableStatus;
 use crate::rpc::{Fields, Meta};
-use crate::{Error, LocalServer};
+use crate::{Error, LocalServer, MethodSpec};
 
 /// A permission to check (`structs.ACLAuthorizationRequest`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,8 +57,7 @@ impl Authorize {
 }
 
 impl Endpoint for Authorize {
-    const METHOD: &'static str = "ACL.Authorize";
-    const BY_LEADER: bool = false;
+    const SPEC: MethodSpec = MethodSpec::read("ACL.Authorize").on_any_server();
     type Answer = Vec<Allowed>;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Vec<Allowed>, Error> {
@@ -84,8 +83,7 @@ pub struct PolicyResolve {
 }
 
 impl Endpoint for PolicyResolve {
-    const METHOD: &'static str = "ACL.PolicyResolve";
-    const BY_LEADER: bool = false;
+    const SPEC: MethodSpec = MethodSpec::read("ACL.PolicyResolve").on_any_server();
     type Answer = Fields;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Fields, Error> {
@@ -111,8 +109,7 @@ pub struct RoleResolve {
 }
 
 impl Endpoint for RoleResolve {
-    const METHOD: &'static str = "ACL.RoleResolve";
-    const BY_LEADER: bool = false;
+    const SPEC: MethodSpec = MethodSpec::read("ACL.RoleResolve").on_any_server();
     type Answer = Fields;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Fields, Error> {
@@ -179,7 +176,7 @@ impl Default for Replication {
 pub struct ReplicationStatus {}
 
 impl Endpoint for ReplicationStatus {
-    const METHOD: &'static str = "ACL.ReplicationStatus";
+    const SPEC: MethodSpec = MethodSpec::read("ACL.ReplicationStatus");
     type Answer = Replication;
 
     async fn run(self, server: &LocalServer, _may: &Arc<dyn Authorizer>) -> Result<Replication, Error> {
@@ -261,8 +258,7 @@ impl Explained {
 }
 
 impl Endpoint for Explain {
-    const METHOD: &'static str = "Curule.ACLExplain";
-    const BY_LEADER: bool = false;
+    const SPEC: MethodSpec = MethodSpec::read("Curule.ACLExplain").on_any_server();
     type Answer = Explained;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Explained, Error> {

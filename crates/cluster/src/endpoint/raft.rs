@@ -8,7 +8,7 @@ use server::RaftServer;
 use wire::rpc::Empty;
 
 use super::Endpoint;
-use crate::{Error, LocalServer};
+use crate::{Error, LocalServer, MethodSpec};
 
 /// Raft's configuration (`structs.RaftConfigurationResponse`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,7 +24,7 @@ pub struct RaftConfiguration {
 pub struct RaftRead {}
 
 impl Endpoint for RaftRead {
-    const METHOD: &'static str = "Operator.RaftGetConfiguration";
+    const SPEC: MethodSpec = MethodSpec::read("Operator.RaftGetConfiguration").exempt();
     type Answer = RaftConfiguration;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<RaftConfiguration, Error> {
@@ -48,7 +48,7 @@ pub struct RaftRemove {
 }
 
 impl Endpoint for RaftRemove {
-    const METHOD: &'static str = "Operator.RaftRemovePeerByID";
+    const SPEC: MethodSpec = MethodSpec::write("Operator.RaftRemovePeerByID").exempt();
     type Answer = Empty;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Empty, Error> {
@@ -81,7 +81,7 @@ pub struct Transferred {
 }
 
 impl Endpoint for TransferLeader {
-    const METHOD: &'static str = "Operator.TransferLeader";
+    const SPEC: MethodSpec = MethodSpec::write("Operator.TransferLeader").exempt();
     type Answer = Transferred;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Transferred, Error> {

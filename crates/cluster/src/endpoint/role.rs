@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use state::acl::{AclCommand, Role, RoleBatchDelete, RoleBatchSet, admit};
 
 use super::{Endpoint, fresh_id};
-use crate::{Error, LocalServer};
+use crate::{Error, LocalServer, MethodSpec};
 
 /// Creates or updates a role (`structs.ACLRoleSetRequest`).
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -17,7 +17,7 @@ pub struct RoleSet {
 }
 
 impl Endpoint for RoleSet {
-    const METHOD: &'static str = "ACL.RoleSet";
+    const SPEC: MethodSpec = MethodSpec::write("ACL.RoleSet").timed("consul.acl.role.upsert");
     type Answer = Role;
 
     fn belongs_to_primary(&self, _server: &LocalServer, _may: &dyn Authorizer) -> bool {
@@ -43,7 +43,7 @@ pub struct RoleDelete {
 }
 
 impl Endpoint for RoleDelete {
-    const METHOD: &'static str = "ACL.RoleDelete";
+    const SPEC: MethodSpec = MethodSpec::write("ACL.RoleDelete").timed("consul.acl.role.delete");
     type Answer = String;
 
     fn belongs_to_primary(&self, _server: &LocalServer, _may: &dyn Authorizer) -> bool {

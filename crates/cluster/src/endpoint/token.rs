@@ -9,7 +9,7 @@ use state::acl::admit::{FreshIds, Lifetimes, Origin};
 use state::acl::{AclCommand, Token, TokenBatchDelete, TokenBatchSet, admit};
 
 use super::{Endpoint, fresh_id};
-use crate::{Error, LocalServer};
+use crate::{Error, LocalServer, MethodSpec, RateClass};
 
 /// Creates or updates a token (`structs.ACLTokenSetRequest`).
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -22,7 +22,7 @@ pub struct TokenSet {
 }
 
 impl Endpoint for TokenSet {
-    const METHOD: &'static str = "ACL.TokenSet";
+    const SPEC: MethodSpec = MethodSpec::write("ACL.TokenSet").timed("consul.acl.token.upsert");
     type Answer = Token;
 
     fn belongs_to_primary(&self, _server: &LocalServer, _may: &dyn Authorizer) -> bool {
@@ -54,7 +54,9 @@ pub struct TokenClone {
 }
 
 impl Endpoint for TokenClone {
-    const METHOD: &'static str = "ACL.TokenClone";
+    /// Compat: Consul counts it as a read.
+    const SPEC: MethodSpec =
+        MethodSpec::write("ACL.TokenClone").timed("consul.acl.token.clone").counted_as(RateClass::Read);
     type Answer = Token;
 
     fn belongs_to_primary(&self, server: &LocalServer, _may: &dyn Authorizer) -> bool {
@@ -80,7 +82,7 @@ pub struct TokenDelete {
 }
 
 impl Endpoint for TokenDelete {
-    const METHOD: &'static str = "ACL.TokenDelete";
+    const SPEC: MethodSpec = MethodSpec::write("ACL.TokenDelete").timed("consul.acl.token.delete");
     type Answer = String;
 
     fn belongs_to_primary(&self, server: &LocalServer, _may: &dyn Authorizer) -> bool {

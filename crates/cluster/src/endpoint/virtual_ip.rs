@@ -7,10 +7,11 @@ use state::virtual_ip::{AssignManualIps, ManualIpsAssigned, ManualIpsRequest};
 use state::{Command, Outcome};
 
 use super::Endpoint;
-use crate::{Error, LocalServer};
+use crate::{Error, LocalServer, MethodSpec, RateClass};
 
 impl Endpoint for AssignManualIps {
-    const METHOD: &'static str = "Internal.AssignManualServiceVIPs";
+    /// Compat: Consul counts it as a read.
+    const SPEC: MethodSpec = MethodSpec::write("Internal.AssignManualServiceVIPs").counted_as(RateClass::Read);
     type Answer = ManualIpsAssigned;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<ManualIpsAssigned, Error> {

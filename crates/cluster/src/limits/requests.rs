@@ -7,27 +7,10 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
 use super::{Bucket, Exceeded, Rate};
-use crate::{Error, LocalServer};
+use crate::{Error, LocalServer, MethodSpec, RateClass};
 
 /// A burst may use up the allowance of this many seconds.
 const BURST_SECONDS: f64 = 10.0;
-/// Operators and autopilot must be able to inspect and repair an overloaded cluster.
-const EXEMPT: [&str; 2] = ["Operator.", "Status."];
-/// The endings of the names of methods that write.
-const WRITES: [&str; 12] = [
-    "Apply",
-    "Delete",
-    "Deregister",
-    "Fire",
-    "Login",
-    "Logout",
-    "Register",
-    "Renew",
-    "Set",
-    "Sign",
-    "SignIntermediate",
-    "Update",
-];
 
 /// Rates are per second; `None` is no limit.
 #[derive(Debug, Clone, Copy, Default)]
@@ -55,13 +38,14 @@ impl LocalServer {
     }
 
     /// Counts a request for an RPC method, or refuses it.
-    pub fn admit_request(&self, method: &'static str) -> Result<(), Error> {
+    pub(crate) fn admit(&self, spec: &MethodSpec) -> Result<(), Error> {
+        let method = spec.name;
         let limiter = &self.parts.request_limiter;
         let RequestLimits { read_rate, write_rate, is_enforcing } = **limiter.limits.load();
-        if read_rate.or(write_rate).is_none() || EXEMPT.iter().any(|service| method.starts_with(service)) {
+        if read_rate.or(write_rate).is_none() || spec.rate_class == RateClass::Exempt {
             return Ok(());
         }
-        let is_write = WRITES.iter().any(|verb| method.ends_with(verb));
+        let is_write = spec.rate_class == RateClass::Write;
         let (rate, bucket, limit_type) = if is_write {
             (write_rate, &limiter.writes, "global/write")
         } else {

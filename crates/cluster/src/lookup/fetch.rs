@@ -5,15 +5,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use acl::{Denied, ForwardedToken, Secret};
+use acl::{Authorizer, Denied, ForwardedToken, Secret};
 use serde::Serialize;
-use state::Query;
+
 use state::acl::{ANONYMOUS_SECRET, Expanded, Policy, Role, Token, TokenAnswer, TokenRead};
 
 use super::Source;
-use crate::Error;
 use crate::endpoint::{Endpoint, PolicyResolve, RoleResolve};
 use crate::rpc::{Fields, RpcQuery, unfit};
+use crate::{Error, MethodSpec};
 
 /// How often the lookup starts again because the token has changed between two calls.
 const ATTEMPTS_MAX: usize = 3;
@@ -40,7 +40,7 @@ impl<S: Source> Lookup<'_, S> {
     async fn token(&self) -> Result<TokenAnswer, Error> {
         let token_id = self.secret.expose().to_owned();
         let query = TokenRead { token_id, token_id_type: "secret".to_owned(), expanded: true };
-        let fields = self.call(TokenRead::METHOD, &query).await?;
+        let fields = self.call(&TokenRead::SPEC, &query).await?;
         let answer = query.unpack(&fields).map_err(|error| unfit(&error))?;
         let origin: String = fields.get("SourceDatacenter").map_err(|error| unfit(&error))?;
         let is_foreign = !origin.is_empty() && origin != self.source.datacenter();
@@ -92,16 +92,17 @@ impl<S: Source> Lookup<'_, S> {
     }
 
     async fn unless_refused<E: Endpoint>(&self, request: &E) -> Result<Option<Fields>, Error> {
-        match self.call(E::METHOD, request).await {
+        match self.call(&E::SPEC, request).await {
             Err(Error::Refused(_)) => Ok(None),
             answered => answered.map(Some),
         }
     }
 
-    async fn call(&self, method: &'static str, args: &(impl Serialize + Sync)) -> Result<Fields, Error> {
+    async fn call(&self, spec: &'static MethodSpec, args: &(impl Serialize + Sync)) -> Result<Fields, Error> {
         let args = Fields::all(args).and_then(|args| Ok(args.and(Fields::of("AllowStale", &true)?)));
         let args = args.map_err(|error| unfit(&error))?;
-        self.source.call(method, &args, &ForwardedToken::refusing(self.secret.clone())).await
+        let may: Arc<dyn Authorizer> = Arc::new(ForwardedToken::refusing(self.secret.clone()));
+        self.source.call(spec, &args, &may).await
     }
 }
 
@@ -126,10 +127,15 @@ mod tests {
             "dc1"
         }
 
-        async fn call(&self, method: &'static str, args: &Fields, _may: &dyn Authorizer) -> Result<Fields, Error> {
+        async fn call(
+            &self,
+            spec: &'static crate::MethodSpec,
+            args: &Fields,
+            _may: &Arc<dyn Authorizer>,
+        ) -> Result<Fields, Error> {
             let ids: Vec<String> = args.get("PolicyIDs").unwrap();
             let policy = |id| json!({"ID": id, "Rules": format!("service {id:?} {{ policy = {id:?} }}")});
-            let response = match method {
+            let response = match spec.name {
                 "ACL.TokenRead" => self.0.clone(),
                 "ACL.RoleResolve" => json!({"Roles": [{"ID": "role",
                     "Policies": [{"ID": "write"}, {"ID": "elsewhere"}],

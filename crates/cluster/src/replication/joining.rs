@@ -4,7 +4,6 @@
 //! A secondary that comes from Consul has no record of following, but needs no consent: its objects are copies, and
 //! those that the primary lacks were deleted there.
 
-use acl::Secret;
 use disk::ImportNote;
 use state::Index;
 use state::acl::ANONYMOUS_ID;
@@ -51,7 +50,7 @@ impl Source<'_> {
         if self.server.state().acl_follows() == Some(self.primary) {
             return Ok(());
         }
-        if self.settings.acls && Secret::is_empty(&(self.settings.token)()) {
+        if self.server.acls_enabled() && self.server.replication_token().is_empty() {
             return Err(refuse(
                 "there is no replication token: set acl.tokens.replication, or use \
                                `acl set-agent-token replication`"
@@ -80,7 +79,7 @@ impl Source<'_> {
             }
         }
         let was_secondary = self.server.state().acl_follows().is_none() && signs.are_enough();
-        if !lost.is_empty() && !was_secondary && !self.settings.replaces_own {
+        if !lost.is_empty() && !was_secondary && !self.server.parts.federation.settings.replaces_own {
             return Err(refuse(format!(
                 "following datacenter {:?} would delete what only this one has: {}. Create it there first, or set \
                  acl.replace_on_join = true",

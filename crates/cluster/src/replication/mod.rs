@@ -11,10 +11,8 @@ mod listing;
 mod older_primary;
 mod status;
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use acl::Secret;
 use metrics::gauge;
 use server::{QueryResult, ReadMode, ReadOptions};
 use state::acl::replication::{Table, singles};
@@ -35,26 +33,15 @@ const RETRY_MIN: Duration = Duration::from_secs(1);
 /// The maximum retry delay.
 const RETRY_MAX: Duration = Duration::from_secs(30);
 
-/// Settings for replication from the primary datacenter.
-#[derive(Clone)]
-pub struct ReplicationSettings {
-    /// Returns the current replication token.
-    pub token: Arc<dyn Fn() -> Secret + Send + Sync>,
-    /// Whether ACLs are on.
-    pub acls: bool,
-    /// Whether local objects that the primary datacenter lacks may be deleted (`acl.replace_on_join`).
-    pub replaces_own: bool,
-}
-
 impl LocalServer {
     /// Replicates whenever this server is the leader. Runs until the server stops, so spawn it as a cancellable task.
-    pub async fn replicate(self, settings: ReplicationSettings) {
+    pub async fn replicate(self) {
         let Some(primary) = self.remote_primary().map(str::to_owned) else { return self.forget_import() };
-        let tables = Table::copied(settings.acls, self.keeps_tokens());
+        let tables = Table::copied(self.acls_enabled(), self.keeps_tokens());
         let mut position = self.position();
         loop {
             if position.borrow_and_update().leads {
-                let source = Source { server: &self, primary: &primary, settings: &settings };
+                let source = Source { server: &self, primary: &primary };
                 tokio::select! {
                     () = source.copy_across_restores(&tables) => {}
                     changed = position.wait_for(|position| !position.leads) => if changed.is_err() { return },
@@ -72,7 +59,6 @@ impl LocalServer {
 struct Source<'a> {
     server: &'a LocalServer,
     primary: &'a str,
-    settings: &'a ReplicationSettings,
 }
 
 impl Source<'_> {
@@ -158,8 +144,8 @@ impl Source<'_> {
         let options = ReadOptions::blocking(known, Some(WAIT), ReadMode::Stale, &mut rand::rng());
         let refusal = "the replication token may not see everything: it needs acl = \"write\", operator = \"write\" and \
                        read access to all services";
-        let token = (self.settings.token)();
-        self.server.datacenters()?.read_all(self.primary, query, &options, token, refusal).await
+        let token = self.server.replication_token();
+        self.server.read_all(self.primary, query, &options, token, refusal).await
     }
 
     /// Writes changes that may depend on each other. Rejected ones are retried one object at a time while there is

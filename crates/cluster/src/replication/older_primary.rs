@@ -20,7 +20,7 @@ impl Source<'_> {
     /// All config entries, including those for intentions. Blocks until their index exceeds `known`.
     pub(super) async fn config_entries(&self, known: Index) -> Result<(Index, Vec<Arc<Entry>>), Error> {
         let all = ConfigEntryListAll { kinds: KINDS.iter().map(|kind| (*kind).to_owned()).collect() };
-        let version = self.server.datacenters()?.versions().oldest_in(self.primary).ok_or(Error::NoPath)?.version;
+        let version = self.server.parts.client.versions.oldest_in(self.primary).ok_or(Error::NoPath)?.version;
         if version >= INTENTIONS_MOVED_SINCE {
             return self.read(&all, known).await.map(|found| (found.meta.index, found.answer));
         }
@@ -77,7 +77,7 @@ impl Source<'_> {
                 (_, name) => Some(("service", name.to_owned())),
             })
             .collect();
-        self.server.datacenters()?.require_readable(self.primary, (self.settings.token)(), rows).await
+        self.server.require_readable(self.primary, self.server.replication_token(), rows).await
     }
 
     /// Fails unless a rule for all names lets the token read this table.

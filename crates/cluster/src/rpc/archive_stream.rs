@@ -1,17 +1,21 @@
 //! Saves and restores snapshot archives over a dedicated RPC connection.
 
+use std::sync::Arc;
+
 use acl::{Authorizer, Need, Resource, Secret};
 use bytes::Bytes;
 use net::rpc::BoxedStream;
 use serde::{Deserialize, Serialize};
 use server::{QueryMeta, ReadMode};
-use std::net::SocketAddr;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use wire::msgpack::{self, ValueScanner};
 
 use super::envelope::Meta;
-use super::{Dispatcher, RpcClient};
-use crate::Error;
+use crate::call::{self, Attempt, Remote};
+use crate::{Error, LocalServer, MethodSpec};
+
+pub(crate) const SAVE_ARCHIVE: MethodSpec = MethodSpec::query("Snapshot.Save").exempt();
+pub(crate) const RESTORE_ARCHIVE: MethodSpec = MethodSpec::write("Snapshot.Restore").exempt();
 
 const SAVE: u8 = 0;
 const RESTORE: u8 = 1;
@@ -70,121 +74,104 @@ async fn read_archive(stream: &mut BoxedStream, mut archive: Vec<u8>) -> Result<
     Ok(archive.into())
 }
 
+/// What a connection is used for, once its route is known.
+enum Served {
+    Here(Arc<dyn Authorizer>),
+    /// The connection to the server that answers.
+    There(BoxedStream),
+}
+
 /// Serves a connection whose first byte has been read.
-pub(super) async fn answer(dispatcher: &Dispatcher, mut stream: BoxedStream) -> Result<(), Error> {
+pub(super) async fn answer(server: &LocalServer, mut stream: BoxedStream) -> Result<(), Error> {
     let (head, rest) = read_head(&mut stream).await?;
-    let request: Request = msgpack::from_slice(&head).map_err(Error::other)?;
-    let server = &dispatcher.server;
-    if !request.datacenter.is_empty() && *request.datacenter != *dispatcher.far.datacenter {
-        return relay(dispatcher, stream, request, rest).await;
-    }
-    let is_here = server.is_leader() || (request.op == SAVE && request.allow_stale && server.has_caught_up());
-    if !is_here && let Some(leader) = server.remote_leader() {
-        // Proxy the bytes unchanged in both directions.
-        let mut far = dispatcher.far.pool.snapshot(leader, head.to_vec()).await.map_err(broken)?;
-        far.write_all(&rest).await.map_err(broken)?;
-        tokio::io::copy_bidirectional(&mut stream, &mut far).await.map_err(broken)?;
-        return Ok(());
-    }
-    let done = if is_here { run(dispatcher, &mut stream, &request, rest).await } else { Err(Error::NoLeader) };
+    let request: &Request = &msgpack::from_slice(&head).map_err(Error::other)?;
+    let spec = if request.op == SAVE { &SAVE_ARCHIVE } else { &RESTORE_ARCHIVE };
+    let mode = if request.allow_stale && server.has_caught_up() { ReadMode::Stale } else { ReadMode::Default };
+    let (cluster, may) = server.on_arrival(spec, &request.datacenter, &request.token);
+    let attempt = |attempt| async move {
+        match attempt {
+            Attempt::Here(_, may) => Ok(Served::Here(may)),
+            Attempt::There(remote) => remote.open(request.op, request.allow_stale).await.map(Served::There),
+        }
+    };
+    let done = match (cluster.call(call::Request { mode, ..call::Request::new(spec, &may) }, attempt).await, request.op)
+    {
+        (Ok(Served::There(mut next)), _) => {
+            next.write_all(&rest).await.map_err(broken)?;
+            return tokio::io::copy_bidirectional(&mut stream, &mut next).await.map(drop).map_err(broken);
+        }
+        (Ok(Served::Here(may)), SAVE) => {
+            server.save_archive(mode, &*may).await.map(|(archive, meta)| (meta.into(), archive))
+        }
+        (Ok(Served::Here(may)), RESTORE) => {
+            server.restore_archive(read_archive(&mut stream, rest), &*may).await.map(|()| Default::default())
+        }
+        (Ok(Served::Here(_)), unknown) => Err(Error::Other(format!("unrecognized snapshot op: {unknown}"))),
+        (Err(error), _) => Err(error),
+    };
     let (response, archive) = match done {
         Ok((meta, archive)) => (Response { meta, ..Response::default() }, archive),
         Err(error) => (Response { error: error.to_string(), ..Response::default() }, Bytes::new()),
     };
-    let head = msgpack::to_vec(&response).map_err(Error::other)?;
-    stream.write_all(&head).await.map_err(broken)?;
+    stream.write_all(&msgpack::to_vec(&response).map_err(Error::other)?).await.map_err(broken)?;
     stream.write_all(&archive).await.map_err(broken)?;
     stream.shutdown().await.map_err(broken)
 }
 
-/// Proxies a snapshot request to another datacenter.
-async fn relay(dispatcher: &Dispatcher, mut stream: BoxedStream, request: Request, rest: Vec<u8>) -> Result<(), Error> {
-    let token = dispatcher.server.token_to_forward(&request.token);
-    let datacenter = request.datacenter.clone();
-    let head = msgpack::to_vec(&Request { token, ..request }).map_err(Error::other)?;
-    let connected = async {
-        let datacenters = dispatcher.server.datacenters()?;
-        let (far, head) = (&datacenters.far(&datacenter), &head);
-        let connect = |server| async move {
-            let connected = far.pool.snapshot(server, head.clone()).await;
-            connected.map_err(|error| Error::Unreachable(error.to_string()))
-        };
-        datacenters.ask(&datacenter, |error| matches!(error, Error::Unreachable(_)), connect).await
-    };
-    match connected.await {
-        Ok(mut far) => {
-            far.write_all(&rest).await.map_err(broken)?;
-            tokio::io::copy_bidirectional(&mut stream, &mut far).await.map(drop).map_err(broken)
-        }
-        Err(error) => {
-            let response = Response { error: error.to_string(), ..Response::default() };
-            let head = msgpack::to_vec(&response).map_err(Error::other)?;
-            stream.write_all(&head).await.map_err(broken)?;
-            stream.shutdown().await.map_err(broken)
-        }
+/// An archive holds every secret.
+fn permit(may: &dyn Authorizer) -> Result<(), state::Error> {
+    Ok(may.require(Need::write(Resource::Acl))?)
+}
+
+impl LocalServer {
+    pub(crate) async fn save_archive(&self, mode: ReadMode, may: &dyn Authorizer) -> Result<(Bytes, QueryMeta), Error> {
+        permit(may)?;
+        let (archive, index) = self.save_snapshot(mode).await?;
+        Ok((archive, self.meta(index, mode)))
+    }
+
+    /// `archive` is awaited only if the caller has the permission.
+    pub(crate) async fn restore_archive(
+        &self,
+        archive: impl Future<Output = Result<Bytes, Error>>,
+        may: &dyn Authorizer,
+    ) -> Result<(), Error> {
+        permit(may)?;
+        self.restore_snapshot(archive.await?).await?;
+        // The archive may have no certificate authority.
+        self.parts.ca.check.notify_one();
+        Ok(())
     }
 }
 
-async fn run(
-    dispatcher: &Dispatcher,
-    stream: &mut BoxedStream,
-    request: &Request,
-    rest: Vec<u8>,
-) -> Result<(Meta, Bytes), Error> {
-    let server = &dispatcher.server;
-    // An archive holds every secret.
-    let may = server.authorizer(request.token.expose())?;
-    may.require(Need::write(Resource::Acl)).map_err(state::Error::from)?;
-    match request.op {
-        SAVE => {
-            let mode = if request.allow_stale { ReadMode::Stale } else { ReadMode::Default };
-            let (archive, index) = server.save_snapshot(mode).await?;
-            Ok((Meta::from(server.meta(index, mode)), archive))
-        }
-        RESTORE => {
-            let archive = read_archive(stream, rest).await?;
-            server.restore_snapshot(archive).await?;
-            Ok((Meta::default(), Bytes::new()))
-        }
-        unknown => Err(Error::Other(format!("unrecognized snapshot op: {unknown}"))),
-    }
-}
-
-impl RpcClient {
-    fn request(&self, op: u8, may: &dyn Authorizer) -> Request {
-        let (datacenter, token) = (self.datacenter.to_string(), may.secret().cloned().unwrap_or_default());
-        Request { datacenter, token, op, ..Request::default() }
+impl Remote {
+    /// Connects and sends the request. A restore does nothing until the archive follows.
+    async fn open(&self, op: u8, allow_stale: bool) -> Result<BoxedStream, Error> {
+        let (datacenter, token) = (self.client.datacenter.to_string(), self.may.secret().cloned().unwrap_or_default());
+        let head = msgpack::to_vec(&Request { datacenter, token, allow_stale, op }).map_err(Error::other)?;
+        self.client.pool.snapshot(self.address, head).await.map_err(|error| Error::Unreachable(error.to_string()))
     }
 
-    async fn exchange(&self, server: SocketAddr, request: &Request, archive: &[u8]) -> Result<(Meta, Bytes), Error> {
-        let head = msgpack::to_vec(request).map_err(Error::other)?;
-        let far = self.pool.snapshot(server, head).await;
-        let mut far = far.map_err(|error| Error::Unreachable(error.to_string()))?;
-        far.write_all(archive).await.map_err(broken)?;
-        far.shutdown().await.map_err(broken)?;
-        let (head, rest) = read_head(&mut far).await?;
+    async fn exchange(&self, op: u8, allow_stale: bool, archive: &[u8]) -> Result<(Meta, Bytes), Error> {
+        let mut stream = self.open(op, allow_stale).await?;
+        stream.write_all(archive).await.map_err(broken)?;
+        stream.shutdown().await.map_err(broken)?;
+        let (head, rest) = read_head(&mut stream).await?;
         let response: Response = msgpack::from_slice(&head).map_err(Error::other)?;
         match response.error.as_str() {
-            "" => Ok((response.meta, read_archive(&mut far, rest).await?)),
+            "" => Ok((response.meta, read_archive(&mut stream, rest).await?)),
             text => Err(Error::from_text(text)),
         }
     }
 
     /// Downloads an archive of the whole state.
-    pub async fn save(
-        &self,
-        server: SocketAddr,
-        mode: ReadMode,
-        may: &dyn Authorizer,
-    ) -> Result<(Bytes, QueryMeta), Error> {
-        let allow_stale = mode == ReadMode::Stale;
-        let request = Request { allow_stale, ..self.request(SAVE, may) };
-        let (meta, archive) = self.exchange(server, &request, &[]).await?;
+    pub(crate) async fn save_archive(&self, mode: ReadMode) -> Result<(Bytes, QueryMeta), Error> {
+        let (meta, archive) = self.exchange(SAVE, mode == ReadMode::Stale, &[]).await?;
         Ok((archive, meta.facts(mode)))
     }
 
     /// Replaces the cluster's state with an archive.
-    pub async fn restore(&self, server: SocketAddr, archive: &[u8], may: &dyn Authorizer) -> Result<(), Error> {
-        self.exchange(server, &self.request(RESTORE, may), archive).await.map(drop)
+    pub(crate) async fn restore_archive(&self, archive: &[u8]) -> Result<(), Error> {
+        self.exchange(RESTORE, false, archive).await.map(drop)
     }
 }

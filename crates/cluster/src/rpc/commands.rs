@@ -12,20 +12,32 @@ use wire::rpc::Empty;
 
 use super::config_entries::with_fields;
 use super::envelope::Fields;
+use crate::{MethodSpec, Owner};
+
+const REGISTER: MethodSpec = MethodSpec::write("Catalog.Register");
+const DEREGISTER: MethodSpec = MethodSpec::write("Catalog.Deregister");
+const KV_APPLY: MethodSpec = MethodSpec::write("KVS.Apply");
+const SESSION_APPLY: MethodSpec = MethodSpec::write("Session.Apply");
+const PREPARED_QUERY_APPLY: MethodSpec = MethodSpec::write("PreparedQuery.Apply").timed("consul.prepared-query.apply");
+const TXN_APPLY: MethodSpec = MethodSpec::write("Txn.Apply");
+const AUTOPILOT_SET: MethodSpec = MethodSpec::write("Operator.AutopilotSetConfiguration").exempt();
+const CONFIG_ENTRY_APPLY: MethodSpec =
+    MethodSpec::write("ConfigEntry.Apply").owned_by(Owner::Primary).timed("consul.config_entry.apply");
+const CONFIG_ENTRY_DELETE: MethodSpec =
+    MethodSpec::write("ConfigEntry.Delete").owned_by(Owner::Primary).timed("consul.config_entry.delete");
 
 /// The RPC method for a command.
-#[must_use]
-pub fn method(command: &Command) -> Option<&'static str> {
+pub(crate) fn spec_of(command: &Command) -> Option<&'static MethodSpec> {
     match command {
-        Command::Register(_) => Some("Catalog.Register"),
-        Command::Deregister(_) => Some("Catalog.Deregister"),
-        Command::Kvs(_) => Some("KVS.Apply"),
-        Command::Session(_) => Some("Session.Apply"),
-        Command::PreparedQuery(_) => Some("PreparedQuery.Apply"),
-        Command::Txn(_) => Some("Txn.Apply"),
-        Command::Autopilot(_) => Some("Operator.AutopilotSetConfiguration"),
-        Command::ConfigEntry(request) if request.op.deletes() => Some("ConfigEntry.Delete"),
-        Command::ConfigEntry(_) => Some("ConfigEntry.Apply"),
+        Command::Register(_) => Some(&REGISTER),
+        Command::Deregister(_) => Some(&DEREGISTER),
+        Command::Kvs(_) => Some(&KV_APPLY),
+        Command::Session(_) => Some(&SESSION_APPLY),
+        Command::PreparedQuery(_) => Some(&PREPARED_QUERY_APPLY),
+        Command::Txn(_) => Some(&TXN_APPLY),
+        Command::Autopilot(_) => Some(&AUTOPILOT_SET),
+        Command::ConfigEntry(request) if request.op.deletes() => Some(&CONFIG_ENTRY_DELETE),
+        Command::ConfigEntry(_) => Some(&CONFIG_ENTRY_APPLY),
         // Only the leader issues these commands.
         Command::Tombstone(_)
         | Command::CoordinateBatchUpdate(_)
@@ -72,16 +84,16 @@ pub(crate) fn pack(command: &Command) -> Result<Vec<u8>, msgpack::Error> {
 pub(crate) type Decode = fn(&[u8]) -> Result<Command, msgpack::Error>;
 
 /// The methods that replicate a command.
-pub(crate) const METHODS: &[(&str, Decode)] = &[
-    ("Catalog.Register", |args| msgpack::from_slice(args).map(Command::Register)),
-    ("Catalog.Deregister", |args| msgpack::from_slice(args).map(Command::Deregister)),
-    ("KVS.Apply", |args| msgpack::from_slice(args).map(Command::Kvs)),
-    ("Session.Apply", |args| msgpack::from_slice(args).map(Command::Session)),
-    ("PreparedQuery.Apply", |args| msgpack::from_slice(args).map(Command::PreparedQuery)),
-    ("Txn.Apply", |args| msgpack::from_slice(args).map(Command::Txn)),
-    ("Operator.AutopilotSetConfiguration", |args| msgpack::from_slice(args).map(Command::Autopilot)),
-    ("ConfigEntry.Apply", |args| config_entry(args, ConfigOp::Upsert, ConfigOp::UpsertCas)),
-    ("ConfigEntry.Delete", |args| config_entry(args, ConfigOp::Delete, ConfigOp::DeleteCas)),
+pub(crate) const METHODS: &[(&MethodSpec, Decode)] = &[
+    (&REGISTER, |args| msgpack::from_slice(args).map(Command::Register)),
+    (&DEREGISTER, |args| msgpack::from_slice(args).map(Command::Deregister)),
+    (&KV_APPLY, |args| msgpack::from_slice(args).map(Command::Kvs)),
+    (&SESSION_APPLY, |args| msgpack::from_slice(args).map(Command::Session)),
+    (&PREPARED_QUERY_APPLY, |args| msgpack::from_slice(args).map(Command::PreparedQuery)),
+    (&TXN_APPLY, |args| msgpack::from_slice(args).map(Command::Txn)),
+    (&AUTOPILOT_SET, |args| msgpack::from_slice(args).map(Command::Autopilot)),
+    (&CONFIG_ENTRY_APPLY, |args| config_entry(args, ConfigOp::Upsert, ConfigOp::UpsertCas)),
+    (&CONFIG_ENTRY_DELETE, |args| config_entry(args, ConfigOp::Delete, ConfigOp::DeleteCas)),
 ];
 
 /// Compat: the method determines whether the entry is written or deleted. Agents omit the operation unless it is a

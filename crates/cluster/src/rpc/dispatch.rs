@@ -1,20 +1,30 @@
-//! The RPC server: handles calls locally or forwards them to the leader, retrying while there is no leader.
+//! The RPC server: puts each call on its route. A call for another server is forwarded without being decoded.
 //!
-//! Not here: what each method does (`state_methods.rs`, and the agent's own).
+//! Not here: what each method does (`state_methods.rs`, and the agent's own), and the route (`call.rs`).
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
+use acl::{Authorizer, ForwardedToken, Secret};
 use bytes::Bytes;
+use futures_util::TryFutureExt as _;
+use futures_util::future::BoxFuture;
 use net::rpc::{BoxedStream, Handler};
+use tokio::time::Instant;
 use wire::msgpack;
 use wire::rpc::Empty;
 
+use super::Fields;
 use super::config_entries::{fields_of, with_fields};
 use super::envelope::{Options, Origin};
-use super::method::{Call, HandledBy, Method, Methods, unreadable};
-use super::{Fields, RetryWindow, RpcClient};
-use crate::{Error, LocalServer, Target};
+use super::method::{Call, Methods, unreadable};
+use crate::call::{Attempt, Remote, Request};
+use crate::handle::Caller;
+use crate::{Cluster, LocalServer, MethodSpec};
+
+/// How long the next server may work on a forwarded call, beyond its wait for a leader and for changes.
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The result of a call: a response body or an error message.
 type CallResult = Result<Vec<u8>, String>;
@@ -23,95 +33,86 @@ type CallResult = Result<Vec<u8>, String>;
 #[derive(Clone)]
 pub struct Dispatcher {
     pub server: LocalServer,
-    pub far: RpcClient,
     pub methods: Methods,
     /// Whether clients may subscribe to health (`rpc.enable_streaming`).
     pub streaming: bool,
 }
 
-impl Dispatcher {
-    /// Handles one call.
-    pub async fn answer(&self, name: &str, args: Bytes) -> CallResult {
-        let options = options_of(&args);
-        let method = self.methods.find(name)?;
-        self.server.admit_request(method.name).map_err(|error| error.to_string())?;
-        let datacenter = self.datacenter_of(method, &options);
-        if *datacenter != *self.far.datacenter {
-            // Boxed, so that parked queries do not keep room for it.
-            return Box::pin(self.relay(method, datacenter, args, &options)).await;
+impl LocalServer {
+    /// The handle and the token for a request of another agent. An empty datacenter stands for this one.
+    pub(crate) fn on_arrival(
+        &self,
+        spec: &MethodSpec,
+        datacenter: &str,
+        token: &Secret,
+    ) -> (Cluster, Arc<dyn Authorizer>) {
+        let cluster = self.cluster_for(Caller::Peer);
+        if !datacenter.is_empty() && datacenter != cluster.datacenter() {
+            return cluster.forward_to(datacenter, token);
         }
-        let args = without_foreign_source(args, &options, &self.far.datacenter);
-        self.server.learn(&options.token).await;
-        let needs_leader = method.needs_leader(&options);
-        let mut hold = RetryWindow::begin(self.far.hold);
-        loop {
-            let answered = match self.server.target(needs_leader) {
-                Some(Target::Here(server)) => {
-                    let (datacenter, options) = (self.far.datacenter.clone(), options.clone());
-                    method.answer(Call { server, datacenter, method: method.name, args: args.clone(), options }).await
-                }
-                Some(Target::There(leader)) => {
-                    let wait = self.patience(&options);
-                    self.far.call(leader, name, args.to_vec(), wait).await.map(|body| body.to_vec())
-                }
-                None => Err(Error::NoLeader),
-            };
-            match answered {
-                Ok(body) => return Ok(body),
-                // The call was not executed, so retry it once there is a leader.
-                Err(Error::NoLeader | Error::Unreachable(_)) if !self.server.has_left() && hold.pause().await => {}
-                Err(Error::Unreachable(_)) => return Err(Error::NoLeader.to_string()),
-                // The leader has died during a query. With this error, the agent repeats it for the rest of its wait.
-                Err(Error::Interrupted(_)) if method.by == HandledBy::AnyServerIfStale => {
-                    return Err(Error::NoLeader.to_string());
-                }
-                Err(error) => return Err(error.to_string()),
-            }
-        }
+        let carry = if spec.resolves_token { ForwardedToken::undecided } else { ForwardedToken::refusing };
+        (cluster, Arc::new(carry(token.clone())))
     }
 }
 
 impl Dispatcher {
-    /// The datacenter that a call is for.
-    fn datacenter_of<'a>(&'a self, method: &Method, options: &'a Options) -> &'a str {
-        match self.server.owner_of(method.name) {
-            Some(primary) => primary,
-            None if options.datacenter.is_empty() => &self.far.datacenter,
-            None => &options.datacenter,
-        }
+    /// Handles one call.
+    pub async fn answer(&self, name: &str, args: Bytes) -> CallResult {
+        let (method, options) = (self.methods.find(name).map_err(|error| error.to_string())?, options_of(&args));
+        let (cluster, may) = self.server.on_arrival(method.spec, &options.datacenter, &options.token);
+        let args = match cluster.server() {
+            Some(_) => without_foreign_source(args, &options, cluster.datacenter()),
+            None => args,
+        };
+        let (blocks, began, mut is_first) = (options.read_options().blocks(), Instant::now(), true);
+        let attempt = |attempt| {
+            // A repeated query blocks only for the rest of its wait.
+            let is_repeated = !std::mem::take(&mut is_first) && !blocks.is_zero();
+            let rest = is_repeated
+                .then(|| i64::try_from(blocks.saturating_sub(began.elapsed()).as_nanos()).unwrap_or(0).max(1));
+            match attempt {
+                Attempt::Here(server, may) => {
+                    let options = Options { max_query_time: rest.unwrap_or(options.max_query_time), ..options.clone() };
+                    let (server, datacenter) = (server.clone(), Arc::clone(&cluster.client.datacenter));
+                    method.answer(Call {
+                        server,
+                        datacenter,
+                        method: method.spec.name,
+                        args: args.clone(),
+                        may,
+                        options,
+                    })
+                }
+                Attempt::There(remote) => {
+                    let args = self.forwarded_args(&args, &options, &remote, rest);
+                    let timeout = blocks + blocks / 8 + remote.client.hold + FORWARD_TIMEOUT;
+                    let spec = method.spec;
+                    Box::pin(async move {
+                        let args = args.map_err(|error| unreadable(&error))?;
+                        remote.send(spec, args, timeout).map_ok(|body| body.to_vec()).await
+                    })
+                }
+            }
+        };
+        let request = Request { spec: method.spec, may: &may, mode: options.mode(), blocks };
+        cluster.call(request, attempt).await.map_err(|error| error.to_string())
     }
 
-    /// Forwards a call to a server in another datacenter.
-    async fn relay(&self, method: &Method, datacenter: &str, args: Bytes, options: &Options) -> CallResult {
-        let token = self.server.token_to_forward(&options.token);
-        let args = if options.datacenter == datacenter && token == options.token {
-            args.to_vec()
-        } else {
-            // Overwrite the caller's values.
-            let fields = Fields::of("Datacenter", datacenter)
-                .and_then(|fields| Ok(fields.and(Fields::of("Token", token.expose())?)))
-                .and_then(|fields| with_fields(&args, fields));
-            fields.map_err(|error| unreadable(&error).to_string())?
-        };
-        let again = if method.by == HandledBy::Leader { was_not_executed } else { is_retryable_read };
-        let (args, wait) = (&args, self.patience(options));
-        let answered = async {
-            let datacenters = self.server.datacenters()?;
-            let far = &datacenters.far(datacenter);
-            let ask = |server| async move { far.call(server, method.name, args.clone(), wait).await };
-            datacenters.ask(datacenter, again, ask).await
-        };
-        match answered.await {
-            Ok(body) => Ok(body.to_vec()),
-            Err(error) => Err(error.to_string()),
+    /// The caller's arguments, with the values that must differ for the next server.
+    fn forwarded_args(
+        &self,
+        args: &[u8],
+        options: &Options,
+        remote: &Remote,
+        wait_ns: Option<i64>,
+    ) -> Result<Vec<u8>, msgpack::Error> {
+        let (datacenter, token) = (&*remote.client.datacenter, remote.may.secret().cloned().unwrap_or_default());
+        let mut fields = wait_ns.map_or_else(|| Ok(Fields::default()), |wait| Fields::of("MaxQueryTime", &wait))?;
+        if datacenter != self.server.config().datacenter && (datacenter != options.datacenter || token != options.token)
+        {
+            fields = fields.and(Fields::of("Datacenter", datacenter)?).and(Fields::of("Token", token.expose())?);
         }
-    }
-
-    /// How long a call to another server may take.
-    fn patience(&self, options: &Options) -> Duration {
-        // A blocking query without a wait time gets the default one.
-        let wait = options.read_options().blocks();
-        wait + wait / 8 + self.far.hold + Duration::from_secs(30)
+        if fields == Fields::default() { Ok(args.to_vec()) } else { with_fields(args, fields) }
     }
 }
 
@@ -124,16 +125,6 @@ fn without_foreign_source(args: Bytes, options: &Options, own: &str) -> Bytes {
     }
     let nowhere = Fields::of("Source", &Empty {}).and_then(|fields| Ok(fields.and(Fields::of("Agent", &Empty {})?)));
     nowhere.and_then(|fields| with_fields(&args, fields)).map_or(args, Bytes::from)
-}
-
-/// Whether the request was certainly not executed, so that even a write can be retried.
-fn was_not_executed(error: &Error) -> bool {
-    matches!(error, Error::NoLeader | Error::Unreachable(_))
-}
-
-/// Whether a read-only request can be retried.
-fn is_retryable_read(error: &Error) -> bool {
-    was_not_executed(error) || matches!(error, Error::Interrupted(_))
 }
 
 /// The datacenter, the token and the read options of a call.
@@ -149,19 +140,14 @@ fn is_costly(method: &str, args: &[u8]) -> bool {
 }
 
 impl Handler for Dispatcher {
-    fn call(
-        &self,
-        method: &str,
-        args: Bytes,
-        _peer: SocketAddr,
-    ) -> futures_util::future::BoxFuture<'static, CallResult> {
+    fn call(&self, method: &str, args: Bytes, _peer: SocketAddr) -> BoxFuture<'static, CallResult> {
         let (dispatcher, method) = (self.clone(), method.to_owned());
         let is_costly = is_costly(&method, &args);
         let answer = Box::pin(async move { dispatcher.answer(&method, args).await });
         if is_costly { net::costly::run(true, answer) } else { answer }
     }
 
-    fn enroll(&self, method: &str, args: Bytes) -> futures_util::future::BoxFuture<'static, CallResult> {
+    fn enroll(&self, method: &str, args: Bytes) -> BoxFuture<'static, CallResult> {
         net::costly::run(true, Box::pin(self.clone().answer_enrollment(method.to_owned(), args)))
     }
 
@@ -173,7 +159,7 @@ impl Handler for Dispatcher {
         known.any(|known| known.ip() == address || known.ip().is_loopback() && address == Ipv4Addr::LOCALHOST)
     }
 
-    fn raft(&self, stream: BoxedStream, peer: SocketAddr) -> futures_util::future::BoxFuture<'static, ()> {
+    fn raft(&self, stream: BoxedStream, peer: SocketAddr) -> BoxFuture<'static, ()> {
         let server = self.server.clone();
         Box::pin(async move {
             if let Err(error) = server.receive_raft(stream).await {
@@ -182,16 +168,16 @@ impl Handler for Dispatcher {
         })
     }
 
-    fn snapshot(&self, stream: BoxedStream, peer: SocketAddr) -> futures_util::future::BoxFuture<'static, ()> {
-        let dispatcher = self.clone();
+    fn snapshot(&self, stream: BoxedStream, peer: SocketAddr) -> BoxFuture<'static, ()> {
+        let server = self.server.clone();
         Box::pin(async move {
-            if let Err(error) = super::archive_stream::answer(&dispatcher, stream).await {
+            if let Err(error) = super::archive_stream::answer(&server, stream).await {
                 tracing::debug!(target: "agent.server", %peer, %error, "a snapshot stream ended");
             }
         })
     }
 
-    fn grpc(&self, stream: BoxedStream, peer: SocketAddr) -> futures_util::future::BoxFuture<'static, ()> {
+    fn grpc(&self, stream: BoxedStream, peer: SocketAddr) -> BoxFuture<'static, ()> {
         let dispatcher = self.clone();
         Box::pin(async move {
             if let Err(error) = dispatcher.answer_grpc(stream).await {

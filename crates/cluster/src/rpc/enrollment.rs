@@ -6,18 +6,20 @@ use bytes::Bytes;
 
 use super::Dispatcher;
 use super::dispatch::options_of;
+use crate::{MethodSpec, RateClass};
 
 /// Exchanges an ACL token for a certificate.
-pub const AUTO_ENCRYPT: &str = "AutoEncrypt.Sign";
-/// Exchanges a JWT for a certificate and a configuration.
-pub const AUTO_CONFIG: &str = "AutoConfig.InitialConfiguration";
+pub const AUTO_ENCRYPT: MethodSpec = MethodSpec::write("AutoEncrypt.Sign");
+/// Exchanges a JWT for a certificate and a configuration. Compat: Consul counts it as a read.
+pub const AUTO_CONFIG: MethodSpec =
+    MethodSpec::write("AutoConfig.InitialConfiguration").counted_as(RateClass::Read).without_token();
 
 impl Dispatcher {
     pub(super) async fn answer_enrollment(self, method: String, args: Bytes) -> Result<Vec<u8>, String> {
-        if method != AUTO_ENCRYPT && method != AUTO_CONFIG {
+        if method != AUTO_ENCRYPT.name && method != AUTO_CONFIG.name {
             return Err(format!("rpc: can't find service {method}"));
         }
-        let (theirs, ours) = (options_of(&args).datacenter, &*self.far.datacenter);
+        let (theirs, ours) = (options_of(&args).datacenter, &*self.server.config().datacenter);
         if !theirs.is_empty() && theirs != ours {
             return Err(format!(
                 "mismatched datacenter (client_dc='{theirs}' server_dc='{ours}'); check client has same datacenter set \

@@ -13,6 +13,7 @@ use state::{Error, Index, Query};
 use wire::msgpack::{self, RawValue};
 
 use super::Call;
+use crate::MethodSpec;
 
 /// The fields of a struct on the wire, by name.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -79,6 +80,8 @@ impl Fields {
 
 /// Encodes and decodes a query's response for RPC.
 pub trait RpcQuery: Query {
+    const SPEC: MethodSpec = MethodSpec::query(Self::METHOD);
+
     /// Encodes the result, without metadata.
     fn pack(&self, answer: Self::Answer) -> Result<Fields, msgpack::Error>;
     fn unpack(&self, fields: &Fields) -> Result<Self::Answer, msgpack::Error>;
@@ -127,6 +130,7 @@ pub trait RpcQuery: Query {
 
 /// Any [`RpcQuery`], as a client needs it.
 pub trait AnyRpcQuery: AnyQuery {
+    fn spec(&self) -> &'static MethodSpec;
     /// Encodes the query without the common options.
     fn encode(&self) -> Result<Vec<u8>, msgpack::Error>;
     /// Decodes the response to a read in this mode.
@@ -135,6 +139,10 @@ pub trait AnyRpcQuery: AnyQuery {
 }
 
 impl<Q: RpcQuery> AnyRpcQuery for Q {
+    fn spec(&self) -> &'static MethodSpec {
+        &Q::SPEC
+    }
+
     fn encode(&self) -> Result<Vec<u8>, msgpack::Error> {
         self.pack_arguments()
     }
@@ -199,7 +207,7 @@ impl Options {
         }
     }
 
-    pub(super) fn mode(&self) -> ReadMode {
+    pub(crate) fn mode(&self) -> ReadMode {
         match (self.require_consistent, self.allow_stale) {
             (true, _) => ReadMode::Consistent,
             (false, true) => ReadMode::Stale,
@@ -207,7 +215,7 @@ impl Options {
         }
     }
 
-    pub(super) fn read_options(&self) -> ReadOptions {
+    pub(crate) fn read_options(&self) -> ReadOptions {
         let wait = u64::try_from(self.max_query_time).ok().map(Duration::from_nanos);
         ReadOptions::blocking(Index(self.min_query_index), wait, self.mode(), &mut rand::rng())
     }

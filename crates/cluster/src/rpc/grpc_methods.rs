@@ -3,10 +3,10 @@
 //! Not here: managing peers, which is not supported.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+
 use std::sync::Arc;
 
-use acl::{Authorizer, Secret};
+use acl::Secret;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use net::grpc::{Code, Messages, Reply, Replying, Service, Status, call, serve, unknown};
@@ -21,7 +21,7 @@ use wire::msgpack;
 
 use super::commands::with_token;
 use super::envelope::{Meta, Options};
-use super::{Dispatcher, Fields, RpcClient};
+use super::{Dispatcher, Fields};
 use crate::Error;
 use crate::endpoint::{Endpoint, TransferLeader};
 use crate::streaming::{self, SUBSCRIBE};
@@ -112,7 +112,7 @@ impl Dispatcher {
     async fn transfer_leader(self, token: Secret, message: Bytes) -> Result<Bytes, Status> {
         let TransferLeaderRequest { id } = TransferLeaderRequest::decode(message).map_err(internal)?;
         let args = msgpack::to_vec(&TransferLeader { id }).and_then(|args| with_token(args, "", Some(&token)));
-        let done = self.answer(TransferLeader::METHOD, args.map_err(internal)?.into()).await;
+        let done = self.answer(TransferLeader::SPEC.name, args.map_err(internal)?.into()).await;
         done.map_err(|text| Status::new(Code::Unknown, text))?;
         Ok(TransferLeaderResponse { success: true }.encode_to_vec().into())
     }
@@ -121,10 +121,10 @@ impl Dispatcher {
     async fn trust_bundles(self, options: Options, message: Bytes) -> Result<Reply, Status> {
         let TrustBundlesRequest { service_name } = TrustBundlesRequest::decode(message).map_err(internal)?;
         let failed = |error: Error| Status::new(Code::Unknown, error.to_string());
-        self.server.learn(&options.token).await;
-        let may = self.server.authorizer(options.token.expose()).map_err(|error| failed(error.into()))?;
+        let may = self.server.resolve(&options.token).await.map_err(failed)?;
         let options = ReadOptions { mode: ReadMode::Stale, ..options.read_options() };
-        let read = self.server.read(&TrustBundles { service_name }, &options, &may).await;
+        let read =
+            self.server.parts.server.read(&TrustBundles { service_name }, &options, &may).await.map_err(Error::from);
         Ok(Reply { metadata: facts(&read.map_err(failed)?.meta.into()), ..Reply::from(Ok(Bytes::new())) })
     }
 
@@ -147,12 +147,12 @@ impl Service for Dispatcher {
         let (dispatcher, options) = (self.clone(), options(metadata));
         match path {
             SUBSCRIBE if self.streaming => {
-                if let Err(error) = self.server.admit_request(SUBSCRIBE) {
+                if let Err(error) = self.server.admit(&crate::MethodSpec::read(SUBSCRIBE)) {
                     return Box::pin(
                         async move { Err(Status::new(Code::ResourceExhausted, error.to_string())).into() },
                     );
                 }
-                let messages: Messages = streaming::subscribe(&self.server, &self.far.datacenter, &message);
+                let messages: Messages = streaming::subscribe(&self.server, &self.server.config().datacenter, &message);
                 Box::pin(async { messages.into() })
             }
             TRANSFER_LEADER => Box::pin(async { dispatcher.transfer_leader(options.token, message).await.into() }),
@@ -170,21 +170,17 @@ impl Service for Dispatcher {
     }
 }
 
-impl RpcClient {
+impl crate::call::Remote {
     /// Asks the leader to transfer leadership to the server with this node id, or to the most up-to-date one.
-    pub async fn transfer_leadership(
-        &self,
-        server: SocketAddr,
-        id: Option<&str>,
-        may: &dyn Authorizer,
-    ) -> Result<(), Error> {
-        self.versions.require_support(server, "Operator.TransferLeader", &[])?;
+    pub(crate) async fn transfer_leadership(&self, id: Option<&str>) -> Result<(), Error> {
+        let (server, may, client) = (self.address, &self.may, &self.client);
+        client.versions.require_support(server, "Operator.TransferLeader", &[])?;
         let token = may.secret().and_then(|token| HeaderValue::from_str(token.expose()).ok());
         let metadata = token.map(|token| (TOKEN, token)).into_iter().collect();
         let request = TransferLeaderRequest { id: id.unwrap_or_default().to_owned() }.encode_to_vec();
-        let stream = self.pool.grpc(server).await.map_err(|error| Error::Unreachable(error.to_string()))?;
+        let stream = client.pool.grpc(server).await.map_err(|error| Error::Unreachable(error.to_string()))?;
         let calling = call(stream, TRANSFER_LEADER, metadata, &request);
-        let called = tokio::time::timeout(self.timeout(), calling).await;
+        let called = tokio::time::timeout(client.timeout(), calling).await;
         called.map_err(|_| Error::TimedOut)?.map(drop).map_err(|status| match status.code {
             Code::Unavailable => Error::Interrupted(status.message),
             _ => Error::from_text(&status.message),
@@ -194,31 +190,21 @@ impl RpcClient {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use acl::AllowAll;
     use bytes::Bytes;
     use http::{HeaderMap, HeaderValue};
     use net::grpc::{Code, call};
-    use net::rpc::{Pool, PoolLimits};
     use prost::Message as _;
     use state::Command;
     use state::config_entry::{ConfigEntryRequest, Entry, Op};
 
     use super::{EXPORTED_SERVICES, ExportedServices, SUBSCRIBE, TRANSFER_LEADER, options};
-    use crate::rpc::{Dispatcher, Methods, RpcClient};
+    use crate::rpc::{Dispatcher, Methods};
     use crate::tests::{config, start};
 
     fn dispatcher(streaming: bool) -> Dispatcher {
         let server = start(config());
-        let far = RpcClient {
-            pool: Pool::new(PoolLimits::default()),
-            datacenter: "dc1".into(),
-            hold: Duration::ZERO,
-            limiter: Default::default(),
-            versions: Default::default(),
-        };
-        Dispatcher { server, far, methods: Methods::new(Vec::new()), streaming }
+        Dispatcher { server, methods: Methods::new(Vec::new()), streaming }
     }
 
     async fn ask(dispatcher: &Dispatcher, path: &str) -> Result<Bytes, net::grpc::Status> {

@@ -20,19 +20,19 @@ const POLICY_TTL_NS: i64 = 5_000_000_000;
 
 /// `ACL.Get`. Knowing a secret is enough to read its token.
 pub(super) async fn get(call: Call) -> Result<Fields, crate::Error> {
-    let may = call.may()?;
+    let may = &call.may;
     let token_id = call.read::<Fields>()?.get("ACL").map_err(|error| unreadable(&error))?;
     let query = TokenRead { token_id, token_id_type: "secret".to_owned(), expanded: false };
-    let found = call.server.read(&query, &call.options.read_options(), &may).await?;
+    let found = call.server.read(&query, &call.options.read_options(), may).await?;
     pack_legacy(found.answer.token.as_slice(), found.meta)
 }
 
 /// `ACL.List`.
 pub(super) async fn list(call: Call) -> Result<Fields, crate::Error> {
-    let may = call.may()?;
+    let may = &call.may;
     may.require(Need::write(Resource::Acl)).map_err(Error::from)?;
     let query = TokenList { include_global: true, ..TokenList::default() };
-    let found = call.server.read(&query, &call.options.read_options(), &may).await?;
+    let found = call.server.read(&query, &call.options.read_options(), may).await?;
     pack_legacy(&found.answer, found.meta)
 }
 
@@ -52,7 +52,7 @@ pub(super) async fn get_policy(call: Call) -> Result<Fields, crate::Error> {
     let mut policies = found.expanded.iter().flat_map(|expanded| &expanded.policies);
     let is_scoped =
         policies.any(|policy| !policy.datacenters.is_empty()) || found.token.as_ref().is_some_and(|token| token.local);
-    if is_scoped && call.server.datacenters().is_ok_and(|others| !others.names().is_empty()) {
+    if is_scoped && !call.server.datacenters().names().is_empty() {
         return Err(Error::from(Denied::unknown_token()).into());
     }
     let resolved = Resolved::told(found, &call.datacenter, wall_clock()).map_err(Error::from)?;

@@ -14,12 +14,24 @@ use wire::msgpack;
 use super::Call;
 use super::envelope::{Fields, RpcQuery};
 use super::queries::{one_field, retain};
+use crate::MethodSpec;
 
-one_field!(DiscoveryChainGet, "Chain");
 one_field!(ImportedServices, "Services");
 one_field!(ExportsByPeer, "Services");
 one_field!(IntentionUpstreams, "Services");
 one_field!(IntentionDestinations, "Services");
+
+impl RpcQuery for DiscoveryChainGet {
+    const SPEC: MethodSpec = MethodSpec::query(Self::METHOD).timed("consul.discovery_chain.get");
+
+    fn pack(&self, answer: Self::Answer) -> Result<Fields, msgpack::Error> {
+        Fields::of("Chain", &answer)
+    }
+
+    fn unpack(&self, fields: &Fields) -> Result<Self::Answer, msgpack::Error> {
+        fields.get("Chain")
+    }
+}
 
 impl RpcQuery for IntentionList {
     fn pack(&self, answer: Self::Answer) -> Result<Fields, msgpack::Error> {

@@ -1,4 +1,4 @@
-//! An RPC method: its name, which server may answer it, and its function.
+//! An RPC method: its declaration and its function.
 //!
 //! Invariants: names are unique ([`Methods::new`] checks this).
 
@@ -10,22 +10,13 @@ use acl::Authorizer;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use server::ReadMode;
+
 use wire::msgpack;
 
 use super::envelope::Options;
-use crate::{Error, LocalServer};
+use crate::{Error, LocalServer, MethodSpec};
 
 type CallFuture = Pin<Box<dyn Future<Output = Result<Vec<u8>, Error>> + Send>>;
-
-/// Which server may answer a method.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum HandledBy {
-    Leader,
-    AnyServer,
-    /// The leader, unless the caller allows stale responses: this is for queries.
-    AnyServerIfStale,
-}
 
 /// A call that this server answers.
 pub struct Call {
@@ -33,6 +24,8 @@ pub struct Call {
     pub datacenter: Arc<str>,
     pub method: &'static str,
     pub args: Bytes,
+    /// The permissions of the caller's token; none if the method does not resolve it.
+    pub may: Arc<dyn Authorizer>,
     pub(super) options: Options,
 }
 
@@ -40,11 +33,6 @@ impl Call {
     /// Decodes the arguments. Unknown fields are ignored.
     pub fn read<T: DeserializeOwned>(&self) -> Result<T, Error> {
         msgpack::from_slice(&self.args).map_err(|error| unreadable(&error))
-    }
-
-    /// The permissions of the caller's token.
-    pub fn may(&self) -> Result<Arc<dyn Authorizer>, Error> {
-        Ok(self.server.authorizer(self.options.token.expose())?)
     }
 }
 
@@ -54,46 +42,33 @@ pub(super) fn unreadable(error: &msgpack::Error) -> Error {
 
 /// One method.
 pub struct Method {
-    pub name: &'static str,
-    pub by: HandledBy,
+    pub spec: &'static MethodSpec,
     answer: Box<dyn Fn(Call) -> CallFuture + Send + Sync>,
 }
 
 impl Method {
     /// A method whose response is one value.
-    pub fn new<A, F>(name: &'static str, by: HandledBy, answer: impl Fn(Call) -> F + Send + Sync + 'static) -> Self
+    pub fn new<A, F>(spec: &'static MethodSpec, answer: impl Fn(Call) -> F + Send + Sync + 'static) -> Self
     where
         A: Serialize,
         F: Future<Output = Result<A, Error>> + Send + 'static,
     {
-        Method::packed(name, by, move |call| {
+        Method::packed(spec, move |call| {
             let answering = answer(call);
             async { msgpack::to_vec(&answering.await?).map_err(Error::other) }
         })
     }
 
     /// A method whose response is encoded already.
-    pub(super) fn packed<F>(
-        name: &'static str,
-        by: HandledBy,
-        answer: impl Fn(Call) -> F + Send + Sync + 'static,
-    ) -> Self
+    pub(super) fn packed<F>(spec: &'static MethodSpec, answer: impl Fn(Call) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Result<Vec<u8>, Error>> + Send + 'static,
     {
-        Method { name, by, answer: Box::new(move |call| Box::pin(answer(call))) }
+        Method { spec, answer: Box::new(move |call| Box::pin(answer(call))) }
     }
 
     pub(super) fn answer(&self, call: Call) -> CallFuture {
         (self.answer)(call)
-    }
-
-    pub(super) fn needs_leader(&self, options: &Options) -> bool {
-        match self.by {
-            HandledBy::Leader => true,
-            HandledBy::AnyServer => false,
-            HandledBy::AnyServerIfStale => options.mode() != ReadMode::Stale,
-        }
     }
 }
 
@@ -107,7 +82,7 @@ impl Methods {
     pub fn new(others: Vec<Method>) -> Self {
         let mut by_name = BTreeMap::new();
         for method in super::state_methods::all().into_iter().chain(others) {
-            let name = method.name;
+            let name = method.spec.name;
             assert!(by_name.insert(name, method).is_none(), "two RPC methods are called {name}");
         }
         Methods(Arc::new(by_name))
@@ -119,8 +94,8 @@ impl Methods {
         self.0.keys().copied().collect()
     }
 
-    pub(super) fn find(&self, name: &str) -> Result<&Method, String> {
-        self.0.get(name).ok_or_else(|| self.unknown(name))
+    pub(super) fn find(&self, name: &str) -> Result<&Method, Error> {
+        self.0.get(name).ok_or_else(|| Error::UnknownMethod(self.unknown(name)))
     }
 
     /// Compat: Consul's error distinguishes an unknown service from an unknown method.
@@ -132,9 +107,8 @@ impl Methods {
         format!("rpc: can't find {} {name}", if is_known { "method" } else { "service" })
     }
 
-    /// The methods that evaluate queries.
     #[cfg(test)]
-    pub(crate) fn queries(&self) -> Vec<&'static str> {
-        self.0.values().filter(|method| method.by == HandledBy::AnyServerIfStale).map(|method| method.name).collect()
+    pub(crate) fn specs(&self) -> impl Iterator<Item = &'static MethodSpec> {
+        self.0.values().map(|method| method.spec)
     }
 }

@@ -6,10 +6,10 @@
 //! Not here: connections (`net::rpc`) and the agent's methods, which are passed to [`Methods::new`].
 
 mod archive_stream;
-mod ask;
+mod client;
 mod commands;
 mod config_entries;
-mod datacenters;
+
 mod dispatch;
 mod enrollment;
 mod envelope;
@@ -26,14 +26,15 @@ mod state_methods;
 mod tests;
 mod tokens;
 
-pub(crate) use self::ask::unfit;
-pub use self::ask::{RetryWindow, RpcClient, unpack};
-pub use self::commands::method as method_of;
+pub(crate) use self::archive_stream::{RESTORE_ARCHIVE, SAVE_ARCHIVE};
+pub use self::client::RpcClient;
+pub(crate) use self::client::{unfit, unpack};
+pub(crate) use self::commands::spec_of;
 pub(crate) use self::config_entries::unwrapped;
-pub use self::datacenters::{Datacenters, WanServer};
 pub use self::dispatch::Dispatcher;
 pub use self::enrollment::{AUTO_CONFIG, AUTO_ENCRYPT};
 pub(crate) use self::envelope::Meta;
 pub use self::envelope::{AnyRpcQuery, Fields, RpcQuery};
 pub use self::filtered_services::FilteredServices;
-pub use self::method::{Call, HandledBy, Method, Methods};
+pub use self::method::{Call, Method, Methods};
+pub(crate) use self::state_methods::{LEADER, PEERS, PING, RENEW};

@@ -32,6 +32,7 @@ use state::{Error, Query};
 use wire::msgpack;
 
 use super::envelope::{Fields, RpcQuery};
+use crate::MethodSpec;
 
 fn parse(expression: &str, shape: &'static Shape) -> Result<Option<Filter>, Error> {
     if expression.is_empty() {
@@ -316,6 +317,8 @@ struct Execution {
 }
 
 impl RpcQuery for PreparedQueryExecute {
+    const SPEC: MethodSpec = MethodSpec::query(Self::METHOD).timed("consul.prepared-query.execute");
+
     fn translate(&self, answer: &mut Self::Answer, to: WanAddress) {
         to.of_instances(&mut answer.nodes);
     }
@@ -334,6 +337,8 @@ impl RpcQuery for PreparedQueryExecute {
 }
 
 impl RpcQuery for PreparedQueryExecuteRemote {
+    const SPEC: MethodSpec = MethodSpec::query(Self::METHOD).timed("consul.prepared-query.execute_remote");
+
     fn pack(&self, answer: Self::Answer) -> Result<Fields, msgpack::Error> {
         pack_execution(answer, self.limit)
     }
@@ -348,6 +353,8 @@ impl RpcQuery for PreparedQueryExecuteRemote {
 }
 
 impl RpcQuery for PreparedQueryExplain {
+    const SPEC: MethodSpec = MethodSpec::query(Self::METHOD).timed("consul.prepared-query.explain");
+
     fn pack(&self, answer: Self::Answer) -> Result<Fields, msgpack::Error> {
         Fields::of("Query", &answer)
     }
@@ -358,6 +365,8 @@ impl RpcQuery for PreparedQueryExplain {
 }
 
 impl RpcQuery for TxnRead {
+    const SPEC: MethodSpec = MethodSpec::query(Self::METHOD).timed("consul.txn.read");
+
     fn pack(&self, answer: Self::Answer) -> Result<Fields, msgpack::Error> {
         Fields::all(&answer)
     }
@@ -368,6 +377,8 @@ impl RpcQuery for TxnRead {
 }
 
 impl RpcQuery for OperatorUsage {
+    const SPEC: MethodSpec = MethodSpec::query(Self::METHOD).exempt();
+
     fn pack(&self, answer: Self::Answer) -> Result<Fields, msgpack::Error> {
         Fields::of("Usage", &answer)
     }
@@ -396,6 +407,8 @@ impl RpcQuery for InternalCatalogOverview {
 
 /// The response is the bare configuration, without metadata.
 impl RpcQuery for AutopilotGet {
+    const SPEC: MethodSpec = MethodSpec::query(Self::METHOD).exempt();
+
     fn pack(&self, answer: Self::Answer) -> Result<Fields, msgpack::Error> {
         Fields::all(&answer.unwrap_or_default())
     }

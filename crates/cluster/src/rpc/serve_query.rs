@@ -15,8 +15,8 @@ use tokio::sync::Semaphore;
 use wire::msgpack;
 
 use super::envelope::{AnyRpcQuery, Fields, RpcQuery};
-use super::method::{Call, HandledBy, Method, unreadable};
-use crate::Error;
+use super::method::{Call, Method, unreadable};
+use crate::{Error, MethodSpec};
 
 /// How many blocking queries may be in the runtime's queue at a time.
 const QUEUED_MAX: usize = 32;
@@ -48,11 +48,11 @@ type Decode = fn(&Call) -> Result<Box<dyn Served>, Error>;
 
 /// The RPC method of a query.
 pub(super) fn query<Q: RpcQuery>() -> Method {
-    method(Q::METHOD, |call| Ok(Box::new(Q::unpack_arguments(&call.args).map_err(|error| unreadable(&error))?)))
+    method(&Q::SPEC, |call| Ok(Box::new(Q::unpack_arguments(&call.args).map_err(|error| unreadable(&error))?)))
 }
 
-fn method(name: &'static str, decode: Decode) -> Method {
-    Method::packed(name, HandledBy::AnyServerIfStale, move |call| async move {
+fn method(spec: &'static MethodSpec, decode: Decode) -> Method {
+    Method::packed(spec, move |call| async move {
         let query = decode(&call)?;
         let answering = pin!(answer(&*query, &call));
         if call.options.min_query_index == 0 { answering.await } else { in_turns(answering).await }
@@ -77,10 +77,10 @@ async fn in_turns<F: Future>(mut query: Pin<&mut F>) -> F::Output {
 }
 
 async fn answer(query: &dyn Served, call: &Call) -> Result<Vec<u8>, Error> {
-    let (server, may, options) = (&call.server, call.may()?, call.options.read_options());
+    let (server, may, options) = (&call.server, &call.may, call.options.read_options());
     let key = cache_key(query, call);
-    let key = key.as_deref().and_then(|key| ResponseCache::key_for(&*may, key));
-    let (fields, meta) = match server.read_shared(query, &options, &may, key.as_deref()).await? {
+    let key = key.as_deref().and_then(|key| ResponseCache::key_for(&**may, key));
+    let (fields, meta) = match server.read_shared(query, &options, may, key.as_deref()).await? {
         CacheableResult::Kept(encoded) => (
             Fields::decode(&encoded.body).map_err(|error| unreadable(&error))?,
             server.meta(encoded.index, options.mode),

@@ -2,34 +2,46 @@
 //!
 //! Not here: methods for the agent and its gossip pools, which the agent registers itself.
 
-use std::sync::Arc;
-
-use acl::{Authorizer, ForwardedToken};
 use serde::Serialize;
 use server::ReadMode;
+use state::Command;
 use state::ca::CaRoots;
 use state::prepared_query::PreparedQueryExecute;
-use state::{Command, Query};
 use wire::duration::GoDuration;
 use wire::rpc::Empty;
 
 use super::Fields;
-use super::ask::Renewal;
+use super::client::Renewal;
 use super::commands::{self, Decode, assign_new_ids, pack_outcome};
-use super::envelope::{Meta, pack_answer};
-use super::method::{Call, HandledBy, Method, unreadable};
+use super::envelope::{Meta, RpcQuery, pack_answer};
+use super::method::{Call, Method, unreadable};
 use super::serve_query::query;
-use crate::endpoint::{self, Endpoint, Login};
-use crate::{Error, MirrorList};
+use crate::endpoint::{self, Endpoint};
+use crate::{Error, MethodSpec, MirrorList, Owner};
+
+pub(crate) const PING: MethodSpec = status("Status.Ping");
+pub(crate) const LEADER: MethodSpec = status("Status.Leader");
+pub(crate) const PEERS: MethodSpec = status("Status.Peers");
+const RAFT_STATS: MethodSpec = status("Status.RaftStats");
+pub(crate) const RENEW: MethodSpec = MethodSpec::write("Session.Renew").repeatable();
+const REMOVE_BY_ADDRESS: MethodSpec =
+    MethodSpec { name: "Operator.RaftRemovePeerByAddress", ..endpoint::RaftRemove::SPEC };
+const LEGACY_GET: MethodSpec = MethodSpec::query("ACL.Get").owned_by(Owner::TokenStore);
+const LEGACY_LIST: MethodSpec = MethodSpec::query("ACL.List").owned_by(Owner::TokenStore);
+const LEGACY_POLICY: MethodSpec = MethodSpec::read("ACL.GetPolicy").without_token();
+
+const fn status(name: &'static str) -> MethodSpec {
+    MethodSpec::read(name).on_any_server().exempt().without_token()
+}
 
 pub(super) fn all() -> Vec<Method> {
-    let writes = commands::METHODS.iter().map(|(name, decode)| write(name, *decode));
+    let writes = commands::METHODS.iter().map(|(spec, decode)| write(spec, *decode));
     let others = [
-        Method::new("Status.Ping", HandledBy::AnyServer, |_| async { Ok(Empty {}) }),
-        Method::new("Status.Leader", HandledBy::AnyServer, leader),
-        Method::new("Status.Peers", HandledBy::AnyServer, peers),
-        Method::new("Status.RaftStats", HandledBy::AnyServer, raft_stats),
-        Method::packed("Session.Renew", HandledBy::Leader, renew),
+        Method::new(&PING, |_| async { Ok(Empty {}) }),
+        Method::new(&LEADER, leader),
+        Method::new(&PEERS, peers),
+        Method::new(&RAFT_STATS, raft_stats),
+        Method::packed(&RENEW, renew),
         run::<endpoint::BootstrapTokens>(),
         run::<endpoint::TokenSet>(),
         run::<endpoint::TokenClone>(),
@@ -44,15 +56,16 @@ pub(super) fn all() -> Vec<Method> {
         run::<endpoint::AuthMethodDelete>(),
         run::<endpoint::BindingRuleSet>(),
         run::<endpoint::BindingRuleDelete>(),
-        login(),
+        run::<endpoint::Login>(),
+        run::<state::coordinate::Coordinate>(),
         run::<endpoint::Logout>(),
         run::<endpoint::Authorize>(),
         run::<endpoint::ReplicationStatus>(),
         run::<endpoint::Explain>(),
         run::<endpoint::LegacyApply>(),
-        Method::new("ACL.Get", HandledBy::AnyServerIfStale, super::legacy_acl::get),
-        Method::new("ACL.List", HandledBy::AnyServerIfStale, super::legacy_acl::list),
-        Method::new("ACL.GetPolicy", HandledBy::Leader, super::legacy_acl::get_policy),
+        Method::new(&LEGACY_GET, super::legacy_acl::get),
+        Method::new(&LEGACY_LIST, super::legacy_acl::list),
+        Method::new(&LEGACY_POLICY, super::legacy_acl::get_policy),
         run::<endpoint::ChangeTimesOf>(),
         run::<MirrorList>(),
         run::<crate::digest::StateDigest>(),
@@ -62,13 +75,13 @@ pub(super) fn all() -> Vec<Method> {
         run::<endpoint::FeatureGateSet>(),
         run::<endpoint::RaftRead>(),
         run::<endpoint::RaftRemove>(),
-        run_as::<endpoint::RaftRemove>("Operator.RaftRemovePeerByAddress"),
+        run_as::<endpoint::RaftRemove>(&REMOVE_BY_ADDRESS),
         run::<endpoint::TransferLeader>(),
         run::<crate::ca::ConfigurationGet>(),
         run::<crate::ca::ConfigurationSet>(),
         run::<crate::ca::Sign>(),
         run::<crate::ca::SignIntermediate>(),
-        Method::packed(CaRoots::METHOD, HandledBy::AnyServerIfStale, ca_roots),
+        Method::packed(&CaRoots::SPEC, ca_roots),
         run::<state::intention::IntentionApply>(),
         run::<state::virtual_ip::AssignManualIps>(),
         query::<state::acl::TokenRead>(),
@@ -121,7 +134,7 @@ pub(super) fn all() -> Vec<Method> {
         query::<state::coordinate::CoordinateNode>(),
         query::<state::prepared_query::PreparedQueryGet>(),
         query::<state::prepared_query::PreparedQueryList>(),
-        Method::packed(PreparedQueryExecute::METHOD, HandledBy::AnyServerIfStale, execute),
+        Method::packed(&PreparedQueryExecute::SPEC, execute),
         query::<state::prepared_query::PreparedQueryExecuteRemote>(),
         query::<state::prepared_query::PreparedQueryExplain>(),
         query::<state::txn::TxnRead>(),
@@ -138,16 +151,16 @@ pub(super) fn all() -> Vec<Method> {
 }
 
 /// Replicates a command.
-fn write(name: &'static str, decode: Decode) -> Method {
-    Method::packed(name, HandledBy::Leader, move |call| async move {
+fn write(spec: &'static MethodSpec, decode: Decode) -> Method {
+    Method::packed(spec, move |call| async move {
         let mut command = decode(&call.args).map_err(|error| unreadable(&error))?;
-        let may = call.may()?;
+        let may = &call.may;
         assign_new_ids(&mut command, || uuid::Uuid::new_v4().to_string());
         let id = match &command {
             Command::PreparedQuery(request) => request.query.id.clone(),
             _ => String::new(),
         };
-        let outcome = call.server.write(command, &*may).await?;
+        let outcome = call.server.write(command, &**may).await?;
         pack_outcome(&id, call.method, outcome).map_err(|error| unreadable(&error))
     })
 }
@@ -155,30 +168,19 @@ fn write(name: &'static str, decode: Decode) -> Method {
 /// Executes a prepared query, failing over if it is configured to and no local instance is healthy.
 async fn execute(call: Call) -> Result<Vec<u8>, Error> {
     let query: PreparedQueryExecute = call.read()?;
-    let (may, options) = (call.may()?, call.options.read_options());
-    let answer = call.server.read(&query, &options, &may).await?;
-    let answer = call.server.fail_over(answer, &query, &options, &may).await;
+    let (may, options) = (&call.may, call.options.read_options());
+    let answer = call.server.read(&query, &options, may).await?;
+    let answer = call.server.fail_over(answer, &query, &options, may).await;
     pack_answer(&query, answer, &call.datacenter).map_err(|error| unreadable(&error))
 }
 
 /// Runs an [`Endpoint`].
 fn run<E: Endpoint>() -> Method {
-    run_as::<E>(E::METHOD)
+    run_as::<E>(&E::SPEC)
 }
 
-fn run_as<E: Endpoint>(name: &'static str) -> Method {
-    Method::new(name, if E::BY_LEADER { HandledBy::Leader } else { HandledBy::AnyServer }, |call| async move {
-        let may = call.may()?;
-        call.server.run(call.read::<E>()?, &may).await
-    })
-}
-
-/// Login skips token resolution, because the caller has no token yet.
-fn login() -> Method {
-    Method::new(Login::METHOD, HandledBy::Leader, |call| async move {
-        let may: Arc<dyn Authorizer> = Arc::new(ForwardedToken::refusing(call.options.token.clone()));
-        call.server.run(call.read::<Login>()?, &may).await
-    })
+fn run_as<E: Endpoint>(spec: &'static MethodSpec) -> Method {
+    Method::new(spec, |call| async move { call.server.run(call.read::<E>()?, &call.may).await })
 }
 
 async fn ca_roots(call: Call) -> Result<Vec<u8>, Error> {
@@ -187,10 +189,10 @@ async fn ca_roots(call: Call) -> Result<Vec<u8>, Error> {
 }
 
 async fn renew(call: Call) -> Result<Vec<u8>, Error> {
-    let (server, may) = (&call.server, call.may()?);
+    let (server, may) = (&call.server, &call.may);
     let renewal: Renewal = call.read()?;
     let id = if renewal.session_id.is_empty() { renewal.session } else { renewal.session_id };
-    let session = server.renew_session(&id, &*may).await?;
+    let session = server.renew_session(&id, &**may).await?;
     let meta = Meta::from(server.meta(server.state().applied(), ReadMode::Default));
     Fields::of("Sessions", &session.map(|session| vec![session]))
         .and_then(|fields| fields.and(Fields::all(&meta)?).encode())

@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use acl::{AllowAll, DefaultPolicy, Secret};
 use bytes::Bytes;
-use net::rpc::{Pool, PoolLimits};
 use server::{Config, QueryMeta, QueryResult, ReadMode, ReadOptions};
 use state::catalog::{CatalogListNodes, CatalogListServices, NodesQuery, tags_by_name};
 use state::kv::{Entry, KeyQuery, KvGet, KvsRequest, Octets, Op};
 use state::{Command, Index, Outcome, Query};
 
 use super::envelope::{Meta, Options, pack_answer, pack_query};
-use super::{Dispatcher, Fields, HandledBy, Method, Methods, RpcClient, RpcQuery, commands};
+use super::{Dispatcher, Fields, Method, Methods, RpcQuery, commands};
 use crate::tests::{config, start};
+use crate::{HandledBy, MethodSpec, RateClass};
 
 pub(super) fn meta() -> QueryMeta {
     QueryMeta {
@@ -72,7 +72,7 @@ fn names_of_services_keep_their_tags() {
 
 /// Decodes the arguments of a method into a command.
 pub(super) fn unpack(method: &str, args: &[u8]) -> Command {
-    let (_, decode) = commands::METHODS.iter().find(|(name, _)| *name == method).unwrap();
+    let (_, decode) = commands::METHODS.iter().find(|(spec, _)| spec.name == method).unwrap();
     decode(args).unwrap()
 }
 
@@ -83,7 +83,7 @@ fn commands_and_outcomes_round_trip() {
         [(Op::Set, Outcome::Done), (Op::Cas, Outcome::Decided(false)), (Op::Lock, Outcome::Decided(true))]
     {
         let command = Command::Kvs(KvsRequest { op, dir_ent: dir_ent.clone(), ..KvsRequest::default() });
-        let method = commands::method(&command).unwrap();
+        let method = commands::spec_of(&command).unwrap().name;
         let args = commands::with_token(commands::pack(&command).unwrap(), "dc1", None).unwrap();
         let Command::Kvs(again) = unpack(method, &args) else { panic!("another command") };
         assert_eq!((again.op, &again.dir_ent), (op, &dir_ent));
@@ -95,8 +95,8 @@ fn commands_and_outcomes_round_trip() {
 #[test]
 fn a_method_is_found_by_its_name_only() {
     let methods = Methods::new(Vec::new());
-    let unknown = |name| methods.find(name).map(|method| method.name).unwrap_err();
-    assert_eq!(methods.find(KvGet::METHOD).map(|method| method.by), Ok(HandledBy::AnyServerIfStale));
+    let unknown = |name| methods.find(name).map(|method| method.spec).unwrap_err().to_string();
+    assert_eq!(methods.find(KvGet::METHOD).map(|method| method.spec.handled_by), Ok(HandledBy::AnyServerIfStale));
     assert_eq!(unknown("KVS.Zork"), "rpc: can't find method KVS.Zork");
     assert_eq!(unknown("Zork.Get"), "rpc: can't find service Zork.Get");
     assert_eq!(unknown("zork"), "rpc: service/method request ill-formed: zork");
@@ -105,7 +105,21 @@ fn a_method_is_found_by_its_name_only() {
 #[test]
 #[should_panic(expected = "two RPC methods are called KVS.Get")]
 fn a_name_has_one_method() {
-    let _ = Methods::new(vec![Method::new(KvGet::METHOD, HandledBy::Leader, |_| async { Ok(()) })]);
+    let _ = Methods::new(vec![Method::new(&KvGet::SPEC, |_| async { Ok(()) })]);
+}
+
+/// In Consul, the class of each method happens to follow from its name.
+#[test]
+fn methods_count_against_the_same_rate_limit_as_in_consul() {
+    let writes = "Apply Delete Deregister Login Logout Register Renew Set Sign SignIntermediate Update";
+    for MethodSpec { name, rate_class, .. } in Methods::new(Vec::new()).specs() {
+        let expected = match name.split('.').next() {
+            Some("Operator" | "Status") => RateClass::Exempt,
+            _ if writes.split(' ').any(|verb| name.ends_with(verb)) => RateClass::Write,
+            _ => RateClass::Read,
+        };
+        assert_eq!(*rate_class, expected, "{name}");
+    }
 }
 
 #[test]
@@ -124,14 +138,7 @@ async fn guarded() -> Dispatcher {
     let config = Config { acls: Some(DefaultPolicy::Deny), ..config() };
     let server = start(config);
     server.settle_acls(&Secret::new("root")).await.unwrap();
-    let far = RpcClient {
-        pool: Pool::new(PoolLimits::default()),
-        datacenter: "dc1".into(),
-        hold: Duration::ZERO,
-        limiter: Default::default(),
-        versions: Default::default(),
-    };
-    let dispatcher = Dispatcher { server, far, methods: Methods::new(Vec::new()), streaming: false };
+    let dispatcher = Dispatcher { server, methods: Methods::new(Vec::new()), streaming: false };
     for (method, args) in WRITES {
         dispatcher.answer(method, with(args, "root")).await.unwrap_or_else(|error| panic!("{method}: {error}"));
     }
@@ -198,7 +205,8 @@ async fn every_method_enforces_acls() {
     );
     let mut telling = 0;
     // Roots are public.
-    for method in dispatcher.methods.queries().into_iter().filter(|method| *method != "ConnectCA.Roots") {
+    let queries = dispatcher.methods.specs().filter(|spec| spec.handled_by == HandledBy::AnyServerIfStale);
+    for method in queries.map(|spec| spec.name).filter(|method| *method != "ConnectCA.Roots") {
         let holds_mark = |answer: &CallResult| {
             answer.as_ref().is_ok_and(|body| body.windows(MARK.len()).any(|window| window == MARK.as_bytes()))
         };

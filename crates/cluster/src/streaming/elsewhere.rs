@@ -42,13 +42,9 @@ impl RemoteFeed {
 
     /// Waits for the revision after `before`.
     async fn after(&self, server: &LocalServer, before: &Revision) -> Result<Revision, Error> {
-        let datacenters = server.datacenters()?;
-        let (far, query) = (&datacenters.far(&self.datacenter), &self.subject.query());
-        let options = &ReadOptions::blocking(before.index, None, ReadMode::Default, &mut rand::rng());
-        let may: &dyn Authorizer = &ForwardedToken::granting(self.token.clone());
-        let again = |error: &Error| matches!(error, Error::NoLeader | Error::Unreachable(_) | Error::Interrupted(_));
-        let ask = |server| async move { far.read(server, query, options, may).await };
-        let found = datacenters.ask(&self.datacenter, again, ask).await?;
+        let options = ReadOptions::blocking(before.index, None, ReadMode::Default, &mut rand::rng());
+        let may: Arc<dyn Authorizer> = Arc::new(ForwardedToken::granting(self.token.clone()));
+        let found = server.in_datacenter(&self.datacenter).read(&self.subject.query(), &options, &may).await?;
         // Compat: zero would tell clients that there is no response yet.
         Ok(Revision::after(before, Index(found.meta.index.0.max(1)), found.answer, 1))
     }

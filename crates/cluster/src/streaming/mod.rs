@@ -126,6 +126,7 @@ impl Subscription {
         let (mut token, asked) = (request.token.clone(), request.datacenter.clone());
         let subject = subject(request)?;
         let (mut revisions, feed, (may, rights)) = if asked.is_empty() || asked == datacenter {
+            server.fetch_token(&Secret::new(&token)).await;
             let rights = rights(server, &token)?;
             let feed = server.parts.feeds.follow(server, &subject)?;
             (feed.revisions(), FeedGuard::Here(feed), rights)

@@ -1,18 +1,19 @@
 //! Servers before Consul 1.11 do not say that ACLs have filtered a list. Before a copy of such a list loses rows, they
 //! are asked whether the token could have seen them.
 
-use acl::{ForwardedToken, Secret};
+use std::sync::Arc;
+
+use acl::{Authorizer, ForwardedToken, Secret};
 
 use super::Version;
-use crate::Error;
 use crate::endpoint::{Allowed, AuthorizationRequest, Authorize, Endpoint};
-use crate::rpc::Datacenters;
+use crate::{Error, LocalServer};
 
 const REPORTS_FILTERING_SINCE: Version = Version::new(1, 11, 0);
 /// How many permissions one call asks for.
 const BATCH: usize = 1024;
 
-impl Datacenters {
+impl LocalServer {
     /// Fails if the servers of this datacenter would silently hide one of these pairs of resource and name.
     pub(crate) async fn require_readable(
         &self,
@@ -20,16 +21,15 @@ impl Datacenters {
         token: Secret,
         rows: Vec<(&'static str, String)>,
     ) -> Result<(), Error> {
-        let oldest = self.versions().oldest_in(datacenter);
+        let oldest = self.parts.client.versions.oldest_in(datacenter);
         if !oldest.is_some_and(|server| server.has_acls && server.version < REPORTS_FILTERING_SINCE) {
             return Ok(());
         }
-        let (far, may) = (&self.far(datacenter), &ForwardedToken::granting(token));
+        let (cluster, may): (_, Arc<dyn Authorizer>) =
+            (self.in_datacenter(datacenter), Arc::new(ForwardedToken::granting(token)));
         for rows in rows.chunks(BATCH) {
             let request = &Authorize { requests: rows.iter().map(reading).collect() };
-            let ask = |server| async move { far.ask(server, Authorize::METHOD, request, may).await };
-            let answers: Vec<Allowed> =
-                self.ask(datacenter, |error| matches!(error, Error::Unreachable(_)), ask).await?;
+            let answers: Vec<Allowed> = cluster.ask(&Authorize::SPEC, request, &may).await?;
             if let Some(Allowed { resource, .. }) = answers.iter().find(|answer| !answer.allow) {
                 let text =
                     format!("the token may not read every {resource} that is copied from datacenter {datacenter:?}");

@@ -100,8 +100,7 @@ impl ServerVersions {
 impl LocalServer {
     /// Whether the oldest server of some other datacenter has one of these versions.
     pub(crate) fn federates_with(&self, versions: Range<Version>) -> bool {
-        self.datacenters()
-            .is_ok_and(|all| all.versions().0.load().values().any(|server| versions.contains(&server.version)))
+        self.parts.client.versions.0.load().values().any(|server| versions.contains(&server.version))
     }
 }
 

@@ -123,7 +123,7 @@ impl Fetched {
         self.wanted.borrow_mut().push(Box::new(move |cluster, freshness, may| {
             let (cluster, may) = match key.0.as_str() {
                 "" => (cluster, may),
-                datacenter => cluster.abroad(datacenter, &may.secret().cloned().unwrap_or_default()),
+                datacenter => cluster.forward_to(datacenter, &may.secret().cloned().unwrap_or_default()),
             };
             fetch(cluster, freshness, may, query, key)
         }));

@@ -52,7 +52,7 @@ async fn keyring(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply,
         _ => (Need::write(Resource::Keyring), KeyringOperation::Remove(sent.key)),
     };
     caller.may.require(need)?;
-    let responses = api.agent.keyring_everywhere(operation, relay_factor, local_only, &*caller.may).await?;
+    let responses = api.agent.keyring_everywhere(operation, relay_factor, local_only, &caller.may).await?;
     if let Some(text) = errors(&responses) {
         return Err(Failure::internal(text));
     }

@@ -1,9 +1,9 @@
-//! Chooses the server that a client agent sends requests to. Each agent has its own random order.
+//! The order in which an agent tries the servers of a datacenter. Each agent has its own random order.
 //!
 //! The first server of the list is used until it fails or the list is shuffled. So connections are reused, while the
 //! agents of a cluster are still spread over its servers.
 //!
-//! Invariants: the list has exactly the servers that [`Routing::follow`] was given last, each once; time and
+//! Invariants: the list has exactly the servers that [`Order::follow`] was given last, each once; time and
 //! randomness are arguments.
 //! Not here: sending requests. The caller reports the result.
 
@@ -15,6 +15,8 @@ use rand::Rng;
 use rand::seq::SliceRandom as _;
 use tokio::time::Instant;
 
+use crate::route::{Contact, KnownServer};
+
 /// The shortest time between two shuffles.
 const REBALANCE_MIN: Duration = Duration::from_secs(120);
 /// A random part of this is added, so that agents started together do not change servers together.
@@ -23,61 +25,57 @@ const REBALANCE_JITTER: Duration = Duration::from_secs(60);
 /// 64 new connections a second, however many agents there are.
 const REBALANCE_PER_NODE: Duration = Duration::from_micros(15_625);
 
-/// A server that accepts RPCs.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RemoteServer {
-    /// Its name in the pool.
-    pub name: String,
-    /// Its RPC address.
-    pub address: SocketAddr,
-}
-
 /// The servers in the order in which they are tried.
 #[derive(Clone, Debug)]
-pub(crate) struct Routing {
-    servers: Vec<RemoteServer>,
+pub(crate) struct Order {
+    servers: Vec<KnownServer>,
     rebalance_at: Instant,
 }
 
-impl Routing {
+impl Order {
     #[must_use]
-    pub(crate) fn new(now: Instant) -> Routing {
-        Routing { servers: Vec::new(), rebalance_at: now + REBALANCE_MIN }
-    }
-
-    /// The server for the next request.
-    #[must_use]
-    pub(crate) fn first(&self) -> Option<&RemoteServer> {
-        self.servers.first()
+    pub(crate) fn new(now: Instant) -> Order {
+        Order { servers: Vec::new(), rebalance_at: now + REBALANCE_MIN }
     }
 
     /// All servers, in the order in which they are tried.
     #[must_use]
-    pub(crate) fn servers(&self) -> &[RemoteServer] {
+    pub(crate) fn servers(&self) -> &[KnownServer] {
         &self.servers
     }
 
     /// Updates the list. Known servers keep their position. New ones are added at the end in random order, so that not
     /// all agents turn to a new server at once.
-    pub(crate) fn follow(&mut self, mut now_known: Vec<RemoteServer>, rng: &mut impl Rng) {
+    pub(crate) fn follow(&mut self, mut now_known: Vec<KnownServer>, rng: &mut impl Rng) {
         let mut seen = HashSet::new();
         now_known.retain(|server| seen.insert(server.name.clone()));
         self.servers.retain_mut(|server| {
             let Some(place) = now_known.iter().position(|known| known.name == server.name) else { return false };
-            // Its address may have changed.
-            *server = now_known.swap_remove(place);
+            let known = now_known.swap_remove(place);
+            // A probe says nothing about another address. If gossip has changed its mind, only silence stays true.
+            let is_unchanged =
+                known.is_alive == server.is_alive || !known.is_alive && server.contact == Contact::Silent;
+            let contact = if known.address == server.address && is_unchanged { server.contact } else { known.contact };
+            *server = KnownServer { contact, ..known };
             true
         });
         now_known.shuffle(rng);
         self.servers.append(&mut now_known);
     }
 
-    /// Reports a failed server. If it is the first of the list, it moves to the end.
-    pub(crate) fn failed(&mut self, name: &str) {
-        // Many calls may fail on the same server; only the first failure rotates the list.
-        if self.first().is_some_and(|first| first.name == name) {
-            self.servers.rotate_left(1);
+    /// Moves a failed server to the end.
+    pub(crate) fn failed(&mut self, address: SocketAddr) {
+        self.servers.sort_by_key(|server| server.address == address);
+    }
+
+    pub(crate) fn set_contact(&mut self, address: SocketAddr, contact: Contact) {
+        for server in self.servers.iter_mut().filter(|server| server.address == address) {
+            server.contact = contact;
         }
+    }
+
+    pub(crate) fn shuffle(&mut self, rng: &mut impl Rng) {
+        self.servers.shuffle(rng);
     }
 
     /// When the list is to be shuffled next.
@@ -87,9 +85,9 @@ impl Routing {
     }
 
     /// Proposes a new order. The caller tries its servers in turn, and passes the first one that answers to
-    /// [`settle`](Routing::settle). If none does, the order stays as it is. `nodes` is the number of members in the
+    /// [`settle`](Order::settle). If none does, the order stays as it is. `nodes` is the number of members in the
     /// pool.
-    pub(crate) fn propose(&mut self, now: Instant, nodes: usize, rng: &mut impl Rng) -> Vec<RemoteServer> {
+    pub(crate) fn propose(&mut self, now: Instant, nodes: usize, rng: &mut impl Rng) -> Vec<KnownServer> {
         self.rebalance_at = now + self.pause(nodes, rng);
         let mut order = self.servers.clone();
         order.shuffle(rng);
@@ -98,13 +96,13 @@ impl Routing {
 
     /// Adopts a proposed order, starting with the server that answered; those before it move to the end. `false` if
     /// that server is gone.
-    pub(crate) fn settle(&mut self, mut order: Vec<RemoteServer>, answered: usize) -> bool {
+    pub(crate) fn settle(&mut self, mut order: Vec<KnownServer>, answered: usize) -> bool {
         let Some(chosen) = order.get(answered) else { return false };
         if !self.servers.iter().any(|server| server.name == chosen.name) {
             return false;
         }
         order.rotate_left(answered);
-        let rank = |server: &RemoteServer| order.iter().position(|ranked| ranked.name == server.name);
+        let rank = |server: &KnownServer| order.iter().position(|ranked| ranked.name == server.name);
         // Servers that were added meanwhile have no rank and stay at the end.
         self.servers.sort_by_key(|server| rank(server).unwrap_or(usize::MAX));
         true
@@ -130,36 +128,33 @@ mod tests {
     use rand::rngs::StdRng;
     use tokio::time::Instant;
 
-    use super::{RemoteServer, Routing};
+    use super::{Contact, KnownServer, Order};
 
-    fn servers(names: &str) -> Vec<RemoteServer> {
+    fn servers(names: &str) -> Vec<KnownServer> {
         let address = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         names
             .chars()
-            .map(|name| RemoteServer {
-                name: name.to_string(),
-                address: address(u16::try_from(u32::from(name)).unwrap()),
-            })
+            .map(|name| KnownServer::new(name.to_string(), address(u16::try_from(u32::from(name)).unwrap()), true))
             .collect()
     }
 
-    fn names(servers: &[RemoteServer]) -> String {
+    fn names(servers: &[KnownServer]) -> String {
         servers.iter().map(|server| server.name.as_str()).collect()
     }
 
-    fn knowing(known: &str, seed: u64) -> (Routing, StdRng) {
+    fn knowing(known: &str, seed: u64) -> (Order, StdRng) {
         let mut rng = StdRng::seed_from_u64(seed);
-        let mut routing = Routing::new(Instant::now());
-        routing.follow(servers(known), &mut rng);
-        (routing, rng)
+        let mut list = Order::new(Instant::now());
+        list.follow(servers(known), &mut rng);
+        (list, rng)
     }
 
     #[test]
     fn agents_spread_over_the_servers() {
         let mut asked: BTreeMap<String, u32> = BTreeMap::new();
         for seed in 0..300 {
-            let (routing, _) = knowing("abc", seed);
-            *asked.entry(routing.first().unwrap().name.clone()).or_default() += 1;
+            let (list, _) = knowing("abc", seed);
+            *asked.entry(list.servers()[0].name.clone()).or_default() += 1;
         }
         assert_eq!(asked.len(), 3);
         assert!(asked.values().all(|times| (70..130).contains(times)), "{asked:?}");
@@ -167,60 +162,73 @@ mod tests {
 
     #[test]
     fn known_servers_keep_their_order_and_new_ones_are_appended() {
-        let (mut routing, mut rng) = knowing("abcd", 1);
-        let before = names(routing.servers());
-        routing.follow(servers("zdcxa"), &mut rng);
-        let after = names(routing.servers());
+        let (mut list, mut rng) = knowing("abcd", 1);
+        let before = names(list.servers());
+        list.follow(servers("zdcxa"), &mut rng);
+        let after = names(list.servers());
         assert_eq!(after[..3], before.replace('b', ""));
         assert!(matches!(&after[3..], "zx" | "xz"), "{after}");
         // A changed address is adopted, and a name that occurs twice counts once.
         let mut moved = servers("aa");
         moved[0].address.set_port(1);
-        routing.follow(moved.clone(), &mut rng);
-        assert_eq!(routing.servers(), &moved[..1]);
-        routing.follow(Vec::new(), &mut rng);
-        assert_eq!(routing.first(), None);
+        list.follow(moved.clone(), &mut rng);
+        assert_eq!(list.servers(), &moved[..1]);
+        list.follow(Vec::new(), &mut rng);
+        assert_eq!(list.servers(), []);
     }
 
     #[test]
     fn a_failed_server_goes_to_the_back_once() {
-        let (mut routing, _) = knowing("abc", 1);
-        let before = names(routing.servers());
+        let (mut list, _) = knowing("abc", 1);
+        let before = names(list.servers());
         // Two calls failed with the same server.
-        routing.failed(&before[..1]);
-        routing.failed(&before[..1]);
-        assert_eq!(names(routing.servers()), format!("{}{}", &before[1..], &before[..1]));
-        routing.failed("unknown");
-        let (mut routing, _) = knowing("a", 1);
-        routing.failed("a");
-        assert_eq!(names(routing.servers()), "a");
+        let first = list.servers()[0].address;
+        list.failed(first);
+        list.failed(first);
+        assert_eq!(names(list.servers()), format!("{}{}", &before[1..], &before[..1]));
+    }
+
+    #[test]
+    fn news_from_gossip_outdate_a_probe() {
+        let after = |contact, (was_alive, is_alive)| {
+            let (mut list, mut rng) = knowing("", 1);
+            let server = servers("a").remove(0);
+            list.follow(vec![KnownServer { is_alive: was_alive, ..server.clone() }], &mut rng);
+            list.set_contact(server.address, contact);
+            list.follow(vec![KnownServer { is_alive, ..server }], &mut rng);
+            list.servers()[0].contact
+        };
+        assert_eq!(after(Contact::Responds, (false, false)), Contact::Responds);
+        assert_eq!(after(Contact::Responds, (true, false)), Contact::Unknown);
+        assert_eq!(after(Contact::Silent, (true, false)), Contact::Silent);
+        assert_eq!(after(Contact::Silent, (false, true)), Contact::Unknown);
     }
 
     #[test]
     fn a_new_order_starts_with_the_responding_server() {
-        let (mut routing, mut rng) = knowing("abcde", 1);
-        let before = names(routing.servers());
-        let order = routing.propose(Instant::now(), 5, &mut rng);
-        assert_eq!(names(routing.servers()), before, "nothing moves before a peer has answered");
+        let (mut list, mut rng) = knowing("abcde", 1);
+        let before = names(list.servers());
+        let order = list.propose(Instant::now(), 5, &mut rng);
+        assert_eq!(names(list.servers()), before, "nothing moves before a peer has answered");
         let proposed = names(&order);
         assert_ne!(proposed, before);
         // Meanwhile, one of the proposed servers is removed and another is added.
         let gone = &proposed[4..];
-        routing.follow(servers(&"abcdef".replace(gone, "")), &mut rng);
-        assert!(routing.settle(order, 2));
-        assert_eq!(names(routing.servers()), format!("{}{}f", &proposed[2..4], &proposed[..2]));
+        list.follow(servers(&"abcdef".replace(gone, "")), &mut rng);
+        assert!(list.settle(order, 2));
+        assert_eq!(names(list.servers()), format!("{}{}f", &proposed[2..4], &proposed[..2]));
     }
 
     #[test]
     fn a_new_order_whose_first_is_gone_is_not_taken() {
-        let (mut routing, mut rng) = knowing("abc", 1);
-        let order = routing.propose(Instant::now(), 3, &mut rng);
+        let (mut list, mut rng) = knowing("abc", 1);
+        let order = list.propose(Instant::now(), 3, &mut rng);
         let left = "abc".replace(&order[0].name, "");
-        routing.follow(servers(&left), &mut rng);
-        let before = names(routing.servers());
-        assert!(!routing.settle(order.clone(), 0));
-        assert!(!routing.settle(order, 3), "no peer has answered");
-        assert_eq!(names(routing.servers()), before);
+        list.follow(servers(&left), &mut rng);
+        let before = names(list.servers());
+        assert!(!list.settle(order.clone(), 0));
+        assert!(!list.settle(order, 3), "no peer has answered");
+        assert_eq!(names(list.servers()), before);
     }
 
     #[test]
@@ -228,9 +236,9 @@ mod tests {
         let now = Instant::now();
         let check = |known: &str, nodes: usize, least: u64, most: u64| {
             for seed in 0..50 {
-                let (mut routing, mut rng) = knowing(known, seed);
-                routing.propose(now, nodes, &mut rng);
-                let pause = routing.rebalance_at() - now;
+                let (mut list, mut rng) = knowing(known, seed);
+                list.propose(now, nodes, &mut rng);
+                let pause = list.rebalance_at() - now;
                 let range = Duration::from_secs(least)..=Duration::from_secs(most);
                 assert!(range.contains(&pause), "{known} {nodes}: {pause:?}");
             }

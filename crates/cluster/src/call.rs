@@ -1,0 +1,231 @@
+//! The one loop that every request goes through: rate limits, the owning datacenter, the token, then attempts until
+//! the router gives up.
+//!
+//! Invariants: a server executes a request only with permissions that it has resolved itself. An attempt at another
+//! server ends when the router considers that server lost.
+//!
+//! Not here: the decisions (`route.rs`), and the feature level, which `Server::write` checks for every command.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use acl::Authorizer;
+use metrics::counter;
+use server::ReadMode;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use crate::handle::{Caller, Role};
+use crate::route::{Patience, Plan, Router, Step, Target, View, blames_server};
+use crate::rpc::RpcClient;
+use crate::{Cluster, Error, LocalServer, MethodSpec, Servers};
+
+/// Counts this agent's requests to servers, including the server in this process.
+pub(crate) static REQUESTS: LazyLock<metrics::Counter> = LazyLock::new(|| counter!("consul.client.rpc"));
+
+/// A request, as far as its route is concerned.
+#[derive(Clone, Copy)]
+pub(crate) struct Request<'a> {
+    pub spec: &'static MethodSpec,
+    pub may: &'a Arc<dyn Authorizer>,
+    pub mode: ReadMode,
+    /// How long it may block.
+    pub blocks: Duration,
+}
+
+impl<'a> Request<'a> {
+    pub(crate) fn new(spec: &'static MethodSpec, may: &'a Arc<dyn Authorizer>) -> Self {
+        Request { spec, may, mode: ReadMode::Default, blocks: Duration::ZERO }
+    }
+}
+
+/// Where to make one attempt.
+pub(crate) enum Attempt<'a> {
+    /// On the server in this process, with these permissions.
+    Here(&'a LocalServer, Arc<dyn Authorizer>),
+    There(Box<Remote>),
+}
+
+/// Another server, and the token to send to it.
+pub(crate) struct Remote {
+    pub client: RpcClient,
+    pub address: SocketAddr,
+    pub may: Arc<dyn Authorizer>,
+}
+
+impl Attempt<'_> {
+    /// For methods that an agent sends only if it cannot answer them itself.
+    pub(crate) fn remote(self) -> Result<Box<Remote>, Error> {
+        match self {
+            Attempt::There(remote) => Ok(remote),
+            Attempt::Here(..) => Err(Error::other("this request must be sent to another server")),
+        }
+    }
+}
+
+/// The servers that a call chooses from.
+enum Path<'a> {
+    Server(&'a LocalServer),
+    Client(&'a Servers),
+    Datacenter(Arc<crate::servers::Datacenter>),
+}
+
+impl Cluster {
+    /// Counts a request against the rate limits that apply to its caller, or refuses it. A stream calls this once.
+    pub fn admit(&self, spec: &'static MethodSpec) -> Result<(), Error> {
+        match self.caller {
+            Caller::Task => return Ok(()),
+            Caller::Peer => {}
+            Caller::Agent => {
+                self.client.limiter.admit()?;
+                REQUESTS.increment(1);
+            }
+        }
+        self.own_server().map_or(Ok(()), |server| server.admit(spec))
+    }
+
+    /// Makes attempts until one succeeds or the router gives up.
+    pub(crate) async fn call<'a, T, F>(
+        &'a self,
+        request: Request<'_>,
+        attempt: impl FnMut(Attempt<'a>) -> F,
+    ) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        self.admit(request.spec)?;
+        self.call_admitted(request, attempt).await
+    }
+
+    /// Like `call`, for a request that [`Cluster::admit`] has counted.
+    pub(crate) async fn call_admitted<'a, T, F>(
+        &'a self,
+        request: Request<'_>,
+        mut attempt: impl FnMut(Attempt<'a>) -> F,
+    ) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let (path, may) = self.path(request)?;
+        let (mut router, began) = (Router::new(self.plan(request)), Instant::now());
+        loop {
+            let (target, result) = match (path.view(|view| router.next(view, began.elapsed(), rand::random)), &path) {
+                (Step::Try(Target::Here), Path::Server(server)) => {
+                    let may = server.decide(&may).await?;
+                    (Target::Here, attempt(Attempt::Here(server, may)).await)
+                }
+                (Step::Try(Target::Here), _) => unreachable!("only the view of a server has a local target"),
+                (Step::Try(Target::There(address)), _) => {
+                    let remote = Remote { client: path.client(self).clone(), address, may: Arc::clone(&may) };
+                    // Boxed, so that local queries do not keep room for it while they are parked.
+                    let sending = Box::pin(path.send(&router, address, attempt(Attempt::There(Box::new(remote)))));
+                    (Target::There(address), sending.await)
+                }
+                (Step::Wait(pause), _) => {
+                    Box::pin(sleep(pause)).await;
+                    continue;
+                }
+                (Step::Fail(error), _) => {
+                    if matches!(path, Path::Client(_)) {
+                        counter!("consul.client.rpc.failed").increment(1);
+                    }
+                    return Err(error);
+                }
+            };
+            match result {
+                Ok(answer) => return Ok(answer),
+                Err(error) => router.failed(target, error, began.elapsed()),
+            }
+        }
+    }
+
+    fn plan(&self, Request { spec, mode, blocks, .. }: Request<'_>) -> Plan {
+        let patience = match self.caller {
+            _ if self.is_prompt => Patience::None,
+            Caller::Peer => Patience::Forwarded,
+            Caller::Agent | Caller::Task => Patience::Full,
+        };
+        let (needs_leader, is_repeatable) = (spec.needs_leader(mode), spec.is_repeatable);
+        Plan { needs_leader, is_repeatable, hold: self.client.hold, blocks, patience }
+    }
+
+    /// The servers for this request, and the token that they get.
+    fn path(&self, request: Request<'_>) -> Result<(Path<'_>, Arc<dyn Authorizer>), Error> {
+        let may = Arc::clone(request.may);
+        let (server, datacenter, may) = match &self.role {
+            Role::Client { servers, .. } => return Ok((Path::Client(servers), may)),
+            Role::Server(server) => match server.owner_of(request.spec) {
+                None => return Ok((Path::Server(server), may)),
+                Some(primary) => (server, primary, server.forwarded(may.secret())),
+            },
+            Role::OtherDatacenter(server) => (server, self.datacenter(), may),
+        };
+        Ok((Path::Datacenter(server.datacenters().get(datacenter).ok_or(Error::NoPath)?), may))
+    }
+}
+
+impl Path<'_> {
+    fn view<T>(&self, look: impl FnOnce(View<'_>) -> T) -> T {
+        match self {
+            Path::Server(server) => look(server.view()),
+            Path::Client(servers) => servers.with(|servers| look(View::Client(servers))),
+            Path::Datacenter(datacenter) => datacenter.servers.with(|servers| look(View::Datacenter(servers))),
+        }
+    }
+
+    fn client<'a>(&'a self, cluster: &'a Cluster) -> &'a RpcClient {
+        match self {
+            Path::Server(_) | Path::Client(_) => &cluster.client,
+            Path::Datacenter(datacenter) => &datacenter.client,
+        }
+    }
+
+    /// Runs an attempt at another server, and reports a failure to that server's list.
+    async fn send<T>(
+        &self,
+        router: &Router,
+        address: SocketAddr,
+        attempt: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        if let Path::Datacenter(datacenter) = self {
+            counter!("consul.rpc.cross-dc", "datacenter" => datacenter.client.datacenter.to_string()).increment(1);
+        }
+        let result = tokio::select! {
+            biased;
+            result = attempt => result,
+            () = self.lost(router, address) => Err(Error::abandoned()),
+        };
+        match (self, result.as_ref().err().filter(|error| blames_server(error))) {
+            (Path::Client(servers), Some(_)) => servers.failed(address),
+            (Path::Datacenter(datacenter), Some(error)) => datacenter.failed(address, error),
+            _ => {}
+        }
+        result
+    }
+
+    /// Returns when the attempt at this server is to be abandoned.
+    async fn lost(&self, router: &Router, address: SocketAddr) {
+        let is_lost = || self.view(|view| router.is_lost(view, address));
+        match self {
+            Path::Server(server) => lasts(server.position(), is_lost, router.grace()).await,
+            Path::Client(servers) => lasts(servers.changes(), is_lost, router.grace()).await,
+            Path::Datacenter(datacenter) => tokio::select! {
+                () = lasts(datacenter.servers.changes(), is_lost, router.grace()) => {}
+                never = Box::pin(datacenter.probe_while_waiting()) => match never {},
+            },
+        }
+    }
+}
+
+/// Returns when a condition is true, and still is after `grace`. It is checked after each of the `changes`.
+async fn lasts<T>(mut changes: watch::Receiver<T>, condition: impl Fn() -> bool, grace: Duration) {
+    loop {
+        if condition() && !grace.is_zero() {
+            Box::pin(sleep(grace)).await;
+        }
+        if condition() || changes.changed().await.is_err() {
+            return;
+        }
+    }
+}

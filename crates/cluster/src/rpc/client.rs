@@ -1,0 +1,133 @@
+//! The RPC client: encodes one attempt of a request, and sends it to one server.
+//!
+//! Not here: choosing the server and retrying (`call.rs`).
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::TryFutureExt;
+use futures_util::future::BoxFuture;
+use net::rpc::Pool;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use server::{AnyAnswer, QueryResult, ReadMode, ReadOptions};
+use state::session::Session;
+use state::{Command, Outcome};
+use wire::msgpack;
+use wire::rpc::Empty;
+
+use super::envelope::{AnyRpcQuery, Options, pack_query};
+use super::{Fields, RENEW, commands};
+use crate::call::Remote;
+use crate::limits::CallLimiter;
+use crate::versions::ServerVersions;
+use crate::{Error, MethodSpec};
+
+/// Calls remote servers over a connection pool.
+#[derive(Clone)]
+pub struct RpcClient {
+    pub(crate) pool: Pool,
+    pub(crate) datacenter: Arc<str>,
+    /// `rpc_hold_timeout`.
+    pub(crate) hold: Duration,
+    pub(crate) limiter: Arc<CallLimiter>,
+    pub(crate) versions: Arc<ServerVersions>,
+}
+
+impl RpcClient {
+    /// `hold` is `rpc_hold_timeout`.
+    #[must_use]
+    pub fn new(pool: Pool, datacenter: &str, hold: Duration) -> Self {
+        RpcClient { pool, datacenter: datacenter.into(), hold, limiter: Arc::default(), versions: Arc::default() }
+    }
+
+    /// A client with its own connections to the servers of another datacenter.
+    pub(crate) fn of_datacenter(&self, datacenter: &str) -> RpcClient {
+        RpcClient { pool: self.pool.of_datacenter(datacenter), datacenter: datacenter.into(), ..self.clone() }
+    }
+
+    /// How long a call that does not block may take.
+    pub(crate) fn timeout(&self) -> Duration {
+        self.limiter.limits().timeout
+    }
+
+    /// Calls a method without arguments. `None` if the server does not answer in time.
+    pub(crate) async fn probe(&self, server: SocketAddr, spec: &MethodSpec, timeout: Duration) -> Option<Bytes> {
+        self.pool.call(server, spec.name, msgpack::to_vec(&Empty {}).ok()?, timeout).await.ok()
+    }
+
+    /// Fails if this command would be refused because of the server's version.
+    pub(crate) fn require_support_for(&self, server: SocketAddr, command: &Command) -> Result<(), Error> {
+        let args = commands::pack(command).map_err(Error::other)?;
+        self.versions.require_support(server, commands::spec_of(command).map_or("", |spec| spec.name), &args)
+    }
+}
+
+impl Remote {
+    /// Calls a method with arguments that are encoded already.
+    ///
+    /// Boxed, so that callers which usually stay local do not keep room for it.
+    pub(crate) fn send(
+        &self,
+        spec: &MethodSpec,
+        args: Vec<u8>,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Result<Bytes, Error>> {
+        if let Err(error) = self.client.versions.require_support(self.address, spec.name, &args) {
+            return Box::pin(std::future::ready(Err(error)));
+        }
+        Box::pin(self.client.pool.call(self.address, spec.name, args, timeout).map_err(Error::from))
+    }
+
+    /// Adds the datacenter and the token to the arguments, and sends them.
+    async fn send_with_token(&self, spec: &MethodSpec, args: Result<Vec<u8>, msgpack::Error>) -> Result<Bytes, Error> {
+        let args = args.and_then(|args| commands::with_token(args, &self.client.datacenter, self.may.secret()));
+        self.send(spec, args.map_err(Error::other)?, self.client.timeout()).await
+    }
+
+    pub(crate) async fn ask<A: Serialize, R: DeserializeOwned>(&self, spec: &MethodSpec, args: &A) -> Result<R, Error> {
+        msgpack::from_slice(&self.send_with_token(spec, msgpack::to_vec(args)).await?).map_err(|error| unfit(&error))
+    }
+
+    /// Runs a query and returns the encoded response; see [`unpack`].
+    pub(crate) async fn read(&self, query: &dyn AnyRpcQuery, options: &ReadOptions) -> Result<Bytes, Error> {
+        let args = pack_query(query, Options::of(&self.client.datacenter, options, &*self.may));
+        // The server adds up to 1/16 of the wait as jitter.
+        let blocks = options.blocks() + options.blocks() / 16;
+        self.send(query.spec(), args.map_err(Error::other)?, blocks + self.client.timeout()).await
+    }
+
+    pub(crate) async fn write(&self, spec: &MethodSpec, command: &Command) -> Result<Outcome, Error> {
+        let body = self.send_with_token(spec, commands::pack(command)).await?;
+        commands::unpack_outcome(command, &body).map_err(|error| unfit(&error))
+    }
+
+    /// Resets the expiry of a session; `None` when it does not exist.
+    pub(crate) async fn renew(&self, id: &str) -> Result<Option<Arc<Session>>, Error> {
+        let renewal = Renewal { session_id: id.to_owned(), session: id.to_owned() };
+        let fields: Fields = self.ask(&RENEW, &renewal).await?;
+        let sessions: Vec<Arc<Session>> = fields.get("Sessions").map_err(|error| unfit(&error))?;
+        Ok(sessions.into_iter().next())
+    }
+}
+
+/// Decodes the response to a query that was read in this mode.
+pub(crate) fn unpack(query: &dyn AnyRpcQuery, body: &[u8], mode: ReadMode) -> Result<QueryResult<AnyAnswer>, Error> {
+    query.decode_result(body, mode).map_err(|error| unfit(&error))
+}
+
+/// `structs.SessionSpecificRequest`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct Renewal {
+    #[serde(rename = "SessionID")]
+    pub session_id: String,
+    /// The field name used by agents before 1.7.
+    pub session: String,
+}
+
+pub(crate) fn unfit(error: &msgpack::Error) -> Error {
+    Error::Other(format!("failed to decode the response: {error}"))
+}
