@@ -59,6 +59,10 @@ impl Drop for ReplicaLoop {
             );
         }
         self.stand_down();
+        // These writes are in the log, so another leader may still commit them. They must not be sent again.
+        for (_, answer) in self.writers.drain() {
+            let _ = answer.send(Err(Error::LeadershipLost));
+        }
     }
 }
 

@@ -19,7 +19,7 @@ async fn a_server_whose_raft_thread_panicked_does_not_claim_to_lead() {
     put(&server, "a", b"1").await.unwrap();
     assert!(server.is_leader());
     store.panics.store(true, Ordering::Relaxed);
-    assert_eq!(put(&server, "a", b"2").await, Err(Error::NoLeader));
+    assert_eq!(put(&server, "a", b"2").await, Err(Error::LeadershipLost), "the write may have been stored");
     // The response may arrive a moment before the thread has ended.
     let thread = server.shared.thread.lock().take().unwrap();
     assert!(thread.join().is_err());
