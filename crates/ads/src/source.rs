@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use acl::{Authorizer, Secret};
 use agent::{Agent, LeafRequest, Watched};
+use cluster::follow::{Failure, Follow};
 use cluster::rpc::RpcQuery;
-use cluster::{Cluster, Error};
+use cluster::{Backoff, Cluster, Error};
 use futures_util::future::BoxFuture;
 use server::{ReadMode, ReadOptions};
 use state::Index;
@@ -32,8 +33,7 @@ const WAIT: Duration = Duration::from_secs(60);
 const STALE_MAX: Duration = Duration::from_secs(10);
 /// The interval for inputs without blocking queries.
 const POLL: Duration = Duration::from_secs(5);
-/// The pause after a failure. It doubles up to `POLL`.
-const RETRY_MIN: Duration = Duration::from_millis(100);
+const BACKOFF: Backoff = Backoff { min: Duration::from_millis(100), max: POLL };
 
 /// Runs until it is dropped.
 type Following<'a> = BoxFuture<'a, Infallible>;
@@ -104,11 +104,11 @@ impl Source {
             }
             Input::Services => self
                 .block(CatalogServiceList(NodesQuery::default()), |names| Content::Names(names.into_iter().collect())),
-            Input::PreparedQuery { name, .. } => self.repeat(move |_| self.execute(name.clone())),
-            Input::Datacenters => self.repeat(|_| async {
+            Input::PreparedQuery { name, .. } => self.repeat(POLL, move |_| self.execute(name.clone())),
+            Input::Datacenters => self.repeat(POLL, |_| async {
                 let mut names = self.agent.datacenters().await?;
                 names.sort();
-                Ok((Content::Names(names), None))
+                Ok((Index(0), Content::Names(names)))
             }),
         }
     }
@@ -129,19 +129,22 @@ impl Source {
     }
 
     fn block<Q: RpcQuery>(&self, query: Q, content: fn(Q::Answer) -> Content) -> Following<'_> {
-        self.repeat(move |index| {
+        self.repeat(Duration::ZERO, move |index| {
             let query = query.clone();
             let mut options = ReadOptions::blocking(index, Some(WAIT), ReadMode::Stale, &mut rand::rng());
-            options.max_stale = (!index.is_zero()).then_some(STALE_MAX);
+            options.max_stale = matches!(*self.reading.borrow(), Reading::Known(_)).then_some(STALE_MAX);
             async move {
                 let (cluster, may) = self.cluster().await?;
-                let found = cluster.read(&query, &options, &may).await?;
-                Ok((content(found.answer), Some(found.meta.index.max(Index(1)))))
+                match (cluster.read(&query, &options, &may).await, &self.input) {
+                    // Servers that do not know a kind have no such entry.
+                    (Err(Error::Unsupported(_)), Input::Entry { .. }) => Ok((Index(0), Content::Entry(None))),
+                    (found, _) => found.map(|found| (found.meta.index, content(found.answer))),
+                }
             }
         })
     }
 
-    async fn execute(&self, name: String) -> Result<(Content, Option<Index>), Error> {
+    async fn execute(&self, name: String) -> Result<(Index, Content), Error> {
         let mut query =
             PreparedQueryExecute { query_id_or_name: name, connect: true, ..PreparedQueryExecute::default() };
         query.agent.node.clone_from(&self.agent.settings().node_name);
@@ -153,39 +156,20 @@ impl Source {
         };
         // Results are shuffled.
         rows.sort_by(|one, other| (&one.node.node, &one.service.id).cmp(&(&other.node.node, &other.service.id)));
-        Ok((Content::Instances(rows), None))
+        Ok((Index(0), Content::Instances(rows)))
     }
 
-    /// Calls `read` again and again, with the index that it returned last. Without an index, it is polled.
-    fn repeat<'a, F>(&'a self, read: impl Fn(Index) -> F + Send + 'a) -> Following<'a>
+    /// Calls `read` again and again, with the index that it returned last, and with this pause between results.
+    fn repeat<'a, F>(&'a self, pause: Duration, read: impl Fn(Index) -> F + Send + Sync + 'a) -> Following<'a>
     where
-        F: Future<Output = Result<(Content, Option<Index>), Error>> + Send,
+        F: Future<Output = Result<(Index, Content), Error>> + Send,
     {
         Box::pin(async move {
-            let (mut index, mut retry) = (Index(0), RETRY_MIN);
+            let mut follow = Follow::new(BACKOFF).pausing(pause);
             loop {
-                let found = match (read(index).await, &self.input) {
-                    // Servers that do not know a kind have no such entry.
-                    (Err(Error::Unsupported(_)), Input::Entry { .. }) => Ok((Content::Entry(None), None)),
-                    (found, _) => found,
-                };
-                match found {
-                    Ok((content, next)) => {
-                        self.publish(Reading::Known(Arc::new(content)));
-                        retry = RETRY_MIN;
-                        match next {
-                            Some(next) => index = next,
-                            None => tokio::time::sleep(POLL).await,
-                        }
-                    }
-                    Err(error) => {
-                        self.fail(&error, retry == RETRY_MIN);
-                        if error.lacks_permission() {
-                            index = Index(0);
-                        }
-                        tokio::time::sleep(retry.mul_f64(rand::random_range(0.5..1.0))).await;
-                        retry = POLL.min(retry * 2);
-                    }
+                match follow.next(&read).await {
+                    Ok(content) => self.publish(Reading::Known(Arc::new(content))),
+                    Err(Failure { error, count, .. }) => self.fail(&error, count == 1),
                 }
             }
         })

@@ -7,7 +7,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::Error;
+use cluster::follow::Follow;
+use cluster::{Backoff, Error};
 use server::{ReadMode, ReadOptions};
 use state::Index;
 use state::catalog::NodeService;
@@ -15,13 +16,14 @@ use state::config_entry::{ConfigEntryListAll, ConfigEntryResolveServiceConfig, i
 
 use crate::Agent;
 
-/// The pause after a failure.
+/// The pause after a failure to complete a proxy.
 const RETRY: Duration = Duration::from_secs(5);
+const BACKOFF: Backoff = Backoff::millis(1000, 5000);
 
 /// Runs until the agent stops.
 pub(crate) async fn run(agent: Agent) {
     let mut versions = agent.versions();
-    let mut index = Index(0);
+    let mut follow = Follow::new(BACKOFF);
     tokio::select! {
         () = agent.cluster().any_server() => {}
         () = agent.stopped() => return,
@@ -41,10 +43,7 @@ pub(crate) async fn run(agent: Agent) {
         }
         tokio::select! {
             changed = versions.changed() => if changed.is_err() { return },
-            at = next_change(&agent, index), if !written.is_empty() && done.is_ok() => match at {
-                Ok(at) => index = at,
-                Err(_) => tokio::time::sleep(RETRY).await,
-            },
+            _ = follow.next(|index| next_change(&agent, index)), if !written.is_empty() && done.is_ok() => {}
             () = tokio::time::sleep(RETRY), if done.is_err() => {}
             () = agent.stopped() => return,
         }
@@ -68,9 +67,9 @@ async fn complete(agent: &Agent, service: &Arc<NodeService>, token: &str) -> Res
 }
 
 /// Returns when the central defaults have changed since `index`.
-async fn next_change(agent: &Agent, index: Index) -> Result<Index, Error> {
+async fn next_change(agent: &Agent, index: Index) -> Result<(Index, ()), Error> {
     let may = agent.acting()?;
     let options = ReadOptions::blocking(index, None, ReadMode::Stale, &mut rand::rng());
     let kinds = vec!["proxy-defaults".to_owned(), "service-defaults".to_owned()];
-    Ok(agent.cluster().read(&ConfigEntryListAll { kinds }, &options, &may).await?.meta.index)
+    Ok((agent.cluster().read(&ConfigEntryListAll { kinds }, &options, &may).await?.meta.index, ()))
 }

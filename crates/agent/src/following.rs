@@ -14,16 +14,8 @@ const TOKEN_REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 impl Agent {
     /// Runs until the agent stops.
     pub async fn run_server_tasks(self, server: LocalServer) {
-        let leading = async {
-            tokio::join!(
-                server.clone().replicate(),
-                server.clone().mirror_keys(),
-                server.clone().maintain_ca(),
-                server.clone().compare_states()
-            )
-        };
         tokio::select! {
-            _ = leading => {}
+            () = server.clone().run_leader_tasks() => {}
             () = self.keep_own_tokens_known(&server), if server.remote_primary().is_some() => {}
             () = self.stopped() => {}
         }

@@ -55,19 +55,8 @@ struct Round {
 }
 
 impl LocalServer {
-    /// Compares the states whenever this server leads. Run it in a task that can be stopped.
-    pub async fn compare_states(self) {
-        let mut position = self.position();
-        while position.wait_for(|position| position.leads).await.is_ok() {
-            tokio::select! {
-                () = Box::pin(self.compare_repeatedly()) => {}
-                _ = position.wait_for(|position| !position.leads) => {}
-            }
-            self.report_comparison(BTreeMap::new());
-        }
-    }
-
-    async fn compare_repeatedly(&self) {
+    /// Runs until it is stopped.
+    pub(crate) async fn compare_states(self) {
         let mut last = Round::default();
         loop {
             tokio::time::sleep(INTERVAL.max(last.hashing_took * PAUSE_FACTOR)).await;

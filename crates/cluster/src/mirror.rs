@@ -20,16 +20,14 @@ use tokio::time::Instant;
 use wire::duration::GoDuration;
 
 use crate::endpoint::Endpoint;
-use crate::{Error, LocalServer, MethodSpec};
+use crate::follow::{Failure, Follow};
+use crate::{Backoff, Error, LocalServer, MethodSpec};
 
 /// The wait time of the blocking query.
 const WAIT: Duration = Duration::from_secs(60);
 /// A delay that batches changes made in quick succession.
 const PAUSE: Duration = Duration::from_millis(100);
-/// The initial retry delay, doubled after each failure.
-const RETRY_MIN: Duration = Duration::from_secs(1);
-/// The maximum retry delay.
-const RETRY_MAX: Duration = Duration::from_secs(30);
+const BACKOFF: Backoff = Backoff::millis(1000, 30_000);
 /// The maximum number of keys per log entry.
 const BATCH: usize = 64;
 
@@ -71,9 +69,19 @@ struct Progress {
     error: String,
 }
 
+impl Progress {
+    fn now(index: Index, keys: usize) -> Self {
+        Progress { index, keys, at: Instant::now(), error: String::new() }
+    }
+}
+
 impl Mirrors {
     pub(crate) fn new(mirrors: Vec<Mirror>) -> Self {
         Mirrors { mirrors, progress: Mutex::default() }
+    }
+
+    pub(crate) fn forget_progress(&self) {
+        self.progress.lock().clear();
     }
 
     /// Rejects writes to mirrored keys.
@@ -113,80 +121,45 @@ impl Mirrors {
 }
 
 impl LocalServer {
-    /// Mirrors keys whenever this server is the leader. Runs until the server stops.
-    pub async fn mirror_keys(self) {
-        let count = self.parts.mirrors.mirrors.len();
-        if count == 0 {
-            return;
-        }
-        let mut position = self.position();
-        loop {
-            if position.borrow_and_update().leads {
-                tokio::select! {
-                    _ = futures_util::future::join_all((0..count).map(|at| self.keep_mirrored(at))) => {}
-                    changed = position.wait_for(|position| !position.leads) => if changed.is_err() { return },
-                }
-            }
-            self.parts.mirrors.progress.lock().clear();
-            if position.changed().await.is_err() {
-                return;
-            }
-        }
+    /// Mirrors keys until it is stopped.
+    pub(crate) async fn mirror_keys(self) {
+        futures_util::future::join_all((0..self.parts.mirrors.mirrors.len()).map(|at| self.keep_mirrored(at))).await;
     }
 
     async fn keep_mirrored(&self, at: usize) {
         let mirror = &self.parts.mirrors.mirrors[at];
         let fact = format!("kv-mirror/{}/{}", mirror.datacenter, mirror.prefix);
         let known = self.state().system_metadata(&fact).and_then(|index| index.parse().ok());
-        let (mut known, mut pause) = (Index(known.unwrap_or(0)), RETRY_MIN);
+        let known = Index(known.unwrap_or(0));
+        let mut follow = Follow::new(BACKOFF).pausing(PAUSE).after(known);
         loop {
-            let result = self.mirror_once(mirror, &fact, known).await;
-            let wait = self.note_progress(at, mirror, result, &mut known, &mut pause);
-            tokio::time::sleep(wait).await;
+            let result = follow.next(|known| self.mirror_once(mirror, &fact, known)).await;
+            self.note_progress(at, mirror, result, known);
         }
     }
 
-    /// Records the result of a round and returns the delay before the next one.
-    fn note_progress(
-        &self,
-        at: usize,
-        mirror: &Mirror,
-        result: Result<(Index, usize), Error>,
-        known: &mut Index,
-        pause: &mut Duration,
-    ) -> Duration {
+    /// Records the result of a round. `first` is the index at which this leader has begun.
+    fn note_progress(&self, at: usize, mirror: &Mirror, result: Result<Progress, Failure>, first: Index) {
         let mut progress = self.parts.mirrors.progress.lock();
-        let begun = || Progress { index: *known, keys: 0, at: Instant::now(), error: String::new() };
-        let entry = progress.entry(at).or_insert_with(begun);
-        let wait = match result {
-            Ok((index, keys)) => {
-                *entry = Progress { index, keys, at: Instant::now(), error: String::new() };
-                // The index went backwards, so the source state was replaced. Start over.
-                *known = if index < *known { Index(0) } else { index };
-                *pause = RETRY_MIN;
-                PAUSE
-            }
-            Err(error) => {
-                let error = error.to_string();
-                if entry.error != error {
+        let entry = progress.entry(at).or_insert_with(|| Progress::now(first, 0));
+        match result {
+            Ok(reached) => *entry = reached,
+            Err(Failure { error, is_new, .. }) => {
+                if is_new {
                     tracing::warn!(
-                        target: "agent.server.kv", datacenter = mirror.datacenter, prefix = mirror.prefix, error,
+                        target: "agent.server.kv", datacenter = mirror.datacenter, prefix = mirror.prefix, %error,
                         "failed to mirror keys"
                     );
                 }
-                entry.error = error;
-                *known = Index(0);
-                let next = (*pause * 2).min(RETRY_MAX);
-                std::mem::replace(pause, next)
+                entry.error = error.to_string();
             }
-        };
+        }
         gauge!("consul.kv.mirror.lag", "datacenter" => mirror.datacenter.clone(), "prefix" => mirror.prefix.clone())
             .set(entry.at.elapsed().as_secs_f64());
-        wait
     }
 
-    /// Waits for an index above `known`, then syncs the local keys. The result includes the number of keys.
-    async fn mirror_once(&self, mirror: &Mirror, fact: &str, known: Index) -> Result<(Index, usize), Error> {
+    /// Waits for an index above `known`, then syncs the local keys.
+    async fn mirror_once(&self, mirror: &Mirror, fact: &str, known: Index) -> Result<(Index, Progress), Error> {
         let query = &KvList(KeyQuery { key: mirror.prefix.as_bytes().to_vec().into() });
         let options = &ReadOptions::blocking(known, Some(WAIT), ReadMode::Default, &mut rand::rng());
         let refusal = "the token of the mirror may not read all keys";
@@ -211,7 +184,7 @@ impl LocalServer {
             let reached = SystemMetadataRequest::set(fact, index.0.to_string());
             self.parts.server.write(Command::SystemMetadata(reached), &AllowAll).await?;
         }
-        Ok((index, there.answer.len()))
+        Ok((index, Progress::now(index, there.answer.len())))
     }
 }
 

@@ -117,6 +117,8 @@ pub struct Config {
 pub struct ClusterView {
     /// Whether this server is the leader and has applied all previously committed entries.
     pub leads: bool,
+    /// The term in which this server leads; zero if it does not.
+    pub led_term: u64,
     pub leader: Option<Peer>,
     /// The servers in the cluster; empty until this server joins one.
     pub configuration: Configuration,

@@ -336,7 +336,7 @@ impl ReplicaLoop {
     fn stand_down(&self) {
         self.shared.leads.store(false, Ordering::Release);
         self.shared.position.send_modify(|known| {
-            *known = Arc::new(ClusterView { leads: false, leader: None, ..ClusterView::clone(known) });
+            *known = Arc::new(ClusterView { leads: false, led_term: 0, leader: None, ..ClusterView::clone(known) });
         });
         let stats = Stats { is_leader: false, role: Role::Follower, ..Stats::clone(&self.shared.stats.load()) };
         self.shared.stats.store(Arc::new(stats));
@@ -472,6 +472,7 @@ impl ReplicaLoop {
 pub(crate) fn position(replica: &Replica) -> ClusterView {
     ClusterView {
         leads: replica.is_leader(),
+        led_term: if replica.is_leader() { replica.stats().term } else { 0 },
         leader: replica.leader().cloned(),
         configuration: replica.configuration().clone(),
     }

@@ -73,7 +73,7 @@ impl Renewal {
                         publish(&self.slot.latest, Err(error));
                     }
                     tokio::select! {
-                        () = tokio::time::sleep(schedule::retry(failures, rand::random())) => {}
+                        () = tokio::time::sleep(schedule::RETRY.pause(failures, rand::random())) => {}
                         () = self.slot.latest.closed(), if self.leaf().is_none() => {}
                     }
                 }

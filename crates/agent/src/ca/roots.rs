@@ -3,21 +3,18 @@
 //! Invariants: the last known roots stay available while no server can be reached.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use cluster::Cluster;
-use server::QueryResult;
-use state::Index;
+use cluster::follow::{Failure, Follow};
+use cluster::{Backoff, Cluster};
+use futures_util::TryFutureExt as _;
 use state::ca::Roots;
 use tokio::sync::watch;
 
-use super::{Latest, Watched, publish, schedule};
+use super::{Latest, Watched, publish};
 use crate::Agent;
 
-/// A server that answers blocking queries at once must not make this agent spin.
-const UNCHANGED_PAUSE: Duration = Duration::from_millis(100);
 /// Keeps retries frequent: a restarted server refuses enrolled agents until it has the roots.
-const FAILURES_MAX: u32 = 3;
+const BACKOFF: Backoff = Backoff::millis(250, 2000);
 
 impl Agent {
     /// The roots of this datacenter.
@@ -40,23 +37,16 @@ impl Agent {
 }
 
 async fn follow(cluster: &Cluster, sender: &watch::Sender<Latest<Roots>>) {
-    let (mut known, mut failures) = (Index(0), 0);
+    let mut follow = Follow::new(BACKOFF);
     loop {
-        match cluster.roots(known).await {
-            Ok(QueryResult { answer, meta }) => {
-                publish(sender, Ok(Arc::new(answer)));
-                if meta.index == known {
-                    tokio::time::sleep(UNCHANGED_PAUSE).await;
-                }
-                (known, failures) = (meta.index, 0);
-            }
-            Err(error) => {
+        let read = |known| cluster.roots(known).map_ok(|roots| (roots.meta.index, roots.answer));
+        match follow.next(read).await {
+            Ok(roots) => publish(sender, Ok(Arc::new(roots))),
+            Err(Failure { error, .. }) => {
                 tracing::debug!(target: "agent.leaf-certs", %error, "failed to read the CA roots");
                 if !matches!(*sender.borrow(), Some(Ok(_))) {
                     publish(sender, Err(error));
                 }
-                (known, failures) = (Index(0), FAILURES_MAX.min(failures + 1));
-                tokio::time::sleep(schedule::retry(failures, rand::random())).await;
                 cluster.any_server().await;
             }
         }

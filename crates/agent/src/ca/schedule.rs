@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use cluster::Backoff;
 use wire::time::GoTime;
 
 /// Even certificates that are about to expire with their issuer are not renewed more often than this.
 const RENEWAL_MIN: Duration = Duration::from_secs(1);
-const RETRY_MIN: Duration = Duration::from_millis(250);
-const RETRY_MAX: Duration = Duration::from_secs(15);
+pub(crate) const RETRY: Backoff = Backoff::millis(500, 15_000);
 /// The time for each certificate in the datacenter after a rotation: half of the default signing rate is used.
 const SPREAD_EACH: Duration = Duration::from_millis(40);
 const SPREAD_MAX: Duration = Duration::from_secs(30);
@@ -21,11 +21,6 @@ pub(super) fn renewal(now: GoTime, expiry: GoTime, dice: f64) -> GoTime {
 pub(super) fn after_rotation(certificates: usize, dice: f64) -> Duration {
     let spread = SPREAD_EACH.saturating_mul(u32::try_from(certificates).unwrap_or(u32::MAX));
     spread.clamp(RENEWAL_MIN, SPREAD_MAX).mul_f64(dice)
-}
-
-/// The pause after this many failures in a row.
-pub(crate) fn retry(failures: u32, dice: f64) -> Duration {
-    RETRY_MIN.saturating_mul(1 << failures.min(16)).min(RETRY_MAX).mul_f64(0.25 + 0.75 * dice)
 }
 
 #[cfg(test)]

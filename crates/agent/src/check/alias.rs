@@ -6,15 +6,16 @@
 
 use std::time::Duration;
 
+use cluster::follow::Follow;
+use cluster::{Backoff, Error};
+use state::Index;
 use tokio::sync::{Notify, mpsc};
 
 use super::{Report, Status, Verdict};
 
 /// A local target is rechecked at this interval, even without a change notification.
 pub const REFRESH: Duration = Duration::from_secs(60);
-/// Failures in a row before waiting between attempts.
-const ATTEMPTS_WITHOUT_WAIT: u32 = 3;
-const WAIT_MAX: Duration = Duration::from_secs(60);
+const BACKOFF: Backoff = Backoff::millis(100, 60_000);
 
 /// What an alias check follows.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,14 +77,6 @@ pub fn failure(error: &str) -> Verdict {
     Verdict::critical(format!("Failure checking aliased node or service: {error}"))
 }
 
-/// The pause after this many failures in a row.
-pub fn retry_delay(failures: u32) -> Duration {
-    match failures.checked_sub(ATTEMPTS_WITHOUT_WAIT) {
-        None | Some(0) => Duration::ZERO,
-        Some(beyond) => Duration::from_secs(1 << beyond.min(31)).min(WAIT_MAX),
-    }
-}
-
 /// Follows a target on this agent until the receiver of reports is dropped. `look` returns the agent's checks and
 /// whether the service exists, or `None` while a check of the target has no result yet; `changed` is notified of every
 /// change that may matter.
@@ -112,32 +105,22 @@ pub async fn follow_local(
 pub async fn follow_remote<Q, E>(
     alias: Alias,
     check_id: String,
-    mut query: impl FnMut(u64) -> Q,
+    mut query: impl FnMut(Index) -> Q,
     mut service_exists: impl FnMut() -> E,
     reports: mpsc::Sender<Report>,
 ) where
-    Q: Future<Output = Result<(u64, Vec<TargetCheck>), String>>,
-    E: Future<Output = Result<bool, String>>,
+    Q: Future<Output = Result<(Index, Vec<TargetCheck>), Error>>,
+    E: Future<Output = Result<bool, Error>>,
 {
-    let mut index = 0;
-    let mut failures = 0;
+    let mut follow = Follow::new(BACKOFF);
     loop {
-        tokio::time::sleep(retry_delay(failures)).await;
-        let verdict = match query(index).await {
-            Ok((next, checks)) => {
-                failures = 0;
-                // Index 0 would not block, and turn this into a hot loop.
-                index = next.max(1);
+        let verdict = match follow.next(&mut query).await {
+            Ok(checks) => {
                 let exists = alias.has_target(&checks) || service_exists().await.unwrap_or(true);
                 alias.judge(&checks, exists)
             }
-            Err(error) => {
-                failures += 1;
-                if failures < 2 {
-                    continue;
-                }
-                failure(&error)
-            }
+            Err(failed) if failed.count < 2 => continue,
+            Err(failed) => failure(&failed.error.to_string()),
         };
         if !report(&reports, &check_id, verdict).await {
             return;
@@ -152,7 +135,7 @@ async fn report(reports: &mpsc::Sender<Report>, check_id: &str, verdict: Verdict
 
 #[cfg(test)]
 mod tests {
-    use super::{Alias, TargetCheck, follow_local, follow_remote, retry_delay};
+    use super::{Alias, Error, Index, TargetCheck, follow_local, follow_remote};
     use crate::check::Status;
     use std::sync::Mutex;
     use std::time::Duration;
@@ -192,14 +175,6 @@ mod tests {
         assert_eq!(elsewhere.output, "No checks found.");
     }
 
-    #[test]
-    fn failing_queries_slow_down() {
-        let seconds = |failures| retry_delay(failures).as_secs();
-        let delays: Vec<u64> = (0..10).map(seconds).collect();
-        assert_eq!(delays, [0, 0, 0, 0, 2, 4, 8, 16, 32, 60]);
-        assert_eq!(seconds(u32::MAX), 60);
-    }
-
     #[tokio::test]
     async fn local_changes_are_followed() {
         let checks = Mutex::new(None);
@@ -227,10 +202,10 @@ mod tests {
     #[tokio::test]
     async fn remote_failures_are_reported_from_the_second_on() {
         let (sender, mut reports) = mpsc::channel(8);
-        let mut answers = vec![Ok((0, vec![])), Err("b".to_owned()), Err("a".to_owned())];
+        let mut answers = vec![Ok((Index(0), vec![])), Err(Error::other("b")), Err(Error::other("a"))];
         let mut asked = Vec::new();
-        let query = |index: u64| {
-            asked.push(index);
+        let query = |index: Index| {
+            asked.push(index.0);
             let answer = answers.pop();
             async move {
                 match answer {

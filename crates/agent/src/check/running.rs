@@ -4,9 +4,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use cluster::Error;
 use net::http_client::Proxies;
 use parking_lot::Mutex;
 use server::{ReadMode, ReadOptions};
+use state::Index;
 use state::catalog::{CatalogNodeServices, NodeQuery};
 use state::health::{HealthCheck, HealthNodeChecks};
 use tokio::sync::{Notify, Semaphore, mpsc};
@@ -213,23 +215,23 @@ async fn seen_remotely(
     agent: Agent,
     node: String,
     token: String,
-    index: u64,
-) -> Result<(u64, Vec<TargetCheck>), String> {
-    let may = agent.acting_with(&token).map_err(|error| error.to_string())?;
-    let options = ReadOptions::blocking(state::Index(index), None, ReadMode::Stale, &mut rand::rng());
+    index: Index,
+) -> Result<(Index, Vec<TargetCheck>), Error> {
+    let may = agent.acting_with(&token)?;
+    let options = ReadOptions::blocking(index, None, ReadMode::Stale, &mut rand::rng());
     let query = HealthNodeChecks(NodeQuery { node, ..NodeQuery::default() });
-    let found = agent.cluster().read(&query, &options, &may).await.map_err(|error| error.to_string())?;
-    Ok((found.meta.index.0, found.answer.iter().filter_map(|check| seen(check)).collect()))
+    let found = agent.cluster().read(&query, &options, &may).await?;
+    Ok((found.meta.index, found.answer.iter().filter_map(|check| seen(check)).collect()))
 }
 
-async fn service_exists(agent: Agent, node: String, token: String, service_id: String) -> Result<bool, String> {
+async fn service_exists(agent: Agent, node: String, token: String, service_id: String) -> Result<bool, Error> {
     if service_id.is_empty() {
         return Ok(true);
     }
-    let may = agent.acting_with(&token).map_err(|error| error.to_string())?;
+    let may = agent.acting_with(&token)?;
     let options = ReadOptions { mode: ReadMode::Stale, ..ReadOptions::default() };
     let query = CatalogNodeServices(NodeQuery { node, ..NodeQuery::default() });
-    let found = agent.cluster().read(&query, &options, &may).await.map_err(|error| error.to_string())?;
+    let found = agent.cluster().read(&query, &options, &may).await?;
     // Compat: on an unknown node, every service is assumed to exist.
     Ok(found.answer.is_none_or(|node| node.services.contains_key(&service_id)))
 }

@@ -245,6 +245,6 @@ async fn retry<F: Future<Output = Result<(), String>>>(attempt: impl Fn() -> F) 
     while let Err(error) = Box::pin(attempt()).await {
         tracing::error!(target: "agent.auto_config", error, "failed to get a TLS certificate, will retry");
         failures += 1;
-        tokio::time::sleep(schedule::retry(failures, rand::random())).await;
+        tokio::time::sleep(schedule::RETRY.pause(failures, rand::random())).await;
     }
 }

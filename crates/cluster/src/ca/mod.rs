@@ -61,6 +61,11 @@ impl Ca {
     pub(crate) fn new(settings: CaSettings) -> Self {
         Ca { settings, ..Ca::default() }
     }
+
+    /// Ends the session with Vault.
+    pub(crate) fn forget_session(&self) {
+        self.vault.lock().take();
+    }
 }
 
 impl LocalServer {

@@ -5,62 +5,46 @@ use std::time::Duration;
 
 use state::{Index, Level};
 
-use crate::{Error, LocalServer};
+use crate::follow::Follow;
+use crate::{Backoff, Error, LocalServer};
 
 /// The longest time between two checks.
 const INTERVAL_MAX: Duration = Duration::from_secs(600);
-/// The pause after a failure doubles from this,
-const RETRY_MIN: Duration = Duration::from_millis(250);
-/// up to this.
-const RETRY_MAX: Duration = Duration::from_secs(10);
+const BACKOFF: Backoff = Backoff::millis(250, 10_000);
 
 impl LocalServer {
-    /// Maintains the authority whenever this server leads. Run it in a task that can be stopped.
-    pub async fn maintain_ca(self) {
-        let mut position = self.position();
-        while self.connect_enabled() && position.wait_for(|position| position.leads).await.is_ok() {
-            tokio::select! {
-                () = Box::pin(self.check_ca_repeatedly()) => {}
-                _ = position.wait_for(|position| !position.leads) => {}
-            }
-            self.parts.ca.vault.lock().take();
+    /// Maintains the authority until it is stopped.
+    pub(crate) async fn maintain_ca(self) {
+        if !self.connect_enabled() {
+            return;
         }
-    }
-
-    async fn check_ca_repeatedly(&self) {
         while self.state().level() < Level::MESH {
-            tokio::time::sleep(RETRY_MIN).await;
+            tokio::time::sleep(BACKOFF.min).await;
         }
-        let (mut retry, mut logged) = (RETRY_MIN, None);
+        let (mut follow, mut interval) = (Follow::new(BACKOFF).pausing(BACKOFF.min), INTERVAL_MAX);
         loop {
-            let (pause, primary_index) = match self.check_ca().await {
-                Ok(next) => {
-                    (retry, logged) = (RETRY_MIN, None);
-                    next
-                }
-                Err(error) => {
-                    if logged.as_ref() != Some(&error) {
-                        tracing::warn!(target: "agent.connect.ca", %error, "failed to initialize or update the CA, will retry");
-                    }
-                    (retry, logged) = ((retry * 2).min(RETRY_MAX), Some(error));
-                    (retry, None)
-                }
-            };
-            // Whatever wakes this loop, it never spins.
-            tokio::time::sleep(RETRY_MIN).await;
-            tokio::select! {
-                () = tokio::time::sleep(pause) => {}
-                () = self.parts.ca.check.notified() => {}
-                _ = self.primary_roots(primary_index.unwrap_or_default()), if primary_index.is_some() => {}
+            match follow.next(|known| self.check_ca_when_due(known, interval)).await {
+                Ok(next) => interval = next,
+                Err(failure) if failure.is_new => tracing::warn!(
+                    target: "agent.connect.ca", error = %failure.error, "failed to initialize or update the CA, will retry"
+                ),
+                Err(_) => {}
             }
         }
     }
 
-    /// Returns the time until the next check, and the index of the primary datacenter's roots.
-    async fn check_ca(&self) -> Result<(Duration, Option<Index>), Error> {
+    /// Checks at once if `known` is zero. Returns the index of the primary datacenter's roots, and the next interval.
+    async fn check_ca_when_due(&self, known: Index, interval: Duration) -> Result<(Index, Duration), Error> {
+        if !known.is_zero() {
+            tokio::select! {
+                () = tokio::time::sleep(interval) => {}
+                () = self.parts.ca.check.notified() => {}
+                _ = self.primary_roots(known), if self.remote_primary().is_some() => {}
+            }
+        }
         let primary = self.primary_roots(Index(0)).await?;
         let settings = self.reconcile_ca(None, primary.as_ref().map(|roots| &roots.answer)).await?;
         let shortest = settings.leaf_ttl.min(settings.intermediate_ttl).to_std();
-        Ok(((shortest / 4).min(INTERVAL_MAX), primary.map(|roots| roots.meta.index)))
+        Ok((primary.map(|roots| roots.meta.index).unwrap_or_default(), (shortest / 4).min(INTERVAL_MAX)))
     }
 }

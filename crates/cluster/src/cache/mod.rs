@@ -16,31 +16,27 @@ use std::time::Duration;
 
 use acl::{Authorizer, Secret};
 use parking_lot::Mutex;
-use rand::Rng;
+
 use server::{AnyAnswer, QueryResult, ReadMode, ReadOptions};
-use state::Index;
+
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use self::shelf::{BoundedEntries, CachedResponse, Key};
+use crate::follow::{Failure, Follow};
 use crate::limits::Bucket;
 use crate::rpc::{AnyRpcQuery, unpack};
-use crate::{Cluster, Error};
+use crate::{Backoff, Cluster, Error};
 
 /// Each entry may keep a blocking query open, and a server accepts a limited number of them.
 const ENTRIES_MAX: usize = 1024;
 const BYTES_MAX: usize = 64 << 20;
 /// How long a query in the background blocks. Servers answer sooner if something changes.
 const REFRESH_WAIT: Duration = Duration::from_secs(600);
-/// The pause after a first failure, roughly. Each further failure doubles it.
-const RETRY_MIN: Duration = Duration::from_millis(250);
-/// The longest pause, so that a server that is back is noticed soon.
-const RETRY_MAX: Duration = Duration::from_secs(8);
+const BACKOFF: Backoff = Backoff::millis(250, 8000);
 /// How often unused entries are dropped.
 const SWEEP: Duration = Duration::from_secs(600);
-/// If a blocking query returns unchanged data sooner than this, the next one waits as after a failure.
-const TOO_SOON: Duration = Duration::from_secs(1);
 
 /// The `Cache-Control` directives of a request. They do not apply to entries that are refreshed in the background.
 #[derive(Debug, Clone, Default)]
@@ -275,8 +271,7 @@ impl ReadCache {
 
 /// Keeps one answer up to date until its entry is dropped.
 async fn refresh(cache: ReadCache, cluster: Cluster, query: Box<dyn AnyRpcQuery>, may: Arc<dyn Authorizer>, key: Key) {
-    let mut index = Index(0);
-    let mut failures = 0;
+    let mut follow = Follow::new(BACKOFF);
     let mut has_answer = false;
     let mut bucket = Bucket::default();
     loop {
@@ -284,19 +279,20 @@ async fn refresh(cache: ReadCache, cluster: Cluster, query: Box<dyn AnyRpcQuery>
             && let Err(wait) = bucket.take(rate, Instant::now().into_std())
         {
             // In steps, since a reload may raise the rate.
-            tokio::time::sleep(wait.min(RETRY_MAX)).await;
+            tokio::time::sleep(wait.min(BACKOFF.max)).await;
             continue;
         }
-        let options = ReadOptions { min_index: index, wait: REFRESH_WAIT, mode: ReadMode::Stale, max_stale: None };
-        let last_read = Instant::now();
-        let read = cluster.read_packed(&*query, &options, &may).await;
-        let read = read.and_then(|body| Ok((unpack(&*query, &body, ReadMode::Stale)?.meta.index, body)));
+        let fetch = async |min_index| {
+            let options = ReadOptions { min_index, wait: REFRESH_WAIT, mode: ReadMode::Stale, max_stale: None };
+            let body = cluster.read_packed(&*query, &options, &may).await?;
+            let index = unpack(&*query, &body, ReadMode::Stale)?.meta.index;
+            Ok((index, (index, body)))
+        };
+        let read = follow.next(|index| fetch(index)).await;
         count_fetch(&read);
         match read {
-            Ok((new_index, body)) => {
-                let is_news = !has_answer || new_index != index || last_read.elapsed() > TOO_SOON;
-                failures = if is_news { 0 } else { failures + 1 };
-                (index, has_answer) = (new_index, true);
+            Ok((index, body)) => {
+                has_answer = true;
                 let is_kept = match cache.shelf.lock().store(&key, body, index, Instant::now()) {
                     Some(attached) => {
                         attached.news.send_replace(EntryUpdate::Stored);
@@ -308,50 +304,20 @@ async fn refresh(cache: ReadCache, cluster: Cluster, query: Box<dyn AnyRpcQuery>
                     return cache.give_up(&key, EntryUpdate::Dropped);
                 }
             }
-            Err(error) if !has_answer || matches!(error, Error::Refused(_)) => {
+            Err(Failure { error, .. }) if !has_answer || matches!(error, Error::Refused(_)) => {
                 return cache.give_up(&key, EntryUpdate::Failed(error));
             }
-            Err(error) => {
+            Err(Failure { error, .. }) => {
                 tracing::debug!(target: "agent.cache", method = query.spec().name, %error, "cannot refresh a cached answer");
                 if !cache.shelf.lock().lose(&key, Instant::now()) {
                     return;
                 }
-                failures += 1;
-                // The servers may have been restored meanwhile. A query without an index is answered at once.
-                index = Index(0);
             }
         }
-        if failures > 0 {
-            let pause = pause(failures, &mut rand::rng());
-            tokio::time::sleep(pause).await;
-        }
     }
 }
 
-fn count_fetch<T>(result: &Result<T, Error>) {
+fn count_fetch<T, E>(result: &Result<T, E>) {
     let name = if result.is_ok() { "consul.cache.fetch_success" } else { "consul.cache.fetch_error" };
     metrics::counter!(name).increment(1);
-}
-
-/// The pause after this many failures in a row. Random, so that agents do not all retry at the same moment.
-fn pause(failures: u32, rng: &mut impl Rng) -> Duration {
-    let pause = RETRY_MIN.saturating_mul(1 << (failures - 1).min(16)).min(RETRY_MAX);
-    pause.mul_f64(rng.random_range(0.5..=1.0))
-}
-
-#[cfg(test)]
-mod tests {
-    use rand::SeedableRng as _;
-    use rand::rngs::StdRng;
-
-    use super::{RETRY_MAX, RETRY_MIN, pause};
-
-    #[test]
-    fn backoff_grows_with_jitter_up_to_a_limit() {
-        let mut rng = StdRng::seed_from_u64(1);
-        let first: Vec<_> = (0..100).map(|_| pause(1, &mut rng)).collect();
-        assert!(first.iter().all(|pause| (RETRY_MIN / 2..=RETRY_MIN).contains(pause)));
-        assert!(first.iter().any(|pause| *pause != first[0]));
-        assert!((6..200).all(|failures| (RETRY_MAX / 2..=RETRY_MAX).contains(&pause(failures, &mut rng))));
-    }
 }

@@ -37,7 +37,7 @@ impl LocalServer {
     }
 
     /// Records that the import no longer explains where the objects of this datacenter come from.
-    pub(super) fn forget_import(&self) {
+    pub(crate) fn forget_import(&self) {
         if let Some(Err(error)) = self.config().data_dir.as_ref().map(|dir| ImportNote::Fresh.remove(dir)) {
             tracing::warn!(target: "agent.server.replication", %error, "cannot remove the note of the import");
         }

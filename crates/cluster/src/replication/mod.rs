@@ -21,36 +21,22 @@ use tokio::time::Instant;
 
 pub(crate) use self::status::Replicated;
 pub use self::status::TableStatus;
+use crate::follow::{Failure, Follow};
 use crate::rpc::RpcQuery;
-use crate::{Error, LocalServer};
+use crate::{Backoff, Error, LocalServer};
 
 /// The wait time of the blocking query. Tables are also compared on a timeout, which catches local changes.
 const WAIT: Duration = Duration::from_secs(60);
 /// A delay that batches changes made in quick succession.
 const PAUSE: Duration = Duration::from_millis(200);
-/// The initial retry delay, doubled after each failure.
-const RETRY_MIN: Duration = Duration::from_secs(1);
-/// The maximum retry delay.
-const RETRY_MAX: Duration = Duration::from_secs(30);
+const BACKOFF: Backoff = Backoff::millis(1000, 30_000);
 
 impl LocalServer {
-    /// Replicates whenever this server is the leader. Runs until the server stops, so spawn it as a cancellable task.
-    pub async fn replicate(self) {
-        let Some(primary) = self.remote_primary().map(str::to_owned) else { return self.forget_import() };
-        let tables = Table::copied(self.acls_enabled(), self.keeps_tokens());
-        let mut position = self.position();
-        loop {
-            if position.borrow_and_update().leads {
-                let source = Source { server: &self, primary: &primary };
-                tokio::select! {
-                    () = source.copy_across_restores(&tables) => {}
-                    changed = position.wait_for(|position| !position.leads) => if changed.is_err() { return },
-                }
-            }
-            self.replicated().stop();
-            if position.changed().await.is_err() {
-                return;
-            }
+    /// In a secondary datacenter, replicates until it is stopped.
+    pub(crate) async fn replicate(self) {
+        if let Some(primary) = self.remote_primary() {
+            let tables = Table::copied(self.acls_enabled(), self.keeps_tokens());
+            Source { server: &self, primary }.copy_across_restores(&tables).await;
         }
     }
 }
@@ -80,46 +66,35 @@ impl Source<'_> {
     async fn copy(&self, tables: &[Table], was_restored: bool) {
         let status = self.server.replicated();
         status.start(self.primary, tables);
-        let mut pause = RETRY_MIN;
+        let mut failures = 0;
         while let Err(error) = self.join(tables, was_restored).await {
             for table in tables {
                 status.failed(*table, &error);
             }
             tracing::error!(target: "agent.server.replication", primary = self.primary, %error, "replication cannot begin");
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(RETRY_MAX);
+            failures += 1;
+            tokio::time::sleep(BACKOFF.pause(failures, rand::random())).await;
         }
         self.server.forget_import();
         futures_util::future::join_all(tables.iter().map(|table| self.keep_copied(*table))).await;
     }
 
     async fn keep_copied(&self, table: Table) {
-        let status = self.server.replicated();
-        let (mut known, mut pause, mut told) = (Index(0), RETRY_MIN, None);
+        let (mut follow, name) = (Follow::new(BACKOFF).pausing(PAUSE), table.name());
         loop {
-            let name = table.name();
-            match self.copy_once(table, known).await {
-                Ok(index) => {
-                    gauge!(format!("consul.leader.replication.{name}.status")).set(1);
-                    gauge!(format!("consul.leader.replication.{name}.index")).set(index.0 as f64);
-                    // The index went backwards, so the source state was replaced. Start over.
-                    known = if index < known { Index(0) } else { index };
-                    (pause, told) = (RETRY_MIN, None);
-                    tokio::time::sleep(PAUSE).await;
-                }
-                Err(error) => {
-                    gauge!(format!("consul.leader.replication.{name}.status")).set(0);
-                    status.failed(table, &error);
-                    // Log a repeated error only once.
-                    if told.as_ref() != Some(&error) {
+            let copy = |known| async move { self.copy_once(table, known).await.map(|index| (index, index)) };
+            let copied = follow.next(copy).await;
+            gauge!(format!("consul.leader.replication.{name}.status")).set(u8::from(copied.is_ok()));
+            match copied {
+                Ok(index) => gauge!(format!("consul.leader.replication.{name}.index")).set(index.0 as f64),
+                Err(Failure { error, is_new, .. }) => {
+                    self.server.replicated().failed(table, &error);
+                    if is_new {
                         tracing::warn!(
                             target: "agent.server.replication", primary = self.primary, table = name, %error,
                             "replication error (will retry if still leader)"
                         );
                     }
-                    (known, told) = (Index(0), Some(error));
-                    tokio::time::sleep(pause).await;
-                    pause = (pause * 2).min(RETRY_MAX);
                 }
             }
         }

@@ -71,7 +71,7 @@ impl Replicated {
         *self.0.lock() = Inner { is_running: true, primary: primary.to_owned(), tables, ..Inner::default() };
     }
 
-    pub(super) fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.0.lock().is_running = false;
     }
 

@@ -12,7 +12,11 @@ use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::feed::{Revision, Subject};
-use crate::{Error, LocalServer};
+use crate::follow::Follow;
+use crate::{Backoff, Error, LocalServer};
+
+/// Applies only if a server answers a blocking query at once.
+const BACKOFF: Backoff = Backoff::millis(100, 5000);
 
 /// The service and datacenter to follow.
 pub(super) struct RemoteFeed {
@@ -27,11 +31,14 @@ impl RemoteFeed {
         self,
         server: LocalServer,
     ) -> Result<(watch::Receiver<Arc<Revision>>, AbortOnDropHandle<()>), Error> {
-        let (sender, revisions) = watch::channel(Arc::new(self.after(&server, &Revision::default()).await?));
+        let mut follow = Follow::new(BACKOFF);
+        let none = Revision::default();
+        let first = follow.next(|known| self.read(&server, known, &none)).await.map_err(|failure| failure.error)?;
+        let (sender, revisions) = watch::channel(Arc::new(first));
         let following = tokio::spawn(async move {
             loop {
                 let before = Arc::clone(&sender.borrow());
-                let Ok(next) = self.after(&server, &before).await else { return };
+                let Ok(next) = follow.next(|known| self.read(&server, known, &before)).await else { return };
                 if next.index != before.index {
                     sender.send_replace(Arc::new(next));
                 }
@@ -41,11 +48,12 @@ impl RemoteFeed {
     }
 
     /// Waits for the revision after `before`.
-    async fn after(&self, server: &LocalServer, before: &Revision) -> Result<Revision, Error> {
-        let options = ReadOptions::blocking(before.index, None, ReadMode::Default, &mut rand::rng());
+    async fn read(&self, server: &LocalServer, known: Index, before: &Revision) -> Result<(Index, Revision), Error> {
+        let options = ReadOptions::blocking(known, None, ReadMode::Default, &mut rand::rng());
         let may: Arc<dyn Authorizer> = Arc::new(ForwardedToken::granting(self.token.clone()));
         let found = server.in_datacenter(&self.datacenter).read(&self.subject.query(), &options, &may).await?;
         // Compat: zero would tell clients that there is no response yet.
-        Ok(Revision::after(before, Index(found.meta.index.0.max(1)), found.answer, 1))
+        let index = found.meta.index.max(Index(1));
+        Ok((index, Revision::after(before, index, found.answer, 1)))
     }
 }

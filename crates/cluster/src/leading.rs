@@ -1,0 +1,88 @@
+//! The leader's tasks that need I/O. The pure ones are in `replica::leader`.
+//!
+//! Invariants: tasks run only while this server leads, and start again in each term. They have all ended before their
+//! progress is cleared.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use server::ClusterView;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use crate::LocalServer;
+
+impl LocalServer {
+    /// Runs the leader's tasks whenever this server leads. Run it in a task that can be stopped.
+    pub async fn run_leader_tasks(self) {
+        if self.remote_primary().is_none() {
+            self.forget_import();
+        }
+        let start = |tasks: &mut JoinSet<()>| {
+            tasks.spawn(self.clone().maintain_ca());
+            tasks.spawn(self.clone().replicate());
+            tasks.spawn(self.clone().mirror_keys());
+            tasks.spawn(self.clone().compare_states());
+        };
+        let clear = || {
+            self.parts.ca.forget_session();
+            self.parts.replicated.stop();
+            self.parts.mirrors.forget_progress();
+            self.report_comparison(BTreeMap::new());
+        };
+        while_leader(self.position(), start, clear).await;
+    }
+}
+
+async fn while_leader(
+    mut views: watch::Receiver<Arc<ClusterView>>,
+    start: impl Fn(&mut JoinSet<()>),
+    clear: impl Fn(),
+) {
+    while let Ok(term) = views.wait_for(|view| view.leads).await.map(|view| view.led_term) {
+        let mut tasks = JoinSet::new();
+        start(&mut tasks);
+        // The term tells if leadership was lost and won again between two looks.
+        let _ = views.wait_for(|view| !view.leads || view.led_term != term).await.is_ok();
+        tasks.shutdown().await;
+        clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use server::ClusterView;
+    use tokio::sync::{mpsc, watch};
+
+    use super::while_leader;
+
+    #[tokio::test]
+    async fn tasks_end_with_their_term() {
+        let views = watch::Sender::new(Arc::new(ClusterView::default()));
+        let (log, mut logged) = mpsc::unbounded_channel();
+        let (running, receiver) = (Arc::new(()), views.subscribe());
+        let start = |tasks: &mut tokio::task::JoinSet<()>| {
+            let running = Arc::clone(&running);
+            tasks.spawn(async move {
+                let _running = running;
+                std::future::pending().await
+            });
+            log.send("start").unwrap();
+        };
+        let clear = || log.send(if Arc::strong_count(&running) == 1 { "clear" } else { "too early" }).unwrap();
+        let elections = async {
+            for (led_term, expected) in [(2, &["start"][..]), (4, &["clear", "start"]), (0, &["clear"])] {
+                views.send_replace(Arc::new(ClusterView { leads: led_term > 0, led_term, ..ClusterView::default() }));
+                for expected in expected {
+                    assert_eq!(logged.recv().await, Some(*expected));
+                }
+            }
+        };
+        tokio::select! {
+            () = while_leader(receiver, start, clear) => panic!("it has ended"),
+            ended = tokio::time::timeout(std::time::Duration::from_secs(20), elections) => ended.unwrap(),
+        }
+    }
+}
