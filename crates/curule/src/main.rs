@@ -72,7 +72,8 @@ fn main() -> ExitCode {
             protocol: 2,
             protocol_min: PROTOCOL_MIN,
             protocol_max: PROTOCOL_MAX,
-            curule: BUILD,
+            curule_version: BUILD.version,
+            curule_commit: BUILD.commit,
             ..Version::default()
         },
         validate: Box::new(definitions::validate),

@@ -12,6 +12,7 @@
 pub mod archive;
 pub mod base64;
 pub mod duration;
+pub mod http_api;
 pub mod json;
 pub mod log_entry;
 pub mod msgpack;

@@ -6,7 +6,6 @@ use state::ca::Config;
 use crate::cli::client::{CLIENT, Request, SERVER};
 use crate::cli::text::indented;
 use crate::cli::{Command, Exit, Invocation};
-use crate::http::decode;
 
 const PATH: &str = "/v1/connect/ca/configuration";
 const FORCE: &str = "force-without-cross-signing";
@@ -64,7 +63,8 @@ fn set_config(invocation: &mut Invocation<'_>) -> Exit {
     let path = path.ok_or("The -config-file flag is required")?;
     let text = std::fs::read(path)
         .map_err(|error| format!("Error reading config file: open {path}: {}", go::reason(&error)))?;
-    let mut config: Config = decode::lenient(&text).map_err(|error| format!("Error parsing config file: {error}"))?;
+    let mut config: Config = wire::json::from_slice(&text, wire::json::Options::LENIENT)
+        .map_err(|error| format!("Error parsing config file: {error}"))?;
     // Only the flag counts: the output of `get-config` still has the value of the last change.
     config.force_without_cross_signing = invocation.parsed.bool(FORCE);
     let request = Request::put(PATH).json(&config).map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;

@@ -21,14 +21,24 @@ use crate::cli::Environment;
 /// The command to run. With `shell`, the words are joined and passed to a shell; otherwise they are a program and its
 /// arguments.
 pub fn command(words: &[String], shell: bool, environment: &Environment) -> Result<Command, String> {
+    command_with(|program| Command::new(program), words, shell, environment)
+}
+
+/// Like [`command`], for a caller that starts programs in its own way.
+pub fn command_with(
+    new: fn(&str) -> Command,
+    words: &[String],
+    shell: bool,
+    environment: &Environment,
+) -> Result<Command, String> {
     if shell {
         let chosen = environment.get("SHELL").map(String::as_str).filter(|shell| !shell.is_empty());
-        let mut command = agent::program::command(chosen.unwrap_or("/bin/sh"));
+        let mut command = new(chosen.unwrap_or("/bin/sh"));
         command.arg("-c").arg(words.join(" "));
         return Ok(command);
     }
     let (program, arguments) = words.split_first().ok_or("need an executable to run")?;
-    let mut command = agent::program::command(program);
+    let mut command = new(program);
     command.args(arguments);
     Ok(command)
 }

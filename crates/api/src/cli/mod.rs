@@ -25,16 +25,13 @@ use std::fmt::Write as _;
 use std::future::Future;
 use std::io::{Read, Write};
 use std::os::unix::ffi::OsStrExt as _;
-use std::time::SystemTime;
+use std::time::UNIX_EPOCH;
 
-use ::agent::logbook::timestamp;
 use go::flags::{self, Flag, Parsed};
 use wire::duration::GoDuration;
+use wire::time::GoTime;
 
 use self::client::{Answer, CLIENT, Client, Failure, Request, SERVER, Settings};
-
-/// The fractional digits of a second in log lines.
-const MILLISECONDS: usize = 3;
 
 /// The environment variables a command may read.
 pub type Environment = BTreeMap<String, String>;
@@ -75,7 +72,9 @@ impl Io {
 
     /// Prints a message to stderr as a log line, as Consul's client library does.
     pub fn log(&mut self, level: &str, from: &str, what: impl std::fmt::Display) {
-        let time = timestamp(SystemTime::now(), MILLISECONDS);
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+        let second = GoTime::from_unix(i64::try_from(now.as_secs()).unwrap_or(i64::MAX), 0).to_string();
+        let time = format!("{}.{:03}Z", second.trim_end_matches('Z'), now.subsec_millis());
         let level = format!("[{level}]");
         self.complain(format_args!("{time} {level:7} {from}: {what}"));
     }
@@ -100,7 +99,9 @@ pub struct Version {
     pub protocol: u32,
     pub protocol_min: u32,
     pub protocol_max: u32,
-    pub curule: crate::Build,
+    /// Curule's own version and commit. The other fields describe the release of Consul that it is compatible with.
+    pub curule_version: &'static str,
+    pub curule_commit: &'static str,
 }
 
 /// The arguments of `validate`.

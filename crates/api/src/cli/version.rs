@@ -48,7 +48,7 @@ struct Protocols {
 fn run(invocation: &mut Invocation<'_>) -> Exit {
     let version = &invocation.program.version;
     let curule =
-        Curule { version: version.curule.version, commit: version.curule.commit, max_feature_level: Level::LATEST };
+        Curule { version: version.curule_version, commit: version.curule_commit, max_feature_level: Level::LATEST };
     let out = match invocation.parsed.text("format") {
         "pretty" => {
             let dash = if version.prerelease.is_empty() { "" } else { "-" };

@@ -13,10 +13,10 @@ use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
 use tokio::time::{MissedTickBehavior, timeout};
 use wire::duration::GoDuration;
+use wire::http_api::PROFILE_SPAN_MAX;
 use wire::time::GoTime;
 
 use super::bundle::Bundle;
-use super::http::SPAN_MAX;
 use crate::cli::client::{CLIENT, Client, Path, Request};
 use crate::cli::text::indented;
 use crate::cli::{Command, Exit, Invocation, Io, child};
@@ -188,7 +188,8 @@ impl Recording<'_> {
                 self.save_at_intervals(),
             )
         };
-        let timed = |name, span: Duration| profile(name).with("seconds", span.min(SPAN_MAX).as_secs().to_string());
+        let timed =
+            |name, span: Duration| profile(name).with("seconds", span.min(PROFILE_SPAN_MAX).as_secs().to_string());
         let _ = tokio::join!(
             timeout(plan.span(), endless),
             self.save("pprof", "profile.prof", timed("profile", plan.span())),

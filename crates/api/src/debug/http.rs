@@ -11,13 +11,12 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use http::StatusCode;
 use http::header::CONTENT_DISPOSITION;
+use wire::http_api::PROFILE_SPAN_MAX;
 
 use crate::Api;
 use crate::http::{Failure, Guard, Reply, Request, Route};
 
 const PREFIX: &str = "/debug/pprof/";
-/// The longest recording.
-pub(super) const SPAN_MAX: Duration = Duration::from_secs(3600);
 /// The values of flags that start like this may contain secrets.
 const SECRET_FLAGS: [&str; 4] = ["encrypt", "hcl", "join", "retry-join"];
 
@@ -80,8 +79,9 @@ async fn snapshot(take: fn() -> io::Result<Profile>) -> Result<Profile, Failure>
 /// Compat: a value that is not a positive number means the default.
 fn span(req: &Request, default_s: u32) -> Result<Duration, Failure> {
     let seconds = req.param("seconds").and_then(|text| text.parse::<f64>().ok()).filter(|seconds| *seconds > 0.0);
-    let span = Duration::try_from_secs_f64(seconds.unwrap_or(default_s.into())).ok().filter(|span| *span <= SPAN_MAX);
-    span.ok_or_else(|| Failure::bad_request(format!("seconds must be at most {}\n", SPAN_MAX.as_secs())))
+    let span =
+        Duration::try_from_secs_f64(seconds.unwrap_or(default_s.into())).ok().filter(|span| *span <= PROFILE_SPAN_MAX);
+    span.ok_or_else(|| Failure::bad_request(format!("seconds must be at most {}\n", PROFILE_SPAN_MAX.as_secs())))
 }
 
 fn failed(action: &'static str) -> impl Fn(io::Error) -> Failure {

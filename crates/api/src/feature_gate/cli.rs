@@ -3,10 +3,10 @@
 use cluster::endpoint::FeatureGateChange;
 use go::flags::{self, Flag, Kind};
 use go::quote;
+use serde::Deserialize;
 use serde_json::json;
 use state::feature_gate::{FeatureGate, UNINITIALIZED};
 
-use super::http::{ALL, ONE, UNINITIALIZED_HEADER};
 use crate::cli::client::{CLIENT, Path, Request, SERVER};
 use crate::cli::text::{columns, indented};
 use crate::cli::{Command, CommandError, Exit, Invocation};
@@ -21,6 +21,9 @@ pub const COMMANDS: &[Command] = &[
     LIST,
     SET,
 ];
+
+const ALL: &str = "/v1/operator/features";
+const ONE: &str = "/v1/operator/feature/";
 
 const FORMAT: Flag = Flag::new("format", Kind::Text, "Output format {pretty|json}").or("pretty");
 const CAS: Flag = Flag::new("cas", Kind::Text, "Change the gate only if the policy still has this index.");
@@ -56,7 +59,7 @@ fn list(invocation: &mut Invocation<'_>) -> Exit {
     const ERROR_PREFIX: &str = "Error listing feature gates";
     let [] = arguments(invocation, &LIST, "This command takes no arguments")?;
     let answer = invocation.ask(Request::get(ALL).with_if(invocation.stale(), "stale"), ERROR_PREFIX)?;
-    if answer.headers.contains_key(UNINITIALIZED_HEADER) {
+    if answer.headers.contains_key(wire::http_api::FEATURE_GATES_UNINITIALIZED_HEADER) {
         invocation.io.complain(format_args!("Warning: {UNINITIALIZED}"));
     }
     let gates: Vec<FeatureGate> = answer.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
@@ -69,6 +72,14 @@ fn get(invocation: &mut Invocation<'_>) -> Exit {
     let answer =
         invocation.ask(Request::get(Path::to(ONE, &name)).with_if(invocation.stale(), "stale"), ERROR_PREFIX)?;
     show(invocation, &[answer.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?])
+}
+
+/// The response to a change.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct FeatureGateChange {
+    applied: bool,
+    feature: FeatureGate,
 }
 
 fn set(invocation: &mut Invocation<'_>) -> Exit {

@@ -10,9 +10,9 @@ use state::feature_gate::FeatureGateGet;
 use crate::Api;
 use crate::http::{Caller, Failure, Guard, Rendered, Reply, Request, Route, decode, read_options, serve_query};
 
-pub(super) const ALL: &str = "/v1/operator/features";
-pub(super) const ONE: &str = "/v1/operator/feature/";
-pub(super) const UNINITIALIZED_HEADER: HeaderName = HeaderName::from_static("x-consul-feature-gates-uninitialized");
+const ALL: &str = "/v1/operator/features";
+const ONE: &str = "/v1/operator/feature/";
+const UNINITIALIZED_HEADER: HeaderName = HeaderName::from_static(wire::http_api::FEATURE_GATES_UNINITIALIZED_HEADER);
 
 /// The routes of this concept.
 #[must_use]

@@ -5,16 +5,20 @@ use std::collections::BTreeMap;
 use go::flags::{Flag, Kind};
 use go::quote;
 use serde::de::DeserializeOwned;
-use state::intention::{Decision, Intention};
+use state::intention::{Decision, Intention, ServiceName, intention_for};
 use wire::time::GoTime;
 
-use super::http::{ALL, BY_ID, CHECK, EXACT, MATCH};
-use super::name::{ServiceName, intention_for};
 use crate::cli::client::{CLIENT, NAMESPACE, PARTITION, Path, Request, SERVER};
 use crate::cli::text::{columns, indented};
 use crate::cli::{Command, CommandError, Exit, Invocation};
 
 const FLAGS: &[&[Flag]] = &[CLIENT, SERVER, NAMESPACE, PARTITION];
+
+const ALL: &str = "/v1/connect/intentions";
+const BY_ID: &str = "/v1/connect/intentions/";
+pub(super) const EXACT: &str = "/v1/connect/intentions/exact";
+const MATCH: &str = "/v1/connect/intentions/match";
+const CHECK: &str = "/v1/connect/intentions/check";
 
 pub const COMMANDS: &[Command] = &[
     Command::group(
@@ -155,8 +159,8 @@ fn to_create(invocation: &mut Invocation<'_>) -> Result<Vec<Intention>, String> 
 }
 
 fn from_file(invocation: &mut Invocation<'_>, path: &str) -> Result<Intention, String> {
-    let intention: Intention =
-        crate::http::decode::lenient(invocation.file(path)?.as_bytes()).map_err(|error| format!("{path}: {error}"))?;
+    let intention: Intention = wire::json::from_slice(invocation.file(path)?.as_bytes(), wire::json::Options::LENIENT)
+        .map_err(|error| format!("{path}: {error}"))?;
     if !intention.permissions.is_empty() {
         let (path, program) = (quote(path), &invocation.program.name);
         return Err(format!(

@@ -5,11 +5,9 @@ use go::quote;
 use serde_json::{Value, json};
 use state::config_entry::gateway::IngressService;
 use state::config_entry::{Body, Entry, Listener};
-use state::intention::{Intention, is_default_tenant};
+use state::intention::{Intention, ServiceName, is_default_tenant};
 
-use super::cli::{between, read, send};
-use super::http::EXACT;
-use super::name::ServiceName;
+use super::cli::{EXACT, between, read, send};
 use crate::cli::client::{CLIENT, Path, Request, SERVER};
 use crate::cli::{Command, CommandError, Exit, Invocation};
 

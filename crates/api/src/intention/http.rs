@@ -8,22 +8,21 @@ use http::{Method, StatusCode};
 use server::ReadOptions;
 use state::intention::{
     Connection, Decision, Intention, IntentionApply, IntentionCheck, IntentionGet, IntentionList, IntentionMatch,
-    MatchEntry, MatchSide, NOT_FOUND, Op, intention_shape, is_default_tenant,
+    MatchEntry, MatchSide, NOT_FOUND, Op, ServiceName, intention_for, intention_shape, is_default_tenant,
 };
 
 use super::authorize::authorize;
-use super::name::{ServiceName, intention_for};
 use crate::Api;
 use crate::http::{
     Caller, Failure, Filtering, Guard, Handler, Rendered, Reply, Request, Route, answer_key, decode, read_options,
     serve_query,
 };
 
-pub(super) const ALL: &str = "/v1/connect/intentions";
-pub(super) const BY_ID: &str = "/v1/connect/intentions/";
-pub(super) const EXACT: &str = "/v1/connect/intentions/exact";
-pub(super) const MATCH: &str = "/v1/connect/intentions/match";
-pub(super) const CHECK: &str = "/v1/connect/intentions/check";
+const ALL: &str = "/v1/connect/intentions";
+const BY_ID: &str = "/v1/connect/intentions/";
+const EXACT: &str = "/v1/connect/intentions/exact";
+const MATCH: &str = "/v1/connect/intentions/match";
+const CHECK: &str = "/v1/connect/intentions/check";
 
 /// The routes of this concept.
 #[must_use]

@@ -3,4 +3,3 @@ mod authorize;
 pub mod cli;
 pub mod expose;
 pub mod http;
-mod name;

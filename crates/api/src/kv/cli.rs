@@ -440,7 +440,7 @@ fn put(invocation: &mut Invocation<'_>) -> Exit {
         }
         .into());
     }
-    if let Some(warning) = answer.headers.get(super::key_name::WARNING).and_then(|value| value.to_str().ok()) {
+    if let Some(warning) = answer.headers.get(wire::http_api::KV_WARNING_HEADER).and_then(|value| value.to_str().ok()) {
         invocation.io.complain(format_args!("Warning: {warning}"));
     }
     succeeded(invocation, success, &key);

@@ -11,7 +11,7 @@ use percent_encoding::percent_decode;
 use crate::http::{Answer, Failure, Request};
 
 /// Set on responses about an invalid name while validation is off.
-pub(super) const WARNING: HeaderName = HeaderName::from_static("x-consul-kv-warning");
+const WARNING: HeaderName = HeaderName::from_static(wire::http_api::KV_WARNING_HEADER);
 
 /// Why a name is invalid. It is judged after decoding it once more, as a proxy in front of the agent might.
 pub(super) fn fault(key: &[u8]) -> Option<&'static str> {

@@ -17,6 +17,7 @@ use state::catalog::NodesQuery;
 use state::usage::{OperatorUsage, ServiceUsage};
 use state::{Command, Index, Outcome};
 use wire::duration::GoDuration;
+use wire::http_api::NO_UTILIZATION;
 use wire::time::GoTime;
 
 use crate::Api;
@@ -89,9 +90,6 @@ pub fn routes() -> Vec<Route> {
         },
     ]
 }
-
-/// Compat: Consul CE has the route and the command for license reports, and both fail with this text.
-pub(super) const NO_UTILIZATION: &str = "operator utilization requires Consul Enterprise";
 
 /// The RPC methods that servers of this version answer.
 async fn rpc_methods(api: &Api) -> Result<Reply, Failure> {

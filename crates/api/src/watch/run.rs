@@ -92,7 +92,7 @@ impl Handler {
 
 async fn execute(words: &[String], shell: bool, update: &WatchUpdate, environment: &Environment) {
     let handler = if shell { words.join(" ") } else { format!("[{}]", words.join(", ")) };
-    let mut command = match child::command(words, shell, environment) {
+    let mut command = match child::command_with(|program| agent::program::command(program), words, shell, environment) {
         Ok(command) => command,
         Err(error) => {
             tracing::error!(target: "agent", error, "Failed to setup watch");

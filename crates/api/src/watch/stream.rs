@@ -97,8 +97,7 @@ impl Stream {
     /// Reads the events of one connection.
     async fn read(&mut self, client: &Client, running: &Cell<Option<u32>>, io: &mut Io) -> Result<(), End> {
         let silent = |_| End::Failed(Failure::Transport("the agent has stopped responding".to_owned()));
-        let request =
-            Request::post(super::http::PATH).with_if(self.stale, "stale").with_some("last-event-id", &self.last_id);
+        let request = Request::post("/v1/watch").with_if(self.stale, "stale").with_some("last-event-id", &self.last_id);
         let opening = client.open(request.json(&self.selection).map_err(End::Failed)?);
         let (_, mut body) = tokio::time::timeout(SILENCE_MAX, opening).await.map_err(silent)?.map_err(End::Failed)?;
         let (mut line, mut fields) = (Vec::new(), Fields::default());

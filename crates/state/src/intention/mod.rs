@@ -7,6 +7,7 @@
 
 mod filter;
 mod legacy;
+mod name;
 mod older_peers;
 mod query;
 mod request;
@@ -26,6 +27,7 @@ use wire::time::GoTime;
 pub use self::filter::intention_shape;
 pub use self::legacy::LegacyChange;
 pub(crate) use self::legacy::LegacyTable;
+pub use self::name::{ServiceName, intention_for};
 pub use self::older_peers::{Dialect, as_entries};
 pub use self::query::{
     Connection, Decision, IntentionCheck, IntentionGet, IntentionList, IntentionMatch, MatchEntry, MatchSide, NOT_FOUND,

@@ -5,10 +5,10 @@ use std::fmt::Write as _;
 
 use go::flags::{Flag, Kind};
 use serde::{Deserialize, Serialize};
+use wire::http_api::{RELAY_FACTOR_MAX, RELAY_FACTOR_RANGE};
 
 use crate::cli::client::{CLIENT, Request};
 use crate::cli::{Command, Exit, Invocation};
-use crate::operator::{RELAY_FACTOR_MAX, RELAY_FACTOR_RANGE};
 
 const FLAGS: &[Flag] = &[
     Flag::new("install", Kind::Text, "Give this key to all members, in addition to those they have."),

@@ -1,8 +1,8 @@
 //! `operator raft`: lists the servers in the Raft configuration, removes one, and transfers leadership.
 
-use cluster::endpoint::{RaftConfiguration, Transferred};
 use go::flags::{Flag, Kind};
 use go::quote;
+use serde::Deserialize;
 
 use crate::cli::client::{CLIENT, Request, SERVER};
 use crate::cli::text::columns;
@@ -42,6 +42,32 @@ pub(super) const TRANSFER_LEADER: Command = Command {
     flags: &[&[Flag::new("id", Kind::Text, "ID of the server to lead; otherwise any.")], CLIENT, SERVER],
     run: Some(transfer_leader),
 };
+
+/// The fields of a response that `list-peers` prints.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct RaftConfiguration {
+    servers: Vec<RaftServer>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct RaftServer {
+    #[serde(rename = "ID")]
+    id: String,
+    node: String,
+    address: String,
+    leader: bool,
+    protocol_version: String,
+    voter: bool,
+    last_index: u64,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Transferred {
+    success: bool,
+}
 
 fn list_peers(invocation: &mut Invocation<'_>) -> Exit {
     const ERROR_PREFIX: &str = "Error getting peers: Failed to retrieve raft configuration";

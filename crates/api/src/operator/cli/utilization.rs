@@ -1,10 +1,10 @@
 //! `operator utilization`: a license report of Consul Enterprise. As in Consul CE, the command exists and fails.
 
 use go::flags::{Flag, Kind};
+use wire::http_api::NO_UTILIZATION;
 
 use crate::cli::Command;
 use crate::cli::client::{CLIENT, SERVER};
-use crate::operator::http::NO_UTILIZATION;
 
 pub(super) const UTILIZATION: Command = Command {
     path: "operator utilization",

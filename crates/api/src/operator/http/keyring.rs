@@ -10,10 +10,10 @@ use ::agent::{KeyringOperation, KeyringResponse};
 use acl::{Need, Resource};
 use http::Method;
 use serde::Deserialize;
+use wire::http_api::{RELAY_FACTOR_MAX, RELAY_FACTOR_RANGE};
 
 use crate::Api;
 use crate::http::{Caller, Failure, Guard, Reply, Request, Route, decode};
-use crate::operator::{RELAY_FACTOR_MAX, RELAY_FACTOR_RANGE};
 
 pub(super) fn route() -> Route {
     Route {

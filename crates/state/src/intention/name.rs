@@ -1,11 +1,11 @@
 //! Service names in parameters and arguments: `[[<partition>/]<namespace>/]<name>`, or `peer:<peer>/[<namespace>/]<name>`.
 
-use state::intention::{Connection, Intention};
+use super::{Connection, Intention};
 
 const PEER: &str = "peer:";
 
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct ServiceName<'a> {
+pub struct ServiceName<'a> {
     pub peer: &'a str,
     pub partition: &'a str,
     pub namespace: &'a str,
@@ -14,12 +14,12 @@ pub(super) struct ServiceName<'a> {
 
 impl<'a> ServiceName<'a> {
     /// A service of this cluster.
-    pub(super) fn local(text: &'a str) -> Result<Self, &'static str> {
+    pub fn local(text: &'a str) -> Result<Self, &'static str> {
         if text.starts_with(PEER) { Err("cannot specify a peer here") } else { ServiceName::any(text) }
     }
 
     /// A service of this cluster or of a peer.
-    pub(super) fn any(text: &'a str) -> Result<Self, &'static str> {
+    pub fn any(text: &'a str) -> Result<Self, &'static str> {
         let parts: Vec<&str> = text.splitn(4, '/').collect();
         let empty = ServiceName::default();
         Ok(match (parts[0].strip_prefix(PEER), &parts[..]) {
@@ -33,7 +33,7 @@ impl<'a> ServiceName<'a> {
         })
     }
 
-    pub(super) fn connection_to(self, destination: Self) -> Connection {
+    pub fn connection_to(self, destination: Self) -> Connection {
         Connection {
             source_peer: self.peer.into(),
             source_type: "consul".into(),
@@ -48,7 +48,7 @@ impl<'a> ServiceName<'a> {
 }
 
 /// An intention for this connection, with the other fields of `rest`.
-pub(super) fn intention_for(connection: Connection, rest: Intention) -> Intention {
+pub fn intention_for(connection: Connection, rest: Intention) -> Intention {
     Intention {
         id: String::new(),
         source_partition: connection.source_partition,
