@@ -6,6 +6,8 @@ use std::env;
 
 use api::cli::commands;
 
+use crate::commands::ADDED;
+
 /// The command line up to the cursor, if a shell is asking for completions.
 pub(crate) fn requested_line() -> Option<String> {
     let line = env::var("COMP_LINE").ok().filter(|line| !line.is_empty())?;
@@ -23,7 +25,7 @@ pub(crate) fn candidates(line: &str) -> BTreeSet<String> {
 }
 
 fn subcommands(path: &str) -> Vec<String> {
-    let paths = commands::all().map(|command| command.path).chain(["agent"]);
+    let paths = commands::all(ADDED).map(|command| command.path).chain(["agent"]);
     let split = paths.map(|other| other.rsplit_once(' ').unwrap_or(("", other)));
     split.filter(|(parent, _)| *parent == path).map(|(_, name)| name.to_owned()).collect()
 }
@@ -31,7 +33,7 @@ fn subcommands(path: &str) -> Vec<String> {
 fn flags(path: &str) -> Vec<String> {
     let flags = match path {
         "agent" => config::flags::all(),
-        _ => commands::find(path).map(|command| command.flags.concat()).unwrap_or_default(),
+        _ => commands::find(ADDED, path).map(|command| command.flags.concat()).unwrap_or_default(),
     };
     flags.iter().filter(|flag| !flag.is_hidden).map(|flag| format!("-{}", flag.name)).collect()
 }

@@ -5,6 +5,7 @@ mod agent_command;
 mod authority;
 mod auto_reload;
 mod banner;
+mod commands;
 mod completion;
 mod definitions;
 mod enrollment;
@@ -81,6 +82,7 @@ fn main() -> ExitCode {
         expand_address: |text| config::host::Host::of_this_process().expand(text),
         itself: Some("/proc/self/exe"),
         elsewhere: vec![("agent", "Runs a Consul agent")],
+        added: commands::ADDED,
     };
     // Byte for byte: names and values of keys need not be UTF-8.
     let given: Vec<_> = std::env::args_os().skip(1).collect();

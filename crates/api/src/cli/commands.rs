@@ -1,11 +1,14 @@
 //! The list of all commands.
 //!
-//! Invariants: a command exists only if it is listed here, and it is listed only if the routes that it needs are
-//! built.
+//! Invariants: a command exists only if it is listed here or added by the binary, and it is listed only if the routes
+//! that it needs are built.
 
 use crate::cli::{Command, export, import, keygen, tls, validate, version};
 
-const TABLE: &[&[Command]] = &[
+/// Lists of commands.
+pub type Table = &'static [&'static [Command]];
+
+const TABLE: Table = &[
     version::COMMANDS,
     validate::COMMANDS,
     import::COMMANDS,
@@ -44,12 +47,13 @@ pub fn is_unsupported(path: &str) -> bool {
 
 pub const VERSION: &Command = &version::COMMANDS[0];
 
-pub fn all() -> impl Iterator<Item = &'static Command> {
-    TABLE.iter().chain(crate::acl::cli::COMMANDS).flat_map(|group| group.iter())
+/// The commands of this crate, and those that the binary adds.
+pub fn all(added: Table) -> impl Iterator<Item = &'static Command> {
+    TABLE.iter().chain(crate::acl::cli::COMMANDS).chain(added).flat_map(|group| group.iter())
 }
 
-pub fn find(path: &str) -> Option<&'static Command> {
-    all().find(|command| command.path == path)
+pub fn find(added: Table, path: &str) -> Option<&'static Command> {
+    all(added).find(|command| command.path == path)
 }
 
 /// The second copy of a flag error, which some commands print below the list of flags.

@@ -139,6 +139,8 @@ pub struct Program {
     pub itself: Option<&'static str>,
     /// Name and synopsis of commands that are implemented elsewhere (`agent`), for the usage text.
     pub elsewhere: Vec<(&'static str, &'static str)>,
+    /// Commands of other crates, because they need the code of a server or an agent.
+    pub added: commands::Table,
 }
 
 /// One command, or a group when `run` is absent.
@@ -164,7 +166,7 @@ impl Command {
         Command { shape: "<subcommand> [options]", ..Command::group(path, synopsis, about) }
     }
 
-    fn flags(&self) -> impl Iterator<Item = &'static Flag> + Clone + use<> {
+    pub fn flags(&self) -> impl Iterator<Item = &'static Flag> + Clone + use<> {
         self.flags.iter().flat_map(|group| group.iter())
     }
 }
@@ -361,7 +363,7 @@ struct CommandLine {
 }
 
 impl CommandLine {
-    fn read(arguments: &[String]) -> CommandLine {
+    fn read(added: commands::Table, arguments: &[String]) -> CommandLine {
         let mut asked = CommandLine::default();
         let mut position = 0;
         while let Some(argument) = arguments.get(position) {
@@ -383,7 +385,7 @@ impl CommandLine {
                         // Compat: `"kv get"` as one argument is not a command.
                         return asked;
                     }
-                    let known = |length: &usize| commands::find(&words[..*length].join(" ")).is_some();
+                    let known = |length: &usize| commands::find(added, &words[..*length].join(" ")).is_some();
                     let length = (1..=words.len()).rev().find(known).unwrap_or(1);
                     asked.subcommand = words[..length].join(" ");
                     position = here + length;
@@ -398,7 +400,7 @@ impl CommandLine {
 /// Runs a command line (without the program's name) and returns the exit code.
 pub fn run(program: &Program, given: &[OsString], io: &mut Io) -> i32 {
     let arguments: Vec<String> = given.iter().map(|argument| argument.to_string_lossy().into_owned()).collect();
-    let asked = CommandLine::read(&arguments);
+    let asked = CommandLine::read(program.added, &arguments);
     if asked.version {
         return run_command(program, commands::VERSION, &[], &[], io);
     }
@@ -410,7 +412,7 @@ pub fn run(program: &Program, given: &[OsString], io: &mut Io) -> i32 {
         io.complain(format_args!("The command {:?} is not supported yet", asked.subcommand));
         return 1;
     }
-    let Some(command) = commands::find(&asked.subcommand) else {
+    let Some(command) = commands::find(program.added, &asked.subcommand) else {
         io.complain(usage(program));
         return 127;
     };
@@ -475,7 +477,9 @@ fn run_command(
 fn usage(program: &Program) -> String {
     let mut listed: Vec<(&str, &str)> = program.elsewhere.clone();
     listed.extend(
-        commands::all().filter(|command| !command.path.contains(' ')).map(|command| (command.path, command.synopsis)),
+        commands::all(program.added)
+            .filter(|command| !command.path.contains(' '))
+            .map(|command| (command.path, command.synopsis)),
     );
     listed.sort_unstable();
     let mut out =
@@ -525,7 +529,7 @@ fn help(program: &Program, command: &Command) -> String {
 fn help_with_subcommands(program: &Program, command: &Command) -> String {
     let mut out = help(program, command);
     let depth = command.path.split(' ').count();
-    let below = commands::all().filter(|other| {
+    let below = commands::all(program.added).filter(|other| {
         let inside = other.path.strip_prefix(command.path).is_some_and(|rest| rest.starts_with(' '));
         inside && other.path.split(' ').count() == depth + 1
     });

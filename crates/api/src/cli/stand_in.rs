@@ -218,6 +218,7 @@ pub(crate) fn program() -> Program {
             Ok(ServiceDefinitions { warnings: vec!["take care".to_owned()], bodies })
         }),
         elsewhere: vec![("agent", "Runs an agent")],
+        added: &[],
     }
 }
 

@@ -1,8 +1,8 @@
 //! The command line as a whole: commands, flags, help, failures, exit codes.
 
+use crate::cli::Environment;
 use crate::cli::client::{Failure, Path};
 use crate::cli::stand_in::{FakeAgent, Outcome, Reply, run_in};
-use crate::cli::{Environment, commands};
 
 fn offline(arguments: &[&str]) -> Outcome {
     run_in(Environment::new(), arguments, b"")
@@ -10,35 +10,6 @@ fn offline(arguments: &[&str]) -> Outcome {
 
 fn environment(pairs: &[(&str, &str)]) -> Environment {
     pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
-}
-
-#[test]
-fn paths_are_unique_and_each_parent_is_a_group() {
-    let mut paths: Vec<&str> = commands::all().map(|command| command.path).collect();
-    let count = paths.len();
-    paths.sort_unstable();
-    paths.dedup();
-    assert_eq!(paths.len(), count);
-    for path in paths {
-        if let Some((parent, _)) = path.rsplit_once(' ') {
-            assert!(commands::find(parent).is_some_and(|parent| parent.run.is_none()), "{path}");
-        }
-    }
-}
-
-#[test]
-fn flag_names_are_unique_within_a_command_and_defaults_are_valid() {
-    for command in commands::all() {
-        let mut names: Vec<&str> = command.flags().map(|flag| flag.name).collect();
-        let count = names.len();
-        names.sort_unstable();
-        names.dedup();
-        assert_eq!(names.len(), count, "{}", command.path);
-        for flag in command.flags().filter(|flag| !flag.default.is_empty()) {
-            let given = [format!("-{}={}", flag.name, flag.default)];
-            assert!(go::flags::parse(command.flags(), &given).is_ok(), "{} -{}", command.path, flag.name);
-        }
-    }
 }
 
 #[test]
@@ -84,7 +55,8 @@ fn help_is_found_anywhere_before_two_dashes() {
         );
         assert!(outcome.out.lines().all(|line| line.len() <= 100), "{}", outcome.out);
     }
-    assert!(offline(&["kv", "get", "--", "-h"]).err.contains("Error querying"));
+    let agent = FakeAgent::new(|_| Reply::new(500, ""));
+    assert!(agent.run(&["kv", "get", "--", "-h"]).err.contains("Error querying"));
     assert_eq!(offline(&["-h"]).code, 0);
     let stray = offline(&["-zork", "kv", "get"]);
     assert_eq!(stray.code, 1);
