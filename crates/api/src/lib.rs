@@ -1,4 +1,4 @@
-//! Curule's HTTP API and command line, with one folder per feature.
+//! Curule's HTTP API, with one folder per feature.
 //!
 //! This crate only parses requests, passes them on and formats responses. The semantics are in `state`; blocking is in
 //! `server` and `agent`.
@@ -7,24 +7,18 @@ pub mod acl;
 pub mod agent;
 pub mod ca;
 pub mod catalog;
-pub mod cli;
 pub mod config_entry;
-pub mod connect;
 pub mod coordinate;
 pub mod debug;
 pub mod discovery_chain;
 pub mod event;
-pub mod exec;
 pub mod feature_gate;
 pub mod health;
 pub mod http;
 pub mod intention;
 pub mod kv;
-pub mod lock;
-mod migrate;
 pub mod operator;
 pub mod prepared_query;
-mod proxy;
 pub mod session;
 mod settings;
 pub mod snapshot;

@@ -1,12 +1,12 @@
 //! The commands that the binary adds to the command line, because they need the code of a server or an agent.
 
-use api::cli::commands::Table;
+use cli::commands::Table;
 
-pub(crate) const ADDED: Table = &[];
+pub(crate) const ADDED: Table = &[crate::exec_command::COMMANDS, migrate::COMMANDS, proxy::COMMANDS];
 
 #[cfg(test)]
 mod tests {
-    use api::cli::commands::{all, find};
+    use cli::commands::{all, find};
 
     use super::ADDED;
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::env;
 
-use api::cli::commands;
+use cli::commands;
 
 use crate::commands::ADDED;
 

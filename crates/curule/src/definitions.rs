@@ -2,7 +2,7 @@
 
 use agent::check::definition::CheckDefinition;
 use agent::service::ServiceDefinition;
-use api::cli::{ServiceDefinitions, ToValidate};
+use cli::{ServiceDefinitions, ToValidate};
 use config::definition::Definition;
 use config::runtime::Runtime;
 use config::{Flags, Loaded, Sources};

@@ -9,6 +9,7 @@ mod commands;
 mod completion;
 mod definitions;
 mod enrollment;
+mod exec_command;
 mod files;
 mod grpc;
 mod identities;
@@ -28,7 +29,7 @@ mod watches;
 
 use std::process::ExitCode;
 
-use api::cli::{Io, Program, Version};
+use cli::{Io, Program, Version};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -86,6 +87,6 @@ fn main() -> ExitCode {
     };
     // Byte for byte: names and values of keys need not be UTF-8.
     let given: Vec<_> = std::env::args_os().skip(1).collect();
-    let code = api::cli::run(&program, &given, &mut Io::of_process());
+    let code = cli::run(&program, &given, &mut Io::of_process());
     ExitCode::from(u8::try_from(code).unwrap_or(1))
 }

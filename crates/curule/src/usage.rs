@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use api::cli::{USAGE_WIDTH, wrapped};
+use cli::{USAGE_WIDTH, wrapped};
 use go::flags::Kind;
 
 /// The complete help text.

@@ -1,4 +1,3 @@
-//! Access control: HTTP API and commands.
+//! Access control: HTTP API.
 
-pub mod cli;
 pub mod http;

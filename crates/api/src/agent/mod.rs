@@ -1,3 +1,2 @@
-//! The agent itself: HTTP API and commands.
-pub mod cli;
+//! The agent itself: HTTP API.
 pub mod http;

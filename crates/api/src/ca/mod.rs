@@ -1,3 +1,2 @@
 //! The certificate authority of the service mesh.
-pub mod cli;
 pub mod http;

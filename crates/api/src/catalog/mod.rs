@@ -1,4 +1,3 @@
-//! The catalog: HTTP API and commands.
-pub mod cli;
+//! The catalog: HTTP API.
 pub mod http;
 pub(crate) mod meter;

@@ -1,3 +1,2 @@
-//! Config entries: HTTP API and commands.
-pub mod cli;
+//! Config entries: HTTP API.
 pub mod http;

@@ -1,3 +1,2 @@
-//! Network coordinates: HTTP API and commands.
-pub mod cli;
+//! Network coordinates: HTTP API.
 pub mod http;

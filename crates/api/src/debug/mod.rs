@@ -1,4 +1,2 @@
-//! Diagnosing a running agent: its profiles, and the command that records them with its logs and metrics.
-mod bundle;
-pub mod cli;
+//! The profiles of a running agent: HTTP API.
 pub mod http;

@@ -1,3 +1,2 @@
-//! User events: HTTP API and commands.
-pub mod cli;
+//! User events: HTTP API.
 pub mod http;

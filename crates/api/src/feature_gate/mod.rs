@@ -1,3 +1,2 @@
 //! Feature gates.
-pub mod cli;
 pub mod http;

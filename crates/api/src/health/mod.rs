@@ -1,6 +1,5 @@
-//! Health: HTTP API and commands.
+//! Health: HTTP API.
 
-pub mod cli;
 mod explain;
 pub mod http;
 mod summary;

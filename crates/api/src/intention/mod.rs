@@ -1,5 +1,3 @@
-//! Intentions: routes, the authorization of connections, and commands.
+//! Intentions: routes and the authorization of connections.
 mod authorize;
-pub mod cli;
-pub mod expose;
 pub mod http;

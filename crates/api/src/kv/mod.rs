@@ -1,5 +1,4 @@
-//! The key-value store: HTTP API and commands.
-pub mod cli;
+//! The key-value store: HTTP API.
 pub mod http;
 mod key_name;
 mod search;

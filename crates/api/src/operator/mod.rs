@@ -1,3 +1,2 @@
-//! Operator tools: HTTP API and commands.
-pub mod cli;
+//! Operator tools: HTTP API.
 pub mod http;

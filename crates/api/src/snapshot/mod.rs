@@ -1,3 +1,2 @@
-//! Snapshots: HTTP API and commands.
-pub mod cli;
+//! Snapshots: HTTP API.
 pub mod http;

@@ -30,13 +30,11 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ),
     // Interfaces.
     ("ui", &[]),
-    (
-        "api",
-        &[
-            "go", "acl", "ca", "agent", "cluster", "export", "discover", "filter", "hcl", "net", "server", "state",
-            "ui", "wire", "xds",
-        ],
-    ),
+    ("api", &["go", "acl", "ca", "agent", "cluster", "filter", "net", "server", "state", "ui", "wire", "xds"]),
+    // A client of the HTTP API. It compiles beside `server` and `agent`.
+    ("cli", &["go", "acl", "discover", "filter", "hcl", "net", "replica", "state", "wire", "xds"]),
+    ("migrate", &["go", "acl", "agent", "cli", "export", "server", "state", "xds"]),
+    ("proxy", &["go", "acl", "agent", "ca", "cli", "net", "state"]),
     ("dns", &["acl", "agent", "cluster", "net", "server", "state", "wire"]),
     ("ads", &["acl", "agent", "cluster", "net", "server", "state", "wire", "xds"]),
     // Assembly.
@@ -44,8 +42,8 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "curule",
         &[
-            "go", "acl", "ads", "ca", "agent", "api", "cluster", "config", "discover", "dns", "gossip", "net",
-            "server", "state", "wire", "xds",
+            "go", "acl", "ads", "ca", "agent", "api", "cli", "cluster", "config", "discover", "dns", "gossip",
+            "migrate", "net", "proxy", "server", "state", "wire", "xds",
         ],
     ),
 ];

@@ -1,17 +1,17 @@
-//! A concept has the same name in two crates: `state/src/<concept>` defines what it means, `api/src/<concept>/`
-//! contains its HTTP routes and commands.
+//! A concept has the same name in three crates: `state/src/<concept>` defines what it means, `api/src/<concept>/`
+//! contains its HTTP routes, and `cli/src/<concept>/` its commands.
 
 use std::fs;
 
 use crate::assert_tidy;
 use crate::tree::{root, sources};
 
-/// Folders of `api` that are not concepts: they process the requests and commands of all concepts.
-const PIPELINES: [&str; 2] = ["cli", "http"];
+/// The folder of `api` that is not a concept: it processes the requests of all concepts.
+const PIPELINE: &str = "http";
 /// Concepts without replicated state of their own: they are about the agent, the servers, or other concepts.
 const API_ONLY: [&str; 5] = ["agent", "debug", "operator", "status", "ui"];
 /// Concepts with commands only, which send requests that belong to other concepts.
-const CLI_ONLY: [&str; 5] = ["connect", "exec", "lock", "migrate", "proxy"];
+const CLI_ONLY: [&str; 2] = ["connect", "lock"];
 
 fn folders(of: &str) -> Vec<String> {
     let entries = fs::read_dir(root().join(of)).expect("the crate is there");
@@ -33,19 +33,10 @@ fn api_concepts_exist_in_state() {
     let mut wrong = Vec::new();
     for concept in folders("crates/api/src") {
         let concept = concept.as_str();
-        if PIPELINES.contains(&concept) {
+        if concept == PIPELINE {
             continue;
         }
-        let file = |name: &str| {
-            has(&format!("crates/api/src/{concept}/{name}.rs")) || has(&format!("crates/api/src/{concept}/{name}"))
-        };
-        if CLI_ONLY.contains(&concept) {
-            if !file("cli") {
-                wrong.push(format!("api/src/{concept} has no cli"));
-            }
-            continue;
-        }
-        if !file("http") {
+        if !has(&format!("crates/api/src/{concept}/http.rs")) && !has(&format!("crates/api/src/{concept}/http")) {
             wrong.push(format!("api/src/{concept} has no http"));
         }
         let home = format!("crates/state/src/{concept}");
@@ -57,9 +48,19 @@ fn api_concepts_exist_in_state() {
 }
 
 #[test]
+fn cli_concepts_exist_in_api() {
+    let wrong: Vec<String> = folders("crates/cli/src")
+        .into_iter()
+        .filter(|concept| !CLI_ONLY.contains(&concept.as_str()) && !has(&format!("crates/api/src/{concept}")))
+        .map(|concept| format!("cli/src/{concept} has no folder of the same name in api"))
+        .collect();
+    assert_tidy("commands are filed under the concept of their routes", &wrong);
+}
+
+#[test]
 fn folders_have_module_docs() {
     let mut wrong = Vec::new();
-    for of in ["crates/state/src", "crates/api/src"] {
+    for of in ["crates/state/src", "crates/api/src", "crates/cli/src"] {
         for folder in folders(of) {
             let path = format!("{of}/{folder}/mod.rs");
             match sources().iter().find(|source| source.path == path) {

@@ -1,3 +1,0 @@
-//! Commands that run the proxies of the service mesh.
-
-pub mod cli;

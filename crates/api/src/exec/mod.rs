@@ -1,2 +1,0 @@
-//! Remote execution. The protocol and the agent's side are in `agent::exec`.
-pub mod cli;

@@ -1,0 +1,152 @@
+//! `catalog explain`: why clients get an instance of a service, or don't. Consul has no such command.
+
+use go::flags::{Flag, Kind};
+use serde::{Deserialize, Serialize};
+
+use crate::client::{CLIENT, Path, Request, SERVER};
+use crate::text::{columns, indented};
+use crate::{Command, Exit, Invocation};
+
+const QUERY: &[Flag] = &[
+    Flag::new(
+        "all",
+        Kind::Bool,
+        "Ask for all instances. Otherwise only those whose checks all pass, as most clients do.",
+    ),
+    Flag::new("filter", Kind::Text, "Filter expression of the query."),
+    Flag::new("format", Kind::Text, "Output format {pretty|json}").or("pretty"),
+    Flag::new("tag", Kind::List, "Tag that the query asks for. May be given several times."),
+];
+
+pub(crate) const COMMANDS: &[Command] = &[Command {
+    path: "catalog explain",
+    synopsis: "Explain why a query returns the instances of a service or leaves them out",
+    shape: "[options] SERVICE",
+    about: "Prints every instance of a service, whether clients get it, and why.\n\n    $ {name} catalog explain -tag=v2 \
+            web\n\n  The exit code is 0 if there is an instance that clients get, and 2 if there is none.",
+    flags: &[QUERY, CLIENT, SERVER],
+    run: Some(explain),
+}];
+
+/// The exit code if clients get no instance.
+const NONE: i32 = 2;
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Explained {
+    node: Node,
+    service: Service,
+    returned: bool,
+    reasons: Vec<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Node {
+    node: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Service {
+    #[serde(rename = "ID")]
+    id: String,
+}
+
+/// What is printed of an instance.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Instance<'a> {
+    #[serde(rename = "ID")]
+    id: &'a str,
+    node: &'a str,
+    returned: bool,
+    reasons: &'a [String],
+}
+
+fn explain(invocation: &mut Invocation<'_>) -> Exit {
+    const ERROR_PREFIX: &str = "Error explaining the service";
+    let [service] = invocation.parsed.arguments.as_slice() else {
+        return Err("Must name one SERVICE".into());
+    };
+    let is_json = match invocation.parsed.text("format") {
+        "pretty" => false,
+        "json" => true,
+        other => return Err(format!("Unknown format: {other}").into()),
+    };
+    let mut request =
+        Request::get(Path::to("/v1/health/explain/", service)).with_some("filter", invocation.parsed.text("filter"));
+    if !invocation.parsed.bool("all") {
+        request = request.with("passing", "true");
+    }
+    for tag in invocation.parsed.list("tag") {
+        request = request.with("tag", tag);
+    }
+    let rows: Vec<Explained> =
+        invocation.ask(request, ERROR_PREFIX)?.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
+    if is_json {
+        let shown = rows.iter().map(|Explained { node, service, returned, reasons }| Instance {
+            id: &service.id,
+            node: &node.node,
+            returned: *returned,
+            reasons,
+        });
+        let compact =
+            wire::json::to_string(&shown.collect::<Vec<_>>()).map_err(|error| format!("{ERROR_PREFIX}: {error}"))?;
+        invocation.io.say(indented(&compact, "    "));
+    } else if rows.is_empty() {
+        invocation.io.complain("No instance of this service is registered, or the token may not see any.");
+    } else {
+        invocation.io.say(table(&rows));
+    }
+    Ok(if rows.iter().any(|row| row.returned) { 0 } else { NONE })
+}
+
+fn table(rows: &[Explained]) -> String {
+    let mut table = vec![["Instance", "Node", "Returned", "Why"].map(str::to_owned).to_vec()];
+    table.extend(rows.iter().map(|row| {
+        let returned = if row.returned { "yes" } else { "no" };
+        vec![row.service.id.clone(), row.node.node.clone(), returned.to_owned(), row.reasons.join("; ")]
+    }));
+    columns(&table)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::stand_in::{FakeAgent, Reply};
+
+    #[test]
+    fn each_instance_is_explained_and_the_exit_code_says_whether_clients_get_one() {
+        let agent = FakeAgent::new(|asked| match asked.parameter("tag") {
+            Some("v2") => Reply::ok(
+                r#"[{"Node":{"Node":"n1"},"Service":{"ID":"web-1"},"Returned":true,"Reasons":["all its checks pass"]},
+                {"Node":{"Node":"n2"},"Service":{"ID":"web-2"},"Returned":false,"Reasons":["a","b"]}]"#,
+            ),
+            Some("v3") => Reply::ok(
+                r#"[{"Node":{"Node":"n1"},"Service":{"ID":"web-1"},"Returned":false,"Reasons":["it does not have the tag"]}]"#,
+            ),
+            _ => Reply::ok("[]"),
+        });
+        let found = agent.run(&["catalog", "explain", "-tag=v2", "web/x"]);
+        let expect = "Instance  Node  Returned  Why\nweb-1     n1    yes       all its checks pass\nweb-2     n2    no        \
+                      a; b\n";
+        assert_eq!((found.code, found.out.as_str()), (0, expect));
+        let json = agent.run(&["catalog", "explain", "-all", "-tag=v3", "-format=json", "web"]);
+        let expect = "[\n    {\n        \"ID\": \"web-1\",\n        \"Node\": \"n1\",\n        \"Returned\": false,\n        \
+                      \"Reasons\": [\n            \"it does not have the tag\"\n        ]\n    }\n]\n";
+        assert_eq!((json.code, json.out.as_str()), (2, expect));
+        let none = agent.run(&["catalog", "explain", "web"]);
+        assert_eq!((none.code, none.out.as_str()), (2, ""));
+        assert!(none.err.starts_with("No instance of this service is registered"), "{}", none.err);
+        assert_eq!(
+            agent.lines(),
+            [
+                "GET /v1/health/explain/web%2Fx?passing=true&tag=v2",
+                "GET /v1/health/explain/web?tag=v3",
+                "GET /v1/health/explain/web?passing=true",
+            ]
+        );
+        assert_eq!(agent.run(&["catalog", "explain", "-format=x", "web"]).err, "Unknown format: x\n");
+        assert_eq!(agent.run(&["catalog", "explain"]).code, 1);
+    }
+}

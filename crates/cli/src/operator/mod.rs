@@ -1,0 +1,40 @@
+//! `operator` and `keyring`: commands for running the cluster.
+
+mod autopilot;
+mod keyring;
+mod raft;
+mod usage;
+mod utilization;
+
+use crate::Command;
+
+pub(crate) const COMMANDS: &[Command] = &[
+    keyring::KEYRING,
+    Command::group_of_options(
+        "operator",
+        "Provides cluster-level tools for operators",
+        "Tools for the health and size of the cluster. Some change how it runs: use them with care.",
+    ),
+    Command::group_of_options(
+        "operator autopilot",
+        "Provides tools for modifying Autopilot configuration",
+        autopilot::ABOUT,
+    ),
+    autopilot::GET_CONFIG,
+    autopilot::SET_CONFIG,
+    autopilot::STATE,
+    Command::group_of_options(
+        "operator raft",
+        "Provides cluster-level tools for operators",
+        "Shows and changes the Raft configuration.",
+    ),
+    raft::LIST_PEERS,
+    raft::REMOVE_PEER,
+    raft::TRANSFER_LEADER,
+    Command::group("operator usage", "Provides cluster-level usage information", "Counts what is registered."),
+    usage::INSTANCES,
+    utilization::UTILIZATION,
+];
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,11 @@
+//! The commands for moving from Consul and back. They need a server's code, which the rest of the command line lacks.
+
+mod check;
+mod export;
+mod extract;
+mod import;
+
+use cli::Command;
+
+pub const COMMANDS: &[Command] =
+    &[check::command::GROUP, check::command::MIGRATE_CHECK, export::EXPORT, extract::EXTRACT, import::IMPORT];
