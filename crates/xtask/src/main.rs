@@ -8,7 +8,6 @@ mod fuzz;
 mod install;
 mod manual;
 mod moving;
-mod order;
 mod package;
 mod proof;
 mod properties;
@@ -41,7 +40,6 @@ const USAGE: &str = "Usage: cargo xtask <command>
   ui                        only the checks of the web UI in `test`
   ui measure                how large and how fast the web UI is
   screenshots               takes the screenshots of the manual anew
-  order                     finds anew which functions of a resting agent lie side by side in the release build
 ";
 
 fn main() -> ExitCode {
@@ -61,7 +59,6 @@ fn main() -> ExitCode {
         ["package", binary] => package::package(Some(binary)),
         ["upgrade", commit] => upgrade::from_commit(commit),
         ["fix"] => fix(),
-        ["order"] => order::order(),
         ["fuzz", ref rest @ ..] => fuzz::run(rest),
         ["properties", ref rest @ ..] => properties::run(rest),
         ["sim", ref rest @ ..] => sim::run(rest),

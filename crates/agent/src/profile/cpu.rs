@@ -8,7 +8,6 @@ use nix::time::ClockId;
 use parking_lot::Mutex;
 use pprof::{Frames, ProfilerGuardBuilder, Symbol};
 
-use super::symbols::FunctionNames;
 use super::{Profile, Sample};
 
 const SAMPLES_PER_SECOND: i32 = 100;
@@ -39,14 +38,10 @@ fn sample(span: Duration, cancelled: &Receiver<()>) -> io::Result<Profile> {
     let report = profiler.report().build_unresolved().map_err(io::Error::other)?;
     // Looking up names must not be interrupted by the sampling signal.
     drop(profiler);
-    let names = FunctionNames::load();
-    let samples = report.data.into_iter().map(|(frames, count)| {
-        let addresses: Vec<usize> = frames.frames.iter().map(|frame| frame.symbol_address().addr()).collect();
-        Sample {
-            stack: stack(&frames.into(), &addresses, names.as_ref()),
-            value: count.unsigned_abs() as u64 * SAMPLE_NS,
-        }
-    });
+    let samples = report
+        .data
+        .into_iter()
+        .map(|(frames, count)| Sample { stack: stack(&frames.into()), value: count.unsigned_abs() as u64 * SAMPLE_NS });
     let mut samples: Vec<Sample> = samples.collect();
     let sampled = samples.iter().map(|sample| sample.value).sum();
     samples.push(Sample { stack: vec![REMAINDER.to_owned()], value: used.saturating_sub(sampled) });
@@ -54,15 +49,12 @@ fn sample(span: Duration, cancelled: &Receiver<()>) -> io::Result<Profile> {
     Ok(Profile { measure: ("cpu", "nanoseconds"), comment, duration: report.timing.duration, samples })
 }
 
-/// The library finds names only in a symbol table, which release binaries do not have.
-fn stack(frames: &Frames, addresses: &[usize], names: Option<&FunctionNames>) -> Vec<String> {
-    let functions: Vec<String> = match names {
-        Some(names) => addresses.iter().filter_map(|address| names.at(*address)).map(str::to_owned).collect(),
-        None => frames.frames.iter().flatten().map(Symbol::name).collect(),
-    };
+/// The names come from the binary's symbol table.
+fn stack(frames: &Frames) -> Vec<String> {
+    let functions = frames.frames.iter().flatten().map(Symbol::name);
     let is_profiler =
         |name: &String| ["backtrace::", "pprof::", "perf_signal_handler"].iter().any(|part| name.contains(part));
-    functions.into_iter().skip_while(is_profiler).chain([format!("[{}]", frames.thread_name_or_id())]).collect()
+    functions.skip_while(is_profiler).chain([format!("[{}]", frames.thread_name_or_id())]).collect()
 }
 
 fn cpu_time_ns() -> io::Result<u64> {

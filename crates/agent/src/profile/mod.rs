@@ -6,7 +6,6 @@
 mod cpu;
 mod memory;
 mod protobuf;
-mod symbols;
 mod threads;
 
 use std::fmt::Write as _;
