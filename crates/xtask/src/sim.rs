@@ -17,9 +17,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
         _ => bail!("sim takes a number of seeds, and the first one"),
     };
     let mut steps = Steps::new(1);
-    // Whole-program optimization would take longer than it saves.
     let mut command = cargo("run --release --quiet --package sim");
-    command.args(["--config", "profile.release.lto=false", "--config", "profile.release.codegen-units=16"]);
     command.args(["--", "cluster", "--seeds", &seeds.to_string(), "--first", &first.to_string()]);
     if first == 1 {
         command.args(["--rules", "all"]);

@@ -26,10 +26,10 @@ pub(crate) fn package(binary: Option<&str>) -> Result<()> {
     debian_packages(&TOOLS, "the packages are built with it")?;
     let mut steps = Steps::new(1 + usize::from(binary.is_none()));
     if binary.is_none() {
-        steps.run(&mut cargo("build --locked --release -p curule --target-dir target"))?;
+        steps.run(&mut cargo("build --locked --profile dist -p curule --target-dir target"))?;
     }
     steps.announce("tarball, Debian package and container image");
-    for path in build(Path::new(binary.unwrap_or("target/release/curule")), Path::new("target/packages"))? {
+    for path in build(Path::new(binary.unwrap_or("target/dist/curule")), Path::new("target/packages"))? {
         println!("{}", path.display());
     }
     steps.done();
