@@ -57,6 +57,6 @@ pub(crate) async fn run() -> Result<Vec<Row>> {
 
 fn connect(api: &Arc<Api>, stop: &watch::Receiver<bool>) -> DuplexStream {
     let ((client, server), api, stop) = (tokio::io::duplex(4096), Arc::clone(api), stop.clone());
-    tokio::spawn(async move { api::http::Connection::new(&api, Box::new(server), None, &stop).serve().await });
+    tokio::spawn(async move { api::http::Connection::new(&*api, Box::new(server), None, &stop).serve().await });
     client
 }

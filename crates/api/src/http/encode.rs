@@ -10,13 +10,13 @@ use flate2::write::GzEncoder;
 use futures_util::StreamExt;
 use http::header::{self, HeaderValue};
 use http::{HeaderMap, Method, Response, StatusCode};
+use http_body::{Frame, SizeHint};
 use http_body_util::{BodyExt, StreamBody, combinators::UnsyncBoxBody};
-use hyper::body::{Frame, SizeHint};
 
 use super::{Body, Failure, JSON, PLAIN, Reply};
 use crate::Api;
 
-/// A response as hyper sends it.
+/// A response that is ready to be sent.
 pub type Wire = Response<Contents>;
 
 /// The body of a response. Complete bodies are not boxed.

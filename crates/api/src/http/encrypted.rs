@@ -54,7 +54,10 @@ pub(super) async fn connection(
         }
         return;
     }
-    Connection::new(&api, stream, remote, &stop).serve().await;
+    let socket = Some(stream.get_ref().0.clone());
+    let mut connection = Connection::new(&*api, stream, remote, &stop);
+    connection.socket = socket;
+    connection.serve().await;
 }
 
 /// `None` if the client spoke plain HTTP; it was sent an explanation.

@@ -5,9 +5,7 @@
 
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-
-use super::socket::Socket;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// How long the client may take to receive it.
 const WAIT: Duration = Duration::from_secs(2);
@@ -15,7 +13,7 @@ const WAIT: Duration = Duration::from_secs(2);
 const READ_BYTES: usize = 4 << 20;
 
 /// Sends `message` and closes the connection.
-pub(super) async fn send(mut socket: Socket, message: &[u8]) {
+pub(super) async fn send(mut socket: impl AsyncRead + AsyncWrite + Unpin, message: &[u8]) {
     let sent = async {
         socket.write_all(message).await?;
         socket.shutdown().await?;

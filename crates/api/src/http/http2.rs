@@ -103,7 +103,7 @@ async fn serve_stream(
         respond.send_informational(interim)?;
     }
     let (waits, is_head) = (may_wait(&head.method, head.uri.query()), head.method == Method::HEAD);
-    let body = contents(&api, &head, Received(body));
+    let body = contents(Received(body), false, api.settings.read_timeout);
     let wire = tokio::select! {
         biased;
         _ = poll_fn(|cx| respond.poll_reset(cx)) => return Ok(()),
@@ -116,7 +116,7 @@ async fn serve_stream(
     if is_complete { Ok(()) } else { send_body(&mut stream, body, api.settings.write_timeout).await }
 }
 
-/// The head of a response, with the headers that `hyper` adds for HTTP/1, and its body.
+/// The head of a response, with its length and date, and its body.
 fn split(wire: Wire) -> (Response<()>, Contents) {
     let (mut head, body) = wire.into_parts();
     for name in CONNECTION_HEADERS {

@@ -1,7 +1,7 @@
 //! Asks clients to repeat a malformed HTTP/2 request with HTTP/1.1.
 //!
 //! `curl` chooses HTTP/2 and sends `?filter=Status=="passing"` with raw quotes. Consul accepts that, and so do we with
-//! HTTP/1 (`lenient.rs`). The HTTP/2 library resets such a stream with `PROTOCOL_ERROR` before we see it. [`Fallback`]
+//! HTTP/1 (`http1/target.rs`). The HTTP/2 library resets such a stream with `PROTOCOL_ERROR` before we see it. [`Fallback`]
 //! changes that code to `HTTP_1_1_REQUIRED`, which makes `curl` and browsers retry (RFC 9113, 7).
 //!
 //! Invariants: only the last byte of an outgoing `RST_STREAM` frame is ever changed.

@@ -1,7 +1,7 @@
 //! The HTTP server: accepts connections, and limits everything that a client can hold.
 //!
 //! Invariants: the number of connections is limited for each client address and in total; a client that neither sends
-//! nor reads anything is disconnected (`head_timer.rs`, `pace.rs`), unless it waits for a response.
+//! nor reads anything is disconnected (`http1/mod.rs`, `pace.rs`), unless it waits for a response.
 
 use std::convert::Infallible;
 use std::io;
@@ -165,7 +165,7 @@ pub async fn serve(api: Arc<Api>, listener: Listener, mut stop: watch::Receiver<
                 drop((permit, alive));
             }),
             None => tokio::spawn(async move {
-                let mut connection = Connection::new(&api, Box::new(stream.clone()), remote, &stop);
+                let mut connection = Connection::new(&*api, Box::new(stream.clone()), remote, &stop);
                 connection.socket = Some(stream);
                 connection.serve().await;
                 drop((permit, alive));

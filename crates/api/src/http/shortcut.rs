@@ -11,7 +11,7 @@ use tracing::Level;
 
 use super::encode::GZIP_MIN;
 use super::head::{Head, ascii};
-use super::raw_response::{HEAD_BYTES, put_last_headers};
+use super::http1::response::{HEAD_BYTES, put_last_headers};
 use super::{cleaned, indented, path};
 use crate::Api;
 
@@ -50,7 +50,7 @@ pub(super) fn read_key(api: &Api, head: &Head<'_>) -> Option<Vec<u8>> {
     ] {
         out.extend_from_slice(part.as_bytes());
     }
-    put_last_headers(body.len(), &mut out);
+    put_last_headers(Some(body.len()), true, &mut out);
     out.extend_from_slice(&body);
     route.took(&head.method, started.elapsed());
     Some(out)

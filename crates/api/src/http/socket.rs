@@ -1,7 +1,6 @@
 //! A client's connection with two users: one reads and writes, the other waits for the client to disconnect.
 
 use std::io;
-use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -17,34 +16,13 @@ pub(super) enum Socket {
 }
 
 impl Socket {
-    /// Returns when the client has closed its side. If data arrives first, it never returns: the client is still there,
-    /// and the reader will notice when it disconnects.
-    pub(super) async fn closed(&self) {
-        if self.wait_for_data().await {
-            std::future::pending().await
-        }
-    }
-
-    /// Waits until the client sends data or closes its side, and returns whether it sent data. The data stays unread.
-    async fn wait_for_data(&self) -> bool {
-        loop {
-            let looked = match self {
-                Socket::Tcp(stream) => match stream.ready(Interest::READABLE).await {
-                    Ok(_) => stream.try_io(Interest::READABLE, || look(SockRef::from(&**stream))),
-                    Err(error) => Err(error),
-                },
-                Socket::Unix(stream) => match stream.ready(Interest::READABLE).await {
-                    Ok(_) => stream.try_io(Interest::READABLE, || look(SockRef::from(&**stream))),
-                    Err(error) => Err(error),
-                },
-            };
-            match looked {
-                Ok(waiting) => return waiting > 0,
-                // The data was read in the meantime.
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                Err(_) => return false,
-            }
-        }
+    /// Returns when the connection has failed, as it does if a client that has disconnected is sent something.
+    pub(super) async fn failed(&self) {
+        // An error means that the runtime is shutting down.
+        let _ = match self {
+            Socket::Tcp(stream) => stream.ready(Interest::ERROR).await,
+            Socket::Unix(stream) => stream.ready(Interest::ERROR).await,
+        };
     }
 
     /// The first bytes that have arrived, which stay unread.
@@ -98,11 +76,6 @@ impl Socket {
 
 /// Up to this total length, parts are copied into one buffer first: a single write costs the kernel less.
 const WHOLE_BYTES: usize = 1024;
-
-/// 1 if data is waiting, 0 if the client has closed its side.
-fn look(socket: SockRef<'_>) -> io::Result<usize> {
-    socket.peek(&mut [MaybeUninit::uninit(); 1])
-}
 
 /// Checks the result of a read. If it did not fill the buffer, nothing is left to read. Then this returns `WouldBlock`,
 /// as the next read would, which saves that read.
@@ -182,29 +155,24 @@ impl AsyncWrite for Socket {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
+    use futures_util::FutureExt;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::{TcpListener, TcpStream};
 
     use super::Socket;
 
     #[tokio::test]
-    async fn the_end_is_seen_while_others_read() {
+    async fn writing_tells_a_disconnect_from_a_half_close() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let mut server = Socket::Tcp(std::sync::Arc::new(listener.accept().await.unwrap().0));
-        let watching = server.clone();
-        client.write_all(b"abc").await.unwrap();
-        let mut read = [0; 3];
-        server.read_exact(&mut read).await.unwrap();
-        assert_eq!(&read, b"abc");
-        server.write_all(b"de").await.unwrap();
-        client.read_exact(&mut read[..2]).await.unwrap();
-        // Nothing has ended yet, though the socket was readable before.
-        assert!(tokio::time::timeout(Duration::from_millis(50), watching.closed()).await.is_err());
+        client.shutdown().await.unwrap();
+        assert_eq!(server.read(&mut [0]).await.unwrap(), 0);
+        server.write_all(b"a").await.unwrap();
+        assert_eq!(client.read_u8().await.unwrap(), b'a');
+        assert_eq!(server.failed().now_or_never(), None);
         drop(client);
-        tokio::time::timeout(Duration::from_secs(10), watching.closed()).await.unwrap();
-        assert_eq!(server.read(&mut read).await.unwrap(), 0);
+        server.write_all(b"b").await.unwrap();
+        server.failed().await;
     }
 }

@@ -15,7 +15,6 @@ use http_body_util::BodyExt;
 
 use super::pace::{Pace, STALL_TIMEOUT};
 use super::request::{Incoming, whole_body};
-use crate::Api;
 
 /// How long the rest of a body is read and discarded.
 const DRAIN_TIME: Duration = Duration::from_secs(30);
@@ -28,14 +27,12 @@ pub(super) trait RequestBody:
 {
 }
 
-impl RequestBody for hyper::body::Incoming {}
-
 /// Wraps a request body for the handlers.
-pub(super) fn contents(api: &Api, head: &http::request::Parts, body: impl RequestBody) -> Incoming {
+pub(super) fn contents(body: impl RequestBody, is_held_back: bool, timeout: Duration) -> Incoming {
     if body.is_end_stream() {
         whole_body(Bytes::new())
     } else {
-        Upload::new(head, body, api.settings.read_timeout).boxed_unsync()
+        Upload { body: Some(body), pace: Pace::new(STALL_TIMEOUT, timeout), is_held_back }.boxed_unsync()
     }
 }
 
@@ -46,13 +43,6 @@ struct Upload<B: RequestBody> {
     /// The client waits for `100 Continue` before it sends the body (`Expect: 100-continue`). Reading the body sends
     /// that.
     is_held_back: bool,
-}
-
-impl<B: RequestBody> Upload<B> {
-    fn new(head: &http::request::Parts, body: B, timeout: Duration) -> Self {
-        let is_held_back = head.headers.contains_key(http::header::EXPECT);
-        Upload { body: Some(body), pace: Pace::new(STALL_TIMEOUT, timeout), is_held_back }
-    }
 }
 
 impl<B: RequestBody> Body for Upload<B> {
@@ -101,8 +91,7 @@ impl<B: RequestBody> Drop for Upload<B> {
     }
 }
 
-/// Discards the rest of a body. The HTTP library sends the response meanwhile, because it reads and writes at the same
-/// time.
+/// Discards the rest of a body. The connection sends the response meanwhile.
 async fn drain(mut body: impl RequestBody) {
     let mut drained = 0;
     let reading = async {
@@ -112,6 +101,6 @@ async fn drain(mut body: impl RequestBody) {
             drained += frame.data_ref().map_or(0, Bytes::len);
         }
     };
-    // If something is left after that, the library closes the connection.
+    // If something is left after that, the connection closes.
     let _ = tokio::time::timeout(DRAIN_TIME, reading).await;
 }
