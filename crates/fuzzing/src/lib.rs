@@ -13,6 +13,7 @@ mod configuration;
 mod membership;
 mod messages;
 mod names;
+mod requests;
 mod texts;
 mod world;
 
@@ -27,7 +28,7 @@ pub struct Target {
 }
 
 /// All targets.
-pub const TARGETS: [Target; 16] = [
+pub const TARGETS: [Target; 17] = [
     Target { name: "config_files", run: config_files },
     Target { name: "dns_packets", run: dns_packets },
     Target { name: "filters", run: filters },
@@ -38,6 +39,7 @@ pub const TARGETS: [Target; 16] = [
     Target { name: "gossip_snapshots", run: gossip_snapshots },
     Target { name: "gossip_streams", run: gossip_streams },
     Target { name: "hcl_texts", run: hcl_texts },
+    Target { name: "http_connections", run: http_connections },
     Target { name: "json_bodies", run: json_bodies },
     Target { name: "log_entries", run: log_entries },
     Target { name: "msgpack_values", run: msgpack_values },
@@ -55,4 +57,5 @@ pub use membership::{
 };
 pub use messages::{message_seeds, raft_messages};
 pub use names::dns_packets;
+pub use requests::http_connections;
 pub use texts::{filters, go_texts};

@@ -179,6 +179,6 @@ macro_rules! targets {
 
 targets! {
     config_files dns_packets filters go_texts gossip_keyrings gossip_machines gossip_packets gossip_snapshots
-    gossip_streams hcl_texts json_bodies log_entries msgpack_values raft_messages rpc_connections
+    gossip_streams hcl_texts http_connections json_bodies log_entries msgpack_values raft_messages rpc_connections
     snapshot_archives
 }
