@@ -4,6 +4,7 @@
 //! requirements (toolchain components, Python environments) or report what is missing.
 
 mod cargo_install;
+mod deny;
 mod fuzz;
 mod install;
 mod manual;
@@ -36,6 +37,7 @@ const USAGE: &str = "Usage: cargo xtask <command>
   properties [cases] [seed] property tests with other inputs than `test` uses (default: 10000 cases, a new seed)
   sim [seeds] [first]       simulates clusters and how they begin (default: 100 seeds, from 1), and breaks rules on purpose
   upgrade <commit>          upgrades clusters under load from that commit, in every order, and goes back once
+  deny                      only the check of the dependencies in `test`: licences, bans, sources, advisories
   python                    only the Python flows of `test`
   ui                        only the checks of the web UI in `test`
   ui measure                how large and how fast the web UI is
@@ -47,6 +49,7 @@ fn main() -> ExitCode {
     let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let done = enter_root().and_then(|()| match words[..] {
         ["test"] => proof::test(),
+        ["deny"] => proof::deny_only(),
         ["python"] => proof::python_only(),
         ["ui"] => proof::ui_only(),
         ["ui", "measure"] => measure_ui(),

@@ -5,6 +5,7 @@ use std::process::Command;
 use anyhow::{Result, bail};
 
 use crate::cargo_install;
+use crate::deny;
 use crate::install;
 use crate::manual;
 use crate::moving;
@@ -13,7 +14,7 @@ use crate::step::{Steps, cargo, line, run, succeeds};
 use crate::tally::Tally;
 use crate::ui;
 
-const STEPS: usize = 6 + python::STEPS + moving::STEPS + ui::STEPS;
+const STEPS: usize = 7 + python::STEPS + moving::STEPS + ui::STEPS;
 
 pub(crate) fn test() -> Result<()> {
     for component in ["rustfmt", "clippy"] {
@@ -22,12 +23,14 @@ pub(crate) fn test() -> Result<()> {
     install::programs_for_tests();
     python::envoy()?;
     let mut steps = Steps::new(STEPS);
+    let mut tally = Tally::default();
     steps.run(&mut cargo("fmt --all --check"))?;
+    steps.announce("cargo deny");
+    deny::check(&mut tally)?;
     steps.run(&mut cargo("clippy --workspace --all-targets --quiet -- -D warnings"))?;
     // Builds with the same features as the tests, so that nothing is built twice.
     steps.run(&mut cargo("build --workspace --quiet"))?;
     let mut tests = cargo("test --workspace --quiet --no-fail-fast");
-    let mut tally = Tally::default();
     steps.announce(&line(&tests));
     let tested = tally.run(&mut tests);
     if tested.is_err() {
@@ -41,6 +44,13 @@ pub(crate) fn test() -> Result<()> {
     steps.announce("installation from a git repository");
     cargo_install::check(&mut tally)?;
     steps.done();
+    tally.report();
+    Ok(())
+}
+
+pub(crate) fn deny_only() -> Result<()> {
+    let mut tally = Tally::default();
+    deny::check(&mut tally)?;
     tally.report();
     Ok(())
 }
