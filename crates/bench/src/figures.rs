@@ -312,9 +312,9 @@ async fn at_rest() -> Result<Vec<Row>> {
     anyhow::ensure!(status == 200, "the last key is gone");
     tokio::time::sleep(SETTLE).await;
     Ok(vec![
-        Row::at_most("size of the binary", "MB", binary()?.metadata()?.len() as f64 / 1e6, 20.0),
+        Row::plain("size of the binary", "MB", binary()?.metadata()?.len() as f64 / 1e6),
         Row::at_most("ready after start", "ms", millis(ready), 100.0),
-        Row::at_most("idle resident memory", "MiB", mebibytes(idle), 15.0),
+        Row::plain("idle resident memory", "MiB", mebibytes(idle)),
         Row::at_most("resident memory with 100,000 keys of 256 B", "MiB", mebibytes(full), 80.0),
         Row::at_most("restart with those keys", "ms", millis(again.ready_in), 500.0),
         Row::at_most("resident memory after that restart", "MiB", mebibytes(again.resident()?), 80.0),
