@@ -14,14 +14,14 @@ const FOLDERS: [(&str, &str); 3] =
 
 /// The hash of the ID that a file is named after.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum FileNames {
+pub enum FileNames {
     /// Older versions of Consul need these names. Newer ones rename such files.
     Md5,
     Sha256,
 }
 
 impl FileNames {
-    pub(crate) fn of(self, id: &str) -> String {
+    pub fn of(self, id: &str) -> String {
         match self {
             FileNames::Md5 => format!("{:x}", md5::compute(id)),
             FileNames::Sha256 => format!("{:x}", Sha256::digest(id)),
@@ -29,7 +29,7 @@ impl FileNames {
     }
 
     /// Gives the files in a data directory these names. Of two files for one ID, the newer one stays.
-    pub(crate) fn apply(self, data_dir: &Path) -> io::Result<()> {
+    pub fn apply(self, data_dir: &Path) -> io::Result<()> {
         let other = if self == FileNames::Md5 { FileNames::Sha256 } else { FileNames::Md5 };
         let other_length = other.of("").len();
         for (folder, pointer) in FOLDERS {

@@ -8,4 +8,4 @@ mod import;
 use cli::Command;
 
 pub const COMMANDS: &[Command] =
-    &[check::command::GROUP, check::command::MIGRATE_CHECK, export::EXPORT, extract::EXTRACT, import::IMPORT];
+    &[check::command::GROUP, check::command::MIGRATE_CHECK, export::command::EXPORT, extract::EXTRACT, import::IMPORT];

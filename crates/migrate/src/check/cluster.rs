@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use export::{Release, values_at};
 use serde_json::Value;
 
 use super::findings::{Findings, some_of};
 use super::survey::{Survey, is_server, text};
+use crate::export::{Release, values_at};
 
 /// The releases that the move is tested with.
 const TESTED: [Release; 2] = [Release(1, 7), Release(1, 16)];

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use export::{Release, values_at};
 use serde_json::Value;
 use state::config_entry::Entry;
 use xds::plan::HARMLESS_EXTENSIONS;
@@ -10,6 +9,7 @@ use xds::{ENVOY_MIN, Version};
 
 use super::findings::{Findings, some_of};
 use super::survey::{Survey, release, text};
+use crate::export::{Release, values_at};
 
 /// What the operator has said about the proxies.
 #[derive(Debug, Clone, Copy)]

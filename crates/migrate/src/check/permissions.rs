@@ -2,10 +2,10 @@
 
 use acl::rules::Syntax;
 use acl::{DefaultPolicy, Grants, Named, Need, Resource, Rules};
-use export::values_at;
 use serde_json::Value;
 
 use super::survey::text;
+use crate::export::values_at;
 
 /// Only a rule for the empty prefix covers this name.
 const ANY: &str = "\0";

@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
 use super::permissions;
+use crate::export::{Release, values_at};
 
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(60);
 /// Serf's number for a member that has left.

@@ -23,17 +23,13 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("discover", &["net", "wire"]),
     ("server", &["go", "acl", "disk", "net", "replica", "state", "wire"]),
     ("cluster", &["go", "acl", "ca", "discover", "disk", "filter", "net", "replica", "server", "state", "wire"]),
-    ("export", &["acl", "ca", "cluster", "disk", "replica", "server", "state", "wire"]),
-    (
-        "agent",
-        &["go", "acl", "ca", "cluster", "export", "discover", "filter", "gossip", "net", "server", "state", "wire"],
-    ),
+    ("agent", &["go", "acl", "ca", "cluster", "discover", "filter", "gossip", "net", "server", "state", "wire"]),
     // Interfaces.
     ("ui", &[]),
     ("api", &["go", "acl", "ca", "agent", "cluster", "filter", "net", "server", "state", "ui", "wire", "xds"]),
     // A client of the HTTP API. It compiles beside `server` and `agent`.
     ("cli", &["go", "acl", "discover", "filter", "hcl", "net", "replica", "state", "wire", "xds"]),
-    ("migrate", &["go", "acl", "agent", "cli", "export", "server", "state", "xds"]),
+    ("migrate", &["go", "acl", "ca", "agent", "cli", "cluster", "disk", "replica", "server", "state", "wire", "xds"]),
     ("proxy", &["go", "acl", "agent", "ca", "cli", "net", "state"]),
     ("dns", &["acl", "agent", "cluster", "net", "server", "state", "wire"]),
     ("ads", &["acl", "agent", "cluster", "net", "server", "state", "wire", "xds"]),

@@ -13,7 +13,7 @@ use cluster::versions::{Version, unknown_in_entry};
 
 /// The major and minor version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Release(pub u32, pub u32);
+pub(crate) struct Release(pub u32, pub u32);
 
 /// Fields that are newer than their record: the kind of record, the first release, and paths for [`values_at`].
 const FIELDS: &[(&str, Release, &str)] = &[
@@ -30,23 +30,23 @@ const FIELDS: &[(&str, Release, &str)] = &[
 
 impl Release {
     /// The range of releases that one can move from and back to.
-    pub const OLDEST: Release = Release(1, 7);
-    pub const NEWEST: Release = Release(2, 1);
+    pub(crate) const OLDEST: Release = Release(1, 7);
+    pub(crate) const NEWEST: Release = Release(2, 1);
 
     /// Reads `1.16`, `v1.16.3` or a gossip tag such as `1.16.3:abcdef`.
     #[must_use]
-    pub fn parse(text: &str) -> Option<Release> {
+    pub(crate) fn parse(text: &str) -> Option<Release> {
         let mut numbers = text.trim_start_matches('v').split('.');
         Some(Release(numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
     }
 
     #[must_use]
-    pub fn is_supported(self) -> bool {
+    pub(crate) fn is_supported(self) -> bool {
         (Release::OLDEST..=Release::NEWEST).contains(&self)
     }
 
     /// The kinds of config entries that the community edition of this release has.
-    pub fn config_kinds(self) -> impl Iterator<Item = &'static str> {
+    pub(crate) fn config_kinds(self) -> impl Iterator<Item = &'static str> {
         let known = KINDS.iter().copied().filter(move |kind| unknown_in_entry(self.version(), kind, &[]).is_empty());
         known.filter(move |kind| *kind != "sameness-group" && (*kind != "exported-services" || self >= PEERING))
     }
@@ -70,7 +70,7 @@ impl fmt::Display for Release {
 
 /// The values at a path such as `Failover.*.Targets`, without empty ones. A list stands for each of its items.
 #[must_use]
-pub fn values_at<'v>(record: &'v Value, path: &str) -> Vec<&'v Value> {
+pub(crate) fn values_at<'v>(record: &'v Value, path: &str) -> Vec<&'v Value> {
     let mut found = vec![record];
     for name in path.split('.') {
         let fields = found.into_iter().filter_map(Value::as_object).flatten();

@@ -8,11 +8,11 @@ use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use export::{Release, values_at};
+use agent::file_names::FileNames;
+use agent::persist::write_private;
 use serde_json::Value;
 
-use crate::file_names::FileNames;
-use crate::persist::write_private;
+use super::{Release, values_at};
 
 /// Where a field is, the minor version of Consul 1 that introduced it, and its names.
 const FIELDS: [(&str, u32, &[&str]); 11] = [
@@ -31,7 +31,7 @@ const FIELDS: [(&str, u32, &[&str]); 11] = [
 const CHECK_KINDS: [&str; 3] = ["H2PING", "UDP", "OSService"];
 
 /// The converted files of a data directory.
-pub struct Registrations {
+pub(crate) struct Registrations {
     /// What the release cannot hold.
     pub lost: BTreeSet<String>,
     /// New contents, by path below the data directory.
@@ -40,7 +40,7 @@ pub struct Registrations {
 }
 
 impl Registrations {
-    pub fn read(data_dir: &Path, release: Release) -> io::Result<Self> {
+    pub(crate) fn read(data_dir: &Path, release: Release) -> io::Result<Self> {
         let (mut lost, mut changed) = (BTreeSet::new(), Vec::new());
         for folder in ["services", "checks"] {
             if !data_dir.join(folder).try_exists()? {
@@ -64,7 +64,7 @@ impl Registrations {
     }
 
     /// Replaces the files in the directory that was read, or in a copy of it. They keep their owner.
-    pub fn write(&self, data_dir: &Path) -> io::Result<()> {
+    pub(crate) fn write(&self, data_dir: &Path) -> io::Result<()> {
         for (path, content) in &self.changed {
             let path = data_dir.join(path);
             let before = path.metadata()?;

@@ -25,7 +25,7 @@ const INTENTION_FORMAT: &str = "intention-format";
 
 /// How the exported state differs.
 #[derive(Debug, Default)]
-pub struct Report {
+pub(crate) struct Report {
     /// Records that have another form and the same effect.
     pub converted: BTreeSet<String>,
     /// What the release cannot hold.

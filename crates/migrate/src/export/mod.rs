@@ -5,8 +5,10 @@
 //! Not here: the files (`disk`).
 
 mod access;
+pub(crate) mod command;
 mod convert;
 mod mesh;
+mod registrations;
 mod release;
 mod stopped;
 
@@ -18,9 +20,9 @@ use state::{Limits, State};
 use wire::archive::{self, SnapshotMeta};
 
 use self::convert::Conversion;
-pub use self::convert::Report;
-pub use self::release::{Release, values_at};
-pub use self::stopped::StoppedServer;
+pub(crate) use self::convert::Report;
+pub(crate) use self::release::{Release, values_at};
+pub(crate) use self::stopped::StoppedServer;
 use server::now_millis;
 
 /// Consul finds no stored term and starts to count again. A snapshot must not be ahead of its first election.
@@ -29,14 +31,14 @@ const TERM: u64 = 1;
 const PLACEHOLDER_INDEX: u64 = 1;
 
 /// A state in the form that one release of Consul reads.
-pub struct Exported {
+pub(crate) struct Exported {
     pub report: Report,
     index: u64,
     body: Vec<u8>,
 }
 
 impl Exported {
-    pub fn new(state: &State, release: Release) -> Result<Self, String> {
+    pub(crate) fn new(state: &State, release: Release) -> Result<Self, String> {
         let mut conversion = Conversion::new(state, release);
         let records =
             conversion.marker().into_iter().chain(state.records().flat_map(|record| conversion.convert(record)));
@@ -45,19 +47,19 @@ impl Exported {
         Ok(Exported { report: conversion.report, index: state.applied().0.max(PLACEHOLDER_INDEX + 1), body })
     }
 
-    pub fn of_archive(archive: &[u8], release: Release) -> Result<Self, String> {
+    pub(crate) fn of_archive(archive: &[u8], release: Release) -> Result<Self, String> {
         let (state, index) = replica::restore::read(archive, Limits::default())?;
         Ok(Exported { index: index.0, ..Exported::new(&state, release)? })
     }
 
-    pub fn write_archive(&self, out: &mut dyn Write) -> io::Result<()> {
+    pub(crate) fn write_archive(&self, out: &mut dyn Write) -> io::Result<()> {
         let meta = meta(self.index, Vec::new()).with_size(self.body.len() as u64);
         let written = archive::write(out, &meta, &self.body[..], now_millis() / 1000);
         written.map(drop).map_err(|error| io::Error::other(error.to_string()))
     }
 
     /// Creates the data directory of the server that starts the cluster.
-    pub fn write_first(&self, server: &StoppedServer, node_id: &str, target: &Path) -> Result<(), String> {
+    pub(crate) fn write_first(&self, server: &StoppedServer, node_id: &str, target: &Path) -> Result<(), String> {
         let own = server.peers.iter().find(|peer| peer.id.eq_ignore_ascii_case(node_id));
         let own = own.ok_or_else(|| format!("the node {node_id} is not one of the servers; it may have left"))?;
         let voter = archive::Server { suffrage: 0, id: own.id.clone(), address: own.address.clone() };
@@ -68,7 +70,7 @@ impl Exported {
     }
 
     /// Creates the data directory of a server that waits for the first one.
-    pub fn write_joining(&self, server: &StoppedServer, target: &Path) -> Result<(), String> {
+    pub(crate) fn write_joining(&self, server: &StoppedServer, target: &Path) -> Result<(), String> {
         let peers = server.peers.iter().cloned();
         let non_voters = peers.map(|peer| archive::Server { suffrage: 1, id: peer.id, address: peer.address });
         self.write_dir(server, meta(PLACEHOLDER_INDEX, non_voters.collect()), target).map_err(|error| error.to_string())

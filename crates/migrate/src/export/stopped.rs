@@ -13,7 +13,7 @@ use server::commit_everything;
 use server::now;
 
 /// What a stopped server has on its disk.
-pub struct StoppedServer {
+pub(crate) struct StoppedServer {
     pub(super) data_dir: PathBuf,
     pub state: State,
     /// Term and index of the last log entry.
@@ -23,7 +23,7 @@ pub struct StoppedServer {
 }
 
 impl StoppedServer {
-    pub fn read(data_dir: &Path) -> Result<Self, String> {
+    pub(crate) fn read(data_dir: &Path) -> Result<Self, String> {
         let copy = tempfile::tempdir().map_err(|error| format!("cannot create a temporary directory: {error}"))?;
         disk::copy_stopped_raft(data_dir, copy.path()).map_err(|error| error.to_string())?;
         let mut store = disk::open(copy.path()).map_err(|error| error.to_string())?;

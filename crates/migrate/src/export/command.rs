@@ -6,9 +6,11 @@ use std::fs;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use agent::export::Registrations;
 use cli::{Command, Exit, Invocation, text};
 use go::flags::{Flag, Kind};
+
+use super::registrations::Registrations;
+use super::{Exported, Release, Report, StoppedServer};
 
 pub(crate) const EXPORT: Command = Command {
     path: "export",
