@@ -7,7 +7,7 @@ use std::sync::Arc;
 use acl::{Authorizer, Need, Resource, Secret};
 use agent::Agent;
 use cluster::Error;
-use net::grpc::{Code, Status};
+use tonic::{Code, Status};
 
 /// Checks the proxy's token, and returns the token that its inputs are read with.
 ///

@@ -12,15 +12,13 @@ mod watches;
 
 use std::sync::Arc;
 
-use acl::Secret;
 use agent::Agent;
 use futures_util::stream;
-use http::HeaderMap;
-use net::grpc::server::Methods;
-use net::grpc::{self, Reply, Requests};
+use net::grpc::{Messages, Method, Port};
 use tokio::sync::mpsc;
+use tonic::{Request, Streaming};
 use xds::Kind;
-use xds::message::{DELTA_PATH, SERVICE};
+use xds::message::{DELTA_PATH, DeltaDiscoveryRequest, DeltaDiscoveryResponse};
 use xds::plan::Settings;
 
 use crate::session::Session;
@@ -36,20 +34,19 @@ struct Discovery {
     watches: Arc<Watches>,
 }
 
-/// The methods of the gRPC ports.
+/// The row of this service in the table of gRPC methods.
 #[must_use]
-pub fn methods(agent: Agent, settings: Settings) -> Methods {
+pub fn method(agent: Agent, settings: Settings) -> Method {
     let discovery = Arc::new(Discovery { watches: Watches::new(agent.clone()), agent, settings });
-    Box::new(move |path, metadata, requests| match path {
-        DELTA_PATH => open(Arc::clone(&discovery), metadata, requests),
-        _ => Err(grpc::unknown(path, &[SERVICE])).into(),
-    })
+    Method::streaming(DELTA_PATH, Port::Public, move |request| open(Arc::clone(&discovery), request))
 }
 
 /// The session has a task of its own, so that its deadlines also apply to a proxy that has stopped reading.
-fn open(discovery: Arc<Discovery>, metadata: &HeaderMap, requests: Requests) -> Reply {
-    let token = metadata.get("x-consul-token").map(|token| Secret::new(String::from_utf8_lossy(token.as_bytes())));
-    let token = token.unwrap_or_default();
+fn open(
+    discovery: Arc<Discovery>,
+    request: Request<Streaming<DeltaDiscoveryRequest>>,
+) -> Messages<DeltaDiscoveryResponse> {
+    let (token, requests) = (cluster::grpc::token(&request), request.into_inner());
     let (responses, mut queue) = mpsc::channel(QUEUED_MAX);
     tokio::spawn(async move {
         let Ok(last) = responses.reserve().await else { return };
@@ -64,5 +61,5 @@ fn open(discovery: Arc<Discovery>, metadata: &HeaderMap, requests: Requests) -> 
         }
         gauges.iter().for_each(|gauge| gauge.decrement(1));
     });
-    Reply { metadata: HeaderMap::new(), messages: Box::pin(stream::poll_fn(move |cx| queue.poll_recv(cx))) }
+    Box::pin(stream::poll_fn(move |cx| queue.poll_recv(cx)))
 }

@@ -4,18 +4,17 @@
 //! proxy keeps the configuration that it has.
 
 use std::collections::BTreeSet;
+use std::error::Error as _;
 use std::sync::Arc;
 use std::time::Duration;
 
 use acl::Secret;
-use bytes::Bytes;
-use net::grpc::{Code, Requests, Status};
-use prost::Message as _;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior};
+use tonic::{Code, Status, Streaming};
 use xds::Version;
 use xds::delta::{Fault, Rejection, Stream};
-use xds::message::{DeltaDiscoveryRequest, Node};
+use xds::message::{DeltaDiscoveryRequest, DeltaDiscoveryResponse, Node};
 use xds::plan::{Plan, Registration};
 
 use crate::watches::WatchSet;
@@ -30,7 +29,8 @@ const PLAN_PAUSE: Duration = Duration::from_millis(10);
 /// The longest proxy ID. It is written to the log.
 const ID_BYTES_MAX: usize = 1024;
 
-type Responses = mpsc::Sender<Result<Bytes, Status>>;
+type Requests = Streaming<DeltaDiscoveryRequest>;
+type Responses = mpsc::Sender<Result<DeltaDiscoveryResponse, Status>>;
 
 pub(crate) struct Session<'a> {
     discovery: &'a Discovery,
@@ -84,7 +84,7 @@ impl<'a> Session<'a> {
             session.run(requests, responses).await
         };
         ended.await.inspect_err(|status| {
-            tracing::warn!(target: "agent.envoy", service_id = session.proxy_id, error = status.message, "closing xDS stream");
+            tracing::warn!(target: "agent.envoy", service_id = session.proxy_id, error = status.message(), "closing xDS stream");
         })
     }
 
@@ -192,7 +192,7 @@ impl<'a> Session<'a> {
             metrics::histogram!("consul.xds.server.streamStart").record(now.as_secs_f64() * 1000.0);
         }
         for response in self.stream.poll(now, resources).map_err(status)? {
-            if let Err(mpsc::error::TrySendError::Full(_)) = responses.try_send(Ok(response.encode_to_vec().into())) {
+            if let Err(mpsc::error::TrySendError::Full(_)) = responses.try_send(Ok(response)) {
                 return Err(Status::new(Code::ResourceExhausted, "the proxy does not read its updates"));
             }
         }
@@ -200,9 +200,10 @@ impl<'a> Session<'a> {
     }
 }
 
+/// `None` when the proxy has ended the call, or its connection has broken.
 async fn next_request(requests: &mut Requests) -> Result<Option<DeltaDiscoveryRequest>, Status> {
-    let request = requests.next().await?.map(DeltaDiscoveryRequest::decode).transpose();
-    request.map_err(|error| Status::new(Code::InvalidArgument, error.to_string()))
+    // Only errors of the transport have a source.
+    requests.message().await.or_else(|status| if status.source().is_some() { Ok(None) } else { Err(status) })
 }
 
 fn status(fault: Fault) -> Status {

@@ -10,6 +10,7 @@ use std::fmt;
 
 use acl::Denied;
 use net::rpc::CallError;
+use tonic::{Code, Status};
 
 use crate::limits::Exceeded;
 use crate::versions::Unsupported;
@@ -213,6 +214,49 @@ impl From<CallError> for Error {
             error if error.never_sent() => Error::Unreachable(error.to_string()),
             CallError::TimedOut => Error::TimedOut,
             error => Error::Interrupted(error.to_string()),
+        }
+    }
+}
+
+impl From<Error> for Status {
+    fn from(error: Error) -> Self {
+        let code = match &error {
+            Error::Refused(state::Error::Denied(denied)) if denied.is_unknown_token() => Code::Unauthenticated,
+            Error::Refused(state::Error::Denied(_)) | Error::AlreadyBootstrapped(_) => Code::PermissionDenied,
+            Error::Refused(state::Error::Invalid(_)) | Error::CaStateReadOnly => Code::InvalidArgument,
+            Error::Refused(state::Error::NotFound(_)) => Code::NotFound,
+            Error::NoLeader
+            | Error::DatacenterDown
+            | Error::Stopping
+            | Error::GatesUninitialized
+            | Error::Unreachable(_)
+            | Error::RateLimited(Exceeded::Leader) => Code::Unavailable,
+            Error::Busy | Error::RateLimited(_) | Error::SigningLimited | Error::TooManyStreams => {
+                Code::ResourceExhausted
+            }
+            Error::StreamsUnsupported | Error::UnknownMethod(_) | Error::Unsupported(_) => Code::Unimplemented,
+            Error::TimedOut => Code::DeadlineExceeded,
+            Error::Refused(state::Error::Failed(_))
+            | Error::NoPath
+            | Error::Interrupted(_)
+            | Error::LeadershipLost
+            | Error::Other(_) => Code::Unknown,
+        };
+        Status::new(code, error.to_string())
+    }
+}
+
+/// The text decides first, because Consul sends most errors with the code `Unknown`.
+impl From<Status> for Error {
+    fn from(status: Status) -> Self {
+        match (Error::from_text(status.message()), status.code()) {
+            (Error::Other(text), Code::InvalidArgument) => INVALID(text),
+            (Error::Other(text), Code::NotFound) => NOT_FOUND(text),
+            (Error::Other(text), Code::PermissionDenied) => DENIED(text),
+            (Error::Other(text), Code::Unauthenticated) => state::Error::from(Denied::unknown_token_as(text)).into(),
+            (Error::Other(text), Code::Unimplemented) => Error::UnknownMethod(text),
+            (Error::Other(text), Code::Unavailable) => Error::Interrupted(text),
+            (error, _) => error,
         }
     }
 }

@@ -12,6 +12,7 @@ mod error;
 mod failover;
 mod federation;
 pub mod follow;
+pub mod grpc;
 mod handle;
 mod leading;
 pub mod limits;

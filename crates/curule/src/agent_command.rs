@@ -179,7 +179,7 @@ impl Running {
         }
 
         let file_watcher = auto_reload::watch(&arguments, &runtime, started, orders);
-        let grpc = Grpc::open(&runtime, identities.grpc.as_ref(), role.agent())?;
+        let grpc = Grpc::open(&runtime, identities.grpc.as_ref(), role.grpc_methods())?;
         let api_settings = settings::api(&runtime, &node_id, started, grpc.ports);
         let runtime = Arc::new(Mutex::new(runtime));
         let agent = role.agent().clone();

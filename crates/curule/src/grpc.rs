@@ -1,4 +1,4 @@
-//! Opens `ports.grpc` and `ports.grpc_tls`.
+//! Builds the table of gRPC methods, and opens `ports.grpc` and `ports.grpc_tls`.
 //!
 //! Invariants: a port that may have been meant for TLS never serves plain text; a default port that is in use does not
 //! stop the agent, so that several agents can share a machine without naming gRPC ports.
@@ -9,8 +9,8 @@ use std::sync::Arc;
 use agent::Agent;
 use api::GrpcPorts;
 use config::runtime::{Listen, Runtime};
-use net::grpc::KeepAlive;
 use net::grpc::server::{Server, Socket};
+use net::grpc::{KeepAlive, Methods};
 use net::tls::server::Acceptor;
 use tokio::task::JoinSet;
 
@@ -25,6 +25,13 @@ pub(crate) struct Grpc {
     pub ports: GrpcPorts,
     server: Arc<Server>,
     serving: JoinSet<()>,
+}
+
+/// The gRPC methods of this agent, for all its ports.
+pub(crate) fn methods(runtime: &Runtime, agent: &Agent) -> Methods {
+    let streaming = runtime.merged.bool("rpc.enable_streaming").unwrap_or(true);
+    let of_server = agent.cluster().server().into_iter().flat_map(|server| server.grpc_methods(streaming));
+    Methods::new(of_server.chain([ads::method(agent.clone(), proxy_settings(runtime, agent))]))
 }
 
 /// The ports that this configuration serves.
@@ -44,7 +51,7 @@ fn names_tls_port(runtime: &Runtime) -> bool {
 }
 
 impl Grpc {
-    pub(crate) fn open(runtime: &Runtime, tls: Option<&Acceptor>, agent: &Agent) -> Result<Self, String> {
+    pub(crate) fn open(runtime: &Runtime, tls: Option<&Acceptor>, methods: Methods) -> Result<Self, String> {
         let limits = &runtime.limits;
         let keep_alive = KeepAlive {
             interval: limits.grpc_keepalive_interval.to_std(),
@@ -52,7 +59,6 @@ impl Grpc {
         };
         let ports = ports(runtime);
         warn_of_unserved(runtime, ports);
-        let methods = ads::methods(agent.clone(), proxy_settings(runtime, agent));
         let mut grpc = Grpc { ports, server: Server::new(methods, keep_alive), serving: JoinSet::new() };
         grpc.reload(runtime);
         if let Some(port) = ports.plaintext {

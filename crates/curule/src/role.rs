@@ -7,6 +7,7 @@ use agent::Agent;
 use cluster::rpc::{Dispatcher, Methods};
 use cluster::{Cluster, LocalServer, Servers};
 use config::runtime::{Listen, Runtime};
+use net::grpc;
 use net::tls::rpc::Policy;
 use server::Server;
 use server::leader::Settings;
@@ -20,8 +21,17 @@ use crate::{last_seen, rate_limits, settings};
 
 /// A running agent and its role-specific parts.
 pub(crate) enum Role {
-    Server { agent: Agent, server: LocalServer, listening: JoinHandle<()>, stop: CancellationToken },
-    Client { agent: Agent },
+    Server {
+        agent: Agent,
+        grpc: grpc::Methods,
+        server: LocalServer,
+        listening: JoinHandle<()>,
+        stop: CancellationToken,
+    },
+    Client {
+        agent: Agent,
+        grpc: grpc::Methods,
+    },
 }
 
 /// Turns bootstrapping off for a directory of `import -join`. Gossip then does not offer this server as a founder either.
@@ -61,16 +71,17 @@ impl Role {
         tokio::spawn(agent.clone().run_server_tasks(server.clone()));
         let enrollment = crate::enrollment::registrar(runtime, agent.clone(), tls.clone())?.start();
         let stop = CancellationToken::new();
+        let grpc = crate::grpc::methods(runtime, &agent);
         let dispatcher = Dispatcher {
             server: server.clone(),
             methods: Methods::new(agent.rpc_methods().into_iter().chain(enrollment).collect()),
-            streaming: runtime.merged.bool("rpc.enable_streaming").unwrap_or(true),
+            grpc: grpc.clone(),
         };
         let listening = listen(dispatcher, runtime, tls, stop.clone())?;
         agent.start_gossip(settings::gossip(runtime, node_id)).await?;
         let expect = usize::try_from(runtime.bootstrap_expect).unwrap_or(0);
         tokio::spawn(agent.clone().maintain_server_membership(Server::clone(&server), expect));
-        Ok(Role::Server { agent, server, listening, stop })
+        Ok(Role::Server { agent, grpc, server, listening, stop })
     }
 
     /// Starts a client: its pool, and the servers that it finds there.
@@ -81,12 +92,18 @@ impl Role {
         let agent = Agent::start(settings::agent(runtime, node_id), settings::reloadable(runtime), cluster);
         agent.start_gossip(settings::gossip(runtime, node_id)).await?;
         tokio::spawn(agent.clone().keep_servers_known(servers));
-        Ok(Role::Client { agent })
+        Ok(Role::Client { grpc: crate::grpc::methods(runtime, &agent), agent })
     }
 
     pub(crate) fn agent(&self) -> &Agent {
         match self {
-            Role::Server { agent, .. } | Role::Client { agent } => agent,
+            Role::Server { agent, .. } | Role::Client { agent, .. } => agent,
+        }
+    }
+
+    pub(crate) fn grpc_methods(&self) -> grpc::Methods {
+        match self {
+            Role::Server { grpc, .. } | Role::Client { grpc, .. } => grpc.clone(),
         }
     }
 

@@ -10,6 +10,7 @@ mod bodies;
 mod calls;
 mod commands;
 mod configuration;
+mod headers;
 mod membership;
 mod messages;
 mod names;
@@ -28,7 +29,7 @@ pub struct Target {
 }
 
 /// All targets.
-pub const TARGETS: [Target; 17] = [
+pub const TARGETS: [Target; 18] = [
     Target { name: "config_files", run: config_files },
     Target { name: "dns_packets", run: dns_packets },
     Target { name: "filters", run: filters },
@@ -38,6 +39,7 @@ pub const TARGETS: [Target; 17] = [
     Target { name: "gossip_packets", run: gossip_packets },
     Target { name: "gossip_snapshots", run: gossip_snapshots },
     Target { name: "gossip_streams", run: gossip_streams },
+    Target { name: "grpc_headers", run: grpc_headers },
     Target { name: "hcl_texts", run: hcl_texts },
     Target { name: "http_connections", run: http_connections },
     Target { name: "json_bodies", run: json_bodies },
@@ -52,6 +54,7 @@ pub use bodies::json_bodies;
 pub use calls::rpc_connections;
 pub use commands::{log_entries, msgpack_values, snapshot_archives};
 pub use configuration::{config_files, hcl_texts};
+pub use headers::grpc_headers;
 pub use membership::{
     gossip_keyrings, gossip_machines, gossip_packets, gossip_seeds, gossip_snapshots, gossip_streams,
 };

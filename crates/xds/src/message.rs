@@ -11,9 +11,7 @@ use prost_reflect::prost_types::value::Kind;
 
 use crate::Version;
 
-/// The gRPC service that proxies call.
-pub const SERVICE: &str = "envoy.service.discovery.v3.AggregatedDiscoveryService";
-/// The path of its incremental method.
+/// The gRPC method that proxies call.
 pub const DELTA_PATH: &str = "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources";
 
 /// Changes a subscription, or acknowledges a response.

@@ -288,7 +288,7 @@ async fn refresh(cache: ReadCache, cluster: Cluster, query: Box<dyn AnyRpcQuery>
             let index = unpack(&*query, &body, ReadMode::Stale)?.meta.index;
             Ok((index, (index, body)))
         };
-        let read = follow.next(|index| fetch(index)).await;
+        let read = follow.next(fetch).await;
         count_fetch(&read);
         match read {
             Ok((index, body)) => {

@@ -29,6 +29,7 @@ fn typed_errors_survive_rpc() {
     ];
     for error in FIXED.map(|(error, _)| error).into_iter().chain(with_text) {
         assert_eq!(sent(&error), error);
+        assert_eq!(Error::from(tonic::Status::from(error.clone())), error);
         let forwarded_twice = format!("rpc error making call: rpc error making call: {error}");
         assert_eq!(Error::from_text(&forwarded_twice), error);
     }

@@ -10,6 +10,7 @@ use acl::{Authorizer, ForwardedToken, Secret};
 use bytes::Bytes;
 use futures_util::TryFutureExt as _;
 use futures_util::future::BoxFuture;
+use net::grpc::{self, KeepAlive, Port};
 use net::rpc::{BoxedStream, Handler};
 use tokio::time::Instant;
 use wire::msgpack;
@@ -34,8 +35,7 @@ type CallResult = Result<Vec<u8>, String>;
 pub struct Dispatcher {
     pub server: LocalServer,
     pub methods: Methods,
-    /// Whether clients may subscribe to health (`rpc.enable_streaming`).
-    pub streaming: bool,
+    pub grpc: grpc::Methods,
 }
 
 impl LocalServer {
@@ -178,9 +178,9 @@ impl Handler for Dispatcher {
     }
 
     fn grpc(&self, stream: BoxedStream, peer: SocketAddr) -> BoxFuture<'static, ()> {
-        let dispatcher = self.clone();
+        let methods = self.grpc.clone();
         Box::pin(async move {
-            if let Err(error) = dispatcher.answer_grpc(stream).await {
+            if let Err(error) = grpc::serve(stream, methods, Port::Rpc, KeepAlive::DEFAULT).await {
                 tracing::debug!(target: "agent.server", %peer, error, "gRPC connection closed");
             }
         })

@@ -14,7 +14,6 @@ mod dispatch;
 mod enrollment;
 mod envelope;
 mod filtered_services;
-mod grpc_methods;
 mod legacy_acl;
 mod mesh;
 mod method;

@@ -138,7 +138,7 @@ async fn guarded() -> Dispatcher {
     let config = Config { acls: Some(DefaultPolicy::Deny), ..config() };
     let server = start(config);
     server.settle_acls(&Secret::new("root")).await.unwrap();
-    let dispatcher = Dispatcher { server, methods: Methods::new(Vec::new()), streaming: false };
+    let dispatcher = Dispatcher { server, methods: Methods::new(Vec::new()), grpc: Default::default() };
     for (method, args) in WRITES {
         dispatcher.answer(method, with(args, "root")).await.unwrap_or_else(|error| panic!("{method}: {error}"));
     }

@@ -96,12 +96,15 @@ impl Datacenter {
     }
 }
 
+/// A datacenter, and the task that probes it.
+type Probed = (Arc<Datacenter>, AbortOnDropHandle<()>);
+
 /// All other datacenters.
 pub struct Datacenters {
     /// The client for the local datacenter.
     own: RpcClient,
-    /// Each with its task of probes. Only gossip writes here.
-    known: RwLock<BTreeMap<String, (Arc<Datacenter>, AbortOnDropHandle<()>)>>,
+    /// Only gossip writes here.
+    known: RwLock<BTreeMap<String, Probed>>,
     /// The names of the other datacenters, nearest first.
     nearest: ArcSwap<Vec<String>>,
 }
@@ -124,7 +127,7 @@ impl Datacenters {
         }
     }
 
-    fn start(&self, name: &str) -> (Arc<Datacenter>, AbortOnDropHandle<()>) {
+    fn start(&self, name: &str) -> Probed {
         let client = self.own.of_datacenter(name);
         let datacenter = Arc::new(Datacenter { client, servers: Servers::default(), slow_calls: Arc::default() });
         let probing = tokio::spawn(Arc::clone(&datacenter).probe(self.own.of_datacenter(name)));

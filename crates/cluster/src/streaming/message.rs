@@ -23,7 +23,7 @@ pub(super) const REGISTER: i32 = 0;
 pub(super) const DEREGISTER: i32 = 1;
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct SubscribeRequest {
+pub(crate) struct SubscribeRequest {
     #[prost(int32, tag = "1")]
     pub topic: i32,
     /// The subject, as sent by agents before 1.14.
@@ -43,7 +43,7 @@ pub(super) struct SubscribeRequest {
 }
 
 #[derive(Clone, PartialEq, Oneof)]
-pub(super) enum Subject {
+pub(crate) enum Subject {
     #[prost(bool, tag = "9")]
     Wildcard(bool),
     #[prost(message, tag = "10")]
@@ -51,7 +51,7 @@ pub(super) enum Subject {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct NamedSubject {
+pub(crate) struct NamedSubject {
     #[prost(string, tag = "1")]
     pub key: String,
     #[prost(string, tag = "4")]
@@ -59,7 +59,7 @@ pub(super) struct NamedSubject {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Event {
+pub(crate) struct Event {
     #[prost(uint64, tag = "1")]
     pub index: u64,
     #[prost(oneof = "Payload", tags = "2, 3, 4, 10")]
@@ -67,7 +67,7 @@ pub(super) struct Event {
 }
 
 #[derive(Clone, PartialEq, Oneof)]
-pub(super) enum Payload {
+pub(crate) enum Payload {
     #[prost(bool, tag = "2")]
     EndOfSnapshot(bool),
     #[prost(bool, tag = "3")]
@@ -79,13 +79,13 @@ pub(super) enum Payload {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct EventBatch {
+pub(crate) struct EventBatch {
     #[prost(message, repeated, tag = "1")]
     pub events: Vec<Event>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct ServiceHealthUpdate {
+pub(crate) struct ServiceHealthUpdate {
     #[prost(int32, tag = "1")]
     pub op: i32,
     /// An encoded [`CheckServiceNode`].
@@ -94,7 +94,7 @@ pub(super) struct ServiceHealthUpdate {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct CheckServiceNode {
+pub(crate) struct CheckServiceNode {
     #[prost(message, optional, tag = "1")]
     pub node: Option<Node>,
     #[prost(message, optional, tag = "2")]
@@ -114,7 +114,7 @@ impl From<&catalog::CheckServiceNode> for CheckServiceNode {
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct RaftIndex {
+pub(crate) struct RaftIndex {
     #[prost(uint64, tag = "1")]
     pub create_index: u64,
     #[prost(uint64, tag = "2")]
@@ -126,7 +126,7 @@ fn indexes(created: Index, modified: Index) -> Option<RaftIndex> {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Locality {
+pub(crate) struct Locality {
     #[prost(string, tag = "1")]
     pub region: String,
     #[prost(string, tag = "2")]
@@ -140,7 +140,7 @@ impl From<&catalog::Locality> for Locality {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Node {
+pub(crate) struct Node {
     #[prost(string, tag = "1")]
     pub id: String,
     #[prost(string, tag = "2")]
@@ -178,7 +178,7 @@ impl From<&catalog::Node> for Node {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct NodeService {
+pub(crate) struct NodeService {
     #[prost(string, tag = "1")]
     pub kind: String,
     #[prost(string, tag = "2")]
@@ -216,7 +216,7 @@ pub(super) struct NodeService {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct ServicePort {
+pub(crate) struct ServicePort {
     #[prost(int32, tag = "1")]
     pub port: i32,
     #[prost(string, tag = "2")]
@@ -269,7 +269,7 @@ impl From<&catalog::NodeService> for NodeService {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct ServiceAddress {
+pub(crate) struct ServiceAddress {
     #[prost(string, tag = "1")]
     pub address: String,
     #[prost(int32, tag = "2")]
@@ -277,7 +277,7 @@ pub(super) struct ServiceAddress {
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct Weights {
+pub(crate) struct Weights {
     #[prost(int32, tag = "1")]
     pub passing: i32,
     #[prost(int32, tag = "2")]
@@ -286,13 +286,13 @@ pub(super) struct Weights {
 
 /// Without the sidecar's definition, which agents remove when they register it.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct ServiceConnect {
+pub(crate) struct ServiceConnect {
     #[prost(bool, tag = "1")]
     pub native: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Proxy {
+pub(crate) struct Proxy {
     #[prost(string, tag = "1")]
     pub destination_service_name: String,
     #[prost(string, tag = "2")]
@@ -353,7 +353,7 @@ impl From<&catalog::Proxy> for Proxy {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Upstream {
+pub(crate) struct Upstream {
     #[prost(string, tag = "1")]
     pub destination_type: String,
     #[prost(string, tag = "2")]
@@ -403,13 +403,13 @@ impl From<&catalog::Upstream> for Upstream {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct MeshGateway {
+pub(crate) struct MeshGateway {
     #[prost(string, tag = "1")]
     pub mode: String,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Expose {
+pub(crate) struct Expose {
     #[prost(bool, tag = "1")]
     pub checks: bool,
     #[prost(message, repeated, tag = "2")]
@@ -417,7 +417,7 @@ pub(super) struct Expose {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct ExposePath {
+pub(crate) struct ExposePath {
     #[prost(int32, tag = "1")]
     pub listener_port: i32,
     #[prost(string, tag = "2")]
@@ -444,7 +444,7 @@ impl From<&catalog::Expose> for Expose {
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct TransparentProxy {
+pub(crate) struct TransparentProxy {
     #[prost(int32, tag = "1")]
     pub outbound_listener_port: i32,
     #[prost(bool, tag = "2")]
@@ -452,7 +452,7 @@ pub(super) struct TransparentProxy {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct AccessLogs {
+pub(crate) struct AccessLogs {
     #[prost(bool, tag = "1")]
     pub enabled: bool,
     #[prost(bool, tag = "2")]
@@ -468,7 +468,7 @@ pub(super) struct AccessLogs {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct EnvoyExtension {
+pub(crate) struct EnvoyExtension {
     #[prost(string, tag = "1")]
     pub name: String,
     #[prost(bool, tag = "2")]
@@ -496,19 +496,19 @@ impl From<&serde_json::Value> for EnvoyExtension {
 
 /// `google.protobuf.Struct`: the opaque parts of a definition.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Struct {
+pub(crate) struct Struct {
     #[prost(btree_map = "string, message", tag = "1")]
     pub fields: BTreeMap<String, Value>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Value {
+pub(crate) struct Value {
     #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6")]
     pub kind: Option<Kind>,
 }
 
 #[derive(Clone, PartialEq, Oneof)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     #[prost(int32, tag = "1")]
     Null(i32),
     #[prost(double, tag = "2")]
@@ -524,7 +524,7 @@ pub(super) enum Kind {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct List {
+pub(crate) struct List {
     #[prost(message, repeated, tag = "1")]
     pub values: Vec<Value>,
 }
@@ -559,7 +559,7 @@ impl From<&serde_json::Value> for Value {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct HealthCheck {
+pub(crate) struct HealthCheck {
     #[prost(string, tag = "1")]
     pub node: String,
     #[prost(string, tag = "2")]
@@ -618,7 +618,7 @@ impl From<&health::HealthCheck> for HealthCheck {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Definition {
+pub(crate) struct Definition {
     #[prost(string, tag = "1")]
     pub http: String,
     #[prost(bool, tag = "2")]
@@ -674,14 +674,14 @@ pub(super) struct Definition {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct HeaderValue {
+pub(crate) struct HeaderValue {
     #[prost(string, repeated, tag = "1")]
     pub value: Vec<String>,
 }
 
 /// `google.protobuf.Duration`.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct Span {
+pub(crate) struct Span {
     #[prost(int64, tag = "1")]
     pub seconds: i64,
     #[prost(int32, tag = "2")]

@@ -14,7 +14,7 @@
 
 mod elsewhere;
 mod feed;
-mod message;
+pub(crate) mod message;
 #[cfg(test)]
 mod tests;
 
@@ -23,14 +23,14 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use acl::{AllowAll, Authorizer, Secret};
-use bytes::Bytes;
+
 use futures_util::{TryFutureExt as _, stream};
-use net::grpc::{Code, Messages, Status};
-use prost::Message as _;
+use net::grpc::Messages;
 use server::Registration;
 use state::ReadSet;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
+use tonic::{Code, Status};
 
 use self::elsewhere::RemoteFeed;
 pub(crate) use self::feed::Feeds;
@@ -38,19 +38,16 @@ use self::feed::{Change, Feed, Key, Revision, Subject};
 use self::message::{Event, EventBatch, Payload, ServiceHealthUpdate, SubscribeRequest};
 use crate::{Error, LocalServer};
 
-/// The gRPC path of the subscribe method.
-pub(crate) const SUBSCRIBE: &str = "/subscribe.StateChangeSubscription/Subscribe";
 /// The maximum size of a batch of instances, well below the clients' message limit (8 MiB).
 const BATCH_BYTES: usize = 256 << 10;
 
 /// Serves a subscription.
-pub(crate) fn subscribe(server: &LocalServer, datacenter: &str, request: &Bytes) -> Messages {
-    let (server, datacenter, request) = (server.clone(), datacenter.to_owned(), request.clone());
-    let begun = async move { Subscription::begin(&server, &datacenter, &request).await };
+pub(crate) fn subscribe(server: LocalServer, request: SubscribeRequest) -> Messages<Event> {
+    let begun = async move { Subscription::begin(&server, request).await };
     let events = |subscription| {
         stream::try_unfold(subscription, |mut subscription: Subscription| async {
             let event = subscription.next().await?;
-            Ok(Some((event.encode_to_vec().into(), subscription)))
+            Ok(Some((event, subscription)))
         })
     };
     Box::pin(begun.map_ok(events).try_flatten_stream())
@@ -88,13 +85,6 @@ enum Stage {
     Updates,
 }
 
-impl From<Error> for Status {
-    fn from(error: Error) -> Self {
-        let code = if error == Error::NoLeader { Code::Unavailable } else { Code::Unknown };
-        Status::new(code, error.to_string())
-    }
-}
-
 fn subject(request: SubscribeRequest) -> Result<Subject, Status> {
     let invalid = |text: &str| Status::new(Code::InvalidArgument, text);
     let (service, peer) = match request.subject {
@@ -116,16 +106,14 @@ fn subject(request: SubscribeRequest) -> Result<Subject, Status> {
 }
 
 impl Subscription {
-    async fn begin(server: &LocalServer, datacenter: &str, request: &Bytes) -> Result<Self, Status> {
-        let request = SubscribeRequest::decode(request.clone());
-        let request = request.map_err(|error| Status::new(Code::Internal, error.to_string()))?;
+    async fn begin(server: &LocalServer, request: SubscribeRequest) -> Result<Self, Status> {
         if !server.has_caught_up() {
             return Err(Error::NoLeader.into());
         }
         let stage = if request.index == 0 { Stage::Snapshot(None) } else { Stage::Reset };
         let (mut token, asked) = (request.token.clone(), request.datacenter.clone());
         let subject = subject(request)?;
-        let (mut revisions, feed, (may, rights)) = if asked.is_empty() || asked == datacenter {
+        let (mut revisions, feed, (may, rights)) = if asked.is_empty() || asked == server.config().datacenter {
             server.fetch_token(&Secret::new(&token)).await;
             let rights = rights(server, &token)?;
             let feed = server.parts.feeds.follow(server, &subject)?;

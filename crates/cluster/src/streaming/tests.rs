@@ -5,9 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use acl::{AllowAll, DefaultPolicy, Secret};
-use bytes::Bytes;
 use futures_util::StreamExt as _;
-use net::grpc::{Code, Messages, Status};
+use net::grpc::Messages;
 use prost::Message as _;
 use server::{Config, ReadMode};
 use state::acl::{AclCommand, Policy, PolicyBatchSet, Token, TokenBatchSet};
@@ -15,6 +14,7 @@ use state::catalog::{DeregisterRequest, NodeService, RegisterRequest, ServiceQue
 use state::health::{HealthCheck, HealthServiceNodes};
 use state::{Command, Index, ReadSet, execute};
 use tokio::time::timeout;
+use tonic::{Code, Status};
 
 use super::message::{CheckServiceNode, Event, NamedSubject, Payload, SERVICE_HEALTH, Subject, SubscribeRequest};
 use super::{message, subscribe};
@@ -72,14 +72,14 @@ fn request(index: u64, token: &str) -> SubscribeRequest {
 
 /// A simulated client with its copy of the data.
 struct View {
-    messages: Messages,
+    messages: Messages<Event>,
     index: u64,
     instances: BTreeMap<String, String>,
 }
 
 impl View {
     async fn open(server: &LocalServer, request: &SubscribeRequest) -> View {
-        let messages = subscribe(server, "dc1", &request.encode_to_vec().into());
+        let messages = subscribe(server.clone(), request.clone());
         let mut view = View { messages, index: 0, instances: BTreeMap::new() };
         if request.index > 0 {
             assert_eq!(view.event().await.unwrap().payload, Some(Payload::NewSnapshotToFollow(true)));
@@ -97,8 +97,7 @@ impl View {
     }
 
     async fn event(&mut self) -> Result<Event, Status> {
-        let message = timeout(TIMEOUT, self.messages.next()).await.expect("something is said").expect("no end yet");
-        message.map(|message| Event::decode(message).unwrap())
+        timeout(TIMEOUT, self.messages.next()).await.expect("something is said").expect("no end yet")
     }
 
     fn take(&mut self, event: Event) {
@@ -243,11 +242,11 @@ async fn events_are_filtered_by_token_and_reset_on_acl_change() {
     assert_eq!(view.text(), "a/web-1=critical");
     write(&server, policy(r#"service "web" { policy = "read" } node_prefix "" { policy = "read" }"#)).await;
     let ended = view.event().await.unwrap_err();
-    assert_eq!((ended.code, &*ended.message), (Code::Aborted, "subscription closed by server, ACL change occurred"));
+    assert_eq!((ended.code(), ended.message()), (Code::Aborted, "subscription closed by server, ACL change occurred"));
     assert!(view.messages.next().await.is_none());
     assert_eq!(View::open(&server, &request(0, "secret")).await.text(), "a/web-1=critical,b/web-1=critical");
-    let mut unknown = subscribe(&server, "dc1", &request(0, "nobody's").encode_to_vec().into());
-    assert!(unknown.next().await.unwrap().unwrap_err().message.ends_with("ACL not found"));
+    let mut unknown = subscribe(server.clone(), request(0, "nobody's"));
+    assert!(unknown.next().await.unwrap().unwrap_err().message().ends_with("ACL not found"));
 }
 
 #[tokio::test]
@@ -257,24 +256,23 @@ async fn restore_ends_subscriptions() {
     let (archive, _) = server.save_snapshot(ReadMode::Default).await.unwrap();
     let mut view = View::open(&server, &request(0, "")).await;
     server.restore_snapshot(archive).await.unwrap();
-    assert_eq!(view.event().await.unwrap_err().code, Code::Aborted);
+    assert_eq!(view.event().await.unwrap_err().code(), Code::Aborted);
     assert_eq!(View::open(&server, &request(0, "")).await.text(), "a/web-1=passing");
 }
 
 #[tokio::test]
 async fn unsupported_subscriptions_are_rejected() {
     let server = server(None);
-    let refused = |request: Vec<u8>| {
-        let mut messages = subscribe(&server, "dc1", &Bytes::from(request));
+    let refused = |request: SubscribeRequest| {
+        let mut messages = subscribe(server.clone(), request);
         async move { messages.next().await.unwrap().unwrap_err() }
     };
     let unnamed = SubscribeRequest { topic: SERVICE_HEALTH, ..SubscribeRequest::default() };
-    assert_eq!(refused(unnamed.encode_to_vec()).await.code, Code::InvalidArgument);
+    assert_eq!(refused(unnamed).await.code(), Code::InvalidArgument);
     let other = SubscribeRequest { topic: 3, ..request(0, "") };
-    assert_eq!(refused(other.encode_to_vec()).await.message, "cannot construct subject for topic 3");
+    assert_eq!(refused(other).await.message(), "cannot construct subject for topic 3");
     let far = SubscribeRequest { datacenter: "dc2".into(), ..request(0, "") };
-    assert_eq!(refused(far.encode_to_vec()).await.message, "No path to datacenter");
-    assert_eq!(refused(vec![0xff; 3]).await.code, Code::Internal);
+    assert_eq!(refused(far).await.message(), "No path to datacenter");
     assert_eq!(server.state().applied().max(Index(1)), server.state().applied());
 }
 
@@ -283,14 +281,14 @@ async fn unsupported_subscriptions_are_rejected() {
 #[tokio::test]
 async fn an_instance_has_the_references_bytes() {
     let golden = hex::decode(include_str!("golden.hex").trim()).unwrap();
-    let golden = Event::decode(Bytes::from(golden)).unwrap();
+    let golden = Event::decode(&golden[..]).unwrap();
     let server = server(None);
     let request = wire::json::from_slice(include_bytes!("golden.json"), wire::json::Options::STRICT).unwrap();
     write(&server, Command::Register(request)).await;
     let named = NamedSubject { key: "proxy".into(), ..NamedSubject::default() };
     let request = SubscribeRequest { subject: Some(Subject::Named(named)), ..request_of(SERVICE_HEALTH) };
-    let mut messages = subscribe(&server, "dc1", &request.encode_to_vec().into());
-    let ours = Event::decode(messages.next().await.unwrap().unwrap()).unwrap();
+    let mut messages = subscribe(server.clone(), request);
+    let ours = messages.next().await.unwrap().unwrap();
     let instance = |event: Event| {
         let Some(Payload::ServiceHealth(update)) = event.payload else { panic!("{event:?}") };
         let CheckServiceNode { mut node, mut service, mut checks } = CheckServiceNode::decode(update.instance).unwrap();

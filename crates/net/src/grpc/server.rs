@@ -1,4 +1,4 @@
-//! Serves streaming calls on sockets that speak only gRPC.
+//! Serves the public methods on sockets that speak only gRPC.
 //!
 //! Invariants: connections are limited in total and for each client address, and calls for each connection; a client
 //! that does not finish its handshakes in time is disconnected.
@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use http::HeaderMap;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::task::JoinSet;
 
-use super::{KeepAlive, Reply, Requests, serve_calls};
+use super::authority::PREFACE_BYTES;
+use super::{KeepAlive, Methods, Port};
 use crate::connections::Connections;
 use crate::listen::share_of_open_files;
 use crate::rpc::BoxedStream;
@@ -22,17 +22,10 @@ use crate::tls::server::Acceptor;
 
 /// The time for the TLS handshake and the HTTP/2 preface together.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(20);
-/// The length of the preface that starts an HTTP/2 connection.
-const PREFACE_BYTES: usize = 24;
-/// Concurrent calls on one connection. A proxy needs one.
-const CALLS_MAX: usize = 128;
 /// Connections may take this part of the files that the process may have open.
 const OPEN_FILES_DIVISOR: u64 = 8;
 /// The pause after `accept` has failed, usually for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-
-/// Answers a call, given its path, its metadata and its messages.
-pub type Methods = Box<dyn Fn(&str, &HeaderMap, Requests) -> Reply + Send + Sync>;
 
 /// A listening socket.
 pub enum Socket {
@@ -110,10 +103,7 @@ impl Server {
     async fn serve_connection(self: Arc<Self>, stream: BoxedStream, tls: Option<Acceptor>) -> Result<(), String> {
         let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake(stream, tls)).await;
         let stream = stream.map_err(|_| "handshake timed out")?.map_err(|error| error.to_string())?;
-        serve_calls(stream, "external", CALLS_MAX, self.keep_alive, move |head, body| {
-            Box::pin(std::future::ready((self.methods)(head.uri.path(), &head.headers, Requests::new(body))))
-        })
-        .await
+        super::serve(stream, self.methods.clone(), Port::Public, self.keep_alive).await
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod enrollment;
+mod grpc;
 mod leaves;
 mod requests;
 mod rotation;

@@ -1,0 +1,49 @@
+//! A server's gRPC methods. Each is a message type and a row in the table; its request takes the same route as any
+//! other (`call.rs`).
+//!
+//! Not here: the transport (`net::grpc`), and the configuration of proxies (`ads`).
+
+mod agents;
+mod ca;
+
+use std::sync::Arc;
+
+use acl::{Authorizer, Secret};
+use net::grpc::Method;
+use tonic::Request;
+
+use crate::{Cluster, LocalServer, MethodSpec};
+
+/// The metadata with the caller's token.
+const TOKEN: &str = "x-consul-token";
+
+impl LocalServer {
+    /// `streaming` says whether client agents may subscribe to health (`rpc.enable_streaming`).
+    #[must_use]
+    pub fn grpc_methods(&self, streaming: bool) -> Vec<Method> {
+        agents::methods(self, streaming).into_iter().chain(ca::methods(self)).collect()
+    }
+
+    /// The handle and the token for a gRPC request.
+    fn on_grpc<T>(&self, spec: &MethodSpec, request: &Request<T>) -> (Cluster, Arc<dyn Authorizer>) {
+        self.on_arrival(spec, "", &token(request))
+    }
+}
+
+/// The token in the metadata of a request; empty if there is none.
+pub fn token<T>(request: &Request<T>) -> Secret {
+    request
+        .metadata()
+        .get(TOKEN)
+        .map(|token| Secret::new(String::from_utf8_lossy(token.as_bytes())))
+        .unwrap_or_default()
+}
+
+/// Gives a function its server, for a row of the table.
+fn with<Q, A>(
+    server: &LocalServer,
+    answer: fn(LocalServer, Request<Q>) -> A,
+) -> impl Fn(Request<Q>) -> A + Clone + use<Q, A> {
+    let server = server.clone();
+    move |request| answer(server.clone(), request)
+}

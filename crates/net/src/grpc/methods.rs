@@ -1,0 +1,137 @@
+//! The table of gRPC methods.
+//!
+//! Invariants: paths are unique ([`Methods::new`] checks this). A method is unknown on the other kind of port.
+
+use std::collections::BTreeMap;
+use std::future::ready;
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
+use hyper::body::Incoming;
+use prost::Message;
+use tonic::body::Body;
+use tonic::server::Grpc;
+use tonic::{Request, Response, Status, Streaming};
+use tonic_prost::ProstCodec;
+use tower::service_fn;
+
+/// The messages of a response; an error is always the last item.
+pub type Messages<T> = BoxStream<'static, Result<T, Status>>;
+
+type Responding = BoxFuture<'static, http::Response<Body>>;
+
+/// Where a method is served.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Port {
+    /// The RPC port of a server, for other agents.
+    Rpc,
+    /// `ports.grpc` and `ports.grpc_tls`, for proxies and other programs.
+    Public,
+}
+
+/// One row of the table. Its messages may have up to 4 MiB.
+pub struct Method {
+    /// `/package.Service/Method`
+    path: &'static str,
+    port: Port,
+    respond: Box<dyn Fn(http::Request<Incoming>) -> Responding + Send + Sync>,
+}
+
+impl Method {
+    /// One request, one response.
+    pub fn unary<Q, A, F>(
+        path: &'static str,
+        port: Port,
+        answer: impl Fn(Request<Q>) -> F + Clone + Send + Sync + 'static,
+    ) -> Self
+    where
+        Q: Message + Default + 'static,
+        A: Message + 'static,
+        F: Future<Output = Result<Response<A>, Status>> + Send + 'static,
+    {
+        Method::new(path, port, move |request| {
+            let answer = service_fn(answer.clone());
+            Box::pin(async { Grpc::new(ProstCodec::default()).unary(answer, request).await })
+        })
+    }
+
+    /// One request, any number of responses.
+    pub fn server_streaming<Q, A>(
+        path: &'static str,
+        port: Port,
+        answer: impl Fn(Request<Q>) -> Messages<A> + Clone + Send + Sync + 'static,
+    ) -> Self
+    where
+        Q: Message + Default + 'static,
+        A: Message + 'static,
+    {
+        Method::new(path, port, move |request| {
+            let answer = answer.clone();
+            let answer = service_fn(move |request| ready(Ok(Response::new(answer(request)))));
+            Box::pin(async { Grpc::new(ProstCodec::default()).server_streaming(answer, request).await })
+        })
+    }
+
+    /// Messages in both directions.
+    pub fn streaming<Q, A>(
+        path: &'static str,
+        port: Port,
+        answer: impl Fn(Request<Streaming<Q>>) -> Messages<A> + Clone + Send + Sync + 'static,
+    ) -> Self
+    where
+        Q: Message + Default + 'static,
+        A: Message + 'static,
+    {
+        Method::new(path, port, move |request| {
+            let answer = answer.clone();
+            let answer = service_fn(move |request| ready(Ok(Response::new(answer(request)))));
+            Box::pin(async { Grpc::new(ProstCodec::default()).streaming(answer, request).await })
+        })
+    }
+
+    fn new(
+        path: &'static str,
+        port: Port,
+        respond: impl Fn(http::Request<Incoming>) -> Responding + Send + Sync + 'static,
+    ) -> Self {
+        Method { path, port, respond: Box::new(respond) }
+    }
+}
+
+/// All gRPC methods of an agent, by path.
+#[derive(Clone, Default)]
+pub struct Methods(Arc<BTreeMap<&'static str, Method>>);
+
+impl Methods {
+    pub fn new(methods: impl IntoIterator<Item = Method>) -> Self {
+        let mut by_path = BTreeMap::new();
+        for method in methods {
+            let path = method.path;
+            assert!(by_path.insert(path, method).is_none(), "two gRPC methods have the path {path}");
+        }
+        Methods(Arc::new(by_path))
+    }
+
+    pub(super) fn call(&self, port: Port, request: http::Request<Incoming>) -> Responding {
+        match self.0.get(request.uri().path()).filter(|method| method.port == port) {
+            Some(method) => (method.respond)(request),
+            None => Box::pin(ready(self.unknown(port, request.uri().path()).into_http())),
+        }
+    }
+
+    /// Compat: the text of Go's library, which tells an unknown service from an unknown method.
+    fn unknown(&self, port: Port, path: &str) -> Status {
+        let (service, method) = split(path);
+        Status::unimplemented(if self.0.values().any(|known| known.port == port && split(known.path).0 == service) {
+            format!("unknown method {method} for service {service}")
+        } else {
+            format!("unknown service {service}")
+        })
+    }
+}
+
+/// The service and the method of a path.
+fn split(path: &str) -> (&str, &str) {
+    path.trim_start_matches('/').rsplit_once('/').unwrap_or_default()
+}
