@@ -206,26 +206,22 @@ impl Path<'_> {
 
     /// Returns when the attempt at this server is to be abandoned.
     async fn lost(&self, router: &Router, address: SocketAddr) {
+        if !router.least_wait().is_zero() {
+            Box::pin(sleep(router.least_wait())).await;
+        }
         let is_lost = || self.view(|view| router.is_lost(view, address));
         match self {
-            Path::Server(server) => lasts(server.position(), is_lost, router.grace()).await,
-            Path::Client(servers) => lasts(servers.changes(), is_lost, router.grace()).await,
+            Path::Server(server) => until(server.position(), is_lost).await,
+            Path::Client(servers) => until(servers.changes(), is_lost).await,
             Path::Datacenter(datacenter) => tokio::select! {
-                () = lasts(datacenter.servers.changes(), is_lost, router.grace()) => {}
+                () = until(datacenter.servers.changes(), is_lost) => {}
                 never = Box::pin(datacenter.probe_while_waiting()) => match never {},
             },
         }
     }
 }
 
-/// Returns when a condition is true, and still is after `grace`. It is checked after each of the `changes`.
-async fn lasts<T>(mut changes: watch::Receiver<T>, condition: impl Fn() -> bool, grace: Duration) {
-    loop {
-        if condition() && !grace.is_zero() {
-            Box::pin(sleep(grace)).await;
-        }
-        if condition() || changes.changed().await.is_err() {
-            return;
-        }
-    }
+/// Returns when a condition is true. It is checked again after each of the `changes`.
+async fn until<T>(mut changes: watch::Receiver<T>, condition: impl Fn() -> bool) {
+    while !condition() && changes.changed().await.is_ok() {}
 }

@@ -22,9 +22,9 @@ const BACKOFF: Backoff = Backoff::millis(20, 500);
 /// A server that closed its connection may need this fraction of `rpc_hold_timeout` to restart. Compat: the longest
 /// first pause of Consul.
 const RESTART_PART: u32 = 16;
-/// How long a write still waits for a server that is lost. This covers the timeout for connecting, so a write that was
-/// never sent moves to another server instead of failing.
-const WRITE_GRACE: Duration = Duration::from_secs(10);
+/// A write is not abandoned sooner. This covers the timeout for connecting, so a write that was never sent moves to
+/// another server instead of failing. And a leader that hands over has time to answer.
+const WRITE_WAIT_MIN: Duration = Duration::from_secs(11);
 
 /// What the router knows about a call.
 #[derive(Debug, Clone, Copy)]
@@ -163,7 +163,7 @@ impl Router {
         self.last_error = Some(error);
     }
 
-    /// Whether the running attempt at this server should be abandoned, after [`Router::grace`].
+    /// Whether the running attempt at this server should be abandoned, once [`Router::least_wait`] has passed.
     ///
     /// A frozen process or a machine without power does not close its connections.
     #[must_use]
@@ -178,10 +178,10 @@ impl Router {
         })
     }
 
-    /// How long an attempt still waits for its response after its server is lost.
+    /// How long an attempt waits for its response, even if its server is lost.
     #[must_use]
-    pub fn grace(&self) -> Duration {
-        if self.plan.is_repeatable { Duration::ZERO } else { WRITE_GRACE }
+    pub fn least_wait(&self) -> Duration {
+        if self.plan.is_repeatable { Duration::ZERO } else { WRITE_WAIT_MIN }
     }
 
     fn may_retry(&self, error: &Error, view: View<'_>) -> bool {
