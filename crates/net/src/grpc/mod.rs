@@ -17,11 +17,16 @@ mod tests;
 use std::convert::Infallible;
 use std::time::Duration;
 
+use bytes::Bytes;
+use http::{HeaderMap, Response};
 use http_body_util::BodyExt as _;
+use hyper::body::Frame;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use metrics::{counter, gauge};
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode, percent_encode};
 use tokio_util::sync::CancellationToken;
+use tonic::body::Body;
 
 pub use self::client::call;
 pub use self::methods::{Messages, Method, Methods, Port};
@@ -54,13 +59,8 @@ pub async fn serve(stream: BoxedStream, methods: Methods, port: Port, keep_alive
         counter!("consul.grpc.server.request.count", &labels).increment(1);
         counter!("consul.grpc.server.stream.count", &labels).increment(1);
         let open = Active::new(gauge!("consul.grpc.server.streams", &labels));
-        // The call counts as open until its body is dropped.
-        let hold = move |status| {
-            let _ = &open;
-            status
-        };
         let responding = methods.call(port, request);
-        async move { Ok::<_, Infallible>(responding.await.map(|body| body.map_err(hold))) }
+        async move { Ok::<_, Infallible>(finish(responding.await, open)) }
     });
     let mut http = hyper::server::conn::http2::Builder::new(Spawned(running));
     http.timer(TokioTimer::new())
@@ -69,6 +69,28 @@ pub async fn serve(stream: BoxedStream, methods: Methods, port: Port, keep_alive
         .max_concurrent_streams(calls_max);
     let stream = TokioIo::new(authority::Filtered::new(stream));
     http.serve_connection(stream, answer).await.map_err(|error| error.to_string())
+}
+
+/// The call counts as `open` until the body is dropped.
+fn finish(mut response: Response<Body>, open: Active) -> Response<Body> {
+    unescape_message(response.headers_mut());
+    let on_frame = move |mut frame: Frame<Bytes>| {
+        let _ = &open;
+        frame.trailers_mut().into_iter().for_each(unescape_message);
+        frame
+    };
+    response.map(|body| Body::new(body.map_frame(on_frame)))
+}
+
+/// Escapes only what the protocol requires, as Go does. `tonic` also escapes spaces, and Envoy logs the raw text.
+fn unescape_message(headers: &mut HeaderMap) {
+    const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
+    if let Some(message) = headers.get_mut("grpc-message") {
+        let text: Vec<u8> = percent_decode(message.as_bytes()).collect();
+        if let Ok(plain) = percent_encode(&text, ESCAPED).to_string().parse() {
+            *message = plain;
+        }
+    }
 }
 
 /// Runs the calls of one connection, and ends them with it.

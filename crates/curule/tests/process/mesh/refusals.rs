@@ -65,7 +65,7 @@ async fn a_refused_proxy_gets_the_cause_and_no_data() {
         (ROOT, &request("web-sidecar-proxy", Version::new(1, 20, 1)), "3 ", "Envoy 1.20.1 is too old"),
         (ROOT, &request("web", ENVOY_RELEASES[0]), "12 ", "not a Connect proxy"),
         (ROOT, &Vec::new(), "3 ", "node.id"),
-        (ROOT, &vec![0xff; 3], "3 ", "failed to decode"),
+        (ROOT, &vec![0xff; 3], "13 ", "failed to decode"),
     ] {
         let (data, status) = call(port, token, message, || {}).await;
         assert!(data.is_empty() && status.starts_with(code) && status.contains(cause), "{cause}: {status}");
