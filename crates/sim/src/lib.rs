@@ -8,3 +8,4 @@
 pub mod cluster;
 pub mod federation;
 pub mod gossip;
+pub mod routing;

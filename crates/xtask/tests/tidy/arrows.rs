@@ -53,7 +53,7 @@ const TEST_CRATES: &[(&str, &[&str])] = &[
         "fuzzing",
         &["acl", "agent", "api", "config", "dns", "filter", "gossip", "hcl", "net", "replica", "state", "wire"],
     ),
-    ("sim", &["acl", "disk", "gossip", "replica", "server", "state", "wire"]),
+    ("sim", &["acl", "cluster", "disk", "gossip", "replica", "server", "state", "wire"]),
     ("xtask", &["conformance"]),
 ];
 
