@@ -12,6 +12,8 @@ const QUICK: &str = r#"
 performance { raft_multiplier = 1, rpc_hold_timeout = "2s" }
 gossip_lan { probe_interval = "200ms", probe_timeout = "100ms", gossip_interval = "50ms" }
 gossip_wan { probe_interval = "200ms", probe_timeout = "100ms", gossip_interval = "50ms" }
+# The second server of dc2 gets no vote, so the first one can do without it.
+autopilot { server_stabilization_time = "1h" }
 primary_datacenter = "dc1"
 retry_interval_wan = "1s"
 "#;

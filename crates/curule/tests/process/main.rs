@@ -65,6 +65,7 @@ mod mirrors;
 mod multi_port;
 mod names;
 mod netns;
+mod one_route;
 mod operators;
 mod partition;
 mod permits;

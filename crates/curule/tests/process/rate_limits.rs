@@ -29,6 +29,8 @@ fn a_server_limits_reads_and_writes_separately() {
         agent.get("/v1/kv/a?raw").expect(200, "1");
         limit(r#"mode = "enforcing" read_rate = 0"#);
         agent.get("/v1/kv/a?raw").status(429).contains("against a different server");
+        // A stream that the server answers from its own state.
+        agent.get("/v1/watch?prefix=&stale").status(429);
         agent.put("/v1/kv/b", "").status(200);
         agent.get("/v1/operator/raft/configuration").status(200);
     }
