@@ -1,4 +1,12 @@
-//! The way of every request to the server that answers it, and the methods that servers offer.
+//! The one route of every request to the server that answers it, and the methods that servers offer.
+//!
+//! A method is declared once (`method.rs`). [`Cluster`] puts a request into the loop of `call.rs`, which asks the pure
+//! router (`route.rs`) where each attempt goes. [`LocalServer`] executes what arrives here.
+//!
+//! Invariants: rate limits and tokens are handled on that route, for HTTP, DNS, RPC and gRPC alike. A write that may
+//! have been executed is never sent again. An error has the same kind and text on every agent (`error.rs`).
+//!
+//! Not here: raft and the local state (`server`), and gossip, which tells this crate about servers (`agent`).
 
 pub mod auth_method;
 mod backoff;
