@@ -6,11 +6,13 @@
 //!
 //! Not here: the decisions (`route.rs`), and the feature level, which `Server::write` checks for every command.
 
+use std::future::ready;
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use acl::Authorizer;
+use futures_util::future::Either;
 use metrics::counter;
 use server::ReadMode;
 use tokio::sync::watch;
@@ -86,16 +88,20 @@ impl Cluster {
     }
 
     /// Makes attempts until one succeeds or the router gives up.
-    pub(crate) async fn call<'a, T, F>(
+    ///
+    /// It is not `async`, because each parked query would then hold a second copy of the arguments.
+    pub(crate) fn call<'a, T, F>(
         &'a self,
         request: Request<'_>,
         attempt: impl FnMut(Attempt<'a>) -> F,
-    ) -> Result<T, Error>
+    ) -> impl Future<Output = Result<T, Error>>
     where
         F: Future<Output = Result<T, Error>>,
     {
-        self.admit(request.spec)?;
-        self.call_admitted(request, attempt).await
+        match self.admit(request.spec) {
+            Ok(()) => Either::Left(self.call_admitted(request, attempt)),
+            Err(error) => Either::Right(ready(Err(error))),
+        }
     }
 
     /// Like `call`, for a request that [`Cluster::admit`] has counted.
@@ -118,9 +124,9 @@ impl Cluster {
                 (Step::Try(Target::Here), _) => unreachable!("only the view of a server has a local target"),
                 (Step::Try(Target::There(address)), _) => {
                     let remote = Remote { client: path.client(self).clone(), address, may: Arc::clone(&may) };
-                    // Boxed, so that local queries do not keep room for it while they are parked.
-                    let sending = Box::pin(path.send(&router, address, attempt(Attempt::There(Box::new(remote)))));
-                    (Target::There(address), sending.await)
+                    // Boxed, so that a parked query holds the attempt once, and only if it is remote.
+                    let attempt = Box::pin(attempt(Attempt::There(Box::new(remote))));
+                    (Target::There(address), Box::pin(path.send(&router, address, attempt)).await)
                 }
                 (Step::Wait(pause), _) => {
                     Box::pin(sleep(pause)).await;
