@@ -241,8 +241,18 @@ impl Process {
         Some(status.code().expect("the shell is not killed by a signal"))
     }
 
+    /// `SIGSTOP` reaches one thread first. The others can still answer requests, so this waits until all have stopped.
     pub(crate) fn signal(&self, signal: Signal) {
         kill(self.pid, signal).expect("the agent runs");
+        if signal == Signal::SIGSTOP {
+            wait_until("all threads have stopped", || self.is_stopped());
+        }
+    }
+
+    fn is_stopped(&self) -> bool {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.pid)).expect("the agent runs");
+        let mut states = threads.flatten().filter_map(|thread| fs::read_to_string(thread.path().join("status")).ok());
+        states.all(|status| status.contains("State:\tT"))
     }
 
     /// Waits for the agent to exit. Returns the exit code, or 128 plus the signal number.
