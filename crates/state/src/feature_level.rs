@@ -31,8 +31,10 @@ impl Level {
     pub const MESH: Level = Level(2);
     /// From here on, the log and the snapshots record the level.
     pub const RECORDED: Level = Level(3);
+    /// Adds the fields of config entries that current clients send, and writing several entries in one step.
+    pub const CONFIG_ENTRIES: Level = Level(4);
     /// The highest level that this version supports.
-    pub const LATEST: Level = Level::RECORDED;
+    pub const LATEST: Level = Level::CONFIG_ENTRIES;
 
     /// The command that raises a cluster to this level.
     #[must_use]
