@@ -11,8 +11,17 @@ use crate::harness::{Home, Process, wait_until};
 /// `lock` running a program that writes its id to a file, then sleeps; `before` is run in its shell before that.
 fn lock(agent: &Process, before: &str, key: &str, file: &str) -> Child {
     let program = format!("echo $$ > {file}; exec sleep 60");
-    Command::new("sh")
-        .args(["-c", &format!(r#"{before} exec "$@""#), "sh", env!("CARGO_BIN_EXE_curule"), "lock"])
+    // Children inherit ignored signals, for example from `nohup`.
+    Command::new("env")
+        .args([
+            "--default-signal",
+            "sh",
+            "-c",
+            &format!(r#"{before} exec "$@""#),
+            "sh",
+            env!("CARGO_BIN_EXE_curule"),
+            "lock",
+        ])
         .arg(format!("-http-addr={}", agent.http))
         .args([key, &program])
         .stdout(Stdio::null())
