@@ -1,9 +1,12 @@
 //! Completes this agent's proxies and gateways with central defaults (`enable_central_service_config`).
 //!
-//! Invariants: without a proxy or gateway no server is asked; registered definitions are kept separately, so that a
-//! default that is removed leaves nothing behind.
+//! Invariants: without a proxy or gateway no server is asked; a proxy's defaults are read again only when it has changed
+//! or the blocking query has returned; registered definitions are kept separately, so that a default that is removed
+//! leaves nothing behind.
 //! Not here: what defaults there are and how they merge (`state::config_entry`).
 
+use std::collections::HashMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +16,7 @@ use server::{ReadMode, ReadOptions};
 use state::Index;
 use state::catalog::NodeService;
 use state::config_entry::{ConfigEntryListAll, ConfigEntryResolveServiceConfig, is_completed};
+use tokio::time::{Instant, sleep_until};
 
 use crate::Agent;
 
@@ -20,34 +24,69 @@ use crate::Agent;
 const RETRY: Duration = Duration::from_secs(5);
 const BACKOFF: Backoff = Backoff::millis(1000, 5000);
 
+/// A registration whose defaults were requested.
+struct Asked {
+    service: Arc<NodeService>,
+    token: String,
+    /// Set if the request failed.
+    retry_at: Option<Instant>,
+}
+
 /// Runs until the agent stops.
 pub(crate) async fn run(agent: Agent) {
-    let mut versions = agent.versions();
-    let mut follow = Follow::new(BACKOFF);
+    let following = async {
+        agent.cluster().any_server().await;
+        let mut follow = Follow::new(BACKOFF);
+        loop {
+            // After a failure, the proxies' own tokens may still get their defaults.
+            let change = async { drop(follow.next(|index| next_change(&agent, index)).await) };
+            complete_until(&agent, change).await;
+        }
+    };
     tokio::select! {
-        () = agent.cluster().any_server() => {}
-        () = agent.stopped() => return,
+        () = following => {}
+        () = agent.stopped() => {}
     }
+}
+
+/// Completes every proxy once, and then those that are registered or changed. `change` is kept in the meantime, because
+/// Consul's servers do not end a blocking query that was abandoned.
+async fn complete_until(agent: &Agent, change: impl Future<Output = ()>) {
+    let (mut change, mut versions, mut asked) = (pin!(change), agent.versions(), HashMap::new());
     loop {
         versions.borrow_and_update();
-        let written: Vec<(Arc<NodeService>, String)> = agent.with_local(|local| {
-            local
-                .services()
-                .filter(|local| is_completed(&local.written))
-                .map(|local| (Arc::clone(&local.written), local.token.clone()))
-                .collect()
-        });
-        let mut done = Ok(());
-        for (service, token) in &written {
-            done = done.and(complete(&agent, service, token).await);
-        }
+        asked = complete_new(agent, asked).await;
+        let retry_at = asked.values().filter_map(|asked| asked.retry_at).min();
         tokio::select! {
-            changed = versions.changed() => if changed.is_err() { return },
-            _ = follow.next(|index| next_change(&agent, index)), if !written.is_empty() && done.is_ok() => {}
-            () = tokio::time::sleep(RETRY), if done.is_err() => {}
-            () = agent.stopped() => return,
+            _ = versions.changed() => {}
+            () = &mut change, if !asked.is_empty() => return,
+            () = sleep_until(retry_at.unwrap_or_else(Instant::now)), if retry_at.is_some() => {}
         }
     }
+}
+
+/// Completes the proxies that are not in `before`, or whose retry is due. Returns all proxies by ID.
+async fn complete_new(agent: &Agent, mut before: HashMap<String, Asked>) -> HashMap<String, Asked> {
+    let proxies: Vec<(Arc<NodeService>, String)> = agent.with_local(|local| {
+        let proxies = local.services().filter(|local| is_completed(&local.written));
+        proxies.map(|local| (Arc::clone(&local.written), local.token.clone())).collect()
+    });
+    let mut all = HashMap::new();
+    for (service, token) in proxies {
+        let current = before.remove(&service.id).filter(|asked| {
+            let is_due = asked.retry_at.is_some_and(|at| at <= Instant::now());
+            Arc::ptr_eq(&asked.service, &service) && asked.token == token && !is_due
+        });
+        let asked = match current {
+            Some(asked) => asked,
+            None => {
+                let retry_at = complete(agent, &service, &token).await.err().map(|_| Instant::now() + RETRY);
+                Asked { service, token, retry_at }
+            }
+        };
+        all.insert(asked.service.id.clone(), asked);
+    }
+    all
 }
 
 /// Brings one proxy up to date. If the agent's own token may not read the service, that of the registration is used.

@@ -34,7 +34,7 @@ pub enum Source {
 pub struct LocalService {
     /// The service as shown and written: the registration completed with central defaults.
     pub service: Arc<NodeService>,
-    /// As it was registered.
+    /// As it was registered. Registering the same again keeps this pointer.
     pub written: Arc<NodeService>,
     pub token: String,
     pub source: Source,
@@ -195,8 +195,9 @@ impl Local {
         if is_renamed {
             self.gone_services.insert(id.clone(), ());
         }
-        let written = Arc::new(service);
         let existing = self.services.get(&id);
+        let unchanged = existing.filter(|existing| *existing.written == service);
+        let written = unchanged.map_or_else(|| Arc::new(service), |existing| Arc::clone(&existing.written));
         let has_same_tags = existing.is_none_or(|existing| existing.written.tags == written.tags);
         let has_new_tags = was_removed || !has_same_tags || existing.is_some_and(|existing| existing.has_new_tags);
         let service = match existing {

@@ -6,6 +6,7 @@ mod app;
 mod command;
 mod continuity;
 mod gateways;
+mod idle;
 mod options;
 mod refusals;
 mod routing;
