@@ -7,11 +7,12 @@
 //! Invariants:
 //! - When nothing differs there are no steps, and so no writes.
 //! - A change of only a check's output waits for `check_update_interval`; a change of status does not.
+//! - A check is written with or after its service.
 //! - Each service and check is written with its own token; one that is refused does not stop the others.
 //! - The tags of a service with `enable_tag_override` belong to the catalog. Ours are written only if the catalog does
 //!   not have the service, or if it was registered here again with other tags.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -440,7 +441,7 @@ impl Local {
         for id in self.gone_checks.keys() {
             steps.push(Step::RemoveCheck { id: id.clone(), request: removal("", id) });
         }
-        let mut ride: Vec<&str> = Vec::new();
+        let mut ride: BTreeSet<&str> = BTreeSet::new();
         for (id, local) in self.services.iter().filter(|(_, local)| !local.in_sync) {
             let riders: Vec<&LocalCheck> =
                 self.checks_of(id).filter(|check| !check.in_sync && check.token == local.token).collect();
@@ -459,7 +460,10 @@ impl Local {
             });
         }
         for (id, local) in &self.checks {
-            if local.in_sync || ride.contains(&id.as_str()) {
+            // A registration adds its checks first, and then their service.
+            let service_id = &local.check.service_id;
+            let lacks_service = !service_id.is_empty() && !self.services.contains_key(service_id);
+            if local.in_sync || ride.contains(id.as_str()) || lacks_service {
                 continue;
             }
             // A check never carries its service along: the service would be written with the check's token.
@@ -481,8 +485,8 @@ impl Local {
                     local.has_new_tags = false;
                     local.catalog_index = None;
                 }
-                for id in checks {
-                    self.settle_check(id, &request.checks);
+                for (id, written) in checks.iter().zip(&request.checks) {
+                    self.settle_check(id, std::slice::from_ref(written));
                 }
             }
             Step::Check { id, request, .. } => self.settle_check(id, &request.checks),
@@ -613,6 +617,15 @@ mod tests {
             })
             .collect();
         assert_eq!(kinds, ["-service old", "-check stray", "+service web"]);
+    }
+
+    #[test]
+    fn a_check_waits_for_its_service() {
+        let mut local = Local::default();
+        local.put_check(check("c", "web", "passing"), String::new(), Source::Api, Instant::now());
+        assert!(matches!(settle_all(&mut local)[..], [Step::Node(_)]));
+        local.put_service(service("web"), String::new(), Source::Api, false);
+        assert!(matches!(&settle_all(&mut local)[..], [Step::Service { checks, .. }] if *checks == ["c"]));
     }
 
     #[test]

@@ -172,11 +172,21 @@ async fn write_steps(agent: &Agent, compared: CompareResult, is_last: bool) -> P
     let identity = agent.identity();
     let steps = agent.with_local(|local| local.steps(&identity));
     let mut pushed = PushResult::All;
-    for step in steps.into_iter().filter(|step| compared == CompareResult::Done || step.has_own_token()) {
+    // The services that met a conflict. Their checks wait for the next attempt.
+    let mut unwritten = BTreeSet::new();
+    for step in steps {
+        let waits = matches!(&step, Step::Check { request, .. }
+            if request.checks.iter().any(|check| unwritten.contains(&check.service_id)));
+        if waits || compared != CompareResult::Done && !step.has_own_token() {
+            continue;
+        }
         let written = match may_write(agent, &step) {
             Ok(may) => write(agent, &step, &may).await,
             Err(error) => Err(error),
         };
+        if let (Step::Service { id, .. }, Ok(false)) = (&step, &written) {
+            unwritten.extend((!is_last).then(|| id.clone()));
+        }
         match written {
             Ok(true) => {
                 tracing::info!(step = %step.name(), "synced");
