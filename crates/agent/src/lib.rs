@@ -113,7 +113,8 @@ struct Shared {
 }
 
 impl Agent {
-    /// Creates the agent and starts its tasks, except [`Agent::start_sync`]. Persisted registrations are loaded.
+    /// Creates the agent and starts its tasks, except [`Agent::start_sync`] and [`Agent::start_checks`]. Persisted
+    /// registrations are loaded.
     #[must_use]
     pub fn start(settings: Settings, reloadable: Reloadable, cluster: Cluster) -> Self {
         let persist = Persist::new(settings.data_dir.clone());
@@ -157,6 +158,11 @@ impl Agent {
     /// catalog what this agent does not have.
     pub fn start_sync(&self) {
         tokio::spawn(sync::run(self.clone()));
+    }
+
+    /// Lets checks run. Call it once, when the agent's ports are open: a check may call the agent itself.
+    pub fn start_checks(&self) {
+        self.shared.runners.allow_runs();
     }
 
     /// Stops all tasks. Registrations stay in the catalog.

@@ -187,6 +187,7 @@ impl Running {
         let hooks = hooks(&runtime, &node_id, orders);
         let api = Arc::new(Api::new(api_settings, agent.cluster().clone(), agent, observers, hooks));
         let listeners = Listeners::open(&runtime.lock(), &api, identities.https.as_ref(), &role)?;
+        role.agent().start_checks();
         let watches = watches.start();
         tracing::info!(target: "agent", "Consul agent running!");
         let monitoring = Monitoring::start(role.agent(), &runtime.lock(), &telemetry, identities.internal_rpc.part());

@@ -19,11 +19,6 @@ use super::{INTERVAL_MIN, Report, Verdict};
 /// How many checks of one agent run at the same moment; the others wait for their turn.
 pub const RUNS_AT_ONCE_MAX: usize = 256;
 
-/// The semaphore that limits the runs of all checks of an agent.
-pub fn turns() -> Arc<Semaphore> {
-    Arc::new(Semaphore::new(RUNS_AT_ONCE_MAX))
-}
-
 /// Checks without a result start this far apart. The first one starts at once, and a restarted agent with hundreds of
 /// checks does not query one backend with all of them at the same moment.
 const START_SPACING: Duration = Duration::from_millis(10);
@@ -201,7 +196,7 @@ fn lock(ttl: &Mutex<Ttl>) -> std::sync::MutexGuard<'_, Ttl> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Runner, START_SPACING, Schedule, StartQueue, TtlRunner, turns};
+    use super::{Runner, START_SPACING, Schedule, StartQueue, TtlRunner};
     use crate::check::probe::Probe;
     use crate::check::script::Script;
     use crate::check::thresholds::Thresholds;
@@ -262,8 +257,15 @@ mod tests {
         let line = format!("echo x >> {count}; test $(wc -l < {count}) = 1 || exit 2");
         let (sender, mut reports) = mpsc::channel(8);
         let thresholds = Thresholds::new(0, 2, 3);
-        let _runner =
-            Runner::start("c".to_owned(), script(&line, BOUND), soon(), thresholds, || false, turns(), sender);
+        let _runner = Runner::start(
+            "c".to_owned(),
+            script(&line, BOUND),
+            soon(),
+            thresholds,
+            || false,
+            Arc::new(Semaphore::new(1)),
+            sender,
+        );
         let mut seen = Vec::new();
         for _ in 0..3 {
             seen.push(next(&mut reports).await.status);
@@ -280,8 +282,15 @@ mod tests {
         let line = format!("mkdir {held} || {{ echo overlap; exit 2; }}; sleep 0.05; rmdir {held}");
         let (sender, mut reports) = mpsc::channel(8);
         let thresholds = Thresholds::new(0, 0, 0);
-        let _runner =
-            Runner::start("c".to_owned(), script(&line, BOUND), soon(), thresholds, || false, turns(), sender);
+        let _runner = Runner::start(
+            "c".to_owned(),
+            script(&line, BOUND),
+            soon(),
+            thresholds,
+            || false,
+            Arc::new(Semaphore::new(1)),
+            sender,
+        );
         for _ in 0..5 {
             let report = next(&mut reports).await;
             assert_eq!((report.status, report.output.as_str()), (Status::Passing, ""));

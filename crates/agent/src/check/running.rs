@@ -16,7 +16,7 @@ use tokio::sync::{Notify, Semaphore, mpsc};
 use crate::check::alias::{self, Alias, TargetCheck};
 use crate::check::definition::{CheckType, Kind};
 use crate::check::probe::{Probe, ProbeContext, Trust};
-use crate::check::runner::{Runner, Schedule, StartQueue, TtlRunner, turns};
+use crate::check::runner::{RUNS_AT_ONCE_MAX, Runner, Schedule, StartQueue, TtlRunner};
 use crate::check::thresholds::Thresholds;
 use crate::check::ttl::Ttl;
 use crate::check::{Report, Status};
@@ -63,7 +63,7 @@ impl Runners {
         let runners = Runners {
             running: Mutex::default(),
             reports,
-            turns: turns(),
+            turns: Arc::new(Semaphore::new(0)),
             starts: StartQueue::default(),
             context: ProbeContext::new(
                 settings.check_output_max,
@@ -75,6 +75,11 @@ impl Runners {
             changed: Arc::new(Notify::new()),
         };
         (runners, inbox)
+    }
+
+    /// Lets the checks probe their targets. Call it once.
+    pub(crate) fn allow_runs(&self) {
+        self.turns.add_permits(RUNS_AT_ONCE_MAX);
     }
 
     /// Reads the certificates of checks again.

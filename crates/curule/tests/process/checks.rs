@@ -188,3 +188,18 @@ fn checks_show_the_agents_certificate_when_told_to() {
     wait_until("the agent's certificate is shown and its authority trusted", || status(&agent, "own") == "passing");
     assert!(TcpStream::connect(("127.0.0.1", port)).is_ok());
 }
+
+#[test]
+fn no_check_runs_before_the_agent_listens() {
+    let port = free_port();
+    let check = format!(r#"{{ name = "own", tcp = "127.0.0.1:{port}", interval = "1h" }}"#);
+    // Registering the other checks keeps the agent busy after it has started the first.
+    let others: Vec<_> = (0..2000).map(|at| format!(r#"{{ name = "c{at}", ttl = "1h" }}"#)).collect();
+    let home = Home::dev().config(&format!("checks = [{check}, {}]", others.join(",")));
+    let home = home.flag(format!("-http-port={port}"));
+    let (_running, agent) = (home.launch(), Agent::at(([127, 0, 0, 1], port).into(), None));
+    wait_until("the agent listens", || TcpStream::connect(agent.http).is_ok());
+    let own = || agent.get("/v1/agent/checks?filter=Name==own").json()["own"].take();
+    wait_until("the check has run", || own()["Output"] != "");
+    assert_eq!(own()["Status"], "passing", "{}", own());
+}
