@@ -96,6 +96,8 @@ impl LocalCheck {
 pub struct Local {
     services: BTreeMap<String, LocalService>,
     checks: BTreeMap<String, LocalCheck>,
+    /// The ids of the checks by service id, which is empty for those of the node.
+    check_ids: BTreeMap<String, BTreeSet<String>>,
     /// Ids that still have to be removed from the catalog.
     gone_services: BTreeMap<String, ()>,
     gone_checks: BTreeMap<String, ()>,
@@ -181,9 +183,9 @@ impl Local {
         self.checks.values()
     }
 
-    /// The checks of a service.
+    /// The checks of a service, or of the node if the id is empty, in id order.
     pub fn checks_of<'a>(&'a self, service_id: &'a str) -> impl Iterator<Item = &'a LocalCheck> {
-        self.checks.values().filter(move |check| check.check.service_id == service_id)
+        self.check_ids.get(service_id).into_iter().flatten().filter_map(|id| self.checks.get(id))
     }
 
     /// Adds or replaces a service.
@@ -257,6 +259,8 @@ impl Local {
             known.unwrap_or(now)
         });
         let awaits_result = self.checks.get(&id).is_some_and(|existing| existing.awaits_result);
+        self.forget_check(&id);
+        self.check_ids.entry(check.service_id.clone()).or_default().insert(id.clone());
         let check = LocalCheck {
             check: Arc::new(check),
             token,
@@ -279,11 +283,20 @@ impl Local {
 
     /// Removes a check. Returns whether it existed.
     pub fn remove_check(&mut self, id: &str) -> bool {
-        let known = self.checks.remove(id).is_some();
+        let known = self.forget_check(id);
         if known {
             self.gone_checks.insert(id.to_owned(), ());
         }
         known
+    }
+
+    fn forget_check(&mut self, id: &str) -> bool {
+        let Some(local) = self.checks.remove(id) else { return false };
+        let service_id = &local.check.service_id;
+        if self.check_ids.get_mut(service_id).is_some_and(|ids| ids.remove(id) && ids.is_empty()) {
+            self.check_ids.remove(service_id);
+        }
+        true
     }
 
     /// Records the result of a check. Returns whether the catalog and alias checks should be updated immediately.
@@ -599,6 +612,15 @@ mod tests {
     }
 
     #[test]
+    fn a_check_waits_for_its_service() {
+        let mut local = Local::default();
+        local.put_check(check("c", "web", "passing"), String::new(), Source::Api, Instant::now());
+        assert!(matches!(settle_all(&mut local)[..], [Step::Node(_)]));
+        local.put_service(service("web"), String::new(), Source::Api, false);
+        assert!(matches!(&settle_all(&mut local)[..], [Step::Service { checks, .. }] if *checks == ["c"]));
+    }
+
+    #[test]
     fn the_catalog_is_synced_to_local_state() {
         let mut local = Local::default();
         local.put_service(service("web"), String::new(), Source::Api, false);
@@ -617,15 +639,6 @@ mod tests {
             })
             .collect();
         assert_eq!(kinds, ["-service old", "-check stray", "+service web"]);
-    }
-
-    #[test]
-    fn a_check_waits_for_its_service() {
-        let mut local = Local::default();
-        local.put_check(check("c", "web", "passing"), String::new(), Source::Api, Instant::now());
-        assert!(matches!(settle_all(&mut local)[..], [Step::Node(_)]));
-        local.put_service(service("web"), String::new(), Source::Api, false);
-        assert!(matches!(&settle_all(&mut local)[..], [Step::Service { checks, .. }] if *checks == ["c"]));
     }
 
     #[test]

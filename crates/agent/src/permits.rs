@@ -20,6 +20,8 @@ use crate::sidecar::default_checks;
 
 /// Each check gets a copy of the ID, name and tags of its service. This bounds the copies of one registration.
 const COPIED_BYTES_MAX: usize = 32 << 20;
+/// Each check is a task, two files and a record in the catalog.
+const CHECKS_MAX: usize = 1000;
 
 /// A test for this id. Catalog ids are case-insensitive, so two local records can map to one catalog record.
 fn same_as(id: &str) -> impl Fn(&str) -> bool {
@@ -59,6 +61,9 @@ impl Agent {
         let node = self.settings().node_name.clone();
         // The service comes first, because building its checks is costly.
         self.with_local(|local| Permit { records: local, node: &node, may }.put_service(&service))?;
+        if checks.len() > CHECKS_MAX {
+            return Err(Error::invalid(format!("Too many checks: a registration may have {CHECKS_MAX}")));
+        }
         let copied = [&service.id, &service.service].into_iter().chain(&service.tags);
         let copied_bytes: usize = copied.map(|text| size_of::<String>() + text.len()).sum();
         if copied_bytes.saturating_mul(checks.len()) > COPIED_BYTES_MAX {

@@ -67,7 +67,7 @@ impl Agent {
         token: &str,
         source: Source,
         replace_checks: bool,
-    ) -> Result<Vec<String>, Error> {
+    ) -> Result<BTreeSet<String>, Error> {
         let sidecar = definition.sidecar()?;
         let mut service = definition.node_service();
         service.imply_addresses();
@@ -85,24 +85,24 @@ impl Agent {
     }
 
     /// Registers one service. Returns the ids of its checks.
-    fn add_service(&self, addition: Addition<'_>) -> Result<Vec<String>, Error> {
+    fn add_service(&self, addition: Addition<'_>) -> Result<BTreeSet<String>, Error> {
         let Addition { service, checks, token, source, replace, is_sidecar } = addition;
         for check in &checks {
             self.permit_script(check, source)?;
         }
-        let mut kept = Vec::new();
+        let mut kept = BTreeSet::new();
         for mut check in with_ids(checks, &service) {
             if check.name.is_empty() {
                 check.name = format!("Service '{}' check", service.service);
             }
-            kept.push(check.check_id.clone());
+            kept.insert(check.check_id.clone());
             let shown = self.service_check(&check, &service);
             self.add_check(check, shown, token, source)?;
         }
         if replace {
             let old: Vec<String> = self
                 .with_local(|local| local.checks_of(&service.id).map(|check| check.check.check_id.clone()).collect());
-            for id in old.iter().filter(|id| !kept.contains(id) && !id.starts_with(SERVICE_MAINTENANCE)) {
+            for id in old.iter().filter(|id| !kept.contains(*id) && !id.starts_with(SERVICE_MAINTENANCE)) {
                 self.drop_check(id);
             }
         }

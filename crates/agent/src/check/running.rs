@@ -42,6 +42,7 @@ enum Running {
 pub(crate) struct Runners {
     running: Mutex<HashMap<String, Running>>,
     reports: mpsc::Sender<Report>,
+    /// Limits the runs of all checks. It has no permits until [`Runners::allow_runs`].
     turns: Arc<Semaphore>,
     starts: StartQueue,
     context: ProbeContext,
@@ -204,13 +205,15 @@ impl Agent {
     /// Compat: an alias check of the node counts as one of the node's checks.
     fn seen_locally(&self, service_id: &str) -> Option<(Vec<TargetCheck>, bool)> {
         self.with_local(|local| {
-            let concerns = |check: &HealthCheck| check.service_id.is_empty() || check.service_id == service_id;
+            let of_node = local.checks_of("").filter(|_| !service_id.is_empty());
+            let mut checks: Vec<_> = of_node.chain(local.checks_of(service_id)).collect();
+            checks.sort_by_key(|local| &local.check.check_id);
             // Do not wait for aliases: two may refer to each other.
             let awaits_result = |local: &LocalCheck| local.awaits_result && local.check.r#type != ALIAS;
-            if local.checks().any(|local| awaits_result(local) && concerns(&local.check)) {
+            if checks.iter().copied().any(awaits_result) {
                 return None;
             }
-            let seen = local.checks().filter(|local| concerns(&local.check)).filter_map(|local| seen(&local.check));
+            let seen = checks.iter().filter_map(|local| seen(&local.check));
             Some((seen.collect(), service_id.is_empty() || local.service(service_id).is_some()))
         })
     }

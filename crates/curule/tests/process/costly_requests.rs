@@ -50,10 +50,16 @@ fn a_long_search_text_is_refused() {
 #[test]
 fn many_tags_are_not_copied_into_many_checks() {
     let (_home, agent) = guarded();
-    let service = json!({"Name": "web", "Tags": vec!["a"; 2000], "Checks": vec![json!({"TTL": "1s"}); 2000]});
+    let service = json!({"Name": "web", "Tags": vec!["a"; 2000], "Checks": vec![json!({"TTL": "1s"}); 1000]});
     let register = || agent.put_json("/v1/agent/service/register", &service);
     register().status(403);
-    register().header("X-Consul-Token", ROOT).status(400).contains("Too many checks");
+    register().header("X-Consul-Token", ROOT).status(400).contains("Too many checks for a service with");
+    let service = json!({"Name": "web", "Checks": vec![json!({"TTL": "1s"}); 1001]});
+    agent
+        .put_json("/v1/agent/service/register", &service)
+        .header("X-Consul-Token", ROOT)
+        .status(400)
+        .contains("may have 1000");
 }
 
 #[test]
