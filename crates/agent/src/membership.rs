@@ -106,6 +106,7 @@ fn translate(member: &Member, admissions: &BTreeMap<String, (Admission, Instant)
         status,
         server: server.map(|server| ServerMember {
             address: server.address,
+            grpc_ports: leader::GrpcPorts { plaintext: server.grpc_port, tls: server.grpc_tls_port },
             read_replica: server.read_replica,
             bootstrap: server.bootstrap,
             level: supported_level(member, &server),

@@ -24,9 +24,11 @@ pub(crate) fn compile(runtime: &Runtime, node_id: &str) -> Result<Settings, Stri
         server_stabilization_time: written.server_stabilization_time,
         ..autopilot::Config::default()
     };
+    let grpc = crate::grpc::ports(runtime);
     let node = OwnNode {
         node: settings::agent(runtime, node_id).node(settings::reloadable(runtime).node_meta),
         port: runtime.ports.server,
+        grpc_ports: server::leader::GrpcPorts { plaintext: grpc.plaintext.unwrap_or(0), tls: grpc.tls.unwrap_or(0) },
         version: COMPATIBLE_VERSION.to_owned(),
         has_coordinate: !runtime.disable_coordinates,
     };

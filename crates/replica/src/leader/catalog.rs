@@ -14,7 +14,7 @@ use state::catalog::{NodeService, RegisterRequest, SERF_HEALTH, Weights};
 use state::coordinate::{Coord, Coordinate};
 use state::health::HealthCheck;
 
-use super::member::{Member, Status};
+use super::member::{GrpcPorts, Member, Status};
 use super::{OwnNode, TaskContext};
 use crate::Moment;
 
@@ -108,7 +108,8 @@ fn serf_health(node: &str, status: &str, output: &str) -> HealthCheck {
 /// The leader registers itself with everything that it knows of its node.
 fn own_node(look: &TaskContext<'_>, own: &OwnNode) -> Vec<(Command, String)> {
     let (state, node) = (look.state, &own.node);
-    let (service, check) = (consul_service(own.port, &own.version), serf_health(&node.node, "passing", ALIVE));
+    let service = consul_service(own.port, own.grpc_ports, &own.version);
+    let check = serf_health(&node.node, "passing", ALIVE);
     let mut commands = Vec::new();
     let is_there = state.node_by_name(&node.node).is_some_and(|known| known.same_content(node))
         && state.service_on(&node.node, &service.id).is_some_and(|known| known.same_content(&service))
@@ -141,7 +142,8 @@ fn own_node(look: &TaskContext<'_>, own: &OwnNode) -> Vec<(Command, String)> {
 fn register(look: &TaskContext<'_>, member: &Member, status: &str, output: &str) -> Vec<Command> {
     let state = look.state;
     let address = member.address.to_string();
-    let service = member.server.as_ref().map(|server| consul_service(server.address.port(), &member.version));
+    let service =
+        member.server.as_ref().map(|server| consul_service(server.address.port(), server.grpc_ports, &member.version));
     let check = serf_health(&member.name, status, output);
     let released = if member.status == Status::Alive { release_name(look, &member.name, &member.id) } else { None };
     let is_there = released.is_none()
@@ -186,7 +188,9 @@ fn release_name(look: &TaskContext<'_>, name: &str, id: &str) -> Option<Command>
 }
 
 /// The service that every server has.
-fn consul_service(port: u16, version: &str) -> NodeService {
+fn consul_service(port: u16, grpc: GrpcPorts, version: &str) -> NodeService {
+    let served =
+        [("grpc_port", grpc.plaintext), ("grpc_tls_port", grpc.tls)].into_iter().filter(|(_, port)| *port != 0);
     let meta: BTreeMap<String, String> = [
         ("non_voter", "false"),
         ("raft_version", "3"),
@@ -198,6 +202,7 @@ fn consul_service(port: u16, version: &str) -> NodeService {
     ]
     .into_iter()
     .map(|(key, value)| (key.to_owned(), value.to_owned()))
+    .chain(served.map(|(key, port)| (key.to_owned(), port.to_string())))
     .collect();
     NodeService {
         id: "consul".to_owned(),
@@ -254,6 +259,16 @@ mod tests {
         scene.members[2].status = Status::Left;
         reconcile(&mut catalog, &mut scene);
         assert!(scene.state.node_by_name("c").is_none());
+    }
+
+    #[test]
+    fn the_consul_service_names_the_grpc_ports_that_are_served() {
+        let (mut catalog, mut scene) = (Catalog::default(), Scene::with_node("a"));
+        scene.members = vec![server("a"), server("b")];
+        scene.members[1].server.as_mut().unwrap().grpc_ports.tls = 8503;
+        reconcile(&mut catalog, &mut scene);
+        let meta = scene.state.service_on("b", "consul").unwrap().meta.clone().unwrap();
+        assert_eq!((meta.get("grpc_port"), &*meta["grpc_tls_port"]), (None, "8503"));
     }
 
     #[test]

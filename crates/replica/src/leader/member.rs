@@ -49,6 +49,7 @@ pub struct Member {
 pub struct ServerMember {
     /// The RPC address.
     pub address: SocketAddr,
+    pub grpc_ports: GrpcPorts,
     /// It never votes.
     pub read_replica: bool,
     /// It was started with `-bootstrap`.
@@ -58,6 +59,13 @@ pub struct ServerMember {
     /// Curule's own version and commit; empty if it advertises none.
     pub build: String,
     pub admission: Admission,
+}
+
+/// A server's gRPC ports. Zero means that it does not serve one.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct GrpcPorts {
+    pub plaintext: u16,
+    pub tls: u16,
 }
 
 /// Whether a server outside the raft configuration may join the cluster, based on the status it reported.

@@ -39,7 +39,7 @@ use wire::time::GoTime;
 
 pub use self::autopilot::{CuruleReport, Progress, Report, ServerReport};
 pub(crate) use self::feature_level::Offer;
-pub use self::member::{Admission, Member, ServerMember, Status};
+pub use self::member::{Admission, GrpcPorts, Member, ServerMember, Status};
 use self::raft_membership::Step;
 use crate::{Change, Configuration, Error, Moment, number_of};
 
@@ -104,6 +104,7 @@ pub struct OwnNode {
     pub node: Node,
     /// The RPC port.
     pub port: u16,
+    pub grpc_ports: GrpcPorts,
     pub version: String,
     /// Whether it takes part in network coordinates.
     pub has_coordinate: bool,

@@ -38,6 +38,7 @@ pub(crate) fn server(name: &str) -> Member {
         level: state::Level::LATEST,
         build: String::new(),
         address: (address, 8300).into(),
+        grpc_ports: Default::default(),
         read_replica: false,
         bootstrap: false,
         admission: Admission::New,
@@ -60,7 +61,13 @@ impl Scene {
     /// The leader has a node for the catalog.
     pub(crate) fn with_node(name: &str) -> Self {
         let node = Node { id: id(name), node: name.to_owned(), address: "10.0.1.97".to_owned(), ..Node::default() };
-        let own = OwnNode { node, port: 8300, version: "1.22.0".to_owned(), has_coordinate: true };
+        let own = OwnNode {
+            node,
+            port: 8300,
+            grpc_ports: Default::default(),
+            version: "1.22.0".to_owned(),
+            has_coordinate: true,
+        };
         let servers = Configuration::founding(7, [(id(name), address(&server(name)))]);
         Scene { settings: Settings { node: Some(own), ..Settings::default() }, servers, ..Scene::default() }
     }

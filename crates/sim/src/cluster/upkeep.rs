@@ -338,7 +338,15 @@ impl World {
             let (name, shown) = if is_strange { (id.clone(), number_of(&id) as u8) } else { (name, shown) };
             let address = address(shown).parse().ok()?;
             let (level, build) = (state::Level::LATEST, String::new());
-            let server = ServerMember { address, read_replica: false, bootstrap: false, level, build, admission };
+            let server = ServerMember {
+                address,
+                grpc_ports: Default::default(),
+                read_replica: false,
+                bootstrap: false,
+                level,
+                build,
+                admission,
+            };
             let version = "1.22.0".to_owned();
             Some(Member { name, id, address: address.ip(), version, status, server: Some(server) })
         };
@@ -466,7 +474,13 @@ fn tasks(machine: &Machine, planted: Planted, fate: Fate) -> leader::Settings {
         address: format!("10.0.0.{}", machine.address),
         ..Node::default()
     };
-    let node = OwnNode { node, port: 8300, version: "1.22.0".to_owned(), has_coordinate: true };
+    let node = OwnNode {
+        node,
+        port: 8300,
+        grpc_ports: Default::default(),
+        version: "1.22.0".to_owned(),
+        has_coordinate: true,
+    };
     let usual = leader::Settings::default();
     let dead_server_patience_ns = match fate {
         _ if planted == Planted::FailedLoseVotes => 0,
