@@ -136,6 +136,29 @@ async fn get(server: &Server, key: &str, mode: ReadMode) -> Result<Option<Vec<u8
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_leader_whose_runtime_is_stalled_steps_down() {
+    let own = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    let mut servers = vec![own.spawn(Running::start("server-0", "127.0.0.1:0", None)).await.unwrap()];
+    for id in ["server-1", "server-2"] {
+        servers.push(Running::start(id, "127.0.0.1:0", None).await);
+    }
+    found(&servers).await;
+    until("the first server leads", async || {
+        let leading = leader(&servers).await;
+        leading == 0 || servers[leading].server.transfer_leadership(Some("server-0")).await.is_ok()
+    })
+    .await;
+    let (release, blocked) = std::sync::mpsc::channel::<()>();
+    own.spawn(async move { blocked.recv() });
+    until("another server writes", async || {
+        put(&servers[1].server, "a", b"1").await.is_ok() || put(&servers[2].server, "a", b"1").await.is_ok()
+    })
+    .await;
+    drop(release);
+    own.shutdown_background();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn three_servers_write_read_and_lose_their_leader() {
     let mut servers = founded(3).await;
     let first = leader(&servers).await;

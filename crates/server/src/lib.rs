@@ -25,6 +25,7 @@ mod raft_runtime;
 mod read;
 mod recovery;
 mod replica_thread;
+mod stall;
 #[cfg(test)]
 mod tests;
 mod tokens;

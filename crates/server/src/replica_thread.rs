@@ -20,6 +20,7 @@ use tokio::sync::oneshot;
 
 use crate::monitoring::Saturation;
 use crate::queue::Queue;
+use crate::stall::StallDetector;
 use crate::{ClusterView, Error, Locks, Request, Shared, Write, leadership, now, wall_clock};
 
 /// The longest time that the thread sleeps.
@@ -48,6 +49,8 @@ pub(crate) struct ReplicaLoop {
     /// The error that made this server stop taking part in the cluster.
     fenced: Option<Error>,
     was_full: bool,
+    /// `None` if the server was started outside of a runtime.
+    stall: Option<StallDetector>,
 }
 
 impl Drop for ReplicaLoop {
@@ -79,6 +82,7 @@ impl ReplicaLoop {
             next_snapshot: Instant::now(),
             fenced: None,
             was_full: false,
+            stall: tokio::runtime::Handle::try_current().ok().map(StallDetector::new),
         }
     }
 
@@ -92,6 +96,7 @@ impl ReplicaLoop {
             for request in batch.drain(..) {
                 go_on &= self.take(request, at);
             }
+            self.step_down_if_stalled(at);
             self.turn();
             self.snapshot_written(false);
             self.snapshot_if_due();
@@ -223,6 +228,16 @@ impl ReplicaLoop {
         let heir = id.or_else(|| replica.heir().map(|peer| peer.id.clone()));
         let heir = heir.ok_or_else(|| failed(replica::Error::NoChange("cannot find peer".to_owned())))?;
         replica.hand_over(&heir).map_err(failed)
+    }
+
+    fn step_down_if_stalled(&mut self, at: Moment) {
+        let leads_others = self.replica.as_ref().is_some_and(|replica| replica.is_leader() && !replica.is_alone());
+        if leads_others
+            && self.stall.as_mut().is_some_and(|stall| stall.finds_stall(at))
+            && self.hand_over(None).is_ok()
+        {
+            tracing::error!(target: "agent.server", "this server has stopped serving requests: transferring leadership");
+        }
     }
 
     fn found(&mut self, configuration: &Configuration, at: Moment) -> Result<(), Error> {
