@@ -2,6 +2,8 @@
 //!
 //! Each stands for a policy that is made from a template; the templates are built in.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde::ser::SerializeStruct;
 use serde::{Deserialize, Serialize, Serializer};
 
@@ -215,48 +217,37 @@ impl TemplatedPolicy {
 /// Compat: merging an empty list (all datacenters) with a non-empty list yields the non-empty one.
 #[must_use]
 pub fn distinct_services(identities: impl IntoIterator<Item = ServiceIdentity>) -> Vec<ServiceIdentity> {
-    let mut distinct: Vec<ServiceIdentity> = Vec::new();
+    let (mut distinct, mut positions, mut merged) = (Vec::<ServiceIdentity>::new(), BTreeMap::new(), BTreeSet::new());
     for mut identity in identities {
-        match distinct.iter_mut().find(|known| known.service_name == identity.service_name) {
+        let position = *positions.entry(identity.service_name.clone()).or_insert(distinct.len());
+        match distinct.get_mut(position) {
             Some(known) => {
                 known.datacenters.append(&mut identity.datacenters);
-                known.datacenters.sort();
-                known.datacenters.dedup();
+                merged.insert(position);
             }
-            None => {
-                identity.datacenters.sort();
-                distinct.push(identity);
-            }
+            None => distinct.push(identity),
         }
     }
+    distinct.iter_mut().for_each(|identity| identity.datacenters.sort());
+    merged.into_iter().for_each(|position| distinct[position].datacenters.dedup());
     distinct
 }
 
 /// Removes duplicates.
 #[must_use]
 pub fn distinct_nodes(identities: impl IntoIterator<Item = NodeIdentity>) -> Vec<NodeIdentity> {
-    let mut distinct: Vec<NodeIdentity> = Vec::new();
-    for identity in identities {
-        if !distinct.contains(&identity) {
-            distinct.push(identity);
-        }
-    }
-    distinct
+    let mut seen = BTreeSet::new();
+    identities.into_iter().filter(|node| seen.insert((node.node_name.clone(), node.datacenter.clone()))).collect()
 }
 
 /// Removes duplicates: of several policies with the same template and variables, the first one is kept.
 #[must_use]
 pub fn distinct_templated(policies: impl IntoIterator<Item = TemplatedPolicy>) -> Vec<TemplatedPolicy> {
-    let mut distinct: Vec<TemplatedPolicy> = Vec::new();
-    for policy in policies {
+    let mut seen = BTreeSet::new();
+    let is_new = |policy: &TemplatedPolicy| {
         let named = template(&policy.template_name).is_none_or(|template| !template.schema.is_empty());
-        let same = |known: &TemplatedPolicy| {
-            known.template_name == policy.template_name
-                && (!named || known.template_variables == policy.template_variables)
-        };
-        if !distinct.iter().any(same) {
-            distinct.push(policy);
-        }
-    }
-    distinct
+        let name = policy.template_variables.as_ref().filter(|_| named).map(|variables| variables.name.clone());
+        seen.insert((policy.template_name.clone(), name))
+    };
+    policies.into_iter().filter(is_new).collect()
 }
