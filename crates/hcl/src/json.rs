@@ -15,6 +15,7 @@ use std::cell::Cell;
 
 use go::quote_byte;
 
+use crate::quota::{Quota, push};
 use crate::tree::{Entry, Kind, Object, Position, Value};
 use crate::{Error, MAX_DEPTH, MAX_TEXT_BYTES};
 
@@ -31,8 +32,8 @@ pub fn parse_file(text: &str) -> Result<Object, Error> {
 /// Reads a JSON object where HCL is expected. Also returns where the text after it begins, if there is any.
 ///
 /// As in HCL, commas may be missing. Compat: text after the object is ignored.
-pub(crate) fn parse_within_hcl(text: &str) -> Result<(Object, Option<Position>), Error> {
-    let (value, rest) = read(&standard(text), true)?;
+pub(crate) fn parse_within_hcl(text: &str, quota: Quota) -> Result<(Object, Option<Position>), Error> {
+    let (value, rest) = read(&standard(text), true, quota)?;
     Ok((object_of(value)?, rest))
 }
 
@@ -53,15 +54,23 @@ fn object_of(value: Value) -> Result<Object, Error> {
 
 /// Reads one JSON value of any kind.
 pub fn parse_value(text: &str) -> Result<Value, Error> {
-    read(text, false).map(|(value, _)| value)
+    read(text, false, Quota::UNLIMITED).map(|(value, _)| value)
 }
 
-fn read(text: &str, is_within_hcl: bool) -> Result<(Value, Option<Position>), Error> {
+fn read(text: &str, is_within_hcl: bool, quota: Quota) -> Result<(Value, Option<Position>), Error> {
     if text.len() > MAX_TEXT_BYTES {
         return Err(Error::bare(Position::START, format!("text is longer than {MAX_TEXT_BYTES} bytes")));
     }
-    let mut reader =
-        Reader { text, is_within_hcl, offset: 0, line: 1, counted: Cell::new((0, 1)), depth: 0, out_of_range: None };
+    let mut reader = Reader {
+        text,
+        is_within_hcl,
+        quota,
+        offset: 0,
+        line: 1,
+        counted: Cell::new((0, 1)),
+        depth: 0,
+        out_of_range: None,
+    };
     reader.skip_space();
     let value = reader.value()?;
     reader.skip_space();
@@ -76,6 +85,7 @@ struct Reader<'a> {
     text: &'a str,
     /// Commas may be missing.
     is_within_hcl: bool,
+    quota: Quota,
     offset: usize,
     line: usize,
     /// An offset in this line, and its column. Counting goes on from there, so that a long line takes linear time.
@@ -125,6 +135,7 @@ impl<'a> Reader<'a> {
 
     fn value(&mut self) -> Result<Value, Error> {
         let position = self.position();
+        self.quota.take(1, position)?;
         let kind = match self.peek() {
             Some(b'{') => Kind::Object(self.nested(Reader::object)?),
             Some(b'[') => Kind::List(self.nested(Reader::list)?),
@@ -169,7 +180,7 @@ impl<'a> Reader<'a> {
             self.offset += 1;
             self.skip_space();
             let value = self.value()?;
-            object.entries.push(Entry { key, octets: None, position, value });
+            push(&mut object.entries, Entry { key, octets: None, position, value });
             self.skip_space();
             match self.peek() {
                 Some(b',') => self.offset += 1,
@@ -190,7 +201,7 @@ impl<'a> Reader<'a> {
             return Ok(list);
         }
         loop {
-            list.push(self.value()?);
+            push(&mut list, self.value()?);
             self.skip_space();
             match self.peek() {
                 Some(b',') => self.offset += 1,

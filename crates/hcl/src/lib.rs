@@ -16,12 +16,14 @@ pub mod json;
 mod literal;
 mod native;
 pub mod print;
+mod quota;
 mod scan;
 pub mod tree;
 
 use std::fmt;
 
 pub use decode::decode;
+use quota::Quota;
 pub use tree::{Entry, Kind, Object, Position, Value};
 
 /// The maximum input size: far above any real configuration file, but small enough to be safe.
@@ -64,18 +66,23 @@ impl std::error::Error for Error {}
 
 /// Reads HCL (or JSON, if the text starts with `{`); a repeated key is kept as a repeated entry.
 pub fn parse(text: &str) -> Result<Object, Error> {
-    read(text, native::Repeats::Allowed).map(|(object, _)| object)
+    read(text, native::Repeats::Allowed, Quota::UNLIMITED).map(|(object, _)| object)
 }
 
-/// Like [`parse`], but assigning the same key twice in one object is an error (blocks may repeat).
+/// Like [`parse`], for a text that a caller has sent: the number of its values is limited.
+pub fn parse_limited(text: &str) -> Result<Object, Error> {
+    read(text, native::Repeats::Allowed, Quota::of(text)).map(|(object, _)| object)
+}
+
+/// Like [`parse_limited`], but assigning the same key twice in one object is an error (blocks may repeat).
 /// Compat: Consul reads ACL rules this way.
 pub fn parse_unique(text: &str) -> Result<Object, Error> {
-    read(text, native::Repeats::Refused).map(|(object, _)| object)
+    read(text, native::Repeats::Refused, Quota::of(text)).map(|(object, _)| object)
 }
 
 /// Like [`parse`]. If text after a JSON object was ignored, also returns where it begins.
 pub fn parse_noting_rest(text: &str) -> Result<(Object, Option<Position>), Error> {
-    read(text, native::Repeats::Allowed)
+    read(text, native::Repeats::Allowed, Quota::UNLIMITED)
 }
 
 /// HCL never starts with a brace, so input that does is JSON, even after a leading comment.
@@ -83,15 +90,15 @@ fn is_json(text: &str) -> bool {
     scan::Scanner::new(text).scan().kind == scan::TokenKind::LeftBrace
 }
 
-fn read(text: &str, repeats: native::Repeats) -> Result<(Object, Option<Position>), Error> {
+fn read(text: &str, repeats: native::Repeats, quota: Quota) -> Result<(Object, Option<Position>), Error> {
     if text.len() > MAX_TEXT_BYTES {
         return Err(Error::bare(Position::START, format!("text is longer than {MAX_TEXT_BYTES} bytes")));
     }
     let text = decode::without_mark(text);
     if is_json(text) {
-        return json::parse_within_hcl(text).map_err(|error| Error { shows_position: true, ..error });
+        return json::parse_within_hcl(text, quota).map_err(|error| Error { shows_position: true, ..error });
     }
-    Ok((native::parse(text, repeats)?, None))
+    Ok((native::parse(text, repeats, quota)?, None))
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::quota::{Quota, push};
 use crate::scan::{Scanner, Token, TokenKind};
 use crate::tree::{Entry, Kind, Object, Position, Value};
 use crate::{Error, MAX_DEPTH, literal};
@@ -15,7 +16,7 @@ pub(crate) enum Repeats {
     Refused,
 }
 
-pub(crate) fn parse(text: &str, repeats: Repeats) -> Result<Object, Error> {
+pub(crate) fn parse(text: &str, repeats: Repeats, quota: Quota) -> Result<Object, Error> {
     let normalized;
     let text = if text.contains("\r\n") {
         normalized = text.replace("\r\n", "\n");
@@ -23,7 +24,7 @@ pub(crate) fn parse(text: &str, repeats: Repeats) -> Result<Object, Error> {
     } else {
         text
     };
-    let mut parser = Parser { scanner: Scanner::new(text), peeked: None, repeats, depth: 0, malformed: None };
+    let mut parser = Parser { scanner: Scanner::new(text), peeked: None, repeats, quota, depth: 0, malformed: None };
     let result = parser.entries(Within::Text);
     match parser.scanner.fault() {
         Some(fault) => Err(fault),
@@ -54,6 +55,7 @@ struct Parser<'a> {
     scanner: Scanner<'a>,
     peeked: Option<Token<'a>>,
     repeats: Repeats,
+    quota: Quota,
     depth: usize,
     /// Compat: values of literals are read after the whole text was parsed, so a syntax error elsewhere is reported
     /// first.
@@ -84,6 +86,7 @@ impl<'a> Parser<'a> {
             let Some((keys, opener)) = self.keys()? else {
                 return Ok(object);
             };
+            self.quota.take(keys.len(), opener.position)?;
             let value = match opener.kind {
                 TokenKind::Assign => {
                     if self.repeats == Repeats::Refused {
@@ -108,7 +111,9 @@ impl<'a> Parser<'a> {
                     value
                 }
             };
-            object.entries.extend(nest(keys, value));
+            if let Some(entry) = nest(keys, value) {
+                push(&mut object.entries, entry);
+            }
             if self.peek() == TokenKind::Comma {
                 self.next();
             }
@@ -196,20 +201,26 @@ impl<'a> Parser<'a> {
                     format!("error parsing list, expected comma or list end, got: {}", token.kind.name()),
                 ));
             }
+            if !matches!(token.kind, TokenKind::Comma | TokenKind::RightBracket) {
+                self.quota.take(1, token.position)?;
+            }
             match token.kind {
                 TokenKind::RightBracket => break,
                 // Compat: commas may lead, trail and repeat.
                 TokenKind::Comma => needs_comma = false,
                 TokenKind::LeftBrace => {
-                    list.push(self.object(token.position).map_err(|error| inside(token.position, "object", &error))?);
+                    push(
+                        &mut list,
+                        self.object(token.position).map_err(|error| inside(token.position, "object", &error))?,
+                    );
                     needs_comma = true;
                 }
                 // Compat: after a list within a list, no comma is required.
                 TokenKind::LeftBracket => {
-                    list.push(self.list(token.position).map_err(|error| inside(token.position, "list", &error))?);
+                    push(&mut list, self.list(token.position).map_err(|error| inside(token.position, "list", &error))?);
                 }
                 kind if is_scalar(kind) => {
-                    list.push(self.scalar(token));
+                    push(&mut list, self.scalar(token));
                     needs_comma = true;
                 }
                 kind => {

@@ -233,3 +233,15 @@ fn columns_of_json_count_characters_from_the_start_of_the_line() {
     let places: Vec<_> = object.entries.iter().map(|entry| (entry.position.line, entry.position.column)).collect();
     assert_eq!(places, [(1, 2), (1, 10), (2, 2), (2, 10)]);
 }
+
+#[test]
+fn only_a_callers_text_has_a_limit_on_its_values() {
+    for text in [
+        "a b c d{}".repeat(20_000),
+        format!("a=[{}]", "0,".repeat(60_000)),
+        format!("{{\"a\":[{}0]}}", "0,".repeat(60_000)),
+    ] {
+        assert!(crate::parse_limited(&text).unwrap_err().message.contains("too many values"));
+        assert!(crate::parse(&text).is_ok());
+    }
+}

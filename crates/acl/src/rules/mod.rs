@@ -211,6 +211,11 @@ impl Rules {
         decode::rules(text, Syntax::Current, &hcl::parse_unique(text).map_err(unreadable)?)
     }
 
+    /// Reads the rules of a legacy token that is about to be stored.
+    pub fn parse_legacy(text: &str) -> Result<Rules, BadRules> {
+        decode::rules(text, Syntax::Legacy, &hcl::parse_limited(text).map_err(unreadable)?)
+    }
+
     /// Parses stored rules. Older versions accepted repeated arguments, so they are allowed here and the last one wins.
     pub fn parse_stored(text: &str, syntax: Syntax) -> Result<Rules, BadRules> {
         if text.is_empty() {

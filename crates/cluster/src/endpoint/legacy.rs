@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use acl::rules::{Rules, Syntax};
+use acl::rules::Rules;
 use acl::{Authorizer, Denied};
 use serde::{Deserialize, Serialize};
 use state::acl::{ANONYMOUS_SECRET, AclCommand, CLIENT, DELETE, LegacyRequest, LegacyToken, MANAGEMENT, SET, Token};
@@ -62,7 +62,7 @@ fn admit(op: &str, token: &LegacyToken, known: Option<&Token>) -> Result<(), sta
             if ["allow", "deny", "manage"].contains(&token.id.expose()) {
                 return Err(Denied::because("Cannot modify root ACL").into());
             }
-            let rules = Rules::parse_stored(&token.rules, Syntax::Legacy);
+            let rules = Rules::parse_legacy(&token.rules);
             rules.map(drop).map_err(|error| state::Error::failed(format!("ACL rule compilation failed: {error}")))
         }
         DELETE if token.id.matches(ANONYMOUS_SECRET) => Err(Denied::because("Cannot delete anonymous token").into()),

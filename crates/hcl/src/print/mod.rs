@@ -11,6 +11,7 @@ mod tests;
 
 use self::layout::Printer;
 use self::syntax::{Document, Item, Key, Literal, LiteralKind, Location, Node};
+use crate::quota::Quota;
 use crate::tree::{Entry, Kind, Object, Value};
 use crate::{Error, Position, is_json, json, literal, native};
 
@@ -26,11 +27,11 @@ pub fn renamed(text: &str, rename: impl Fn(&str) -> Option<&'static str>) -> Res
         return Err(Error::bare(Position::START, format!("text is longer than {MAX_PRINT_BYTES} bytes")));
     }
     let mut document = if is_json(text) {
-        let (object, _) = json::parse_within_hcl(text)?;
+        let (object, _) = json::parse_within_hcl(text, Quota::of(text))?;
         check_depth(&object, 0)?;
         Document { items: of_json(&object), groups: Vec::new() }
     } else {
-        let object = native::parse(text, native::Repeats::Allowed)?;
+        let object = native::parse(text, native::Repeats::Allowed, Quota::of(text))?;
         check_depth(&object, 0)?;
         let read = syntax::read(&text.replace("\r\n", "\n"));
         read.ok_or_else(|| Error::bare(Position::START, "cannot be printed"))?
