@@ -16,14 +16,14 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use go::{parse_bool, parse_int, quote};
-use serde::de::value::{Error as Fault, I64Deserializer, StrDeserializer, StringDeserializer};
+use serde::de::value::{Error as Fault, I64Deserializer, StrDeserializer};
 use serde::de::{
     DeserializeOwned, DeserializeSeed, Deserializer, Error as _, IntoDeserializer, MapAccess, SeqAccess, Visitor,
 };
 use serde_json::Value;
 
 use crate::duration::GoDuration;
-use crate::json;
+use crate::{budget, json};
 
 /// The name by which the decoder recognises a duration, which may be written as a string.
 const DURATION: &str = "time.Duration";
@@ -89,6 +89,14 @@ fn read_noting<T: DeserializeOwned>(tree: &Value, notes: Notes) -> (Option<T>, N
 /// Converts a parsed JSON document to a tree that can be decoded here. Numbers become floats, as in Go.
 #[must_use]
 pub fn tree(document: &json::Value<'_>) -> Value {
+    let bytes = match document {
+        json::Value::Array(items) => items.len() * size_of::<Value>(),
+        json::Value::Object(members) => object_bytes(members.len()),
+        _ => 0,
+    };
+    if budget::spend(bytes).is_err() {
+        return Value::Null;
+    }
     match document {
         json::Value::Null => Value::Null,
         json::Value::Bool(value) => Value::Bool(*value),
@@ -99,6 +107,23 @@ pub fn tree(document: &json::Value<'_>) -> Value {
             Value::Object(members.iter().map(|(key, value)| (key.clone().into_owned(), tree(value))).collect())
         }
     }
+}
+
+fn object_bytes(members: usize) -> usize {
+    (0..members).map(budget::entry_bytes::<Value>).sum()
+}
+
+/// The memory of a copy of the value, without its texts.
+fn copy_bytes(value: &Value) -> usize {
+    match value {
+        Value::Array(items) => items.iter().map(|item| size_of::<Value>() + copy_bytes(item)).sum(),
+        Value::Object(members) => object_bytes(members.len()) + members.values().map(copy_bytes).sum::<usize>(),
+        _ => 0,
+    }
+}
+
+fn spend(bytes: usize) -> Result<(), Fault> {
+    budget::spend(bytes).map_err(Fault::custom)
 }
 
 fn number(value: f64) -> Value {
@@ -319,11 +344,11 @@ fn member<'m>(
     field: &str,
     aliases: bool,
 ) -> Option<(&'m String, &'m Value)> {
-    let plain = |text: &str| text.chars().filter(|c| *c != '_').collect::<String>().to_lowercase();
-    members
-        .get_key_value(field)
-        .or_else(|| members.iter().find(|(key, _)| key.to_lowercase() == field.to_lowercase()))
-        .or_else(|| members.iter().find(|(key, _)| aliases && plain(key) == plain(field)))
+    fn folded(text: &str, skipped: Option<char>) -> impl Iterator<Item = char> {
+        text.chars().filter(move |c| Some(*c) != skipped).flat_map(char::to_lowercase)
+    }
+    let find = |skipped| members.iter().find(|(key, _)| folded(key, skipped).eq(folded(field, skipped)));
+    members.get_key_value(field).or_else(|| find(None)).or_else(|| aliases.then(|| find(Some('_'))).flatten())
 }
 
 /// For fields of any type: replaces a one-element list, such as an HCL block, by its item, and does the same inside the
@@ -353,6 +378,7 @@ impl<'de> Deserializer<'de> for Weak<'_> {
     type Error = Fault;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
+        spend(copy_bytes(self.value))?;
         unsliced(self.value).deserialize_any(visitor).map_err(Fault::custom)
     }
 
@@ -470,31 +496,25 @@ impl<'de> Deserializer<'de> for Weak<'_> {
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
         let it = self.single();
-        let mut members: Vec<(String, &Value, String)> = Vec::new();
+        // Each object with its path.
+        let mut objects = Vec::new();
         match it.value {
             Value::Null => {}
-            Value::Object(object) => {
-                members.extend(object.iter().map(|(key, value)| {
-                    let path = format!("{}[{key:.KEY_SHOWN_MAX$}]", it.path);
-                    (key.clone(), value, path)
-                }));
-            }
+            Value::Object(object) => objects.push((object, it.path.clone())),
             Value::Array(items) => {
                 for (at, item) in items.iter().enumerate() {
+                    let path = format!("{}[{at}]", it.path);
+                    spend(path.len())?;
                     match item {
-                        Value::Object(object) => {
-                            members.extend(object.iter().map(|(key, value)| {
-                                let path = format!("{}[{at}][{key:.KEY_SHOWN_MAX$}]", it.path);
-                                (key.clone(), value, path)
-                            }));
-                        }
-                        other => Weak { value: other, path: format!("{}[{at}]", it.path), notes: it.notes }.no_map(),
+                        Value::Object(object) => objects.push((object, path)),
+                        other => Weak { value: other, path, notes: it.notes }.no_map(),
                     }
                 }
             }
             _ => it.no_map(),
         }
-        visitor.visit_map(Members { members: members.into_iter(), next: None, notes: it.notes })
+        let members = objects.iter().flat_map(|(object, path)| object.iter().map(move |member| (member, &**path)));
+        visitor.visit_map(Members { members: members.enumerate(), next: None, notes: it.notes })
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
@@ -516,8 +536,10 @@ impl<'de> Deserializer<'de> for Weak<'_> {
                         found.push((*field, value, below(&it.path, field)));
                     }
                 }
-                let unused = members.keys().filter(|key| !used.contains(key.as_str()));
-                it.notes.borrow_mut().unused.extend(unused.map(|key| below(&it.path, key)));
+                for key in members.keys().filter(|key| !used.contains(key.as_str())) {
+                    spend(2 * size_of::<String>() + it.path.len())?;
+                    it.notes.borrow_mut().unused.insert(below(&it.path, key));
+                }
             }
             _ => it.no_map(),
         }
@@ -557,28 +579,32 @@ impl<'de> SeqAccess<'de> for Items<'_> {
         let Some(value) = self.items.get(self.at).filter(|_| goes_on) else { return Ok(None) };
         let path = format!("{}[{}]", self.path, self.at);
         self.at += 1;
+        spend(size_of::<S::Value>())?;
         seed.deserialize(Weak { value, path, notes: self.notes }).map(Some)
     }
 }
 
-struct Members<'a> {
-    members: std::vec::IntoIter<(String, &'a Value, String)>,
-    next: Option<(&'a Value, String)>,
+struct Members<'a, I> {
+    /// Each member with its position, and with the path of its object.
+    members: I,
+    next: Option<(usize, &'a Value, String)>,
     notes: &'a RefCell<Notes>,
 }
 
-impl<'de> MapAccess<'de> for Members<'_> {
+impl<'de, 'a, I: Iterator<Item = (usize, ((&'a String, &'a Value), &'a str))>> MapAccess<'de> for Members<'a, I> {
     type Error = Fault;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Fault> {
-        let Some((key, value, path)) = self.members.next() else { return Ok(None) };
-        self.next = Some((value, path));
-        let key: StringDeserializer<Fault> = key.into_deserializer();
+        let Some((position, ((key, value), path))) = self.members.next() else { return Ok(None) };
+        self.next = Some((position, value, format!("{path}[{key:.KEY_SHOWN_MAX$}]")));
+        let key: StrDeserializer<'_, Fault> = key.as_str().into_deserializer();
         seed.deserialize(key).map(Some)
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Fault> {
-        let (value, path) = self.next.take().ok_or_else(|| Fault::custom("a value is asked for before its key"))?;
+        let (position, value, path) =
+            self.next.take().ok_or_else(|| Fault::custom("a value is asked for before its key"))?;
+        spend(budget::entry_bytes::<S::Value>(position))?;
         seed.deserialize(Weak { value, path, notes: self.notes })
     }
 }

@@ -10,7 +10,6 @@ use state::config_entry::{
     service_defaults_shape,
 };
 use state::{Command, Index, Outcome};
-use wire::json::{Mode, Value as Document};
 
 use crate::Api;
 use crate::http::{
@@ -115,13 +114,12 @@ async fn exported(api: &Api, req: &Request, caller: &Caller) -> Result<Reply, Fa
 async fn put(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let body = decode::whole(req).await?;
     let refused = |reason: String| Failure::bad_request(format!("Request decoding failed: {reason}"));
-    let document = Document::parse(&body, Mode::Decoder).map_err(|error| refused(error.to_string()))?;
-    let tree = match wire::weak::tree(&document) {
-        Value::Null => Value::Object(serde_json::Map::new()),
-        tree @ Value::Object(_) => tree,
-        other => return Err(refused(format!("'' expected a map, got '{}'", wire::weak::kind(&other)))),
-    };
-    let entry = Entry::from_tree(&tree).map_err(refused)?;
+    let entry = decode::weakly(&body, |tree| match tree {
+        Value::Null => Entry::from_tree(&Value::Object(serde_json::Map::new())),
+        Value::Object(_) => Entry::from_tree(tree),
+        other => Err(format!("'' expected a map, got '{}'", wire::weak::kind(other))),
+    });
+    let entry = entry.map_err(refused)?;
     write(api, req, caller, (Op::Upsert, Op::UpsertCas), entry).await
 }
 

@@ -3,7 +3,6 @@
 use http::Method;
 use serde::Serialize;
 use state::discovery_chain::{Chain, DiscoveryChainGet, Overrides};
-use wire::json::{Mode, Value};
 
 use crate::Api;
 use crate::http::{
@@ -48,8 +47,7 @@ async fn read(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Fa
 
 fn overrides(body: &[u8]) -> Result<Overrides, Failure> {
     let refused = |reason: String| Failure::bad_request(format!("Request decoding failed: {reason}"));
-    let document = Value::parse(body, Mode::Decoder).map_err(|error| refused(error.to_string()))?;
-    let (overrides, _unknown_keys) = wire::weak::decode::<Overrides>(&wire::weak::tree(&document)).map_err(refused)?;
+    let (overrides, _unknown_keys) = decode::weakly(body, wire::weak::decode::<Overrides>).map_err(refused)?;
     if !matches!(&*overrides.mesh_gateway.mode, "" | "none" | "local" | "remote") {
         return Err(Failure::bad_request("Invalid OverrideMeshGateway.Mode parameter"));
     }

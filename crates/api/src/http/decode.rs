@@ -1,8 +1,14 @@
 //! Request bodies: Go's JSON semantics and error texts.
+//!
+//! Invariants: every body is decoded here, within a [`Budget`].
+
+use std::fmt::Display;
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
-use wire::json::Options;
+use serde_json::Value;
+use wire::budget::Budget;
+use wire::json::{Mode, Options, Value as Document};
 
 use super::{Failure, Request};
 
@@ -11,12 +17,33 @@ pub const BODY_MAX: usize = 4 * 1024 * 1024;
 
 /// Unknown fields are errors.
 pub fn strict<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
-    wire::json::from_slice(body, Options::STRICT).map_err(|error| error.to_string())
+    with_options(body, Options::STRICT)
 }
 
 /// Unknown fields are ignored.
 pub fn lenient<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
-    wire::json::from_slice(body, Options::LENIENT).map_err(|error| error.to_string())
+    with_options(body, Options::LENIENT)
+}
+
+pub fn with_options<T: DeserializeOwned>(body: &[u8], options: Options) -> Result<T, String> {
+    let document = document(body)?;
+    within(Budget::for_value(body), || document.decode(options))
+}
+
+/// Checks only the syntax.
+pub fn document(body: &[u8]) -> Result<Document<'_>, String> {
+    within(Budget::for_tree(body), || Document::parse(body, Mode::Decoder))
+}
+
+/// Passes the body to a function that uses [`wire::weak`].
+pub fn weakly<T>(body: &[u8], decode: impl FnOnce(&Value) -> Result<T, String>) -> Result<T, String> {
+    let document = document(body)?;
+    let tree = Budget::for_tree(body).decode(move || wire::weak::tree(&document)).map_err(|error| error.to_string())?;
+    within(Budget::for_value(body), || decode(&tree))
+}
+
+fn within<T, E: Display>(budget: Budget, decode: impl FnOnce() -> Result<T, E>) -> Result<T, String> {
+    budget.decode(decode).map_err(|error| error.to_string())?.map_err(|error| error.to_string())
 }
 
 /// Reads a body that has no configured limit.

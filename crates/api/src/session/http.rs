@@ -8,7 +8,7 @@ use wire::duration::GoDuration;
 use wire::json;
 
 use crate::Api;
-use crate::http::{Caller, Failure, Guard, Rendered, Reply, Request, Route, read_options, serve_query};
+use crate::http::{Caller, Failure, Guard, Rendered, Reply, Request, Route, decode, read_options, serve_query};
 
 /// Bodies of session requests are small.
 const BODY_MAX: usize = 64 * 1024;
@@ -97,12 +97,12 @@ impl Default for Create {
 }
 
 impl Create {
-    fn read(body: &[u8]) -> Result<Create, json::Error> {
+    fn read(body: &[u8]) -> Result<Create, String> {
         if body.is_empty() {
             return Ok(Create::default());
         }
         // Many clients send `null` for "no checks", which must not leave the default in place.
-        json::from_slice(body, json::Options { tell_null: true, ..json::Options::LENIENT })
+        decode::with_options(body, json::Options { tell_null: true, ..json::Options::LENIENT })
     }
 
     /// The checks under their old and their new name, as they are stored.

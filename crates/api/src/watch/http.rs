@@ -3,15 +3,18 @@
 use agent::streams::Origin;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName};
 use percent_encoding::percent_decode_str;
-use serde_json::Value;
+
 use server::ReadMode;
 use state::watch::{EventId, Kind, Numbering, Selection};
+use wire::json::Value;
 
-use super::events::EventWriter;
+use super::blocked::refuse_blocked;
+use super::events::{EventWriter, error_event};
 use crate::Api;
-use crate::http::{Caller, Failure, Guard, Reply, Request, Route, decode, read_options};
+use crate::http::{Body, Caller, Decides, Failure, Guard, Reply, Request, Route, decode, elsewhere, read_options};
 
 pub const PATH: &str = "/v1/watch";
+const EVENT_STREAM: &str = "text/event-stream";
 /// The maximum number of selectors of one stream.
 const SELECTORS_MAX: usize = 100_000;
 /// Each kind of selector with its query parameter and its field in a body.
@@ -131,14 +134,15 @@ fn read_query(query: &str, add: AddSelector<'_>) -> Result<(), String> {
 }
 
 fn read_body(body: &[u8], add: AddSelector<'_>) -> Result<(), String> {
-    let Value::Object(fields) = decode::lenient(body)? else { return Err("expected a JSON object".to_owned()) };
-    for (name, value) in fields.iter().filter(|(_, value)| !value.is_null()) {
+    let Value::Object(fields) = decode::document(body)? else { return Err("expected a JSON object".to_owned()) };
+    for (name, value) in fields.iter().filter(|(_, value)| *value != Value::Null) {
         let known =
             SELECTORS.iter().find(|(_, parameter, field)| name.eq_ignore_ascii_case(field) || name == parameter);
         let expected = || format!("unknown field {name:?}, expected {}", SELECTORS.map(|(.., field)| field).join(", "));
         let (kind, ..) = known.ok_or_else(expected)?;
         let wrong_type = || format!("{name} must be a list of strings");
-        for element in value.as_array().ok_or_else(wrong_type)? {
+        let Value::Array(elements) = value else { return Err(wrong_type()) };
+        for element in elements {
             add(*kind, name, element.as_str().ok_or_else(wrong_type)?.as_bytes())?;
         }
     }

@@ -6,6 +6,7 @@ use base64::Engine;
 use base64::alphabet::URL_SAFE;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use serde_json::{Map, Value};
+use wire::budget::Budget;
 use wire::json::Mode;
 
 /// Padding is optional, as in Consul.
@@ -70,6 +71,11 @@ pub(super) fn base64url(text: &str) -> Result<Vec<u8>, String> {
 /// Parses an object. Names are case-sensitive and must be unique, so that signer and verifier read the same claims.
 /// `null` is an empty object. `go_type` is Go's name for the type, for error messages.
 pub(super) fn object(json: &[u8], go_type: &str) -> Result<Map<String, Value>, String> {
+    // Anybody can send a token, and its header is read before its signature is checked.
+    Budget::for_tree(json).decode(|| parse_object(json, go_type)).map_err(|error| error.to_string())?
+}
+
+fn parse_object(json: &[u8], go_type: &str) -> Result<Map<String, Value>, String> {
     let document = wire::json::Value::parse(json, Mode::Unmarshal).map_err(|error| error.to_string())?;
     if let wire::json::Value::Object(members) = &document {
         let mut names = BTreeSet::new();

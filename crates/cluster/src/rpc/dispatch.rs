@@ -19,8 +19,9 @@ use wire::rpc::Empty;
 use super::Fields;
 use super::config_entries::{fields_of, with_fields};
 use super::envelope::{Options, Origin};
-use super::method::{Call, Methods, unreadable};
+use super::method::{Call, Methods, decode_call, unreadable};
 use crate::call::{Attempt, Remote, Request};
+use crate::error::shortened;
 use crate::handle::Caller;
 use crate::{Cluster, LocalServer, MethodSpec};
 
@@ -112,7 +113,11 @@ impl Dispatcher {
         {
             fields = fields.and(Fields::of("Datacenter", datacenter)?).and(Fields::of("Token", token.expose())?);
         }
-        if fields == Fields::default() { Ok(args.to_vec()) } else { with_fields(args, fields) }
+        if fields == Fields::default() {
+            Ok(args.to_vec())
+        } else {
+            decode_call(args, |args| with_fields(args, fields))
+        }
     }
 }
 
@@ -124,12 +129,12 @@ fn without_foreign_source(args: Bytes, options: &Options, own: &str) -> Bytes {
         return args;
     }
     let nowhere = Fields::of("Source", &Empty {}).and_then(|fields| Ok(fields.and(Fields::of("Agent", &Empty {})?)));
-    nowhere.and_then(|fields| with_fields(&args, fields)).map_or(args, Bytes::from)
+    nowhere.and_then(|fields| decode_call(&args, |args| with_fields(args, fields))).map_or(args, Bytes::from)
 }
 
 /// The datacenter, the token and the read options of a call.
 pub(super) fn options_of(args: &Bytes) -> Options {
-    msgpack::from_slice(args).or_else(|_| fields_of(args)?.read()).unwrap_or_default()
+    msgpack::from_slice(args).or_else(|_| decode_call(args, fields_of)?.read()).unwrap_or_default()
 }
 
 /// Whether a call is large, or may have a filter with a regular expression. The value of a key is not decoded.

@@ -39,7 +39,7 @@ impl RpcQuery for IntentionList {
     }
 
     fn pack_for(&self, answer: Self::Answer, call: &Call) -> Result<Fields, msgpack::Error> {
-        let args = Fields::decode(&call.args)?;
+        let args = call.fields()?;
         // A new secondary datacenter of Consul enforces no intentions until the primary's table of 1.8 is empty.
         if args.get("Legacy")? {
             return Fields::of("DataOrigin", "legacy");
@@ -64,7 +64,7 @@ impl RpcQuery for IntentionMatch {
     }
 
     fn pack_for(&self, answer: Self::Answer, call: &Call) -> Result<Fields, msgpack::Error> {
-        let args = Fields::decode(&call.args)?;
+        let args = call.fields()?;
         // Only Consul sends this field here.
         let dialect = if !args.has("IntentionID") {
             return self.pack(answer);

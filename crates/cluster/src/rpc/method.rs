@@ -11,9 +11,10 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use wire::budget::Budget;
 use wire::msgpack;
 
-use super::envelope::Options;
+use super::envelope::{Fields, Options};
 use crate::{Error, LocalServer, MethodSpec};
 
 type CallFuture = Pin<Box<dyn Future<Output = Result<Vec<u8>, Error>> + Send>>;
@@ -30,10 +31,22 @@ pub struct Call {
 }
 
 impl Call {
+    pub(super) fn fields(&self) -> Result<Fields, msgpack::Error> {
+        decode_call(&self.args, Fields::decode)
+    }
+
     /// Decodes the arguments. Unknown fields are ignored.
     pub fn read<T: DeserializeOwned>(&self) -> Result<T, Error> {
-        msgpack::from_slice(&self.args).map_err(|error| unreadable(&error))
+        decode_call(&self.args, msgpack::from_slice).map_err(|error| unreadable(&error))
     }
+}
+
+/// Decodes the arguments of a call within their [`Budget`].
+pub(super) fn decode_call<T>(
+    args: &[u8],
+    decode: impl FnOnce(&[u8]) -> Result<T, msgpack::Error>,
+) -> Result<T, msgpack::Error> {
+    Budget::for_call(args).decode(|| decode(args))?
 }
 
 pub(super) fn unreadable(error: &msgpack::Error) -> Error {

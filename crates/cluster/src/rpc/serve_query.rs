@@ -15,7 +15,7 @@ use tokio::sync::Semaphore;
 use wire::msgpack;
 
 use super::envelope::{AnyRpcQuery, Fields, RpcQuery};
-use super::method::{Call, Method, unreadable};
+use super::method::{Call, Method, decode_call, unreadable};
 use crate::{Error, MethodSpec};
 
 /// How many blocking queries may be in the runtime's queue at a time.
@@ -48,7 +48,9 @@ type Decode = fn(&Call) -> Result<Box<dyn Served>, Error>;
 
 /// The RPC method of a query.
 pub(super) fn query<Q: RpcQuery>() -> Method {
-    method(&Q::SPEC, |call| Ok(Box::new(Q::unpack_arguments(&call.args).map_err(|error| unreadable(&error))?)))
+    method(&Q::SPEC, |call| {
+        Ok(Box::new(decode_call(&call.args, Q::unpack_arguments).map_err(|error| unreadable(&error))?))
+    })
 }
 
 fn method(spec: &'static MethodSpec, decode: Decode) -> Method {

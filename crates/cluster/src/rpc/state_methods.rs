@@ -14,7 +14,7 @@ use super::Fields;
 use super::client::Renewal;
 use super::commands::{self, Decode, assign_new_ids, pack_outcome};
 use super::envelope::{Meta, RpcQuery, pack_answer};
-use super::method::{Call, Method, unreadable};
+use super::method::{Call, Method, decode_call, unreadable};
 use super::serve_query::query;
 use crate::endpoint::{self, Endpoint};
 use crate::{Error, MethodSpec, MirrorList, Owner};
@@ -153,7 +153,7 @@ pub(super) fn all() -> Vec<Method> {
 /// Replicates a command.
 fn write(spec: &'static MethodSpec, decode: Decode) -> Method {
     Method::packed(spec, move |call| async move {
-        let mut command = decode(&call.args).map_err(|error| unreadable(&error))?;
+        let mut command = decode_call(&call.args, decode).map_err(|error| unreadable(&error))?;
         let may = &call.may;
         assign_new_ids(&mut command, || uuid::Uuid::new_v4().to_string());
         let id = match &command {

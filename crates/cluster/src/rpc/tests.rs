@@ -145,6 +145,21 @@ async fn guarded() -> Dispatcher {
     dispatcher
 }
 
+#[tokio::test]
+async fn a_call_cannot_decode_to_much_more_than_its_size() {
+    let dispatcher = guarded().await;
+    let nils = vec!["null"; 100_000].join(",");
+    for (method, args) in [
+        ("Catalog.Register", format!(r#"{{"Checks": [{nils}]}}"#)),
+        ("Txn.Apply", format!(r#"{{"Ops": [{nils}]}}"#)),
+        ("Txn.Read", format!(r#"{{"Ops": [{nils}]}}"#)),
+        ("Intention.Apply", format!(r#"{{"Intention": {{"Permissions": [{nils},{nils}]}}}}"#)),
+    ] {
+        let error = dispatcher.answer(method, with(&args, "")).await.unwrap_err();
+        assert!(error.contains("too many values"), "{method}: {error}");
+    }
+}
+
 /// Arguments for every method that writes.
 const WRITES: &[(&str, &str)] = &[
     (

@@ -37,7 +37,7 @@ impl RpcQuery for TokenRead {
     }
 
     fn pack_for(&self, mut answer: Self::Answer, call: &Call) -> Result<Fields, msgpack::Error> {
-        let args = Fields::decode(&call.args)?;
+        let args = call.fields()?;
         // This is how Consul's agents ask when they check permissions themselves.
         let resolves = self.token_id_type == "secret" && call.options.allow_stale && !self.expanded;
         if let Some(token) = answer.token.as_mut().filter(|_| resolves && !args.has("Exact")) {

@@ -1,6 +1,6 @@
 //! Large inputs get an answer. With quadratic work, each of them would outlast the client's timeout or use up the memory.
 
-use conformance::json;
+use conformance::{Value, json};
 
 use crate::cluster_acl::{ACL, ROOT};
 use crate::harness::{Home, Process, wait_until};
@@ -76,4 +76,22 @@ fn a_filter_has_few_wide_classes_that_ignore_case() {
         ask("(?i)", class, 100).status(500).contains("expression too large");
     }
     ask("(?i)", "[a-z]", 100).status(200);
+}
+
+#[test]
+fn large_ordinary_bodies_are_accepted_through_a_client_agent() {
+    let server = crate::datacenters::server("dc1", "s1", ACL, None);
+    let (_home, client) = crate::cluster::client("c1", ACL, std::slice::from_ref(&server));
+    let put = |path: &str, body| client.put_json(path, &body).header("X-Consul-Token", ROOT);
+    wait_until("the agent reaches a leader", || put("/v1/kv/a", json!(1)).send().code == 200);
+    let many = |item: fn(usize) -> Value| (0..10_000).map(item).collect::<Vec<_>>();
+    let sources = many(|at| json!({"Name": format!("web-{at}"), "Action": "allow"}));
+    put("/v1/config", json!({"Kind": "service-intentions", "Name": "db", "Sources": sources})).status(200);
+    let rules: String = (0..10_000).map(|at| format!("key \"{at}\"{{policy=\"read\"}}")).collect();
+    put("/v1/acl/policy", json!({"Name": "large", "Rules": rules})).status(200);
+    let (tags, checks) = (many(|at| at.to_string().into()), many(|at| json!({"Name": format!("check-{at}")})));
+    let node = json!({"Node": "n", "Address": "10.0.0.1", "Service": {"Service": "s", "Tags": tags}, "Checks": checks});
+    put("/v1/catalog/register", node).status(200);
+    let empty = vec![json!({}); 100_000];
+    put("/v1/catalog/register", json!({"Node": "n", "Checks": empty})).status(400).contains("too many values");
 }

@@ -12,7 +12,7 @@ use super::names::{find_field, go_type, is_lenient, matches};
 use super::probe;
 use super::tree::Value;
 use super::{Options, UnknownFields};
-use crate::base64;
+use crate::{base64, budget};
 
 pub(super) struct TreeDeserializer<'v> {
     value: &'v Value<'v>,
@@ -74,7 +74,7 @@ impl<'v> TreeDeserializer<'v> {
     }
 
     fn visit_entries<V: Visitor<'v>>(self, entries: &'v [Entry<'v>], visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_map(Entries { entries: entries.iter(), value: None, parent: self })
+        visitor.visit_map(Entries { entries: entries.iter().enumerate(), value: None, parent: self })
     }
 }
 
@@ -174,7 +174,7 @@ impl<'v> Deserializer<'v> for TreeDeserializer<'v> {
         match self.value {
             Value::Null => visitor.visit_borrowed_bytes(&[]),
             Value::String(text) => {
-                let bytes = base64::decode(text.as_bytes()).map_err(de::Error::custom)?;
+                let bytes = base64::decode(text.as_bytes()).map_err(<Error as de::Error>::custom)?;
                 visitor.visit_byte_buf(bytes)
             }
             Value::Array(elements) => self.visit_elements(elements, visitor),
@@ -355,7 +355,9 @@ impl<'v> SeqAccess<'v> for Elements<'v> {
     type Error = Error;
 
     fn next_element_seed<S: DeserializeSeed<'v>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
-        self.elements.next().map(|value| seed.deserialize(self.parent.child(value))).transpose()
+        let Some(value) = self.elements.next() else { return Ok(None) };
+        budget::spend(size_of::<S::Value>())?;
+        seed.deserialize(self.parent.child(value)).map(Some)
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -364,8 +366,9 @@ impl<'v> SeqAccess<'v> for Elements<'v> {
 }
 
 struct Entries<'v> {
-    entries: std::slice::Iter<'v, Entry<'v>>,
-    value: Option<&'v Value<'v>>,
+    entries: std::iter::Enumerate<std::slice::Iter<'v, Entry<'v>>>,
+    /// The value of the last key, with its position.
+    value: Option<(usize, &'v Value<'v>)>,
     parent: TreeDeserializer<'v>,
 }
 
@@ -373,15 +376,16 @@ impl<'v> MapAccess<'v> for Entries<'v> {
     type Error = Error;
 
     fn next_key_seed<S: DeserializeSeed<'v>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
-        let Some((key, value)) = self.entries.next() else {
+        let Some((position, (key, value))) = self.entries.next() else {
             return Ok(None);
         };
-        self.value = Some(value);
+        self.value = Some((position, value));
         seed.deserialize(KeyDeserializer::new(key)).map(Some)
     }
 
     fn next_value_seed<S: DeserializeSeed<'v>>(&mut self, seed: S) -> Result<S::Value, Error> {
-        let value = self.value.take().ok_or_else(|| Error::message("json: value before key"))?;
+        let (position, value) = self.value.take().ok_or_else(|| Error::message("json: value before key"))?;
+        budget::spend(budget::entry_bytes::<S::Value>(position))?;
         seed.deserialize(self.parent.child(value))
     }
 

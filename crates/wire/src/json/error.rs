@@ -8,6 +8,7 @@ use std::fmt;
 use serde::{de, ser};
 
 use super::names;
+use crate::budget::Exceeded;
 
 /// Boxed, so that every `Result` of the decoder stays small.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -109,6 +110,12 @@ impl fmt::Display for Error {
 }
 
 impl std::error::Error for Error {}
+
+impl From<Exceeded> for Error {
+    fn from(exceeded: Exceeded) -> Error {
+        Error::message(exceeded.to_string())
+    }
+}
 
 impl de::Error for Error {
     fn custom<T: fmt::Display>(message: T) -> Error {

@@ -9,6 +9,7 @@ use go::quote_byte;
 use super::error::Error;
 use super::tree::Value;
 use super::{MAX_DEPTH, Mode};
+use crate::budget;
 
 pub(super) fn parse(input: &[u8], mode: Mode) -> Result<Value<'_>, Error> {
     let mut scanner = Scanner { input, at: 0, depth: 0, mode };
@@ -104,7 +105,7 @@ impl<'a> Scanner<'a> {
         }
         loop {
             self.skip_space();
-            elements.push(self.value()?);
+            budget::push(&mut elements, self.value()?)?;
             self.skip_space();
             match self.peek() {
                 Some(b',') => self.at += 1,
@@ -136,7 +137,7 @@ impl<'a> Scanner<'a> {
             }
             self.at += 1;
             self.skip_space();
-            entries.push((key, self.value()?));
+            budget::push(&mut entries, (key, self.value()?))?;
             self.skip_space();
             match self.peek() {
                 Some(b',') => self.at += 1,

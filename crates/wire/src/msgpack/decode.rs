@@ -9,6 +9,7 @@ use serde::de::{self, Deserialize, DeserializeOwned, DeserializeSeed, IntoDeseri
 
 use super::marker::{Head, read_head, short_text_length};
 use super::{Error, MAX_DEPTH, raw, skip_value};
+use crate::budget;
 
 /// Decodes exactly one value; bytes after it are an error.
 pub fn from_slice<T: DeserializeOwned>(input: &[u8]) -> Result<T, Error> {
@@ -177,10 +178,10 @@ impl<'de> Decoder<'de> {
         })
     }
 
-    fn visit_entries<V: Visitor<'de>>(&mut self, len: usize, visitor: V) -> Result<V::Value, Error> {
+    fn visit_entries<V: Visitor<'de>>(&mut self, len: usize, target: Target, visitor: V) -> Result<V::Value, Error> {
         self.admit(len, 2)?;
         self.nested(|decoder| {
-            let mut entries = Entries { decoder, left: len };
+            let mut entries = Entries { decoder, len, left: len, target };
             let value = visitor.visit_map(&mut entries)?;
             entries.finish()?;
             Ok(value)
@@ -209,7 +210,7 @@ impl<'de> de::Deserializer<'de> for &mut Decoder<'de> {
             },
             Head::Raw { len, text: false } => visitor.visit_borrowed_bytes(self.take(len)?),
             Head::Array(len) => self.visit_array(len, visitor),
-            Head::Map(len) => self.visit_entries(len, visitor),
+            Head::Map(len) => self.visit_entries(len, Target::Map, visitor),
             Head::Ext(len) => {
                 let bytes = self.take(len)?;
                 visitor.visit_borrowed_bytes(bytes)
@@ -357,7 +358,7 @@ impl<'de> de::Deserializer<'de> for &mut Decoder<'de> {
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         let len = self.map_length("a map")?;
-        self.visit_entries(len, visitor)
+        self.visit_entries(len, Target::Map, visitor)
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
@@ -367,7 +368,7 @@ impl<'de> de::Deserializer<'de> for &mut Decoder<'de> {
         visitor: V,
     ) -> Result<V::Value, Error> {
         let len = self.map_length("a struct")?;
-        self.visit_entries(len, visitor)
+        self.visit_entries(len, Target::Struct, visitor)
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
@@ -426,6 +427,7 @@ impl<'de> de::SeqAccess<'de> for &mut Elements<'_, 'de> {
             return Ok(None);
         }
         self.left -= 1;
+        budget::spend(size_of::<S::Value>())?;
         seed.deserialize(&mut *self.decoder).map(Some)
     }
 
@@ -435,9 +437,18 @@ impl<'de> de::SeqAccess<'de> for &mut Elements<'_, 'de> {
     }
 }
 
+/// What the entries of a map are decoded into. The fields of a struct need no memory of their own.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Target {
+    Map,
+    Struct,
+}
+
 struct Entries<'a, 'de> {
     decoder: &'a mut Decoder<'de>,
+    len: usize,
     left: usize,
+    target: Target,
 }
 
 impl Entries<'_, '_> {
@@ -463,6 +474,9 @@ impl<'de> de::MapAccess<'de> for &mut Entries<'_, 'de> {
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {
+        if self.target == Target::Map {
+            budget::spend(budget::entry_bytes::<S::Value>((self.len - self.left).saturating_sub(1)))?;
+        }
         seed.deserialize(&mut *self.decoder)
     }
 

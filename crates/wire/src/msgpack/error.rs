@@ -54,3 +54,9 @@ impl ser::Error for Error {
         Error::Message(message.to_string())
     }
 }
+
+impl From<crate::budget::Exceeded> for Error {
+    fn from(exceeded: crate::budget::Exceeded) -> Error {
+        Error::Message(exceeded.to_string())
+    }
+}
