@@ -260,3 +260,17 @@ impl From<Status> for Error {
         }
     }
 }
+
+/// The maximum length of an error's text. Many errors quote a part of the request.
+const TEXT_BYTES_MAX: usize = 16 << 10;
+
+/// Leaves out the middle of a long text. Both ends stay, because they tell the kind of the error.
+#[must_use]
+pub fn shortened(text: std::borrow::Cow<'static, str>) -> std::borrow::Cow<'static, str> {
+    if text.len() <= TEXT_BYTES_MAX {
+        return text;
+    }
+    let (head, tail) =
+        (text.floor_char_boundary(TEXT_BYTES_MAX / 2), text.floor_char_boundary(text.len() - TEXT_BYTES_MAX / 4));
+    format!("{} [{} bytes left out] {}", &text[..head], tail - head, &text[tail..]).into()
+}

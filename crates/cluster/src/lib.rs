@@ -43,7 +43,7 @@ pub mod versions;
 pub use crate::backoff::Backoff;
 pub use crate::cache::{CacheControl, Cached};
 pub use crate::coordinates::CoordinateBatches;
-pub use crate::error::Error;
+pub use crate::error::{Error, shortened};
 pub use crate::federation::FederationSettings;
 pub use crate::handle::Cluster;
 pub use crate::local::{LocalServer, Settings};

@@ -13,4 +13,5 @@ pub mod http_client;
 pub mod listen;
 pub mod meter;
 pub mod rpc;
+pub mod shares;
 pub mod tls;

@@ -1,5 +1,7 @@
 //! Decides which requests may compute for long. They run through [`net::costly`].
 
+use std::net::IpAddr;
+
 use futures_util::future::BoxFuture;
 use net::costly;
 
@@ -7,6 +9,8 @@ use super::{Request, Wire};
 
 /// The work for each row of a response can grow with the length of the path and the query.
 const CHEAP_URL_BYTES_MAX: usize = 4 << 10;
+/// A longer registration may have many checks. Each of them is synced to disk.
+const CHEAP_REGISTRATION_BYTES_MAX: u64 = 2 << 10;
 
 #[derive(Clone, Copy)]
 pub(super) enum Cost {
@@ -26,7 +30,9 @@ impl Cost {
         // The value of a key is not decoded.
         let may_decode_much =
             body_bytes.is_none_or(|bytes| bytes > costly::CHEAP_BYTES_MAX as u64) && !req.path.starts_with("/v1/kv/");
-        if has_pattern || req.path.len() + req.raw_query.len() > CHEAP_URL_BYTES_MAX {
+        let may_store_much = req.path == "/v1/agent/service/register"
+            && body_bytes.is_none_or(|bytes| bytes > CHEAP_REGISTRATION_BYTES_MAX);
+        if has_pattern || may_store_much || req.path.len() + req.raw_query.len() > CHEAP_URL_BYTES_MAX {
             Cost::High
         } else if may_decode_much {
             Cost::DependsOnBody
@@ -35,11 +41,11 @@ impl Cost {
         }
     }
 
-    pub(super) fn run(self, answer: BoxFuture<'_, Wire>) -> BoxFuture<'_, Wire> {
+    pub(super) fn run(self, address: Option<IpAddr>, answer: BoxFuture<'_, Wire>) -> BoxFuture<'_, Wire> {
         match self {
             Cost::Low => answer,
-            Cost::DependsOnBody => costly::run(false, answer),
-            Cost::High => costly::run(true, answer),
+            Cost::DependsOnBody => costly::run(false, address, answer),
+            Cost::High => costly::run(true, address, answer),
         }
     }
 }

@@ -18,7 +18,7 @@ pub struct Failure {
 
 impl Failure {
     pub fn new(status: StatusCode, text: impl Into<Cow<'static, str>>) -> Self {
-        Failure { status, text: text.into(), headers: Vec::new() }
+        Failure { status, text: cluster::shortened(text.into()), headers: Vec::new() }
     }
 
     /// 400

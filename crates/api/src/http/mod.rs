@@ -90,14 +90,19 @@ fn answer<'a>(api: &'a Api, head: &Head<'_>, body: Incoming, remote: Option<Sock
         tracing::error!(target: "agent.http", from = %log::Origin(remote), error, "Failed to decode query");
         return Box::pin(std::future::ready(conclude(&head.method, Err(Failure::internal("")), false)));
     };
-    cost::Cost::of(&req, body_bytes).run(Box::pin(async move {
-        let result = dispatch(api, &measured.route, &mut req).await;
-        if let Err(failure) = &result {
-            Logged::new(&req).failed(&failure.text);
-        }
-        log::finished(&req, started);
-        conclude(&req.method, result, req.has("pretty"))
-    }))
+    let (cost, address) = (cost::Cost::of(&req, body_bytes), remote.map(|remote| remote.ip()));
+    cost.run(
+        address,
+        Box::pin(async move {
+            let result = dispatch(api, &measured.route, &mut req).await;
+            if let Err(failure) = &result {
+                Logged::new(&req).failed(&failure.text);
+            }
+            let result = result.or_else(|failure| crate::watch::http::keep_event_source_open(&req, failure));
+            log::finished(&req, started);
+            conclude(&req.method, result, req.has("pretty"))
+        }),
+    )
 }
 
 /// The decoded path, or the response if the request is refused or redirected before it is routed.

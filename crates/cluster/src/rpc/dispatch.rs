@@ -57,8 +57,12 @@ impl LocalServer {
 }
 
 impl Dispatcher {
-    /// Handles one call.
+    /// Handles one call of an agent whose address is not known.
     pub async fn answer(&self, name: &str, args: Bytes) -> CallResult {
+        self.answer_peer(name, args, None).await
+    }
+
+    async fn answer_peer(&self, name: &str, args: Bytes, peer: Option<IpAddr>) -> CallResult {
         let (method, options) = (self.methods.find(name).map_err(|error| error.to_string())?, options_of(&args));
         let (cluster, may) = self.server.on_arrival(method.spec, &options.datacenter, &options.token);
         let args = match cluster.server() {
@@ -80,6 +84,7 @@ impl Dispatcher {
                         datacenter,
                         method: method.spec.name,
                         args: args.clone(),
+                        peer,
                         may,
                         options,
                     })
@@ -96,7 +101,7 @@ impl Dispatcher {
             }
         };
         let request = Request { spec: method.spec, may: &may, mode: options.mode(), blocks };
-        cluster.call(request, attempt).await.map_err(|error| error.to_string())
+        cluster.call(request, attempt).await.map_err(|error| shortened(error.to_string().into()).into_owned())
     }
 
     /// The caller's arguments, with the values that must differ for the next server.
@@ -139,21 +144,25 @@ pub(super) fn options_of(args: &Bytes) -> Options {
 
 /// Whether a call is large, or may have a filter with a regular expression. The value of a key is not decoded.
 fn is_costly(method: &str, args: &[u8]) -> bool {
+    /// Finding the end of this many bytes can take long, if they are many small values.
+    const VALUE_BYTES_MAX: usize = 1 << 20;
     const OPERATOR: &[u8] = b"matches";
-    method != "KVS.Apply"
-        && (args.len() > net::costly::CHEAP_BYTES_MAX || args.windows(OPERATOR.len()).any(|part| part == OPERATOR))
+    if method == "KVS.Apply" {
+        return args.len() > VALUE_BYTES_MAX;
+    }
+    args.len() > net::costly::CHEAP_BYTES_MAX || args.windows(OPERATOR.len()).any(|part| part == OPERATOR)
 }
 
 impl Handler for Dispatcher {
-    fn call(&self, method: &str, args: Bytes, _peer: SocketAddr) -> BoxFuture<'static, CallResult> {
-        let (dispatcher, method) = (self.clone(), method.to_owned());
+    fn call(&self, method: &str, args: Bytes, peer: SocketAddr) -> BoxFuture<'static, CallResult> {
+        let (dispatcher, method, peer) = (self.clone(), method.to_owned(), Some(peer.ip()));
         let is_costly = is_costly(&method, &args);
-        let answer = Box::pin(async move { dispatcher.answer(&method, args).await });
-        if is_costly { net::costly::run(true, answer) } else { answer }
+        let answer = Box::pin(async move { dispatcher.answer_peer(&method, args, peer).await });
+        if is_costly { net::costly::run(true, peer, answer) } else { answer }
     }
 
     fn enroll(&self, method: &str, args: Bytes) -> BoxFuture<'static, CallResult> {
-        net::costly::run(true, Box::pin(self.clone().answer_enrollment(method.to_owned(), args)))
+        net::costly::run(true, None, Box::pin(self.clone().answer_enrollment(method.to_owned(), args)))
     }
 
     fn is_server(&self, address: IpAddr) -> bool {

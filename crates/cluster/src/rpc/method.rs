@@ -3,6 +3,7 @@
 //! Invariants: names are unique ([`Methods::new`] checks this).
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -25,6 +26,8 @@ pub struct Call {
     pub datacenter: Arc<str>,
     pub method: &'static str,
     pub args: Bytes,
+    /// The address of the calling agent, if it is known.
+    pub peer: Option<IpAddr>,
     /// The permissions of the caller's token; none if the method does not resolve it.
     pub may: Arc<dyn Authorizer>,
     pub(super) options: Options,

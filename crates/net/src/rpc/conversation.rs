@@ -64,7 +64,7 @@ async fn answer_all<S: AsyncRead + AsyncWrite + Unpin>(
     common: &Common,
 ) -> Result<(), Broken> {
     let patience = ReadTimeout { grace: common.limits.message_grace, bytes_per_second: common.limits.bytes_per_second };
-    let mut inbox = Inbox::new(common.budget.clone()).with_header_max(common.limits.header_max);
+    let mut inbox = Inbox::new(common.budget.of(peer.ip())).with_header_max(common.limits.header_max);
     loop {
         let next = inbox.next(stream, Some(patience)).await;
         let Message { header, body } = next.map_err(Broken::ReceiveError)?;

@@ -5,15 +5,18 @@
 //! Not here: decoding a message's header and body.
 
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::time::{Instant, timeout_at};
 use wire::msgpack::ValueScanner;
 use wire::rpc::{Extent, MessageScanner};
+
+use crate::shares::Shares;
 
 /// Buffer size for a new message: most calls fit.
 const ROOM_FIRST: usize = 512;
@@ -29,13 +32,18 @@ const FREE: usize = 64 * 1024;
 /// Limits the bytes in all inboxes of a server together, except for those up to [`FREE`].
 #[derive(Clone, Debug)]
 pub(super) struct Budget {
-    kept: Arc<AtomicUsize>,
-    max: usize,
+    shares: Arc<Mutex<Shares<Option<IpAddr>>>>,
+    address: Option<IpAddr>,
 }
 
 impl Budget {
     pub(super) fn new(max: usize) -> Budget {
-        Budget { kept: Arc::default(), max }
+        Budget { shares: Arc::new(Mutex::new(Shares::new(max))), address: None }
+    }
+
+    /// The share of one address.
+    pub(super) fn of(&self, address: IpAddr) -> Budget {
+        Budget { shares: Arc::clone(&self.shares), address: Some(address) }
     }
 }
 
@@ -49,16 +57,20 @@ impl Share {
     /// Changes the count to `len` bytes. Returns whether the budget allows that.
     fn set(&mut self, len: usize) -> bool {
         let now = if len > FREE { len } else { 0 };
-        let before = std::mem::replace(&mut self.mine, now);
-        let grown = now.saturating_sub(before);
-        self.budget.kept.fetch_sub(before.saturating_sub(now), Ordering::Relaxed);
-        self.budget.kept.fetch_add(grown, Ordering::Relaxed).saturating_add(grown) <= self.budget.max
+        if now == self.mine {
+            return true;
+        }
+        let (mut shares, holder) = (self.budget.shares.lock(), [self.budget.address]);
+        shares.give_back(&holder, std::mem::replace(&mut self.mine, now));
+        let is_allowed = now == 0 || shares.allows(&self.budget.address, now);
+        shares.take(&holder, now);
+        is_allowed
     }
 }
 
 impl Drop for Share {
     fn drop(&mut self) {
-        self.budget.kept.fetch_sub(self.mine, Ordering::Relaxed);
+        self.set(0);
     }
 }
 
@@ -94,7 +106,7 @@ pub(super) enum ReceiveError {
     LongHeader(usize),
     #[error("message arrived too slowly")]
     Late,
-    /// All inboxes together hold too many bytes.
+    /// The inboxes of this address hold too many bytes.
     #[error("too much data buffered for incomplete messages")]
     Crowded,
 }
@@ -139,6 +151,8 @@ impl Inbox {
         stream: &mut S,
         patience: Option<ReadTimeout>,
     ) -> Result<Message, ReceiveError> {
+        // The last message has been dealt with.
+        self.share.set(self.buffer.len());
         let mut begun = None;
         loop {
             if self.buffer.get(..self.header_max).is_some_and(|start| ValueScanner::new().advance(start) == Ok(None)) {
