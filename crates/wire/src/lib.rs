@@ -13,6 +13,7 @@ pub mod archive;
 pub mod base64;
 pub mod budget;
 pub mod duration;
+pub mod footprint;
 pub mod http_api;
 pub mod json;
 pub mod log_entry;

@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use acl::{Authorizer, Need, Resource};
 use serde::{Deserialize, Serialize};
+use wire::footprint;
 
-use crate::catalog::{CheckServiceNode, Node, NodeService, StringMap, may_read};
+use crate::Index;
+use crate::catalog::{CheckServiceNode, Node, NodeService, may_read};
 use crate::health::HealthCheck;
 use crate::kv::{Entry, Key};
 
@@ -84,7 +86,7 @@ impl Change {
         self.key().map_or_else(|| may_read(node, service, may), |key| may.allows(Need::read(Resource::Key(key))))
     }
 
-    /// An estimate of the memory that this change keeps alive once the state no longer has its record.
+    /// An estimate of the memory of this change with its whole record.
     #[must_use]
     pub fn bytes(&self) -> usize {
         ALLOCATION_BYTES
@@ -92,43 +94,32 @@ impl Change {
                 Change::Key(entry) => size_of::<Entry>() + ALLOCATION_BYTES + entry.key.len() + entry.value.0.len(),
                 Change::KeyDeleted(key) => key.len(),
                 Change::Instance(row) => {
-                    let checks: usize = row.checks.iter().map(|check| check_bytes(check)).sum();
-                    node_bytes(&row.node) + service_bytes(&row.service) + checks
+                    let checks: usize = row.checks.iter().map(|check| footprint::of(&**check)).sum();
+                    footprint::of(&*row.node) + footprint::of(&*row.service) + checks
                 }
-                Change::Check(check) => check_bytes(check),
-                Change::InstanceDeleted(names) | Change::CheckDeleted(names) => {
-                    3 * ALLOCATION_BYTES + text_bytes(&[&names.node, &names.id, &names.service])
-                }
+                Change::Check(check) => footprint::of(&**check),
+                Change::InstanceDeleted(names) | Change::CheckDeleted(names) => footprint::of(&**names),
             }
     }
 }
 
-fn node_bytes(node: &Node) -> usize {
-    let maps = map_bytes(node.meta.as_ref()) + map_bytes(node.tagged_addresses.as_ref());
-    size_of::<Node>() + text_bytes(&[&node.node, &node.address]) + maps
-}
-
-fn service_bytes(service: &NodeService) -> usize {
-    // The configuration of a proxy is a tree of any size.
-    let proxy =
-        if service.kind.is_empty() { 0 } else { wire::msgpack::to_vec(&service.proxy).map_or(0, |bytes| bytes.len()) };
-    let texts = text_bytes(&[&service.id, &service.service, &service.address]);
-    size_of::<NodeService>() + texts + list_bytes(&service.tags) + map_bytes(service.meta.as_ref()) + proxy
-}
-
-fn check_bytes(check: &HealthCheck) -> usize {
-    let texts = [&check.check_id, &check.name, &check.notes, &check.output, &check.definition.body];
-    size_of::<HealthCheck>() + text_bytes(&texts) + list_bytes(&check.service_tags)
-}
-
-fn text_bytes(texts: &[&String]) -> usize {
-    texts.iter().map(|text| text.len()).sum()
-}
-
-fn list_bytes(list: &[String]) -> usize {
-    list.iter().map(|text| ALLOCATION_BYTES + text.len()).sum()
-}
-
-fn map_bytes(map: Option<&StringMap>) -> usize {
-    map.into_iter().flatten().map(|(key, value)| 2 * ALLOCATION_BYTES + key.len() + value.len()).sum()
+/// An estimate of the memory that the changes of one index add to the history.
+///
+/// A record counts once, at the index that wrote it. All instances on a node share it and its checks, and each new check
+/// is a change of its own.
+pub(super) fn added_bytes(index: Index, changes: &[Change]) -> usize {
+    let mut counted_node = None;
+    let added = changes.iter().map(|change| {
+        let Change::Instance(row) = change else { return change.bytes() };
+        let mut bytes = 2 * ALLOCATION_BYTES + size_of::<CheckServiceNode>() + size_of_val(&*row.checks);
+        if row.service.modify_index == index {
+            bytes += footprint::of(&*row.service);
+        }
+        // Instances are sorted by node.
+        if row.node.modify_index == index && counted_node.replace(&row.node.node) != Some(&row.node.node) {
+            bytes += footprint::of(&*row.node);
+        }
+        bytes
+    });
+    added.sum()
 }

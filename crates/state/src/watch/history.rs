@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
 
 use super::Change;
+use super::change::added_bytes;
 use crate::Index;
 
 const CHUNK_COMMITS: usize = 256;
@@ -48,7 +49,7 @@ impl History {
 
     /// Appends a commit and drops the oldest ones beyond `bytes_max`. Returns whether readers need a new clone.
     pub fn push(&mut self, commit: Commit, bytes_max: usize) -> bool {
-        let (index, bytes) = (commit.index, commit.changes.iter().map(Change::bytes).sum::<usize>());
+        let (index, bytes) = (commit.index, added_bytes(commit.index, &commit.changes));
         let is_full = |chunk: &Chunk| chunk.used == CHUNK_COMMITS || chunk.bytes + bytes > bytes_max / CHUNK_DIVISOR;
         let mut chunks_changed = self.chunks.back().is_none_or(is_full);
         if chunks_changed {
