@@ -1,10 +1,14 @@
 //! Monitoring of a running agent: metrics, the live log, the host.
 //!
-//! Streams end with their client or with the agent. What a slow client does not read in time is dropped.
+//! Streams end with their client, with the agent, or when their token loses `agent:read`. What a slow client does not
+//! read in time is dropped.
 
+use std::time::{Duration, Instant};
+
+use ::agent::Agent;
 use ::agent::host::Host;
 use ::agent::logbook;
-use acl::Access;
+use acl::{Access, Secret};
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
@@ -15,6 +19,8 @@ use crate::http::{Body, Caller, Failure, Guard, REASON, Reply, Request, Route, i
 const STREAM_PIECES: usize = 16;
 /// Log lines are joined into chunks of up to this many bytes.
 const PIECE_BYTES: usize = 16 << 10;
+/// A stream checks its token at most this often, and waits this long for the result.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 const PROMETHEUS_OFF: &str = "Prometheus is not enabled since its retention time is not positive";
 
@@ -72,7 +78,38 @@ async fn metrics(api: &Api, req: &mut Request, _asker: &Caller) -> Result<Reply,
     })
 }
 
-async fn metrics_stream(api: &Api, _req: &mut Request, _asker: &Caller) -> Result<Reply, Failure> {
+/// Repeats the permission check of a stream.
+struct Recheck {
+    agent: Agent,
+    /// As it was sent. If it is empty, the agent's current default token counts.
+    token: Secret,
+    due: Instant,
+}
+
+impl Recheck {
+    fn new(api: &Api, caller: &Caller) -> Self {
+        Recheck { agent: api.agent.clone(), token: Secret::new(&caller.token), due: Instant::now() + RECHECK_INTERVAL }
+    }
+
+    /// An outage of the servers does not end a stream, because that is when operators need it.
+    async fn is_denied(&mut self) -> bool {
+        if Instant::now() < self.due {
+            return false;
+        }
+        let default = || self.agent.with_own_tokens(|own| own.default.clone());
+        let token = if self.token.is_empty() { default() } else { self.token.clone() };
+        let resolved = tokio::time::timeout(RECHECK_INTERVAL, self.agent.authorizer(&token)).await;
+        self.due = Instant::now() + RECHECK_INTERVAL;
+        match resolved {
+            Ok(Ok(may)) => Guard::Agent(Access::Read).check(&*may, &self.agent.settings().node_name).is_err(),
+            Ok(Err(error)) => matches!(error, cluster::Error::Refused(state::Error::Denied(_))),
+            Err(_) => false,
+        }
+    }
+}
+
+async fn metrics_stream(api: &Api, _req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
+    let mut recheck = Recheck::new(api, caller);
     let mut intervals = api.telemetry.interval_stream();
     let (pieces, body) = mpsc::channel(STREAM_PIECES);
     tokio::spawn(async move {
@@ -83,7 +120,7 @@ async fn metrics_stream(api: &Api, _req: &mut Request, _asker: &Caller) -> Resul
             };
             let Some(summary) = summary else { return };
             let Ok(json) = wire::json::to_vec(&*summary) else { return };
-            if pieces.send(Ok(indented(&json, true))).await.is_err() {
+            if recheck.is_denied().await || pieces.send(Ok(indented(&json, true))).await.is_err() {
                 return;
             }
         }
@@ -91,7 +128,8 @@ async fn metrics_stream(api: &Api, _req: &mut Request, _asker: &Caller) -> Resul
     Ok(Reply { body: Body::Stream(body), ..Reply::empty() })
 }
 
-async fn monitor(api: &Api, req: &mut Request, _asker: &Caller) -> Result<Reply, Failure> {
+async fn monitor(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
+    let mut recheck = Recheck::new(api, caller);
     let name = req.filled("loglevel").unwrap_or("INFO");
     let level = logbook::level_of(name).ok_or_else(|| Failure::bad_request(format!("Unknown log level: {name}")))?;
     let mut lines = api.logbook.subscribe(level, req.has("logjson"));
@@ -108,7 +146,7 @@ async fn monitor(api: &Api, req: &mut Request, _asker: &Caller) -> Result<Reply,
                 let Some(line) = lines.try_next() else { break };
                 piece.extend_from_slice(&line);
             }
-            if pieces.send(Ok(Bytes::from(piece))).await.is_err() {
+            if recheck.is_denied().await || pieces.send(Ok(Bytes::from(piece))).await.is_err() {
                 return;
             }
         }
