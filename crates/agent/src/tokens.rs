@@ -11,6 +11,7 @@ use acl::{Authorizer, DefaultPolicy, ForwardedToken, Grants, Named, Rules, Secre
 use cluster::Error;
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 
 use crate::Agent;
 use crate::persist::write_private;
@@ -125,6 +126,7 @@ pub(crate) struct Tokens {
     file: Option<PathBuf>,
     /// A lock, since they may be changed while the agent runs.
     now: RwLock<TokenSets>,
+    changed: Notify,
 }
 
 #[derive(Default)]
@@ -186,7 +188,7 @@ impl Tokens {
         let mut now = TokenSets { configured, given, valid: OwnTokens::default() };
         now.recompute();
         now.warn_of_overridden();
-        Tokens { file, now: RwLock::new(now) }
+        Tokens { file, now: RwLock::new(now), changed: Notify::new() }
     }
 
     fn set(&self, which: OwnToken, token: Secret) -> Result<(), String> {
@@ -222,8 +224,10 @@ impl Agent {
         if token.is_placeholder() {
             return Err("Invalid token: this is the placeholder for a redacted secret".to_owned());
         }
-        self.shared.tokens.set(which, token)?;
+        // The token is in use even if it cannot be stored.
+        let stored = self.shared.tokens.set(which, token);
         self.share_own_tokens();
+        stored?;
         // Writes that were denied may be allowed now.
         self.compare_soon();
         Ok(())
@@ -240,8 +244,20 @@ impl Agent {
         self.share_own_tokens();
     }
 
-    /// Passes the recovery token and the replication token to the server in this process.
+    /// Returns when the default token is no longer this one.
+    pub async fn default_token_replaced(&self, token: &Secret) {
+        loop {
+            let changed = self.shared.tokens.changed.notified();
+            if self.with_own_tokens(|own| own.default != *token) {
+                return;
+            }
+            changed.await;
+        }
+    }
+
+    /// Announces a change, and passes the recovery token and the replication token to the server in this process.
     pub(crate) fn share_own_tokens(&self) {
+        self.shared.tokens.changed.notify_waiters();
         let Some(server) = self.cluster().server() else { return };
         let secret = self.with_own_tokens(|own| own.agent_recovery.clone());
         let is_one = !secret.is_empty() && !secret.is_placeholder();

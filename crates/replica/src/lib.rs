@@ -294,7 +294,7 @@ impl Replica {
             lease_is_void_in: 0,
             settings,
         };
-        replica.probe.replaced(&replica.state);
+        replica.probe.replaced(&replica.state, applied.term);
         replica.ahead = replica.state.applied().0.saturating_sub(applied.index);
         let mut turn = Turn { changed: true, leadership_changed: true, ..Turn::default() };
         // This saves collecting the topics of each replayed entry.
@@ -528,6 +528,9 @@ impl Replica {
             }
             let is_restoring = self.restoring.is_under_way();
             let view = self.node.mut_store();
+            if entry.term != view.applied.term {
+                self.probe.term_began(&self.state, entry.term);
+            }
             view.applied = SnapshotMeta { index: entry.index, term: entry.term };
             view.is_restoring = is_restoring;
             match (answered, outcome) {
@@ -539,7 +542,7 @@ impl Replica {
             }
         }
         if !is_observed {
-            self.probe.replaced(&self.state);
+            self.probe.replaced(&self.state, self.node.store().applied.term);
         }
         Ok(())
     }

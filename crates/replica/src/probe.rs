@@ -20,8 +20,11 @@ pub trait Probe: Send {
     fn applied(&mut self) {}
     /// A command has led to this state.
     fn changed(&mut self, _state: &State, _applied: &Applied) {}
-    /// The state was loaded or replayed at startup, or replaced by a snapshot or an archive.
-    fn replaced(&mut self, _state: &State) {}
+    /// The state was loaded or replayed at startup, or replaced by a snapshot or an archive. `term` is that of its
+    /// last entry.
+    fn replaced(&mut self, _state: &State, _term: u64) {}
+    /// The first entry of a term has led to this state.
+    fn term_began(&mut self, _state: &State, _term: u64) {}
     /// A message of a peer is about to be passed to raft.
     fn received(&mut self, _message: &Message) {}
     fn sending(&mut self, _peer: &Peer, _message: &Message) {}

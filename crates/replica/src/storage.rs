@@ -64,7 +64,7 @@ impl Replica {
         state.restored_at(Index(meta.index), self.state.level());
         self.ahead = state.applied().0.saturating_sub(meta.index);
         self.state = state;
-        self.probe.replaced(&self.state);
+        self.probe.replaced(&self.state, meta.term);
         self.node = node(LogView::new(store, configuration, self.me, meta), self.me, self.settings.timing)?;
         if let Err(error) = restarted {
             return Err(self.fence(error.to_string()));
@@ -94,7 +94,7 @@ impl Replica {
         self.ahead = state.applied().0.saturating_sub(meta.index);
         self.restoring.abandon();
         self.state = state;
-        self.probe.replaced(&self.state);
+        self.probe.replaced(&self.state, meta.term);
         self.tasks.replace_state(&self.state, now);
         turn.changed = true;
         turn.leadership_changed = true;
@@ -110,7 +110,7 @@ impl Replica {
             Some(state) => {
                 self.ahead = state.applied().0.saturating_sub(entry.index);
                 self.state = state;
-                self.probe.replaced(&self.state);
+                self.probe.replaced(&self.state, entry.term);
                 turn.touched.note(state::Topic::Everything);
                 self.tasks.replace_state(&self.state, now);
             }

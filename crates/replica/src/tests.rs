@@ -130,7 +130,8 @@ fn write(replica: &mut Replica, command: &Command, now: Moment) -> Result<Outcom
 }
 
 fn same(one: &State, other: &State) -> bool {
-    one.applied() <= other.applied() && one.records().eq(other.records())
+    let data = |state: &State| state.records().filter(|record| !record.is_about_epoch()).collect::<Vec<_>>();
+    one.applied() <= other.applied() && data(one) == data(other)
 }
 
 #[test]
@@ -139,6 +140,8 @@ fn proposals_are_batched_and_recovered() {
     let mut replica = store.open(at(0));
     replica.turn(at(0)).unwrap();
     assert_eq!(replica.state().level(), state::Level::LATEST);
+    // The leader's tasks have waited for that level.
+    replica.turn(at(0)).unwrap();
     assert!(replica.is_leader());
     for id in 0..100 {
         replica.propose(ProposalId(id), codec::encode(&kvs(Op::Set, &format!("k{id}"), "")).unwrap()).unwrap();

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use acl::Authorizer;
 use arc_swap::ArcSwap;
 use state::watch::{Commit, History};
-use state::{Applied, Index, State};
+use state::{Applied, State};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
@@ -44,6 +44,8 @@ impl Published {
 #[derive(Default)]
 pub(crate) struct Recorder {
     history: History,
+    /// The term of the last applied entry.
+    term: u64,
     published: Arc<Published>,
 }
 
@@ -55,7 +57,7 @@ impl Recorder {
     pub(crate) fn record(&mut self, state: &State, applied: &Applied) {
         let changes = state.changes(applied);
         if changes.is_empty() {
-            return;
+            return self.note_epoch(state);
         }
         let Published { history, is_in_use, last_used_ns, .. } = &*self.published;
         let bytes_max = if is_in_use.load(Ordering::Acquire) { BYTES_MAX } else { IDLE_BYTES_MAX };
@@ -68,10 +70,22 @@ impl Recorder {
         }
     }
 
-    /// Starts over, because the state was replaced by one at this index.
-    pub(crate) fn restart(&mut self, index: Index) {
-        self.history = History::starting_at(index);
+    /// Starts over, because the state was replaced.
+    pub(crate) fn restart(&mut self, state: &State, term: u64) {
+        (self.history, self.term) = (History::starting_at(state.applied()), term);
+        self.history.note_epoch(state.applied(), state.epoch(term));
         self.published.history.store(Arc::new(self.history.clone()));
+    }
+
+    pub(crate) fn begin_term(&mut self, state: &State, term: u64) {
+        self.term = term;
+        self.note_epoch(state);
+    }
+
+    fn note_epoch(&mut self, state: &State) {
+        if self.history.note_epoch(state.applied(), state.epoch(self.term)) {
+            self.published.history.store(Arc::new(self.history.clone()));
+        }
     }
 }
 

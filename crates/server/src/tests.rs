@@ -174,7 +174,7 @@ async fn a_restore_wakes_every_blocked_read_and_sets_no_index_back() {
     let state = target.state();
     target.shutdown().await;
     let target = Server::start(config(Some(dir.path()))).unwrap();
-    assert!(state.records().eq(target.state().records()));
+    assert!(data(&state).eq(data(&target.state())));
     assert!(target.state().applied() > state.applied());
 }
 
@@ -463,6 +463,11 @@ async fn the_last_handle_stops_the_server() {
     assert!(get(&server, "a", &ReadOptions::default()).await.0.is_some());
 }
 
+/// The records that a restart leaves as they are.
+fn data(state: &state::State) -> impl Iterator<Item = state::snapshot::Record> {
+    state.records().filter(|record| !record.is_about_epoch())
+}
+
 #[tokio::test]
 async fn log_truncated_at_any_byte_recovers_an_earlier_state() {
     let dir = tempfile::tempdir().unwrap();
@@ -486,7 +491,7 @@ async fn log_truncated_at_any_byte_recovers_an_earlier_state() {
         std::fs::write(place.join(log.file_name().unwrap()), &whole[..cut]).unwrap();
         let server = Server::start(quiet(copy.path())).unwrap();
         let state = server.state();
-        let found = was.iter().rposition(|then| then.records().eq(state.records()));
+        let found = was.iter().rposition(|then| data(then).eq(data(&state)));
         let found = found.unwrap_or_else(|| panic!("a state that never was, cut at {cut}"));
         assert!(found >= least, "more bytes, less state: cut at {cut}");
         least = found;

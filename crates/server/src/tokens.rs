@@ -13,8 +13,8 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use acl::{AllowAll, Authorizer, DefaultPolicy, Secret, TokenAuthorizer};
 use arc_swap::ArcSwapOption;
 use parking_lot::RwLock;
-use state::acl::{AclVersion, resolve};
-use state::{ReadSet, State, Topic};
+use state::acl::{AclVersion, last_changed, resolve};
+use state::{Index, ReadSet, State, Topic};
 use wire::time::GoTime;
 
 use crate::monitoring::TOKENS;
@@ -43,7 +43,13 @@ pub(crate) struct Tokens {
     /// This agent's recovery token. It is not stored in the state, so it works even if all other tokens are lost.
     recovery: ArcSwapOption<TokenAuthorizer>,
     /// Tokens that are not in the state and were resolved by another datacenter.
-    told: RwLock<HashMap<Box<str>, Arc<dyn Authorizer>>>,
+    told: RwLock<HashMap<Box<str>, Told>>,
+}
+
+struct Told {
+    may: Arc<dyn Authorizer>,
+    /// The index at which this server first saw these read permissions.
+    since: Index,
 }
 
 /// Resolved tokens by secret, valid for one version of the ACL tables.
@@ -76,14 +82,17 @@ impl Tokens {
     }
 
     /// Stores a token resolved by another datacenter; `None` means that it is unknown there.
-    pub(crate) fn told(&self, token: &Secret, may: Option<Arc<dyn Authorizer>>) {
+    pub(crate) fn told(&self, token: &Secret, may: Option<Arc<dyn Authorizer>>, applied: Index) {
         let mut told = self.told.write();
         match may {
             Some(may) => {
                 if told.len() >= CACHED_TOKENS_MAX {
                     told.clear();
                 }
-                told.insert(token.expose().into(), may);
+                let same =
+                    told.get(token.expose()).filter(|told| told.may.read_fingerprint() == may.read_fingerprint());
+                let since = same.map_or(applied, |told| told.since);
+                told.insert(token.expose().into(), Told { may, since });
             }
             None => drop(told.remove(token.expose())),
         }
@@ -123,7 +132,7 @@ impl Tokens {
     fn resolved(&self, state: &State, secret: &str, default: DefaultPolicy) -> Result<Resolved, Error> {
         TOKENS.misses.increment(1);
         let told = || {
-            let may = self.told.read().get(secret).cloned()?;
+            let may = Arc::clone(&self.told.read().get(secret)?.may);
             Some(Resolved { may, ends: None, topics: Arc::default() })
         };
         let mut seen = ReadSet::default();
@@ -177,7 +186,17 @@ impl Server {
 
     /// Stores a token resolved by another datacenter; `None` means that it is unknown there.
     pub fn set_remote_token(&self, token: &Secret, may: Option<Arc<dyn Authorizer>>) {
-        self.shared.tokens.told(token, may);
+        self.shared.tokens.told(token, may, self.shared.state.load().applied());
+    }
+
+    /// See [`state::watch::Source::readable_since`]. Call it after resolving the token.
+    #[must_use]
+    pub fn readable_since(&self, secret: &str) -> Index {
+        if !self.acls_enabled() {
+            return Index(0);
+        }
+        let told = || self.shared.tokens.told.read().get(secret).map(|told| told.since);
+        last_changed(&self.shared.state.load(), secret).or_else(told).unwrap_or_default()
     }
 
     /// Sets this agent's recovery token, replacing any previous one.

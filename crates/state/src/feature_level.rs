@@ -16,6 +16,7 @@ use crate::acl::{AclCommand, AuthMethod, Token};
 use crate::catalog::NodeService;
 use crate::config_entry::{Body, Entry};
 use crate::snapshot::Record;
+use crate::watch::epoch;
 use crate::{Command, Error, Outcome, State, kv, txn, virtual_ip};
 
 /// A feature level. Other servers may advertise levels that this version does not know.
@@ -31,7 +32,8 @@ impl Level {
     pub const MESH: Level = Level(2);
     /// From here on, the log and the snapshots record the level.
     pub const RECORDED: Level = Level(3);
-    /// Adds the fields of config entries that current clients send, and writing several entries in one step.
+    /// Adds the fields of config entries that current clients send, and writing several entries in one step. Leaders
+    /// begin epochs (`watch::Epoch`).
     pub const CONFIG_ENTRIES: Level = Level(4);
     /// The highest level that this version supports.
     pub const LATEST: Level = Level::CONFIG_ENTRIES;
@@ -70,15 +72,15 @@ impl State {
         self.level = self.level.max(level);
     }
 
-    /// The records of an archive. Consul 1.8 and older crash on the marker of level 2, so it is left out unless other
-    /// records need that level. The leader writes it again after a restore.
+    /// The records of an archive. Consul 1.8 and older crash on the marker of level 2 and on the epoch, so both are left
+    /// out unless other records need that level. The leader writes them again after a restore.
     pub fn archive_records(&self) -> impl Iterator<Item = Record> + '_ {
         let mut needed = Level::FIRST;
         // The marker comes after the records that decide this.
         self.records().filter(move |record| {
             needed = needed.max(of_record(record));
             needed > Level::FIRST
-                || !matches!(record, Record::SystemMetadata(entry) if entry.key == virtual_ip::ENABLED)
+                || !matches!(record, Record::SystemMetadata(entry) if matches!(&*entry.key, virtual_ip::ENABLED | epoch::KEY))
         })
     }
 

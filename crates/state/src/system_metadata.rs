@@ -35,7 +35,7 @@ pub struct SystemMetadataRequest {
 pub const UPSERT: &str = "upsert";
 /// See [`UPSERT`].
 pub const DELETE: &str = "delete";
-const INDEX: &str = "system-metadata";
+pub(crate) const INDEX: &str = "system-metadata";
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Table {

@@ -1,6 +1,7 @@
 //! The subscriptions that other agents have on this server. `upstream.rs` describes the protocol.
 
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use cluster::Error;
@@ -10,8 +11,9 @@ use server::ReadMode;
 use state::watch::{Selection, Selector};
 use tokio::sync::oneshot;
 
+use super::permit::{Permit, Purpose};
 use super::upstream::{Open, WatchCall, WatchReply};
-use super::{Origin, Permit, Purpose, Subscription};
+use super::{Origin, Subscription};
 use crate::Agent;
 
 /// How long a shared subscription is kept between calls. Its agent calls again at once.
@@ -56,7 +58,7 @@ pub(crate) async fn answer(agent: Agent, call: Call) -> Result<WatchReply, Error
     let previous = slots.lock().insert(guard.key.clone(), Slot { sequence, subscription: None, _replaced: sender });
     let continued =
         previous.filter(|slot| slot.sequence.checked_add(1) == Some(sequence)).and_then(|slot| slot.subscription);
-    let opened = open.map(|open| subscribe(&agent, token, open)).transpose()?;
+    let opened = open.map(|open| subscribe(&agent, token, call.peer, open)).transpose()?;
     let Some(mut subscription) = opened.or(continued) else { return Ok(WatchReply::default()) };
     let batch = tokio::select! {
         biased;
@@ -77,7 +79,12 @@ pub(crate) async fn answer(agent: Agent, call: Call) -> Result<WatchReply, Error
     Ok(WatchReply { batch: Some(batch) })
 }
 
-fn subscribe(agent: &Agent, token: acl::Secret, open: Open) -> Result<Box<Subscription>, Error> {
+fn subscribe(
+    agent: &Agent,
+    token: acl::Secret,
+    address: Option<IpAddr>,
+    open: Open,
+) -> Result<Box<Subscription>, Error> {
     let mut selection = Selection::default();
     for Selector(kind, name) in open.selectors {
         selection.add(kind, &name);
@@ -87,7 +94,7 @@ fn subscribe(agent: &Agent, token: acl::Secret, open: Open) -> Result<Box<Subscr
         (false, true) => ReadMode::Stale,
         (false, false) => ReadMode::Default,
     };
-    let permit = Permit::acquire(agent, Purpose::Downstream, &selection)?;
-    let origin = Origin { cluster: agent.cluster().clone(), token, mode };
+    let origin = Origin { cluster: agent.cluster().clone(), token, address, mode };
+    let permit = Permit::acquire(agent, Purpose::Downstream, &origin, &selection)?;
     Ok(Box::new(Subscription::new(permit, origin, selection, open.cursor, open.follow)))
 }

@@ -13,12 +13,15 @@ use state::watch::{Cursor, Selection, Stage};
 use tokio::time::{Instant, interval, sleep_until};
 
 use super::hub::{Hub, Member};
+use super::permit::Permit;
 use super::upstream::Upstream;
-use super::{HEARTBEAT, Origin, Permit, Purpose};
+use super::{HEARTBEAT, Origin};
 use crate::Agent;
 
 /// The shortest time between two updates of an upstream's selectors, because each update sends all of them.
 const RESELECT_INTERVAL: Duration = Duration::from_millis(50);
+/// A larger selection shares an upstream only with equal ones. Otherwise each new stream would send it again.
+const SHARED_SELECTORS_MAX: usize = 1000;
 
 /// The running hubs. The hub of the server in this process has no key: its members apply their own tokens.
 pub(super) type Hubs = Mutex<HashMap<Option<UpstreamKey>, Arc<Hub>>>;
@@ -30,6 +33,8 @@ pub(super) struct UpstreamKey {
     token: Box<str>,
     scope: Option<u64>,
     is_stale: bool,
+    /// The fingerprint of a large selection.
+    selection: Option<u64>,
 }
 
 /// Joins the hub for this origin. If it has to be started, it begins at `cursor`.
@@ -39,6 +44,7 @@ pub(super) fn join(agent: &Agent, origin: &Origin, selection: &Arc<Selection>, c
         token: origin.token.expose().into(),
         scope: cursor.scope,
         is_stale: origin.mode == ReadMode::Stale,
+        selection: selection.selectors().nth(SHARED_SELECTORS_MAX).map(|_| selection.fingerprint()),
     });
     let mut hubs = agent.shared.streams.hubs.lock();
     if let Some(member) = hubs.get(&key).and_then(|hub| hub.join(selection)) {
@@ -81,7 +87,8 @@ async fn follow_server(server: &Server, hub: &Hub, mut index: Index) {
             let (state, history) = server.state_with_history();
             let Some(commits) = history.between(index, state.applied()) else { return };
             index = state.applied();
-            hub.deliver(&mut commits.flat_map(|commit| commit.changes.iter().map(|one| (commit.index, one))), index);
+            let mut changes = commits.flat_map(|commit| commit.changes.iter().map(|one| (commit.index, one)));
+            hub.deliver(&mut changes, index, history.epoch_at(index));
             if acls.as_ref().is_none_or(|acls| !acls.are_of(&state)) {
                 acls = Some(state.acl_version());
                 hub.wake_all();
@@ -97,7 +104,7 @@ async fn follow_server(server: &Server, hub: &Hub, mut index: Index) {
 
 /// Returns `Ok` when the hub has no members, and after a reset or a denial, which may concern only some of them.
 async fn follow_upstream(agent: &Agent, origin: &Origin, hub: &Hub, cursor: Cursor) -> Result<(), Error> {
-    let _permit = Permit::acquire(agent, Purpose::Upstream, &Selection::default())?;
+    let _permit = Permit::for_upstream(agent);
     let mut upstream = Upstream::following(origin.clone(), cursor);
     // The first member has sent this notification.
     hub.changed.notified().await;
@@ -113,7 +120,8 @@ async fn follow_upstream(agent: &Agent, origin: &Origin, hub: &Hub, cursor: Curs
         loop {
             match next {
                 Ok(batch) if batch.reset.is_none() => {
-                    hub.deliver(&mut batch.changes.iter().map(|(index, change)| (*index, change)), batch.cursor.index);
+                    let mut changes = batch.changes.iter().map(|(index, change)| (*index, change));
+                    hub.deliver(&mut changes, batch.cursor.index, batch.cursor.epoch);
                 }
                 Ok(_) | Err(Error::Refused(state::Error::Denied(_))) => return Ok(()),
                 Err(error) => return Err(error),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use cluster::Error;
 use parking_lot::Mutex;
 use state::Index;
-use state::watch::{Change, Selection, Selector, SelectorMap};
+use state::watch::{Change, Epoch, Selection, Selector, SelectorMap};
 use tokio::sync::Notify;
 
 /// A larger queue is dropped, and its subscription reads from the history instead. Queues share their records.
@@ -27,6 +27,8 @@ pub(super) struct Hub {
 struct Members {
     /// All changes up to this index have been distributed.
     index: Index,
+    /// The epoch of the last delivery.
+    epoch: Epoch,
     queues: HashMap<u64, Queue>,
     by_selector: SelectorMap<BTreeSet<u64>>,
     next_id: u64,
@@ -103,7 +105,7 @@ impl Hub {
     }
 
     /// Distributes all changes since the last delivery, up to and including `until`.
-    pub(super) fn deliver(&self, changes: &mut dyn Iterator<Item = (Index, &Change)>, until: Index) {
+    pub(super) fn deliver(&self, changes: &mut dyn Iterator<Item = (Index, &Change)>, until: Index, epoch: Epoch) {
         let members = &mut *self.members.lock();
         for id in &members.uncovered {
             if let Some(queue) = members.queues.get_mut(id) {
@@ -121,7 +123,7 @@ impl Hub {
                 members.queues.get_mut(&id).expect("selectors are removed with their queue").push(index, change, bytes);
             }
         }
-        members.index = until;
+        (members.index, members.epoch) = (until, epoch);
     }
 
     pub(super) fn wake_all(&self) {
@@ -149,8 +151,8 @@ pub(super) struct Member {
 /// The result of reading a member's queue.
 #[derive(Debug, PartialEq)]
 pub(super) enum Queued {
-    /// All selected changes up to this index.
-    Changes(Vec<(Index, Change)>, Index),
+    /// All selected changes up to this index, which is in this epoch. The member may be further already.
+    Changes(Vec<(Index, Change)>, Index, Epoch),
     /// The queue does not reach back far enough.
     Gap,
     Stopped(Result<(), Error>),
@@ -170,7 +172,7 @@ impl Member {
         let mut changes = std::mem::take(&mut queue.changes);
         changes.retain(|(index, _)| *index > after);
         (queue.complete_after, queue.bytes) = (members.index, 0);
-        Queued::Changes(changes, members.index.max(after))
+        Queued::Changes(changes, members.index, members.epoch)
     }
 }
 
@@ -197,7 +199,7 @@ mod tests {
     use std::sync::Arc;
 
     use state::Index;
-    use state::watch::{Change, Kind, Selection};
+    use state::watch::{Change, Epoch, Kind, Selection};
 
     use super::{Hub, Member, QUEUE_BYTES_MAX, Queued};
 
@@ -210,8 +212,8 @@ mod tests {
     /// Returns what a member that selects the key should take.
     fn deliver(hub: &Hub, index: u64, key: &str) -> Queued {
         let (index, change) = (Index(index), Change::KeyDeleted(key.into()));
-        hub.deliver(&mut [(index, &change)].into_iter(), index);
-        Queued::Changes(vec![(index, change)], index)
+        hub.deliver(&mut [(index, &change)].into_iter(), index, Epoch(7));
+        Queued::Changes(vec![(index, change)], index, Epoch(7))
     }
 
     #[test]
@@ -222,7 +224,7 @@ mod tests {
         let next = deliver(&hub, 3, "abc");
         assert_eq!(slow.take(Index(1)), Queued::Gap);
         assert_eq!(slow.take(Index(2)), next);
-        assert_eq!(other.take(Index(1)), Queued::Changes(Vec::new(), Index(3)));
+        assert_eq!(other.take(Index(1)), Queued::Changes(Vec::new(), Index(3), Epoch(7)));
         drop((slow, other));
         assert!(hub.has_stopped() && hub.take_selectors().is_empty());
     }

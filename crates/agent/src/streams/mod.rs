@@ -12,17 +12,17 @@
 mod downstream;
 mod feed;
 mod hub;
+mod permit;
 mod subscription;
 mod upstream;
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use acl::Secret;
-use cluster::{Cluster, Error};
-use metrics::gauge;
+use cluster::Cluster;
 use parking_lot::Mutex;
 use server::ReadMode;
-use state::watch::{Selection, Selector};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::downstream::answer;
@@ -32,18 +32,14 @@ use crate::Agent;
 
 /// How often a subscription without changes reports its position and checks its token.
 pub const HEARTBEAT: Duration = Duration::from_secs(5);
-/// The maximum number of subscriptions on one agent, including those of other agents.
-const SUBSCRIPTIONS_MAX: usize = 100_000;
-/// The maximum memory of the selectors of all subscriptions.
-const SELECTOR_BYTES_MAX: usize = 512 << 20;
-/// The estimated memory of a selector in a selection and a hub, without its name.
-const SELECTOR_BYTES: usize = 200;
 
-/// The datacenter, token and consistency mode of a subscription.
+/// The datacenter, caller and consistency mode of a subscription.
 #[derive(Clone)]
 pub struct Origin {
     pub cluster: Cluster,
     pub token: Secret,
+    /// `None` for a Unix socket.
+    pub address: Option<IpAddr>,
     pub mode: ReadMode,
 }
 
@@ -52,7 +48,7 @@ pub struct Origin {
 pub(crate) struct Streams {
     hubs: feed::Hubs,
     downstream: downstream::Slots,
-    usage: Mutex<Usage>,
+    usage: Mutex<permit::Usage>,
     ending: CancellationToken,
 }
 
@@ -70,62 +66,5 @@ impl Agent {
     /// Sets the gauges of streaming watches. They expire unless they are set regularly.
     fn report_streams(&self) {
         self.shared.streams.usage.lock().report();
-    }
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Purpose {
-    /// An HTTP stream of this agent.
-    Stream,
-    /// A subscription of another agent on this server.
-    Downstream,
-    /// A shared subscription of this agent on a server.
-    Upstream,
-}
-
-#[derive(Default)]
-struct Usage {
-    /// By [`Purpose`].
-    counts: [usize; 3],
-    selector_bytes: usize,
-}
-
-impl Usage {
-    fn report(&self) {
-        let names = ["curule.watch.streams", "curule.watch.downstreams", "curule.watch.upstreams"];
-        for (name, count) in names.into_iter().zip(self.counts) {
-            gauge!(name).set(count as f64);
-        }
-    }
-}
-
-/// A subscription's share of the limits, which is returned on drop.
-struct Permit {
-    agent: Agent,
-    purpose: Purpose,
-    selector_bytes: usize,
-}
-
-impl Permit {
-    fn acquire(agent: &Agent, purpose: Purpose, selection: &Selection) -> Result<Permit, Error> {
-        let selector_bytes = selection.selectors().map(|Selector(_, name)| SELECTOR_BYTES + name.len()).sum();
-        let mut usage = agent.shared.streams.usage.lock();
-        let count: usize = usage.counts.iter().sum();
-        if count >= SUBSCRIPTIONS_MAX || usage.selector_bytes + selector_bytes > SELECTOR_BYTES_MAX {
-            return Err(Error::TooManyStreams);
-        }
-        usage.counts[purpose as usize] += 1;
-        usage.selector_bytes += selector_bytes;
-        usage.report();
-        Ok(Permit { agent: agent.clone(), purpose, selector_bytes })
-    }
-}
-
-impl Drop for Permit {
-    fn drop(&mut self) {
-        let mut usage = self.agent.shared.streams.usage.lock();
-        usage.counts[self.purpose as usize] -= 1;
-        usage.selector_bytes -= self.selector_bytes;
-        usage.report();
     }
 }

@@ -7,17 +7,21 @@ use acl::{AllowAll, Authorizer};
 use cluster::endpoint::LeaderIndex;
 use cluster::{Error, LocalServer};
 use server::ReadMode;
+use state::Index;
 use state::watch::{Batch, Cursor, Reader, Selection, Source};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::hub::{Member, Queued};
+use super::permit::{Permit, Purpose};
 use super::upstream::{Upstream, WATCH, explain_unsupported};
-use super::{HEARTBEAT, Origin, Permit, Purpose, feed};
+use super::{HEARTBEAT, Origin, feed};
 use crate::Agent;
 
 /// A server that has not heard from a leader for this long ends its streams, except stale ones. It may be cut off from
 /// a cluster that goes on changing. Elections take less time.
 const LEADERLESS_MAX: Duration = Duration::from_secs(20);
+/// The same for subscriptions of other agents. These try another server, and their streams stay open.
+const DOWNSTREAM_LEADERLESS_MAX: Duration = Duration::from_secs(5);
 /// The pause before asking a server again that was behind the server of the hub.
 const LAG_PAUSE: Duration = Duration::from_millis(20);
 
@@ -33,8 +37,13 @@ pub struct Subscription {
     follows: bool,
     catch_up: Option<CatchUp>,
     member: Option<Member>,
-    /// The permissions that were last found to allow listing the selected prefixes.
-    may_list: Option<Arc<dyn Authorizer>>,
+    checked: Option<Checked>,
+}
+
+/// Permissions that allow listing the selected prefixes.
+struct Checked {
+    may: Arc<dyn Authorizer>,
+    readable_since: Index,
 }
 
 enum CatchUp {
@@ -46,7 +55,8 @@ impl Agent {
     /// Subscribes on behalf of an HTTP client. The token is checked when the first batch is read.
     pub fn subscribe(&self, origin: Origin, selection: Selection, cursor: Cursor) -> Result<Subscription, Error> {
         origin.cluster.admit(&WATCH)?;
-        Ok(Subscription::new(Permit::acquire(self, Purpose::Stream, &selection)?, origin, selection, cursor, true))
+        let permit = Permit::acquire(self, Purpose::Stream, &origin, &selection)?;
+        Ok(Subscription::new(permit, origin, selection, cursor, true))
     }
 }
 
@@ -64,7 +74,7 @@ impl Subscription {
             follows,
             catch_up: None,
             member: None,
-            may_list: None,
+            checked: None,
         }
     }
 
@@ -89,8 +99,8 @@ impl Subscription {
     async fn wait_for_hub(&mut self) -> Result<Option<Batch>, Error> {
         let deadline = Instant::now() + HEARTBEAT;
         while let Some(member) = &self.member {
-            let (mut changes, index) = match member.take(self.cursor.index) {
-                Queued::Changes(changes, index) => (changes, index),
+            let (mut changes, index, epoch) = match member.take(self.cursor.index) {
+                Queued::Changes(changes, index, epoch) => (changes, index, epoch),
                 Queued::Gap => break,
                 Queued::Stopped(result) => {
                     self.member = None;
@@ -99,13 +109,17 @@ impl Subscription {
             };
             if let Some(server) = self.origin.cluster.server() {
                 let may = self.authorizer(server).await?;
-                authorize_listing(server, &self.selection, &may, &mut self.may_list)?;
-                if self.cursor.scope != Some(server.watch_scope(&*may)) {
+                let readable_since = check(server, &self.origin, &self.selection, &may, &mut self.checked)?;
+                changes.retain(|(_, change)| change.is_readable(&*may));
+                // The token may have lost a permission and got it back while these changes were queued.
+                let has_older = changes.first().is_some_and(|(index, _)| *index < readable_since);
+                if has_older || self.cursor.scope != Some(server.watch_scope(&*may)) {
                     break;
                 }
-                changes.retain(|(_, change)| change.is_readable(&*may));
             }
-            self.cursor.index = index;
+            if index > self.cursor.index {
+                (self.cursor.index, self.cursor.epoch) = (index, epoch);
+            }
             if !changes.is_empty() || Instant::now() >= deadline {
                 return Ok(Some(Batch { changes, cursor: self.cursor, ..Batch::default() }));
             }
@@ -139,8 +153,9 @@ impl Subscription {
         // The token is resolved last, so that its permissions are at least as new as the data.
         let (state, history) = server.state_with_history();
         let may = self.authorizer(server).await?;
-        authorize_listing(server, &self.selection, &may, &mut self.may_list)?;
-        let source = Source { state: &state, history: &history, may: &*may, scope: server.watch_scope(&*may) };
+        let readable_since = check(server, &self.origin, &self.selection, &may, &mut self.checked)?;
+        let source =
+            Source { state: &state, history: &history, may: &*may, scope: server.watch_scope(&*may), readable_since };
         Ok(reader.read(&self.selection, &source)?)
     }
 
@@ -187,7 +202,9 @@ impl Subscription {
 
     /// The token's current permissions. Fails if this server may be too far behind to know them.
     async fn authorizer(&self, server: &LocalServer) -> Result<Arc<dyn Authorizer>, Error> {
-        if self.origin.mode != ReadMode::Stale && !server.is_leader() && server.last_contact() > LEADERLESS_MAX {
+        let patience =
+            if self.permit.purpose == Purpose::Downstream { DOWNSTREAM_LEADERLESS_MAX } else { LEADERLESS_MAX };
+        if self.origin.mode != ReadMode::Stale && !server.is_leader() && server.last_contact() > patience {
             return Err(Error::NoLeader);
         }
         server.resolve(&self.origin.token).await
@@ -195,16 +212,19 @@ impl Subscription {
 }
 
 /// Checks the selected prefixes unless these permissions are the `checked` ones. The scope cannot tell when to check,
-/// because it is the same for `read` and `list`.
-fn authorize_listing(
+/// because it is the same for `read` and `list`. Returns the index since which the token has had them.
+fn check(
     server: &LocalServer,
+    origin: &Origin,
     selection: &Selection,
     may: &Arc<dyn Authorizer>,
-    checked: &mut Option<Arc<dyn Authorizer>>,
-) -> Result<(), Error> {
-    if checked.as_ref().is_none_or(|checked| !Arc::ptr_eq(checked, may)) {
-        server.authorize_listing(selection.prefixes(), &**may)?;
-        *checked = Some(Arc::clone(may));
+    checked: &mut Option<Checked>,
+) -> Result<Index, Error> {
+    if let Some(checked) = checked.as_ref().filter(|checked| Arc::ptr_eq(&checked.may, may)) {
+        return Ok(checked.readable_since);
     }
-    Ok(())
+    server.authorize_listing(selection.prefixes(), &**may)?;
+    let readable_since = server.readable_since(origin.token.expose());
+    *checked = Some(Checked { may: Arc::clone(may), readable_since });
+    Ok(readable_since)
 }

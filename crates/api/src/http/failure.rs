@@ -26,6 +26,12 @@ impl Failure {
         Failure::new(StatusCode::BAD_REQUEST, text)
     }
 
+    /// 403 for a path below `http_config.block_endpoints`.
+    #[must_use]
+    pub fn blocked() -> Self {
+        Failure::new(StatusCode::FORBIDDEN, "Endpoint is blocked by agent configuration")
+    }
+
     /// 404
     pub fn not_found(text: impl Into<Cow<'static, str>>) -> Self {
         Failure::new(StatusCode::NOT_FOUND, text)

@@ -185,7 +185,7 @@ fn malformed(head: &Head<'_>) -> Option<&'static str> {
 
 async fn dispatch(api: &Api, route: &Route, req: &mut Request) -> Result<Reply, Failure> {
     if api.settings.block_endpoints.iter().any(|prefix| req.path.starts_with(prefix.as_str())) {
-        return Err(Failure::new(StatusCode::FORBIDDEN, "Endpoint is blocked by agent configuration"));
+        return Err(Failure::blocked());
     }
     if !route.methods.is_empty() {
         if req.method == Method::OPTIONS {

@@ -7,10 +7,13 @@ use std::io::{self, Write as _};
 use std::pin::pin;
 use std::sync::Arc;
 
+use acl::Secret;
 use agent::Agent;
 use agent::streams::{HEARTBEAT, Subscription};
 use bytes::Bytes;
 use cluster::Error;
+use futures_util::future::OptionFuture;
+use http::StatusCode;
 use serde::Serialize;
 use state::Index;
 use state::catalog::{CheckServiceNode, WanAddress};
@@ -58,17 +61,25 @@ impl EventWriter {
         )
     }
 
-    /// Runs until the client disconnects, the subscription fails or the agent stops.
-    pub(super) async fn run(mut self, agent: Agent, mut subscription: Subscription, first: Batch) {
+    /// Runs until the client disconnects, the subscription fails or the agent stops. A stream that uses the agent's
+    /// `default_token` also ends when that is replaced.
+    pub(super) async fn run(
+        mut self,
+        agent: Agent,
+        default_token: Option<Secret>,
+        mut subscription: Subscription,
+        first: Batch,
+    ) {
         let chunks = self.chunks.clone();
-        let Failure { status, text, .. } = tokio::select! {
+        let replaced = OptionFuture::from(default_token.as_ref().map(|token| agent.default_token_replaced(token)));
+        let failure = tokio::select! {
             biased;
             () = chunks.closed() => return,
             () = agent.streams_ended() => Failure::from(Error::Stopping),
+            Some(()) = replaced => Failure::new(StatusCode::SERVICE_UNAVAILABLE, "the agent's default token has changed"),
             error = self.follow(&mut subscription, first) => error.into(),
         };
-        let data = serde_json::json!({"Status": status.as_u16(), "Error": text});
-        let _ = chunks.try_send(Ok(format!("event: error\ndata: {data}\n\n").into()));
+        let _ = chunks.try_send(Ok(error_event(&failure)));
     }
 
     async fn follow(&mut self, subscription: &mut Subscription, mut batch: Batch) -> Error {
@@ -120,6 +131,11 @@ impl EventWriter {
         let _ = self.chunks.send(Ok(Bytes::from_owner(Chunk { text, _unwritten: permit }))).await;
         self.next_heartbeat = Instant::now() + HEARTBEAT;
     }
+}
+
+pub(super) fn error_event(failure: &Failure) -> Bytes {
+    let data = serde_json::json!({"Status": failure.status.as_u16(), "Error": failure.text});
+    format!("event: error\ndata: {data}\n\n").into()
 }
 
 /// The `data` of an event.

@@ -63,8 +63,16 @@ async fn watch(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, F
     let body = decode::whole(req).await?;
     let selection = selection(req, &body)?;
     let (numbering, cursor) = Numbering::new(&selection, last_event_id(req)?);
+    refuse_blocked(&api.settings.block_endpoints, &selection)?;
+    // The default token may have changed while the body arrived. Read it before resolving it, to notice later changes.
+    let default_token = caller.token.is_empty().then(|| api.agent.with_own_tokens(|own| own.default.clone()));
+    let caller = match elsewhere(api, req) {
+        Some(datacenter) => api.resolve_for(datacenter, &caller.token),
+        None => api.resolve(&caller.token, Decides::There).await?,
+    };
     let token = caller.may.secret().cloned().unwrap_or_default();
-    let origin = Origin { cluster: caller.cluster(api).clone(), token, mode };
+    let origin =
+        Origin { cluster: caller.cluster(api).clone(), token, address: req.remote.map(|remote| remote.ip()), mode };
     let mut subscription = api.agent.subscribe(origin, selection, cursor)?;
     let first = tokio::select! {
         first = subscription.next() => first?,
@@ -72,13 +80,23 @@ async fn watch(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, F
     };
     let index = first.cursor.index.to_string();
     let (writer, body) = EventWriter::new(numbering, caller.elsewhere.is_some() && api.settings.translate_wan_addrs);
-    tokio::spawn(writer.run(api.agent.clone(), subscription, first));
-    Ok(Reply { body, ..Reply::empty() }
-        .with_header(CONTENT_TYPE, "text/event-stream")
+    tokio::spawn(writer.run(api.agent.clone(), default_token, subscription, first));
+    Ok(events(body).with_header(HeaderName::from_static("x-consul-index"), &index))
+}
+
+/// `EventSource` closes for good after any status but 200. So it gets a temporary error as an event, and reconnects.
+pub(crate) fn keep_event_source_open(req: &Request, failure: Failure) -> Result<Reply, Failure> {
+    let is_event_source = req.path == PATH && req.header("accept").is_some_and(|accept| accept.contains(EVENT_STREAM));
+    let is_temporary = matches!(failure.status.as_u16(), 429 | 500 | 503);
+    if is_event_source && is_temporary { Ok(events(Body::Full(error_event(&failure)))) } else { Err(failure) }
+}
+
+fn events(body: Body) -> Reply {
+    Reply { body, ..Reply::empty() }
+        .with_header(CONTENT_TYPE, EVENT_STREAM)
         .with_header(CACHE_CONTROL, "no-cache, no-store")
         // Otherwise nginx holds events back until its buffer is full.
         .with_header(HeaderName::from_static("x-accel-buffering"), "no")
-        .with_header(HeaderName::from_static("x-consul-index"), &index))
 }
 
 /// The header takes precedence, because `EventSource` reconnects to its original URL.

@@ -1,4 +1,5 @@
 //! Streaming watches: HTTP API.
 
+mod blocked;
 mod events;
 pub mod http;

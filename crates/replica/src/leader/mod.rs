@@ -19,6 +19,7 @@ mod api_gateways;
 mod autopilot;
 mod catalog;
 mod config_entries;
+mod epoch;
 mod feature_gates;
 mod feature_level;
 mod lock_delay;
@@ -122,7 +123,7 @@ pub(crate) struct TaskContext<'a> {
     /// This server's raft id.
     pub leader: u64,
     pub last_term: u64,
-    /// Random for each server.
+    /// Random for each start of a server.
     pub seed: u64,
     pub now: Moment,
     pub wall: GoTime,
@@ -135,13 +136,15 @@ enum Task {
     ApiGateways,
     Catalog,
     ConfigEntries,
+    Epoch,
     FeatureGates,
     FeatureLevel,
     RaftMembership,
 }
 
-const TASKS: [Task; 7] = [
+const TASKS: [Task; 8] = [
     Task::FeatureLevel,
+    Task::Epoch,
     Task::Acl,
     Task::ApiGateways,
     Task::Catalog,
@@ -407,6 +410,10 @@ impl Tasks {
                 (written(commands.map(|(command, name)| (command, about(name))).collect()), pause_ns)
             }
             Task::ConfigEntries => (written(config_entries::missing(look)), i64::MAX),
+            Task::Epoch => {
+                let step = epoch::missing(look).map(|command| (command, "failed to begin an epoch".to_owned()));
+                (written(step.into_iter().collect()), i64::MAX)
+            }
             Task::FeatureGates => {
                 let (command, pause_ns) = feature_gates::bootstrap(look, notices);
                 let step = command.map(|command| (command, "failed to bootstrap feature gates".to_owned()));

@@ -164,6 +164,7 @@ fn pending_proposals_are_not_repeated() {
 fn rejected_proposals_are_logged_and_backed_off() {
     let mut scene = Scene::with_node("a");
     scene.state.apply(Index(1), state::virtual_ip::enabling(&scene.state).unwrap());
+    scene.state.apply(Index(2), super::epoch::missing(&scene.look()).unwrap());
     let mut tasks = Tasks::new(&scene.state, scene.now);
     let (actions, _) = tasks.due(&scene.look());
     for (number, action) in actions.into_iter().enumerate() {

@@ -138,8 +138,12 @@ impl Probe for ReplicaMeter {
         self.history.record(state, applied);
     }
 
-    fn replaced(&mut self, state: &State) {
-        self.history.restart(state.applied());
+    fn replaced(&mut self, state: &State, term: u64) {
+        self.history.restart(state, term);
+    }
+
+    fn term_began(&mut self, state: &State, term: u64) {
+        self.history.begin_term(state, term);
     }
 
     fn applied(&mut self) {

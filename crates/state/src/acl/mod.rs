@@ -49,7 +49,7 @@ pub use self::query::{
     AuthMethodList, AuthMethodRead, BindingRuleList, BindingRuleRead, Expanded, PolicyBatchRead, PolicyList,
     PolicyRead, RoleBatchRead, RoleList, RoleRead, TokenAnswer, TokenBatchRead, TokenList, TokenRead,
 };
-pub use self::resolve::{Refused, Resolved, resolve};
+pub use self::resolve::{Refused, Resolved, last_changed, resolve};
 pub use self::role::{Role, RoleBatchDelete, RoleBatchSet};
 pub use self::token::{
     ANONYMOUS_ID, ANONYMOUS_SECRET, HIDDEN_SECRET, Token, TokenBatchDelete, TokenBatchSet, TokenBootstrap, TokenStub,

@@ -14,8 +14,8 @@ use wire::time::GoTime;
 
 use super::identity::{distinct_nodes, distinct_services, distinct_templated};
 use super::token::{ANONYMOUS_ID, ANONYMOUS_SECRET, Token};
-use super::{Policy, Role, TokenAnswer, fold};
-use crate::{Error, ReadSet, State, Topic};
+use super::{POLICIES, Policy, ROLES, Role, TokenAnswer, fold};
+use crate::{Error, Index, ReadSet, State, Topic};
 
 /// The token of a secret, and its rules.
 #[derive(Debug, Clone)]
@@ -115,6 +115,24 @@ pub fn resolve(
     seen.note(Topic::AclToken(fold(&token.accessor_id)));
     let policies = policies(state, token, datacenter, seen)?;
     Ok(Resolved { token: Some(state.acl.linked_token(token)), policies })
+}
+
+/// The index of the last write that may have changed the permissions of a secret; `None` if no stored token has it.
+#[must_use]
+pub fn last_changed(state: &State, secret: &str) -> Option<Index> {
+    let token = state.acl.token_of_bearer(if secret.is_empty() { ANONYMOUS_SECRET } else { secret })?;
+    let (mut newest, mut links) = (token.modify_index, Vec::from_iter(&token.policies));
+    // Deleting a policy that denies adds permissions. Only the index of its table remembers a deletion.
+    for link in &token.roles {
+        let role = state.acl.stored_role(&link.id);
+        newest = newest.max(role.map_or_else(|| state.indexes.get(ROLES), |role| role.modify_index));
+        links.extend(role.into_iter().flat_map(|role| &role.policies));
+    }
+    for link in links {
+        let policy = state.acl.policy(&link.id);
+        newest = newest.max(policy.map_or_else(|| state.indexes.get(POLICIES), |policy| policy.modify_index));
+    }
+    Some(newest)
 }
 
 fn policies(state: &State, token: &Token, datacenter: &str, seen: &mut ReadSet) -> Result<Vec<Named>, Refused> {

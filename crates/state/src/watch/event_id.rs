@@ -7,7 +7,7 @@ use std::fmt;
 use super::{Batch, Change, Cursor, Reset, Selection, Stage};
 use crate::Index;
 
-/// The position after an event. A `tag` is a hash of the scope and the selection.
+/// The position after an event. A `tag` combines the scope, the epoch and the selection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EventId {
     /// `42.s7`: seven records of the state at index 42.
@@ -80,8 +80,12 @@ impl Numbering {
     #[must_use]
     pub fn new(selection: &Selection, last: Option<EventId>) -> (Numbering, Cursor) {
         let selection = selection.fingerprint();
-        let after =
-            |index, tag: Option<u64>| Cursor { stage: Stage::Complete, index, scope: tag.map(|tag| tag ^ selection) };
+        let after = |index, tag: Option<u64>| Cursor {
+            stage: Stage::Complete,
+            index,
+            scope: tag.map(|tag| tag ^ selection),
+            ..Cursor::default()
+        };
         let (cursor, received) = match last {
             None | Some(EventId::After { index: Index(0), tag: None }) => (Cursor::default(), None),
             Some(EventId::InState { .. }) => (Cursor { stage: Stage::Partial, ..Cursor::default() }, None),
@@ -101,7 +105,7 @@ impl Numbering {
 
     pub fn events(&mut self, batch: Batch) -> Vec<(EventId, Event)> {
         let Batch { reset, is_state, changes, cursor, has_more } = batch;
-        let tag = cursor.scope.unwrap_or_default() ^ self.selection;
+        let tag = cursor.origin().unwrap_or_default() ^ self.selection;
         let mut events = Vec::new();
         if let Some(reason) = reset {
             (self.received, self.count, self.is_synced) = (None, 0, false);

@@ -6,13 +6,15 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
 
-use super::Change;
 use super::change::added_bytes;
+use super::{Change, Epoch};
 use crate::Index;
 
 const CHUNK_COMMITS: usize = 256;
 /// The oldest chunk is dropped as a whole, so a chunk holds at most this fraction of the limit, or one commit.
 const CHUNK_DIVISOR: usize = 16;
+/// An election begins two epochs.
+const EPOCHS_MAX: usize = 256;
 
 /// The changes of one log entry.
 #[derive(Debug)]
@@ -28,6 +30,8 @@ pub struct History {
     floor: Index,
     chunks: VecDeque<Chunk>,
     bytes: usize,
+    /// The newest epochs in log order, each with its first known index.
+    epochs: VecDeque<(Index, Epoch)>,
 }
 
 #[derive(Debug, Clone)]
@@ -66,6 +70,31 @@ impl History {
             (self.floor, self.bytes, chunks_changed) = (oldest.last, self.bytes - oldest.bytes, true);
         }
         chunks_changed
+    }
+
+    /// Records the epoch of the newest entry. Returns whether readers need a new clone.
+    pub fn note_epoch(&mut self, index: Index, epoch: Epoch) -> bool {
+        let is_new = self.epochs.back().is_none_or(|(_, newest)| *newest != epoch);
+        if is_new {
+            self.epochs.drain(..self.epochs.len().saturating_sub(EPOCHS_MAX - 1));
+            self.epochs.push_back((index, epoch));
+        }
+        is_new
+    }
+
+    /// The epoch of this index, followed by the later ones.
+    pub(super) fn epochs_from(&self, index: Index) -> impl Iterator<Item = Epoch> {
+        let later = self.epochs.partition_point(|(first, _)| *first <= index);
+        self.epochs.range(later.saturating_sub(1)..).map(|(_, epoch)| *epoch)
+    }
+
+    #[must_use]
+    pub fn epoch_at(&self, index: Index) -> Epoch {
+        self.epochs_from(index).next().unwrap_or_default()
+    }
+
+    pub(super) fn reaches(&self, index: Index) -> bool {
+        index >= self.floor
     }
 
     /// The commits above `after`, up to and including `until`. `None` if some of them may have been dropped.

@@ -4,7 +4,7 @@
 use acl::Authorizer;
 use serde::{Deserialize, Serialize};
 
-use super::{Change, History, Selection};
+use super::{Change, Epoch, History, Selection};
 use crate::{Error, Index, State};
 
 /// A batch ends once it has this size, except that the changes of one index stay together.
@@ -27,6 +27,22 @@ pub struct Cursor {
     pub index: Index,
     /// The [`Source::scope`] that the client's data came from; `None` if the client gave only an index.
     pub scope: Option<u64>,
+    /// The epoch of `index`, or a later one of the same log. In a cursor from an event's ID, it is mixed into `scope`.
+    pub epoch: Epoch,
+}
+
+impl Cursor {
+    /// The scope and the epoch as one number.
+    pub(super) fn origin(&self) -> Option<u64> {
+        self.scope.map(|scope| scope ^ self.epoch.0)
+    }
+
+    /// Whether the client's data has the source's scope and is from its log. Older agents pass on no epoch.
+    fn is_from(&self, source: &Source<'_>) -> bool {
+        self.origin().map(|origin| Epoch(origin ^ source.scope)).is_none_or(|epoch| {
+            epoch == Epoch::default() || source.history.epochs_from(self.index).any(|known| known == epoch)
+        })
+    }
 }
 
 /// Why a client must discard its data.
@@ -35,7 +51,7 @@ pub struct Cursor {
 pub enum Reset {
     /// It has received only a part of the state.
     Incomplete,
-    /// Its data is from another cluster, for another selection or for other permissions.
+    /// Its data is from another log, for another selection or for other permissions.
     Scope,
     /// A snapshot was restored.
     Restore,
@@ -66,6 +82,14 @@ pub struct Source<'a> {
     pub may: &'a dyn Authorizer,
     /// A hash of the cluster's identity and the token's read permissions.
     pub scope: u64,
+    /// The token may have had other permissions before this index.
+    pub readable_since: Index,
+}
+
+impl Source<'_> {
+    fn cursor(&self, stage: Stage, index: Index) -> Cursor {
+        Cursor { stage, index, scope: Some(self.scope), epoch: self.history.epoch_at(index) }
+    }
 }
 
 /// Produces the batches of one client.
@@ -91,20 +115,22 @@ impl Reader {
             selection.authorize(source.may)?;
             self.authorized = Some(source.scope);
         }
-        let (Cursor { stage, index, scope }, applied) = (self.cursor, source.state.applied());
+        let (Cursor { stage, index, .. }, applied) = (self.cursor, source.state.applied());
         let reset = match stage {
             Stage::Empty => None,
-            _ if scope.is_some_and(|scope| scope != source.scope) => Some(Reset::Scope),
+            // In these two cases, the history may not know the client's epoch.
+            Stage::Complete if index < source.state.restored => Some(Reset::Restore),
+            Stage::Complete if !source.history.reaches(index) => Some(Reset::History),
+            _ if !self.cursor.is_from(source) => Some(Reset::Scope),
             Stage::Partial if self.unsent.is_some() => return Ok(self.read_state(source.may)),
             Stage::Partial => Some(Reset::Incomplete),
-            Stage::Complete if index < source.state.restored => Some(Reset::Restore),
             Stage::Complete if index > applied => Some(Reset::History),
             Stage::Complete => match self.read_history(selection, source) {
-                Some(batch) => return Ok(batch),
-                None => Some(Reset::History),
+                Ok(batch) => return Ok(batch),
+                Err(reset) => Some(reset),
             },
         };
-        self.cursor = Cursor { stage: Stage::Partial, index: applied, scope: Some(source.scope) };
+        self.cursor = source.cursor(Stage::Partial, applied);
         self.unsent = Some(selection.records(source.state).into_iter());
         Ok(Batch { reset, ..self.read_state(source.may) })
     }
@@ -125,12 +151,15 @@ impl Reader {
         Batch { reset: None, is_state: true, changes, cursor: self.cursor, has_more }
     }
 
-    fn read_history(&mut self, selection: &Selection, source: &Source<'_>) -> Option<Batch> {
+    fn read_history(&mut self, selection: &Selection, source: &Source<'_>) -> Result<Batch, Reset> {
         let applied = source.state.applied();
         let (mut changes, mut bytes, mut index) = (Vec::new(), 0, applied);
-        for commit in source.history.between(self.cursor.index, applied)? {
+        for commit in source.history.between(self.cursor.index, applied).ok_or(Reset::History)? {
             for change in &commit.changes {
                 if selection.matches(change) && change.is_readable(source.may) {
+                    if commit.index < source.readable_since {
+                        return Err(Reset::Scope);
+                    }
                     bytes += change.bytes();
                     changes.push((commit.index, change.clone()));
                 }
@@ -140,7 +169,7 @@ impl Reader {
                 break;
             }
         }
-        self.cursor = Cursor { stage: Stage::Complete, index, scope: Some(source.scope) };
-        Some(Batch { changes, cursor: self.cursor, has_more: index < applied, ..Batch::default() })
+        self.cursor = source.cursor(Stage::Complete, index);
+        Ok(Batch { changes, cursor: self.cursor, has_more: index < applied, ..Batch::default() })
     }
 }

@@ -125,7 +125,8 @@ impl Selection {
         self.names(Kind::Prefix).map(|prefix| &**prefix)
     }
 
-    pub(super) fn fingerprint(&self) -> u64 {
+    #[must_use]
+    pub fn fingerprint(&self) -> u64 {
         self.selectors().fold(Fingerprint::EMPTY, |hash, Selector(kind, name)| hash.and(&[kind as u8]).and(&name)).0
     }
 

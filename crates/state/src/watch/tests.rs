@@ -6,7 +6,7 @@ use std::sync::Arc;
 use acl::{Authorizer, Need, Resource};
 use serde_json::{Value, json};
 
-use super::{Batch, Change, Commit, Event, EventId, History, Kind, Numbering, Reader, Reset, Selection, Source};
+use super::{Batch, Change, Commit, Epoch, Event, EventId, History, Kind, Numbering, Reader, Reset, Selection, Source};
 use crate::catalog::ServiceQuery;
 use crate::health::{ChecksInState, HealthServiceNodes, StateQuery};
 use crate::kv::{KeyQuery, KvList};
@@ -172,7 +172,10 @@ fn simulate(seed: u64) -> Vec<Reset> {
                 }
             }
             _ => {
-                let batch = reader.read(&selection, &Source { state: &state, history: &published, may: &may, scope });
+                let batch = reader.read(
+                    &selection,
+                    &Source { state: &state, history: &published, may: &may, scope, readable_since: Index(0) },
+                );
                 let batch: Batch = wire::msgpack::from_slice(&wire::msgpack::to_vec(&batch.unwrap()).unwrap()).unwrap();
                 let (is_state, mut events) = (batch.is_state, numbering.events(batch));
                 let is_cut = dice.below(6) == 0;
@@ -237,4 +240,100 @@ fn malformed_ids_are_refused() {
     for text in ["", "x", "-1", "1-", "1.2", "1.s", "1.s2-3", "1-2-3", "99999999999999999999"] {
         assert_eq!(EventId::parse(text), None, "{text}");
     }
+}
+
+/// A server's state and history.
+#[derive(Clone, Default)]
+struct Log(State, History);
+
+impl Log {
+    fn write(&mut self, command: Command) -> &mut Self {
+        let index = Index(self.0.applied().0 + 1);
+        let applied = self.0.apply(index, command);
+        assert!(!matches!(applied.outcome, crate::Outcome::Failed(_)), "{:?}", applied.outcome);
+        self.1.push(Commit { index, changes: self.0.changes(&applied).into() }, 2 << 20);
+        self
+    }
+
+    fn set(&mut self, key: &str) -> &mut Self {
+        self.write(Command::Kvs(serde_json::from_value(json!({"Op": "set", "DirEnt": {"Key": key}})).unwrap()))
+    }
+
+    fn register(&mut self, mut request: Value) -> &mut Self {
+        (request["Node"], request["Address"]) = ("n".into(), "1".into());
+        self.write(Command::Register(serde_json::from_value(request).unwrap()))
+    }
+
+    fn elect(&mut self, epoch: u64) -> &mut Self {
+        self.0.advance(Index(self.0.applied().0 + 1));
+        self.1.note_epoch(self.0.applied(), Epoch(epoch));
+        self
+    }
+
+    /// Follows all keys. Returns the reset, if there is one, and the last ID.
+    fn resume(&self, last: Option<EventId>, readable_since: u64) -> (Option<Reset>, Option<EventId>) {
+        let mut selection = Selection::default();
+        selection.add(Kind::Prefix, b"");
+        let (mut numbering, mut reader) = connect(&selection, last);
+        let (may, readable_since) = (Except("nothing"), Index(readable_since));
+        let batch = reader
+            .read(&selection, &Source { state: &self.0, history: &self.1, may: &may, scope: 9, readable_since })
+            .unwrap();
+        (batch.reset, numbering.events(batch).pop().map(|(id, _)| id))
+    }
+}
+
+#[test]
+fn a_position_counts_only_as_far_as_two_logs_agree() {
+    let mut original = Log::default();
+    let (_, before_copy) = original.elect(1).set("a").resume(None, 0);
+    let mut copy = original.clone();
+    // The copy's writer must not share chunks with the original.
+    copy.1 = History::starting_at(copy.0.applied());
+    copy.1.note_epoch(copy.0.applied(), Epoch(1));
+    let (_, after_copy) = original.set("b").resume(before_copy, 0);
+    let (reset, after_election) = original.elect(2).set("c").resume(after_copy, 0);
+    assert_eq!(reset, None);
+    copy.elect(3).set("x").set("y").set("z");
+    assert_eq!(copy.resume(before_copy, 0).0, None);
+    assert_eq!(copy.resume(after_copy, 0).0, Some(Reset::Scope));
+    assert_eq!(copy.resume(after_election, 0).0, Some(Reset::Scope));
+}
+
+#[test]
+fn changes_from_before_the_permissions_cause_a_reset() {
+    let mut log = Log::default();
+    let (_, last) = log.elect(1).resume(None, 0);
+    log.elect(2).set("a");
+    assert_eq!(log.resume(last, 3).0, None, "no change is that old");
+    assert_eq!(log.resume(last, 4).0, Some(Reset::Scope));
+}
+
+#[test]
+fn the_history_counts_every_field_of_a_record() {
+    let large = |round: usize| round.to_string().repeat(400_000);
+    let requests: [&dyn Fn(usize) -> Value; 3] = [
+        &|round| json!({"Check": {"Node": "n", "CheckID": "c", "Definition": {"Header": {"a": [large(round)]}}}}),
+        &|round| json!({"Service": {"ID": "s", "Service": "s", "TaggedAddresses": {"a": {"Address": large(round)}}}}),
+        &|round| json!({"Service": {"ID": "s", "Service": "s"}, "Locality": {"Region": large(round)}}),
+    ];
+    for request in requests {
+        let mut log = Log::default();
+        for round in 0..10 {
+            log.register(request(round));
+        }
+        assert!(log.1.between(Index(0), log.0.applied()).is_none(), "{:.60}", request(0).to_string());
+    }
+}
+
+#[test]
+fn the_history_counts_the_checks_of_a_node_once() {
+    let mut log = Log::default();
+    for service in 0..200 {
+        log.register(json!({"Service": {"ID": service.to_string(), "Service": "s"}}));
+    }
+    for check in 0..10 {
+        log.register(json!({"Check": {"Node": "n", "CheckID": check.to_string(), "Output": "x".repeat(4000)}}));
+    }
+    assert!(log.1.between(Index(0), log.0.applied()).is_some());
 }

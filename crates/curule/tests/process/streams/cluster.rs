@@ -15,7 +15,7 @@ fn wait_for_servers(agent: &Agent, query: &str) {
     wait_until("the agent reaches a leader", || read().code == 404);
 }
 
-fn server_and_client(config: &str) -> [(Home, Process); 2] {
+pub(super) fn server_and_client(config: &str) -> [(Home, Process); 2] {
     let config = format!("{METRICS}\n{config}");
     let server = server("dc1", "s1", &config, None);
     let client = client("c1", &config, std::slice::from_ref(&server));

@@ -3,6 +3,7 @@
 mod cluster;
 mod command;
 mod one_server;
+mod read_rules;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
