@@ -1,4 +1,4 @@
-//! A server agent inside the benchmark's process, without listeners. It has the KV routes and keeps its data in memory.
+//! A server agent inside the benchmark's process, without listeners. It keeps its data in memory.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -15,31 +15,43 @@ use cluster::rpc::RpcClient;
 use net::connections::Connections;
 use net::rpc::Pool;
 use server::Server;
+use tokio::io::DuplexStream;
+use tokio::sync::watch;
 
 const NODE: &str = "bench";
 const DATACENTER: &str = "dc1";
 /// Longer than any benchmark.
 const HOUR: Duration = Duration::from_secs(3600);
 
-pub(crate) fn start() -> Result<Api> {
+/// ACLs are on if there is a management token.
+pub(crate) fn start(management: Option<&str>) -> Result<Api> {
     let client = RpcClient::new(Pool::new(Default::default()), DATACENTER, HOUR);
-    let cluster =
-        Cluster::local(&cluster::LocalServer::new(Server::start(server_config())?, client, Default::default()));
+    let cluster = Cluster::local(&cluster::LocalServer::new(
+        Server::start(server_config(management))?,
+        client,
+        Default::default(),
+    ));
     let reloadable = Reloadable { node_meta: Default::default(), discard_check_output: false, enable_debug: false };
     let unused = || -> api::Ordered { Box::pin(async { Err("this route does not exist here".to_owned()) }) };
     Ok(Api {
-        settings: api_settings(),
+        settings: api_settings(management.is_some()),
         agent: Agent::start(agent_settings(), reloadable, cluster.clone()),
         cluster,
         telemetry: Telemetry::install(Default::default()),
         logbook: Logbook::new(Default::default(), Box::new(std::io::stderr()))?,
         hooks: Hooks { debug_config: Box::new(Default::default), reload: Box::new(unused), leave: Box::new(unused) },
-        routes: Routes::new(api::kv::http::routes()),
+        routes: Routes::new(api::routes()),
         connections: Connections::new(0),
     })
 }
 
-fn server_config() -> server::Config {
+pub(crate) fn connect(api: &Arc<Api>, stop: &watch::Receiver<bool>) -> DuplexStream {
+    let ((client, server), api, stop) = (tokio::io::duplex(4096), Arc::clone(api), stop.clone());
+    tokio::spawn(async move { api::http::Connection::new(&*api, Box::new(server), None, &stop).serve().await });
+    client
+}
+
+fn server_config(management: Option<&str>) -> server::Config {
     server::Config {
         node_name: NODE.into(),
         node_id: NODE.into(),
@@ -51,11 +63,11 @@ fn server_config() -> server::Config {
         trailing_logs: 0,
         limits: Default::default(),
         raft_multiplier: 1,
-        acls: None,
+        acls: management.map(|_| acl::DefaultPolicy::Allow),
         key_list_policy: false,
         bootstrap: true,
         dialer: Default::default(),
-        tasks: Default::default(),
+        tasks: server::leader::Settings { acls: management.map(acl::Secret::new), ..Default::default() },
     }
 }
 
@@ -87,7 +99,7 @@ fn agent_settings() -> agent::Settings {
     }
 }
 
-fn api_settings() -> api::Settings {
+fn api_settings(acls: bool) -> api::Settings {
     api::Settings {
         datacenter: DATACENTER.into(),
         primary_datacenter: DATACENTER.into(),
@@ -100,7 +112,7 @@ fn api_settings() -> api::Settings {
         version: String::new(),
         started: SystemTime::now(),
         is_dev: false,
-        acls: false,
+        acls,
         down_policy: String::new(),
         default_policy: "allow",
         default_intention: state::intention::DefaultIntention::ALLOW,

@@ -5,6 +5,7 @@
 //! printed as a table.
 
 mod bare;
+mod bodies;
 mod cluster;
 mod datacenters;
 mod disk;
@@ -27,6 +28,7 @@ mod watchers;
 use anyhow::{Result, bail};
 
 /// The agent's allocator, since some benchmarks measure memory in this process.
+#[cfg(not(test))]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -38,6 +40,7 @@ fn main() -> Result<()> {
         Some("bare-http") => runtime.block_on(bare::http(arguments.get(1).map_or("", String::as_str))),
         Some("bare-epoll") => bare::epoll(arguments.get(1).map_or("", String::as_str)),
         Some("bare-udp") => bare::udp(),
+        Some("bodies") => runtime.block_on(bodies::run(&arguments[1..])),
         Some("large-fleet") => runtime.block_on(large_fleet::run()),
         Some("mesh") => runtime.block_on(mesh::run(&arguments[1..])),
         Some(name) if name.starts_with('-') => bail!("figures are chosen by name, there are no flags: {name}"),

@@ -7,8 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use api::Api;
-use tokio::io::{AsyncWriteExt, DuplexStream};
+use tokio::io::AsyncWriteExt;
 use tokio::sync::watch;
 
 use crate::load::{Connection, request};
@@ -20,10 +19,10 @@ const WOKEN: usize = 1000;
 const PARK_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) async fn run() -> Result<Vec<Row>> {
-    let api = Arc::new(embedded::start()?);
+    let api = Arc::new(embedded::start(None)?);
     let registry = api.cluster.server().context("the agent is a server")?.registry();
     let (_running, stop) = watch::channel(false);
-    let mut writer = Connection::over(connect(&api, &stop));
+    let mut writer = Connection::over(embedded::connect(&api, &stop));
     writer.ask(&request("PUT", "/v1/kv/first", b"")).await?;
     let (_, index, _) = writer.ask(&request("GET", "/v1/kv/first", b"")).await?;
 
@@ -31,7 +30,7 @@ pub(crate) async fn run() -> Result<Vec<Row>> {
         (usage::resident_bytes(std::process::id())?, registry.parked(), Instant::now());
     let mut watchers = Vec::with_capacity(WATCHERS);
     for at in 0..WATCHERS {
-        let mut pipe = connect(&api, &stop);
+        let mut pipe = embedded::connect(&api, &stop);
         pipe.write_all(&request("GET", &format!("/v1/kv/watched/{at}?index={index}&wait=600s"), b"")).await?;
         watchers.push(pipe);
     }
@@ -53,10 +52,4 @@ pub(crate) async fn run() -> Result<Vec<Row>> {
         Row::at_most("memory of each of 1,000,000 parked watchers", "kB", each, 3.0),
         Row::at_most("a write wakes one of them, p99", "ms", percentile(&mut delays, 99), 5.0),
     ])
-}
-
-fn connect(api: &Arc<Api>, stop: &watch::Receiver<bool>) -> DuplexStream {
-    let ((client, server), api, stop) = (tokio::io::duplex(4096), Arc::clone(api), stop.clone());
-    tokio::spawn(async move { api::http::Connection::new(&*api, Box::new(server), None, &stop).serve().await });
-    client
 }

@@ -1,0 +1,121 @@
+//! Walks the route table, and counts the memory and the allocations that each body causes.
+
+use std::sync::Arc;
+
+use api::Api;
+use api::http::decode::BODY_MAX;
+use cap::Cap;
+use peak_alloc::PeakAlloc;
+use tokio::sync::watch;
+
+use super::MEMORY_FACTOR;
+use super::samples::{self, MANAGER, Sample};
+use crate::embedded;
+use crate::load::Connection;
+
+/// It counts for the whole process, so this program has only one test.
+#[global_allocator]
+static ALLOCATOR: Cap<PeakAlloc> = Cap::new(PeakAlloc, usize::MAX);
+
+/// The memory that a body of any size may cost in addition.
+const BASE_BYTES: usize = 8 << 20;
+const ERROR_BYTES_MAX: usize = 32 << 10;
+/// Routes whose bodies have no list, map or parsed text, or are those of a route with samples.
+const WITHOUT_SAMPLES: &[&str] = &[];
+
+struct Cost {
+    /// The peak.
+    bytes: usize,
+    allocated: usize,
+    /// The size of the response if it is an error.
+    error_bytes: usize,
+}
+
+struct Subject {
+    api: Arc<Api>,
+    stop: watch::Receiver<bool>,
+}
+
+impl Subject {
+    /// Returns the status and the body.
+    async fn ask(&self, request: &[u8]) -> (u16, String) {
+        let mut connection = Connection::over(embedded::connect(&self.api, &self.stop));
+        // A refusal may come before the whole request is sent.
+        let _ = connection.send(request).await;
+        let (status, ..) = connection.receive().await.expect("every request is answered");
+        (status, connection.body())
+    }
+
+    async fn cost(&self, request: &[u8]) -> Cost {
+        let (bytes, allocated) = (PeakAlloc.current_usage(), ALLOCATOR.total_allocated());
+        PeakAlloc.reset_peak_usage();
+        let (status, body) = self.ask(request).await;
+        Cost {
+            bytes: PeakAlloc.peak_usage().saturating_sub(bytes),
+            allocated: ALLOCATOR.total_allocated() - allocated,
+            error_bytes: if status == 200 { 0 } else { body.len() },
+        }
+    }
+
+    /// The size limit of the route's body; `None` if it does not parse its body.
+    async fn limit(&self, route: &str) -> Option<usize> {
+        let one = self.ask(&samples::request(route, b"{]")).await;
+        // A parser tells two syntax errors apart.
+        if one.0 == 200 || one == self.ask(&samples::request(route, b"{\"a\"]")).await {
+            return None;
+        }
+        for limit in [BODY_MAX, BODY_MAX / 8] {
+            if self.ask(&samples::request(route, &vec![b']'; limit])).await.0 != 413 {
+                return Some(limit);
+            }
+        }
+        Some(BODY_MAX / 64)
+    }
+
+    async fn faults(&self, sample: &Sample, limit: usize, stride: usize) -> Vec<String> {
+        let small = self.cost(&sample.request(limit / 10, stride)).await;
+        let large = self.cost(&sample.request(limit, stride)).await;
+        let memory_max = |size: usize| (BASE_BYTES + MEMORY_FACTOR * size).min(MEMORY_FACTOR * BODY_MAX);
+        let limits = [
+            ("bytes for a tenth of the limit", small.bytes, memory_max(limit / 10)),
+            ("bytes", large.bytes, memory_max(limit)),
+            // Lists grow by doubling, so ten times the items can take twenty times the bytes.
+            ("bytes allocated in total", large.allocated, BASE_BYTES + 20 * small.allocated),
+            ("bytes of error text", small.error_bytes.max(large.error_bytes), ERROR_BYTES_MAX),
+        ];
+        let exceeded = limits.into_iter().filter(|(_, found, limit)| found > limit);
+        let name = format!("{} with `{}` every {stride} bytes", sample.name(), sample.item);
+        exceeded.map(|(what, found, limit)| format!("{name}: {found} {what}, more than {limit}\n")).collect()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_cost_of_a_body_follows_its_size_on_every_route() {
+    let (_running, stop) = watch::channel(false);
+    let subject = Subject { api: Arc::new(embedded::start(Some(MANAGER)).unwrap()), stop };
+    let http = br#"{"Kind": "proxy-defaults", "Name": "global", "Config": {"protocol": "http"}}"#;
+    assert_eq!(subject.ask(&samples::request("/v1/config", http)).await.0, 200);
+    let takes_body = |methods: &[&str]| methods.is_empty() || methods.contains(&"PUT") || methods.contains(&"POST");
+    let mut faults = Vec::new();
+    for route in api::routes().iter().filter(|route| takes_body(route.methods)).map(|route| route.pattern) {
+        let own: Vec<_> = samples::of_fields().filter(|sample| sample.route == route).collect();
+        let limit = subject.limit(route).await;
+        if limit.is_some() && own.is_empty() && !WITHOUT_SAMPLES.contains(&route) {
+            faults.push(format!("{route} parses its body: add samples for its fields\n"));
+        }
+        if limit.is_none() && own.is_empty() {
+            continue;
+        }
+        let limit = limit.unwrap_or(BODY_MAX);
+        let began = std::time::Instant::now();
+        for sample in samples::general(route) {
+            faults.extend(subject.faults(&sample, limit, 0).await);
+        }
+        // The second stride is about the smallest with which a list of structs is accepted.
+        for (sample, stride) in own.iter().flat_map(|sample| [(sample, 0), (sample, 256)]) {
+            faults.extend(subject.faults(sample, limit, stride).await);
+        }
+        eprintln!("TMP {route} {limit} {:?}", began.elapsed());
+    }
+    assert!(faults.is_empty(), "{}", faults.concat());
+}
