@@ -144,7 +144,8 @@ impl<'a> Proposed<'a> {
         for name in chains {
             let chain = self.chain(name)?;
             self.check_exported_chain(name, &chain)?;
-            compiled.insert(name, chain);
+            let is_routed = chain.start().is_none_or(|start| start.resolver.is_none());
+            compiled.insert(name, Summary { protocol: chain.protocol, is_routed });
         }
         ingress.iter().try_for_each(|body| check_ingress(body, &compiled, is_strict))?;
         intentions.iter().try_for_each(|body| check_intentions(body, &compiled))
@@ -245,13 +246,20 @@ impl<'a> Entries<'a> for Recording<'a, '_> {
     }
 }
 
-fn check_ingress(body: &Body, chains: &BTreeMap<&str, Chain>, is_strict: bool) -> Result<(), String> {
+/// What the checks need of a chain. A whole chain takes kilobytes, and a gateway can have thousands.
+struct Summary {
+    protocol: String,
+    /// It starts with a router or a splitter.
+    is_routed: bool,
+}
+
+fn check_ingress(body: &Body, chains: &BTreeMap<&str, Summary>, is_strict: bool) -> Result<(), String> {
     let Body::IngressGateway(gateway) = body else { return Ok(()) };
     for listener in gateway.listeners.iter().flatten() {
         for service in listener.services.iter().flatten() {
             let Some(chain) = chains.get(service.name.as_str()) else { continue };
             // A TCP listener may front a service with a higher-level protocol if nothing routes by request.
-            let is_plain = listener.protocol == "tcp" && chain.start().is_some_and(|start| start.resolver.is_some());
+            let is_plain = listener.protocol == "tcp" && !chain.is_routed;
             if chain.protocol != listener.protocol && (is_strict || !is_plain) {
                 return Err(format!(
                     "service {} has protocol {}, which does not match defined listener protocol {}",
@@ -265,7 +273,7 @@ fn check_ingress(body: &Body, chains: &BTreeMap<&str, Chain>, is_strict: bool) -
     Ok(())
 }
 
-fn check_intentions(body: &Body, chains: &BTreeMap<&str, Chain>) -> Result<(), String> {
+fn check_intentions(body: &Body, chains: &BTreeMap<&str, Summary>) -> Result<(), String> {
     let Body::ServiceIntentions(intentions) = body else { return Ok(()) };
     if intentions.name == "*" || !intentions.has_permissions() {
         return Ok(());
