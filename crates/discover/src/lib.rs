@@ -12,7 +12,6 @@ mod azure;
 mod digitalocean;
 mod gce;
 mod k8s;
-mod kubeconfig;
 mod request;
 mod srv;
 

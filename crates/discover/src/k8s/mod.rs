@@ -1,11 +1,13 @@
 //! Kubernetes: pods with a label.
 
+mod kubeconfig;
+
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
+use self::kubeconfig::Access;
 use crate::arguments::Arguments;
-use crate::kubeconfig::{self, Access};
 use crate::request::{PAGES_MAX, ProviderClient, encoded};
 
 /// The pod annotation that selects the port to join, by name or number.
