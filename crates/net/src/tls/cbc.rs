@@ -1,16 +1,16 @@
-//! Cipher suites that rustls lacks and some old servers need: AES in CBC mode with an HMAC, over TLS 1.2 with ECDHE
-//! (RFC 5246, sections 6.2.3.2 and F.1). Go offers them as well.
+//! Cipher suites that rustls lacks and some old servers need: AES in CBC mode with HMAC-SHA1, over TLS 1.2 with ECDHE
+//! (RFC 5246, section 6.2.3.2). These are the four that Go offers. AES and the HMAC are those of aws-lc.
 //!
-//! Invariants: they are offered only if the settings ask for it, and as the last choice; a record with wrong padding
-//! fails like one with a wrong HMAC and takes about as long, so that the timing reveals nothing about the plaintext.
-//! Not here: key exchange with RSA, which rustls cannot do.
+//! Invariants: they are offered only if the settings ask for it, and as the last choice. A record with wrong padding
+//! fails like one with a wrong HMAC, and records of one size cost the same number of hashed blocks.
+//! Not here: constant time. Which bytes are read depends on the padding, so only health checks use these suites. Key
+//! exchange with RSA, which rustls cannot do.
 
 use std::sync::LazyLock;
 
-use ::cbc::cipher::block_padding::NoPadding;
-use ::cbc::cipher::{BlockDecryptMut, BlockEncryptMut, KeyIvInit};
-use aes::{Aes128, Aes256};
-use aws_lc_rs::{hmac, rand};
+use aws_lc_rs::cipher::{self, DecryptingKey, DecryptionContext, EncryptingKey, UnboundCipherKey};
+use aws_lc_rs::error::Unspecified;
+use aws_lc_rs::hmac;
 use rustls::crypto::aws_lc_rs::cipher_suite::{
     TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
 };
@@ -22,6 +22,13 @@ use rustls::crypto::cipher::{
 use rustls::{CipherSuite, ConnectionTrafficSecrets, Error, SupportedCipherSuite, Tls12CipherSuite};
 
 const BLOCK_BYTES: usize = 16;
+const MAC_BYTES: usize = 20;
+/// The sequence number, type, version and length, which are hashed before the text.
+const HEADER_BYTES: usize = 13;
+const HASH_BLOCK_BYTES: usize = 64;
+/// SHA-1 ends its input with at least one byte of padding and eight of length.
+const HASH_END_BYTES: usize = 9;
+const PADDING_BYTES_MAX: usize = 256;
 /// The maximum plaintext size of a record.
 const TEXT_BYTES_MAX: usize = 1 << 14;
 
@@ -30,8 +37,6 @@ static SUITES: LazyLock<Vec<Tls12CipherSuite>> = LazyLock::new(|| {
     let rsa = &TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256;
     let ecdsa = &TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256;
     let suites = [
-        (CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA256, ecdsa, &AES_128_SHA256),
-        (CipherSuite::TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA256, rsa, &AES_128_SHA256),
         (CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_256_CBC_SHA, ecdsa, &AES_256_SHA1),
         (CipherSuite::TLS_ECDHE_RSA_WITH_AES_256_CBC_SHA, rsa, &AES_256_SHA1),
         (CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA, ecdsa, &AES_128_SHA1),
@@ -51,9 +56,8 @@ static SUITES: LazyLock<Vec<Tls12CipherSuite>> = LazyLock::new(|| {
     built.collect()
 });
 
-static AES_128_SHA1: Records = Records { key_bytes: 16, mac_bytes: 20 };
-static AES_256_SHA1: Records = Records { key_bytes: 32, mac_bytes: 20 };
-static AES_128_SHA256: Records = Records { key_bytes: 16, mac_bytes: 32 };
+static AES_128_SHA1: Records = Records { key_bytes: 16 };
+static AES_256_SHA1: Records = Records { key_bytes: 32 };
 
 pub(super) fn suites() -> impl Iterator<Item = SupportedCipherSuite> {
     SUITES.iter().map(SupportedCipherSuite::Tls12)
@@ -62,21 +66,19 @@ pub(super) fn suites() -> impl Iterator<Item = SupportedCipherSuite> {
 /// How records are protected.
 struct Records {
     key_bytes: usize,
-    mac_bytes: usize,
 }
 
 /// The keys of one direction.
 struct Keys {
+    aes: &'static cipher::Algorithm,
     cipher: Vec<u8>,
     mac: hmac::Key,
-    mac_bytes: usize,
 }
 
 impl Records {
     fn keys(&self, mac_key: &[u8], cipher_key: &[u8]) -> Keys {
-        let algorithm = if self.mac_bytes == 20 { hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY } else { hmac::HMAC_SHA256 };
-        let mac = hmac::Key::new(algorithm, mac_key);
-        Keys { cipher: cipher_key.to_vec(), mac, mac_bytes: self.mac_bytes }
+        let aes = if self.key_bytes == cipher::AES_128_KEY_LEN { &cipher::AES_128 } else { &cipher::AES_256 };
+        Keys { aes, cipher: cipher_key.to_vec(), mac: hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, mac_key) }
     }
 }
 
@@ -92,7 +94,7 @@ impl Tls12AeadAlgorithm for Records {
     }
 
     fn key_block_shape(&self) -> KeyBlockShape {
-        KeyBlockShape { enc_key_len: self.mac_bytes, fixed_iv_len: self.key_bytes, explicit_nonce_len: 0 }
+        KeyBlockShape { enc_key_len: MAC_BYTES, fixed_iv_len: self.key_bytes, explicit_nonce_len: 0 }
     }
 
     fn extract_keys(
@@ -109,10 +111,8 @@ impl MessageEncrypter for Keys {
     fn encrypt(&mut self, message: OutboundPlainMessage<'_>, sequence: u64) -> Result<OutboundOpaqueMessage, Error> {
         let text_bytes = message.payload.len();
         let record_bytes = self.encrypted_payload_len(text_bytes);
-        let mut iv = [0; BLOCK_BYTES];
-        rand::fill(&mut iv).map_err(|_| Error::EncryptError)?;
         let mut payload = PrefixedPayload::with_capacity(record_bytes);
-        payload.extend_from_slice(&iv);
+        payload.extend_from_slice(&[0; BLOCK_BYTES]);
         payload.extend_from_chunks(&message.payload);
         let header = make_tls12_aad(sequence, message.typ, message.version, text_bytes);
         let tag = self.tag(&header, &payload.as_ref()[BLOCK_BYTES..]);
@@ -121,12 +121,13 @@ impl MessageEncrypter for Keys {
         let padding = record_bytes - payload.as_ref().len();
         let last = u8::try_from(padding - 1).map_err(|_| Error::EncryptError)?;
         payload.extend_from_slice(&vec![last; padding]);
-        self.cipher_blocks(&iv, &mut payload.as_mut()[BLOCK_BYTES..], true).ok_or(Error::EncryptError)?;
+        let (iv, blocks) = payload.as_mut().split_at_mut(BLOCK_BYTES);
+        self.encrypt_blocks(iv, blocks).map_err(|_| Error::EncryptError)?;
         Ok(OutboundOpaqueMessage::new(message.typ, message.version, payload))
     }
 
     fn encrypted_payload_len(&self, text_bytes: usize) -> usize {
-        BLOCK_BYTES + (text_bytes + self.mac_bytes + 1).next_multiple_of(BLOCK_BYTES)
+        BLOCK_BYTES + (text_bytes + MAC_BYTES + 1).next_multiple_of(BLOCK_BYTES)
     }
 }
 
@@ -138,18 +139,17 @@ impl MessageDecrypter for Keys {
     ) -> Result<InboundPlainMessage<'a>, Error> {
         let (kind, version) = (message.typ, message.version);
         let (iv, sealed) = message.payload.split_at_mut_checked(BLOCK_BYTES).ok_or(Error::DecryptError)?;
-        if sealed.len() <= self.mac_bytes || !sealed.len().is_multiple_of(BLOCK_BYTES) {
+        if sealed.len() <= MAC_BYTES || !sealed.len().is_multiple_of(BLOCK_BYTES) {
             return Err(Error::DecryptError);
         }
-        self.cipher_blocks(iv, sealed, false).ok_or(Error::DecryptError)?;
-        let (padding, is_padded) = padding(sealed, self.mac_bytes);
-        let text_bytes = sealed.len() - self.mac_bytes - padding;
+        self.decrypt_blocks(iv, sealed).map_err(|_| Error::DecryptError)?;
+        let (padding, is_padded) = padding(sealed, MAC_BYTES);
+        let text_bytes = sealed.len() - MAC_BYTES - padding;
         let (text, rest) = sealed.split_at(text_bytes);
         let header = make_tls12_aad(sequence, kind, version, text_bytes);
         let tag = self.tag(&header, text);
-        // Hash the padding as well, so that the time does not depend on its length.
-        std::hint::black_box(self.tag(&[], &rest[self.mac_bytes..]));
-        let is_authentic = aws_lc_rs::constant_time::verify_slices_are_equal(tag.as_ref(), &rest[..self.mac_bytes]);
+        std::hint::black_box(self.tag(&[], &[0; PADDING_BYTES_MAX][..filler_bytes(text_bytes, padding)]));
+        let is_authentic = aws_lc_rs::constant_time::verify_slices_are_equal(tag.as_ref(), &rest[..MAC_BYTES]);
         if !(is_padded & is_authentic.is_ok()) {
             return Err(Error::DecryptError);
         }
@@ -168,29 +168,24 @@ impl Keys {
         context.sign()
     }
 
-    /// Encrypts or decrypts whole blocks in place; `None` if a length does not fit.
-    fn cipher_blocks(&self, iv: &[u8], blocks: &mut [u8], encrypts: bool) -> Option<()> {
-        let length = blocks.len();
-        match (self.cipher.len(), encrypts) {
-            (16, true) => {
-                let cipher = ::cbc::Encryptor::<Aes128>::new_from_slices(&self.cipher, iv).ok()?;
-                cipher.encrypt_padded_mut::<NoPadding>(blocks, length).ok()?;
-            }
-            (16, false) => {
-                let cipher = ::cbc::Decryptor::<Aes128>::new_from_slices(&self.cipher, iv).ok()?;
-                cipher.decrypt_padded_mut::<NoPadding>(blocks).ok()?;
-            }
-            (_, true) => {
-                let cipher = ::cbc::Encryptor::<Aes256>::new_from_slices(&self.cipher, iv).ok()?;
-                cipher.encrypt_padded_mut::<NoPadding>(blocks, length).ok()?;
-            }
-            (_, false) => {
-                let cipher = ::cbc::Decryptor::<Aes256>::new_from_slices(&self.cipher, iv).ok()?;
-                cipher.decrypt_padded_mut::<NoPadding>(blocks).ok()?;
-            }
-        }
-        Some(())
+    /// Encrypts whole blocks in place, and stores their random initialization vector in `iv`.
+    fn encrypt_blocks(&self, iv: &mut [u8], blocks: &mut [u8]) -> Result<(), Unspecified> {
+        let context = EncryptingKey::cbc(UnboundCipherKey::new(self.aes, &self.cipher)?)?.encrypt(blocks)?;
+        iv.copy_from_slice((&context).try_into()?);
+        Ok(())
     }
+
+    fn decrypt_blocks(&self, iv: &[u8], blocks: &mut [u8]) -> Result<(), Unspecified> {
+        let context = DecryptionContext::Iv128(iv.try_into()?);
+        DecryptingKey::cbc(UnboundCipherKey::new(self.aes, &self.cipher)?)?.decrypt(blocks, context).map(drop)
+    }
+}
+
+/// How much to hash in vain: the blocks that this padding has saved the HMAC, compared with the shortest padding.
+/// Otherwise the time would show the padding's length ("Lucky Thirteen").
+fn filler_bytes(text_bytes: usize, padding: usize) -> usize {
+    let blocks = |text_bytes: usize| (HEADER_BYTES + text_bytes + HASH_END_BYTES).div_ceil(HASH_BLOCK_BYTES);
+    (blocks(text_bytes + padding - 1) - blocks(text_bytes)) * HASH_BLOCK_BYTES
 }
 
 /// The padding's length and validity. Invalid padding counts as one byte. Reads the same bytes either way.
@@ -198,7 +193,7 @@ fn padding(opened: &[u8], mac_bytes: usize) -> (usize, bool) {
     let last = opened.last().copied().unwrap_or(0);
     let length = usize::from(last) + 1;
     let mut is_right = length + mac_bytes <= opened.len();
-    for (distance, byte) in opened.iter().rev().take(256).enumerate() {
+    for (distance, byte) in opened.iter().rev().take(PADDING_BYTES_MAX).enumerate() {
         is_right &= (distance >= length) | (*byte == last);
     }
     (if is_right { length } else { 1 }, is_right)
@@ -206,7 +201,7 @@ fn padding(opened: &[u8], mac_bytes: usize) -> (usize, bool) {
 
 #[cfg(test)]
 mod tests {
-    use super::{AES_128_SHA1, padding};
+    use super::{AES_128_SHA1, filler_bytes, padding, suites};
     use rustls::crypto::cipher::{InboundOpaqueMessage, MessageDecrypter};
     use rustls::{ContentType, ProtocolVersion};
 
@@ -232,6 +227,23 @@ mod tests {
         for changed in 0..RECORD.len() / 2 {
             assert_eq!(opened(Some(changed)), None, "byte {changed}");
         }
+    }
+
+    #[test]
+    fn the_padding_does_not_change_how_many_blocks_are_hashed() {
+        // RFC 3174, section 4: a message of up to 55 bytes fits into one block.
+        let blocks = |bytes: usize| bytes / 64 + if bytes % 64 <= 55 { 1 } else { 2 };
+        for both in 1..=400 {
+            let cost = |padding| blocks(13 + both - padding) + blocks(filler_bytes(both - padding, padding));
+            assert!((1..=both.min(256)).all(|padding| cost(padding) == cost(1)), "{both} bytes of text and padding");
+        }
+    }
+
+    #[test]
+    fn only_the_suites_of_go_are_offered() {
+        let mut offered: Vec<u16> = suites().map(|suite| suite.suite().into()).collect();
+        offered.sort_unstable();
+        assert_eq!(offered, [0xc009, 0xc00a, 0xc013, 0xc014]);
     }
 
     #[test]
