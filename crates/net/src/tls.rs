@@ -14,6 +14,7 @@ mod p521;
 pub mod rpc;
 pub mod server;
 mod verifier;
+mod version_1;
 
 use std::fs;
 use std::io;

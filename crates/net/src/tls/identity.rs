@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::sign::{CertifiedKey, SigningKey, SingleCertAndKey};
 use x509_parser::parse_x509_certificate;
 use x509_parser::public_key::PublicKey;
 
@@ -16,6 +16,8 @@ use super::{SettingsError, authorities, certificates, open_error, read_bounded};
 
 /// The smallest RSA key that the TLS library can sign with.
 const RSA_BITS_MIN: usize = 2048;
+const NO_CERTIFICATE: &str = "tls: failed to find any PEM data in certificate input";
+const OTHER_KEY: &str = "tls: private key does not match public key";
 
 /// Refuses authorities that cannot be read, even if they are not used to verify a peer.
 pub fn check_authorities(ca_file: Option<&Path>, ca_path: Option<&Path>) -> Result<(), SettingsError> {
@@ -41,9 +43,16 @@ impl std::fmt::Debug for PemIdentity {
 
 impl PemIdentity {
     pub(super) fn parse(&self) -> Result<Arc<SingleCertAndKey>, SettingsError> {
-        let key = private_key(self.key.as_bytes()).map_err(|reason| SettingsError::Identity(reason.to_owned()))?;
+        let fault = |reason: &str| SettingsError::Identity(reason.to_owned());
         let chain = certificates(self.certificate.as_bytes());
-        Ok(Arc::new(CertifiedKey::from_der(chain, key, &aws_lc_rs::default_provider())?.into()))
+        let own = chain.first().ok_or_else(|| fault(NO_CERTIFICATE))?;
+        let private = private_key(self.key.as_bytes()).map_err(fault)?;
+        let signing = aws_lc_rs::default_provider().key_provider.load_private_key(private);
+        let signing = signing.map_err(|error| fault(&unusable(own, &error)))?;
+        if has_other_key(own, &*signing) {
+            return Err(fault(OTHER_KEY));
+        }
+        Ok(Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, signing))))
     }
 }
 
@@ -53,18 +62,21 @@ pub(super) fn read_identity(cert: &Path, key: &Path) -> Result<Arc<SingleCertAnd
     let fault = |reason: String, path: &Path| SettingsError::Identity(format!("{reason}: {}", path.display()));
     let chain = certificates(&open(cert)?);
     let Some(own) = chain.first() else {
-        return Err(fault("tls: failed to find any PEM data in certificate input".to_owned(), cert));
+        return Err(fault(NO_CERTIFICATE.to_owned(), cert));
     };
     let private = private_key(&open(key)?).map_err(|reason| fault(reason.to_owned(), key))?;
     let signing = aws_lc_rs::default_provider().key_provider.load_private_key(private);
     let signing = signing.map_err(|error| fault(unusable(own, &error), key))?;
-    if let (Ok((_, parsed)), Some(public)) = (parse_x509_certificate(own), signing.public_key())
-        && parsed.public_key().raw != public.as_ref()
-    {
-        let reason = format!("tls: private key does not match public key of {}", cert.display());
-        return Err(fault(reason, key));
+    if has_other_key(own, &*signing) {
+        return Err(fault(format!("{OTHER_KEY} of {}", cert.display()), key));
     }
     Ok(Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, signing))))
+}
+
+/// rustls has such a check, but it refuses certificates of version 1.
+fn has_other_key(own: &CertificateDer<'_>, signing: &dyn SigningKey) -> bool {
+    let keys = parse_x509_certificate(own).ok().zip(signing.public_key());
+    keys.is_some_and(|((_, parsed), public)| parsed.public_key().raw != public.as_ref())
 }
 
 pub(super) fn private_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, &'static str> {

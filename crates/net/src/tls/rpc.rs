@@ -15,6 +15,7 @@ use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_na
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, RootCertStore, ServerConnection, SignatureScheme};
+use rustls_webpki::KeyUsage;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
@@ -24,6 +25,7 @@ use super::any_certificate::AnyCertificate;
 use super::enrolled::{Part, is_client_agent};
 use super::error::x509_text;
 use super::verifier::{GoVerifier, is_root, may_be_root};
+use super::version_1::Version1;
 use super::{SettingsError, TlsError, authorities, certificates, provider, read_identity, server, versions};
 
 /// TLS settings for RPC.
@@ -311,10 +313,14 @@ impl ServerCertVerifier for AnyName {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let certificate = ParsedCertificate::try_from(end_entity)?;
-        let algorithms = self.by_name.algorithms.all;
-        let verdict =
-            verify_server_cert_signed_by_trust_anchor(&certificate, &self.authorities, intermediates, now, algorithms);
+        let (roots, algorithms) = (&self.authorities, self.by_name.algorithms.all);
+        let verdict = match Version1::parse(end_entity) {
+            Some(old) => old.verify(KeyUsage::server_auth(), roots, intermediates, now, algorithms),
+            None => {
+                let certificate = ParsedCertificate::try_from(end_entity)?;
+                verify_server_cert_signed_by_trust_anchor(&certificate, roots, intermediates, now, algorithms)
+            }
+        };
         if may_be_root(&verdict) {
             // As with name verification, a directly trusted certificate needs no issuer.
             let is_trusted = is_root(&self.by_name.roots, end_entity, |purposes| purposes.server_auth);

@@ -15,11 +15,13 @@ use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, RootCertStore, SignatureScheme,
 };
+use rustls_webpki::KeyUsage;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::ExtendedKeyUsage;
 use x509_parser::time::ASN1Time;
 
 use super::SettingsError;
+use super::version_1::{Version1, readable};
 use crate::dial::is_domain_name;
 
 /// Verifies servers.
@@ -83,7 +85,7 @@ impl ServerCertVerifier for GoVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        rustls::crypto::verify_tls12_signature(message, cert, dss, &self.algorithms)
+        rustls::crypto::verify_tls12_signature(message, &readable(cert), dss, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -92,7 +94,7 @@ impl ServerCertVerifier for GoVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        rustls::crypto::verify_tls13_signature(message, cert, dss, &self.algorithms)
+        rustls::crypto::verify_tls13_signature(message, &readable(cert), dss, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -105,6 +107,8 @@ impl ServerCertVerifier for GoVerifier {
 pub(super) struct GoClientVerifier {
     webpki: Arc<dyn ClientCertVerifier>,
     roots: Vec<CertificateDer<'static>>,
+    store: Arc<RootCertStore>,
+    algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl GoClientVerifier {
@@ -114,10 +118,11 @@ impl GoClientVerifier {
     ) -> Result<GoClientVerifier, SettingsError> {
         let mut store = RootCertStore::empty();
         store.add_parsable_certificates(roots.iter().cloned());
-        let webpki = WebPkiClientVerifier::builder_with_provider(Arc::new(store), provider)
+        let (store, algorithms) = (Arc::new(store), provider.signature_verification_algorithms);
+        let webpki = WebPkiClientVerifier::builder_with_provider(Arc::clone(&store), provider)
             .build()
             .map_err(|error| SettingsError::Identity(error.to_string()))?;
-        Ok(GoClientVerifier { webpki, roots })
+        Ok(GoClientVerifier { webpki, roots, store, algorithms })
     }
 }
 
@@ -132,7 +137,12 @@ impl ClientCertVerifier for GoClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verdict = self.webpki.verify_client_cert(end_entity, intermediates, now);
+        let verdict = match Version1::parse(end_entity) {
+            Some(old) => old
+                .verify(KeyUsage::client_auth(), &self.store, intermediates, now, self.algorithms.all)
+                .map(|()| ClientCertVerified::assertion()),
+            None => self.webpki.verify_client_cert(end_entity, intermediates, now),
+        };
         if !may_be_root(&verdict) {
             return verdict;
         }
@@ -148,7 +158,7 @@ impl ClientCertVerifier for GoClientVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.webpki.verify_tls12_signature(message, cert, dss)
+        self.webpki.verify_tls12_signature(message, &readable(cert), dss)
     }
 
     fn verify_tls13_signature(
@@ -157,7 +167,7 @@ impl ClientCertVerifier for GoClientVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.webpki.verify_tls13_signature(message, cert, dss)
+        self.webpki.verify_tls13_signature(message, &readable(cert), dss)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
