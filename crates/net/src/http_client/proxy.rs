@@ -1,6 +1,6 @@
 //! Proxies from the environment (`HTTP_PROXY`, `HTTPS_PROXY`, `NO_PROXY`), chosen by the rules of Go's `httpproxy`.
 //!
-//! Invariants: requests to localhost never use a proxy; a proxy's password never appears in messages.
+//! Invariants: localhost never gets a proxy from the environment; a proxy's password never appears in messages.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -34,6 +34,8 @@ struct Rules {
     /// In a CGI program `HTTP_PROXY` comes from a header of the request.
     is_cgi: bool,
     direct: Vec<Direct>,
+    /// A setting names the proxy, so it is also used for localhost.
+    is_fixed: bool,
 }
 
 /// An entry of `NO_PROXY`.
@@ -76,9 +78,17 @@ impl Proxies {
             https: Proxy::parse(&either("HTTPS_PROXY")),
             is_cgi: variable("REQUEST_METHOD").is_some_and(|value| !value.is_empty()),
             direct: either("NO_PROXY").split(',').filter_map(Direct::parse).collect(),
+            is_fixed: false,
         };
         let asks_proxies = rules.http.is_some() || rules.https.is_some();
         Proxies { rules: asks_proxies.then(|| Arc::new(rules)) }
+    }
+
+    /// One proxy for all requests. `None` if the text is not an address.
+    pub fn fixed(address: &str) -> Option<Proxies> {
+        let proxy = Some(Proxy::parse(address)?);
+        let rules = Rules { http: proxy.clone(), https: proxy, is_fixed: true, ..Rules::default() };
+        Some(Proxies { rules: Some(Arc::new(rules)) })
     }
 
     /// The proxy to use for a URL, if any.
@@ -103,7 +113,7 @@ impl Rules {
     fn applies_to(&self, host: &str, port: &str) -> bool {
         let address = host.parse::<IpAddr>().ok().map(|address| address.to_canonical());
         if host == "localhost" || address.is_some_and(|address| address.is_loopback()) {
-            return false;
+            return self.is_fixed;
         }
         let host = ascii(&host.trim().to_lowercase());
         !self.direct.iter().any(|direct| direct.matches(&host, address, port))

@@ -19,6 +19,9 @@ pub enum Redirects {
     Off,
     /// At most this many requests in all; Go's default is 10.
     UpTo(usize),
+    /// The rule of Vault's client: after the first 301, 302 or 307, the same request is sent again with its body and
+    /// all its headers, but not from HTTPS to HTTP.
+    RepeatOnce,
 }
 
 impl Redirects {
@@ -56,8 +59,10 @@ impl Trail {
     /// The response, if it is the last one; else `request` is what to send next.
     pub(super) fn step(&mut self, request: &mut Request, response: Response) -> Result<Option<Response>, HttpError> {
         self.sent += 1;
-        let Redirects::UpTo(limit) = self.redirects else {
-            return Ok(Some(response));
+        let limit = match self.redirects {
+            Redirects::UpTo(limit) => Some(limit),
+            Redirects::RepeatOnce if self.sent == 1 && matches!(response.status.as_u16(), 301 | 302 | 307) => None,
+            Redirects::RepeatOnce | Redirects::Off => return Ok(Some(response)),
         };
         let Some(location) = target(&response) else {
             return Ok(Some(response));
@@ -67,10 +72,14 @@ impl Trail {
             Ok(next) => next,
             Err(text) => return fail(request.url.to_string(), Cause::Request(text)),
         };
-        if self.sent >= limit {
-            return fail(location, Cause::TooManyRedirects(limit));
+        match limit {
+            Some(limit) if self.sent >= limit => return fail(location, Cause::TooManyRedirects(limit)),
+            Some(_) => lead(request, next, response.status, location.contains("://")),
+            None if is_downgrade(&request.url, &next) => {
+                return fail(location, Cause::Request("redirect would cause protocol downgrade".to_owned()));
+            }
+            None => request.url = next,
         }
-        lead(request, next, response.status, location.contains("://"));
         Ok(None)
     }
 }
@@ -132,8 +141,11 @@ fn redirect_drops_body(status: StatusCode) -> bool {
 
 /// The `Referer` header. It is left out when a redirect leads from HTTPS to HTTP.
 fn referer(from: &Request, to: &Url) -> Option<String> {
-    let leaves = from.url.scheme == Scheme::Https && to.scheme != Scheme::Https;
-    (!leaves).then(|| from.url.referer())
+    (!is_downgrade(&from.url, to)).then(|| from.url.referer())
+}
+
+fn is_downgrade(from: &Url, to: &Url) -> bool {
+    from.scheme == Scheme::Https && to.scheme != Scheme::Https
 }
 
 fn is_subdomain(sub: &str, parent: &str) -> bool {

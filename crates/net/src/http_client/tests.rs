@@ -188,6 +188,30 @@ async fn redirects_change_methods_and_keep_secrets() {
 }
 
 #[tokio::test]
+async fn one_redirect_may_repeat_the_request_but_not_without_tls() {
+    let redirect = |status: u16, port: u16| -> &'static str {
+        format!("HTTP/1.1 {status} S\r\nLocation: http://127.0.0.1:{port}/b\r\nContent-Length: 0\r\n\r\n").leak()
+    };
+    let tls = Some(Settings { skip_verify: true, ..Settings::default() }.when_needed());
+    let client = Client { tls, redirects: Redirects::RepeatOnce, ..client() };
+    let put = async |scheme: &str, port: u16| {
+        let mut request = Request::parse("PUT", &format!("{scheme}://127.0.0.1:{port}/a")).unwrap();
+        request.header("X-Token", "t").unwrap();
+        request.body = Bytes::from_static(b"hello");
+        outcome(&client, request).await
+    };
+    let echo = server("HTTP/1.1 200 OK\r\n\r\n{echo}").await;
+    for status in [301, 302, 307] {
+        let first = server(redirect(status, echo)).await;
+        let got = put("http", first).await;
+        assert!(got.starts_with("200 OK|PUT /b ") && got.contains("X-Token: t") && got.ends_with("hello"), "{got}");
+        assert_eq!(put("http", server(redirect(307, first)).await).await, format!("{status} S|"));
+    }
+    let (port, _) = tls_server_with(&["localhost"], false, redirect(307, echo)).await;
+    assert!(put("https", port).await.ends_with("redirect would cause protocol downgrade"));
+}
+
+#[tokio::test]
 async fn headers_and_host_are_sent_as_given() {
     let port = server("HTTP/1.1 200 OK\r\n\r\n{echo}").await;
     let mut request = Request::parse("PUT", &format!("http://u:pw@127.0.0.1:{port}/x")).unwrap();
@@ -241,6 +265,10 @@ async fn unix_sockets_carry_requests() {
 
 /// A TLS server for `names` that answers every request with `hi`; its port and its certificate as PEM.
 async fn tls_server(names: &[&str], is_authority: bool) -> (u16, String) {
+    tls_server_with(names, is_authority, "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nhi").await
+}
+
+async fn tls_server_with(names: &[&str], is_authority: bool, answer: &'static str) -> (u16, String) {
     let (der, pem, key) = if is_authority {
         let key = rcgen::KeyPair::generate().unwrap();
         let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
@@ -273,7 +301,7 @@ async fn tls_server(names: &[&str], is_authority: bool) -> (u16, String) {
                 };
                 let mut read = vec![0; 4096];
                 let _ = stream.read(&mut read).await;
-                let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nhi").await;
+                let _ = stream.write_all(answer.as_bytes()).await;
             });
         }
     });
