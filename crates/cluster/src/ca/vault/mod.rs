@@ -2,6 +2,7 @@
 //!
 //! Invariants: mounts and issuers are created if they are missing, and never removed.
 
+mod client;
 mod login;
 mod session;
 

@@ -1,24 +1,22 @@
 //! Requests to Vault, and the token that they carry.
 //!
-//! Invariants: responses are limited in size and time. Redirects are not followed, so the token goes only to the
-//! configured address. Errors quote nothing of a response but Vault's own error messages.
+//! Invariants: responses are limited in size and time. The token goes only to the configured address, and to the one
+//! that it redirects to. Errors quote nothing of a response but Vault's own error messages.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use acl::Secret;
 use ca::{Error, settings};
 use http::StatusCode;
-use net::http_client::{Client, HttpError, Proxies, Redirects, Request};
+use net::http_client::{Client, HttpError, Request, Url};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
+use super::client::{self, process_variable};
 use super::login::Login;
 use crate::ca::CaSettings;
 
-/// Vault may have to generate an RSA key.
-const RESPONSE_WAIT: Duration = Duration::from_secs(20);
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// The pause after a failed renewal of the token.
 const RENEWAL_RETRY: Duration = Duration::from_secs(5);
@@ -61,24 +59,11 @@ struct Response {
 
 impl Session {
     pub(super) fn new(settings: &settings::Vault, local: &CaSettings) -> Result<Self, Error> {
-        if !["http://", "https://"].iter().any(|scheme| settings.address.starts_with(scheme)) {
-            return Err(Error::new("the Address of Vault must begin with http:// or https://"));
-        }
-        let given = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
-        let tls = net::tls::Settings {
-            ca_file: given(&settings.ca_file).map(PathBuf::from),
-            ca_path: given(&settings.ca_path).map(PathBuf::from),
-            cert_file: given(&settings.cert_file).map(PathBuf::from),
-            key_file: given(&settings.key_file).map(PathBuf::from),
-            server_name: given(&settings.tls_server_name),
-            skip_verify: settings.tls_skip_verify,
-            ..net::tls::Settings::default()
-        };
-        let (tls, proxies) = (Some(tls.when_needed()), Proxies::of_environment());
+        client::check_address(&settings.address, local)?;
         Ok(Session {
-            client: Client { tls, redirects: Redirects::Off, timeout: Some(RESPONSE_WAIT), proxies },
+            client: client::client(settings, &process_variable)?,
             address: settings.address.trim_end_matches('/').to_owned(),
-            namespace: settings.namespace.clone(),
+            namespace: client::namespace(settings, &process_variable),
             login: settings.auth_method.as_ref().map(|method| Login::new(method, local)).transpose()?,
             token: Mutex::new(settings.token.clone()),
         })
@@ -164,7 +149,12 @@ impl Session {
     async fn send(&self, method: &str, mount: &Mount, path: &str, body: Option<&Value>) -> Result<Response, Error> {
         let failed = |error: HttpError| Error::new(format!("request to Vault failed: {error}"));
         let path = format!("/v1/{}/{path}", mount.path);
-        let mut request = Request::parse(method, &format!("{}{path}", self.address)).map_err(failed)?;
+        let socket = self.address.strip_prefix(client::SOCKET);
+        let base = if socket.is_some() { "http://localhost" } else { &self.address };
+        let mut request = Request::parse(method, &format!("{base}{path}")).map_err(failed)?;
+        if let Some(socket) = socket {
+            request.url = Url::over_unix(socket, &path);
+        }
         let token = self.token.lock().clone();
         let headers =
             [("X-Vault-Request", "true"), ("X-Vault-Token", token.expose()), ("X-Vault-Namespace", &mount.namespace)];

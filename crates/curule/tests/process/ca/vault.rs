@@ -50,6 +50,35 @@ fn a_server_waits_for_vault_and_logs_in_again() {
 }
 
 #[test]
+fn a_standby_redirects_and_the_environment_names_the_namespace() {
+    let [(address, standby), (active_address, active)] = ["token"; 2].map(vault_stand_in::start);
+    standby.lock().active = Some(active_address);
+    let home = Home::dev().under(&["env", "VAULT_NAMESPACE=admin"]);
+    let agent = home.start();
+    let config = json!({"Address": address, "Token": "token", "RootPKIPath": "a", "IntermediatePKIPath": "b"});
+    configure(&agent, "vault", config).status(200);
+    assert!(trusts(&active_root(&agent), &get(&agent, WEB)));
+    assert_eq!(active.lock().namespace, "admin");
+}
+
+#[test]
+fn only_the_servers_own_configuration_can_name_a_socket() {
+    let (home, (_, vault)) = (Home::dev(), vault_stand_in::start("token"));
+    let socket = home.path().join("vault");
+    vault_stand_in::also_on_socket(&socket, vault);
+    let own = format!("unix://{}", socket.display());
+    let home = home.config(&format!(
+        r#"connect {{ ca_provider = "vault"
+            ca_config {{ address = {own:?} token = "token" root_pki_path = "a" intermediate_pki_path = "b" }} }}"#
+    ));
+    let agent = home.start();
+    assert!(trusts(&active_root(&agent), &get(&agent, WEB)));
+    let config =
+        json!({"Address": format!("{own}2"), "Token": "token", "RootPKIPath": "a", "IntermediatePKIPath": "b"});
+    configure(&agent, "vault", config).status(500).contains("own configuration");
+}
+
+#[test]
 fn the_api_can_name_credential_files_only_in_token_dirs() {
     let (home, (address, _vault)) = (Home::dev(), vault_stand_in::start("token"));
     let (inside, outside) = (home.write("tokens/role", "mesh"), home.write("tokens-other/role", "mesh"));

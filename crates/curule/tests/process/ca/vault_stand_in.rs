@@ -1,9 +1,11 @@
 //! A stand-in for Vault's PKI engine and its AppRole login. Like Vault, a mount keeps signing with its first issuer until
-//! another one is made the default.
+//! another one is made the default, shortens leaves to its maximum, and refuses those that would outlive their issuer.
 
 use std::collections::BTreeMap;
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::io::{BufRead as _, BufReader, Read, Write};
+use std::net::TcpListener;
+use std::os::unix::net::UnixListener;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +22,10 @@ pub(super) struct Vault {
     pub token: String,
     pub is_sealed: bool,
     pub renewals: usize,
+    /// Makes this a standby, which redirects to that address.
+    pub active: Option<String>,
+    /// That of the last request.
+    pub namespace: String,
     mounts: BTreeMap<String, Mount>,
 }
 
@@ -30,6 +36,7 @@ struct Mount {
     /// Waits for its certificate.
     key: Option<PrivateKey>,
     has_role: bool,
+    ttl_max: Option<Duration>,
 }
 
 /// Serves until the tests end. Returns the address.
@@ -42,7 +49,12 @@ pub(super) fn start(token: &str) -> (String, Arc<Mutex<Vault>>) {
     (address, vault)
 }
 
-fn serve(mut stream: &TcpStream, vault: &Mutex<Vault>) -> Option<()> {
+pub(super) fn also_on_socket(path: &Path, vault: Arc<Mutex<Vault>>) {
+    let listener = UnixListener::bind(path).expect("the path is free");
+    std::thread::spawn(move || listener.incoming().flatten().for_each(|stream| _ = serve(&stream, &vault)));
+}
+
+fn serve(mut stream: impl Read + Write + Copy, vault: &Mutex<Vault>) -> Option<()> {
     let mut reader = BufReader::new(stream);
     let head: Vec<String> = reader.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
     let header = |name: &str| {
@@ -51,6 +63,10 @@ fn serve(mut stream: &TcpStream, vault: &Mutex<Vault>) -> Option<()> {
     let length = header("content-length").and_then(|(_, length)| length.parse().ok()).unwrap_or(0);
     let body = serde_json::from_reader(reader.take(length)).unwrap_or_default();
     let path = head.first()?.split(' ').nth(1)?.strip_prefix("/v1/")?;
+    vault.lock().namespace = header("x-vault-namespace").unwrap_or_default().1.to_owned();
+    if let Some(active) = &vault.lock().active {
+        return write!(stream, "HTTP/1.1 307 X\r\nLocation: {active}/v1/{path}\r\nContent-Length: 0\r\n\r\n").ok();
+    }
     let (status, body) = match vault.lock().answer(path, header("x-vault-token").unwrap_or_default().1, &body) {
         Ok(Value::String(pem)) => (200, pem),
         Ok(json) => (200, json.to_string()),
@@ -72,7 +88,9 @@ impl Vault {
                 Ok(auth)
             }
             ("sys", mount) => {
-                self.mounts.entry(mount.replace("mounts/", "")).or_default();
+                let config = if mount.ends_with("/tune") { body } else { &body["config"] };
+                let mount = self.mounts.entry(mount.replace("mounts/", "").replace("/tune", "")).or_default();
+                mount.ttl_max = duration(&config["max_lease_ttl"]);
                 Ok(json!({}))
             }
             (mount, path) => {
@@ -83,10 +101,14 @@ impl Vault {
     }
 }
 
+fn duration(value: &Value) -> Option<Duration> {
+    Some(wire::duration::GoDuration::parse(value.as_str()?).ok()?.to_std())
+}
+
 impl Mount {
     fn answer(&mut self, path: &str, body: &Value) -> Result<Value, ca::Error> {
-        let ttl = body["ttl"].as_str().and_then(|ttl| wire::duration::GoDuration::parse(ttl).ok());
-        let ttl = ttl.map_or(Duration::from_secs(3600), |ttl| ttl.to_std());
+        let ttl = duration(&body["ttl"]).unwrap_or(Duration::from_secs(3600));
+        let ttl = self.ttl_max.map_or(ttl, |max| max.min(ttl));
         let terms = Terms { serial: 1, now: server::wall_clock().unix_seconds(), ttl };
         let field = |name: &str| text(&body[name]);
         let issuer = self.issuers.get(self.default).ok_or(ca::Error::new("no default issuer"));
@@ -106,7 +128,13 @@ impl Mount {
             "root/sign-self-issued" => {
                 issued(&issuer?.cross_sign(&Certificate::from_pem(field("certificate"))?, terms)?)
             }
-            "sign/leaf-cert" if self.has_role => issued(&issuer?.sign_leaf(&Csr::from_pem(field("csr"))?, terms)?),
+            "sign/leaf-cert" if self.has_role => {
+                let issuer = issuer?;
+                if terms.now.saturating_add_unsigned(ttl.as_secs()) > issuer.certificate().not_after {
+                    return Err(ca::Error::new("the TTL is beyond the expiration of the CA certificate"));
+                }
+                issued(&issuer.sign_leaf(&Csr::from_pem(field("csr"))?, terms)?)
+            }
             "intermediate/generate/internal" => {
                 let csr = Csr::for_intermediate(
                     self.key.insert(new_key),
