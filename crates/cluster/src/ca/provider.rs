@@ -72,8 +72,8 @@ impl Provider {
         }
     }
 
-    /// The intermediate that signs leaves. `sign` is asked for a new one if `root` has not issued one, or if half of
-    /// its lifetime has passed.
+    /// The intermediate that signs leaves. `sign` is asked for a new one if `root` has not issued one, if half of
+    /// its lifetime has passed, or if it is too short for Vault's leaves.
     pub(super) async fn intermediate<F>(
         &mut self,
         root: &Certificate,
@@ -86,7 +86,10 @@ impl Provider {
             Keys::BuiltIn(own) => own.intermediate(),
             Keys::Vault(vault) => vault.intermediate().await?,
         };
-        let is_due = |current: &Certificate| current.is_half_expired(unix_now()) && current.not_after < root.not_after;
+        let is_due = |current: &Certificate| {
+            let is_too_short = matches!(&self.keys, Keys::Vault(vault) if vault.is_too_short(current));
+            (current.is_half_expired(unix_now()) || is_too_short) && current.not_after < root.not_after
+        };
         if let Some(current) = current.filter(|current| current.is_issued_by(root) && !is_due(current)) {
             return Ok(current);
         }

@@ -10,15 +10,18 @@ use std::sync::Arc;
 
 use ca::settings::{self, Common, VAULT};
 use ca::{Certificate, Csr, Error, SpiffeId, authority_name};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio_util::task::AbortOnDropHandle;
 use wire::duration::GoDuration;
 
 use self::session::{Mount, Session};
-use super::CaSettings;
+use super::{CaSettings, unix_now};
 
 /// The role that signs leaves.
 const ROLE: &str = "leaf-cert";
+/// How far Vault's clock may be ahead of ours.
+const CLOCK_SKEW_SECONDS: i64 = 60;
 
 pub(super) struct Vault {
     settings: settings::Vault,
@@ -26,7 +29,17 @@ pub(super) struct Vault {
     session: Arc<Session>,
     root: Mount,
     intermediate: Mount,
+    /// Changed by the leader's checks, and read for each leaf.
+    signer: Mutex<Signer>,
     _renewal: AbortOnDropHandle<()>,
+}
+
+/// What a session knows about the intermediate.
+#[derive(Default)]
+struct Signer {
+    not_after: Option<i64>,
+    /// It was issued with the session's settings, so another one would not last longer.
+    is_own: bool,
 }
 
 impl Vault {
@@ -38,6 +51,7 @@ impl Vault {
             root: session.mount(&settings.root_namespace, &settings.root_path),
             intermediate: session.mount(&settings.intermediate_namespace, &settings.intermediate_path),
             _renewal: AbortOnDropHandle::new(tokio::spawn(Arc::clone(&session).keep_token_valid(lease))),
+            signer: Mutex::default(),
             settings,
             common,
             session,
@@ -75,7 +89,14 @@ impl Vault {
             "require_cn": false,
         });
         self.session.write(&self.intermediate, &format!("roles/{ROLE}"), &role).await?;
+        self.signer.lock().not_after = issuer.as_ref().map(|issuer| issuer.not_after);
         Ok(issuer)
+    }
+
+    /// Whether the intermediate ends before a new leaf would, and a new one may last longer.
+    pub(super) fn is_too_short(&self, intermediate: &Certificate) -> bool {
+        let left = GoDuration::from_secs(intermediate.not_after.saturating_sub(unix_now()));
+        left < self.common.leaf_ttl && !self.signer.lock().is_own
     }
 
     /// Generates a key in Vault. Returns its signing request and its ID, which Vault before 1.11 leaves empty.
@@ -92,7 +113,19 @@ impl Vault {
         if let Some((issuer, _)) = data["mapping"].as_object().into_iter().flatten().find(|(_, key)| *key == key_id) {
             self.session.write(&self.intermediate, "config/issuers", &json!({"default": issuer})).await?;
         }
+        *self.signer.lock() = Signer { not_after: Some(signed.not_after), is_own: true };
+        self.allow_long_leaves().await;
         Ok(())
+    }
+
+    /// Vault shortens leaves to the mount's maximum, which may be from earlier settings. The token of an operator who
+    /// manages the mounts is not allowed to change it.
+    async fn allow_long_leaves(&self) {
+        let mounts = self.session.mount(&self.intermediate.namespace, "sys/mounts");
+        let config = json!({"max_lease_ttl": self.common.intermediate_ttl.to_string()});
+        if let Err(error) = self.session.write(&mounts, &format!("{}/tune", self.intermediate.path), &config).await {
+            tracing::info!(target: "agent.connect.ca.vault", %error, "the intermediate's mount keeps its max_lease_ttl");
+        }
     }
 
     /// Deletes a key that got no certificate, so that retries do not fill the mount.
@@ -105,7 +138,11 @@ impl Vault {
     }
 
     pub(super) async fn sign_leaf(&self, csr: &Csr) -> Result<Certificate, Error> {
-        let request = json!({"csr": csr.pem(), "ttl": self.common.leaf_ttl.to_string()});
+        // Vault refuses a leaf that would outlive its issuer.
+        let left = self.signer.lock().not_after.map(|end| end - unix_now() - CLOCK_SKEW_SECONDS);
+        let left = left.filter(|left| *left > 0).map(GoDuration::from_secs);
+        let ttl = left.map_or(self.common.leaf_ttl, |left| left.min(self.common.leaf_ttl));
+        let request = json!({"csr": csr.pem(), "ttl": ttl.to_string()});
         self.issue(&self.intermediate, &format!("sign/{ROLE}"), request).await
     }
 

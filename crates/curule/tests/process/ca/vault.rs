@@ -2,7 +2,7 @@
 
 use conformance::json;
 
-use super::{ROOTS, WEB, active_root, configure, get, next_leaf, trusts, vault_stand_in};
+use super::{ROOTS, WEB, active_root, configure, get, next_leaf, text, trusts, vault_stand_in};
 use crate::harness::{Home, wait_until};
 
 #[test]
@@ -59,6 +59,26 @@ fn a_standby_redirects_and_the_environment_names_the_namespace() {
     configure(&agent, "vault", config).status(200);
     assert!(trusts(&active_root(&agent), &get(&agent, WEB)));
     assert_eq!(active.lock().namespace, "admin");
+}
+
+#[test]
+fn leaves_may_become_longer_than_the_first_intermediate() {
+    let (home, (address, _vault)) = (Home::dev(), vault_stand_in::start("token"));
+    let agent = home.start();
+    let days_of_leaf = |root: &str, [leaf, intermediate, root_ttl]: [u32; 3]| {
+        let [leaf, intermediate, root_ttl] = [leaf, intermediate, root_ttl].map(|days| format!("{}h", days * 24));
+        let config = json!({"Address": address, "Token": "token", "RootPKIPath": root, "IntermediatePKIPath": "leaves",
+            "LeafCertTTL": leaf, "IntermediateCertTTL": intermediate, "RootCertTTL": root_ttl});
+        configure(&agent, "vault", config).status(200);
+        let issued = agent.get(format!("{WEB}-{root}-{leaf}")).json();
+        let issued = ca::Certificate::from_pem(text(&issued["CertPEM"])).expect("it is a certificate");
+        (issued.not_after - issued.not_before + 43_200) / 86_400
+    };
+    assert_eq!(days_of_leaf("long", [3, 10, 3650]), 3);
+    assert_eq!(days_of_leaf("long", [30, 365, 3650]), 30);
+    // No intermediate of this root can last long enough.
+    assert_eq!(days_of_leaf("short", [3, 10, 10]), 3);
+    assert_eq!(days_of_leaf("short", [30, 365, 3650]), 10);
 }
 
 #[test]
