@@ -3,7 +3,7 @@
 use serde::Deserialize;
 
 use crate::arguments::Arguments;
-use crate::request::{PAGES_MAX, ProviderClient, encoded};
+use crate::request::{PAGES_MAX, ProviderClient, cut_short, encoded};
 
 const API: &str = "https://api.digitalocean.com";
 
@@ -65,8 +65,8 @@ pub(crate) async fn addresses(arguments: &Arguments, caller: &ProviderClient<'_>
         let private = |droplet: Droplet| droplet.networks.v4.into_iter().find(|network| network.kind == "private");
         found.extend(droplets.filter_map(private).map(|network| network.ip_address));
         if answer.links.pages.next.is_none() {
-            break;
+            return Ok(found);
         }
     }
-    Ok(found)
+    cut_short(found)
 }

@@ -1,27 +1,33 @@
 //! Cloud auto-join: finds the addresses of agents through a cloud's API (`retry_join = ["provider=aws tag_key=…"]`).
 //!
-//! One file per provider. The arguments are those of Consul's auto-join. `endpoint` may name another address of the
+//! One module per provider. The arguments are those of Consul's auto-join. `endpoint` may name another address of the
 //! API, for private clouds and tests. [`aws`] also signs the bearer tokens of `aws-iam` logins.
 //!
-//! Invariants: requests go only to the API of the given provider, and to the metadata service of its machines if there
-//! are no other credentials. Messages show neither arguments nor responses that may contain a secret.
+//! Invariants: credentials are looked for in the order of the provider's library for Go, which Consul uses. Messages
+//! show neither arguments nor responses that may contain a secret.
 
 mod arguments;
+mod assertion;
 pub mod aws;
 mod azure;
 mod digitalocean;
 mod gce;
 mod k8s;
+mod local;
 mod request;
 mod srv;
-
-use std::time::SystemTime;
 
 pub use crate::arguments::Arguments;
 use crate::request::ProviderClient;
 
 /// Looks up an environment variable.
 pub type Variables<'a> = &'a (dyn Fn(&str) -> Option<String> + Sync);
+
+/// A variable of this process. Services often run without `HOME`, which then is the home directory of their user.
+#[must_use]
+pub fn process_variable(name: &str) -> Option<String> {
+    if name == "HOME" { std::env::home_dir()?.into_os_string().into_string().ok() } else { std::env::var(name).ok() }
+}
 
 const PROVIDERS: [&str; 6] = ["aws", "azure", "digitalocean", "gce", "k8s", "srv"];
 /// Consul has these as well.
@@ -64,7 +70,7 @@ pub async fn addresses(text: &str, variables: Variables<'_>) -> Result<Vec<Strin
         "srv" => srv::addresses(&arguments).await,
         "azure" => azure::addresses(&arguments, &caller).await,
         "digitalocean" => digitalocean::addresses(&arguments, &caller).await,
-        "gce" => gce::addresses(&arguments, &caller, SystemTime::now()).await,
+        "gce" => gce::addresses(&arguments, &caller).await,
         _ => k8s::addresses(&arguments, &caller).await,
     };
     let found = found.map_err(|error| format!("discover-{provider}: {error}"))?;

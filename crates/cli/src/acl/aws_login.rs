@@ -10,8 +10,8 @@ pub(super) const FLAGS: &[Flag] = &[
     Flag::new(
         "aws-auto-bearer-token",
         Kind::Bool,
-        "Make the bearer token from AWS credentials: those of the flags, the environment, the shared files, a web \
-         identity, the container or the instance.",
+        "Make the bearer token from AWS credentials: those of the flags, the environment, a web identity, the \
+         profile, the container or the instance.",
     ),
     Flag::new("aws-include-entity", Kind::Bool, "Let the server look up the path and tags of the IAM role or user."),
     Flag::new("aws-sts-endpoint", Kind::Text, "URL of AWS STS."),
@@ -26,7 +26,9 @@ pub(super) const FLAGS: &[Flag] = &[
 pub(super) fn bearer_token(invocation: &mut Invocation<'_>) -> Result<Option<String>, CommandError> {
     let Some(login) = read(&invocation.parsed)? else { return Ok(None) };
     let environment = invocation.io.environment.clone();
-    let token = invocation.block_on(async |_| login.bearer_token(&|name| environment.get(name).cloned()).await)?;
+    let home = |name: &str| (name == "HOME").then(|| discover::process_variable(name)).flatten();
+    let variable = |name: &str| environment.get(name).cloned().or_else(|| home(name));
+    let token = invocation.block_on(async |_| login.bearer_token(&variable).await)?;
     token.map(Some).map_err(|error| format!("Error with aws-iam auth method: {error}").into())
 }
 

@@ -1,165 +1,233 @@
-//! Finds the region and the credentials for AWS.
+//! Finds the credentials for AWS, in the order of AWS's library for Go.
 //!
-//! Credentials come from the first of these that has some: the arguments, the environment, the shared files, a web
-//! identity (EKS), the container, the instance.
+//! They come from the first of these that is configured: the arguments, keys in the environment, a web identity in the
+//! environment (EKS), the profile, the container, the instance.
+//!
+//! Invariants: if a configured source fails, that is an error. Going on to the next would act as another principal.
 
-use std::collections::BTreeMap;
-
+use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use serde::Deserialize;
+use serde_json::Value;
+use tokio::process::Command;
 
-use super::signature::{CONTENT_TYPE, Credentials};
-use super::sts_field;
-use crate::arguments::Arguments;
-use crate::request::{ProviderClient, decode, encoded};
+use super::profile::{Profiles, Section};
+use super::signature::Credentials;
+use super::{Service, endpoint, machine, sts_field};
+use crate::local;
+use crate::request::{FORM, access_token, decode, form};
 
-const METADATA: &str = "http://169.254.169.254";
-const CONTAINER_METADATA: &str = "http://169.254.170.2";
-/// Requests to the metadata service need a session token. It is used at once, so it may expire soon.
-const TOKEN_LIFE: (&str, &str) = ("X-aws-ec2-metadata-token-ttl-seconds", "60");
+const SESSION_NAME: &str = "auto-join";
+const STS_VERSION: (&str, &str) = ("Version", "2011-06-15");
+/// The keys of a profile that say where its credentials come from. Only one may be set.
+const SOURCES: [&str; 4] = ["source_profile", "credential_source", "credential_process", "web_identity_token_file"];
 
-/// The region of the arguments, or that of this machine.
-pub(super) async fn region(arguments: &Arguments, caller: &ProviderClient<'_>) -> Result<String, String> {
-    #[derive(Default, Deserialize)]
-    #[serde(default, rename_all = "camelCase")]
-    struct Identity {
-        region: String,
-    }
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    struct Task {
-        #[serde(rename = "TaskARN")]
-        arn: String,
-    }
-    if let Some(region) = configured_region(arguments.get("region"), caller) {
-        return Ok(region);
-    }
-    if let Some(metadata) = caller.variable("ECS_CONTAINER_METADATA_URI_V4") {
-        let url = format!("{metadata}/task");
-        let task: Task = decode(&url, caller.metadata("GET", &url, &[]).await?.as_bytes())?;
-        let region = task.arn.split(':').nth(3).filter(|region| !region.is_empty());
-        return region.map(str::to_owned).ok_or_else(|| "the task metadata has no region".to_owned());
-    }
-    let document = instance_metadata(caller, "/latest/dynamic/instance-identity/document").await?;
-    let identity: Identity = decode("instance-identity/document", document.as_bytes())?;
-    Ok(identity.region)
+pub(super) struct Chain<'a> {
+    pub profiles: &'a Profiles<'a>,
+    pub region: &'a str,
+    /// Empty for the usual one.
+    pub sts_endpoint: &'a str,
 }
 
-/// The given region, or that of the environment or the profile.
-pub(super) fn configured_region(given: &str, caller: &ProviderClient<'_>) -> Option<String> {
-    Some(given.to_owned())
-        .filter(|region| !region.is_empty())
-        .or_else(|| ["AWS_REGION", "AWS_DEFAULT_REGION"].iter().find_map(|name| caller.variable(name)))
-        .or_else(|| profile(caller).remove("region"))
+impl Chain<'_> {
+    /// The given credentials, or else the first that are configured.
+    pub(super) async fn find(&self, given: Credentials) -> Result<Credentials, String> {
+        if let Some(keys) = given.complete().or_else(|| self.of_environment()) {
+            return Ok(keys);
+        }
+        let variable = |name| self.profiles.caller.variable(name);
+        if let Some(file) = variable("AWS_WEB_IDENTITY_TOKEN_FILE") {
+            let role = variable("AWS_ROLE_ARN").ok_or("AWS_WEB_IDENTITY_TOKEN_FILE needs AWS_ROLE_ARN")?;
+            return self.of_web_identity(&file, &role, variable("AWS_ROLE_SESSION_NAME").as_ref()).await;
+        }
+        let name = match self.profiles.selected() {
+            Some(name) => name,
+            None if self.profiles.section("profile", "default").is_some() => "default".to_owned(),
+            None => return self.of_machine().await,
+        };
+        self.of_profile(&name).await.map_err(|error| format!("the AWS profile {name:?}: {error}"))
+    }
+
+    fn of_environment(&self) -> Option<Credentials> {
+        let first = |names: &[&str]| names.iter().find_map(|name| self.profiles.caller.variable(name));
+        Some(Credentials {
+            access_key_id: first(&["AWS_ACCESS_KEY_ID", "AWS_ACCESS_KEY"])?,
+            secret_access_key: first(&["AWS_SECRET_ACCESS_KEY", "AWS_SECRET_KEY"])?,
+            session_token: first(&["AWS_SESSION_TOKEN"]).unwrap_or_default(),
+        })
+    }
+
+    async fn of_machine(&self) -> Result<Credentials, String> {
+        match machine::container_url(&self.profiles.caller) {
+            Some(url) => machine::of_container(&url, &self.profiles.caller).await,
+            None => machine::of_instance(self.profiles).await,
+        }
+    }
+
+    /// Follows `source_profile` to a profile with its own credentials, and assumes the roles on the way back.
+    async fn of_profile(&self, selected: &str) -> Result<Credentials, String> {
+        let (mut name, mut roles) = (selected, Vec::<&Section>::new());
+        let mut credentials = loop {
+            let profile = self.profiles.section("profile", name);
+            let profile = profile.ok_or_else(|| format!("{name:?} is not in the shared files"))?;
+            // The keys of a source are used as they are, also if it names a role. So a profile can be its own source.
+            if let Some(keys) = keys(profile).filter(|_| !roles.is_empty()) {
+                break keys;
+            }
+            if roles.iter().any(|seen| std::ptr::eq(*seen, profile)) {
+                return Err(format!("source_profile leads back to {name:?}"));
+            }
+            check(profile)?;
+            let is_source = !roles.is_empty();
+            // A web identity assumes its role by itself.
+            if profile.contains_key("role_arn") && !profile.contains_key("web_identity_token_file") {
+                roles.push(profile);
+            }
+            match profile.get("source_profile") {
+                Some(source) => name = source,
+                None => match self.of_own_source(profile).await? {
+                    Some(credentials) => break credentials,
+                    None if is_source => return Err(format!("its source {name:?} has no credentials")),
+                    None => break self.of_machine().await?,
+                },
+            }
+        };
+        for profile in roles.into_iter().rev() {
+            credentials = self.assume_role(profile, credentials).await?;
+        }
+        Ok(credentials)
+    }
+
+    /// `None` if the profile names no credentials.
+    async fn of_own_source(&self, profile: &Section) -> Result<Option<Credentials>, String> {
+        let caller = &self.profiles.caller;
+        let found = if let Some(keys) = keys(profile) {
+            Ok(keys)
+        } else if let Some(source) = profile.get("credential_source") {
+            match source.as_str() {
+                "Environment" => self.of_environment().ok_or_else(|| "the environment has no keys".to_owned()),
+                "Ec2InstanceMetadata" => machine::of_instance(self.profiles).await,
+                "EcsContainer" => {
+                    let url = machine::container_url(caller).ok_or("this is not a container with credentials")?;
+                    machine::of_container(&url, caller).await
+                }
+                _ => Err("credential_source must be Environment, Ec2InstanceMetadata or EcsContainer".to_owned()),
+            }
+        } else if let (Some(file), Some(role)) = (profile.get("web_identity_token_file"), profile.get("role_arn")) {
+            self.of_web_identity(file, role, profile.get("role_session_name")).await
+        } else if profile.keys().any(|key| key.starts_with("sso_")) {
+            self.of_single_sign_on(profile).await
+        } else if let Some(command) = profile.get("credential_process") {
+            let printed = local::output("credential_process", Command::new("sh").args(["-c", command])).await?;
+            Credentials::from_json("credential_process", &printed)
+        } else {
+            return Ok(None);
+        };
+        found.map(Some)
+    }
+
+    async fn assume_role(&self, profile: &Section, credentials: Credentials) -> Result<Credentials, String> {
+        let value = |key| profile.get(key).map_or("", String::as_str);
+        let body = form(&[
+            ("Action", "AssumeRole"),
+            STS_VERSION,
+            ("RoleArn", value("role_arn")),
+            ("RoleSessionName", profile.get("role_session_name").map_or(SESSION_NAME, String::as_str)),
+            ("ExternalId", value("external_id")),
+            ("DurationSeconds", value("duration_seconds")),
+        ]);
+        let sts = Service { name: "sts", region: self.region.to_owned(), url: self.sts(), credentials };
+        of_sts(&sts.sign(&[], body)?.send(&self.profiles.caller).await?)
+    }
+
+    /// Credentials of a role, for the token that a Kubernetes cluster has written into a file.
+    async fn of_web_identity(&self, file: &str, role: &str, session: Option<&String>) -> Result<Credentials, String> {
+        let body = form(&[
+            ("Action", "AssumeRoleWithWebIdentity"),
+            STS_VERSION,
+            ("RoleSessionName", session.map_or(SESSION_NAME, String::as_str)),
+            ("RoleArn", role),
+            ("WebIdentityToken", local::read(file)?.trim()),
+        ]);
+        of_sts(&self.profiles.caller.ask("POST", &self.sts(), &[FORM], body).await?)
+    }
+
+    /// Credentials of a role, for the token that `aws sso login` has stored.
+    async fn of_single_sign_on(&self, profile: &Section) -> Result<Credentials, String> {
+        let needed = |section: &Section, key| section.get(key).cloned().ok_or_else(|| format!("{key} is missing"));
+        let (session, cache_key) = match profile.get("sso_session") {
+            Some(name) => {
+                let session = self.profiles.section("sso-session", name);
+                (session.ok_or_else(|| format!("there is no sso-session {name:?}"))?, name.clone())
+            }
+            None => (profile, needed(profile, "sso_start_url")?),
+        };
+        let (account, role) = (needed(profile, "sso_account_id")?, needed(profile, "sso_role_name")?);
+        let portal = endpoint::of("sso", &needed(session, "sso_region")?, "", self.profiles);
+        let url = format!("{portal}federation/credentials?{}", form(&[("account_id", &account), ("role_name", &role)]));
+        let file =
+            format!(".aws/sso/cache/{}.json", hex::encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, cache_key.as_bytes())));
+        let caller = &self.profiles.caller;
+        let answer = async {
+            let cached = local::read_bytes(caller.in_home(&file).ok_or("HOME is not set")?)?;
+            let token = access_token(&file, &cached)?;
+            caller.json::<Value>(&url, &[("x-amz-sso_bearer_token", &token)]).await
+        };
+        let answer = answer.await.map_err(|error| format!("{error}; run `aws sso login`"))?;
+        Credentials::from_json(&url, answer["roleCredentials"].to_string().as_bytes())
+    }
+
+    fn sts(&self) -> String {
+        endpoint::of("sts", self.region, self.sts_endpoint, self.profiles)
+    }
 }
 
-/// The given credentials, or else the first that are found. `sts` is the endpoint that exchanges a web identity.
-pub(super) async fn find(given: Credentials, sts: &str, caller: &ProviderClient<'_>) -> Result<Credentials, String> {
-    if !given.access_key_id.is_empty() && !given.secret_access_key.is_empty() {
-        return Ok(given);
+fn check(profile: &Section) -> Result<(), String> {
+    let has_role = profile.contains_key("role_arn");
+    match SOURCES.into_iter().filter(|key| profile.contains_key(*key)).collect::<Vec<_>>()[..] {
+        [first, second, ..] => Err(format!("only one of {first} and {second} may be set")),
+        [source] if source != "credential_process" && !has_role => Err(format!("{source} needs role_arn")),
+        _ if has_role && profile.contains_key("mfa_serial") => {
+            Err("mfa_serial needs a code, which cannot be asked for".to_owned())
+        }
+        _ => Ok(()),
     }
-    if let (Some(access_key_id), Some(secret_access_key)) =
-        (caller.variable("AWS_ACCESS_KEY_ID"), caller.variable("AWS_SECRET_ACCESS_KEY"))
-    {
-        let session_token = caller.variable("AWS_SESSION_TOKEN").unwrap_or_default();
-        return Ok(Credentials { access_key_id, secret_access_key, session_token });
-    }
-    if let Some(shared) = of_profile(caller)? {
-        return Ok(shared);
-    }
-    if let (Some(file), Some(role)) = (caller.variable("AWS_WEB_IDENTITY_TOKEN_FILE"), caller.variable("AWS_ROLE_ARN"))
-    {
-        return of_web_identity(sts, caller, &file, &role).await;
-    }
-    let container = caller.variable("AWS_CONTAINER_CREDENTIALS_FULL_URI");
-    let relative = caller.variable("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI");
-    let container = container.or_else(|| relative.map(|path| format!("{CONTAINER_METADATA}{path}")));
-    if let Some(url) = container {
-        let file = caller.variable("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE");
-        let token = file.and_then(|file| std::fs::read_to_string(file).ok());
-        let token = token.or_else(|| caller.variable("AWS_CONTAINER_AUTHORIZATION_TOKEN"));
-        let headers = token.as_deref().map(|token| ("Authorization", token.trim()));
-        return of_metadata(&url, &caller.metadata("GET", &url, headers.as_slice()).await?);
-    }
-    let roles = "/latest/meta-data/iam/security-credentials/";
-    let role = instance_metadata(caller, roles).await?;
-    let role = role.lines().next().ok_or("the instance has no role")?.trim();
-    of_metadata(roles, &instance_metadata(caller, &format!("{roles}{role}")).await?)
 }
 
-fn of_metadata(url: &str, answer: &str) -> Result<Credentials, String> {
-    #[derive(Default, Deserialize)]
-    #[serde(default, rename_all = "PascalCase")]
-    struct Answer {
-        access_key_id: String,
-        secret_access_key: String,
-        token: String,
-    }
-    let Answer { access_key_id, secret_access_key, token } = decode(url, answer.as_bytes())?;
-    if access_key_id.is_empty() || secret_access_key.is_empty() {
-        return Err(format!("{url}: the response has no credentials"));
-    }
-    Ok(Credentials { access_key_id, secret_access_key, session_token: token })
-}
-
-async fn instance_metadata(caller: &ProviderClient<'_>, path: &str) -> Result<String, String> {
-    if caller.variable("AWS_EC2_METADATA_DISABLED").is_some_and(|is_disabled| is_disabled.eq_ignore_ascii_case("true"))
-    {
-        return Err("no credentials or region, and AWS_EC2_METADATA_DISABLED is set".to_owned());
-    }
-    let base = caller.variable("AWS_EC2_METADATA_SERVICE_ENDPOINT").unwrap_or_else(|| METADATA.to_owned());
-    let base = base.trim_end_matches('/');
-    let token = caller.metadata("PUT", &format!("{base}/latest/api/token"), &[TOKEN_LIFE]).await?;
-    caller.metadata("GET", &format!("{base}{path}"), &[("X-aws-ec2-metadata-token", token.trim())]).await
-}
-
-/// The settings of the selected profile in the shared files. The credentials file takes precedence.
-fn profile(caller: &ProviderClient<'_>) -> BTreeMap<String, String> {
-    let name = caller.variable("AWS_PROFILE").unwrap_or_else(|| "default".to_owned());
-    let headings = [format!("[{name}]"), format!("[profile {name}]")];
-    let mut settings = BTreeMap::new();
-    for (variable, usual) in [("AWS_CONFIG_FILE", ".aws/config"), ("AWS_SHARED_CREDENTIALS_FILE", ".aws/credentials")] {
-        let path = caller.variable(variable).or_else(|| Some(format!("{}/{usual}", caller.variable("HOME")?)));
-        let text = path.and_then(|path| std::fs::read_to_string(path).ok()).unwrap_or_default();
-        let lines = text.lines().map(str::trim).skip_while(|line| headings.iter().all(|heading| heading != line));
-        let pairs = lines.skip(1).take_while(|line| !line.starts_with('[')).filter_map(|line| line.split_once('='));
-        settings.extend(pairs.map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned())));
-    }
-    settings
-}
-
-fn of_profile(caller: &ProviderClient<'_>) -> Result<Option<Credentials>, String> {
-    let mut settings = profile(caller);
-    // Going on to the machine's credentials would act under another identity than the one that was selected.
-    let indirect =
-        ["role_arn", "credential_process", "sso_account_id"].into_iter().find(|key| settings.contains_key(*key));
-    if let (Some(key), Some(name)) = (indirect, caller.variable("AWS_PROFILE")) {
-        return Err(format!("the AWS profile {name:?} uses {key}, which is not supported yet"));
-    }
-    let [access_key_id, secret_access_key, session_token] =
-        ["aws_access_key_id", "aws_secret_access_key", "aws_session_token"]
-            .map(|key| settings.remove(key).unwrap_or_default());
-    let is_complete = !access_key_id.is_empty() && !secret_access_key.is_empty();
-    Ok(is_complete.then_some(Credentials { access_key_id, secret_access_key, session_token }))
-}
-
-/// Credentials of a role, for the token that a Kubernetes cluster has written into a file.
-async fn of_web_identity(
-    sts: &str,
-    caller: &ProviderClient<'_>,
-    file: &str,
-    role: &str,
-) -> Result<Credentials, String> {
-    let token = std::fs::read_to_string(file).map_err(|error| format!("{file}: {error}"))?;
-    let body = format!(
-        "Action=AssumeRoleWithWebIdentity&Version=2011-06-15&RoleSessionName=auto-join&RoleArn={}&WebIdentityToken={}",
-        encoded(role),
-        encoded(token.trim())
-    );
-    let answer = caller.ask("POST", sts, &[("Content-Type", CONTENT_TYPE)], body).await?;
-    let field = |name| sts_field(&answer, name);
-    Ok(Credentials {
-        access_key_id: field("AccessKeyId")?,
-        secret_access_key: field("SecretAccessKey")?,
-        session_token: field("SessionToken")?,
+fn keys(profile: &Section) -> Option<Credentials> {
+    Some(Credentials {
+        access_key_id: profile.get("aws_access_key_id")?.clone(),
+        secret_access_key: profile.get("aws_secret_access_key")?.clone(),
+        session_token: profile.get("aws_session_token").cloned().unwrap_or_default(),
     })
+}
+
+fn of_sts(answer: &[u8]) -> Result<Credentials, String> {
+    Ok(Credentials {
+        access_key_id: sts_field(answer, "AccessKeyId")?,
+        secret_access_key: sts_field(answer, "SecretAccessKey")?,
+        session_token: sts_field(answer, "SessionToken")?,
+    })
+}
+
+impl Credentials {
+    fn complete(self) -> Option<Self> {
+        (!self.access_key_id.is_empty() && !self.secret_access_key.is_empty()).then_some(self)
+    }
+
+    /// Reads the response of a metadata service, a program or the portal of single sign-on.
+    pub(super) fn from_json(source: &str, answer: &[u8]) -> Result<Self, String> {
+        #[derive(Default, Deserialize)]
+        #[serde(default, rename_all = "PascalCase")]
+        struct Answer {
+            #[serde(alias = "accessKeyId")]
+            access_key_id: String,
+            #[serde(alias = "secretAccessKey")]
+            secret_access_key: String,
+            #[serde(alias = "SessionToken", alias = "sessionToken")]
+            token: Option<String>,
+        }
+        let Answer { access_key_id, secret_access_key, token } = decode(source, answer)?;
+        let found = Credentials { access_key_id, secret_access_key, session_token: token.unwrap_or_default() };
+        found.complete().ok_or_else(|| format!("{source}: the response has no credentials"))
+    }
 }

@@ -2,19 +2,19 @@
 
 use serde_json::{Value, json};
 
-use super::Service;
+use super::{Profiles, Service};
 use crate::arguments::Arguments;
-use crate::request::{PAGES_MAX, ProviderClient, decode};
+use crate::request::{PAGES_MAX, ProviderClient, cut_short, decode};
 
 /// The most tasks that `DescribeTasks` accepts.
 const TASKS_PER_REQUEST: usize = 100;
 
-pub(super) async fn addresses(arguments: &Arguments, caller: &ProviderClient<'_>) -> Result<Vec<String>, String> {
+pub(super) async fn addresses(arguments: &Arguments, profiles: &Profiles<'_>) -> Result<Vec<String>, String> {
     let (key, value) = (arguments.needed("tag_key")?, arguments.get("tag_value"));
     let is_wanted = |task: &&Value| {
         task["desiredStatus"] == "RUNNING" && items(&task["tags"]).any(|tag| tag["key"] == key && tag["value"] == value)
     };
-    let ecs = Service::of("ecs", arguments, caller).await?;
+    let (ecs, caller) = (Service::of("ecs", arguments, profiles).await?, &profiles.caller);
     let clusters = match arguments.get("ecs_cluster") {
         "" => list(&ecs, caller, "ListClusters", json!({}), "clusterArns").await?,
         cluster => vec![cluster.into()],
@@ -51,10 +51,10 @@ async fn list(
     for _ in 0..PAGES_MAX {
         let page = call(ecs, caller, action, &request).await?;
         all.extend(items(&page[field]).cloned());
-        let Some(next) = page["nextToken"].as_str().filter(|next| !next.is_empty()) else { break };
+        let Some(next) = page["nextToken"].as_str().filter(|next| !next.is_empty()) else { return Ok(all) };
         request["nextToken"] = next.into();
     }
-    Ok(all)
+    cut_short(all)
 }
 
 async fn call(ecs: &Service, caller: &ProviderClient<'_>, action: &str, request: &Value) -> Result<Value, String> {

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use wire::base64;
 
-use super::{Credentials, Service, SignedRequest, credentials, sts_field, url};
+use super::{Chain, Credentials, Profiles, Service, SignedRequest, endpoint, sts_field};
 use crate::Variables;
 use crate::request::{ProviderClient, encoded};
 
@@ -37,14 +37,21 @@ pub struct Login {
 
 impl Login {
     pub async fn bearer_token(self, variables: Variables<'_>) -> Result<String, String> {
-        let caller = ProviderClient::new(variables);
-        let region = credentials::configured_region(&self.region, &caller).ok_or("AWS region not found")?;
-        let url = url("sts", &region, &self.sts_endpoint);
-        let credentials = credentials::find(self.credentials, &url, &caller).await?;
+        let profiles = Profiles::load(&ProviderClient::new(variables));
+        let region = Some(self.region).filter(|region| !region.is_empty()).or_else(|| profiles.region());
+        let region = region.ok_or("AWS region not found")?;
+        let chain = Chain { profiles: &profiles, region: &region, sts_endpoint: &self.sts_endpoint };
+        let credentials = chain.find(self.credentials).await?;
+        // The server sends this request, so the endpoints in this machine's environment do not count.
+        let url =
+            endpoint::written(&self.sts_endpoint).unwrap_or_else(|| endpoint::at_aws("sts", &region, false, false));
         let sts = Service { name: "sts", region, url, credentials };
         let mut headers = Vec::from_iter((!self.server_id.is_empty()).then_some((SERVER_ID, self.server_id.as_str())));
-        let entity =
-            if self.includes_entity { Some(entity_request(&sts, &headers, &caller).await?.parts()) } else { None };
+        let entity = if self.includes_entity {
+            Some(entity_request(&sts, &headers, &profiles.caller).await?.parts())
+        } else {
+            None
+        };
         headers.extend(ENTITY.into_iter().zip(entity.iter().flatten().map(String::as_str)));
         Ok(sts.sign(&headers, GET_CALLER_IDENTITY.to_owned())?.to_token())
     }

@@ -3,7 +3,10 @@
 mod credentials;
 mod ec2;
 mod ecs;
+mod endpoint;
 pub mod login;
+mod machine;
+mod profile;
 mod signature;
 
 use std::collections::BTreeMap;
@@ -12,15 +15,27 @@ use std::time::SystemTime;
 use net::http_client::Url;
 use roxmltree::Document;
 
+use self::credentials::Chain;
+use self::profile::Profiles;
 pub use self::signature::Credentials;
 use self::signature::Signed;
 use crate::arguments::Arguments;
 use crate::request::ProviderClient;
 
 pub(crate) async fn addresses(arguments: &Arguments, caller: &ProviderClient<'_>) -> Result<Vec<String>, String> {
+    let profiles = Profiles::load(caller);
     match arguments.get("service") {
-        "ecs" => ecs::addresses(arguments, caller).await,
-        _ => ec2::addresses(arguments, caller).await,
+        "ecs" => ecs::addresses(arguments, &profiles).await,
+        _ => ec2::addresses(arguments, &profiles).await,
+    }
+}
+
+/// The region of the arguments, or else that of this machine. The environment and the profile may name another region
+/// for other programs, so they count only outside of AWS.
+async fn region(arguments: &Arguments, profiles: &Profiles<'_>) -> Result<String, String> {
+    match arguments.get("region") {
+        "" => machine::region(profiles).await.or_else(|error| profiles.region().ok_or(error)),
+        region => Ok(region.to_owned()),
     }
 }
 
@@ -49,14 +64,14 @@ struct Service {
 
 impl Service {
     /// The API as the arguments of auto-join describe it.
-    async fn of(name: &'static str, arguments: &Arguments, caller: &ProviderClient<'_>) -> Result<Service, String> {
-        let region = credentials::region(arguments, caller).await?;
+    async fn of(name: &'static str, arguments: &Arguments, profiles: &Profiles<'_>) -> Result<Service, String> {
+        let region = region(arguments, profiles).await?;
         let [access_key_id, secret_access_key, session_token] =
             ["access_key_id", "secret_access_key", "session_token"].map(|key| arguments.get(key).to_owned());
-        let sts = url("sts", &region, arguments.get("sts_endpoint"));
+        let chain = Chain { profiles, region: &region, sts_endpoint: arguments.get("sts_endpoint") };
         let given = Credentials { access_key_id, secret_access_key, session_token };
-        let credentials = credentials::find(given, &sts, caller).await?;
-        Ok(Service { name, url: url(name, &region, arguments.get("endpoint")), region, credentials })
+        let credentials = chain.find(given).await?;
+        Ok(Service { name, url: endpoint::of(name, &region, arguments.get("endpoint"), profiles), region, credentials })
     }
 
     fn sign(&self, headers: &[(&str, &str)], body: String) -> Result<SignedRequest, String> {
@@ -69,16 +84,6 @@ impl Service {
             headers: request.headers(&self.credentials, SystemTime::now()),
             body,
         })
-    }
-}
-
-/// The URL of a service: at `endpoint`, or at AWS if that is empty.
-fn url(service: &str, region: &str, endpoint: &str) -> String {
-    match endpoint.trim_end_matches('/') {
-        "" if region.starts_with("cn-") => format!("https://{service}.{region}.amazonaws.com.cn/"),
-        "" => format!("https://{service}.{region}.amazonaws.com/"),
-        url if url.contains("://") => format!("{url}/"),
-        host => format!("https://{host}/"),
     }
 }
 

@@ -25,7 +25,7 @@ pub(super) struct Signed<'a> {
     pub service: &'a str,
 }
 
-pub(super) const CONTENT_TYPE: &str = "application/x-www-form-urlencoded; charset=utf-8";
+const CONTENT_TYPE: &str = "application/x-www-form-urlencoded; charset=utf-8";
 
 impl Signed<'_> {
     /// All headers of the signed request except `Host`, with names in lower case.

@@ -1,6 +1,8 @@
 //! Kubernetes: pods with a label.
 
-mod kubeconfig;
+pub(crate) mod kubeconfig;
+mod user;
+mod yaml;
 
 use std::collections::BTreeMap;
 
@@ -8,7 +10,7 @@ use serde::Deserialize;
 
 use self::kubeconfig::Access;
 use crate::arguments::Arguments;
-use crate::request::{PAGES_MAX, ProviderClient, encoded};
+use crate::request::{PAGES_MAX, ProviderClient, cut_short, encoded};
 
 /// The pod annotation that selects the port to join, by name or number.
 const PORT: &str = "consul.hashicorp.com/auto-join-port";
@@ -82,13 +84,16 @@ struct Condition {
 
 pub(crate) async fn addresses(arguments: &Arguments, caller: &ProviderClient<'_>) -> Result<Vec<String>, String> {
     let is_on_host = match arguments.get("host_network") {
-        "" => false,
-        written => written.parse().map_err(|_| format!("host_network is {written:?}, it must be true or false"))?,
+        // Compat: these are the spellings that Go accepts.
+        "" | "0" | "f" | "F" | "false" | "False" | "FALSE" => false,
+        "1" | "t" | "T" | "true" | "True" | "TRUE" => true,
+        written => return Err(format!("host_network is {written:?}, it must be true or false")),
     };
-    let Access { server, tls, token } = kubeconfig::access(arguments, caller).await?;
-    let caller = caller.with_tls(tls);
-    let token = token.map(|token| format!("Bearer {}", token.trim()));
-    let headers = token.as_deref().map(|token| ("Authorization", token));
+    let Access { server, tls, headers, proxy } = kubeconfig::access(arguments, caller).await?;
+    let headers: Vec<_> = headers.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+    let mut caller = caller.clone();
+    caller.api.tls = Some(tls.when_needed());
+    caller.api.proxies = proxy.unwrap_or(caller.api.proxies);
     let list = format!(
         "{}/api/v1/namespaces/{}/pods?limit=500&labelSelector={}&fieldSelector={}",
         server.trim_end_matches('/'),
@@ -98,14 +103,14 @@ pub(crate) async fn addresses(arguments: &Arguments, caller: &ProviderClient<'_>
     );
     let (mut found, mut next) = (Vec::new(), String::new());
     for _ in 0..PAGES_MAX {
-        let page: Page = caller.json(&format!("{list}{next}"), headers.as_slice()).await?;
+        let page: Page = caller.json(&format!("{list}{next}"), &headers).await?;
         found.extend(page.items.iter().filter_map(|pod| address(pod, is_on_host)));
         if page.metadata.next.is_empty() {
-            break;
+            return Ok(found);
         }
         next = format!("&continue={}", encoded(&page.metadata.next));
     }
-    Ok(found)
+    cut_short(found)
 }
 
 /// A pod's join address; `None` if it is not ready or lacks the requested address or port.

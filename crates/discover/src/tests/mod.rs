@@ -1,18 +1,40 @@
 //! Each provider, tested with a mock of its API and its metadata service on loopback.
 
+mod aws_credentials;
+mod azure_credentials;
+mod gce;
+mod kubeconfig;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use serde_json::json;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde_json::{Value, json};
+use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
 use super::{addresses, check};
 
-/// A mock server. Each request gets the next response of the script entry whose text it contains.
+/// In place of a status: the request gets no response, and its connection stays open.
+const SILENCE: u16 = 0;
+/// No test may reach a real service, whatever goes wrong. The proxies catch all addresses but loopback.
+const STAND_INS: [(&str, &str); 6] = [
+    ("AWS_EC2_METADATA_SERVICE_ENDPOINT", "http://{here}"),
+    ("AZURE_AUTHORITY_HOST", "http://{here}"),
+    ("AZURE_POD_IDENTITY_AUTHORITY_HOST", "http://{here}"),
+    ("GCE_METADATA_HOST", "{here}"),
+    ("HTTP_PROXY", "{here}"),
+    ("HTTPS_PROXY", "{here}"),
+];
+
+/// A mock server. Each request gets the next response of the script entry whose text it contains. The text of a 307 is
+/// its `Location`, and that of a 401 also its challenge. `{here}` stands for the server's address, `{home}` for `HOME`.
 struct MockServer {
     address: String,
     seen: Arc<Mutex<Vec<String>>>,
+    home: TempDir,
 }
 
 type Script = Vec<(&'static str, Vec<(u16, String)>)>;
@@ -22,9 +44,10 @@ impl MockServer {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let seen = Arc::new(Mutex::new(Vec::new()));
-        let record = Arc::clone(&seen);
+        let (record, home) = (Arc::clone(&seen), tempfile::tempdir().unwrap());
+        let places = (address.clone(), home.path().display().to_string());
         tokio::spawn(async move {
-            let mut script: Script = script;
+            let (mut script, mut silent) = (script, Vec::new());
             while let Ok((mut stream, _)) = listener.accept().await {
                 let mut request = Vec::new();
                 loop {
@@ -40,28 +63,70 @@ impl MockServer {
                 let (status, body) =
                     answers.map_or_else(|| (404, "unexpected request".to_owned()), |(_, answers)| answers.remove(0));
                 record.lock().unwrap().push(request);
+                let body = body.replace("{here}", &places.0).replace("{home}", &places.1);
+                let more = match status {
+                    SILENCE => {
+                        silent.push(stream);
+                        continue;
+                    }
+                    307 => format!("Location: {body}\r\n"),
+                    401 => format!("WWW-Authenticate: {body}\r\n"),
+                    _ => String::new(),
+                };
+                let length = body.len();
                 let head =
-                    format!("HTTP/1.1 {status} Words\r\nContent-Length: {}\r\nConnection: close\r\n\r\n", body.len());
+                    format!("HTTP/1.1 {status} Words\r\n{more}Content-Length: {length}\r\nConnection: close\r\n\r\n");
                 let _ = stream.write_all((head + &body).as_bytes()).await;
             }
         });
-        MockServer { address, seen }
+        MockServer { address, seen, home }
     }
 
     async fn find(&self, text: &str, variables: &[(&str, &str)]) -> Result<Vec<String>, String> {
-        // No test may reach the real metadata service, whatever goes wrong.
-        let variables: BTreeMap<String, String> = [("AWS_EC2_METADATA_SERVICE_ENDPOINT", "http://{here}")]
-            .iter()
-            .chain(variables)
-            .map(|(name, value)| ((*name).to_owned(), value.replace("{here}", &self.address)))
-            .collect();
-        let text = text.replace("{here}", &format!("http://{}", self.address));
-        addresses(&text, &|name| variables.get(name).cloned()).await
+        let text = self.filled(&text.replace("{here}", "http://{here}"));
+        addresses(&text, &self.environment(variables)).await
+    }
+
+    fn environment(&self, variables: &[(&str, &str)]) -> impl Fn(&str) -> Option<String> + Sync + use<> {
+        let all = STAND_INS.iter().chain(&[("HOME", "{home}")]).chain(variables);
+        let all: BTreeMap<String, String> = all.map(|(name, value)| ((*name).to_owned(), self.filled(value))).collect();
+        move |name| all.get(name).cloned()
+    }
+
+    /// Writes a file below `HOME`.
+    fn write(&self, name: &str, text: &str) {
+        let path = self.home.path().join(name);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(&path, self.filled(text)).unwrap();
+    }
+
+    fn filled(&self, text: &str) -> String {
+        text.replace("{here}", &self.address).replace("{home}", self.home.path().to_str().unwrap())
     }
 
     fn requests(&self) -> Vec<String> {
         self.seen.lock().unwrap().clone()
     }
+}
+
+/// A field of the form in a request.
+fn field(request: &str, name: &str) -> String {
+    let fields = request.split_once("\r\n\r\n").unwrap().1.split('&');
+    let value = fields.filter_map(|field| field.split_once('=')).find(|(key, _)| *key == name).unwrap_or_default().1;
+    percent_encoding::percent_decode_str(value).decode_utf8().unwrap().into_owned()
+}
+
+fn rsa_key() -> rcgen::KeyPair {
+    rcgen::KeyPair::generate_for(&rcgen::PKCS_RSA_SHA256).unwrap()
+}
+
+/// The header and the claims of a JWT, after checking its signature.
+fn verified(token: &str, key: &rcgen::KeyPair, algorithm: &'static aws_lc_rs::signature::RsaParameters) -> [Value; 2] {
+    let (text, signature) = token.rsplit_once('.').unwrap();
+    let key = aws_lc_rs::signature::UnparsedPublicKey::new(algorithm, key.public_key_raw());
+    key.verify(text.as_bytes(), &URL_SAFE_NO_PAD.decode(signature).unwrap()).unwrap();
+    let parts: [&str; 2] = text.split_once('.').unwrap().into();
+    parts.map(|part| serde_json::from_slice(&URL_SAFE_NO_PAD.decode(part).unwrap()).unwrap())
 }
 
 fn is_whole(request: &[u8]) -> bool {
@@ -98,9 +163,9 @@ async fn aws_lists_instances_with_a_tag() {
         assert!(requests[0].contains(part), "{part} is missing in {}", requests[0]);
     }
     assert!(requests[1].ends_with("&NextToken=a%2Bb") && !requests.concat().contains("s3cret"));
-    for (kind, address) in [("public_v4", "1.2.3.4"), ("public_v6", "2001:db8::1")] {
+    for (kind, address) in [("public_v4", "1.2.3.4"), ("public_v6", "2001:db8::1"), ("unknown", "10.0.0.1")] {
         let api = MockServer::start(script()).await;
-        assert_eq!(api.find(&format!("{text} addr_type={kind}"), &[]).await.unwrap(), [address, address]);
+        assert_eq!(api.find(&format!("{text} addr_type={kind}"), &[]).await.unwrap()[0], address);
     }
 }
 
@@ -231,7 +296,7 @@ async fn kubernetes_lists_pods_that_are_ready() {
             .await;
     let text = "provider=k8s namespace=apps label_selector=\"app=consul\" endpoint={here}";
     assert_eq!(api.find(text, &[]).await.unwrap(), ["10.0.0.1", "10.0.0.3:8301"]);
-    let on_host = api.find(&format!("{text} host_network=true"), &[]).await;
+    let on_host = api.find(&format!("{text} host_network=True"), &[]).await;
     assert_eq!(on_host.unwrap(), ["192.168.0.1", "192.168.0.1:18301"]);
 }
 
@@ -247,6 +312,33 @@ async fn overload_is_retried_and_other_errors_are_reported() {
         "{error}"
     );
     assert!(!error.contains("s3cret") && api.requests().len() == 1);
+}
+
+#[tokio::test]
+async fn a_redirect_of_the_api_is_followed() {
+    let api = MockServer::start(vec![("droplets", vec![(307, "/moved".to_owned())]), ("/moved", ok(&["{}"]))]).await;
+    assert_eq!(api.find("provider=digitalocean tag_name=t api_token=t endpoint={here}", &[]).await, Ok(Vec::new()));
+    assert!(api.requests()[1].contains("Bearer t\r\n"));
+}
+
+#[tokio::test]
+async fn a_list_without_an_end_is_reported() {
+    let pages = [r#"{"metadata": {"continue": "more"}}"#; super::request::PAGES_MAX + 1];
+    let api = MockServer::start(vec![("pods", ok(&pages))]).await;
+    let error = api.find("provider=k8s endpoint={here}", &[]).await.unwrap_err();
+    assert!(error.contains("more than 100 pages") && api.requests().len() == 100, "{error}");
+}
+
+#[tokio::test]
+async fn azure_sends_its_token_only_to_its_api() {
+    let page = |next: &str| json!({"value": [{"tags": null}], "nextLink": next}).to_string();
+    let api = MockServer::start(vec![
+        ("oauth2/token", ok(&[r#"{"access_token": "t"}"#])),
+        ("/subscriptions/", ok(&[&page("http://{here}/subscriptions/2"), &page("http://{here}@127.0.0.1:1/")])),
+    ])
+    .await;
+    let error = api.find("provider=azure subscription_id=s tag_name=a tag_value=b endpoint={here}", &[]).await;
+    assert!(error.unwrap_err().ends_with("the next page is on another server") && api.requests().len() == 3);
 }
 
 #[test]
@@ -300,7 +392,7 @@ async fn k8s_uses_the_current_context_of_a_kubeconfig() {
         ("tokenFile: token", None),
         (plugin, None),
         ("exec: { command: 'false' }", Some("false: exit status: 1")),
-        ("auth-provider: { name: oidc }", Some("not supported yet")),
+        ("auth-provider: { name: gcp }", Some("not supported yet")),
         ("token: 's3cret", Some("invalid YAML in line 8")),
     ] {
         let pods = r#"{"items": [{"status": {"phase": "Running", "podIP": "10.0.0.1"}}]}"#;

@@ -1,0 +1,41 @@
+//! Credentials on this machine: in files, and from programs that print them.
+//!
+//! Invariants: both are limited in size, and programs in time. Errors show nothing of what was read.
+
+use std::io::Read as _;
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+use tokio::io::AsyncReadExt as _;
+use tokio::process::Command;
+
+/// Far above a kubeconfig with hundreds of clusters.
+const BYTES_MAX: u64 = 16 << 20;
+const PROGRAM_WAIT: Duration = Duration::from_secs(60);
+
+pub(crate) fn read(path: impl AsRef<Path>) -> Result<String, String> {
+    Ok(String::from_utf8_lossy(&read_bytes(path)?).into_owned())
+}
+
+pub(crate) fn read_bytes(path: impl AsRef<Path>) -> Result<Vec<u8>, String> {
+    let mut bytes = Vec::new();
+    let read = std::fs::File::open(&path).and_then(|file| file.take(BYTES_MAX).read_to_end(&mut bytes));
+    read.map(|_| bytes).map_err(|error| format!("open {}: {error}", path.as_ref().display()))
+}
+
+/// Runs a program and returns its standard output. `name` stands for it in errors.
+pub(crate) async fn output(name: &str, command: &mut Command) -> Result<Vec<u8>, String> {
+    command.env_remove("NOTIFY_SOCKET").stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
+    let run = async {
+        let (mut child, mut printed) = (command.kill_on_drop(true).spawn()?, Vec::new());
+        child.stdout.take().expect("it is piped").take(BYTES_MAX).read_to_end(&mut printed).await?;
+        std::io::Result::Ok((child.wait().await?, printed))
+    };
+    match tokio::time::timeout(PROGRAM_WAIT, run).await {
+        Ok(Ok((status, printed))) if status.success() => Ok(printed),
+        Ok(Ok((status, _))) => Err(format!("{name}: {status}")),
+        Ok(Err(error)) => Err(format!("{name}: {error}")),
+        Err(_) => Err(format!("{name}: timed out")),
+    }
+}
