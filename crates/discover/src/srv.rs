@@ -1,74 +1,95 @@
 //! DNS: the targets and ports of the SRV records of `_<service>._<proto>.<domain>`.
 //!
-//! The name servers of `/etc/resolv.conf` are asked in order, unless `endpoint` names one.
+//! `/etc/resolv.conf` has the search list, `ndots` and the timeout. Its name servers are asked in order, unless
+//! `endpoint` names one.
 
-use std::error::Error;
-use std::net::{IpAddr, SocketAddr};
-use std::time::Duration;
+use std::net::SocketAddr;
 
-use domain::base::iana::{Rcode, Rtype};
-use domain::base::{Message, MessageBuilder, Name};
-use domain::rdata::Srv;
+use hickory_resolver::Resolver;
+use hickory_resolver::config::{NameServerConfig, ResolveHosts, ResolverConfig, ResolverOpts};
+use hickory_resolver::net::runtime::TokioRuntimeProvider;
+use hickory_resolver::net::{DnsError, NetError};
+use hickory_resolver::proto::op::ResponseCode;
+use hickory_resolver::proto::rr::{Name, RData};
+use hickory_resolver::system_conf::parse_resolv_conf;
 use net::dial;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::arguments::Arguments;
 
-const RESOLV_CONF: &str = "/etc/resolv.conf";
-const ANSWER_WAIT: Duration = Duration::from_secs(5);
-const DATAGRAM_BYTES_MAX: usize = 4096;
+pub(crate) const RESOLV_CONF: &str = "/etc/resolv.conf";
+const DNS_PORT: u16 = 53;
 
-pub(crate) async fn addresses(arguments: &Arguments) -> Result<Vec<String>, String> {
+/// `resolv_conf` is the text of that file.
+pub(crate) async fn addresses(arguments: &Arguments, resolv_conf: &str) -> Result<Vec<String>, String> {
     let (service, domain) = (arguments.needed("service")?, arguments.needed("domain")?);
     let name = format!("_{service}._{}.{domain}", arguments.get_or("proto", "tcp"));
+    let (config, options) = settings(resolv_conf)?;
     let servers = match arguments.get("endpoint") {
-        "" => name_servers()?,
-        server => vec![server.to_owned()],
+        "" => config.name_servers.iter().map(|server| SocketAddr::new(server.ip, DNS_PORT)).collect(),
+        endpoint => resolve(endpoint).await.map_err(|error| format!("endpoint {endpoint}: {error}"))?,
     };
-    let mut failure = format!("{RESOLV_CONF} lists no name server");
+    look_up(&name, &servers, &config, &options).await
+}
+
+pub(crate) fn settings(resolv_conf: &str) -> Result<(ResolverConfig, ResolverOpts), String> {
+    // Without a name server, Go and the C library ask this machine.
+    let parsed = parse_resolv_conf(resolv_conf);
+    let parsed = parsed.or_else(|_| parse_resolv_conf(format!("{resolv_conf}\nnameserver 127.0.0.1\n")));
+    let (mut config, mut options) = parsed.map_err(|error| format!("{RESOLV_CONF}: {error}"))?;
+    // The domain of the host's name counts only if there is no search list.
+    config.domain.take_if(|_| !config.search.is_empty());
+    // The join is retried as a whole.
+    (options.attempts, options.edns0, options.use_hosts_file) = (0, true, ResolveHosts::Never);
+    Ok((config, options))
+}
+
+async fn resolve(endpoint: &str) -> Result<Vec<SocketAddr>, String> {
+    let (host, port) = dial::split_host_port(endpoint).map_err(|error| error.to_string())?;
+    let port = port.parse().map_err(|_| "invalid port")?;
+    let found = dial::lookup(host, None).await.map_err(|error| error.to_string())?;
+    Ok(found.into_iter().map(|address| SocketAddr::new(address, port)).collect())
+}
+
+/// Each server gets its own resolver. One for all would give up when the first server is silent or refuses.
+pub(crate) async fn look_up(
+    name: &str,
+    servers: &[SocketAddr],
+    config: &ResolverConfig,
+    options: &ResolverOpts,
+) -> Result<Vec<String>, String> {
+    let mut failure = format!("lookup {name}: there is no name server");
     for server in servers {
-        failure = match tokio::time::timeout(ANSWER_WAIT, look_up(&name, &server)).await {
-            Ok(Ok(found)) => return Ok(found),
-            Ok(Err(error)) => format!("lookup {name} on {server}: {error}"),
-            Err(_) => format!("lookup {name} on {server}: i/o timeout"),
+        let reason = match ask(name, *server, config.clone(), options.clone()).await {
+            Ok(found) => return Ok(found),
+            Err(NetError::Dns(DnsError::NoRecordsFound(none))) if none.response_code == ResponseCode::NXDomain => {
+                "NXDOMAIN".to_owned()
+            }
+            Err(NetError::Dns(DnsError::NoRecordsFound(_))) => "no SRV records".to_owned(),
+            Err(NetError::Timeout) => "i/o timeout".to_owned(),
+            Err(error) => error.to_string(),
         };
+        failure = format!("lookup {name} on {server}: {reason}");
     }
     Err(failure)
 }
 
-fn name_servers() -> Result<Vec<String>, String> {
-    let text = std::fs::read_to_string(RESOLV_CONF).map_err(|error| format!("{RESOLV_CONF}: {error}"))?;
-    let address = |line: &str| line.strip_prefix("nameserver")?.split_whitespace().next()?.parse::<IpAddr>().ok();
-    Ok(text.lines().filter_map(address).map(|address| SocketAddr::new(address, 53).to_string()).collect())
-}
-
-async fn look_up(name: &str, server: &str) -> Result<Vec<String>, Box<dyn Error + Send + Sync>> {
-    let mut query = MessageBuilder::new_vec().question();
-    query.header_mut().set_id(rand::random());
-    query.header_mut().set_rd(true);
-    query.push((Name::vec_from_str(name)?, Rtype::SRV))?;
-    let query = query.into_message();
-
-    let socket = dial::udp(server, None).await?;
-    socket.send(query.as_slice()).await?;
-    let mut bytes = Vec::with_capacity(DATAGRAM_BYTES_MAX);
-    socket.recv_buf(&mut bytes).await?;
-    if Message::from_slice(&bytes)?.header().tc() {
-        let mut stream = dial::tcp(server, None).await?;
-        stream.write_all(&[&u16::try_from(query.as_slice().len())?.to_be_bytes(), query.as_slice()].concat()).await?;
-        bytes = vec![0; stream.read_u16().await?.into()];
-        stream.read_exact(&mut bytes).await?;
-    }
-
-    let reply = Message::from_octets(bytes)?;
-    if !reply.is_answer(&query) {
-        return Err("the reply does not match the query".into());
-    }
-    if reply.header().rcode() != Rcode::NOERROR {
-        return Err(reply.header().rcode().to_string().into());
-    }
-    let records = reply.answer()?.limit_to::<Srv<_>>().collect::<Result<Vec<_>, _>>()?;
+async fn ask(
+    name: &str,
+    server: SocketAddr,
+    mut config: ResolverConfig,
+    options: ResolverOpts,
+) -> Result<Vec<String>, NetError> {
+    let mut only = NameServerConfig::udp_and_tcp(server.ip());
+    only.connections.iter_mut().for_each(|connection| connection.port = server.port());
+    config.name_servers = vec![only];
+    let resolver = Resolver::builder_with_config(config, TokioRuntimeProvider::new()).with_options(options).build()?;
+    let found = resolver.srv_lookup(Name::from_str_relaxed(name)?).await?;
     // The target "." means that the service is not offered.
-    let offered = records.iter().map(|record| record.data()).filter(|srv| !srv.target().is_root());
-    Ok(offered.map(|srv| format!("{}:{}", srv.target(), srv.port())).collect())
+    let offered = found.answers().iter().filter_map(|record| match &record.data {
+        RData::SRV(srv) if !srv.target.is_root() => Some(srv),
+        _ => None,
+    });
+    let mut offered: Vec<_> = offered.collect();
+    offered.sort_by_key(|srv| srv.priority);
+    Ok(offered.iter().map(|srv| format!("{}:{}", srv.target.to_ascii().trim_end_matches('.'), srv.port)).collect())
 }

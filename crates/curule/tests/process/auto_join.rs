@@ -49,11 +49,12 @@ fn srv_records_name_hosts_and_ports_also_if_they_need_tcp() {
     let home = Home::dev().config("dns_config { enable_truncate = true }");
     let agent = home.start();
     let dns = agent.get("/v1/agent/self").json()["DebugConfig"]["DNSPort"].clone();
-    let text = format!("provider=srv service=serf domain=service.consul endpoint=127.0.0.1:{dns}");
+    let text = format!("provider=srv service=serf domain=service.consul. endpoint=127.0.0.1:{dns}");
     let runtime = tokio::runtime::Runtime::new().expect("there are threads");
     let find = || runtime.block_on(discover::addresses(&text, &|_| None));
     assert!(find().is_err_and(|error| error.ends_with("NXDOMAIN")));
-    for port in 1..=9 {
+    // Forty records do not fit into a datagram.
+    for port in 1..=40 {
         let service = json!({ "Service": "serf", "ID": port.to_string(), "Port": port });
         agent
             .put_json("/v1/catalog/register", &json!({ "Node": "a", "Address": "127.0.0.1", "Service": service }))

@@ -4,6 +4,7 @@ mod aws_credentials;
 mod azure_credentials;
 mod gce;
 mod kubeconfig;
+mod srv;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
