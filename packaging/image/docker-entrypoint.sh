@@ -32,6 +32,8 @@ exec_unprivileged() {
     if [ -n "${CONSUL_ALLOW_PRIVILEGED_PORTS+set}" ]; then
         set -- --inh-caps=+net_bind_service --ambient-caps=+net_bind_service "$@"
     fi
+    # The runtime has set root's home. The agent looks for the credentials of clouds in its own.
+    case ${HOME:-/} in / | /root) export HOME=/home/consul ;; esac
     exec /usr/bin/setpriv --reuid="$user" --regid="$group" --clear-groups "$@"
 }
 

@@ -70,7 +70,7 @@ fn lint(tally: &mut Tally) -> Result<()> {
         tally.skip("lints of shell scripts", &format!("{error:#}"));
         return Ok(());
     }
-    run(Command::new("sh").args(["-c", "shellcheck packaging/debian/p* packaging/image/*.sh tests/manual/*.sh"]))
+    run(Command::new("sh").args(["-c", "shellcheck packaging/debian/p* packaging/image/* tests/manual/*.sh"]))
 }
 
 impl Page {

@@ -15,8 +15,18 @@ use super::VERSION;
 use super::tree::{DIRECTORY, FILE, PROGRAM, Tree};
 use crate::step::{output, run};
 
-/// A shell, an init process that reaps the children of script checks, a way to drop root, and curl for health checks.
-const PROGRAMS: [&str; 4] = [BUSYBOX, "/usr/bin/tini", "/usr/bin/setpriv", "/usr/bin/curl"];
+/// A shell, an init process that reaps the children of script checks, a way to drop root, and the programs of Consul's
+/// image that health checks and entry points use.
+const PROGRAMS: [&str; 7] = [
+    BUSYBOX,
+    "/usr/bin/tini",
+    "/usr/bin/setpriv",
+    "/usr/bin/curl",
+    "/usr/bin/jq",
+    "/usr/bin/openssl",
+    "/usr/bin/dumb-init",
+];
+const TIME_ZONES: &str = "/usr/share/zoneinfo";
 const BUSYBOX: &str = "/bin/busybox";
 const ENTRYPOINT: &str = "/usr/local/bin/docker-entrypoint.sh";
 /// The user and group of Consul's image, so that its volumes stay readable.
@@ -69,6 +79,7 @@ fn programs(binary: &Path) -> Result<Tree> {
     root.link("bin/consul", "curule")?;
     root.copy("LICENSE", "usr/share/doc/curule/copyright", FILE)?;
     root.copy("packaging/image/docker-entrypoint.sh", ENTRYPOINT, PROGRAM)?;
+    root.copy("packaging/image/su-exec", "usr/local/bin/su-exec", PROGRAM)?;
     let linked = output(Command::new("ldd").arg(binary).args(PROGRAMS))?;
     let libraries = linked.split_whitespace().filter(|word| word.starts_with('/') && !word.ends_with(':'));
     let files: BTreeSet<&str> = libraries.chain(PROGRAMS).collect();
@@ -81,9 +92,14 @@ fn programs(binary: &Path) -> Result<Tree> {
     }
     root.link("usr/bin/env", BUSYBOX)?;
     root.write("etc/ssl/certs/ca-certificates.crt", public_authorities()?, FILE)?;
-    root.write("etc/passwd", format!("root:x:0:0::/:/bin/sh\nconsul:x:{USER}:{GROUP}::/consul:/bin/false\n"), FILE)?;
+    root.link("usr/lib/ssl/cert.pem", "/etc/ssl/certs/ca-certificates.crt")?;
+    root.write("usr/lib/ssl/openssl.cnf", "", FILE)?;
+    run(Command::new("cp").arg("--archive").arg(TIME_ZONES).arg(root.path("usr/share")))?;
+    let users = format!("root:x:0:0::/root:/bin/sh\nconsul:x:{USER}:{GROUP}::/home/consul:/bin/false\n");
+    root.write("etc/passwd", users, FILE)?;
     root.write("etc/group", format!("root:x:0:\nconsul:x:{GROUP}:\n"), FILE)?;
     root.write("etc/nsswitch.conf", "hosts: files dns\n", FILE)?;
+    root.directory("root", 0o700)?;
     root.directory("tmp", 0o1777)?;
     Ok(root)
 }
@@ -93,7 +109,7 @@ fn add_licenses(root: &Tree, files: &BTreeSet<&str>) -> Result<()> {
     // The pattern also finds a file of /lib that its package lists under /usr/lib.
     let owners = output(Command::new("dpkg-query").arg("--search").args(files.iter().map(|file| format!("*{file}"))))?;
     let packages = owners.lines().filter_map(|line| line.split(':').next());
-    for package in packages.chain(["ca-certificates"]) {
+    for package in packages.chain(["ca-certificates", "tzdata"]) {
         let notice = format!("/usr/share/doc/{package}/copyright");
         if Path::new(&notice).exists() {
             root.copy(&notice, &notice, FILE)?;
@@ -112,6 +128,7 @@ fn volumes() -> Result<Tree> {
     let root = Tree::new()?;
     root.directory("consul/data", DIRECTORY)?;
     root.directory("consul/config", DIRECTORY)?;
+    root.directory("home/consul", DIRECTORY)?;
     Ok(root)
 }
 

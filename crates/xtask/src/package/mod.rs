@@ -19,7 +19,8 @@ use crate::step::{Steps, cargo, output, run};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The Debian packages that building needs.
-pub(crate) const TOOLS: [&str; 5] = ["dpkg-dev", "busybox", "tini", "curl", "ca-certificates"];
+pub(crate) const TOOLS: [&str; 9] =
+    ["dpkg-dev", "busybox", "tini", "curl", "ca-certificates", "jq", "openssl", "dumb-init", "tzdata"];
 
 /// Packages `binary`, or else a fully optimized build.
 pub(crate) fn package(binary: Option<&str>) -> Result<()> {
