@@ -15,6 +15,11 @@ EOF
 echo 'APT::Install-Recommends "false";' >root/etc/apt/apt.conf.d/offline
 cp page.sh root/root
 [ ! -d "$PACKAGES" ] || cp -r "$PACKAGES/." root/root
+unpacked=$REPOSITORY/target/systemd-nspawn/usr
+if [ -d "$unpacked" ]; then
+    libraries=$(echo "$unpacked"/lib/*/systemd)
+    export PATH="$unpacked/bin:$PATH" LD_LIBRARY_PATH="$libraries"
+fi
 # systemd-nspawn expects /run to be a tmpfs.
 mount -t tmpfs tmpfs /run
 trap 'cat root/page.log' EXIT

@@ -1,5 +1,8 @@
 //! Programs that tests need: found, or installed from Debian's packages.
+//!
+//! Invariants: no package that the machine already has is upgraded or removed.
 
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, bail};
@@ -16,7 +19,8 @@ const PROGRAMS: [(&[&str], &str); 4] = [
 
 /// Installs the missing optional programs. Failures are reported here, and the affected tests are listed as skipped.
 pub(crate) fn programs_for_tests() {
-    if let Err(error) = prometheus() {
+    // Installing this package would start it as a service.
+    if let Err(error) = unpack("prometheus", &["prometheus"]) {
         eprintln!("==> {error:#}");
     }
     for (probe, package) in PROGRAMS {
@@ -29,20 +33,21 @@ pub(crate) fn programs_for_tests() {
     }
 }
 
-/// Unpacks Debian's Prometheus below `target`. Installing the package would start it as a service.
-fn prometheus() -> Result<()> {
-    const DIR: &str = "target/prometheus";
-    if ["prometheus", &format!("{DIR}/usr/bin/prometheus")]
-        .iter()
-        .any(|path| succeeds(Command::new(path).arg("--version")))
-    {
+/// Unpacks these packages into `target/<program>`, unless the program is installed or already there.
+pub(crate) fn unpack(program: &str, packages: &[&str]) -> Result<()> {
+    let dir = Path::new("target").join(program);
+    if dir.join("usr/bin").join(program).exists() || succeeds(Command::new(program).arg("--version")) {
         return Ok(());
     }
-    eprintln!("==> prometheus is missing; unpacking it into {DIR}");
-    std::fs::create_dir_all(DIR)?;
+    eprintln!("==> {program} is missing; unpacking it into {}", dir.display());
+    std::fs::create_dir_all("target")?;
+    // An interrupted run must not leave half of it behind.
+    let new = tempfile::tempdir_in("target")?;
     let _ = run(Command::new("apt-get").args(["update", "-qq"]));
-    let unpack = "apt-get download -qq prometheus && dpkg-deb --extract prometheus_*.deb . && rm prometheus_*.deb";
-    run(Command::new("sh").args(["-c", unpack]).current_dir(DIR))
+    let script = r#"apt-get download -qq "$@" && for deb in *.deb; do dpkg-deb --extract "$deb" root || exit; done"#;
+    run(Command::new("sh").args(["-c", script, "sh"]).args(packages).current_dir(&new))?;
+    let _ = std::fs::remove_dir_all(&dir);
+    Ok(std::fs::rename(new.path().join("root"), dir)?)
 }
 
 /// Installs those of these Debian packages that are missing. In `program:package`, the program may also come from
@@ -68,5 +73,39 @@ pub(crate) fn install(package: &str, reason: &str) -> Result<()> {
     eprintln!("==> {package} is missing; installing it");
     // The package lists may be missing or old. If the update fails, the installation reports the cause.
     let _ = run(Command::new("apt-get").args(["update", "-qq"]));
-    run(Command::new("apt-get").args(["install", "-y", "-qq", package]).env("DEBIAN_FRONTEND", "noninteractive"))
+    let apt = |mode| {
+        let mut apt = Command::new("apt-get");
+        apt.args(["install", mode, "--no-install-recommends", package]).env("DEBIAN_FRONTEND", "noninteractive");
+        apt
+    };
+    let plan = output(&mut apt("--simulate"))?;
+    let changed = changed_packages(&plan);
+    if !changed.is_empty() {
+        bail!("{package} is missing, and installing it would upgrade or remove {}: {reason}", changed.join(", "));
+    }
+    run(apt("--yes").arg("-qq"))
+}
+
+/// The installed packages that a plan of `apt-get --simulate` replaces or removes.
+fn changed_packages(plan: &str) -> Vec<&str> {
+    let changed = plan.lines().filter_map(|line| match line.split(' ').collect::<Vec<_>>()[..] {
+        // The installed version stands in brackets.
+        ["Inst", name, version, ..] if version.starts_with('[') => Some(name),
+        ["Remv" | "Purg", name, ..] => Some(name),
+        _ => None,
+    });
+    changed.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn upgrades_and_removals_are_found_in_a_plan() {
+        let plan = "Reading state information...\n\
+                    Inst systemd [252.38-1~deb12u1] (252.39-1~deb12u2 Debian:12.13/oldstable [amd64]) []\n\
+                    Inst systemd-container (252.39-1~deb12u2 Debian:12.13/oldstable [amd64]) [systemd:amd64 ]\n\
+                    Remv ntp [1:4.2.8p15]\n\
+                    Conf systemd (252.39-1~deb12u2 Debian:12.13/oldstable [amd64])\n";
+        assert_eq!(super::changed_packages(plan), ["systemd", "ntp"]);
+    }
 }

@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::install::debian_packages;
+use crate::install::{debian_packages, unpack};
 use crate::package;
 use crate::step::{Steps, output, run};
 use crate::tally::Tally;
@@ -144,7 +144,9 @@ fn build_packages() -> Result<()> {
 
 /// Creates a minimal system of this machine's release, once.
 fn create_debian_root() -> Result<()> {
-    debian_packages(&["debootstrap", "systemd-container"], "the packages are tested in a fresh Debian")?;
+    debian_packages(&["debootstrap", "systemd-nspawn:libsystemd-shared"], "the packages are tested in a fresh Debian")?;
+    // Installing it would upgrade the machine's systemd to the same version.
+    unpack("systemd-nspawn", &["systemd-container", "libsystemd-shared"])?;
     if Path::new(DEBIAN_ROOT).exists() {
         return Ok(());
     }
