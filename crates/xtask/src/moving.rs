@@ -7,7 +7,7 @@ use anyhow::Result;
 
 use crate::manual::NAMESPACES;
 use crate::python;
-use crate::step::{Steps, run, succeeds};
+use crate::step::{Steps, succeeds};
 use crate::tally::Tally;
 
 /// The variables that hold the path of a Consul binary, and its version.
@@ -33,8 +33,7 @@ pub(crate) fn check(filter: &str, steps: &mut Steps, tally: &mut Tally) -> Resul
         tests.arg(python::environment(client, packages, "consul, requests")?);
         tests.args(["-B", "-m", "unittest", "discover", "-v", "-s", "tests/moving", "-k", filter]);
         tests.env("CONSUL_BINARY", consul).env("CURULE_BINARY", absolute("target/debug/curule")?);
-        run(tests.env("no_proxy", "*").env_remove("CONSUL_HTTP_ADDR").env_remove("CONSUL_HTTP_TOKEN"))?;
-        tally.pass(&name);
+        tally.run(tests.env("no_proxy", "*").env_remove("CONSUL_HTTP_ADDR").env_remove("CONSUL_HTTP_TOKEN"))?;
     }
     Ok(())
 }

@@ -22,30 +22,25 @@ pub(crate) fn test() -> Result<()> {
     }
     install::programs_for_tests();
     python::envoy()?;
-    let mut steps = Steps::new(STEPS);
-    let mut tally = Tally::default();
+    counted(STEPS, every_check)
+}
+
+fn every_check(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
     steps.run(&mut cargo("fmt --all --check"))?;
     steps.announce("cargo deny");
-    deny::check(&mut tally)?;
+    deny::check(tally)?;
     steps.run(&mut cargo("clippy --workspace --all-targets --quiet -- -D warnings"))?;
     // Builds with the same features as the tests, so that nothing is built twice.
     steps.run(&mut cargo("build --workspace --quiet"))?;
     let mut tests = cargo("test --workspace --quiet --no-fail-fast");
     steps.announce(&line(&tests));
-    let tested = tally.run(&mut tests);
-    if tested.is_err() {
-        tally.report();
-    }
-    tested?;
-    python::flows(&mut steps)?;
-    moving::check("", &mut steps, &mut tally)?;
-    ui::check(&mut steps, &mut tally)?;
-    manual::check("", &mut steps, &mut tally)?;
+    tally.run(&mut tests)?;
+    python::flows(steps, tally)?;
+    moving::check("", steps, tally)?;
+    ui::check(steps, tally)?;
+    manual::check("", steps, tally)?;
     steps.announce("installation from a git repository");
-    cargo_install::check(&mut tally)?;
-    steps.done();
-    tally.report();
-    Ok(())
+    cargo_install::check(tally)
 }
 
 pub(crate) fn deny_only() -> Result<()> {
@@ -56,11 +51,7 @@ pub(crate) fn deny_only() -> Result<()> {
 }
 
 pub(crate) fn python_only() -> Result<()> {
-    let mut steps = Steps::new(1 + python::STEPS);
-    steps.run(&mut cargo("build --workspace --quiet"))?;
-    python::flows(&mut steps)?;
-    steps.done();
-    Ok(())
+    build_and_check(python::STEPS, python::flows)
 }
 
 pub(crate) fn ui_only() -> Result<()> {
@@ -76,13 +67,22 @@ pub(crate) fn moving_only(test: &str) -> Result<()> {
 }
 
 fn build_and_check(step_count: usize, check: impl FnOnce(&mut Steps, &mut Tally) -> Result<()>) -> Result<()> {
-    let mut steps = Steps::new(1 + step_count);
-    let mut tally = Tally::default();
-    steps.run(&mut cargo("build --workspace --quiet"))?;
-    check(&mut steps, &mut tally)?;
-    steps.done();
+    counted(1 + step_count, |steps, tally| {
+        steps.run(&mut cargo("build --workspace --quiet"))?;
+        check(steps, tally)
+    })
+}
+
+/// Ends with the line that counts the tests, also after a failure.
+fn counted(step_count: usize, check: impl FnOnce(&mut Steps, &mut Tally) -> Result<()>) -> Result<()> {
+    let (mut steps, mut tally) = (Steps::new(step_count), Tally::default());
+    let checked = check(&mut steps, &mut tally);
+    match checked {
+        Ok(()) => steps.done(),
+        Err(_) => tally.fail(),
+    }
     tally.report();
-    Ok(())
+    checked
 }
 
 /// A component of the toolchain that minimal installations leave out.

@@ -12,6 +12,7 @@ use conformance::start;
 
 use crate::install::install;
 use crate::step::{Steps, run, succeeds};
+use crate::tally::Tally;
 
 /// The clients: the environment's name and what is installed there.
 pub(crate) const CLIENTS: [(&str, &[&str]); 2] =
@@ -27,29 +28,36 @@ const NEEDED: &str = "the tests drive real Python clients";
 const ROOT: &str = "11111111-2222-3333-4444-555555555555";
 
 /// Runs the flows and the example programs with each client against each kind of agent.
-pub(crate) fn flows(steps: &mut Steps) -> Result<()> {
+pub(crate) fn flows(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
     for (name, packages) in CLIENTS {
         steps.announce(&format!("the Python environment of {name}"));
         let python = environment(name, packages, "consul, requests")?;
-        run_flows(steps, name, &python, &["-dev"], "tests/python")?;
+        run_flows(steps, tally, name, &python, &["-dev"], "tests/python")?;
         let data = tempfile::tempdir().context("no temporary directory")?;
         let data_dir = format!("-data-dir={}", data.path().display());
         let durable = ["-server", "-bootstrap-expect=1", "-bind=127.0.0.1", &data_dir];
-        run_flows(steps, name, &python, &durable, "tests/python")?;
+        run_flows(steps, tally, name, &python, &durable, "tests/python")?;
         let acls = format!(
             "-hcl=acl {{ enabled = true default_policy = \"deny\" tokens {{ initial_management = \"{ROOT}\" }} }}"
         );
-        run_flows(steps, name, &python, &["-dev", &acls], "tests/python/acl")?;
+        run_flows(steps, tally, name, &python, &["-dev", &acls], "tests/python/acl")?;
     }
     Ok(())
 }
 
-fn run_flows(steps: &mut Steps, name: &str, python: &Path, flags: &[&str], tests_in: &str) -> Result<()> {
+fn run_flows(
+    steps: &mut Steps,
+    tally: &mut Tally,
+    name: &str,
+    python: &Path,
+    flags: &[&str],
+    tests_in: &str,
+) -> Result<()> {
     steps.announce(&format!("{name} against `curule agent {}`", flags.join(" ")));
     let agent = start(flags);
     let mut tests = Command::new(python);
     tests.args(["-m", "unittest", "discover", "-s", tests_in]);
-    run(tests.env("CONSUL_HTTP_ADDR", agent.http.to_string()).env("CURULE_ROOT", ROOT))
+    tally.run(tests.env("CONSUL_HTTP_ADDR", agent.http.to_string()).env("CURULE_ROOT", ROOT))
 }
 
 /// Installs Envoy for the tests of the mesh, and checks the types of the scripts for its API and for upgrades.

@@ -64,6 +64,11 @@ impl Tally {
         self.passed += 1;
     }
 
+    /// Counts a step that has failed, unless a test runner has reported that.
+    pub(crate) fn fail(&mut self) {
+        self.failed = self.failed.max(1);
+    }
+
     /// Notes tests that this machine can't run.
     pub(crate) fn skip(&mut self, tests: &str, reason: &str) {
         // `counts` subtracts every skipped test from the passed ones.
@@ -108,6 +113,7 @@ impl Tally {
         if let Some((_, skipped)) = line.split_once(SKIPPED) {
             self.skipped.push(skipped.to_owned());
         }
+        self.count_python(line);
         let Some((_, summary)) = line.split_once(SUMMARY) else { return };
         for part in summary.split([';', '.']) {
             let mut words = part.split_whitespace();
@@ -120,6 +126,23 @@ impl Tally {
                 "ignored" => self.ignored += number,
                 _ => {}
             }
+        }
+    }
+
+    /// Python's runner prints `Ran 5 tests in 1s`, and then `OK` or `FAILED` with those that did not pass.
+    fn count_python(&mut self, line: &str) {
+        if let ["Ran", number, "test" | "tests", "in", _] = line.split(' ').collect::<Vec<_>>()[..] {
+            self.passed += number.parse().unwrap_or(0);
+        }
+        let others = ["OK (", "FAILED ("].iter().find_map(|start| line.strip_prefix(start)?.strip_suffix(')'));
+        for (what, number) in others.unwrap_or_default().split(", ").filter_map(|part| part.split_once('=')) {
+            let number = number.parse().unwrap_or(0);
+            match what {
+                "skipped" => self.ignored += number,
+                "failures" | "errors" | "unexpected successes" => self.failed += number,
+                _ => continue,
+            }
+            self.passed = self.passed.saturating_sub(number);
         }
     }
 
@@ -147,6 +170,15 @@ mod tests {
         tally.copy(OUTPUT.as_bytes(), &mut Vec::new()).unwrap();
         assert_eq!(tally.skipped, ["pool::joins: no `serf` program"]);
         assert_eq!(tally.counts(), "13 passed, 1 failed, 2 skipped");
+    }
+
+    #[test]
+    fn tests_of_python_are_counted() {
+        let output = "Ran 41 tests in 9.1s\n\nOK\nRan 1 test in 0.0s\n\nOK (skipped=1)\n\
+                      Ran 9 tests in 1.0s\n\nFAILED (failures=1, errors=2, skipped=1)\n";
+        let mut tally = Tally::default();
+        tally.copy(output.as_bytes(), &mut Vec::new()).unwrap();
+        assert_eq!(tally.counts(), "46 passed, 3 failed, 2 skipped");
     }
 
     #[test]

@@ -44,30 +44,32 @@ pub(crate) fn check(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
         tally.skip("the web UI in a browser", &format!("{error:#}"));
         return Ok(());
     }
-    in_browser(&python, "target/debug/curule", &["-m", "unittest", "discover", "-s", TESTS])
+    tally.run(&mut in_browser(&python, "target/debug/curule", &["-m", "unittest", "discover", "-s", TESTS])?)
 }
 
 /// Regenerates the screenshots in the docs.
 pub(crate) fn screenshots() -> Result<()> {
     let python = environment("ui", &PACKAGES, MODULES)?;
     browser()?;
-    in_browser(&python, "target/debug/curule", &["tests/ui/screenshots.py", "docs/images"])
+    run(&mut in_browser(&python, "target/debug/curule", &["tests/ui/screenshots.py", "docs/images"])?)
 }
 
 /// Measures how large and how fast the UI is, with an optimized agent.
 pub(crate) fn measure() -> Result<()> {
     let python = environment("ui", &PACKAGES, MODULES)?;
     browser()?;
-    in_browser(&python, "target/release/curule", &["tests/ui/measure.py"])
+    run(&mut in_browser(&python, "target/release/curule", &["tests/ui/measure.py"])?)
 }
 
 fn browser() -> Result<()> {
     if Path::new(BROWSER).exists() { Ok(()) } else { install("chromium", "the web UI is shown in it") }
 }
 
-fn in_browser(python: &Path, agent: &str, arguments: &[&str]) -> Result<()> {
+fn in_browser(python: &Path, agent: &str, arguments: &[&str]) -> Result<Command> {
     let binary = fs::canonicalize(agent).context("the agent has been built")?;
-    run(Command::new(python).args(arguments).env("CURULE_BIN", binary).env("CHROMIUM", BROWSER))
+    let mut command = Command::new(python);
+    command.args(arguments).env("CURULE_BIN", binary).env("CHROMIUM", BROWSER);
+    Ok(command)
 }
 
 /// The directory with the programs of [`TOOLS`], installed once.
