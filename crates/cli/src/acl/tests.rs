@@ -208,14 +208,20 @@ fn templated_policies_can_be_read_from_a_file() {
 }
 
 #[test]
-fn a_changed_token_keeps_its_links_and_loses_its_identities() {
+fn a_changed_token_keeps_what_no_flag_names() {
     let agent = agent();
     let update = "acl token update -accessor-id a1b2c3d4-0000-0000-0000-000000000001";
     let reader = json!({ "ID": "p1-id", "Name": "reader" });
     let plain = sent(&agent, &format!("{update} -description new"));
     assert_eq!(plain["Description"], "new");
     assert_eq!(plain["Policies"], json!([reader]));
-    assert_eq!((&plain["ServiceIdentities"], &plain["NodeIdentities"]), (&Value::Null, &Value::Null));
+    assert_eq!(plain["ServiceIdentities"][0]["ServiceName"], "web");
+    assert!(plain["NodeIdentities"].is_array());
+    let emptied = sent(&agent, &format!("{update} -service-identity="));
+    assert_eq!((&emptied["ServiceIdentities"], &emptied["NodeIdentities"]), (&Value::Null, &plain["NodeIdentities"]));
+    let moved = sent(&agent, &format!("{update} -node-identity other:dc1"));
+    assert_eq!(moved["NodeIdentities"], json!([{ "NodeName": "other", "Datacenter": "dc1" }]));
+    assert_eq!(moved["ServiceIdentities"], plain["ServiceIdentities"]);
 
     let changed = sent(&agent, &format!("{update} -policy-name a -append-role-name b -append-service-identity db:dc1"));
     assert_eq!(changed["Policies"], json!([{ "ID": "", "Name": "a" }]));

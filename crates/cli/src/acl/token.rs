@@ -91,9 +91,9 @@ const UPDATE: Command = Command {
     path: "acl token update",
     synopsis: "Update an ACL token",
     shape: "[options]",
-    about: "Changes a token. Policies, roles and templated policies stay unless others are given; identities\nare \
-            replaced by those given, or by none. The -append- flags add to what is there.\n\n    $ {name} acl token \
-            update -accessor-id 986193 -append-policy-name reader",
+    about: "Changes a token. Its policies, roles, identities and templated policies stay unless others are given.\nThe \
+            -append- flags add to what is there. An empty -service-identity or -node-identity removes\nall identities \
+            of that kind.\n\n    $ {name} acl token update -accessor-id 986193 -append-policy-name reader",
     flags: &[
         &[
             ACCESSOR,
@@ -342,13 +342,15 @@ fn update(invocation: &mut Invocation<'_>) -> Exit {
         token.description = invocation.parsed.text("description").to_owned();
     }
 
-    // Compat: identities are removed if no flag names any; policies and roles are kept.
+    // Consul removes all identities if no flag names any, which cuts a running service off.
     let services = Change::of(invocation, &["service-identity"], "merge-service-identities")?;
-    let new = grants::services(&invocation.parsed.list(&services.flag("service-identity")))?;
-    services.apply(&mut token.service_identities, new, grants::add_services);
+    if let Some(new) = services.identities(invocation, "service-identity") {
+        services.apply(&mut token.service_identities, grants::services(&new)?, grants::add_services);
+    }
     let nodes = Change::of(invocation, &["node-identity"], "merge-node-identities")?;
-    let new = grants::nodes(&invocation.parsed.list(&nodes.flag("node-identity")))?;
-    nodes.apply(&mut token.node_identities, new, grants::add_nodes);
+    if let Some(new) = nodes.identities(invocation, "node-identity") {
+        nodes.apply(&mut token.node_identities, grants::nodes(&new)?, grants::add_nodes);
+    }
 
     token.templated_policies = grants::changed_templated(invocation, token.templated_policies)?;
     for (kind, links, [name, id], merge) in [
@@ -399,6 +401,12 @@ impl Change {
 
     fn flag(&self, flag: &str) -> String {
         format!("{}{flag}", self.prefix)
+    }
+
+    /// The values of a flag, without empty ones. `None` if the flag is not used.
+    fn identities(&self, invocation: &Invocation<'_>, flag: &str) -> Option<Vec<String>> {
+        let given = invocation.parsed.list(&self.flag(flag));
+        (!given.is_empty()).then(|| given.into_iter().filter(|value| !value.is_empty()).collect())
     }
 
     fn apply<T>(&self, present: &mut Vec<T>, new: Vec<T>, add: fn(&mut Vec<T>, Vec<T>)) {
