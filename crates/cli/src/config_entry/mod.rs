@@ -173,7 +173,28 @@ fn tree(object: &hcl::Object) -> Value {
             }
         }
     }
+    for (_, arguments) in members.iter_mut().filter(|(key, _)| key.eq_ignore_ascii_case("Arguments")) {
+        let lists = arguments.as_object_mut().into_iter().flatten().filter_map(|(_, value)| value.as_array_mut());
+        lists.filter(|items| items.len() > 1).flatten().for_each(wrap_blocks);
+    }
     Value::Object(members)
+}
+
+/// Compat: where an argument of an extension lists several objects, Consul stores each block in them as a list of one.
+/// The HCL parser limits the depth.
+fn wrap_blocks(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(wrap_blocks),
+        Value::Object(members) => {
+            for member in members.values_mut() {
+                wrap_blocks(member);
+                if member.is_object() {
+                    *member = Value::Array(vec![member.take()]);
+                }
+            }
+        }
+        _ => {}
+    }
 }
 
 fn value(value: &hcl::Value) -> Value {
@@ -563,5 +584,19 @@ fn add(exported: &mut ExportedServices, service: &str, namespace: &str, consumer
             namespace: namespace.to_owned(),
             consumers,
         }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    #[test]
+    fn blocks_in_the_arguments_of_an_extension_have_the_form_that_consul_stores() {
+        let text = r#"Kind = "service-defaults"
+            EnvoyExtensions = [{ Arguments = { Config { Target { URI = "a" } }, Patches = [{ Filter = { Name = "a" } }, {}] } }]"#;
+        let entry = json!(super::parse(text).unwrap().entry);
+        let stored = json!({"Config": {"Target": {"URI": "a"}}, "Patches": [{"Filter": [{"Name": "a"}]}, {}]});
+        assert_eq!(entry["EnvoyExtensions"][0]["Arguments"], stored);
     }
 }
