@@ -1,7 +1,7 @@
 //! The `ContentHash` of a service, on which blocking queries wait.
 //!
 //! Compat: Consul hashes the structure of a Go value with FNV-1. A service without nested settings (proxy, tagged
-//! addresses, locality, named ports) gets the same hash here as in Consul 1.22. For others it is only stable.
+//! addresses, locality, named ports) gets the same hash here as in Consul 2.1. For others it is only stable.
 
 use serde_json::{Value, json};
 
@@ -14,6 +14,7 @@ pub(super) fn of_service(shown: &Value) -> String {
     let mut service = json!({
         "Kind": "", "SocketPath": "", "PeerName": "", "ContentHash": "", "CreateIndex": 0, "ModifyIndex": 0,
         "Port": 0, "Address": "", "Tags": [], "Meta": {}, "TaggedAddresses": {}, "Proxy": null, "Connect": null,
+        "Ports": [], "AI": null,
     });
     for (name, value) in shown.as_object().into_iter().flatten() {
         if !value.is_null() && !matches!(name.as_str(), "Datacenter" | "Weights") {
@@ -47,4 +48,16 @@ fn pair(first: u64, second: u64) -> u64 {
 
 fn fnv(bytes: &[u8]) -> u64 {
     bytes.iter().fold(FNV_OFFSET, |hash, byte| hash.wrapping_mul(FNV_PRIME) ^ u64::from(*byte))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    #[test]
+    fn a_plain_service_has_the_hash_that_the_go_client_expects() {
+        let service = json!({"ID": "foo", "Service": "foo", "Tags": ["bar", "baz"], "Port": 8000, "Datacenter": "dc1",
+            "Weights": {"Passing": 1, "Warning": 1}, "EnableTagOverride": false});
+        assert_eq!(super::of_service(&service), "1d5d568c14309fa8");
+    }
 }
