@@ -41,6 +41,9 @@ pub struct ServiceDefinition {
     pub proxy: Option<Proxy>,
     pub connect: Option<Connect>,
     pub locality: Option<Locality>,
+    /// A feature of Consul Enterprise.
+    #[serde(rename = "AI")]
+    pub ai: wire::ignored::Ignored,
 }
 
 /// The mesh part of a definition (`structs.ServiceConnect`).

@@ -15,6 +15,7 @@ pub mod budget;
 pub mod duration;
 pub mod footprint;
 pub mod http_api;
+pub mod ignored;
 pub mod json;
 pub mod log_entry;
 pub mod msgpack;

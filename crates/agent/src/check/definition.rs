@@ -330,6 +330,9 @@ fn either(first: Vec<String>, second: Vec<String>) -> Vec<String> {
 struct RawCheckDefinition {
     #[serde(rename = "ID")]
     id: String,
+    /// The Go client has both names. `ID` wins.
+    #[serde(rename = "CheckID")]
+    check_id: String,
     name: String,
     notes: String,
     #[serde(rename = "ServiceID", alias = "service_id")]
@@ -387,7 +390,10 @@ struct RawCheckDefinition {
 }
 
 impl From<RawCheckDefinition> for CheckDefinition {
-    fn from(written: RawCheckDefinition) -> CheckDefinition {
+    fn from(mut written: RawCheckDefinition) -> CheckDefinition {
+        if written.id.is_empty() {
+            written.id = written.check_id;
+        }
         let check = CheckType {
             check_id: written.id.clone(),
             name: written.name,

@@ -161,6 +161,9 @@ pub(super) struct ApiService {
     datacenter: String,
     #[allow(dead_code, reason = "Compat: accepted but discarded")]
     locality: Option<Locality>,
+    #[serde(rename = "AI")]
+    #[allow(dead_code, reason = "a feature of Consul Enterprise")]
+    ai: wire::ignored::Ignored,
 }
 
 /// `api.AgentWeights`. If both are 0, the defaults apply.
@@ -189,13 +192,12 @@ impl From<ApiService> for NodeService {
             socket_path: sent.socket_path,
             weights: Some(weights).filter(|weights| weights.passing != 0 || weights.warning != 0),
             enable_tag_override: sent.enable_tag_override,
-            empty_fields: Default::default(),
-            locality: None,
             proxy: sent.proxy.unwrap_or_default(),
             connect: sent.connect.unwrap_or_default(),
             peer_name: sent.peer_name,
             create_index: sent.create_index,
             modify_index: sent.modify_index,
+            ..NodeService::default()
         }
     }
 }

@@ -51,6 +51,9 @@ pub struct Token {
     /// The auth method that created it, for login tokens.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub auth_method: String,
+    /// Consul returns it from an OIDC login, and does not store it.
+    #[serde(rename = "IDPLogoutURL", skip_serializing)]
+    pub idp_logout_url: wire::ignored::Ignored,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expiration_time: Option<GoTime>,
     /// Only in requests: `expiration_time` counted from `create_time`.

@@ -32,6 +32,9 @@ pub struct Proxy {
     pub local_service_address: String,
     #[serde(skip_serializing_if = "is_zero", alias = "local_service_port")]
     pub local_service_port: i64,
+    /// Named ports in the mesh are a feature of Consul Enterprise.
+    #[serde(skip_serializing, alias = "local_service_ports")]
+    pub local_service_ports: wire::ignored::Ignored,
     #[serde(skip_serializing_if = "String::is_empty", alias = "local_service_socket_path")]
     pub local_service_socket_path: String,
     pub mode: String,
@@ -59,6 +62,9 @@ pub struct Upstream {
     pub destination_peer: String,
     #[serde(alias = "destination_name")]
     pub destination_name: String,
+    /// Named ports in the mesh are a feature of Consul Enterprise.
+    #[serde(skip_serializing, alias = "destination_port")]
+    pub destination_port: wire::ignored::Ignored,
     pub datacenter: String,
     #[serde(skip_serializing_if = "String::is_empty", alias = "local_bind_address")]
     pub local_bind_address: String,

@@ -96,7 +96,6 @@ impl<'de> Deserialize<'de> for ServiceNode {
             ..Node::default()
         };
         let service = NodeService {
-            empty_fields: Default::default(),
             kind: flat.service_kind,
             id: flat.service_id,
             service: flat.service_name,
@@ -115,6 +114,7 @@ impl<'de> Deserialize<'de> for ServiceNode {
             peer_name: flat.peer_name,
             create_index: flat.create_index,
             modify_index: flat.modify_index,
+            ..NodeService::default()
         };
         let instance = Instance::new(&flat.node, Arc::new(service));
         Ok(ServiceNode { node: Arc::new(node), instance: Arc::new(instance) })

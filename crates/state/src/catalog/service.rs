@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize};
+use wire::ignored::Ignored;
 
 use super::node::{Locality, StringMap};
 use super::port::ServicePort;
@@ -74,6 +75,14 @@ pub struct NodeService {
     pub peer_name: String,
     pub create_index: Index,
     pub modify_index: Index,
+    /// A feature of Consul Enterprise.
+    #[serde(rename = "AI", skip_serializing)]
+    pub ai: Ignored,
+    /// A client may send back what it has read from an agent, which has these two.
+    #[serde(skip_serializing)]
+    pub content_hash: Ignored,
+    #[serde(skip_serializing)]
+    pub datacenter: Ignored,
     #[serde(skip)]
     pub empty_fields: EmptyFields,
 }

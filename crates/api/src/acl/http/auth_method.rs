@@ -42,8 +42,27 @@ pub(super) async fn write(api: &Api, req: &mut Request, caller: &Caller, name: S
         }
         auth_method.name = name;
     }
+    if let Some(config) = auth_method.config.as_mut().filter(|_| auth_method.r#type == "jwt") {
+        config.retain(|key, value| {
+            !OIDC_KEYS.contains(&key.as_str()) || !(value.is_null() || *value == "" || *value == false)
+        });
+    }
     Ok(Reply::json(&run(api, caller, &AuthMethodSet { auth_method }).await?))
 }
+
+/// The Go client has one configuration for the types `oidc` and `jwt`, and sends these keys without a value for `jwt`.
+const OIDC_KEYS: [&str; 10] = [
+    "AllowedRedirectURIs",
+    "OIDCACRValues",
+    "OIDCClientAssertion",
+    "OIDCClientID",
+    "OIDCClientSecret",
+    "OIDCClientUsePKCE",
+    "OIDCLogoutURL",
+    "OIDCPostLogoutRedirectURIs",
+    "OIDCScopes",
+    "VerboseOIDCLogging",
+];
 
 pub(super) async fn list_rules(api: &Api, req: &Request, caller: &Caller) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
