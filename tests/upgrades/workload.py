@@ -168,6 +168,7 @@ class Workload:
             ("service-intentions", self.mostly(name, "*"), {"Sources": [{"Name": other} | access]}),
             ("terminating-gateway", "exit", {"Services": [{"Name": self.mostly(other, "*")}]}),
             ("ingress-gateway", "entry", {"Listeners": [{"Port": 80, "Protocol": protocol, "Services": [{"Name": other}]}]}),
+            self.newer_fields(name, other, protocol),
             self.pick(
                 ("mesh", "mesh", self.pick({"TransparentProxy": {"MeshDestinationsOnly": True}}, {"TLS": {"Incoming": {"ECDHCurves": ["P-256"]}}})),
                 ("exported-services", "default", {"Services": [{"Name": other, "Consumers": [{"Peer": "far"}]}]}),
@@ -181,6 +182,22 @@ class Workload:
             self.agent.send("DELETE", path + cas)
         else:
             self.agent.put("config" + cas, {"Kind": kind} | ({} if kind == "mesh" else {"Name": name}) | fields)
+
+    def newer_fields(self, name: str, other: str, protocol: str) -> tuple[str, str, Json]:
+        """An entry that needs feature level 4."""
+        check = {"PassiveHealthCheck": {"Consecutive5xx": 3, "ConsecutiveGatewayFailure": 2, "EnforcingConsecutiveGatewayFailure": 50}}
+        tls = {"TLS": {"SDS": {"ClusterName": "sds", "CertResource": "site"}}}
+        service = {"Name": other, "Limits": {"MaxConnections": 9} | check} | tls
+        listener = {"Name": "l", "Port": 80, "Protocol": self.pick("tcp", "grpc"), "MaxRequestHeadersKB": 96} | tls
+        rule = {"Matches": [{"Headers": [{"Match": "present", "Name": "a", "Invert": True}]}], "Services": [service],
+                "Filters": {"ExtAuthz": {"Enabled": False}, "ExtProc": [{"Mode": "override", "Overrides": {"Processing": {"Request": {"MaxBodyBytes": 9}}}}]}}
+        return self.pick(
+            ("service-defaults", name, {"Protocol": protocol, "MaxRequestHeadersKB": 96, "UpstreamConfig": {"Defaults": check | {"Limits": check}}}),
+            ("ingress-gateway", "entry", {"Defaults": check}),
+            ("api-gateway", "edge", {"Listeners": [listener], "TLS": {"Enabled": True}, "Defaults": check, "ExtAuthz": {"Enabled": True}}),
+            ("http-route", "route", {"Parents": [{"Name": "edge"}], "Rules": [rule]}),
+            ("tcp-route", "route", {"Parents": [{"Name": "edge"}], "Services": [service]}),
+        )
 
     def intention(self) -> None:
         source, destination = self.pick("*", *SERVICES[:2]), self.pick("*", *SERVICES[:4])

@@ -167,6 +167,7 @@ fn of_operation(operation: &txn::Op) -> Level {
 
 fn of_config_entry(entry: &Entry) -> Level {
     match &entry.body {
+        body if body.has_level_4_fields() => Level::CONFIG_ENTRIES,
         Body::ExportedServices(_)
         | Body::FileSystemCertificate(_)
         | Body::IngressGateway(_)

@@ -20,6 +20,7 @@ mod commands;
 mod configuration;
 mod consul_versions;
 mod costly_requests;
+mod current_client;
 mod damage;
 mod datacenters;
 mod datacenters_net;

@@ -58,7 +58,7 @@ pub const KINDS: &[&str] = &[
 ];
 
 /// Consul's kinds that are not implemented.
-const UNSUPPORTED_KINDS: &[&str] = &["control-plane-request-limit"];
+const UNSUPPORTED_KINDS: &[&str] = &["control-plane-request-limit", "inference-gateway", "rate-limit"];
 
 /// The error for a kind that is not in [`KINDS`].
 #[must_use]

@@ -231,6 +231,7 @@ impl ServiceConfig {
             ("max_inbound_connections", defaults.max_inbound_connections),
             ("local_connect_timeout_ms", defaults.local_connect_timeout_ms),
             ("local_request_timeout_ms", defaults.local_request_timeout_ms),
+            ("max_request_headers_kb", defaults.max_request_headers_kb.unwrap_or_default().into()),
         ] {
             if value > 0 {
                 self.config.insert(key.into(), value.into());

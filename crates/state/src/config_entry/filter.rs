@@ -14,6 +14,17 @@ pub fn service_defaults_shape() -> &'static Shape {
 
 const MESH_GATEWAY: Shape = Struct(&[("Mode", String)]);
 
+const PASSIVE_HEALTH_CHECK: Shape = Struct(&[
+    ("Interval", Int),
+    ("MaxFailures", Uint32),
+    ("EnforcingConsecutive5xx", Uint32),
+    ("EnforcingConsecutiveGatewayFailure", Uint32),
+    ("Consecutive5xx", Uint32),
+    ("ConsecutiveGatewayFailure", Uint32),
+    ("MaxEjectionPercent", Uint32),
+    ("BaseEjectionTime", Int),
+]);
+
 const UPSTREAM: Shape = Struct(&[
     ("Name", String),
     ("Peer", String),
@@ -21,17 +32,16 @@ const UPSTREAM: Shape = Struct(&[
     ("EnvoyClusterJSON", String),
     ("Protocol", String),
     ("ConnectTimeoutMs", Int),
-    ("Limits", Struct(&[("MaxConnections", Int), ("MaxPendingRequests", Int), ("MaxConcurrentRequests", Int)])),
     (
-        "PassiveHealthCheck",
+        "Limits",
         Struct(&[
-            ("Interval", Int),
-            ("MaxFailures", Uint32),
-            ("EnforcingConsecutive5xx", Uint32),
-            ("MaxEjectionPercent", Uint32),
-            ("BaseEjectionTime", Int),
+            ("MaxConnections", Int),
+            ("MaxPendingRequests", Int),
+            ("MaxConcurrentRequests", Int),
+            ("PassiveHealthCheck", PASSIVE_HEALTH_CHECK),
         ]),
     ),
+    ("PassiveHealthCheck", PASSIVE_HEALTH_CHECK),
     ("MeshGateway", MESH_GATEWAY),
     ("BalanceOutboundConnections", String),
 ]);
@@ -75,6 +85,7 @@ const SERVICE_DEFAULTS: Shape = Struct(&[
     ("LocalConnectTimeoutMs", Int),
     ("LocalRequestTimeoutMs", Int),
     ("BalanceInboundConnections", String),
+    ("MaxRequestHeadersKB", Uint32),
     (
         "RateLimits",
         Struct(&[(

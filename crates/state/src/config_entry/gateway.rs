@@ -142,8 +142,19 @@ impl Rules for IngressGateway {
     }
 }
 
+impl Sds {
+    /// For API gateways. The name of the cluster may come from further out.
+    pub(super) fn validate(&self, inherits_cluster: bool) -> Result<(), String> {
+        match (self.cluster_name.is_empty(), self.cert_resource.is_empty()) {
+            (false, true) => Err("TLS.SDS.CertResource is required if ClusterName is set".into()),
+            (true, false) if !inherits_cluster => Err("TLS.SDS.ClusterName is required if CertResource is set".into()),
+            _ => Ok(()),
+        }
+    }
+}
+
 impl GatewayTls {
-    fn validate(&self) -> Result<(), String> {
+    pub(super) fn validate(&self) -> Result<(), String> {
         check_tls(&self.tls_min_version, &self.tls_max_version, &self.cipher_suites)
     }
 }

@@ -21,6 +21,7 @@ mod graph;
 mod inline_certificate;
 pub mod jwt_provider;
 pub mod mesh;
+mod newer_fields;
 pub mod proxy_defaults;
 mod query;
 mod sameness_group;
@@ -230,6 +231,8 @@ fn check_unused(unused: &[String]) -> Result<(), String> {
                 format!("invalid config key {quoted}, namespaces are a consul enterprise feature")
             } else if lower.contains("jwt") {
                 format!("invalid config key {quoted}, api-gateway jwt validation is a consul enterprise feature")
+            } else if lower.ends_with(".credential") || lower.replace('_', "") == "credentialinjection" {
+                format!("{quoted}: credential injection is not supported yet")
             } else {
                 format!("invalid config key {quoted}")
             }

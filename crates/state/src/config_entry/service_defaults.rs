@@ -42,6 +42,8 @@ pub struct ServiceDefaults {
     pub rate_limits: Option<RateLimits>,
     #[serde(skip_serializing_if = "unset")]
     pub envoy_extensions: Vec<EnvoyExtension>,
+    #[serde(rename = "MaxRequestHeadersKB", skip_serializing_if = "unset")]
+    pub max_request_headers_kb: Option<u32>,
 }
 
 /// How the service's proxies connect to upstreams.
@@ -87,6 +89,9 @@ pub struct UpstreamLimits {
     pub max_pending_requests: Option<i64>,
     #[serde(skip_serializing_if = "unset")]
     pub max_concurrent_requests: Option<i64>,
+    /// Meant for API gateways. In an upstream, it applies if the upstream has no check of its own.
+    #[serde(skip_serializing_if = "unset")]
+    pub passive_health_check: Option<PassiveHealthCheck>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,6 +103,13 @@ pub struct PassiveHealthCheck {
     pub max_failures: u32,
     #[serde(rename = "EnforcingConsecutive5xx", skip_serializing_if = "unset")]
     pub enforcing_consecutive_5xx: Option<u32>,
+    #[serde(skip_serializing_if = "unset")]
+    pub enforcing_consecutive_gateway_failure: Option<u32>,
+    /// Overrides `max_failures`.
+    #[serde(rename = "Consecutive5xx", skip_serializing_if = "unset")]
+    pub consecutive_5xx: Option<u32>,
+    #[serde(skip_serializing_if = "unset")]
+    pub consecutive_gateway_failure: Option<u32>,
     #[serde(skip_serializing_if = "unset")]
     pub max_ejection_percent: Option<u32>,
     #[serde(skip_serializing_if = "unset", with = "wire::weak::span_option")]
@@ -246,6 +258,8 @@ impl PassiveHealthCheck {
             "passive health check interval cannot be negative"
         } else if over(self.enforcing_consecutive_5xx) {
             "passive health check enforcing_consecutive_5xx must be a percentage between 0 and 100"
+        } else if over(self.enforcing_consecutive_gateway_failure) {
+            "passive health check enforcing_consecutive_gateway_failure must be a percentage between 0 and 100"
         } else if over(self.max_ejection_percent) {
             "passive health check max_ejection_percent must be a percentage between 0 and 100"
         } else if self.base_ejection_time.is_some_and(|time| time.0 < 0) {
@@ -258,7 +272,7 @@ impl PassiveHealthCheck {
 }
 
 impl UpstreamLimits {
-    fn fault(&self) -> Option<String> {
+    pub(super) fn fault(&self) -> Option<String> {
         let below = |limit: Option<i64>| limit.is_some_and(|limit| limit < 0);
         let text = if below(self.max_connections) {
             "max connections cannot be negative"
@@ -267,7 +281,7 @@ impl UpstreamLimits {
         } else if below(self.max_concurrent_requests) {
             "max concurrent requests cannot be negative"
         } else {
-            return None;
+            return self.passive_health_check.as_ref().and_then(PassiveHealthCheck::fault);
         };
         Some(text.into())
     }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use wire::time::GoTime;
 
 use super::{ApiGateway, BOUND, Condition, GATEWAY, Listener, Reference};
-use crate::config_entry::{Body, ConfigEntryRequest, Entry, KINDS, Meta, Op, Rules};
+use crate::config_entry::{Body, ConfigEntryRequest, Entry, KINDS, Meta, Op, Rules, is_http};
 use crate::discovery_chain::{Scope, Watched, compile};
 use crate::{ReadSet, State};
 
@@ -107,11 +107,13 @@ impl<'a> Route<'a> {
 
     /// Adds the route to its gateways. Returns its conditions.
     fn bind(&self, state: &State, gateways: &mut BTreeMap<&str, Gateway<'_>>) -> Vec<Condition> {
-        let accepted = self.acceptance(state);
-        let is_accepted = accepted.holds();
+        let (accepted, protocols) = match self.protocols(state) {
+            Ok(protocols) => (Condition::new("Accepted", true, "Accepted", "route is valid"), Some(protocols)),
+            Err((reason, message)) => (Condition::new("Accepted", false, reason, &message), None),
+        };
         let bound = self.parents.iter().map(|parent| {
             let gateway = gateways.get_mut(parent.name.as_str());
-            let condition = match gateway.map(|gateway| gateway.add(self, is_accepted, &parent.section_name)) {
+            let condition = match gateway.map(|gateway| gateway.add(self, protocols.as_deref(), &parent.section_name)) {
                 None => Condition::new("Bound", false, "GatewayNotFound", "gateway was not found"),
                 Some(Err(error)) => Condition::new("Bound", false, "FailedToBind", &error),
                 Some(Ok(())) => Condition::new("Bound", true, "Bound", "successfully bound route"),
@@ -121,28 +123,33 @@ impl<'a> Route<'a> {
         [accepted].into_iter().chain(bound).collect()
     }
 
-    fn acceptance(&self, state: &State) -> Condition {
-        let refused = |reason, message: &str| Condition::new("Accepted", false, reason, message);
+    /// The protocols of the route's services, or the reason and the message why the route is not accepted.
+    fn protocols(&self, state: &State) -> Result<Vec<String>, (&'static str, String)> {
         let services = self.entry.body.rules().related();
         if services.is_empty() {
-            return refused("NoUpstreamServicesTargeted", "route must target at least one upstream service");
+            return Err(("NoUpstreamServicesTargeted", "route must target at least one upstream service".into()));
         }
-        for service in services {
-            match compile(&mut Watched { state, seen: &mut ReadSet::default() }, service, &Scope::for_validation()) {
-                Ok(chain) if chain.protocol == self.protocol => {}
-                Ok(_) => {
-                    return refused("InvalidDiscoveryChain", "route protocol does not match targeted service protocol");
-                }
-                Err(error) => return refused("InvalidDiscoveryChain", &error),
-            }
-        }
-        Condition::new("Accepted", true, "Accepted", "route is valid")
+        let protocol = |service| {
+            let chain =
+                compile(&mut Watched { state, seen: &mut ReadSet::default() }, service, &Scope::for_validation())?;
+            let protocol = Some(chain.protocol).filter(|protocol| self.carries(protocol));
+            protocol.ok_or_else(|| "route protocol does not match targeted service protocol".to_owned())
+        };
+        services.into_iter().map(protocol).collect::<Result<_, _>>().map_err(|error| ("InvalidDiscoveryChain", error))
+    }
+
+    /// An `http-route` is also for HTTP/2 and gRPC.
+    fn carries(&self, protocol: &str) -> bool {
+        protocol == self.protocol || (is_http(self.protocol) && is_http(protocol))
     }
 
     /// Why the route cannot be bound to this listener.
-    fn mismatch(&self, gateway: &str, listener: &Listener) -> Option<String> {
+    fn mismatch(&self, gateway: &str, listener: &Listener, protocols: &[String]) -> Option<String> {
         let (route, name, protocol) = (self.entry.name(), &listener.name, self.protocol);
-        if listener.protocol != protocol {
+        // Gateways before Consul 2.1 fail as a whole on a service that does not have the listener's protocol.
+        let needs_http2 = protocols.iter().find(|own| listener.protocol == "http" && *own != "http");
+        if !self.carries(&listener.protocol) || needs_http2.is_some() {
+            let protocol = needs_http2.map_or(protocol, String::as_str);
             return Some(format!(
                 "failed to bind route {route} to gateway {gateway}: listener {name} is not a {protocol} listener"
             ));
@@ -179,17 +186,18 @@ impl<'a> Gateway<'a> {
     }
 
     /// Binds a route to the listener named `section`, or without a name to all that fit. At least one must fit.
-    fn add(&mut self, route: &Route<'_>, is_accepted: bool, section: &str) -> Result<(), String> {
+    /// `protocols` are those of its services; `None` if it is not accepted.
+    fn add(&mut self, route: &Route<'_>, protocols: Option<&[String]>, section: &str) -> Result<(), String> {
         let (gateway, name) = (&self.body.name, route.entry.name());
-        if !self.missing.is_empty() || !is_accepted {
+        let Some(protocols) = protocols.filter(|_| self.missing.is_empty()) else {
             let which = if self.missing.is_empty() { "route" } else { "gateway" };
             return Err(format!("failed to bind route to gateway {gateway}: {which} has not been accepted"));
-        }
+        };
         let reference = Reference::new(route.entry.kind(), name, "");
         let mut result = Err(format!("failed to bind route {name} to gateway {gateway} with listener '{section}'"));
         let listeners = self.body.listeners.iter().zip(&mut self.bound);
         for (listener, bound) in listeners.filter(|(listener, _)| section.is_empty() || listener.name == section) {
-            if let Some(error) = route.mismatch(gateway, listener) {
+            if let Some(error) = route.mismatch(gateway, listener, protocols) {
                 result = result.or(Err(error));
                 continue;
             }
@@ -272,5 +280,22 @@ mod tests {
         state.delete_entry("api-gateway", "g");
         assert_eq!(reasons(state, "tcp-route", "r"), "InvalidDiscoveryChain GatewayNotFound");
         assert!(state.config_entry.get(BOUND, "g").is_none());
+    }
+
+    #[test]
+    fn an_http_route_carries_grpc() {
+        let state = &mut State::default();
+        let listener = json!({"Name": "l", "Port": 1, "Protocol": "grpc"});
+        for entry in [
+            json!({"Kind": "service-defaults", "Name": "api", "Protocol": "grpc"}),
+            json!({"Kind": "api-gateway", "Name": "g", "Listeners": [listener]}),
+            json!({"Kind": "http-route", "Name": "r", "Parents": [{"Name": "g"}], "Rules": [{"Services": [{"Name": "api"}]}]}),
+        ] {
+            state.put_entry(&entry).unwrap();
+        }
+        assert_eq!(reasons(state, "http-route", "r"), "Accepted Bound");
+        let listener = json!({"Name": "l", "Port": 1, "Protocol": "http"});
+        state.put_entry(&json!({"Kind": "api-gateway", "Name": "g", "Listeners": [listener]})).unwrap();
+        assert_eq!(reasons(state, "http-route", "r"), "Accepted FailedToBind");
     }
 }

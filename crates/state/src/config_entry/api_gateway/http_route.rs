@@ -7,10 +7,12 @@ use go::quote;
 use serde::{Deserialize, Serialize};
 use wire::duration::GoDuration;
 
-use super::{GATEWAY, Jwt, Reference, Status, check_parents, set_default_kind};
-use crate::config_entry::service_defaults::is_domain_name;
+use super::ext_proc::ExtProc;
+use super::{ExtAuthz, GATEWAY, Jwt, Reference, Status, check_parents, check_service, set_default_kind};
+use crate::config_entry::gateway::ServiceTls;
+use crate::config_entry::service_defaults::{UpstreamLimits, is_domain_name};
 use crate::config_entry::service_router::is_method;
-use crate::config_entry::{Meta, Rules, check_meta};
+use crate::config_entry::{Meta, Rules, check_meta, unset};
 
 /// `structs.HTTPRouteConfigEntry`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +50,9 @@ pub struct NamedMatch {
     pub r#match: String,
     pub name: String,
     pub value: String,
+    /// Only for headers.
+    #[serde(skip_serializing_if = "unset")]
+    pub invert: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,6 +69,10 @@ pub struct Service {
     pub weight: i64,
     pub filters: Filters,
     pub response_filters: ResponseFilters,
+    #[serde(rename = "TLS", skip_serializing_if = "unset")]
+    pub tls: Option<ServiceTls>,
+    #[serde(skip_serializing_if = "unset")]
+    pub limits: Option<UpstreamLimits>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,6 +85,10 @@ pub struct Filters {
     pub timeout_filter: Option<TimeoutFilter>,
     #[serde(rename = "JWT")]
     pub jwt: Option<Jwt>,
+    #[serde(skip_serializing_if = "unset")]
+    pub ext_proc: Vec<ExtProc>,
+    #[serde(skip_serializing_if = "unset")]
+    pub ext_authz: Option<ExtAuthz>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -161,7 +174,10 @@ impl Rules for HttpRoute {
         }
         check_parents(self.parents.as_deref())?;
         check_meta(meta)?;
-        check_each("Rule", self.rules.as_deref(), |rule| check_each("Match", rule.matches.as_deref(), Match::validate))
+        check_each("Rule", self.rules.as_deref(), |rule| {
+            check_each("Match", rule.matches.as_deref(), Match::validate)?;
+            check_each("Service", rule.services.as_deref(), |own| check_service(own.tls.as_ref(), own.limits.as_ref()))
+        })
     }
 }
 
@@ -185,6 +201,9 @@ impl Match {
             return Err(format!("Method contains an invalid method {}", quote(&self.method)));
         }
         check_each("Query", self.query.as_deref(), |one| one.validate(&["present", "exact"]))?;
+        if self.query.iter().flatten().any(|one| one.invert) {
+            return Err("Invert is only valid for Headers".into());
+        }
         check_each("Headers", self.headers.as_deref(), |one| one.validate(&["present", "exact", "prefix", "suffix"]))?;
         let PathMatch { r#match: how, value } = &self.path;
         check_type(how, &["exact", "prefix"]).map_err(|error| format!("Path, {error}"))?;

@@ -4,6 +4,7 @@
 //! only the leader writes (`binding.rs`).
 
 mod binding;
+pub mod ext_proc;
 pub mod http_route;
 mod status;
 mod tcp_route;
@@ -17,8 +18,10 @@ use serde::{Deserialize, Serialize};
 pub use self::binding::{BoundApiGateway, BoundListener, status_updates};
 pub use self::http_route::HttpRoute;
 pub use self::status::{Condition, Reference, Status};
-pub use self::tcp_route::TcpRoute;
+pub use self::tcp_route::{TcpRoute, TcpService};
+use super::gateway::{GatewayTls, Sds, ServiceTls};
 use super::mesh::check_tls;
+use super::service_defaults::UpstreamLimits;
 use super::{Meta, Rules, check_meta, unset};
 
 const GATEWAY: &str = "api-gateway";
@@ -30,8 +33,23 @@ pub(crate) const BOUND: &str = "bound-api-gateway";
 #[serde(default, rename_all = "PascalCase")]
 pub struct ApiGateway {
     pub name: String,
+    /// The defaults of all listeners.
+    #[serde(rename = "TLS", skip_serializing_if = "unset")]
+    pub tls: GatewayTls,
     pub listeners: Vec<Listener>,
+    /// For the services that routes lead to.
+    #[serde(skip_serializing_if = "unset")]
+    pub defaults: Option<UpstreamLimits>,
+    #[serde(skip_serializing_if = "unset")]
+    pub ext_authz: Option<ExtAuthz>,
     pub status: Status,
+}
+
+/// Turns the extension `builtin/ext-authz` on or off for a gateway or a rule.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ExtAuthz {
+    pub enabled: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,12 +65,16 @@ pub struct Listener {
     pub r#override: Option<Policy>,
     #[serde(skip_serializing_if = "unset")]
     pub default: Option<Policy>,
+    #[serde(rename = "MaxRequestHeadersKB", skip_serializing_if = "unset")]
+    pub max_request_headers_kb: Option<u32>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ListenerTls {
     pub certificates: Option<Vec<Reference>>,
+    #[serde(rename = "SDS", skip_serializing_if = "unset")]
+    pub sds: Option<Sds>,
     pub max_version: String,
     pub min_version: String,
     pub cipher_suites: Option<Vec<String>>,
@@ -113,7 +135,14 @@ impl Rules for ApiGateway {
                 return Err(format!("listeners {} and {name} cannot be merged", quote(&other.name)));
             }
         }
-        self.listeners.iter().try_for_each(Listener::validate)
+        self.tls.validate()?;
+        self.tls.sds.as_ref().map_or(Ok(()), |sds| sds.validate(false))?;
+        self.defaults
+            .as_ref()
+            .and_then(UpstreamLimits::fault)
+            .map_or(Ok(()), |fault| Err(format!("Defaults: {fault}")))?;
+        let has_cluster = self.tls.sds.as_ref().is_some_and(|sds| !sds.cluster_name.is_empty());
+        self.listeners.iter().try_for_each(|listener| listener.validate(has_cluster))
     }
 }
 
@@ -123,12 +152,15 @@ fn is_label(label: &str) -> bool {
 }
 
 impl Listener {
-    fn validate(&self) -> Result<(), String> {
+    fn validate(&self, inherits_sds_cluster: bool) -> Result<(), String> {
         match (self.protocol.as_str(), self.hostname.as_str()) {
-            ("http", _) | ("tcp", "") => {}
+            ("http" | "http2" | "grpc", _) | ("tcp", "") => {}
             ("tcp", _) => return Err("hostname specification is not supported when using TCP".into()),
             (other, _) => {
-                return Err(format!("unsupported listener protocol {}, must be one of 'tcp', or 'http'", quote(other)));
+                return Err(format!(
+                    "unsupported listener protocol {}, must be one of 'tcp', 'http', 'http2', or 'grpc'",
+                    quote(other)
+                ));
             }
         }
         if !(1..=65535).contains(&self.port) {
@@ -151,6 +183,12 @@ impl Listener {
                 return Err("certificate reference must have a name".into());
             }
         }
+        if let Some(sds) = self.tls.sds.as_ref().filter(|sds| !unset(*sds)) {
+            if self.tls.certificates.iter().flatten().next().is_some() {
+                return Err("a listener cannot have both TLS.Certificates and TLS.SDS".into());
+            }
+            sds.validate(inherits_sds_cluster)?;
+        }
         check_tls(&self.tls.min_version, &self.tls.max_version, self.tls.cipher_suites.as_deref().unwrap_or_default())
     }
 
@@ -167,6 +205,12 @@ fn set_default_kind(references: &mut Option<Vec<Reference>>, kind: &str) {
     for reference in references.iter_mut().flatten().filter(|reference| reference.kind.is_empty()) {
         reference.kind = kind.into();
     }
+}
+
+/// Checks the settings of a service that a route leads to.
+fn check_service(tls: Option<&ServiceTls>, limits: Option<&UpstreamLimits>) -> Result<(), String> {
+    tls.and_then(|tls| tls.sds.as_ref()).map_or(Ok(()), |sds| sds.validate(true))?;
+    limits.and_then(UpstreamLimits::fault).map_or(Ok(()), |fault| Err(format!("Limits: {fault}")))
 }
 
 fn check_parents(parents: Option<&[Reference]>) -> Result<(), String> {

@@ -53,10 +53,6 @@ impl Condition {
         Condition { resource: resource.clone(), ..self }
     }
 
-    pub(super) fn holds(&self) -> bool {
-        self.status == "True"
-    }
-
     fn without_time(&self) -> (&str, &Reference, &str, &str, &str) {
         (&self.r#type, &self.resource, &self.status, &self.reason, &self.message)
     }

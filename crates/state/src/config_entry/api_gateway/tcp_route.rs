@@ -3,9 +3,10 @@
 use acl::{Need, Resource};
 use serde::{Deserialize, Serialize};
 
-use super::{GATEWAY, Reference, Status, check_parents, set_default_kind};
-use crate::catalog::CompoundName;
-use crate::config_entry::{Meta, Rules, check_meta};
+use super::{GATEWAY, Reference, Status, check_parents, check_service, set_default_kind};
+use crate::config_entry::gateway::ServiceTls;
+use crate::config_entry::service_defaults::UpstreamLimits;
+use crate::config_entry::{Meta, Rules, check_meta, unset};
 
 /// `structs.TCPRouteConfigEntry`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -13,8 +14,18 @@ use crate::config_entry::{Meta, Rules, check_meta};
 pub struct TcpRoute {
     pub name: String,
     pub parents: Option<Vec<Reference>>,
-    pub services: Option<Vec<CompoundName>>,
+    pub services: Option<Vec<TcpService>>,
     pub status: Status,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct TcpService {
+    pub name: String,
+    #[serde(rename = "TLS", skip_serializing_if = "unset")]
+    pub tls: Option<ServiceTls>,
+    #[serde(skip_serializing_if = "unset")]
+    pub limits: Option<UpstreamLimits>,
 }
 
 impl Rules for TcpRoute {
@@ -44,6 +55,7 @@ impl Rules for TcpRoute {
             return Err("tcp-route currently only supports one service".into());
         }
         check_parents(self.parents.as_deref())?;
-        check_meta(meta)
+        check_meta(meta)?;
+        self.services.iter().flatten().try_for_each(|own| check_service(own.tls.as_ref(), own.limits.as_ref()))
     }
 }

@@ -103,6 +103,7 @@ impl EnvoyExtension {
             "builtin/otel-access-logging" => self.decoded::<Callout>()?.check_logging(&mut faults),
             "builtin/property-override" => self.decoded::<PropertyOverride>()?.check(&mut faults),
             "builtin/wasm" => self.decoded::<Wasm>()?.check(&mut faults),
+            "builtin/ext-proc" => return Err("this extension is not supported yet".into()),
             other => return Err(format!("name {} is not a built-in extension", go::quote(other))),
         }
         several(&faults.0)

@@ -117,6 +117,7 @@ fn upstream_config(entry: &IngressGateway, service: &IngressService) -> Upstream
         max_connections: limit(service.max_connections, defaults.max_connections),
         max_pending_requests: limit(service.max_pending_requests, defaults.max_pending_requests),
         max_concurrent_requests: limit(service.max_concurrent_requests, defaults.max_concurrent_requests),
+        passive_health_check: None,
     };
     let own = service.passive_health_check.clone().unwrap_or_default();
     let default = defaults.passive_health_check.unwrap_or_default();
@@ -124,6 +125,12 @@ fn upstream_config(entry: &IngressGateway, service: &IngressService) -> Upstream
         interval: if_set(own.interval).unwrap_or(default.interval),
         max_failures: if_set(own.max_failures).unwrap_or(default.max_failures),
         enforcing_consecutive_5xx: own.enforcing_consecutive_5xx.or(default.enforcing_consecutive_5xx),
+        enforcing_consecutive_gateway_failure: own
+            .enforcing_consecutive_gateway_failure
+            .or(default.enforcing_consecutive_gateway_failure),
+        // The service's own `MaxFailures` counts for more than a default.
+        consecutive_5xx: own.consecutive_5xx.or(default.consecutive_5xx.filter(|_| own.max_failures == 0)),
+        consecutive_gateway_failure: own.consecutive_gateway_failure.or(default.consecutive_gateway_failure),
         max_ejection_percent: own.max_ejection_percent.or(default.max_ejection_percent),
         base_ejection_time: own.base_ejection_time.or(default.base_ejection_time),
     };
