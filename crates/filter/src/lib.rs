@@ -62,6 +62,11 @@ pub fn check_pattern(text: &str) -> Result<(), Error> {
     pattern::Compiler::new(1).check(text)
 }
 
+/// Like [`check_pattern`], but the pattern is not compiled, so its size is not checked.
+pub fn check_pattern_syntax(text: &str) -> Result<(), Error> {
+    pattern::Compiler::new(1).check_syntax(text)
+}
+
 fn parsed(text: &str) -> Result<grammar::Expression, Error> {
     if text.len() > MAX_TEXT_BYTES {
         return Err(Error(format!("expression is longer than {MAX_TEXT_BYTES} bytes")));

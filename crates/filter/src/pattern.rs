@@ -72,6 +72,10 @@ impl Compiler {
         self.build(text, usize::MAX).map(drop).map_err(|why| Error(format!("error parsing regexp: {why}")))
     }
 
+    pub(crate) fn check_syntax(&mut self, text: &str) -> Result<(), Error> {
+        Reader::new(text, self).read().map(drop).map_err(|why| Error(format!("error parsing regexp: {why}")))
+    }
+
     fn build(&mut self, text: &str, folded_classes_max: usize) -> Result<Regex, String> {
         let ours = Reader::new(text, self).read()?;
         if self.folded_classes > folded_classes_max {

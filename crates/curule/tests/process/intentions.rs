@@ -124,3 +124,16 @@ fn an_inline_certificate_must_match_its_key() {
     write(&own.signing_key).status(200);
     assert_eq!(agent.get("/v1/config/inline-certificate/c").json()["PrivateKey"], own.signing_key.serialize_pem());
 }
+
+#[test]
+fn a_single_intention_cannot_have_a_pattern_that_envoy_rejects() {
+    let home = Home::dev();
+    let agent = home.start_alone();
+    agent.put_json("/v1/config", &json!({"Kind": "service-defaults", "Name": "b", "Protocol": "http"})).status(200);
+    let write = |pattern: &str| {
+        let intention = json!({"Permissions": [{"Action": "deny", "HTTP": {"PathRegex": pattern}}]});
+        agent.put_json("/v1/connect/intentions/exact?source=a&destination=b", &intention)
+    };
+    write("/(?!a)").status(500).contains("Envoy rejects the regular expression");
+    write(r"/\C*").status(200);
+}

@@ -13,6 +13,7 @@ pub mod api_gateway;
 mod body;
 mod central;
 mod envoy;
+pub mod envoy_rules;
 mod exported_services;
 mod file_system_certificate;
 mod filter;
@@ -385,7 +386,8 @@ impl ConfigEntryRequest {
         if self.op.deletes() {
             return Ok(());
         }
-        self.entry.body.rules().validate(&self.entry.meta).map_err(Error::failed)
+        self.entry.body.rules().validate(&self.entry.meta).map_err(Error::failed)?;
+        envoy_rules::check(&self.entry.body).map_err(Error::failed)
     }
 
     pub(crate) fn authorize(&self, state: &State, may: &dyn Authorizer) -> Result<(), Error> {

@@ -8,7 +8,7 @@ use super::query::check_id;
 use super::write::{Mutation, missing};
 use super::{Intention, IntentionRequest, KIND, Op, WILDCARD, check_tenant, with_id};
 use crate::catalog::CompoundName;
-use crate::config_entry::{META_VALUE_MAX_BYTES, meta_faults, several};
+use crate::config_entry::{META_VALUE_MAX_BYTES, envoy_rules, meta_faults, several};
 use crate::{Error, ReadSet, State};
 
 /// `structs.IntentionRequest` as agents send it.
@@ -105,6 +105,7 @@ fn check_by_names(state: &State, intention: &Intention) -> Result<(), String> {
     if !intention.id.is_empty() {
         return Err("ID must not be specified".into());
     }
+    envoy_rules::permissions(&intention.permissions)?;
     if intention.jwt.is_some() && intention.jwt.as_ref() != stored.and_then(|entry| super::body(entry)?.jwt.as_ref()) {
         return Err("JWT field is not supported on this endpoint. Use config entries instead".into());
     }
