@@ -48,7 +48,7 @@ impl Kind {
 }
 
 /// One resource. It has no `Debug`, because it may contain a private key.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Resource {
     pub version: u64,
     /// Encoded as protobuf only if it has to be sent.
@@ -57,6 +57,16 @@ pub(crate) struct Resource {
     pub is_placeholder: bool,
     /// Resources of the same kind that a running proxy must have first.
     pub after: Vec<String>,
+    /// For a listener: how the names of listeners with the same address end. Envoy rejects two of them.
+    pub address: Option<String>,
+}
+
+impl Resource {
+    pub(crate) fn new(resource: &Value) -> Self {
+        let json = resource.to_string();
+        let version = u64::from_be_bytes(*Sha256::digest(&json).first_chunk().expect("a digest has 32 bytes"));
+        Resource { version, json, ..Resource::default() }
+    }
 }
 
 /// The configuration of one proxy.
@@ -71,11 +81,9 @@ impl Resources {
     /// Adds a resource, unless there is one of the same name. Returns the one that counts.
     pub(crate) fn add(&mut self, kind: Kind, resource: &Value) -> &mut Resource {
         let name = &resource[if kind == Kind::Endpoints { "cluster_name" } else { "name" }];
-        self.by_kind[kind as usize].entry(name.as_str().unwrap_or_default().to_owned()).or_insert_with(|| {
-            let json = resource.to_string();
-            let version = u64::from_be_bytes(*Sha256::digest(&json).first_chunk().expect("a digest has 32 bytes"));
-            Resource { version, json, ..Resource::default() }
-        })
+        self.by_kind[kind as usize]
+            .entry(name.as_str().unwrap_or_default().to_owned())
+            .or_insert_with(|| Resource::new(resource))
     }
 
     pub(crate) fn of(&self, kind: Kind) -> &BTreeMap<String, Resource> {

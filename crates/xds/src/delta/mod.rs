@@ -5,6 +5,7 @@
 //! - Make before break: listeners and routes are sent after their clusters are acknowledged, and a cluster is removed
 //!   after the listeners and routes that used it are replaced.
 //! - A resource that the proxy rejects does not hold back other resources.
+//! - Every request for endpoints gets an answer, also if their cluster has left the plan.
 //!
 //! Time is the duration since the stream began.
 
@@ -12,10 +13,14 @@ mod subscription;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
+
+use serde_json::json;
 
 use self::subscription::Subscription;
 use crate::message::{Any, DeltaDiscoveryRequest, DeltaDiscoveryResponse, VersionedResource};
+use crate::resource::Resource;
 use crate::{Kind, Resources, proto};
 
 /// How long a proxy may take to acknowledge. Envoy does so after it has warmed new clusters, which takes up to 15 s.
@@ -49,6 +54,8 @@ pub struct Rejection {
 pub struct Stream {
     subscriptions: [Option<Subscription>; Kind::ALL.len()],
     responses: u64,
+    /// The endpoints of the clusters that were sent and still wait for them. The plan may drop them in the meantime.
+    owed: BTreeMap<String, Resource>,
 }
 
 impl Stream {
@@ -101,18 +108,39 @@ impl Stream {
             return Ok(None);
         };
         self.responses += 1;
-        let resources = update.changed.iter().map(|name| encode(kind, name, wanted)).collect::<Result<_, _>>()?;
+        let resources = update.changed.iter().map(|name| {
+            let owed = if kind == Kind::Endpoints { self.owed.remove(name) } else { None };
+            match wanted.of(kind).get(name).or(owed.as_ref()) {
+                Some(resource) => encode(kind, name, resource),
+                None => encode(kind, name, &Resource::new(&json!({"cluster_name": name}))),
+            }
+        });
+        let resources = resources.collect::<Result<_, _>>()?;
         let response = DeltaDiscoveryResponse {
             resources,
             type_url: kind.type_url(),
             nonce: update.nonce.clone(),
             removed_resources: update.removed.clone(),
         };
-        // Envoy uses a changed cluster only after it has received the endpoints again, and does not ask for them.
-        if let (Kind::Cluster, Some(endpoints)) = (kind, &mut self.subscriptions[Kind::Endpoints as usize]) {
-            response.resources.iter().for_each(|cluster| endpoints.forget(&cluster.name));
+        if kind == Kind::Cluster {
+            self.owe_endpoints(&response, wanted);
         }
         Ok(Some(response))
+    }
+
+    /// Envoy uses a changed cluster only after it has received the endpoints again, and does not ask for them.
+    fn owe_endpoints(&mut self, clusters: &DeltaDiscoveryResponse, wanted: &Resources) {
+        for name in &clusters.removed_resources {
+            self.owed.remove(name);
+        }
+        for VersionedResource { name, .. } in &clusters.resources {
+            // A cluster that no longer uses endpoints keeps the old ones until Envoy has replaced it.
+            let Some(endpoints) = wanted.of(Kind::Endpoints).get(name) else { continue };
+            self.owed.insert(name.clone(), endpoints.clone());
+            if let Some(subscription) = &mut self.subscriptions[Kind::Endpoints as usize] {
+                subscription.forget(name);
+            }
+        }
     }
 
     fn may_remove(&self, kind: Kind, wanted: &Resources) -> bool {
@@ -140,8 +168,8 @@ impl Stream {
     }
 }
 
-fn encode(kind: Kind, name: &str, wanted: &Resources) -> Result<VersionedResource, Fault> {
-    let (resource, name) = (&wanted.of(kind)[name], name.to_owned());
+fn encode(kind: Kind, name: &str, resource: &Resource) -> Result<VersionedResource, Fault> {
+    let name = name.to_owned();
     match proto::encode(kind.message(), &resource.json) {
         Ok(value) => Ok(VersionedResource {
             version: format!("{:016x}", resource.version),

@@ -46,6 +46,8 @@ pub(super) struct Subscription {
     unacknowledged: Option<Update>,
     /// Envoy does not start before it has received the first list of clusters and of listeners, even an empty one.
     awaits_list: bool,
+    /// A new cluster holds back all other updates until it has endpoints, so every name needs an answer.
+    answers_all: bool,
 }
 
 impl Subscription {
@@ -62,7 +64,8 @@ impl Subscription {
             _ => (name, Held::Unknown),
         });
         let names = names.into_iter().collect();
-        Ok(Subscription { names, held: held.collect(), unacknowledged: None, awaits_list: kind.is_listed() })
+        let (awaits_list, answers_all) = (kind.is_listed(), kind == Kind::Endpoints);
+        Ok(Subscription { names, held: held.collect(), unacknowledged: None, awaits_list, answers_all })
     }
 
     pub(super) fn change(&mut self, subscribe: Vec<String>, unsubscribe: &[String]) -> Result<(), Fault> {
@@ -103,7 +106,7 @@ impl Subscription {
         None
     }
 
-    /// The next update, which counts as sent.
+    /// The next update, which counts as sent. Endpoints in it need not be among the wanted ones.
     pub(super) fn send(&mut self, now: Duration, number: u64, wanted: &Wanted, may_remove: bool) -> Option<&Update> {
         let due = self.outdated(wanted).filter(|(name, resource)| self.is_due(now, name, resource));
         let (suspects, mut changed): (Vec<String>, Vec<String>) = due
@@ -112,12 +115,21 @@ impl Subscription {
         if let Some(suspect) = suspects.into_iter().next() {
             changed = vec![suspect];
         }
-        let removed: Vec<String> = if may_remove { self.surplus(wanted).cloned().collect() } else { Vec::new() };
+        let addresses: Vec<&String> = changed.iter().filter_map(|name| wanted[name].address.as_ref()).collect();
+        let is_displaced = |name: &str| addresses.iter().any(|address| name.ends_with(*address));
+        let removed: Vec<String> =
+            self.surplus(wanted).filter(|name| may_remove || is_displaced(name)).cloned().collect();
+        if self.answers_all {
+            let is_open =
+                |name: &&String| *name != WILDCARD && !wanted.contains_key(*name) && !self.held.contains_key(*name);
+            changed.extend(self.names.iter().filter(is_open).cloned());
+        }
         if !std::mem::take(&mut self.awaits_list) && changed.is_empty() && removed.is_empty() {
             return None;
         }
         removed.iter().for_each(|name| self.forget(name));
-        self.held.extend(changed.iter().map(|name| (name.clone(), Held::Version(wanted[name].version))));
+        let held = |name| wanted.get(name).map_or(Held::Unknown, |resource| Held::Version(resource.version));
+        self.held.extend(changed.iter().map(|name| (name.clone(), held(name))));
         Some(self.unacknowledged.insert(Update { nonce: format!("{number:08x}"), changed, removed, sent: now }))
     }
 

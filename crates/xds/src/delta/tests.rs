@@ -37,6 +37,7 @@ impl Script {
             };
             let added = self.wanted.add(*kind, &resource);
             added.is_placeholder = *content == "placeholder";
+            added.address = name.find(':').map(|at| name[at..].to_owned());
             added.after.extend(content.strip_prefix("after ").map(str::to_owned));
         }
         self
@@ -82,8 +83,28 @@ impl Script {
 fn a_changed_cluster_gets_its_endpoints_again() {
     let mut script = Script::default();
     script.want(&[(Cluster, "a", "1"), (Endpoints, "a", "1")]).subscribe(Cluster, &[]).sends("Cluster +a");
-    script.subscribe(Endpoints, &["a", "unknown"]).sends("Endpoints +a").ack(Cluster).ack(Endpoints).sends("");
+    script.subscribe(Endpoints, &["a"]).sends("Endpoints +a").ack(Cluster).ack(Endpoints).sends("");
     script.want(&[(Cluster, "a", "2"), (Endpoints, "a", "1")]).sends("Cluster +a Endpoints +a");
+}
+
+#[test]
+fn a_cluster_that_has_left_the_plan_still_gets_endpoints() {
+    let mut script = Script::default();
+    script.want(&[(Cluster, "a", "1"), (Endpoints, "a", "zone")]).subscribe(Cluster, &[]).sends("Cluster +a");
+    let sent = script.want(&[]).subscribe(Endpoints, &["a", "from an earlier stream"]).poll();
+    let zones = sent[0].1.resources.iter().map(|sent| sent.resource.as_ref().unwrap().value.ends_with(b"zone"));
+    assert_eq!(zones.collect::<Vec<_>>(), [true, false]);
+    script.ack(Endpoints).ack(Cluster).sends("Cluster -a").ack(Cluster).sends("");
+    script.want(&[(Endpoints, "a", "zone")]).sends("Endpoints +a");
+}
+
+#[test]
+fn a_listener_gives_way_to_a_new_one_on_its_address_while_data_is_missing() {
+    let mut script = Script::default();
+    script.want(&[(Listener, "a:1", "1"), (Listener, "b:2", "1")]).subscribe(Listener, &[]);
+    script.sends("Listener +a:1 +b:2").ack(Listener);
+    script.want(&[(Listener, "c:1", "1")]).wanted.is_partial = true;
+    script.sends("Listener +c:1 -a:1");
 }
 
 #[test]
@@ -132,13 +153,10 @@ fn a_proxy_that_reconnects_gets_only_the_difference() {
 #[test]
 fn missing_data_takes_nothing_away() {
     let mut script = Script::default();
-    script
-        .want(&[(Endpoints, "a", "1"), (Listener, "l", "1")])
-        .subscribe(Endpoints, &["a", "b"])
-        .subscribe(Listener, &[]);
+    script.want(&[(Endpoints, "a", "1"), (Listener, "l", "1")]).subscribe(Endpoints, &["a"]).subscribe(Listener, &[]);
     script.sends("Endpoints +a Listener +l").ack(Endpoints).ack(Listener);
     script.want(&[(Endpoints, "a", "placeholder"), (Endpoints, "b", "placeholder")]).wanted.is_partial = true;
-    script.sends("Endpoints +b");
+    script.subscribe(Endpoints, &["b"]).sends("Endpoints +b");
 }
 
 #[test]

@@ -29,7 +29,12 @@ impl Builder<'_, '_> {
     }
 
     pub(super) fn add_listener(&mut self, listener: Value, chains: Vec<Value>) {
-        self.resources.add(Kind::Listener, &with(listener, "filter_chains", chains));
+        let (socket, pipe) = (&listener["address"]["socket_address"], &listener["address"]["pipe"]);
+        let address = match socket["address"].as_str() {
+            Some(host) => Some(format!(":{host}:{}", socket["port_value"])),
+            None => pipe["path"].as_str().map(|path| format!(":{path}")),
+        };
+        self.resources.add(Kind::Listener, &with(listener, "filter_chains", chains)).address = address;
     }
 
     pub(super) fn tcp_proxy(&self, stat_prefix: &str, cluster: &str) -> Value {
