@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use ca::SpiffeId;
 use serde_json::{Value, json};
+use state::config_entry::envoy_rules;
 use state::config_entry::mesh::DirectionalTls;
 
 use super::Builder;
@@ -18,6 +19,9 @@ use crate::{Kind, Version};
 const ROOTS: &str = "roots";
 /// Older versions of Envoy may reject the name of the hybrid group.
 const POST_QUANTUM_SINCE: Version = Version::new(1, 36, 0);
+/// As a client, Envoy stops at TLS 1.2 unless it is given a maximum.
+pub(super) const NEWEST: &str = "TLSv1_3";
+const ENVOY_CURVES: [&str; 2] = ["X25519", "P-256"];
 
 impl Builder<'_, '_> {
     pub(super) fn add_roots(&mut self, pem: &str) {
@@ -37,19 +41,32 @@ impl Builder<'_, '_> {
         true
     }
 
-    /// Between proxies, a minimum of TLS 1.3 turns post-quantum key exchange on.
-    fn mesh_context(&self, service: &str, limits: Option<&DirectionalTls>) -> Value {
-        let mut common = presenting(service, limits);
-        let is_default = limits.is_some_and(|own| own.tls_min_version == "TLSv1_3" && own.ecdh_curves.is_empty());
-        if is_default && self.registration.envoy_version >= Some(POST_QUANTUM_SINCE) {
-            common["tls_params"]["ecdh_curves"] = json!(["X25519MLKEM768", "X25519"]);
+    /// The settings for one end of a connection between proxies. Its defaults make it fit the other end.
+    fn mesh_context(&self, service: &str, own: Option<&DirectionalTls>, other: Option<&DirectionalTls>) -> Value {
+        let mut limits = own.cloned().unwrap_or_default();
+        if limits.ecdh_curves.is_empty() {
+            // A minimum of TLS 1.3 turns post-quantum key exchange on.
+            let is_post_quantum =
+                limits.tls_min_version == NEWEST && self.registration.envoy_version >= Some(POST_QUANTUM_SINCE);
+            let defaults = if is_post_quantum { ["X25519MLKEM768", "X25519"] } else { ENVOY_CURVES };
+            let wanted = other.map_or(&[][..], |other| &other.ecdh_curves);
+            let has_common = wanted.is_empty() || wanted.iter().any(|curve| defaults.contains(&curve.as_str()));
+            if is_post_quantum || !has_common {
+                limits.ecdh_curves = defaults.map(str::to_owned).into();
+                limits.ecdh_curves.extend(wanted.iter().filter(|_| !has_common).cloned());
+            }
         }
-        common
+        presenting(service, (own.is_some() || !limits.ecdh_curves.is_empty()).then_some(&limits))
+    }
+
+    fn directions(&self) -> (Option<&DirectionalTls>, Option<&DirectionalTls>) {
+        self.mesh.tls.as_ref().map_or((None, None), |tls| (tls.incoming.as_ref(), tls.outgoing.as_ref()))
     }
 
     /// Accepts connections for a service from clients with a certificate of the mesh.
     pub(super) fn inbound_tls(&self, service: &str, protocol: Protocol) -> Value {
-        let mut common = self.mesh_context(service, self.mesh.tls.as_ref().and_then(|tls| tls.incoming.as_ref()));
+        let (incoming, outgoing) = self.directions();
+        let mut common = self.mesh_context(service, incoming, outgoing);
         common["validation_context_sds_secret_config"] = secret(ROOTS);
         common["alpn_protocols"] = protocol.alpn().into();
         server_tls(json!({"common_tls_context": common, "require_client_certificate": true}))
@@ -61,8 +78,13 @@ impl Builder<'_, '_> {
         let uris = services.iter().map(|(datacenter, name)| SpiffeId::service(self.trust_domain, datacenter, name));
         let names: Vec<Value> =
             uris.map(|uri| json!({"san_type": "URI", "matcher": {"exact": uri.to_string()}})).collect();
-        let limits = self.mesh.tls.as_ref().and_then(|tls| tls.outgoing.as_ref());
-        let mut common = self.mesh_context(self.registration.identity(), limits);
+        let (incoming, outgoing) = self.directions();
+        let mut common = self.mesh_context(self.registration.identity(), outgoing, incoming);
+        if outgoing.is_none_or(|limits| matches!(&*limits.tls_max_version, "" | "TLS_AUTO")) {
+            common["tls_params"]["tls_maximum_protocol_version"] = NEWEST.into();
+        }
+        // The identity is checked without it. Only gateways need it, and they have no chain for such a name.
+        let sni = envoy_rules::server_name(sni).ok().map(|()| sni);
         common["combined_validation_context"] = json!({
             "default_validation_context": {"match_typed_subject_alt_names": names},
             "validation_context_sds_secret_config": secret(ROOTS),
@@ -78,14 +100,15 @@ pub(super) fn presenting(service: &str, limits: Option<&DirectionalTls>) -> Valu
 
 fn parameters(limits: &DirectionalTls) -> Value {
     let (min, max) = (limits.tls_min_version.as_str(), limits.tls_max_version.as_str());
-    // As a client, Envoy stops at TLS 1.2 by default.
-    let max = if min == "TLSv1_3" && matches!(max, "" | "TLS_AUTO") { min } else { max };
+    // Envoy rejects a curve that is listed twice.
+    let mut listed = BTreeSet::new();
+    let curves: Vec<&String> = limits.ecdh_curves.iter().filter(|curve| listed.insert(*curve)).collect();
     let suites: Vec<String> = limits.cipher_suites.iter().map(|suite| openssl_name(suite)).collect();
     json!({
         "tls_minimum_protocol_version": if_set(min),
         "tls_maximum_protocol_version": if_set(max),
         "cipher_suites": suites,
-        "ecdh_curves": limits.ecdh_curves,
+        "ecdh_curves": curves,
     })
 }
 

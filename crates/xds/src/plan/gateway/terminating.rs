@@ -13,6 +13,7 @@ use crate::plan::inbound::Destination;
 use crate::plan::listener::{INBOUND, filter_chain};
 use crate::plan::options::{self, Options, Protocol};
 use crate::plan::route::to_cluster;
+use crate::plan::tls;
 
 impl Builder<'_, '_> {
     pub(super) fn add_terminating_gateway(&mut self) {
@@ -74,6 +75,7 @@ impl Builder<'_, '_> {
 /// TLS from the gateway to the service, if a CA file is configured.
 fn origination(linked: &GatewayService) -> Option<Value> {
     let mut common = json!({"validation_context": {"trusted_ca": {"filename": if_set(linked.ca_file.as_str())?}}});
+    common["tls_params"]["tls_maximum_protocol_version"] = tls::NEWEST.into();
     if !linked.sni.is_empty() {
         let names = ["DNS", "IP_ADDRESS", "URI", "EMAIL"]
             .map(|kind| json!({"san_type": kind, "matcher": {"exact": linked.sni}}));
