@@ -116,15 +116,20 @@ impl Source {
     /// The cluster that has the input, and the authorizer to ask it with.
     async fn cluster(&self) -> Result<(Cluster, Arc<dyn Authorizer>), Error> {
         let cluster = self.agent.cluster();
+        match self.other_datacenter() {
+            Some(datacenter) => Ok(cluster.forward_to(datacenter, &self.token)),
+            None => Ok((cluster.clone(), cluster.on_behalf_of(&self.token).await?)),
+        }
+    }
+
+    fn other_datacenter(&self) -> Option<&String> {
         match &self.input {
             Input::MeshInstances { datacenter, .. }
             | Input::MeshGateways { datacenter }
-            | Input::PreparedQuery { datacenter, .. }
-                if *datacenter != self.agent.settings().datacenter =>
-            {
-                Ok(cluster.forward_to(datacenter, &self.token))
+            | Input::PreparedQuery { datacenter, .. } => {
+                Some(datacenter).filter(|name| **name != self.agent.settings().datacenter)
             }
-            _ => Ok((cluster.clone(), cluster.on_behalf_of(&self.token).await?)),
+            _ => None,
         }
     }
 
@@ -132,7 +137,8 @@ impl Source {
         self.repeat(Duration::ZERO, move |index| {
             let query = query.clone();
             let mut options = ReadOptions::blocking(index, Some(WAIT), ReadMode::Stale, &mut rand::rng());
-            options.max_stale = matches!(*self.reading.borrow(), Reading::Known(_)).then_some(STALE_MAX);
+            options.max_stale =
+                matches!(*self.reading.borrow(), Reading::Known(_) | Reading::Stale(_)).then_some(STALE_MAX);
             async move {
                 let (cluster, may) = self.cluster().await?;
                 match (cluster.read(&query, &options, &may).await, &self.input) {
@@ -198,12 +204,14 @@ impl Source {
         if is_first {
             tracing::warn!(target: "agent.envoy", input = ?self.input, %error, "failed to read data for a proxy");
         }
-        let is_pending = *self.reading.borrow() == Reading::Pending;
-        if error.lacks_permission() {
-            self.publish(Reading::Denied);
-        } else if is_pending {
-            self.publish(Reading::Failed);
-        }
+        let last = self.reading.borrow().clone();
+        self.publish(match last {
+            _ if error.lacks_permission() => Reading::Denied,
+            Reading::Pending | Reading::Failed if error.is_broken_chain() => Reading::Broken,
+            Reading::Pending => Reading::Failed,
+            Reading::Known(content) if self.other_datacenter().is_some() => Reading::Stale(content),
+            _ => return,
+        });
     }
 
     fn publish(&self, new: Reading) {

@@ -156,6 +156,12 @@ impl Error {
     pub fn lacks_permission(&self) -> bool {
         matches!(self, Error::Refused(state::Error::Denied(denied)) if !denied.is_unknown_token())
     }
+
+    /// Whether the stored config entries do not make a discovery chain. Only a write can change that.
+    #[must_use]
+    pub fn is_broken_chain(&self) -> bool {
+        self.to_string().starts_with(state::discovery_chain::BROKEN)
+    }
 }
 
 /// Whether a clause of the text is a denial. Quoted names do not count, because users choose them.

@@ -2,6 +2,7 @@
 
 use serde_json::{Map, Value, json};
 use state::catalog::AccessLogs;
+use state::config_entry::envoy_rules;
 
 use crate::envoy::extension;
 
@@ -28,6 +29,7 @@ pub(crate) fn access_log(logs: &AccessLogs) -> Result<Option<Value>, String> {
     if !logs.enabled {
         return Ok(None);
     }
+    envoy_rules::access_logs(logs)?;
     let format = format(logs)?;
     Ok(Some(match logs.r#type.as_str() {
         "" | "stdout" => extension("access_loggers.stream.v3.StdoutAccessLog", json!({"log_format": format})),

@@ -6,6 +6,8 @@ use wire::duration::GoDuration;
 use crate::proto::TYPE_PREFIX;
 
 pub(crate) const HTTP_PROXY: &str = "filters.network.http_connection_manager.v3.HttpConnectionManager";
+/// 100 years. Envoy rejects the longest durations of Go.
+const DURATION_MAX: GoDuration = GoDuration(100 * 365 * 24 * 3600 * 1_000_000_000);
 
 /// The type URL of a message in `envoy.extensions`.
 pub(crate) fn extension_type(message: &str) -> String {
@@ -38,7 +40,7 @@ pub(crate) fn if_set<T: Default + PartialEq>(value: T) -> Option<T> {
 
 /// A negative duration becomes zero, which turns a timeout off.
 pub(crate) fn duration(span: GoDuration) -> String {
-    let span = GoDuration(span.0.max(0)).to_std();
+    let span = GoDuration(span.0.clamp(0, DURATION_MAX.0)).to_std();
     format!("{}.{:09}s", span.as_secs(), span.subsec_nanos())
 }
 

@@ -92,7 +92,11 @@ pub enum Reading {
     Failed,
     /// The proxy's token may not read it.
     Denied,
+    /// The stored config entries do not make a discovery chain. Other services must not wait for it.
+    Broken,
     Known(Arc<Content>),
+    /// The last known value of another datacenter that cannot be read now.
+    Stale(Arc<Content>),
 }
 
 /// The inputs that are watched for a proxy. One that is missing counts as pending.

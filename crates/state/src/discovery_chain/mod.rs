@@ -30,6 +30,8 @@ use crate::config_entry::service_router::Route;
 use crate::config_entry::service_splitter::Split;
 use crate::config_entry::{EnvoyExtension, unset};
 
+/// How the error starts if the stored entries do not make a chain.
+pub const BROKEN: &str = "failed to compile discovery chain";
 /// The only namespace, and the only partition.
 const DEFAULT: &str = "default";
 

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use wire::duration::GoDuration;
 
 use super::flatten::flatten;
-use super::{Chain, Entries, Overrides, Scope, compile};
+use super::{BROKEN, Chain, Entries, Overrides, Scope, compile};
 use crate::catalog::MeshGateway;
 use crate::config_entry::{self, Entry};
 use crate::{Error, Found, Query, ReadSet, State, virtual_ip};
@@ -74,7 +74,7 @@ impl Query for DiscoveryChainGet {
         }
         let trust_domain = state.trust_domain(seen).ok_or(Error::failed("no cluster ca config setup"))?;
         let chain = self.compile(state, seen, &trust_domain);
-        let chain = chain.map_err(|error| Error::failed(format!("failed to compile discovery chain: {error}")))?;
+        let chain = chain.map_err(|error| Error::failed(format!("{BROKEN}: {error}")))?;
         Ok(Found::new(state.indexes.max(&[config_entry::INDEX, virtual_ip::INDEX]), chain))
     }
 

@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
+use state::config_entry::envoy_rules;
 use state::config_entry::service_defaults::{PassiveHealthCheck, UpstreamConfig, UpstreamLimits};
 use state::config_entry::service_resolver::{LoadBalancer, Subset};
 use state::discovery_chain::{Chain, Node, Target};
+use wire::duration::GoDuration;
 
 use super::Builder;
 use super::endpoints::Endpoints;
@@ -15,6 +17,8 @@ use crate::envoy::{duration, extension, if_set, milliseconds, uint32, use_http2,
 use crate::input::Input;
 
 const CONNECT_TIMEOUT_DEFAULT_MS: i64 = 5000;
+/// The interval and the timeout of Envoy's own checks of endpoints that may be outdated.
+const PROBE_INTERVAL: &str = "3s";
 
 pub(super) fn connect_timeout(configured_ms: i64) -> String {
     milliseconds(if configured_ms > 0 { configured_ms } else { CONNECT_TIMEOUT_DEFAULT_MS })
@@ -43,6 +47,7 @@ impl<'r> Builder<'_, 'r> {
         let targets: Vec<_> = targets.map(|target| Some((target, self.target_endpoints(target)?))).collect();
         let targets: Vec<_> = targets.into_iter().collect::<Option<_>>()?;
         let (fails_over, timeout) = (targets.len() > 1, duration(resolver.connect_timeout));
+        self.warn_of_balancer(node.load_balancer.as_ref());
         let mut members = Vec::new();
         for (rank, (target, endpoints)) in targets.into_iter().enumerate() {
             let member = if fails_over { format!("failover-target~{rank}~{name}") } else { name.clone() };
@@ -50,6 +55,9 @@ impl<'r> Builder<'_, 'r> {
             balance(&mut cluster, node.load_balancer.as_ref());
             cluster["transport_socket"] =
                 self.outbound_tls(&target.sni, &[(&*target.datacenter, &*target.service)].into());
+            if fails_over && endpoints.is_stale && target.datacenter != self.settings.datacenter {
+                probe(&mut cluster);
+            }
             self.add_cluster(&cluster, endpoints);
             members.push(member);
         }
@@ -85,6 +93,7 @@ impl<'r> Builder<'_, 'r> {
             gateways.list.iter_mut().for_each(|gateway| gateway.is_unhealthy = true);
         }
         gateways.is_unknown |= direct.is_unknown;
+        gateways.is_stale |= direct.is_stale;
         Some(gateways)
     }
 
@@ -122,10 +131,15 @@ impl<'r> Builder<'_, 'r> {
         }
         let mut cluster = self.discovered_cluster(name, connect_timeout, Protocol::named(&config.protocol));
         cluster["circuit_breakers"] = config.limits.as_ref().map(circuit_breakers).into();
-        if let Some(check) = &config.passive_health_check {
+        let of_limits = config.limits.as_ref().and_then(|limits| limits.passive_health_check.as_ref());
+        if let Some(check) = config.passive_health_check.as_ref().or(of_limits) {
             cluster["outlier_detection"] = outlier_detection(check);
         }
         Some(cluster)
+    }
+
+    pub(super) fn warn_of_balancer(&mut self, balancer: Option<&LoadBalancer>) {
+        self.accepts("a resolver's policy is ignored", balancer.map_or(Ok(()), envoy_rules::load_balancer));
     }
 
     /// A cluster that gets its endpoints from the agent.
@@ -155,18 +169,41 @@ fn circuit_breakers(limits: &UpstreamLimits) -> Value {
 }
 
 fn outlier_detection(check: &PassiveHealthCheck) -> Value {
+    // Registrations are not validated, and Envoy rejects a cluster for a value outside these ranges.
+    let percent = |written: Option<u32>| written.map(|written| written.min(100));
+    let time = |written: GoDuration| (written.0 > 0).then(|| duration(written));
     json!({
-        "interval": if_set(check.interval).map(duration),
-        "consecutive_5xx": if_set(check.max_failures),
-        "enforcing_consecutive_5xx": check.enforcing_consecutive_5xx,
-        "max_ejection_percent": check.max_ejection_percent,
-        "base_ejection_time": check.base_ejection_time.and_then(if_set).map(duration),
+        "interval": time(check.interval),
+        "consecutive_5xx": check.consecutive_5xx.and_then(if_set).or(if_set(check.max_failures)),
+        "enforcing_consecutive_5xx": percent(check.enforcing_consecutive_5xx),
+        "consecutive_gateway_failure": check.consecutive_gateway_failure.and_then(if_set),
+        "enforcing_consecutive_gateway_failure": percent(check.enforcing_consecutive_gateway_failure),
+        "max_ejection_percent": percent(check.max_ejection_percent),
+        "base_ejection_time": check.base_ejection_time.and_then(time),
     })
+}
+
+/// Lets Envoy find out which endpoints are alive. The check includes the TLS handshake, so it also passes mesh gateways.
+fn probe(cluster: &mut Value) {
+    cluster["health_checks"] = json!([{
+        "tcp_health_check": {},
+        "timeout": PROBE_INTERVAL,
+        "interval": PROBE_INTERVAL,
+        "no_traffic_interval": PROBE_INTERVAL,
+        "unhealthy_threshold": 2,
+        "healthy_threshold": 1,
+    }]);
+    cluster["ignore_health_on_host_removal"] = true.into();
+}
+
+/// The policy of a resolver, unless Envoy would reject it.
+pub(super) fn usable(balancer: Option<&LoadBalancer>) -> Option<&LoadBalancer> {
+    balancer.filter(|balancer| envoy_rules::load_balancer(balancer).is_ok())
 }
 
 /// Applies the load balancing policy of a resolver.
 pub(super) fn balance(cluster: &mut Value, balancer: Option<&LoadBalancer>) {
-    let Some(balancer) = balancer.filter(|balancer| !balancer.policy.is_empty()) else { return };
+    let Some(balancer) = usable(balancer).filter(|balancer| !balancer.policy.is_empty()) else { return };
     cluster["lb_policy"] = balancer.policy.to_uppercase().into();
     if let Some(least) = &balancer.least_request_config {
         cluster["least_request_lb_config"] = json!({"choice_count": if_set(least.choice_count)});

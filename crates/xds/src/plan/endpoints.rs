@@ -33,6 +33,7 @@ pub(super) struct Endpoint<'r> {
 pub(super) struct Endpoints<'r> {
     pub list: Vec<Endpoint<'r>>,
     pub is_unknown: bool,
+    pub is_stale: bool,
 }
 
 impl<'r> Endpoint<'r> {
@@ -90,7 +91,7 @@ impl<'r> Builder<'_, 'r> {
         let mut list: Vec<_> =
             rows.filter_map(|row| Endpoint::of(row, &self.settings.datacenter, subset.only_passing)).collect();
         list.sort();
-        Endpoints { list, is_unknown: instances.is_unknown }
+        Endpoints { list, is_unknown: instances.is_unknown, is_stale: instances.is_stale }
     }
 
     /// Adds a cluster, and its endpoints as a resource of their own.

@@ -4,9 +4,10 @@
 //! new routes to the next request.
 
 use serde_json::{Value, json};
+use state::config_entry::envoy_rules;
 
 use super::Builder;
-use super::options::Protocol;
+use super::options::{Options, Protocol};
 use crate::Kind;
 use crate::envoy::{HTTP_PROXY, extension, if_set, milliseconds, router, socket_address, with};
 
@@ -65,10 +66,15 @@ impl Builder<'_, '_> {
             "tracing": self.tracing.clone().unwrap_or_else(|| json!({"random_sampling": {}})),
             "upgrade_configs": [{"upgrade_type": "websocket"}],
             "http2_protocol_options": protocol.is_http2().then(|| json!({})),
-            "max_request_headers_kb": self.options.max_request_headers_kb,
+            "max_request_headers_kb": self.request_headers_kb(self.options),
         });
         self.resources.add(Kind::Route, &with(routes, "validate_clusters", if_set(self.mesh.validate_clusters)));
         extension(HTTP_PROXY, with(fields, "http_filters", all))
+    }
+
+    pub(super) fn request_headers_kb(&mut self, options: &Options) -> Option<u32> {
+        let size = options.max_request_headers_kb.and_then(if_set);
+        self.accepts("max_request_headers_kb is ignored", envoy_rules::request_headers_kb(size)).then_some(size)?
     }
 
     /// Tells Envoy to fetch a resource on the same stream.

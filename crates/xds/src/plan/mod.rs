@@ -4,6 +4,7 @@
 //! - The plan lists every input that was looked up. The caller watches those, and plans again when one changes.
 //! - An upstream whose inputs are missing does not delay intentions or certificates.
 //! - A setting that protects traffic and cannot be applied stops that traffic, with a warning.
+//! - A stored value that Envoy would reject is not sent, because it would take other services' routes or listeners along.
 //! - Names of listeners, clusters and statistics are those of Consul, because dashboards and overrides use them.
 
 mod cluster;
@@ -173,6 +174,11 @@ impl Builder<'_, '_> {
 
     fn warn(&mut self, warning: impl Into<String>) {
         self.warnings.insert(warning.into());
+    }
+
+    /// Whether a stored setting has passed one of the `envoy_rules`. If not, warns of the consequence.
+    fn accepts(&mut self, consequence: &str, checked: Result<(), String>) -> bool {
+        checked.map_err(|fault| self.warn(format!("{consequence}: {fault}"))).is_ok()
     }
 
     /// Parses one of the `envoy_*_json` settings; `None`, with a warning, if it is invalid.

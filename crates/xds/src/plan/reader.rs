@@ -21,6 +21,8 @@ pub(super) struct Instances<'r> {
     pub rows: &'r [CheckServiceNode],
     /// They could not be read, so `rows` is empty.
     pub is_unknown: bool,
+    /// The servers cannot be reached, so the instances that the proxy has may be gone.
+    pub is_stale: bool,
 }
 
 impl<'r> Reader<'r> {
@@ -32,8 +34,8 @@ impl<'r> Reader<'r> {
         let reading = self.readings.get(&input);
         self.inputs.insert(input);
         match reading {
-            Some(Reading::Known(content)) => return Some(content),
-            Some(Reading::Denied) => {}
+            Some(Reading::Known(content) | Reading::Stale(content)) => return Some(content),
+            Some(Reading::Denied | Reading::Broken) => {}
             Some(Reading::Failed) => self.misses += 1,
             Some(Reading::Pending) | None => {
                 self.is_pending = true;
@@ -51,10 +53,12 @@ impl<'r> Reader<'r> {
     pub(super) fn instances(&mut self, input: Input) -> Option<Instances<'r>> {
         if let Some(reading @ (Reading::Failed | Reading::Denied)) = self.readings.get(&input) {
             self.inputs.insert(input);
-            return Some(Instances { rows: &[], is_unknown: *reading == Reading::Failed });
+            let is_unknown = *reading == Reading::Failed;
+            return Some(Instances { rows: &[], is_unknown, is_stale: is_unknown });
         }
+        let is_stale = matches!(self.readings.get(&input), Some(Reading::Stale(_)));
         let Content::Instances(rows) = self.get(input)? else { return None };
-        Some(Instances { rows, is_unknown: false })
+        Some(Instances { rows, is_unknown: false, is_stale })
     }
 
     /// `Some(None)` if the entry is known not to exist.

@@ -1,5 +1,7 @@
 //! Plans for inputs that are missing, denied or wrong. The tests with real Envoy cover those that work.
 
+mod neighbours;
+
 use std::sync::Arc;
 
 use serde_json::{Value, json};

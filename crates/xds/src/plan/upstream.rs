@@ -96,7 +96,10 @@ impl<'r> Builder<'_, 'r> {
         let stat_prefix = format!("upstream.{}.default.default.{}", chain.service_name, chain.datacenter);
         Some(match Protocol::named(&chain.protocol) {
             Protocol::Tcp => self.tcp_proxy(&stat_prefix, &cluster_name(chain, chain.start()?)?),
-            protocol => self.outbound_http(&stat_prefix, protocol, name, route::routes(chain)?),
+            protocol => {
+                let routes = self.routes(chain)?;
+                self.outbound_http(&stat_prefix, protocol, name, routes)
+            }
         })
     }
 

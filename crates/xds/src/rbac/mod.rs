@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 
 use ca::SpiffeId;
 use serde_json::{Map, Value, json};
+use state::config_entry::envoy_rules;
 use state::config_entry::service_intentions::{HttpPermission, JwtRequirement, Permission};
 use state::intention::{Intention, WILDCARD};
 
@@ -155,14 +156,7 @@ fn allowed(rules: &[Rule]) -> Option<Value> {
 }
 
 fn requests(http: &HttpPermission) -> Result<Value, String> {
-    for regex in
-        http.header.iter().map(|header| &header.regex).chain([&http.path_regex]).filter(|regex| !regex.is_empty())
-    {
-        filter::check_pattern(regex).map_err(|error| error.to_string())?;
-    }
-    if let Some(header) = http.header.iter().find(|header| header.name.contains(['\0', '\r', '\n'])) {
-        return Err(format!("invalid header name {:?}", header.name));
-    }
+    envoy_rules::http_permission(http)?;
     let path = string_matcher(&[("exact", &http.path_exact), ("prefix", &http.path_prefix)], &http.path_regex);
     let headers = http.header.iter().map(|header| {
         let literals = [

@@ -5,6 +5,7 @@ use serde_json::json;
 use super::app::{App, expect, wait_for};
 use super::{Host, ROOT, put, with_envoy};
 use crate::harness::{Home, wait_until};
+use crate::netns::Net;
 
 #[test]
 fn from_an_ingress_gateway_to_a_terminating_gateway() {
@@ -49,16 +50,40 @@ fn from_an_ingress_gateway_to_a_terminating_gateway() {
     });
 }
 
+fn second_datacenter(net: &Net) -> Host {
+    let config = format!(
+        r#"datacenter = "dc2" primary_datacenter = "dc1" retry_join_wan = ["10.7.0.1"]
+        acl {{ enable_token_replication = true tokens {{ replication = "{ROOT}" }} }}"#
+    );
+    Host::start(net.node(2), Home::durable().config(&config))
+}
+
+#[test]
+fn an_upstream_leaves_a_lost_datacenter_when_its_instances_are_gone_too() {
+    with_envoy("gateways::an_upstream_leaves_a_lost_datacenter_when_its_instances_are_gone_too", |net| {
+        let near = Host::server(net);
+        near.intend("web", "api", "allow");
+        near.write(json!({"Kind": "service-resolver", "Name": "api", "Failover": {"*": {"Datacenters": ["dc1"]}}}));
+        let far = second_datacenter(net);
+        let (_near_api, far_api) = (near.service("api-near", json!({})), far.service("api-far", json!({})));
+        let mut upstream = near.upstream("api", 9000);
+        upstream["Datacenter"] = json!("dc2");
+        let web = near.service("web", json!({"Upstreams": [upstream]}));
+        wait_for(near.at(9000), "GET /", "200 api-far");
+        far.agent.crash();
+        wait_until("Envoy checks the instance itself", || web.stat("health_check.success") > 0);
+        wait_for(near.at(9000), "GET /", "200 api-far");
+        far_api.quit();
+        wait_for(near.at(9000), "GET /", "200 api-near");
+    });
+}
+
 #[test]
 fn between_datacenters() {
     with_envoy("gateways::between_datacenters", |net| {
         let near = Host::server(net);
-        let config = format!(
-            r#"datacenter = "dc2" primary_datacenter = "dc1" retry_join_wan = ["10.7.0.1"]
-            acl {{ enable_token_replication = true tokens {{ replication = "{ROOT}" }} }}"#
-        );
         near.intend("web", "api", "allow");
-        let far = Host::start(net.node(2), Home::durable().config(&config));
+        let far = second_datacenter(net);
         let gateways = [&near, &far].map(|host| host.envoy(&["-gateway=mesh", "-register", "-token", ROOT]));
         let _api = far.service("api", json!({}));
         let mut upstream = near.upstream("api", 9000);

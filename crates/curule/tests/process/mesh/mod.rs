@@ -16,6 +16,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use conformance::{Agent, skipped};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde_json::{Value, json};
 
 use self::app::App;
@@ -143,13 +145,14 @@ impl Host {
         command.arg("-envoy-binary").arg(envoy_binary());
         command.args("-- -l warn --file-flush-interval-msec 100 --concurrency 1 --disable-hot-restart --drain-time-s 1 --drain-strategy immediate".split(' '));
         let mut child = command.stdin(Stdio::null()).spawn().expect("the command is built");
+        let process = Pid::from_raw(child.id().try_into().expect("a process ID fits"));
         let exit = std::thread::spawn(move || child.wait());
         let admin = Agent::at(address, None);
         wait_until("Envoy is ready", || {
             assert!(!exit.is_finished(), "Envoy has exited");
             std::net::TcpStream::connect(address).is_ok() && admin.get("/ready").send().code == 200
         });
-        Envoy { admin }
+        Envoy { admin, process, has_quit: false }
     }
 
     fn maintain(&self, id: &str, is_enabled: bool) {
@@ -159,9 +162,25 @@ impl Host {
 
 struct Envoy {
     admin: Agent,
+    process: Pid,
+    has_quit: bool,
 }
 
 impl Envoy {
+    fn signal(&self, signal: Signal) {
+        kill(self.process, signal).expect("Envoy runs");
+    }
+
+    fn quit(mut self) {
+        self.assert_nothing_rejected();
+        self.signal(Signal::SIGKILL);
+        self.has_quit = true;
+    }
+
+    fn assert_nothing_rejected(&self) {
+        assert_eq!(self.stat("update_rejected"), 0, "Envoy has rejected an update");
+    }
+
     /// The sum of the counters and gauges whose names contain this text.
     fn stat(&self, name: &str) -> u64 {
         let text = self.admin.get(format!("/stats?filter={name}")).status(200).text();
@@ -182,8 +201,8 @@ impl Envoy {
 
 impl Drop for Envoy {
     fn drop(&mut self) {
-        if !std::thread::panicking() {
-            assert_eq!(self.stat("update_rejected"), 0, "Envoy has rejected an update");
+        if !std::thread::panicking() && !self.has_quit {
+            self.assert_nothing_rejected();
         }
     }
 }

@@ -117,3 +117,45 @@ fn central_settings_reach_envoy() {
         });
     });
 }
+
+#[test]
+fn tls_settings_for_one_direction_keep_the_mesh_working() {
+    with_envoy("options::tls_settings_for_one_direction_keep_the_mesh_working", |net| {
+        let host = Host::server(net);
+        host.intend("web", "api", "allow");
+        let api = host.service("api", json!({}));
+        let _web = host.service("web", json!({"Upstreams": [host.upstream("api", 9000)]}));
+        for (direction, curve) in [("Incoming", "P-384"), ("Outgoing", "P-521")] {
+            host.write(
+                json!({"Kind": "mesh", "TLS": {direction: {"TLSMinVersion": "TLSv1_3", "ECDHCurves": [curve]}}}),
+            );
+            wait_until(&format!("a connection uses {curve}"), || {
+                wait_for(host.at(9000), "GET /", "200 api");
+                api.stat(&format!("ssl.curves.{curve}")) > 0
+            });
+        }
+    });
+}
+
+#[test]
+fn the_limit_for_headers_and_the_outlier_settings_reach_envoy() {
+    with_envoy("options::the_limit_for_headers_and_the_outlier_settings_reach_envoy", |net| {
+        let host = Host::server(net);
+        host.use_http();
+        host.intend("web", "api", "allow");
+        let _api = host.service("api", json!({}));
+        let web = host.service("web", json!({"Upstreams": [host.upstream("api", 9000)]}));
+        let large = format!("GET /\nx-large: {}", "a".repeat(70_000));
+        wait_for(host.at(9000), &large, "431");
+        let check = json!({"MaxFailures": 9, "Consecutive5xx": 2, "ConsecutiveGatewayFailure": 3,
+            "EnforcingConsecutiveGatewayFailure": 40});
+        for name in ["api", "web"] {
+            host.write(json!({"Kind": "service-defaults", "Name": name, "Protocol": "http", "MaxRequestHeadersKB": 96,
+                "UpstreamConfig": {"Defaults": {"PassiveHealthCheck": check}}}));
+        }
+        wait_for(host.at(9000), &large, "200 api");
+        let dump = web.admin.get("/config_dump?resource=dynamic_active_clusters&name_regex=api.*").json();
+        let applied = json!({"consecutive_5xx": 2, "consecutive_gateway_failure": 3, "enforcing_consecutive_gateway_failure": 40});
+        assert_eq!(dump["configs"][0]["cluster"]["outlier_detection"], applied);
+    });
+}

@@ -58,6 +58,39 @@ fn a_discovery_chain_changes_under_load() {
 }
 
 #[test]
+fn each_split_has_the_timeout_of_its_resolver() {
+    with_envoy("routing::each_split_has_the_timeout_of_its_resolver", |net| {
+        let host = Host::server(net);
+        host.use_http();
+        host.intend("web", "*", "allow");
+        let _instances = ["api", "spare", "third"].map(|id| host.service(id, json!({})));
+        for (name, timeout) in [("api", "100s"), ("spare", "200s")] {
+            host.write(json!({"Kind": "service-resolver", "Name": name, "RequestTimeout": timeout}));
+        }
+        let splits = json!([{"Weight": 30}, {"Weight": 30, "Service": "spare"}, {"Weight": 40, "Service": "third"}]);
+        host.write(json!({"Kind": "service-splitter", "Name": "api", "Splits": splits}));
+        let web = host.service("web", json!({"Upstreams": [host.upstream("api", 9000)]}));
+        for answer in ["200 api", "200 spare", "200 third"] {
+            wait_for(host.at(9000), "GET /", answer);
+        }
+        let dump = web.admin.get("/config_dump?resource=dynamic_route_configs&name_regex=api").json();
+        let routes = dump["configs"][0]["route_config"]["virtual_hosts"][0]["routes"].as_array().unwrap().iter();
+        let shown = routes.map(|route| {
+            let cluster = route["route"]["weighted_clusters"]["clusters"][0]["name"].as_str().unwrap();
+            json!([
+                cluster.split('.').next(),
+                route["route"]["timeout"],
+                route["match"]["runtime_fraction"]["default_value"]["numerator"]
+            ])
+        });
+        assert_eq!(
+            shown.collect::<Value>(),
+            json!([["api", "100s", 3000], ["spare", "200s", 6000], ["third", null, null]])
+        );
+    });
+}
+
+#[test]
 fn a_prepared_query_is_an_upstream() {
     with_envoy("routing::a_prepared_query_is_an_upstream", |net| {
         let host = Host::server(net);

@@ -7,7 +7,7 @@ use state::catalog::{GatewayService, Upstream};
 use state::config_entry::gateway::{GatewayTls, IngressService};
 use state::config_entry::mesh::DirectionalTls;
 use state::config_entry::service_defaults::{PassiveHealthCheck, UpstreamConfig, UpstreamLimits};
-use state::config_entry::{Body, IngressGateway, Listener};
+use state::config_entry::{Body, IngressGateway, Listener, envoy_rules};
 use state::discovery_chain::Chain;
 
 use crate::envoy::{if_set, server_tls, with};
@@ -19,8 +19,11 @@ impl Builder<'_, '_> {
     pub(super) fn add_ingress_gateway(&mut self) {
         let name = self.registration.identity();
         let (entry, linked) = (self.reader.entry("ingress-gateway", name), self.reader.gateway_services(name));
-        let (Some(Some(Body::IngressGateway(entry))), Some(linked)) = (entry, linked) else { return };
+        let Some(entry) = entry else { return };
+        let entry = if let Some(Body::IngressGateway(entry)) = entry { entry } else { &IngressGateway::default() };
+        // Also without services: a cluster that was just sent would wait for it forever, and hold back all updates.
         self.add_leaf(name, self.ingress_names(entry));
+        let Some(linked) = linked.filter(|_| !self.extensions.is_blocked) else { return };
         for listener in entry.listeners.iter().flatten() {
             let mut of_services = listener.services.iter().flatten().filter_map(|service| service.tls.as_ref());
             if tls_settings(entry, listener).any(|tls| tls.sds.is_some()) || of_services.any(|tls| tls.sds.is_some()) {
@@ -42,6 +45,7 @@ impl Builder<'_, '_> {
                 ]);
             }
             let hosts = listener.services.iter().flatten().flat_map(|service| service.hosts.iter().flatten());
+            let hosts = hosts.filter(|host| envoy_rules::host(host).is_ok());
             names.extend(hosts.filter_map(|host| host.split(':').next()).map(str::to_owned));
         }
         names.into_iter().collect()
@@ -63,8 +67,9 @@ impl Builder<'_, '_> {
         let services: Vec<_> = services.collect();
         let (_, first) = services.first().filter(|_| self.reader.misses == misses)?;
         let (name, filter) = if protocol.is_http() {
+            let hosts = services.iter().zip(self.domains(&services, port));
             let hosts: Value =
-                services.iter().filter_map(|(service, chain)| virtual_host(service, chain, port)).collect();
+                hosts.filter_map(|((service, chain), domains)| self.virtual_host(service, chain, &domains)).collect();
             let routes = with(json!({"name": port.to_string()}), "virtual_hosts", hosts);
             (&listener.protocol, self.http_proxy(&format!("ingress_upstream_{port}"), protocol, routes, Vec::new()))
         } else {
@@ -81,16 +86,46 @@ impl Builder<'_, '_> {
         }
         Some(())
     }
-}
 
-fn virtual_host(service: &IngressService, chain: &Chain, port: i64) -> Option<Value> {
-    let hosts = service.hosts.iter().flatten();
-    let with_port = hosts.clone().filter(|host| !host.contains(':')).map(|host| format!("{host}:{port}"));
-    let domains = if_set(hosts.cloned().chain(with_port).collect());
-    let domains = domains.unwrap_or_else(|| BTreeSet::from([format!("{}.ingress.*", chain.service_name)]));
-    let mut host = with(json!({"name": chain.service_name, "domains": domains}), "routes", route::routes(chain)?);
-    route::change_headers(&mut host, service.request_headers.as_ref(), service.response_headers.as_ref());
-    Some(host)
+    /// The domains of each service. Envoy rejects all routes of the port if a domain occurs twice, in any case.
+    fn domains(&mut self, services: &[(&IngressService, &Chain)], port: i64) -> Vec<BTreeSet<String>> {
+        let mut written = Vec::new();
+        for (at, (service, chain)) in services.iter().enumerate() {
+            match service.hosts.as_deref().unwrap_or_default() {
+                [] if chain.service_name.contains(['\0', '\r', '\n']) => {}
+                [] => written.push((at, format!("{}.ingress.*", chain.service_name), false)),
+                hosts => {
+                    let hosts = hosts.iter().filter(|host| self.accepts("a host is left out", envoy_rules::host(host)));
+                    written.extend(hosts.map(|host| (at, host.clone(), !host.contains(':'))));
+                }
+            }
+        }
+        // A host that is written with its port wins over one that gets it here.
+        let with_port =
+            written.iter().filter(|(.., adds_port)| *adds_port).map(|(at, host, _)| (*at, format!("{host}:{port}")));
+        let (mut taken, mut domains) = (BTreeSet::new(), vec![BTreeSet::new(); services.len()]);
+        for (at, domain) in written.iter().map(|(at, host, _)| (*at, host.clone())).chain(with_port) {
+            if taken.insert(domain.to_ascii_lowercase()) {
+                domains[at].insert(domain);
+            }
+        }
+        domains
+    }
+
+    fn virtual_host(&mut self, service: &IngressService, chain: &Chain, domains: &BTreeSet<String>) -> Option<Value> {
+        if domains.is_empty() {
+            self.warn(format!("{:?} is left out: it has no host of its own", chain.service_name));
+            return None;
+        }
+        let host = json!({"name": chain.service_name, "domains": domains});
+        let (request, response) = (service.request_headers.as_ref(), service.response_headers.as_ref());
+        if !self.can_route(chain, envoy_rules::header_changes(request, response)) {
+            return Some(with(host, "routes", vec![route::unavailable(&route::any_request())]));
+        }
+        let mut host = with(host, "routes", self.routes(chain)?);
+        route::change_headers(&mut host, request, response);
+        Some(host)
+    }
 }
 
 /// The TLS settings that apply to a listener, its own first.

@@ -20,8 +20,8 @@ use crate::envoy::{duration, extension, if_set, with};
 impl<'a> Builder<'a, '_> {
     pub(super) fn add_gateway(&mut self) {
         match self.registration.service.kind.as_str() {
-            _ if self.extensions.is_blocked => {}
             "ingress-gateway" => self.add_ingress_gateway(),
+            _ if self.extensions.is_blocked => {}
             "terminating-gateway" => self.add_terminating_gateway(),
             "mesh-gateway" => self.add_mesh_gateway(),
             _ => {}
@@ -46,7 +46,10 @@ impl<'a> Builder<'a, '_> {
     /// The resolver of a service, which may be the default one; `None` while that is not known.
     fn resolver(&mut self, service: &str) -> Option<ServiceResolver> {
         match self.reader.entry("service-resolver", service)? {
-            Some(Body::ServiceResolver(resolver)) => Some(resolver.clone()),
+            Some(Body::ServiceResolver(resolver)) => {
+                self.warn_of_balancer(resolver.load_balancer.as_ref());
+                Some(resolver.clone())
+            }
             _ => Some(ServiceResolver::default()),
         }
     }
