@@ -5,6 +5,7 @@
 mod app;
 mod command;
 mod continuity;
+mod convergence;
 mod gateways;
 mod idle;
 mod options;
