@@ -73,6 +73,8 @@ const FIELDS: &[(&str, &[(&str, &str)])] = &[
         (r#"{"Kind":"service-intentions","Name":"a","Sources":[@]}"#, "0"),
         (r#"{"Kind":"service-intentions","Name":"a","Sources":[@]}"#, r#"{"k#":0}"#),
         (r#"{"Kind":"proxy-defaults","Name":"global","Config":{"protocol":"http","a":[@]}}"#, r#"{"":0}"#),
+        (r#"{"Kind":"proxy-defaults","Name":"global","AccessLogs":{"JSONFormat":"{\"a\":[@ 0]}"}}"#, r#"{\"\":0},"#),
+        (r#"{"Kind":"service-defaults","Name":"a","UpstreamConfig":{"Defaults":{"EnvoyClusterJSON":"{\"a\":[@ 0]}"}}}"#, r#"{\"\":0},"#),
         (r#"{"Kind":"service-defaults","Name":"a",@}"#, r#""k#":0"#),
         (r#"{"Kind":"service-defaults","Name":"a","UpstreamConfig":{"Overrides":[@]}}"#, r#"{"Name":"u#"}"#),
         (r#"{"Kind":"service-resolver","Name":"b","Subsets":{@}}"#, r#""s#":{"Filter":"Node.Node == a"}"#),

@@ -386,6 +386,7 @@ impl ConfigEntryRequest {
         if self.op.deletes() {
             return Ok(());
         }
+        envoy_rules::check_sizes(&self.entry.body).map_err(Error::failed)?;
         self.entry.body.rules().validate(&self.entry.meta).map_err(Error::failed)?;
         envoy_rules::check(&self.entry.body).map_err(Error::failed)
     }

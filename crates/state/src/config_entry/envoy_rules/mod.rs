@@ -14,6 +14,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Map, Value};
 
 use super::api_gateway::http_route::{HeaderFilter, Match, Rule};
@@ -34,10 +35,18 @@ const REQUEST_HEADERS_KB_MAX: u32 = 8192;
 const RING_SIZE_DEFAULT: u64 = 1024;
 const RING_SIZE_MAX: u64 = 8 << 20;
 const SERVER_NAME_BYTES_MAX: usize = 255;
+/// The format is parsed into a tree, which can take a hundred times its size.
+const JSON_FORMAT_BYTES_MAX: usize = 32 << 10;
 /// An error quotes this many characters of a value.
 const QUOTED_MAX: usize = 100;
 
 type Checked = Result<(), String>;
+
+/// Checks the size of the texts that validation parses. Call it first.
+pub(crate) fn check_sizes(body: &Body) -> Checked {
+    let Body::ProxyDefaults(defaults) = body else { return Ok(()) };
+    at("AccessLogs.JSONFormat", at_most(&defaults.access_logs.json_format, JSON_FORMAT_BYTES_MAX))
+}
 
 /// Checks an entry that a user writes.
 pub(crate) fn check(body: &Body) -> Checked {
@@ -263,7 +272,10 @@ fn proxy_defaults(defaults: &ProxyDefaults) -> Checked {
 
 pub fn access_logs(logs: &AccessLogs) -> Checked {
     at("AccessLogs.TextFormat", format::check(&logs.text_format))?;
-    at("AccessLogs.JSONFormat", json_object(&logs.json_format).and_then(|fields| formats_in(&fields.into())))
+    at(
+        "AccessLogs.JSONFormat",
+        json_object::<Map<String, Value>>(&logs.json_format).and_then(|fields| formats_in(&fields.into())),
+    )
 }
 
 /// The JSON parser limits the depth.
@@ -277,20 +289,20 @@ fn formats_in(value: &Value) -> Checked {
 }
 
 /// An empty text means that the setting is not used.
-fn json_object(text: &str) -> Result<Map<String, Value>, String> {
+fn json_object<T: Default + DeserializeOwned>(text: &str) -> Result<T, String> {
     if text.is_empty() {
-        Ok(Map::new())
-    } else {
-        serde_json::from_str(text).map_err(|_| "expected a JSON object".into())
+        return Ok(T::default());
     }
+    let object = serde_json::from_str(text).ok().filter(|_| text.trim_start().starts_with('{'));
+    object.ok_or_else(|| "expected a JSON object".into())
 }
 
 fn service_defaults(defaults: &ServiceDefaults) -> Checked {
     at("MaxRequestHeadersKB", request_headers_kb(defaults.max_request_headers_kb))?;
     at("ExternalSNI", server_name(&defaults.external_sni))?;
     let upstream = |own: &UpstreamConfig| {
-        at("EnvoyListenerJSON", json_object(&own.envoy_listener_json).map(drop))?;
-        at("EnvoyClusterJSON", json_object(&own.envoy_cluster_json).map(drop))
+        at("EnvoyListenerJSON", json_object::<IgnoredAny>(&own.envoy_listener_json).map(drop))?;
+        at("EnvoyClusterJSON", json_object::<IgnoredAny>(&own.envoy_cluster_json).map(drop))
     };
     if let Some(all) = &defaults.upstream_config {
         at("UpstreamConfig: Defaults", all.defaults.as_ref().map_or(Ok(()), upstream))?;
