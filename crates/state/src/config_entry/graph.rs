@@ -140,10 +140,12 @@ impl<'a> Proposed<'a> {
         }
         chains.extend(ingress.iter().flat_map(|body| body.rules().related()));
         chains.extend(intentions.iter().map(|body| body.rules().name()));
-        let mut compiled = BTreeMap::new();
+        let (mut compiled, exported) = (BTreeMap::new(), self.exported_names());
         for name in chains {
             let chain = self.chain(name)?;
-            self.check_exported_chain(name, &chain)?;
+            if exported.contains(name) || (exported.contains("*") && name != "consul") {
+                self.check_exported_chain(name, &chain)?;
+            }
             let is_routed = chain.start().is_none_or(|start| start.resolver.is_none());
             compiled.insert(name, Summary { protocol: chain.protocol, is_routed });
         }
@@ -192,17 +194,15 @@ impl<'a> Proposed<'a> {
         Ok(())
     }
 
-    fn check_exported_chain(&self, name: &str, chain: &Chain) -> Result<(), String> {
-        let is_exported = self.of_kind("exported-services").any(|body| match body {
-            Body::ExportedServices(exported) => exported
-                .services
-                .iter()
-                .any(|service| service.name == name || (service.name == "*" && name != "consul")),
-            _ => false,
+    fn exported_names(&self) -> BTreeSet<&'a str> {
+        let services = self.of_kind("exported-services").flat_map(|body| match body {
+            Body::ExportedServices(exported) => &exported.services[..],
+            _ => &[],
         });
-        if !is_exported {
-            return Ok(());
-        }
+        services.map(|service| service.name.as_str()).collect()
+    }
+
+    fn check_exported_chain(&self, name: &str, chain: &Chain) -> Result<(), String> {
         self.check_export(name)?;
         if is_http(&chain.protocol) {
             return Ok(());

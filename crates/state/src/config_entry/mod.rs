@@ -31,6 +31,7 @@ pub mod service_intentions;
 pub mod service_resolver;
 pub mod service_router;
 pub mod service_splitter;
+mod sizes;
 mod wrapped;
 
 use std::collections::BTreeMap;
@@ -386,7 +387,7 @@ impl ConfigEntryRequest {
         if self.op.deletes() {
             return Ok(());
         }
-        envoy_rules::check_sizes(&self.entry.body).map_err(Error::failed)?;
+        sizes::check(&self.entry.body).map_err(Error::failed)?;
         self.entry.body.rules().validate(&self.entry.meta).map_err(Error::failed)?;
         envoy_rules::check(&self.entry.body).map_err(Error::failed)
     }

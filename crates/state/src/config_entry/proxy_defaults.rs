@@ -49,7 +49,11 @@ impl ProxyDefaults {
     /// The default protocol of services; empty if none is set.
     pub(crate) fn protocol(&self) -> Result<String, String> {
         let Some(config) = &self.config else { return Ok(String::new()) };
-        let (said, _) = wire::weak::decode::<Protocol>(&Value::Object(config.clone()))?;
+        // Each target of a chain asks for this, so the rest of the configuration is not copied.
+        let is_protocol =
+            |key: &str| key.bytes().filter(|byte| *byte != b'_').map(|byte| byte.to_ascii_lowercase()).eq(*b"protocol");
+        let named = config.iter().filter(|(key, _)| is_protocol(key)).map(|(key, value)| (key.clone(), value.clone()));
+        let (said, _) = wire::weak::decode::<Protocol>(&Value::Object(named.collect()))?;
         Ok(said.protocol)
     }
 }

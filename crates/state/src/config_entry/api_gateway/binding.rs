@@ -3,7 +3,7 @@
 //! Invariants: the result depends only on the entries that users wrote, never on an earlier status. One pass
 //! therefore brings everything up to date.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use acl::{Need, Resource};
 use serde::{Deserialize, Serialize};
@@ -113,7 +113,7 @@ impl<'a> Route<'a> {
         };
         let bound = self.parents.iter().map(|parent| {
             let gateway = gateways.get_mut(parent.name.as_str());
-            let condition = match gateway.map(|gateway| gateway.add(self, protocols.as_deref(), &parent.section_name)) {
+            let condition = match gateway.map(|gateway| gateway.add(self, protocols.as_ref(), &parent.section_name)) {
                 None => Condition::new("Bound", false, "GatewayNotFound", "gateway was not found"),
                 Some(Err(error)) => Condition::new("Bound", false, "FailedToBind", &error),
                 Some(Ok(())) => Condition::new("Bound", true, "Bound", "successfully bound route"),
@@ -124,7 +124,7 @@ impl<'a> Route<'a> {
     }
 
     /// The protocols of the route's services, or the reason and the message why the route is not accepted.
-    fn protocols(&self, state: &State) -> Result<Vec<String>, (&'static str, String)> {
+    fn protocols(&self, state: &State) -> Result<BTreeSet<String>, (&'static str, String)> {
         let services = self.entry.body.rules().related();
         if services.is_empty() {
             return Err(("NoUpstreamServicesTargeted", "route must target at least one upstream service".into()));
@@ -144,7 +144,7 @@ impl<'a> Route<'a> {
     }
 
     /// Why the route cannot be bound to this listener.
-    fn mismatch(&self, gateway: &str, listener: &Listener, protocols: &[String]) -> Option<String> {
+    fn mismatch(&self, gateway: &str, listener: &Listener, protocols: &BTreeSet<String>) -> Option<String> {
         let (route, name, protocol) = (self.entry.name(), &listener.name, self.protocol);
         // Gateways before Consul 2.1 fail as a whole on a service that does not have the listener's protocol.
         let needs_http2 = protocols.iter().find(|own| listener.protocol == "http" && *own != "http");
@@ -187,7 +187,7 @@ impl<'a> Gateway<'a> {
 
     /// Binds a route to the listener named `section`, or without a name to all that fit. At least one must fit.
     /// `protocols` are those of its services; `None` if it is not accepted.
-    fn add(&mut self, route: &Route<'_>, protocols: Option<&[String]>, section: &str) -> Result<(), String> {
+    fn add(&mut self, route: &Route<'_>, protocols: Option<&BTreeSet<String>>, section: &str) -> Result<(), String> {
         let (gateway, name) = (&self.body.name, route.entry.name());
         let Some(protocols) = protocols.filter(|_| self.missing.is_empty()) else {
             let which = if self.missing.is_empty() { "route" } else { "gateway" };

@@ -1,10 +1,12 @@
 //! The status of gateways and routes, in the terms of the Kubernetes Gateway API.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use wire::time::GoTime;
 
 /// Names a config entry, or with `section_name` one listener of a gateway.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Reference {
     pub kind: String,
@@ -61,9 +63,11 @@ impl Condition {
 impl Status {
     /// A status with these conditions. Those that have not changed keep their time.
     pub(super) fn updated(&self, mut conditions: Vec<Condition>, now: GoTime) -> Status {
+        let times: BTreeMap<_, _> =
+            self.conditions.iter().flatten().map(|old| (old.without_time(), old.last_transition_time)).collect();
         for new in &mut conditions {
-            let same = self.conditions.iter().flatten().find(|old| old.without_time() == new.without_time());
-            new.last_transition_time = same.map_or(Some(now), |old| old.last_transition_time);
+            let time = times.get(&new.without_time()).copied();
+            new.last_transition_time = time.unwrap_or(Some(now));
         }
         Status { conditions: Some(conditions) }
     }

@@ -35,18 +35,10 @@ const REQUEST_HEADERS_KB_MAX: u32 = 8192;
 const RING_SIZE_DEFAULT: u64 = 1024;
 const RING_SIZE_MAX: u64 = 8 << 20;
 const SERVER_NAME_BYTES_MAX: usize = 255;
-/// The format is parsed into a tree, which can take a hundred times its size.
-const JSON_FORMAT_BYTES_MAX: usize = 32 << 10;
 /// An error quotes this many characters of a value.
 const QUOTED_MAX: usize = 100;
 
 type Checked = Result<(), String>;
-
-/// Checks the size of the texts that validation parses. Call it first.
-pub(crate) fn check_sizes(body: &Body) -> Checked {
-    let Body::ProxyDefaults(defaults) = body else { return Ok(()) };
-    at("AccessLogs.JSONFormat", at_most(&defaults.access_logs.json_format, JSON_FORMAT_BYTES_MAX))
-}
 
 /// Checks an entry that a user writes.
 pub(crate) fn check(body: &Body) -> Checked {
