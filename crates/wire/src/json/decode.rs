@@ -70,7 +70,7 @@ impl<'v> TreeDeserializer<'v> {
     }
 
     fn visit_elements<V: Visitor<'v>>(self, elements: &'v [Value<'v>], visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_seq(Elements { elements: elements.iter(), parent: self })
+        visitor.visit_seq(Elements { unpaid: elements.len(), elements: elements.iter(), parent: self })
     }
 
     fn visit_entries<V: Visitor<'v>>(self, entries: &'v [Entry<'v>], visitor: V) -> Result<V::Value, Error> {
@@ -348,6 +348,8 @@ impl<'v> MapAccess<'v> for Members<'v> {
 
 struct Elements<'v> {
     elements: std::slice::Iter<'v, Value<'v>>,
+    /// The first element pays for all, so that a list that is too long is not built at all.
+    unpaid: usize,
     parent: TreeDeserializer<'v>,
 }
 
@@ -356,7 +358,7 @@ impl<'v> SeqAccess<'v> for Elements<'v> {
 
     fn next_element_seed<S: DeserializeSeed<'v>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
         let Some(value) = self.elements.next() else { return Ok(None) };
-        budget::spend(size_of::<S::Value>())?;
+        budget::spend(std::mem::take(&mut self.unpaid) * size_of::<S::Value>())?;
         seed.deserialize(self.parent.child(value)).map(Some)
     }
 
