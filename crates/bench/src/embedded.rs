@@ -129,7 +129,7 @@ fn api_settings(acls: bool) -> api::Settings {
         patience: Default::default(),
         ui_path: None,
         ui_dir: None,
-        disable_coordinates: true,
+        disable_coordinates: false,
         max_conns_per_client: Arc::default(),
         https_handshake_timeout: HOUR,
         read_timeout: HOUR,
