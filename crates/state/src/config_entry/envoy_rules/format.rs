@@ -81,9 +81,9 @@ impl<'t> Operator<'t> {
         let (has_argument, parts) = (!argument.is_empty(), argument.splitn(5, ':').collect::<Vec<_>>());
         match name {
             "CEL" | "TYPED_CEL" | "COALESCE" => has_argument,
-            _ if argument.contains([')', '\0', '\r', '\n']) => false,
+            _ if argument.contains(['\0', '\r', '\n']) => false,
             "REQ" | "RESP" | "TRAILER" | "REQUEST_HEADER" | "RESPONSE_HEADER" | "RESPONSE_TRAILER" => {
-                has_argument && argument.matches('?').count() <= 1
+                has_argument && argument.matches('?').count() <= 1 && argument.split('?').all(is_header)
             }
             "DYNAMIC_METADATA" | "ENVIRONMENT" | "QUERY_PARAM" => has_argument,
             "FILTER_STATE" | "UPSTREAM_FILTER_STATE" => {
@@ -120,6 +120,11 @@ fn end(text: &str) -> Option<(bool, &str)> {
     let Some(length) = text.strip_prefix(':') else { return Some((false, text.strip_prefix('%')?)) };
     let (digits, after) = length.split_at(length.find(|c: char| !c.is_ascii_digit())?);
     digits.parse::<u64>().ok().and(after.strip_prefix('%')).map(|rest| (true, rest))
+}
+
+fn is_header(name: &str) -> bool {
+    let is_token = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
+    name != ":" && name.strip_prefix(':').unwrap_or(name).bytes().all(is_token)
 }
 
 fn is_in(names: &str, name: &str) -> bool {

@@ -37,7 +37,7 @@ fn formats_follow_envoy() {
     ] {
         assert_eq!(format::check(good), Ok(()), "{good}");
     }
-    let operators = "100% a%20b%20c %FOO% %protocol% %REQ% %REQ()% %REQ(a?b?c)% %REQ(a)b)% %REQ(a):% %PROTOCOL(x)% \
+    let operators = "100% a%20b%20c %FOO% %protocol% %REQ% %REQ()% %REQ(a?b?c)% %REQ(a)b)% %REQ([a)% %REQ(a):% %PROTOCOL(x)% \
         %PROTOCOL:3% %START_TIME(%n)% %FILTER_STATE(a:B)% %METADATA(a)% %PATH(a)% %UPSTREAM_% %DOWNSTREAM_HOST%";
     for bad in operators.split(' ') {
         assert!(format::check(bad).is_err(), "{bad}");
