@@ -152,7 +152,9 @@ impl Stream {
             _ if wanted.is_partial => false,
             Kind::Listener => true,
             Kind::Cluster => {
-                [Kind::Cluster, Kind::Listener, Kind::Route].into_iter().all(is_current) && !has_old_listeners()
+                // After a rejection, the proxy keeps its old listener or routes, which may use the old clusters.
+                let is_settled = self.subscription(kind).is_none_or(|own| own.is_settled(wanted.of(kind)));
+                is_settled && is_current(Kind::Listener) && is_current(Kind::Route) && !has_old_listeners()
             }
             // A draining listener may still use these. The proxy unsubscribes when it is done with them.
             Kind::Secret | Kind::Endpoints | Kind::Route => false,

@@ -160,6 +160,12 @@ impl Subscription {
         !self.awaits_list && self.unacknowledged.is_none() && self.outdated(wanted).next().is_none()
     }
 
+    /// Like [`Self::is_current`], but a resource that the proxy has rejected in its current version does not count.
+    pub(super) fn is_settled(&self, wanted: &Wanted) -> bool {
+        let is_rejected = |(name, resource): (&String, &Resource)| matches!(self.held.get(name), Some(Held::Rejected { version, .. }) if *version == resource.version);
+        !self.awaits_list && self.unacknowledged.is_none() && self.outdated(wanted).all(is_rejected)
+    }
+
     pub(super) fn unacknowledged_since(&self) -> Option<Duration> {
         self.unacknowledged.as_ref().map(|update| update.sent)
     }

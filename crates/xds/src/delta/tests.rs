@@ -137,6 +137,14 @@ fn a_rejected_resource_is_isolated_and_offered_again() {
 }
 
 #[test]
+fn a_rejected_cluster_does_not_keep_old_ones() {
+    let mut script = Script::default();
+    script.want(&[(Cluster, "old", "1")]).subscribe(Cluster, &[]).sends("Cluster +old").ack(Cluster);
+    script.want(&[(Cluster, "bad", "1")]).sends("Cluster +bad").answer(Cluster, Some("no"));
+    script.sends("Cluster -old");
+}
+
+#[test]
 fn a_proxy_that_reconnects_gets_only_the_difference() {
     let mut script = Script::default();
     let sent = script
