@@ -11,6 +11,7 @@ use acl::Secret;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use state::catalog::Proxy;
+use state::config_entry::envoy_rules;
 
 pub use self::metrics::Prometheus;
 use crate::access_log::{self, access_log};
@@ -72,7 +73,9 @@ impl Bootstrap<'_> {
         clusters.extend(messages("envoy_extra_static_clusters_json", &options.envoy_extra_static_clusters_json)?);
         let mut listeners = messages("envoy_extra_static_listeners_json", &options.envoy_extra_static_listeners_json)?;
         listeners.extend(self.admin_listeners(&options, &mut clusters)?);
-        let log = access_log(&self.proxy.access_logs)?;
+        // With a format that it rejects, Envoy would not start. The agent warns of it.
+        let is_usable = envoy_rules::access_logs(&self.proxy.access_logs).is_ok();
+        let log = if is_usable { access_log(&self.proxy.access_logs)? } else { None };
         let log = log.unwrap_or_else(|| extension(access_log::FILE, json!({"path": self.admin_access_log_path})));
         let mut file = json!({
             "admin": {"address": address(self.admin), "access_log": [log]},

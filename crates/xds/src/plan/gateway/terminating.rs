@@ -41,6 +41,11 @@ impl Builder<'_, '_> {
             self.warn(format!("{service:?} is left out: Destination in service-defaults is not supported yet"));
             return None;
         }
+        // The listener of all services would wait for its certificate forever.
+        if service.contains('/') {
+            self.warn(format!("{service:?} is left out: a name with a slash gets no certificate"));
+            return None;
+        }
         self.accepts(&format!("{service:?} is left out for its SNI"), envoy_rules::server_name(&linked.sni))
             .then_some(())?;
         let may_act = self.add_leaf(service, Vec::new());

@@ -113,7 +113,7 @@ fn a_cluster_does_without_settings_that_envoy_rejects() {
 #[test]
 fn a_terminating_gateway_has_one_chain_for_each_server_name_and_offers_tls_1_3() {
     let resolver = json!({"Kind": "service-resolver", "Name": "api", "Subsets": {"v1": {}}});
-    let plan = gateway("terminating-gateway", &["a*", "api", "API", "v1.api"], &[resolver]);
+    let plan = gateway("terminating-gateway", &["a*", "a/b", "api", "API", "v1.api"], &[resolver]);
     let listener = resource(&plan, Kind::Listener, "default:0.0.0.0:8443");
     let chains = listener["filter_chains"].as_array().unwrap().iter();
     let names: Value = chains.map(|chain| chain["filter_chain_match"]["server_names"][0].clone()).collect();
