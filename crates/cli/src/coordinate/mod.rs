@@ -110,8 +110,8 @@ fn between_nodes(invocation: &mut Invocation<'_>, one: &str, other: &str) -> Res
 /// Both coordinates or neither: only those of the same network area can be compared.
 fn between_servers(invocation: &mut Invocation<'_>, one: &str, other: &str) -> Result<CoordinatePair, CommandError> {
     let parts = |name: &str| -> Option<(String, String)> {
-        let (node, datacenter) = name.split_once('.')?;
-        (!datacenter.contains('.')).then(|| (node.to_owned(), datacenter.to_owned()))
+        // The name of a node may have dots; that of a datacenter may not.
+        name.rsplit_once('.').map(|(node, datacenter)| (node.to_owned(), datacenter.to_owned()))
     };
     let (Some(one), Some(other)) = (parts(one), parts(other)) else {
         return Err("Node names must be specified as <node name>.<datacenter> with -wan".into());
@@ -159,6 +159,7 @@ mod tests {
         {"Datacenter":"dc3","AreaID":"other","Coordinates":[
         {"Node":"o","Segment":"","Coord":{"Vec":[0,0,0,0,0,0,0,0],"Error":1.5,"Adjustment":0,"Height":1e-5}}]},
         {"Datacenter":"dc2","AreaID":"wan","Coordinates":[
+        {"Node":"c.example","Segment":"","Coord":{"Vec":[1,0,0,0,0,0,0,0],"Error":1.5,"Adjustment":0,"Height":1e-5}},
         {"Node":"b","Segment":"","Coord":{"Vec":[0.5,0,0,0,0,0,0,0],"Error":1.5,"Adjustment":0,"Height":1e-5}}]}]"#;
 
     fn agent() -> FakeAgent {
@@ -177,6 +178,7 @@ mod tests {
             ("rtt B", "Estimated B <-> a rtt: 49.020 ms (using LAN coordinates)\n"),
             ("rtt s c", "Estimated s <-> c rtt: 2000.000 ms (using LAN coordinates)\n"),
             ("rtt -wan b.dc2", "Estimated b.dc2 <-> a.dc1 rtt: 500.020 ms (using WAN coordinates)\n"),
+            ("rtt -wan c.example.dc2", "Estimated c.example.dc2 <-> a.dc1 rtt: 1000.020 ms (using WAN coordinates)\n"),
             ("rtt -wan a.dc1 a.dc1", "Estimated a.dc1 <-> a.dc1 rtt: 0.020 ms (using WAN coordinates)\n"),
         ] {
             let outcome = agent.run(&line.split(' ').collect::<Vec<_>>());
@@ -190,7 +192,7 @@ mod tests {
         for (line, err) in [
             ("rtt a zork", "Could not find a coordinate for node \"zork\"\n"),
             ("rtt -wan a", "Node names must be specified as <node name>.<datacenter> with -wan\n"),
-            ("rtt -wan a.b.c a.dc1", "Node names must be specified as <node name>.<datacenter> with -wan\n"),
+            ("rtt -wan a.b.c a.dc1", "Could not find a coordinate for node \"a.b.c\"\n"),
             ("rtt -wan a.dc1 o.dc3", "Could not find a coordinate for node \"a.dc1\"\n"),
             ("rtt -wan a.dc1 zork.dc1", "Could not find a coordinate for node \"a.dc1\"\n"),
         ] {
