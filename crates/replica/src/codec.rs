@@ -34,6 +34,8 @@ const RESTORED: MessageType = match MessageType::new(122) {
 };
 /// Curule's entry and record for the feature level. Older versions must not skip it.
 const FEATURE_LEVEL: MessageType = MessageType::new(123).expect("the highest bit is not set");
+/// Curule's entry that writes and deletes several config entries.
+const CONFIG_ENTRY_BATCH: MessageType = MessageType::new(125).expect("the highest bit is not set");
 /// Flags entries that older versions may skip.
 pub(crate) const IGNORABLE: u8 = 128;
 
@@ -92,6 +94,7 @@ pub fn encode(command: &Command) -> Result<Vec<u8>, Error> {
         Command::Txn(request) => log_entry::encode(MessageType::TXN, request),
         Command::Autopilot(request) => log_entry::encode(MessageType::AUTOPILOT, request),
         Command::ConfigEntry(request) => log_entry::encode(MessageType::CONFIG_ENTRY, request),
+        Command::ConfigEntryBatch(batch) => log_entry::encode(CONFIG_ENTRY_BATCH, batch),
         Command::Intention(request) => log_entry::encode(MessageType::INTENTION, request),
         Command::ManualIps(request) => log_entry::encode(MessageType::UPDATE_VIRTUAL_IP, request),
         Command::FeatureGate(update) => log_entry::encode(FEATURE_GATES, update).map(ignorable),
@@ -142,6 +145,7 @@ pub fn word(command: &Command) -> &'static str {
         Command::Txn(_) => "txn",
         Command::Autopilot(_) => "autopilot",
         Command::ConfigEntry(_) => "config_entry",
+        Command::ConfigEntryBatch(_) => "config_entry.batch",
         Command::Intention(_) => "intention",
         Command::ManualIps(_) => "virtual_ip",
         Command::SystemMetadata(_) => "system_metadata",
@@ -172,6 +176,7 @@ pub fn decode(entry: &[u8]) -> Result<Option<Command>, Error> {
         MessageType::TXN => Command::Txn(msgpack::from_slice(body)?),
         MessageType::AUTOPILOT => Command::Autopilot(msgpack::from_slice(body)?),
         MessageType::CONFIG_ENTRY => Command::ConfigEntry(msgpack::from_slice(body)?),
+        CONFIG_ENTRY_BATCH => Command::ConfigEntryBatch(msgpack::from_slice(body)?),
         MessageType::INTENTION => Command::Intention(msgpack::from_slice(body)?),
         MessageType::UPDATE_VIRTUAL_IP => Command::ManualIps(msgpack::from_slice(body)?),
         MessageType::LEGACY_ACL => Command::Acl(AclCommand::Legacy(msgpack::from_slice(body)?)),

@@ -559,7 +559,7 @@ impl Replica {
         if let Command::Tombstone(reap) = &command {
             self.tasks.tombstones_removed(reap.reap_index);
         }
-        if matches!(command, Command::ConfigEntry(_)) {
+        if matches!(command, Command::ConfigEntry(_) | Command::ConfigEntryBatch(_)) {
             self.tasks.config_entries_changed(now);
         }
         if matches!(command, Command::Acl(_)) {

@@ -25,6 +25,8 @@ pub enum Command {
     Txn(txn::TxnRequest),
     Autopilot(autopilot::AutopilotSetConfigRequest),
     ConfigEntry(config_entry::ConfigEntryRequest),
+    /// Consul has no such command.
+    ConfigEntryBatch(config_entry::ConfigEntryBatch),
     Intention(intention::IntentionRequest),
     ManualIps(virtual_ip::ManualIpsRequest),
     Acl(acl::AclCommand),
@@ -133,6 +135,7 @@ impl Command {
             Command::Txn(request) => request.authorize(state, may),
             Command::Autopilot(request) => request.authorize(state, may),
             Command::ConfigEntry(request) => request.authorize(state, may),
+            Command::ConfigEntryBatch(_) => config_entry::ConfigEntryBatch::authorize(may),
             Command::Ca(command) => command.authorize(may),
             Command::Intention(request) => request.authorize(state, may),
             Command::ManualIps(request) => request.authorize(may),
@@ -157,6 +160,7 @@ impl Command {
             Command::Txn(request) => request.prepare(state),
             Command::Autopilot(request) => request.prepare(state),
             Command::ConfigEntry(request) => request.prepare(state),
+            Command::ConfigEntryBatch(_) => Ok(()),
             Command::ManualIps(request) => request.prepare(),
             // These need the time and new ids, so their endpoints prepare them (see `acl::admit`).
             Command::Acl(_) | Command::Intention(_) | Command::Ca(_) | Command::SystemMetadata(_) => Ok(()),
@@ -186,6 +190,7 @@ pub(crate) fn dispatch(state: &mut State, apply: &mut Apply, command: Command) -
         Command::Txn(request) => txn::apply(state, apply, request),
         Command::Autopilot(request) => autopilot::apply(state, apply, request),
         Command::ConfigEntry(request) => config_entry::apply(state, apply, request),
+        Command::ConfigEntryBatch(batch) => batch.apply(state, apply),
         Command::Ca(command) => ca::apply(state, apply, command),
         Command::Intention(request) => intention::apply(state, apply, request),
         Command::ManualIps(request) => virtual_ip::apply(state, apply, request),

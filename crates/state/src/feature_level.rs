@@ -116,6 +116,9 @@ impl Command {
             Command::Kvs(request) => of_key(&request.dir_ent.key),
             Command::Txn(request) => highest(request.ops.iter().map(of_operation)),
             Command::ConfigEntry(request) => of_config_entry(&request.entry),
+            Command::ConfigEntryBatch(batch) => {
+                highest(batch.requests.iter().map(|request| of_config_entry(&request.entry))).max(Level::CONFIG_ENTRIES)
+            }
             Command::Acl(command) => of_acl(command),
             Command::Intention(_)
             | Command::ManualIps(_)

@@ -41,6 +41,7 @@ pub(crate) fn spec_of(command: &Command) -> Option<&'static MethodSpec> {
         // Only the leader issues these commands.
         Command::Tombstone(_)
         | Command::CoordinateBatchUpdate(_)
+        | Command::ConfigEntryBatch(_)
         | Command::Acl(_)
         | Command::Intention(_)
         | Command::ManualIps(_)
@@ -70,6 +71,7 @@ pub(crate) fn pack(command: &Command) -> Result<Vec<u8>, msgpack::Error> {
         Command::ConfigEntry(request) => msgpack::to_vec(request),
         Command::Tombstone(_)
         | Command::CoordinateBatchUpdate(_)
+        | Command::ConfigEntryBatch(_)
         | Command::Acl(_)
         | Command::Intention(_)
         | Command::ManualIps(_)

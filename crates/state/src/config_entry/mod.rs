@@ -10,6 +10,7 @@
 //! validation.
 
 pub mod api_gateway;
+mod batch;
 mod body;
 mod central;
 mod envoy;
@@ -42,6 +43,7 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+pub use self::batch::ConfigEntryBatch;
 pub use self::body::{Body, KINDS, unknown_kind};
 pub(crate) use self::central::merged;
 pub use self::central::{ConfigEntryResolveServiceConfig, ServiceConfig, UpstreamName, is_completed};
