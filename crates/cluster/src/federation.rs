@@ -81,6 +81,15 @@ impl LocalServer {
         }
     }
 
+    /// Refuses to write a kind of config entry that is not copied from the primary datacenter. The write would go
+    /// there like all others, and replace an entry that the caller cannot see here.
+    pub(crate) fn require_replicated(&self, kind: &str) -> Result<(), Error> {
+        if kind == "exported-services" && self.remote_primary().is_some() {
+            return Err(state::Error::failed("exported-services writes must not target secondary datacenters.").into());
+        }
+        Ok(())
+    }
+
     /// Carries a caller's token to another datacenter. Local tokens are unknown there, so they are stripped.
     pub(crate) fn forwarded(&self, token: Option<&Secret>) -> Arc<dyn Authorizer> {
         let is_local =

@@ -254,6 +254,9 @@ impl Cluster {
     ) -> BoxFuture<'a, Result<Outcome, Error>> {
         Box::pin(async move {
             let spec = rpc::spec_of(&command).ok_or_else(|| Error::other("only the leader issues this command"))?;
+            if let (Some(server), Command::ConfigEntry(request)) = (self.server(), &command) {
+                server.require_replicated(request.entry.kind())?;
+            }
             let command = &command;
             let attempt = |attempt| async move {
                 match attempt {

@@ -17,7 +17,7 @@ use wire::msgpack;
 use wire::rpc::Empty;
 
 use super::Fields;
-use super::config_entries::{fields_of, with_fields};
+use super::config_entries::{fields_of, unwrapped, with_fields};
 use super::envelope::{Options, Origin};
 use super::method::{Call, Methods, decode_call, unreadable};
 use crate::call::{Attempt, Remote, Request};
@@ -65,6 +65,11 @@ impl Dispatcher {
     async fn answer_peer(&self, name: &str, args: Bytes, peer: Option<IpAddr>) -> CallResult {
         let (method, options) = (self.methods.find(name).map_err(|error| error.to_string())?, options_of(&args));
         let (cluster, may) = self.server.on_arrival(method.spec, &options.datacenter, &options.token);
+        if let Some(server) = cluster.server().filter(|server| server.owner_of(method.spec).is_some())
+            && let Some((kind, _)) = unwrapped(&args)
+        {
+            server.require_replicated(&kind).map_err(|error| error.to_string())?;
+        }
         let args = match cluster.server() {
             Some(_) => without_foreign_source(args, &options, cluster.datacenter()),
             None => args,
