@@ -26,6 +26,9 @@ use crate::{Cluster, Error, LocalServer, MethodSpec, Servers};
 /// Counts this agent's requests to servers, including the server in this process.
 pub(crate) static REQUESTS: LazyLock<metrics::Counter> = LazyLock::new(|| counter!("consul.client.rpc"));
 
+/// How late the answer to a [quiet](Cluster::quiet) blocking query may be before another server is asked.
+const OVERDUE: Duration = Duration::from_secs(3);
+
 /// A request, as far as its route is concerned.
 #[derive(Clone, Copy)]
 pub(crate) struct Request<'a> {
@@ -126,7 +129,7 @@ impl Cluster {
                     let remote = Remote { client: path.client(self).clone(), address, may: Arc::clone(&may) };
                     // Boxed, so that a parked query holds the attempt once, and only if it is remote.
                     let attempt = Box::pin(attempt(Attempt::There(Box::new(remote))));
-                    (Target::There(address), Box::pin(path.send(&router, address, attempt)).await)
+                    (Target::There(address), Box::pin(path.send(&router, address, self.is_quiet, attempt)).await)
                 }
                 (Step::Wait(pause), _) => {
                     Box::pin(sleep(pause)).await;
@@ -192,6 +195,7 @@ impl Path<'_> {
         &self,
         router: &Router,
         address: SocketAddr,
+        is_quiet: bool,
         attempt: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
         if let Path::Datacenter(datacenter) = self {
@@ -200,7 +204,7 @@ impl Path<'_> {
         let result = tokio::select! {
             biased;
             result = attempt => result,
-            () = self.lost(router, address) => Err(Error::abandoned()),
+            () = self.lost(router, address, is_quiet) => Err(Error::abandoned()),
         };
         match (self, result.as_ref().err().filter(|error| blames_server(error))) {
             (Path::Client(servers), Some(_)) => servers.failed(address),
@@ -211,18 +215,29 @@ impl Path<'_> {
     }
 
     /// Returns when the attempt at this server is to be abandoned.
-    async fn lost(&self, router: &Router, address: SocketAddr) {
+    async fn lost(&self, router: &Router, address: SocketAddr, is_quiet: bool) {
         if !router.least_wait().is_zero() {
             Box::pin(sleep(router.least_wait())).await;
         }
+        let expected = if is_quiet { router.longest_block() } else { Duration::ZERO };
         let is_lost = || self.view(|view| router.is_lost(view, address));
         match self {
             Path::Server(server) => until(server.position(), is_lost).await,
             Path::Client(servers) => until(servers.changes(), is_lost).await,
             Path::Datacenter(datacenter) => tokio::select! {
                 () = until(datacenter.servers.changes(), is_lost) => {}
-                never = Box::pin(datacenter.probe_while_waiting()) => match never {},
+                () = Box::pin(self.overdue(router, address, expected)), if !expected.is_zero() => {}
+                never = Box::pin(datacenter.probe_while_waiting(expected)) => match never {},
             },
+        }
+    }
+
+    /// Returns when a blocking query is late and another server could answer it. A server that is cut off from its
+    /// leader answers probes, but not the queries that it has forwarded.
+    async fn overdue(&self, router: &Router, address: SocketAddr, expected: Duration) {
+        sleep(expected + OVERDUE).await;
+        if !self.view(|view| router.has_alternative(view, address)) {
+            std::future::pending().await
         }
     }
 }

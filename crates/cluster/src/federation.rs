@@ -113,7 +113,7 @@ impl LocalServer {
         refusal: &'static str,
     ) -> Result<QueryResult<Q::Answer>, Error> {
         let may: Arc<dyn Authorizer> = Arc::new(ForwardedToken::granting(token));
-        let answer = self.in_datacenter(datacenter).read(query, options, &may).await?;
+        let answer = self.in_datacenter(datacenter).quiet().read(query, options, &may).await?;
         if answer.meta.filtered { Err(state::Error::failed(refusal).into()) } else { Ok(answer) }
     }
 

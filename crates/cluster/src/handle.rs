@@ -39,6 +39,8 @@ pub struct Cluster {
     pub(crate) caller: Caller,
     /// See [`crate::route::Patience::None`].
     pub(crate) is_prompt: bool,
+    /// See [`Cluster::quiet`].
+    pub(crate) is_quiet: bool,
 }
 
 #[derive(Clone)]
@@ -67,7 +69,13 @@ pub(crate) enum Caller {
 
 impl LocalServer {
     pub(crate) fn cluster_for(&self, caller: Caller) -> Cluster {
-        Cluster { client: self.parts.client.clone(), role: Role::Server(self.clone()), caller, is_prompt: false }
+        Cluster {
+            client: self.parts.client.clone(),
+            role: Role::Server(self.clone()),
+            caller,
+            is_prompt: false,
+            is_quiet: false,
+        }
     }
 }
 
@@ -82,7 +90,7 @@ impl Cluster {
     #[must_use]
     pub fn remote(client: RpcClient, servers: Servers, tokens: TokenCache) -> Self {
         let role = Role::Client { servers, tokens, cache: Some(ReadCache::default()) };
-        Cluster { client, role, caller: Caller::Agent, is_prompt: false }
+        Cluster { client, role, caller: Caller::Agent, is_prompt: false, is_quiet: false }
     }
 
     /// A handle for the given datacenter. An unknown datacenter is only detected when a request is made.
@@ -116,6 +124,13 @@ impl Cluster {
     #[must_use]
     pub(crate) fn prompt(self) -> Self {
         Cluster { is_prompt: true, ..self }
+    }
+
+    /// A handle whose blocking queries have another datacenter probed only once they are overdue. Soon after that, they
+    /// move to another server.
+    #[must_use]
+    pub(crate) fn quiet(self) -> Self {
+        Cluster { is_quiet: true, ..self }
     }
 
     /// A handle for the further calls of a stream that [`Cluster::admit`] has counted.

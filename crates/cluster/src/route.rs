@@ -178,10 +178,21 @@ impl Router {
         })
     }
 
+    /// Whether a healthy server other than this one has not been tried.
+    pub(crate) fn has_alternative(&self, view: View<'_>, address: SocketAddr) -> bool {
+        let (View::Client(servers) | View::Datacenter(servers)) = view else { return false };
+        servers.iter().any(|other| other.address != address && other.is_healthy() && self.is_untried(other))
+    }
+
     /// How long an attempt waits for its response, even if its server is lost.
     #[must_use]
     pub fn least_wait(&self) -> Duration {
         if self.plan.is_repeatable { Duration::ZERO } else { WRITE_WAIT_MIN }
+    }
+
+    /// How long a healthy server may hold the query, with the jitter that it adds.
+    pub(crate) fn longest_block(&self) -> Duration {
+        self.plan.blocks.saturating_add(self.plan.blocks / 16)
     }
 
     fn may_retry(&self, error: &Error, view: View<'_>) -> bool {

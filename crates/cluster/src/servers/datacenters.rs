@@ -46,9 +46,9 @@ impl Datacenter {
         self.servers.0.doubt.notify_one();
     }
 
-    /// Keeps the servers probed from the moment a call is slow until this future is dropped.
-    pub(crate) async fn probe_while_waiting(&self) -> Infallible {
-        sleep(SLOW).await;
+    /// Keeps the servers probed from the moment a call is slower than `expected` until this future is dropped.
+    pub(crate) async fn probe_while_waiting(&self, expected: Duration) -> Infallible {
+        sleep(expected + SLOW).await;
         let _slow = Arc::clone(&self.slow_calls);
         self.servers.0.doubt.notify_one();
         std::future::pending().await
