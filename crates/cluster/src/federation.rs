@@ -4,20 +4,26 @@
 //! Not here: replication from the primary datacenter (`replication`).
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use acl::{Authorizer, Denied, ForwardedToken, Secret};
 use arc_swap::ArcSwap;
 use futures_util::future::BoxFuture;
-use server::{QueryResult, ReadOptions};
+use parking_lot::Mutex;
+use server::{QueryResult, ReadMode, ReadOptions};
 use state::acl::{Policy, PolicyRead, TokenAnswer, TokenRead};
 use state::{Query, ReadSet};
 
+use crate::call::{Attempt, Request};
 use crate::handle::Caller;
 use crate::lookup::{self, Source, TokenCache};
 use crate::replication::Replicated;
-use crate::rpc::{Fields, RpcClient, RpcQuery, unfit};
+use crate::rpc::{Fields, Meta, RpcClient, RpcQuery, unfit};
 use crate::servers::Datacenters;
 use crate::{Cluster, Error, LocalServer, MethodSpec, Owner};
+
+/// A server that has not heard from its leader for this long is cut off. One without a vote never gives up its leader.
+const CUT_OFF: Duration = Duration::from_secs(5);
 
 /// How this datacenter relates to the primary one.
 #[derive(Default)]
@@ -134,8 +140,15 @@ impl LocalServer {
     /// If only the primary datacenter knows this token, resolves it there for [`server::Server::authorizer`]. If the
     /// primary is unreachable, `acl.down_policy` applies.
     pub(crate) async fn fetch_token(&self, token: &Secret) {
-        if self.remote_primary().is_some() && self.acls_enabled() && !self.has_token(token) {
+        if self.remote_primary().is_none() || !self.acls_enabled() {
+            return;
+        }
+        if !self.has_token(token) {
             self.set_remote_token(token, self.look_up(token).await);
+        }
+        // Replication deletes a token from the state only. An earlier lookup must not keep it valid.
+        if self.has_remote_tokens() && self.has_all_tokens() {
+            self.forget_remote_tokens();
         }
     }
 
@@ -158,7 +171,11 @@ impl LocalServer {
     fn has_token(&self, token: &Secret) -> bool {
         let state = self.state();
         let secret = if token.is_empty() { state::acl::ANONYMOUS_SECRET } else { token.expose() };
-        state.acl_token_by_secret(secret).is_some() || (self.keeps_tokens() && !state.token_rows_are_empty())
+        state.acl_token_by_secret(secret).is_some() || self.has_all_tokens()
+    }
+
+    fn has_all_tokens(&self) -> bool {
+        self.keeps_tokens() && !self.state().token_rows_are_empty()
     }
 
     pub(crate) fn replicated(&self) -> &Replicated {
@@ -169,6 +186,37 @@ impl LocalServer {
 /// Looks up tokens in the primary datacenter.
 struct Primary<'a>(&'a LocalServer);
 
+impl Primary<'_> {
+    /// Prefers a server that has a leader. Another one may be cut off, and still have a deleted token. Its answer
+    /// counts only if there is no better one, so that tokens work while the primary holds an election.
+    async fn ask_connected(
+        &self,
+        primary: &str,
+        spec: &'static MethodSpec,
+        args: &Fields,
+        may: &Arc<dyn Authorizer>,
+    ) -> Result<Fields, Error> {
+        let (cluster, doubtful) = (self.0.in_datacenter(primary).prompt(), &Mutex::new(None));
+        let attempt = |attempt: Attempt<'_>| {
+            let remote = attempt.remote();
+            async move {
+                let fields: Fields = remote?.ask(spec, args).await?;
+                let meta = fields.read::<Meta>().map_err(|error| unfit(&error))?.facts(ReadMode::Stale);
+                if meta.known_leader && meta.last_contact < CUT_OFF {
+                    return Ok(fields);
+                }
+                *doubtful.lock() = Some(fields);
+                // This moves the server to the end of the list, and the call to the next one.
+                Err(Error::Unreachable("the server has no leader".to_owned()))
+            }
+        };
+        match cluster.call(Request::new(spec, may), attempt).await {
+            Err(error) if !matches!(error, Error::Refused(_)) => doubtful.lock().take().ok_or(error),
+            result => result,
+        }
+    }
+}
+
 impl Source for Primary<'_> {
     fn datacenter(&self) -> &str {
         // Policies can be scoped to datacenters, so resolve the token for the datacenter where it is used.
@@ -177,7 +225,7 @@ impl Source for Primary<'_> {
 
     async fn call(&self, spec: &'static MethodSpec, args: &Fields, may: &Arc<dyn Authorizer>) -> Result<Fields, Error> {
         let primary = self.0.remote_primary().ok_or(Error::NoPath)?;
-        let fields: Fields = self.0.in_datacenter(primary).prompt().ask(spec, args, may).await?;
+        let fields = self.ask_connected(primary, spec, args, may).await?;
         // Older servers do not say where a token comes from.
         Ok(fields.and(Fields::of("SourceDatacenter", primary).map_err(|error| unfit(&error))?))
     }

@@ -199,6 +199,16 @@ impl Server {
         last_changed(&self.shared.state.load(), secret).or_else(told).unwrap_or_default()
     }
 
+    #[must_use]
+    pub fn has_remote_tokens(&self) -> bool {
+        !self.shared.tokens.told.read().is_empty()
+    }
+
+    /// Drops all tokens that another datacenter has resolved.
+    pub fn forget_remote_tokens(&self) {
+        self.shared.tokens.told.write().clear();
+    }
+
     /// Sets this agent's recovery token, replacing any previous one.
     pub fn set_recovery_token(&self, may: Option<TokenAuthorizer>) {
         self.shared.tokens.recovery.store(may.map(Arc::new));
