@@ -118,6 +118,8 @@ impl LocalServer {
         token: Secret,
         refusal: &'static str,
     ) -> Result<QueryResult<Q::Answer>, Error> {
+        // Compat: Consul 1.16 reports filtering to the anonymous token only if the request names it.
+        let token = if token.is_empty() { Secret::new(state::acl::ANONYMOUS_SECRET) } else { token };
         let may: Arc<dyn Authorizer> = Arc::new(ForwardedToken::granting(token));
         let answer = self.in_datacenter(datacenter).quiet().read(query, options, &may).await?;
         if answer.meta.filtered { Err(state::Error::failed(refusal).into()) } else { Ok(answer) }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use server::ClusterView;
+use state::{ReadSet, Topic};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -31,6 +32,20 @@ impl LocalServer {
             self.report_comparison(BTreeMap::new());
         };
         while_leader(self.position(), start, clear).await;
+    }
+
+    /// Runs a task, and starts it over after each restore. Its argument says whether there has been one.
+    pub(crate) async fn across_restores<F: Future<Output = ()>>(&self, task: impl Fn(bool) -> F) {
+        let (mut everything, mut was_restored) = (ReadSet::default(), false);
+        everything.note(Topic::Everything);
+        loop {
+            let restore = self.watch(&everything, &self.state());
+            tokio::select! {
+                biased;
+                () = restore.touched() => was_restored |= restore.signal().is_replaced(),
+                () = task(was_restored) => return,
+            }
+        }
     }
 }
 

@@ -20,6 +20,7 @@ mod error;
 mod failover;
 mod federation;
 pub mod follow;
+mod freshness;
 pub mod grpc;
 mod handle;
 mod leading;

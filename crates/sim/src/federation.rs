@@ -1,12 +1,13 @@
-//! Simulates ACL replication between two datacenters while links fail, leaders change during a sync, and listings come
-//! from lagging servers.
+//! Simulates replication between two datacenters while the primary changes, and leaders fail during a sync.
 //!
 //! The replication rules (`state::acl::replication`) and the states are production code; only the driver is simulated.
 //!
-//! Invariants: acknowledged writes in the primary are never lost; once the links are back, the secondary converges and
-//! then writes nothing more; local tokens are never touched.
+//! Invariants: acknowledged writes in the primary are never lost; a deleted token never returns; local tokens, auth
+//! methods and binding rules are never touched; once the links are back, the secondary converges and then writes
+//! nothing more.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use acl::Secret;
 use rand::rngs::StdRng;
@@ -14,17 +15,29 @@ use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use state::acl::replication::{Object, Table, singles};
 use state::acl::{
-    AclCommand, Link, Policy, PolicyBatchDelete, PolicyBatchSet, Role, RoleBatchSet, Token, TokenBatchDelete,
+    AclCommand, AuthMethod, AuthMethodBatchDelete, AuthMethodBatchSet, BindingRule, BindingRuleBatchSet,
+    BindingRuleList, Link, Policy, PolicyBatchDelete, PolicyBatchSet, Role, RoleBatchSet, Token, TokenBatchDelete,
     TokenBatchSet,
 };
-use state::{Command, Index, Outcome, State};
+use state::config_entry::{ConfigEntryGet, ConfigEntryRequest, Entry, Op};
+use state::{Command, Index, Outcome, Query, ReadSet, State};
+use wire::time::GoTime;
 
 /// Steps of one run.
 const STEPS: usize = 400;
-/// Older states of the primary datacenter that its servers may still answer from.
-const LAG: usize = 5;
+/// Older states of the primary datacenter that an answer may come from.
+const LAG: usize = 40;
 /// The number of fault-free rounds in which the secondary must converge.
 const ROUNDS: usize = 4;
+
+/// Which servers of the primary datacenter answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reads {
+    /// An answer may be late, but is never older than an earlier one.
+    Leader,
+    /// Breaks the invariants, which shows that they are checked.
+    AnyServer,
+}
 
 /// The event counts of a run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -33,6 +46,8 @@ pub struct Figures {
     pub copies: usize,
     pub broken_off: usize,
     pub local_tokens: usize,
+    /// Rounds in which a local auth method was in the way.
+    pub conflicts: usize,
 }
 
 struct Datacenter {
@@ -59,6 +74,7 @@ impl Datacenter {
 
 struct World {
     dice: StdRng,
+    reads: Reads,
     primary: Datacenter,
     copy: Datacenter,
     /// The states that the primary's servers may respond from, newest first.
@@ -67,27 +83,41 @@ struct World {
     policies: BTreeMap<String, String>,
     tokens: BTreeMap<String, String>,
     local: BTreeMap<String, String>,
-    /// In-flight commands of an earlier leader, which may still be applied.
-    late: Vec<Command>,
+    /// The secondary's own auth methods, each with its binding rule.
+    local_methods: BTreeMap<String, String>,
+    /// The accessors and secrets of deleted tokens.
+    revoked: Vec<(String, String)>,
+    /// The secrets that have reached the secondary, and whether it still has each.
+    arrived: BTreeMap<String, bool>,
+    /// In-flight commands of an earlier leader, which may be applied until the next one begins.
+    late: VecDeque<Command>,
     figures: Figures,
 }
 
 /// Runs one seed; the error names the violated invariant.
-pub fn run(seed: u64) -> Result<Figures, String> {
+pub fn run(seed: u64, reads: Reads) -> Result<Figures, String> {
     let mut world = World {
         dice: StdRng::seed_from_u64(seed),
+        reads,
         primary: Datacenter { state: State::default(), index: 0 },
         copy: Datacenter { state: State::default(), index: 0 },
         seen: VecDeque::from([State::default()]),
         policies: BTreeMap::new(),
         tokens: BTreeMap::new(),
         local: BTreeMap::new(),
-        late: Vec::new(),
+        local_methods: BTreeMap::new(),
+        revoked: Vec::new(),
+        arrived: BTreeMap::new(),
+        late: VecDeque::new(),
         figures: Figures::default(),
     };
+    let mut checked = 0;
     for _ in 0..STEPS {
         world.step();
-        world.local_tokens_are_there()?;
+        if std::mem::replace(&mut checked, world.copy.index) != world.copy.index {
+            world.local_objects_are_there()?;
+            world.revoked_tokens_stay_away()?;
+        }
     }
     world.settle()?;
     Ok(world.figures)
@@ -100,16 +130,18 @@ impl World {
     }
 
     fn step(&mut self) {
-        match self.dice.random_range(0..10) {
+        match self.dice.random_range(0..18) {
             0..=2 => self.change_policy(),
             3..=5 => self.change_token(),
             6 => self.change_local_token(),
             7 => {
                 // A former leader's command arrives late.
-                if let Some(command) = self.late.pop() {
+                if let Some(command) = self.late.pop_front() {
                     self.copy.copy(command);
                 }
             }
+            8 => self.change_method(),
+            9..=12 => self.change_config_entry(),
             _ => self.copy_some(),
         }
         self.seen.push_front(self.primary.state.clone());
@@ -145,14 +177,16 @@ impl World {
         if self.tokens.contains_key(&accessor) && self.dice.random_bool(0.4) {
             let batch = TokenBatchDelete { token_ids: vec![accessor.clone()] };
             if self.primary.apply(Command::Acl(AclCommand::TokenDelete(batch))) {
-                self.tokens.remove(&accessor);
+                self.revoked.extend(self.tokens.remove_entry(&accessor));
             }
             return;
         }
         let known = self.tokens.get(&accessor).cloned();
         let secret = known.unwrap_or_else(|| format!("s{}", self.dice.random::<u64>()));
         let policy = self.policies.keys().collect::<Vec<_>>().choose(&mut self.dice).map(|id| link(id));
-        let token = token(&accessor, &secret, policy, false, self.dice.random_range(0..9));
+        let mut token = token(&accessor, &secret, policy, false, self.dice.random_range(0..2));
+        let now = GoTime::from_unix_nanos(self.primary.index.cast_signed());
+        token.create_time = self.primary.state.acl_token(&accessor).map_or(now, |stored| stored.create_time);
         let batch = TokenBatchSet { tokens: vec![token], allow_missing_links: true, ..TokenBatchSet::default() };
         if self.primary.apply(Command::Acl(AclCommand::TokenSet(batch))) {
             self.tokens.insert(accessor, secret);
@@ -176,30 +210,100 @@ impl World {
         }
     }
 
-    /// Syncs one table. The source may be stale, and the leader may fail partway through.
+    /// Creates or deletes a global auth method in the primary, or a local one in the secondary. They share names.
+    fn change_method(&mut self) {
+        let (name, is_global) = (format!("m{}", self.dice.random_range(0..4_u32)), self.dice.random_bool(0.5));
+        let id = format!("{:08x}-0000-0000-0000-000000000001", self.dice.random::<u32>());
+        // The leader that takes a write has applied the commands of earlier ones.
+        self.late.retain(|_| is_global);
+        let owner = if is_global { &mut self.primary } else { &mut self.copy };
+        match owner.state.acl_auth_method(&name) {
+            Some(known) if known.makes_global_tokens() != is_global => {}
+            Some(_) => {
+                self.local_methods.retain(|own, _| is_global || *own != name);
+                let batch = AuthMethodBatchDelete { auth_method_names: vec![name] };
+                owner.apply(Command::Acl(AclCommand::AuthMethodDelete(batch)));
+            }
+            None => {
+                let token_locality = if is_global { "global" } else { "local" }.to_owned();
+                let method =
+                    AuthMethod { name: name.clone(), r#type: "jwt".into(), token_locality, ..AuthMethod::default() };
+                let rule = BindingRule { id: id.clone(), auth_method: name.clone(), ..BindingRule::default() };
+                owner.apply(Command::Acl(AclCommand::AuthMethodSet(AuthMethodBatchSet { auth_methods: vec![method] })));
+                owner
+                    .apply(Command::Acl(AclCommand::BindingRuleSet(BindingRuleBatchSet { binding_rules: vec![rule] })));
+                self.local_methods.extend((!is_global).then_some((name, id)));
+            }
+        }
+    }
+
+    /// Most writes are refused, since these entries must agree on a protocol.
+    fn change_config_entry(&mut self) {
+        let protocol = ["http", "grpc"][self.dice.random_range(0..2)];
+        let listener = format!(r#"{{"Port": 80, "Protocol": "{protocol}", "Services": [{{"Name": "web"}}]}}"#);
+        let (kind, fields) = match self.dice.random_range(0..4) {
+            0 => ("ingress-gateway", format!(r#""Listeners": [{listener}]"#)),
+            1 => ("service-splitter", r#""Splits": [{"Weight": 100}]"#.to_owned()),
+            _ => ("service-defaults", format!(r#""Protocol": "{protocol}""#)),
+        };
+        let text = format!(r#"{{"Kind": "{kind}", "Name": "web", {fields}}}"#);
+        let tree = wire::json::from_slice(text.as_bytes(), wire::json::Options::STRICT).expect("it is JSON");
+        let op = if self.dice.random_bool(0.4) { Op::Delete } else { Op::Upsert };
+        let entry = Entry::from_tree(&tree).expect("its fields are known");
+        self.primary.apply(Command::ConfigEntry(ConfigEntryRequest::new(op, entry)));
+    }
+
+    /// Syncs one table. The primary changes meanwhile, and the leader may fail partway through.
     fn copy_some(&mut self) {
         let tables = Table::copied(true, true);
         let table = *tables.choose(&mut self.dice).expect("the list of tables is not empty");
-        let (listed, fetched) =
-            (self.dice.random_range(0..self.seen.len()), self.dice.random_range(0..self.seen.len()));
-        let commands = changes(table, &self.copy.state, &self.seen[listed], &self.seen[fetched]);
+        let listed = self.dice.random_range(0..self.seen.len());
+        let fetched = self.dice.random_range(0..=listed);
+        let (commands, problems) = changes(table, &self.copy.state, &self.seen[listed], &self.seen[fetched]);
+        if self.reads == Reads::Leader {
+            self.seen.truncate(fetched + 1);
+        }
         let end = if self.dice.random_bool(0.3) { self.dice.random_range(0..=commands.len()) } else { commands.len() };
         self.figures.copies += 1;
+        self.figures.conflicts += usize::from(!problems.is_empty());
+        self.late.clear();
         for (at, command) in commands.into_iter().enumerate() {
             if at < end {
                 self.copy.copy(command);
             } else {
                 self.figures.broken_off += 1;
-                self.late.push(command);
+                self.late.push_back(command);
             }
         }
     }
 
-    fn local_tokens_are_there(&self) -> Result<(), String> {
+    fn local_objects_are_there(&self) -> Result<(), String> {
         for (accessor, secret) in &self.local {
             let found = self.copy.state.acl_token_by_secret(secret);
             if found.is_none_or(|found| found.accessor_id != *accessor || !found.local) {
                 return Err(format!("the local token {accessor} is gone"));
+            }
+        }
+        for (name, rule) in &self.local_methods {
+            let rules = answer(&BindingRuleList { auth_method: name.clone() }, &self.copy.state);
+            let is_local = self.copy.state.acl_auth_method(name).is_some_and(|method| !method.makes_global_tokens());
+            if !is_local || !rules.iter().map(|rule| &rule.id).eq([rule]) {
+                return Err(format!("the local auth method {name} or its rules have changed"));
+            }
+        }
+        Ok(())
+    }
+
+    /// A token may still arrive after its deletion, but only once.
+    fn revoked_tokens_stay_away(&mut self) -> Result<(), String> {
+        for (accessor, secret) in
+            self.tokens.iter().chain(self.revoked.iter().map(|(accessor, secret)| (accessor, secret)))
+        {
+            let is_there = self.copy.state.acl_token(accessor).is_some_and(|token| token.secret_id.expose() == secret);
+            match self.arrived.get(secret) {
+                Some(false) if is_there => return Err(format!("the deleted token with the secret {secret} is back")),
+                None if !is_there => {}
+                _ => drop(self.arrived.insert(secret.clone(), is_there)),
             }
         }
         Ok(())
@@ -207,9 +311,13 @@ impl World {
 
     /// Restores the links and checks that the tables converge and stay in sync.
     fn settle(&mut self) -> Result<(), String> {
+        self.local_objects_are_there()?;
+        // The operator ends the conflicts.
+        let auth_method_names = std::mem::take(&mut self.local_methods).into_keys().collect();
+        self.copy.apply(Command::Acl(AclCommand::AuthMethodDelete(AuthMethodBatchDelete { auth_method_names })));
         for _ in 0..ROUNDS {
             for table in Table::copied(true, true) {
-                for command in changes(table, &self.copy.state, &self.primary.state, &self.primary.state) {
+                for command in changes(table, &self.copy.state, &self.primary.state, &self.primary.state).0 {
                     self.copy.copy(command);
                 }
             }
@@ -219,11 +327,16 @@ impl World {
             if here.digest() != there.digest() {
                 return Err(format!("{} differ: {:?}", table.plural(), here.difference(&there)));
             }
-            if !changes(table, &self.copy.state, &self.primary.state, &self.primary.state).is_empty() {
+            if !changes(table, &self.copy.state, &self.primary.state, &self.primary.state).0.is_empty() {
                 return Err(format!("{} are the same, and are written again", table.plural()));
             }
         }
-        self.local_tokens_are_there()?;
+        self.local_objects_are_there()?;
+        if let Some((_, secret)) =
+            self.revoked.iter().find(|(_, secret)| self.copy.state.acl_token_by_secret(secret).is_some())
+        {
+            return Err(format!("the deleted token with the secret {secret} is still valid"));
+        }
         for (accessor, secret) in &self.tokens {
             for (which, state) in [("primary", &self.primary.state), ("copy", &self.copy.state)] {
                 if state.acl_token_by_secret(secret).is_none_or(|token| token.accessor_id != *accessor) {
@@ -256,15 +369,27 @@ fn token(accessor: &str, secret: &str, policy: Option<Link>, local: bool, about:
     token
 }
 
-/// The commands that the secondary's leader issues after listing from one state and fetching from another.
-fn changes(table: Table, here: &State, listed: &State, fetched: &State) -> Vec<Command> {
+fn answer<Q: Query>(query: &Q, state: &State) -> Q::Answer {
+    query.run(state, &mut ReadSet::default()).expect("the query is valid").answer
+}
+
+/// The commands that the secondary's leader issues after listing from one state and fetching from another, and what it
+/// reports.
+fn changes(table: Table, here: &State, listed: &State, fetched: &State) -> (Vec<Command>, Vec<String>) {
     let difference = table.rows(here).difference(&table.rows(listed));
+    let entry = |id: &str| -> Option<Arc<Entry>> {
+        let (kind, name) = id.split_once('/')?;
+        answer(&ConfigEntryGet { kind: kind.into(), name: name.into() }, listed)
+    };
     let objects = difference.wanted.iter().filter_map(|id| match table {
         Table::Policies => fetched.acl_policy(id).map(Object::Policy),
         Table::Roles => fetched.acl_role(id).map(Object::Role),
         // The primary does not return its local tokens.
         Table::Tokens => fetched.acl_token(id).filter(|token| !token.local).map(Object::Token),
-        Table::AuthMethods | Table::BindingRules | Table::ConfigEntries => None,
+        Table::AuthMethods => listed.acl_auth_method(id).map(Object::AuthMethod),
+        Table::BindingRules => listed.acl_binding_rule(id).map(Object::BindingRule),
+        Table::ConfigEntries => entry(id).map(Object::ConfigEntry),
     });
-    table.changes(here, difference.surplus.clone(), objects.collect())
+    let plan = table.plan(here, difference.surplus.clone(), objects.collect(), true);
+    (plan.commands, plan.problems)
 }

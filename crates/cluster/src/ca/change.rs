@@ -139,7 +139,7 @@ impl LocalServer {
     pub(super) async fn primary_roots(&self, known: Index) -> Result<Option<QueryResult<Roots>>, Error> {
         let Some(primary) = self.remote_primary() else { return Ok(None) };
         // A stale answer could bring back a root that was just replaced.
-        let options = ReadOptions::blocking(known, None, ReadMode::Default, &mut rand::rng());
+        let options = ReadOptions::blocking(known, None, ReadMode::Consistent, &mut rand::rng());
         let roots = self.read_all(primary, &CaRoots {}, &options, Secret::default(), "roots are missing");
         roots.await.map(Some).map_err(|error| refused(format!("failed to get CA roots from primary DC: {error}")))
     }

@@ -30,8 +30,8 @@ impl Endpoint for AuthMethodSet {
     const SPEC: MethodSpec = MethodSpec::write("ACL.AuthMethodSet").timed("consul.acl.authmethod.upsert");
     type Answer = AuthMethod;
 
-    fn belongs_to_primary(&self, server: &LocalServer, _may: &dyn Authorizer) -> bool {
-        self.auth_method.makes_global_tokens() || server.has_global_method(&self.auth_method.name)
+    fn belongs_to_primary(&self, _server: &LocalServer, _may: &dyn Authorizer) -> bool {
+        self.auth_method.makes_global_tokens()
     }
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<AuthMethod, Error> {
@@ -47,6 +47,14 @@ impl Endpoint for AuthMethodSet {
             token_name_format(&mut method)?;
         }
         let name = method.name.clone();
+        let _naming = server.replicated().method_names.lock().await;
+        if let Some(primary) = server.remote_primary().filter(|_| server.has_global_method(&name)) {
+            let text = format!(
+                "the global auth method {name:?} belongs to datacenter {primary:?}: choose another name for a local \
+                 one, or change its TokenLocality there"
+            );
+            return Err(state::Error::failed(text).into());
+        }
         let batch = AuthMethodBatchSet { auth_methods: vec![method] };
         let state = server.change_acls(AclCommand::AuthMethodSet(batch)).await?;
         Ok(state.acl_auth_method(&name).map(Arc::unwrap_or_clone).unwrap_or_default())

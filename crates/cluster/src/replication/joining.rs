@@ -1,15 +1,16 @@
-//! Starts replication from a primary datacenter. Local objects that the primary lacks would be deleted, so they are
-//! reported, and replication starts only with the operator's consent.
+//! Starts replication from a primary datacenter. Local objects that the primary lacks would be deleted, and those with
+//! the name of another one replaced. So they are reported, and replication starts only with the operator's
+//! consent.
 //!
 //! A secondary that comes from Consul has no record of following, but needs no consent: its objects are copies, and
 //! those that the primary lacks were deleted there.
 
 use disk::ImportNote;
-use state::Index;
 use state::acl::ANONYMOUS_ID;
-use state::acl::replication::{Table, follow};
+use state::acl::replication::{Difference, Table, follow};
 
 use super::Source;
+use super::listing::Waiting;
 use crate::{Error, LocalServer};
 
 /// The maximum number of names listed per kind. The rest are only counted.
@@ -64,13 +65,19 @@ impl Source<'_> {
             has_copies: false,
         };
         for table in tables {
-            let there = self.list(*table, Index(0)).await?;
+            let there = self.list(*table, Waiting::default()).await?;
             let here = table.rows(&self.server.state());
             // An operator can create a token of this datacenter in the primary, with the same ID.
             if matches!(table, Table::Policies | Table::Roles) || *table == Table::Tokens && signs.never_bootstrapped {
                 signs.has_copies |= here.ids().intersection(&there.rows.ids()).any(|id| id != ANONYMOUS_ID);
             }
-            let surplus = here.difference(&there.rows).surplus;
+            let Difference { mut surplus, wanted } = here.difference(&there.rows);
+            // These tables have no generated IDs, so an object that differs need not be an older copy.
+            if matches!(table, Table::AuthMethods | Table::ConfigEntries) && self.server.state().acl_follows().is_none()
+            {
+                let own = here.ids();
+                surplus.extend(wanted.into_iter().filter(|id| own.contains(id)));
+            }
             if !surplus.is_empty() {
                 let names: Vec<&str> = surplus.iter().take(NAMES_MAX).map(|id| here.name(id)).collect();
                 let more = surplus.len().saturating_sub(NAMES_MAX);

@@ -1,6 +1,7 @@
 //! How the tables of the primary datacenter are listed and fetched.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use state::Index;
 use state::acl::replication::{BATCH, Object, Rows, Table};
@@ -16,56 +17,75 @@ pub(super) struct Listing {
     pub rows: Rows,
     /// Full objects by id, for tables whose listings include them.
     pub objects: BTreeMap<String, Object>,
+    /// The indexes of config entries and of intentions, if the primary keeps them apart.
+    pub parts: [Index; 2],
+}
+
+/// How a listing blocks. The default does not.
+#[derive(Default)]
+pub(super) struct Waiting {
+    pub known: Index,
+    pub wait: Duration,
+    /// The listing at `known`. After a timeout it saves further calls.
+    pub previous: Option<Listing>,
 }
 
 impl Listing {
-    fn whole(index: Index, rows: Rows, objects: impl IntoIterator<Item = Object>) -> Listing {
-        Listing { index, rows, objects: objects.into_iter().map(|object| (object.id(), object)).collect() }
+    pub(super) fn whole(index: Index, rows: Rows, objects: impl IntoIterator<Item = Object>) -> Listing {
+        let objects = objects.into_iter().map(|object| (object.id(), object)).collect();
+        Listing { index, rows, objects, ..Listing::default() }
     }
 }
 
 impl Source<'_> {
-    /// Lists a table, blocking until its index exceeds `known`.
-    pub(super) async fn list(&self, table: Table, known: Index) -> Result<Listing, Error> {
+    /// Lists a table, blocking until its index exceeds the known one.
+    pub(super) async fn list(&self, table: Table, waiting: Waiting) -> Result<Listing, Error> {
+        let Waiting { known, wait, previous } = waiting;
         Ok(match table {
             Table::Policies => {
-                let found = self.read(&PolicyList {}, known).await?;
+                let found = self.watch(&PolicyList {}, known, wait).await?;
                 Listing::whole(found.meta.index, Rows::of_policies(&found.answer), [])
             }
             Table::Tokens => {
                 let query = TokenList { include_global: true, ..TokenList::default() };
-                let found = self.read(&query, known).await?;
+                let found = self.watch(&query, known, wait).await?;
+                let lacks_hashes = || found.answer.iter().any(|token| token.hash.0.is_empty());
+                if let Some(previous) = previous.filter(|_| found.meta.index == known && lacks_hashes()) {
+                    return Ok(previous);
+                }
                 Listing::whole(found.meta.index, Rows::of_tokens(&self.with_hashes(found.answer).await?), [])
             }
             Table::Roles => {
-                let found = self.read(&RoleList::default(), known).await?;
+                let found = self.watch(&RoleList::default(), known, wait).await?;
                 let rows = Rows::of_roles(&found.answer);
                 Listing::whole(found.meta.index, rows, found.answer.into_iter().map(Object::Role))
             }
             Table::AuthMethods => {
-                let found = self.read(&AuthMethodList {}, known).await?;
+                let found = self.watch(&AuthMethodList {}, known, wait).await?;
+                if let Some(previous) = previous.filter(|_| found.meta.index == known) {
+                    return Ok(previous);
+                }
                 let mut methods = Vec::new();
                 // Listings omit the configuration. Auth methods are few, so fetch each one.
                 for method in found.answer.iter().filter(|method| method.makes_global_tokens()) {
                     let query = AuthMethodRead { auth_method_name: method.name.clone() };
-                    methods.extend(self.read(&query, Index(0)).await?.answer);
+                    methods.extend(self.read(&query).await?.answer);
                 }
                 let rows = Rows::of_auth_methods(&methods);
                 Listing::whole(found.meta.index, rows, methods.into_iter().map(Object::AuthMethod))
             }
             Table::BindingRules => {
-                let found = self.read(&BindingRuleList::default(), known).await?;
-                let methods = self.read(&AuthMethodList {}, Index(0)).await?.answer;
+                let found = self.watch(&BindingRuleList::default(), known, wait).await?;
+                if let Some(previous) = previous.filter(|_| found.meta.index == known) {
+                    return Ok(previous);
+                }
+                let methods = self.read(&AuthMethodList {}).await?.answer;
                 let global = methods.iter().filter(|method| method.makes_global_tokens());
                 let methods: BTreeSet<String> = global.map(|method| method.name.to_lowercase()).collect();
                 let rows = Rows::of_binding_rules(&found.answer, &methods);
                 Listing::whole(found.meta.index, rows, found.answer.into_iter().map(Object::BindingRule))
             }
-            Table::ConfigEntries => {
-                let (index, entries) = self.config_entries(known).await?;
-                let rows = Rows::of_config_entries(&entries);
-                Listing::whole(index, rows, entries.into_iter().map(Object::ConfigEntry))
-            }
+            Table::ConfigEntries => self.config_entries(Waiting { known, wait, previous }).await?,
         })
     }
 
@@ -75,17 +95,10 @@ impl Source<'_> {
         for ids in ids.chunks(BATCH) {
             match table {
                 Table::Policies => {
-                    let found = self.read(&PolicyBatchRead { policy_ids: ids.to_vec() }, Index(0)).await?;
+                    let found = self.read(&PolicyBatchRead { policy_ids: ids.to_vec() }).await?;
                     objects.extend(found.answer.into_iter().map(Object::Policy));
                 }
-                Table::Tokens => {
-                    let tokens = self.tokens(ids).await?;
-                    if tokens.iter().any(|token| token.secret_id.is_placeholder()) {
-                        let text = "the replication token may not read secrets: it needs acl = \"write\"";
-                        return Err(Error::Refused(state::Error::failed(text)));
-                    }
-                    objects.extend(tokens.into_iter().map(Object::Token));
-                }
+                Table::Tokens => objects.extend(self.tokens(ids).await?.into_iter().map(Object::Token)),
                 _ => objects.extend(ids.iter().filter_map(|id| there.objects.get(id)).cloned()),
             }
         }

@@ -1,8 +1,9 @@
 //! Replicates data from the primary datacenter: policies, roles, global tokens, the auth methods and binding rules that
 //! create global tokens, and config entries.
 //!
-//! Invariants: only the leader replicates; whole tables are compared and only differences are written; existing local
-//! objects are not deleted without the operator's consent ([`joining`]).
+//! Invariants: only the leader replicates, and only from the primary's leader; whole tables are compared and only
+//! differences are written; existing local objects are not deleted without the operator's consent ([`joining`]); an
+//! object that cannot be copied is reported, and delays no other.
 //!
 //! Not here: how tables are compared (`state::acl::replication`).
 
@@ -13,30 +14,35 @@ mod status;
 
 use std::time::Duration;
 
+use futures_util::future::OptionFuture;
 use metrics::gauge;
-use server::{QueryResult, ReadMode, ReadOptions};
-use state::acl::replication::{Table, singles};
+use server::{QueryResult, ReadMode, ReadOptions, Registration};
+use state::acl::replication::{Difference, Plan, Table, singles};
 use state::{Command, Index, Outcome, ReadSet, Topic};
+use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+use self::listing::{Listing, Waiting};
 pub(crate) use self::status::Replicated;
 pub use self::status::TableStatus;
 use crate::follow::{Failure, Follow};
+use crate::freshness::{BACKOFF, WAIT, reporting, wait_for};
 use crate::rpc::RpcQuery;
-use crate::{Backoff, Error, LocalServer};
+use crate::{Error, LocalServer};
 
-/// The wait time of the blocking query. Tables are also compared on a timeout, which catches local changes.
-const WAIT: Duration = Duration::from_secs(60);
 /// A delay that batches changes made in quick succession.
 const PAUSE: Duration = Duration::from_millis(200);
-const BACKOFF: Backoff = Backoff::millis(1000, 30_000);
+/// How many objects that cannot be copied are named. The rest are only counted.
+const PROBLEMS_MAX: usize = 3;
 
 impl LocalServer {
     /// In a secondary datacenter, replicates until it is stopped.
     pub(crate) async fn replicate(self) {
         if let Some(primary) = self.remote_primary() {
             let tables = Table::copied(self.acls_enabled(), self.keeps_tokens());
-            Source { server: &self, primary }.copy_across_restores(&tables).await;
+            let source = Source { server: &self, primary, token_turn: Mutex::default() };
+            // An archive may lack the record of following, or have revoked tokens.
+            self.across_restores(|was_restored| source.copy(&tables, was_restored)).await;
         }
     }
 }
@@ -45,23 +51,28 @@ impl LocalServer {
 struct Source<'a> {
     server: &'a LocalServer,
     primary: &'a str,
+    /// Deleting an auth method deletes its tokens. That must not happen between fetching a token and writing it.
+    token_turn: Mutex<()>,
+}
+
+/// What one round leaves to the next.
+#[derive(Default)]
+struct Memory {
+    /// The last listing, if all of it could be copied.
+    listing: Option<Listing>,
+    /// The size of the last listing.
+    rows: usize,
+    /// Touched when the auth methods here change, for the tables that depend on them.
+    methods: Option<Registration>,
+}
+
+enum Round {
+    Copied(Index),
+    /// The table must be compared again now.
+    Interrupted,
 }
 
 impl Source<'_> {
-    /// Starts over after each restore, because an archive may lack the record of following, or have revoked tokens.
-    async fn copy_across_restores(&self, tables: &[Table]) {
-        let (mut everything, mut was_restored) = (ReadSet::default(), false);
-        everything.note(Topic::Everything);
-        loop {
-            let restore = self.server.watch(&everything, &self.server.state());
-            tokio::select! {
-                biased;
-                () = restore.touched() => was_restored |= restore.signal().is_replaced(),
-                () = self.copy(tables, was_restored) => return,
-            }
-        }
-    }
-
     /// Copies the tables until it is stopped.
     async fn copy(&self, tables: &[Table], was_restored: bool) {
         let status = self.server.replicated();
@@ -80,43 +91,102 @@ impl Source<'_> {
     }
 
     async fn keep_copied(&self, table: Table) {
-        let (mut follow, name) = (Follow::new(BACKOFF).pausing(PAUSE), table.name());
+        let (start, name) = (|| Follow::new(BACKOFF).pausing(PAUSE), table.name());
+        let (mut follow, mut memory, status) = (start(), Memory::default(), self.server.replicated());
+        let is_healthy = gauge!(format!("consul.leader.replication.{name}.status"));
         loop {
-            let copy = |known| async move { self.copy_once(table, known).await.map(|index| (index, index)) };
-            let copied = follow.next(copy).await;
-            gauge!(format!("consul.leader.replication.{name}.status")).set(u8::from(copied.is_ok()));
-            match copied {
-                Ok(index) => gauge!(format!("consul.leader.replication.{name}.index")).set(index.0 as f64),
+            let round = follow.next(|known| self.copy_once(table, known, &mut memory));
+            match reporting(round, || is_healthy.set(u8::from(status.is_healthy(table, Instant::now())))).await {
+                Ok(Round::Copied(index)) => {
+                    gauge!(format!("consul.leader.replication.{name}.index")).set(index.0 as f64)
+                }
+                Ok(Round::Interrupted) => follow = start(),
                 Err(Failure { error, is_new, .. }) => {
-                    self.server.replicated().failed(table, &error);
+                    status.failed(table, &error);
                     if is_new {
-                        tracing::warn!(
-                            target: "agent.server.replication", primary = self.primary, table = name, %error,
-                            "replication error (will retry if still leader)"
-                        );
+                        self.warn(table, &error.to_string());
                     }
                 }
             }
         }
     }
 
-    /// Waits for an index above `known`, then syncs the local table.
-    async fn copy_once(&self, table: Table, known: Index) -> Result<Index, Error> {
-        let there = self.list(table, known).await?;
-        let difference = table.rows(&self.server.state()).difference(&there.rows);
-        // Fetch everything before making any change.
-        let objects = self.fetch(table, &there, &difference.wanted).await?;
-        self.require_visible(table, &difference.surplus).await?;
-        self.write_all(table.changes(&self.server.state(), difference.surplus, objects)).await?;
-        self.require_complete(table).await?;
-        let index = there.index;
-        self.server.replicated().copied(table, &there, Instant::now());
-        Ok(index)
+    fn warn(&self, table: Table, error: &str) {
+        tracing::warn!(
+            target: "agent.server.replication", primary = self.primary, table = table.name(), error,
+            "replication error (will retry if still leader)"
+        );
     }
 
-    /// Evaluates a query in the primary datacenter.
-    async fn read<Q: RpcQuery>(&self, query: &Q, known: Index) -> Result<QueryResult<Q::Answer>, Error> {
-        let options = ReadOptions::blocking(known, Some(WAIT), ReadMode::Stale, &mut rand::rng());
+    /// Waits for an index above `known`, then syncs the local table. It is compared after a timeout too.
+    async fn copy_once(&self, table: Table, known: Index, memory: &mut Memory) -> Result<(Index, Round), Error> {
+        let previous = memory.listing.take().filter(|listing| listing.index == known);
+        let was_whole = previous.is_some();
+        let methods = memory.methods.take().filter(|_| !known.is_zero()).or_else(|| self.watch_methods(table));
+        let there = tokio::select! {
+            there = self.list(table, Waiting { known, wait: wait_for(memory.rows), previous }) => there?,
+            Some(()) = OptionFuture::from(methods.as_ref().map(Registration::touched)) => {
+                return Ok((known, Round::Interrupted));
+            }
+        };
+        memory.methods = methods;
+        memory.rows = there.rows.len();
+        let doubt = if was_whole && there.index == known { None } else { self.doubt(table).await? };
+        let status = self.server.replicated();
+        status.listed(table, &there, doubt.as_deref(), wait_for(memory.rows), Instant::now());
+        let mut problems = self.write_difference(table, &there, doubt.is_none()).await?;
+        problems.extend(doubt);
+        let (index, problem) = (there.index, summarize(&problems));
+        let is_equal = table.rows(&self.server.state()) == there.rows;
+        if let Some(new) = status.copied(table, index, is_equal, problem, Instant::now()) {
+            self.warn(table, &new);
+        }
+        memory.listing = problems.is_empty().then_some(there);
+        Ok((index, Round::Copied(index)))
+    }
+
+    /// A rule can be written only after its method, and deleting a method deletes tokens that the primary may keep.
+    fn watch_methods(&self, table: Table) -> Option<Registration> {
+        let mut seen = ReadSet::default();
+        seen.note(Topic::AclAuthMethods);
+        matches!(table, Table::BindingRules | Table::Tokens).then(|| self.server.watch(&seen, &self.server.state()))
+    }
+
+    /// Returns why some objects were not written.
+    async fn write_difference(&self, table: Table, there: &Listing, is_whole: bool) -> Result<Vec<String>, Error> {
+        let _turn = match table {
+            Table::Tokens | Table::AuthMethods => Some(self.token_turn.lock().await),
+            _ => None,
+        };
+        let Difference { surplus, wanted } = table.rows(&self.server.state()).difference(&there.rows);
+        // Fetch everything before making any change.
+        let objects = self.fetch(table, there, &wanted).await?;
+        self.require_visible(table, &surplus).await?;
+        let _naming = match table {
+            Table::AuthMethods | Table::BindingRules => Some(self.server.replicated().method_names.lock().await),
+            _ => None,
+        };
+        let Plan { commands, mut problems } = table.plan(&self.server.state(), surplus, objects, is_whole);
+        match self.write_all(commands).await {
+            Err(Error::Refused(error)) => problems.push(error.to_string()),
+            result => result?,
+        }
+        Ok(problems)
+    }
+
+    /// Evaluates a query in the primary datacenter, at once.
+    async fn read<Q: RpcQuery>(&self, query: &Q) -> Result<QueryResult<Q::Answer>, Error> {
+        self.watch(query, Index(0), WAIT).await
+    }
+
+    /// Only the primary's leader answers. Another server might be cut off, and still have what was deleted.
+    async fn watch<Q: RpcQuery>(
+        &self,
+        query: &Q,
+        known: Index,
+        wait: Duration,
+    ) -> Result<QueryResult<Q::Answer>, Error> {
+        let options = ReadOptions::blocking(known, Some(wait), ReadMode::Consistent, &mut rand::rng());
         let refusal = "the replication token may not see everything: it needs acl = \"write\", operator = \"write\" and \
                        read access to all services";
         let token = self.server.replication_token();
@@ -154,4 +224,10 @@ impl Source<'_> {
             _ => Ok(()),
         }
     }
+}
+
+fn summarize(problems: &[String]) -> Option<String> {
+    let (named, rest) = problems.split_at(problems.len().min(PROBLEMS_MAX));
+    let more = if rest.is_empty() { String::new() } else { format!("; and {} more", rest.len()) };
+    (!named.is_empty()).then(|| named.join("; ") + &more)
 }

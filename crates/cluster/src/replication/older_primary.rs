@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use state::Index;
-use state::acl::replication::{BATCH, Table};
+use state::acl::replication::{BATCH, Object, Rows, Table};
 use state::acl::{Token, TokenBatchRead};
 use state::config_entry::{ConfigEntryListAll, Entry, KINDS};
 use state::intention::{IntentionList, as_entries};
 
 use super::Source;
+use super::listing::{Listing, Waiting};
 use crate::Error;
 use crate::versions::Version;
 
@@ -17,31 +18,38 @@ use crate::versions::Version;
 const INTENTIONS_MOVED_SINCE: Version = Version::new(1, 11, 0);
 
 impl Source<'_> {
-    /// All config entries, including those for intentions. Blocks until their index exceeds `known`.
-    pub(super) async fn config_entries(&self, known: Index) -> Result<(Index, Vec<Arc<Entry>>), Error> {
+    /// All config entries, including those for intentions.
+    pub(super) async fn config_entries(&self, Waiting { known, wait, previous }: Waiting) -> Result<Listing, Error> {
+        let listing = |index, entries: Vec<Arc<Entry>>| {
+            Listing::whole(index, Rows::of_config_entries(&entries), entries.into_iter().map(Object::ConfigEntry))
+        };
         let all = ConfigEntryListAll { kinds: KINDS.iter().map(|kind| (*kind).to_owned()).collect() };
         let version = self.server.parts.client.versions.oldest_in(self.primary).ok_or(Error::NoPath)?.version;
         if version >= INTENTIONS_MOVED_SINCE {
-            return self.read(&all, known).await.map(|found| (found.meta.index, found.answer));
+            return self.watch(&all, known, wait).await.map(|found| listing(found.meta.index, found.answer));
         }
         let has_table = version < Version::INTENTION_ENTRIES;
         // Both lists are read after this index is known, so they have every change up to it.
-        let index = tokio::select! {
-            found = self.read(&all, known) => found?.meta.index,
-            found = self.read(&IntentionList {}, known), if has_table => found?.meta.index,
+        let (part, index) = tokio::select! {
+            found = self.watch(&all, known, wait) => (0, found?.meta.index),
+            found = self.watch(&IntentionList {}, known, wait), if has_table => (1, found?.meta.index),
         };
-        let listed = self.read(&all, Index(0)).await?;
-        let (newest, intentions) = match self.read(&IntentionList {}, Index(0)).await {
-            Ok(found) => (found.meta.index.max(listed.meta.index), found.answer),
+        if let Some(previous) = previous.filter(|previous| previous.parts[part] == index && index <= known) {
+            return Ok(previous);
+        }
+        let listed = self.read(&all).await?;
+        let (of_intentions, intentions) = match self.read(&IntentionList {}).await {
+            Ok(found) => (found.meta.index, found.answer),
             // Since 1.9, this call fails if the mesh is turned off.
-            Err(Error::Other(_)) if !has_table => (listed.meta.index, Vec::new()),
+            Err(Error::Other(_)) if !has_table => (Index(0), Vec::new()),
             Err(error) => return Err(error),
         };
+        let (parts, newest) = ([listed.meta.index, of_intentions], listed.meta.index.max(of_intentions));
         let key = |entry: &Entry| (entry.kind(), entry.name().to_lowercase());
         let mut entries = listed.answer;
         let present: BTreeSet<_> = entries.iter().map(|entry| key(entry)).collect();
         entries.extend(as_entries(intentions).into_iter().filter(|entry| !present.contains(&key(entry))));
-        Ok((index.max(known).min(newest), entries))
+        Ok(Listing { parts, ..listing(index.max(known).min(newest), entries) })
     }
 
     /// Replaces listed tokens that have no hash by whole ones, so that a change of their rules is noticed.
@@ -57,7 +65,7 @@ impl Source<'_> {
     }
 
     pub(super) async fn tokens(&self, ids: &[String]) -> Result<Vec<Arc<Token>>, Error> {
-        let mut tokens = self.read(&TokenBatchRead { accessor_ids: ids.to_vec() }, Index(0)).await?.answer;
+        let mut tokens = self.read(&TokenBatchRead { accessor_ids: ids.to_vec() }).await?.answer;
         for token in tokens.iter_mut().filter(|token| token.is_legacy()) {
             Arc::make_mut(token).complete_legacy();
         }
@@ -66,22 +74,14 @@ impl Source<'_> {
 
     /// Fails if these rows may be missing from a listing only because the token cannot read them.
     pub(super) async fn require_visible(&self, table: Table, ids: &[String]) -> Result<(), Error> {
-        if table != Table::ConfigEntries {
-            return Ok(());
-        }
-        let rows = ids
-            .iter()
-            .filter_map(|id| match id.split_once('/')? {
-                ("proxy-defaults" | "mesh", _) => None,
-                ("service-intentions", name) => Some(("intention", name.to_owned())),
-                (_, name) => Some(("service", name.to_owned())),
-            })
-            .collect();
+        let rows = ids.iter().filter_map(|id| table.guard(id)).collect();
         self.server.require_readable(self.primary, self.server.replication_token(), rows).await
     }
 
-    /// Fails unless a rule for all names lets the token read this table.
-    pub(super) async fn require_complete(&self, table: Table) -> Result<(), Error> {
-        self.require_visible(table, &["service-defaults/".to_owned(), "service-intentions/".to_owned()]).await
+    /// Why a listing may be incomplete without saying so: no rule for all names lets the token read this table.
+    pub(super) async fn doubt(&self, table: Table) -> Result<Option<String>, Error> {
+        let all = ["service-defaults/", "service-intentions/", "jwt-provider/"];
+        let rows = all.iter().filter_map(|id| table.guard(id)).collect();
+        self.server.doubt_about(self.primary, self.server.replication_token(), rows).await
     }
 }

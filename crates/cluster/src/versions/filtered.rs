@@ -1,9 +1,10 @@
-//! Servers before Consul 1.11 do not say that ACLs have filtered a list. Before a copy of such a list loses rows, they
-//! are asked whether the token could have seen them.
+//! Servers before Consul 1.11 do not say that ACLs have filtered a list, and others may not say so to the anonymous
+//! token. Before a copy of such a list loses rows, they are asked whether the token could have seen them.
 
 use std::sync::Arc;
 
 use acl::{Authorizer, ForwardedToken, Secret};
+use state::acl::ANONYMOUS_SECRET;
 
 use super::Version;
 use crate::endpoint::{Allowed, AuthorizationRequest, Authorize, Endpoint};
@@ -19,12 +20,15 @@ impl LocalServer {
         &self,
         datacenter: &str,
         token: Secret,
-        rows: Vec<(&'static str, String)>,
+        mut rows: Vec<(&'static str, String)>,
     ) -> Result<(), Error> {
-        let oldest = self.parts.client.versions.oldest_in(datacenter);
-        if !oldest.is_some_and(|server| server.has_acls && server.version < REPORTS_FILTERING_SINCE) {
+        let oldest = self.parts.client.versions.oldest_in(datacenter).ok_or(Error::NoPath)?;
+        let is_old = oldest.version < REPORTS_FILTERING_SINCE;
+        if !oldest.has_acls || !(is_old || token.is_empty() || token.matches(ANONYMOUS_SECRET)) {
             return Ok(());
         }
+        // Old servers have nothing that needs this permission, and may not know it.
+        rows.retain(|(resource, _)| !is_old || *resource != "mesh");
         let (cluster, may): (_, Arc<dyn Authorizer>) =
             (self.in_datacenter(datacenter), Arc::new(ForwardedToken::granting(token)));
         for rows in rows.chunks(BATCH) {
@@ -37,6 +41,19 @@ impl LocalServer {
             }
         }
         Ok(())
+    }
+
+    /// Like `require_readable`, for a copy that can go on without these rows. Returns what it should report.
+    pub(crate) async fn doubt_about(
+        &self,
+        datacenter: &str,
+        token: Secret,
+        rows: Vec<(&'static str, String)>,
+    ) -> Result<Option<String>, Error> {
+        match self.require_readable(datacenter, token, rows).await {
+            Err(Error::Refused(error)) => Ok(Some(error.to_string())),
+            result => result.map(|()| None),
+        }
     }
 }
 

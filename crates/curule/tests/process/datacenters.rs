@@ -118,7 +118,7 @@ fn two(config: &str) -> ((Home, Process), (Home, Process)) {
     (one, two)
 }
 
-fn client(datacenter: &str, node: &str, server: &Agent) -> (Home, Process) {
+pub(crate) fn client(datacenter: &str, node: &str, server: &Agent) -> (Home, Process) {
     let home = Home::bare().config(QUICK).flag(format!("-node={node}")).flag(format!("-datacenter={datacenter}"));
     let data = home.data_dir();
     let home = home.flag(format!("-data-dir={}", data.display())).flag(format!("-retry-join={}", pool(server, false)));

@@ -1,10 +1,12 @@
 //! Three datacenters in separate network namespaces recover from partitions, packet loss, and the loss of the primary
 //! datacenter and of a server.
 
+use std::time::Duration;
+
 use conformance::{Agent, json};
 
 use crate::cluster::RECOVERY;
-use crate::harness::{Home, Process, wait_until};
+use crate::harness::{Home, Process, wait_until, wait_within};
 use crate::netns::{Net, Node, in_own_network, reunite, separate};
 
 const ROOT: &str = "9b4c5f0e-6d0a-4d3a-8f0e-2f6f1f2c7a11";
@@ -113,5 +115,52 @@ fn three_datacenters_go_through_partitions_and_losses() {
         for agent in [&second, &third] {
             wait_until("they follow again", || follows(agent) && has_policy(agent, "after"));
         }
+    });
+}
+
+#[test]
+fn a_server_that_is_cut_off_does_not_bring_a_token_back() {
+    in_own_network("datacenters_net::a_server_that_is_cut_off_does_not_bring_a_token_back", |net: &Net| {
+        let [one, other_one, two, three] = [1, 2, 3, 4].map(|number| net.node(number));
+        let homes = [
+            home(&one, "dc1", "a1", None, None),
+            home(&other_one, "dc1", "a2", Some(&one), None),
+            home(&two, "dc2", "b1", None, Some(&one)),
+            home(&three, "dc3", "c1", None, Some(&one))
+                .config("acl { enable_token_replication = false token_ttl = \"1ms\" }"),
+        ];
+        let [leader, behind, secondary, asking] = homes.each_ref().map(Home::start_alone);
+        wait_until("it leads", || writes(&leader, "k"));
+        let token = json!({"Policies": [{"Name": "global-management"}]});
+        let token = leader.put_json("/v1/acl/token", &token).header("X-Consul-Token", ROOT).json();
+        let [accessor, secret] = ["AccessorID", "SecretID"].map(|field| token[field].as_str().expect("it has one"));
+        let knows =
+            |agent: &Agent| agent.get("/v1/acl/policies?stale").header("X-Consul-Token", secret).send().code == 200;
+        wait_until("tokens are copied, not looked up", || follows(&secondary));
+        wait_until("all know the token", || knows(&behind) && knows(&secondary) && knows(&asking));
+
+        // Only the two servers of the primary lose each other.
+        one.run(&format!("ip route add blackhole {}", other_one.address()));
+        leader.delete(format!("/v1/acl/token/{accessor}")).header("X-Consul-Token", ROOT).status(200);
+        wait_within(Duration::from_secs(90), "the deletion arrives", || !knows(&secondary));
+        assert!(knows(&behind));
+
+        // A lookup that reaches the wrong server first asks the next one.
+        three.run(&format!("ip route add unreachable {}", one.address()));
+        wait_until("there is no better answer", || knows(&asking));
+        three.run(&format!("ip route del unreachable {}", one.address()));
+        wait_until("the leader is asked", || !knows(&asking));
+
+        leader.crash();
+        wait_within(Duration::from_secs(90), "it finds no leader", || {
+            assert!(!knows(&secondary), "the token is back");
+            let status = secondary.get("/v1/acl/replication").header("X-Consul-Token", ROOT).json();
+            status["Tables"]
+                .as_array()
+                .expect("a list")
+                .iter()
+                .any(|table| table["Name"] == "acl-tokens" && table["LastError"] != "")
+        });
+        assert!(!follows(&secondary));
     });
 }

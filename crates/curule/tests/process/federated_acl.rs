@@ -6,10 +6,10 @@ use crate::cluster::RECOVERY;
 use crate::datacenters::{federate, server};
 use crate::harness::{Home, Process, wait_until};
 
-const ROOT: &str = "9b4c5f0e-6d0a-4d3a-8f0e-2f6f1f2c7a11";
+pub(crate) const ROOT: &str = "9b4c5f0e-6d0a-4d3a-8f0e-2f6f1f2c7a11";
 
 /// A datacenter with its own ACLs.
-fn independent(datacenter: &str, node: &str) -> (Home, Process) {
+pub(crate) fn independent(datacenter: &str, node: &str) -> (Home, Process) {
     let config = format!(
         "acl {{ enabled = true default_policy = \"deny\" tokens {{ initial_management = {ROOT:?} agent = {ROOT:?} \
          agent_recovery = {RECOVERY:?} }} }}"
@@ -20,12 +20,12 @@ fn independent(datacenter: &str, node: &str) -> (Home, Process) {
 }
 
 /// A secondary datacenter of dc1, with this in its `acl` section.
-fn follower(datacenter: &str, node: &str, acl: &str) -> (Home, Process) {
+pub(crate) fn follower(datacenter: &str, node: &str, acl: &str) -> (Home, Process) {
     follower_with(ROOT, datacenter, node, acl)
 }
 
 /// The same with another replication token.
-fn follower_with(replication: &str, datacenter: &str, node: &str, acl: &str) -> (Home, Process) {
+pub(crate) fn follower_with(replication: &str, datacenter: &str, node: &str, acl: &str) -> (Home, Process) {
     let config = format!(
         "primary_datacenter = \"dc1\" acl {{ enabled = true default_policy = \"deny\" token_ttl = \"1s\" {acl} \
          tokens {{ replication = {replication:?} agent = {ROOT:?} agent_recovery = {RECOVERY:?} }} }}"
@@ -33,7 +33,7 @@ fn follower_with(replication: &str, datacenter: &str, node: &str, acl: &str) -> 
     server(datacenter, node, &config, None)
 }
 
-fn may(agent: &Agent, token: &str, path: &str) -> bool {
+pub(crate) fn may(agent: &Agent, token: &str, path: &str) -> bool {
     agent.get(path).header("X-Consul-Token", token).send().code == 200
 }
 
@@ -43,7 +43,7 @@ fn put(agent: &Agent, token: &str, path: &str, body: &Value) -> (u16, Value) {
     (answer.code, value)
 }
 
-fn replication(agent: &Agent) -> Value {
+pub(crate) fn replication(agent: &Agent) -> Value {
     agent.get("/v1/acl/replication").header("X-Consul-Token", ROOT).json()
 }
 

@@ -81,6 +81,7 @@ mod reinstalled;
 mod rejoining;
 mod reload;
 mod replacing;
+mod replication;
 mod request_log;
 mod restart;
 mod restored_watchers;

@@ -95,6 +95,10 @@ impl AuthMethod {
         }
     }
 
+    pub(super) fn has_hidden_secrets(&self) -> bool {
+        self.config.iter().flatten().any(|(name, value)| is_secret(name) && value.as_str().is_some_and(is_placeholder))
+    }
+
     /// Replaces placeholders by the secrets of the stored method. Fails with the name of a secret that is not stored.
     pub(super) fn restore_secrets(&mut self, stored: Option<&AuthMethod>) -> Result<(), String> {
         let stored = || stored.and_then(|stored| stored.config.as_ref()).into_iter().flatten();

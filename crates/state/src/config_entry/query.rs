@@ -119,6 +119,13 @@ impl Query for ConfigEntryListAll {
     }
 }
 
+impl Entry {
+    /// The type of resource whose `read` permission shows this entry; `None` if everybody may read it.
+    pub(crate) fn guarding_resource(&self) -> Option<&'static str> {
+        Some(self.body.rules().read_needs().last()?.resource.word())
+    }
+}
+
 fn keep_readable(entries: &mut Vec<Arc<Entry>>, may: &dyn Authorizer) -> bool {
     let before = entries.len();
     entries.retain(|entry| entry.is_readable(may));

@@ -5,6 +5,8 @@
 //!
 //! Not here: local tokens and the auth methods and binding rules that create them, which are not replicated.
 
+mod config_entries;
+mod obstacle;
 mod table;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +15,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-pub use self::table::{BATCH, Object, Table, singles};
+pub use self::table::{BATCH, Object, Plan, Table, singles};
 use super::hash::blake2b_256;
 use super::policy::builtin;
 use super::{AuthMethod, BindingRule, Policy, Role, Token, fold};
@@ -66,13 +68,16 @@ impl Rows {
         Rows::of(roles, |role| (fold(&role.id).to_string(), role.name.clone(), role.hash.0.clone()))
     }
 
-    /// Local tokens are left out.
+    /// Local tokens are left out. A token that was deleted and created again may have the same accessor and hash, but
+    /// another secret. Its time of creation tells them apart, and every listing has that.
     #[must_use]
     pub fn of_tokens<'r>(tokens: impl IntoIterator<Item = &'r Arc<Token>>) -> Rows {
         let global = tokens.into_iter().filter(|token| !token.local);
         Rows::of(global, |token| {
             let accessor = fold(&token.accessor_id).to_string();
-            (accessor.clone(), accessor, token.hash.0.clone())
+            let created =
+                (token.create_time.unix_seconds().to_le_bytes(), token.create_time.subsec_nanos().to_le_bytes());
+            (accessor.clone(), accessor, [&token.hash.0[..], &created.0, &created.1].concat().into())
         })
     }
 

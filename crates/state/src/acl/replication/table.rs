@@ -1,9 +1,8 @@
 //! The replicated tables, and the commands that write and delete their objects locally.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::Rows;
+use super::{Rows, config_entries};
 use crate::acl::fold;
 use crate::acl::{
     AclCommand, AuthMethod, AuthMethodBatchDelete, AuthMethodBatchSet, BindingRule, BindingRuleBatchDelete,
@@ -36,6 +35,14 @@ pub enum Object {
     BindingRule(Arc<BindingRule>),
     Token(Arc<Token>),
     ConfigEntry(Arc<Entry>),
+}
+
+/// How a table gets as close to that of the primary datacenter as it can.
+#[derive(Debug, Default)]
+pub struct Plan {
+    pub commands: Vec<Command>,
+    /// Why some objects are not written.
+    pub problems: Vec<String>,
 }
 
 impl Object {
@@ -107,9 +114,27 @@ impl Table {
         }
     }
 
-    /// The commands that sync the local table by deleting `surplus` and writing `objects`.
+    /// Plans to delete `surplus` and to write `objects`. `is_whole`: the listing is known to hide nothing.
     #[must_use]
-    pub fn changes(self, here: &State, mut surplus: Vec<String>, mut objects: Vec<Object>) -> Vec<Command> {
+    pub fn plan(self, here: &State, mut surplus: Vec<String>, mut objects: Vec<Object>, is_whole: bool) -> Plan {
+        if self == Table::ConfigEntries {
+            // Writes come first, so that a service which keeps an entry keeps its virtual IP.
+            let written = objects.into_iter().filter_map(|object| match object {
+                Object::ConfigEntry(entry) => Some(ConfigEntryRequest::new(Op::Replicate, Arc::unwrap_or_clone(entry))),
+                _ => None,
+            });
+            let deleted =
+                surplus.iter().filter_map(|id| named(id)).map(|entry| ConfigEntryRequest::new(Op::Delete, entry));
+            return config_entries::plan(here, written.chain(deleted).collect(), is_whole);
+        }
+        let mut problems = Vec::new();
+        objects.retain(|object| object.obstacle(here).map(|problem| problems.push(problem)).is_none());
+        problems.dedup();
+        // A rule follows once its method has been copied.
+        objects.retain(|object| match object {
+            Object::BindingRule(rule) => here.acl.auth_method(&rule.auth_method).is_some(),
+            _ => true,
+        });
         surplus.extend(objects.iter().filter_map(|object| conflicting_row(here, object)));
         surplus.sort_unstable();
         surplus.dedup();
@@ -119,16 +144,18 @@ impl Table {
             commands.extend(writes(objects));
             objects = rest;
         }
-        commands
+        Plan { commands, problems }
     }
 
-    /// The commands that delete these rows.
+    /// The resource and the name that a token must be able to read, or a listing silently leaves out this row.
+    #[must_use]
+    pub fn guard(self, id: &str) -> Option<(&'static str, String)> {
+        let entry = named(id).filter(|_| self == Table::ConfigEntries)?;
+        Some((entry.guarding_resource()?, entry.name().to_owned()))
+    }
+
+    /// The commands that delete these rows of an ACL table.
     fn deletions(self, ids: &[String]) -> Vec<Command> {
-        if self == Table::ConfigEntries {
-            let entries = ids.iter().filter_map(|id| id.split_once('/'));
-            let named = entries.filter_map(|(kind, name)| Entry::named(kind, name).ok());
-            return named.map(|entry| config_entry(Op::Delete, entry)).collect();
-        }
         let delete = |ids: &[String]| {
             let ids = ids.to_vec();
             Command::Acl(match self {
@@ -143,8 +170,10 @@ impl Table {
     }
 }
 
-fn config_entry(op: Op, entry: Entry) -> Command {
-    Command::ConfigEntry(ConfigEntryRequest::new(op, entry))
+/// The config entry that has this id.
+fn named(id: &str) -> Option<Entry> {
+    let (kind, name) = id.split_once('/')?;
+    Entry::named(kind, name).ok()
 }
 
 /// The local row that conflicts with this object: one that still has its name, or a token that was recreated with the
@@ -183,20 +212,18 @@ pub fn singles(command: &Command) -> Vec<Command> {
     }
 }
 
-/// The commands that write these objects: one per kind, and one per config entry.
+/// The commands that write these ACL objects: one per kind.
 fn writes(objects: impl IntoIterator<Item = Object>) -> Vec<Command> {
     let (mut policies, mut roles, mut auth_methods, mut binding_rules, mut tokens) =
         (Vec::new(), Vec::new(), Vec::new(), Vec::new(), Vec::new());
-    let mut entries = BTreeMap::new();
     for object in objects {
-        let id = object.id();
         match object {
             Object::Policy(policy) => policies.push(Arc::unwrap_or_clone(policy)),
             Object::Role(role) => roles.push(Arc::unwrap_or_clone(role)),
             Object::AuthMethod(method) => auth_methods.push(Arc::unwrap_or_clone(method)),
             Object::BindingRule(rule) => binding_rules.push(Arc::unwrap_or_clone(rule)),
             Object::Token(token) => tokens.push(Arc::unwrap_or_clone(token)),
-            Object::ConfigEntry(entry) => drop(entries.insert(id, entry)),
+            Object::ConfigEntry(_) => {}
         }
     }
     let mut commands = Vec::new();
@@ -217,6 +244,5 @@ fn writes(objects: impl IntoIterator<Item = Object>) -> Vec<Command> {
             TokenBatchSet { tokens, allow_missing_links: true, from_replication: true, ..TokenBatchSet::default() };
         commands.push(AclCommand::TokenSet(batch));
     }
-    let entries = entries.into_values().map(|entry| config_entry(Op::Replicate, Arc::unwrap_or_clone(entry)));
-    commands.into_iter().map(Command::Acl).chain(entries).collect()
+    commands.into_iter().map(Command::Acl).collect()
 }
