@@ -39,6 +39,11 @@ impl Table {
         self.by_key.with_prefix(prefix).map(|(_, index)| *index).max().unwrap_or_default()
     }
 
+    /// The keys and trees below `prefix` that were deleted after an index, in order.
+    pub(crate) fn after<'a>(&'a self, prefix: &'a [u8], index: Index) -> impl Iterator<Item = &'a [u8]> {
+        self.by_key.with_prefix(prefix).filter(move |(_, buried)| **buried > index).map(|(key, _)| key)
+    }
+
     pub(crate) fn records(&self) -> impl Iterator<Item = Tombstone> + '_ {
         self.by_key.iter().map(|(key, index)| Tombstone { key: key.into(), index: *index })
     }

@@ -253,6 +253,22 @@ impl RpcQuery for KvKeys {
     }
 }
 
+impl RpcQuery for state::kv::mirror::KvChanges {
+    fn pack(&self, answer: Self::Answer) -> Result<Fields, msgpack::Error> {
+        Fields::of("Page", &answer)
+    }
+
+    /// A new cluster under the old name uses the same indexes again.
+    fn pack_for(&self, mut answer: Self::Answer, call: &super::Call) -> Result<Fields, msgpack::Error> {
+        answer.position.log ^= call.server.position().borrow().configuration.cluster;
+        self.pack(answer)
+    }
+
+    fn unpack(&self, fields: &Fields) -> Result<Self::Answer, msgpack::Error> {
+        fields.get("Page")
+    }
+}
+
 /// Listings that omit large fields (rules, configurations). The decoded rows lack those fields.
 macro_rules! stubs {
     ($query:ty, $name:literal, $noun:ty) => {

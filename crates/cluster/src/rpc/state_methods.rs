@@ -127,6 +127,7 @@ pub(super) fn all() -> Vec<Method> {
         query::<state::kv::KvGet>(),
         query::<state::kv::KvList>(),
         query::<state::kv::KvKeys>(),
+        query::<state::kv::mirror::KvChanges>(),
         query::<state::session::SessionGet>(),
         query::<state::session::SessionList>(),
         query::<state::session::NodeSessions>(),

@@ -62,9 +62,9 @@ impl Content {
 }
 
 /// Secrets are looked up by this digest, so that the time of a lookup reveals nothing about them.
-pub(super) type Digest = [u8; DIGEST_BYTES];
+pub(crate) type Digest = [u8; DIGEST_BYTES];
 
-pub(super) fn blake2b_256(data: &[u8]) -> Digest {
+pub(crate) fn blake2b_256(data: &[u8]) -> Digest {
     let mut state = IV;
     // Digest length, no key, one leaf, depth one.
     state[0] ^= 0x0101_0000 ^ DIGEST_BYTES as u64;

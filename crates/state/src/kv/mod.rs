@@ -12,6 +12,7 @@
 mod key;
 #[cfg(test)]
 mod law;
+pub mod mirror;
 mod query;
 mod record;
 #[cfg(test)]
@@ -178,6 +179,18 @@ impl Table {
     /// Every entry whose key starts with `prefix`, in key order.
     pub(crate) fn below<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = &'a Arc<Entry>> {
         self.by_key.with_prefix(prefix).map(|(_, entry)| entry)
+    }
+
+    /// The entries below a prefix from `first` to just before `end`. An empty `end` is no limit.
+    fn between<'a>(
+        &'a self,
+        prefix: &'a [u8],
+        first: &[u8],
+        end: &'a [u8],
+    ) -> impl Iterator<Item = &'a Arc<Entry>> + use<'a> {
+        let rest = self.by_key.starting_at(first.max(prefix));
+        rest.take_while(move |(key, _)| key.starts_with(prefix) && (end.is_empty() || *key < end))
+            .map(|(_, entry)| entry)
     }
 
     /// All entries, for a snapshot. They are scattered in memory, so several are loaded into the cache at a time.

@@ -147,7 +147,7 @@ fn list(state: &State, seen: &mut ReadSet, prefix: &Key) -> (Index, Vec<Arc<Entr
     (table_index(state), entries)
 }
 
-fn table_index(state: &State) -> Index {
+pub(super) fn table_index(state: &State) -> Index {
     state.indexes.max(&["kvs", "tombstones"])
 }
 
