@@ -1,35 +1,28 @@
 //! Read-only mirrors of KV prefixes from other datacenters (`kv_mirrors`).
 //!
-//! Invariants: only the leader copies keys, and it writes only differences. Progress is stored in the state, so the
-//! next leader can resume. Mirrored keys change only when the source changes.
+//! Invariants: only the leader copies keys, and it writes only differences. Mirrored keys change only when the source
+//! changes. A new leader, and a restored one, compares all keys before it reports them as in sync.
+//!
+//! Not here: which keys are transferred (`state::kv::mirror`).
+
+mod copying;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use acl::{AllowAll, Authorizer, Secret};
+use acl::{Authorizer, Secret};
 use metrics::gauge;
-use parking_lot::Mutex;
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
-use server::{ReadMode, ReadOptions};
-use state::kv::{Entry, Key, KeyQuery, KvList, Op as Verb};
-use state::system_metadata::SystemMetadataRequest;
-use state::txn::{KvOp, Op, TxnRequest};
-use state::{Command, Index, Outcome, ReadSet, execute};
+use state::kv::{Key, Op as Verb};
+use state::{Command, Index, State};
 use tokio::time::Instant;
 use wire::duration::GoDuration;
 
+use self::copying::Copying;
 use crate::endpoint::Endpoint;
-use crate::follow::{Failure, Follow};
-use crate::{Backoff, Error, LocalServer, MethodSpec};
-
-/// The wait time of the blocking query.
-const WAIT: Duration = Duration::from_secs(60);
-/// A delay that batches changes made in quick succession.
-const PAUSE: Duration = Duration::from_millis(100);
-const BACKOFF: Backoff = Backoff::millis(1000, 30_000);
-/// The maximum number of keys per log entry.
-const BATCH: usize = 64;
+use crate::freshness::{Freshness, Verdict};
+use crate::{Error, LocalServer, MethodSpec};
 
 /// A mirrored prefix.
 #[derive(Debug, Clone)]
@@ -40,17 +33,32 @@ pub struct Mirror {
     pub token: Secret,
 }
 
+impl Mirror {
+    /// The system metadata key for the source's index at the last write.
+    fn fact(&self) -> String {
+        format!("kv-mirror/{}/{}", self.datacenter, self.prefix)
+    }
+
+    fn stored_index(&self, state: &State) -> Index {
+        Index(state.system_metadata(&self.fact()).and_then(|index| index.parse().ok()).unwrap_or(0))
+    }
+}
+
 /// The progress of a mirror.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct MirrorStatus {
     pub datacenter: String,
     pub prefix: String,
+    pub in_sync: bool,
     /// The source index up to which all changes have been copied.
     pub index: u64,
     pub keys: u64,
-    /// The time since the mirror was last known to be in sync.
+    /// The time since the mirror was last known to be in sync; zero if it is in sync now.
     pub lag: GoDuration,
+    /// The age of the source's last answer to this leader.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_contact: Option<GoDuration>,
     pub last_error: String,
 }
 
@@ -58,20 +66,26 @@ pub struct MirrorStatus {
 #[derive(Debug, Default)]
 pub(crate) struct Mirrors {
     mirrors: Vec<Mirror>,
-    progress: Mutex<BTreeMap<usize, Progress>>,
+    /// By prefix.
+    progress: Mutex<BTreeMap<String, Progress>>,
 }
 
 #[derive(Debug, Clone)]
 struct Progress {
+    /// The last restore of this datacenter. All else here says nothing about a later one.
+    restored: Index,
     index: Index,
-    keys: usize,
-    at: Instant,
-    error: String,
+    /// Whether the copy matches the last answer.
+    is_equal: bool,
+    /// Whether that answer may have left out keys.
+    has_doubt: bool,
+    freshness: Freshness,
 }
 
 impl Progress {
-    fn now(index: Index, keys: usize) -> Self {
-        Progress { index, keys, at: Instant::now(), error: String::new() }
+    fn new(state: &State, mirror: &Mirror) -> Self {
+        let (index, freshness) = (mirror.stored_index(state), Freshness::new(Instant::now()));
+        Progress { restored: state.restored(), index, is_equal: false, has_doubt: false, freshness }
     }
 }
 
@@ -123,88 +137,28 @@ impl Mirrors {
 impl LocalServer {
     /// Mirrors keys until it is stopped.
     pub(crate) async fn mirror_keys(self) {
-        futures_util::future::join_all((0..self.parts.mirrors.mirrors.len()).map(|at| self.keep_mirrored(at))).await;
+        let copy = |mirror| Copying::new(&self, mirror).run();
+        self.across_restores(|_| async {
+            futures_util::future::join_all(self.parts.mirrors.mirrors.iter().map(copy)).await;
+        })
+        .await;
     }
 
-    async fn keep_mirrored(&self, at: usize) {
-        let mirror = &self.parts.mirrors.mirrors[at];
-        let fact = format!("kv-mirror/{}/{}", mirror.datacenter, mirror.prefix);
-        let known = self.state().system_metadata(&fact).and_then(|index| index.parse().ok());
-        let known = Index(known.unwrap_or(0));
-        let mut follow = Follow::new(BACKOFF).pausing(PAUSE).after(known);
-        loop {
-            let result = follow.next(|known| self.mirror_once(mirror, &fact, known)).await;
-            self.note_progress(at, mirror, result, known);
-        }
+    fn progress_of(&self, mirror: &Mirror) -> MappedMutexGuard<'_, Progress> {
+        MutexGuard::map(self.parts.mirrors.progress.lock(), |progress| {
+            progress.entry(mirror.prefix.clone()).or_insert_with(|| Progress::new(&self.state(), mirror))
+        })
     }
 
-    /// Records the result of a round. `first` is the index at which this leader has begun.
-    fn note_progress(&self, at: usize, mirror: &Mirror, result: Result<Progress, Failure>, first: Index) {
-        let mut progress = self.parts.mirrors.progress.lock();
-        let entry = progress.entry(at).or_insert_with(|| Progress::now(first, 0));
-        match result {
-            Ok(reached) => *entry = reached,
-            Err(Failure { error, is_new, .. }) => {
-                if is_new {
-                    tracing::warn!(
-                        target: "agent.server.kv", datacenter = mirror.datacenter, prefix = mirror.prefix, %error,
-                        "failed to mirror keys"
-                    );
-                }
-                entry.error = error.to_string();
-            }
-        }
+    fn verdict_on(&self, mirror: &Mirror) -> Verdict {
+        let progress = self.progress_of(mirror);
+        progress.freshness.verdict(Instant::now(), progress.is_equal && progress.restored == self.state().restored())
+    }
+
+    fn report_lag(&self, mirror: &Mirror) {
         gauge!("consul.kv.mirror.lag", "datacenter" => mirror.datacenter.clone(), "prefix" => mirror.prefix.clone())
-            .set(entry.at.elapsed().as_secs_f64());
+            .set(self.verdict_on(mirror).lag.to_std().as_secs_f64());
     }
-
-    /// Waits for an index above `known`, then syncs the local keys.
-    async fn mirror_once(&self, mirror: &Mirror, fact: &str, known: Index) -> Result<(Index, Progress), Error> {
-        let query = &KvList(KeyQuery { key: mirror.prefix.as_bytes().to_vec().into() });
-        let options = &ReadOptions::blocking(known, Some(WAIT), ReadMode::Default, &mut rand::rng());
-        let refusal = "the token of the mirror may not read all keys";
-        let token = mirror.token.clone();
-        let there = self.read_all(&mirror.datacenter, query, options, token, refusal).await?;
-        let here = execute(query, &self.state(), &mut ReadSet::default(), &AllowAll)?.answer;
-        let ops = changes(&here, &there.answer);
-        let deleted = ops.iter().filter_map(|op| op.kv.as_ref()).filter(|op| op.verb == Verb::Delete);
-        let deleted = deleted.map(|op| ("key", String::from_utf8_lossy(&op.dir_ent.key).into_owned())).collect();
-        self.require_readable(&mirror.datacenter, mirror.token.clone(), deleted).await?;
-        for ops in ops.chunks(BATCH) {
-            let request = TxnRequest { ops: ops.to_vec(), ..TxnRequest::default() };
-            match self.parts.server.write(Command::Txn(request), &AllowAll).await? {
-                Outcome::Txn(response) if response.errors.is_some() => {
-                    return Err(Error::Refused(state::Error::failed("a copied key could not be written")));
-                }
-                _ => {}
-            }
-        }
-        let index = there.meta.index;
-        if index != known {
-            let reached = SystemMetadataRequest::set(fact, index.0.to_string());
-            self.parts.server.write(Command::SystemMetadata(reached), &AllowAll).await?;
-        }
-        Ok((index, Progress::now(index, there.answer.len())))
-    }
-}
-
-/// The operations that make `here` equal to `there`.
-fn changes(here: &[Arc<Entry>], there: &[Arc<Entry>]) -> Vec<Op> {
-    let by_key = |entries: &[Arc<Entry>]| -> BTreeMap<Key, Arc<Entry>> {
-        entries.iter().map(|entry| (entry.key.clone(), Arc::clone(entry))).collect()
-    };
-    let (here, there) = (by_key(here), by_key(there));
-    let op = |verb, dir_ent| Op { kv: Some(KvOp { verb, dir_ent }), ..Op::default() };
-    let gone = here.keys().filter(|key| !there.contains_key(*key));
-    let gone = gone.map(|key| op(Verb::Delete, Entry { key: key.clone(), ..Entry::default() }));
-    let is_new = |entry: &&Arc<Entry>| {
-        here.get(&entry.key).is_none_or(|known| known.value != entry.value || known.flags != entry.flags)
-    };
-    let written = there.values().filter(is_new).map(|entry| {
-        let (key, value, flags) = (entry.key.clone(), entry.value.clone(), entry.flags);
-        op(Verb::Set, Entry { key, value, flags, ..Entry::default() })
-    });
-    gone.chain(written).collect()
 }
 
 /// Lists the mirrors of this datacenter. Curule extension.
@@ -217,19 +171,18 @@ impl Endpoint for MirrorList {
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Vec<MirrorStatus>, Error> {
         may.require(acl::Need::read(acl::Resource::Operator)).map_err(state::Error::from)?;
-        let progress = server.parts.mirrors.progress.lock();
-        let mirrors = server.parts.mirrors.mirrors.iter().enumerate().map(|(at, mirror)| {
-            let known = progress.get(&at);
+        let mirrors = server.parts.mirrors.mirrors.iter().map(|mirror| {
+            let Verdict { in_sync, lag, last_contact, error } = server.verdict_on(mirror);
+            let keys = server.state().count_keys(mirror.prefix.as_bytes());
             MirrorStatus {
                 datacenter: mirror.datacenter.clone(),
                 prefix: mirror.prefix.clone(),
-                index: known.map_or(0, |known| known.index.0),
-                keys: known.map_or(0, |known| known.keys as u64),
-                // There is no lag while the blocking query is healthy, because it would have reported any change.
-                lag: known
-                    .filter(|known| !known.error.is_empty())
-                    .map_or(GoDuration(0), |known| known.at.elapsed().into()),
-                last_error: known.map(|known| known.error.clone()).unwrap_or_default(),
+                in_sync,
+                index: server.progress_of(mirror).index.0,
+                keys,
+                lag,
+                last_contact,
+                last_error: error,
             }
         });
         Ok(mirrors.collect())
@@ -238,27 +191,11 @@ impl Endpoint for MirrorList {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use acl::Secret;
     use state::Command;
-    use state::kv::{Entry, KvsRequest, Octets, Op as Verb};
+    use state::kv::{Entry, KvsRequest, Op as Verb};
 
-    use super::{Mirror, Mirrors, changes};
-
-    fn entry(key: &str, value: &str) -> Arc<Entry> {
-        Arc::new(Entry { key: key.into(), value: Octets::copied(value.as_bytes()), ..Entry::default() })
-    }
-
-    #[test]
-    fn only_differences_are_written() {
-        let here = [entry("a/1", "x"), entry("a/2", "x"), entry("a/3", "x")];
-        let there = [entry("a/1", "x"), entry("a/2", "y"), entry("a/4", "x")];
-        let changed: Vec<_> = changes(&here, &there).into_iter().map(|op| op.kv.unwrap()).collect();
-        let changed: Vec<_> = changed.iter().map(|kv| (kv.verb, kv.dir_ent.key.to_string())).collect();
-        assert_eq!(changed, [(Verb::Delete, "a/3".into()), (Verb::Set, "a/2".into()), (Verb::Set, "a/4".into())]);
-        assert!(changes(&there, &there).is_empty());
-    }
+    use super::{Mirror, Mirrors};
 
     #[test]
     fn mirrored_keys_are_read_only() {

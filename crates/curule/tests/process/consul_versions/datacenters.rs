@@ -35,6 +35,21 @@ fn secondary_of_1_16() {
 }
 
 #[test]
+fn mirror_of_curule() {
+    check_mirror(Curule);
+}
+
+#[test]
+fn mirror_of_1_7() {
+    check_mirror(Consul1_7);
+}
+
+#[test]
+fn mirror_of_1_16() {
+    check_mirror(Consul1_16);
+}
+
+#[test]
 fn tokens_stay_in_curule() {
     check_without_token_replication(Curule, Curule);
 }
@@ -112,5 +127,38 @@ fn check_without_token_replication(primary: Program, client: Program) {
     for agent in [&secondary, &client] {
         wait_within(PATIENCE, "the token works", || agent.may_register(&global, "in-dc2"));
         assert!(!agent.may_register(&global, "in-dc1") && !agent.may_register(&local, "identity"));
+    }
+}
+
+/// The mirror has no token, so a list may be filtered without saying so.
+fn check_mirror(source: Program) {
+    let authority = Authority::new();
+    let Some(source) = Node::start(source, &authority, "dc1-server", &json!({})) else { return };
+    let policy =
+        |more: &str| json!({"Name": "keys", "Rules": format!("key_prefix \"s/\" {{ policy = \"read\" }} {more}")});
+    let id = source.write("PUT /v1/acl/policy", policy("")).json()["ID"].as_str().expect("an ID").to_owned();
+    source.write(&format!("PUT /v1/acl/token/{}", state::acl::ANONYMOUS_ID), json!({"Policies": [{"ID": id}]}));
+    for key in ["s/a", "s/b/1", "s/b/2"] {
+        source.write(&format!("PUT /v1/kv/{key}"), json!(1));
+    }
+    let config = json!({"retry_join_wan": [source.wan], "kv_mirrors": [{"datacenter": "dc1", "prefix": "s/"}]});
+    let copy = Node::start(Curule, &authority, "dc2-server", &config).expect("Curule is always there");
+    let wait_for =
+        |keys: u64| copy.wait_for("/v1/operator/kv-mirrors", |all| all[0]["InSync"] == true && all[0]["Keys"] == keys);
+    wait_for(3);
+    source.write("DELETE /v1/kv/s/b/2", json!({}));
+    wait_for(2);
+
+    source.write(&format!("PUT /v1/acl/policy/{id}"), policy(r#"key_prefix "s/b/" { policy = "deny" }"#));
+    source.write("PUT /v1/kv/s/c", json!(1));
+    copy.wait_for("/v1/operator/kv-mirrors", |all| all[0]["LastError"].to_string().contains("may not read"));
+    copy.agent.get("/v1/kv/s/b/1").status(200);
+    source.write(&format!("PUT /v1/acl/policy/{id}"), policy(""));
+    wait_for(3);
+
+    if source.program != Consul1_7 {
+        source.write(&format!("PUT /v1/acl/policy/{id}"), policy(r#"key "s/new" { policy = "deny" }"#));
+        source.write("PUT /v1/kv/s/new", json!(1));
+        copy.wait_for("/v1/operator/kv-mirrors", |all| all[0]["LastError"].to_string().contains("may not read"));
     }
 }
