@@ -4,16 +4,45 @@
 """
 
 import argparse
+import re
+import subprocess
 import tarfile
 import tempfile
 import time
 from pathlib import Path
 
-from agent import Agent, wait_until
+from agent import TOKEN, Agent, wait_until
 from workload import Workload
 
 # The leader removes tombstones after 15 minutes. No setting changes that.
 TOMBSTONE_SECONDS = 16 * 60
+
+
+def save(agent: Agent, number: int) -> None:
+    status, archive = agent.send("GET", "snapshot")
+    assert status == 200, archive
+    (agent.data / "states" / f"{number:03}.snap").write_bytes(archive)
+
+
+def follow(agent: Agent, binary: str, seed: int, first: int) -> None:
+    """Makes the server a secondary datacenter. Only those write several config entries in one command."""
+    address = agent.address.rsplit(".", 1)[0] + ".254"
+    primary = Agent(agent.data.parent, "primary", address, server=True, bootstrap=True, datacenter="dc2", primary_datacenter="dc2")
+    acl = {"enabled": True, "default_policy": "deny", "replace_on_join": True, "tokens": {"agent": TOKEN, "replication": TOKEN}}
+    primary.start(binary)
+    try:
+        wait_until("the primary leads", lambda: primary.get("acl/policies"))
+        workload = Workload(primary, seed)
+        for number in range(first, first + 5):
+            # It finds all of these changes at once.
+            agent.stop(kill=True)
+            for _ in range(40):
+                workload.config_entry()
+            agent.start(binary, primary_datacenter="dc2", retry_join_wan=[address], acl=acl)
+            wait_until("it has caught up", lambda: (agent.get("acl/replication") or {}).get("InSync"))
+            save(agent, number)
+    finally:
+        primary.stop(kill=True)
 
 
 def main() -> None:
@@ -30,16 +59,17 @@ def main() -> None:
         agent.start(options.binary)
         try:
             wait_until("the server leads", lambda: agent.get("catalog/service/consul") and agent.get("acl/policies"))
-            workload, states = Workload(agent, options.seed), agent.data / "states"
-            states.mkdir()
+            workload = Workload(agent, options.seed)
+            (agent.data / "states").mkdir()
             for number in range(1, options.states + 1):
                 if number == options.states and not options.quick:
                     time.sleep(TOMBSTONE_SECONDS)
                 for _ in range(100):
                     workload.step()
-                status, archive = agent.send("GET", "snapshot")
-                assert status == 200, archive
-                (states / f"{number:03}.snap").write_bytes(archive)
+                save(agent, number)
+            level = re.search(r"feature level (\d+)", subprocess.check_output([options.binary, "version"], text=True))
+            if level and int(level[1]) >= 4:
+                follow(agent, options.binary, options.seed, options.states + 1)
         finally:
             agent.stop(kill=True)
         with tarfile.open(options.output, "w:gz") as output:
