@@ -295,7 +295,7 @@ fn check(query: &PreparedQuery) -> Result<(), String> {
             return Err(format!("DNS TTL '{}', must be >=0", ttl.0));
         }
     }
-    Ok(())
+    if query.is_template() { template::check_size(query) } else { Ok(()) }
 }
 
 /// Returns [`Outcome::Done`].

@@ -4,6 +4,8 @@
 //! Supports the subset of Consul's interpolation language that is useful in queries: variables, `match` with a number,
 //! quoted strings, and `$${` for a literal `${`.
 
+use std::fmt;
+
 use regex::{Regex, RegexBuilder};
 
 use super::{NAME_PREFIX_MATCH, PreparedQuery, ServiceQuery};
@@ -11,6 +13,30 @@ use crate::Error;
 
 /// The maximum compiled size of a template's regular expression.
 const REGEX_SIZE_MAX: usize = 1 << 20;
+
+/// Limits for a template that a user writes. `apply` renders it, and so does each execution.
+const REGEXP_BYTES_MAX: usize = 2 << 10;
+/// Each expression can repeat the whole name.
+const EXPRESSIONS_MAX: usize = 256;
+const NAME_BYTES_MAX: usize = 4 << 10;
+/// The parser recurses for each call in a call.
+const PARENTHESES_MAX: usize = 128;
+
+/// Refuses a template that would cost more than its size. Stored ones are not checked.
+pub(super) fn check_size(query: &PreparedQuery) -> Result<(), String> {
+    let mut service = query.service.clone();
+    let texts = texts(&mut service);
+    let expressions = texts.iter().map(|(_, text)| text.matches("${").count()).sum();
+    let calls = texts.iter().filter_map(|(_, text)| Some(text.split_once("${")?.1.matches('(').count())).max();
+    let limits = [
+        (query.template.regexp.len(), REGEXP_BYTES_MAX, "bytes in its Regexp"),
+        (query.name.len(), NAME_BYTES_MAX, "bytes in its Name"),
+        (expressions, EXPRESSIONS_MAX, "expressions"),
+        (calls.unwrap_or(0), PARENTHESES_MAX, "opening parentheses in one text"),
+    ];
+    let exceeded = limits.into_iter().find(|(count, limit, _)| count > limit);
+    exceeded.map_or(Ok(()), |(_, limit, what)| Err(format!("a template may have {limit} {what}")))
+}
 
 /// Checks that a template can be rendered.
 pub(super) fn compile(query: &PreparedQuery) -> Result<(), Error> {
@@ -145,7 +171,7 @@ impl<'t> Reader<'t, '_> {
             return Ok(token[1..token.len() - 1].to_owned());
         }
         if self.rest.starts_with('(') {
-            return self.call(token, &place);
+            return self.call(token, place);
         }
         match token {
             "name.full" => Ok(self.scope.full.to_owned()),
@@ -157,7 +183,7 @@ impl<'t> Reader<'t, '_> {
         }
     }
 
-    fn call(&mut self, name: &str, place: &str) -> Result<String, Fault> {
+    fn call(&mut self, name: &str, place: Place<'_>) -> Result<String, Fault> {
         self.rest = &self.rest[1..];
         let mut arguments = Vec::new();
         self.skip_blanks();
@@ -221,11 +247,20 @@ impl<'t> Reader<'t, '_> {
     }
 
     /// The line and column of the next token, both 1-based.
-    fn place(&self) -> String {
-        let read = &self.whole[..self.whole.len() - self.rest.len()];
-        let line = read.matches('\n').count() + 1;
-        let column = read.rsplit('\n').next().unwrap_or_default().chars().count() + 1;
-        format!("{line}:{column}")
+    fn place(&self) -> Place<'t> {
+        Place(&self.whole[..self.whole.len() - self.rest.len()])
+    }
+}
+
+/// The text before a token. Its lines are counted only for an error.
+#[derive(Clone, Copy)]
+struct Place<'t>(&'t str);
+
+impl fmt::Display for Place<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let line = self.0.matches('\n').count() + 1;
+        let column = self.0.rsplit('\n').next().unwrap_or_default().chars().count() + 1;
+        write!(f, "{line}:{column}")
     }
 }
 
@@ -248,6 +283,19 @@ mod tests {
         check("a-${name.suffix}-${name.prefix}", "", "geo-db-x", Ok("a-x-geo-db-"));
         check("${match(1)}.${ match(2) }.${match(9)}", "^geo-(.*?)-([^-]+)$", "geo-db-x", Ok("db.x."));
         check("$${name.full}", "", "geo-db-x", Ok("${name.full}"));
+    }
+
+    #[test]
+    fn a_template_that_could_exhaust_the_stack_or_the_memory_is_refused() {
+        let size = |service: String| {
+            let mut query = PreparedQuery::default();
+            query.service.service = service;
+            super::check_size(&query).map(|()| query)
+        };
+        let nested = |depth: usize| format!("${{{}0{}}}", "match(".repeat(depth), ")".repeat(depth));
+        check(&size(nested(128)).unwrap().service.service, "(0)", "0", Ok("0"));
+        assert!(size(nested(100_000)).unwrap_err().contains("128 opening parentheses"));
+        assert!(size("${name.full}".repeat(257)).unwrap_err().contains("256 expressions"));
     }
 
     #[test]
