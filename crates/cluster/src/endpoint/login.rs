@@ -13,6 +13,9 @@ use super::Endpoint;
 use super::token::{fresh, store};
 use crate::{Error, LocalServer, MethodSpec};
 
+/// Anybody can send a bearer token, and it is parsed before it is verified.
+const BEARER_TOKEN_BYTES_MAX: usize = 128 << 10;
+
 /// Exchanges credentials verified by an auth method for a token (`structs.ACLLoginRequest`).
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -52,6 +55,12 @@ impl Endpoint for Login {
             let text = format!("ACL not found: auth method {name} not found");
             return Err(state::Error::from(acl::Denied::quoted(text)).into());
         };
+        if asked.bearer_token.expose().len() > BEARER_TOKEN_BYTES_MAX {
+            return Err(state::Error::failed(format!(
+                "the bearer token is longer than {BEARER_TOKEN_BYTES_MAX} bytes"
+            ))
+            .into());
+        }
         let identity = server.parts.verifier.verify(&method, &asked.bearer_token).await?;
         let (state, description) = (server.state(), admit::description(&asked.meta));
         // The method may have changed during verification. Do not apply its new rules to an identity verified by the
