@@ -48,6 +48,9 @@ async fn measure(sample: &Sample, stride: usize) -> Result<(u16, u64, Duration)>
     let acl = serde_json::json!({"acl": {"enabled": true, "tokens": {"initial_management": MANAGER}}});
     let subject = Subject::start_with(None, acl).await?;
     let mut connection = Connection::open(subject.http).await?;
+    for (route, body) in samples::SETUP {
+        connection.ask(&samples::request(route, body.as_bytes())).await?;
+    }
     // The first request loads the code.
     connection.ask(&sample.request(0, stride)).await?;
     let (memory, time) = (subject.resident()?, usage::cpu_time(subject.pid())?);

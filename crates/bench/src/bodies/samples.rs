@@ -6,6 +6,15 @@ use crate::load::request_as;
 
 pub(super) const MANAGER: &str = "5c3c0a3a-6a3b-4f5e-9d0e-2f1e8a7b6c5d";
 
+/// The routes and bodies of what other bodies refer to. No login gets far enough to call the auth method's endpoint.
+pub(super) const SETUP: [(&str, &str); 2] = [
+    ("/v1/config", r#"{"Kind":"proxy-defaults","Name":"global","Config":{"protocol":"http"}}"#),
+    (
+        "/v1/acl/auth-method",
+        r#"{"Name":"iam","Type":"aws-iam","Config":{"BoundIAMPrincipalARNs":["arn:aws:iam::1:role/a"],"STSEndpoint":"http://127.0.0.1:9"}}"#,
+    ),
+];
+
 /// Bodies for any route: a wide object, a wide list, deep values and one long line.
 const GENERAL: [(&str, &str); 4] = [
     ("{@}", r##""k#":0"##),
@@ -61,6 +70,7 @@ const FIELDS: &[(&str, &[(&str, &str)])] = &[
         (r#"{"Name":"q$","Service":{"Service":"s","Failover":{"Targets":[@]}}}"#, r#"{"Datacenter":"d#"}"#),
         (r#"{"Name":"q$","Template":{"Type":"name_prefix_match","Regexp":"@"},"Service":{"Service":"s"}}"#, "(a)"),
         (r#"{"Name":"q$","Template":{"Type":"name_prefix_match"},"Service":{"Service":"@"}}"#, "${name.full}"),
+        (r#"{"Name":"q$","Template":{"Type":"name_prefix_match"},"Service":{"Service":"${@"}}"#, "match("),
     ]),
     ("/v1/coordinate/update", &[
         (r#"{"Node":"n","Coord":{"Vec":[@]}}"#, "0"),
@@ -126,10 +136,13 @@ const FIELDS: &[(&str, &[(&str, &str)])] = &[
         (r#"{"Name":"m","Type":"jwt","Config":{"a":[@]}}"#, r#"{"":0}"#),
     ]),
     ("/v1/acl/binding-rule", &[
-        (r#"{"AuthMethod":"m","BindType":"role","BindName":"a","Selector":"@"}"#, "a == b or "),
+        (r#"{"AuthMethod":"iam","BindType":"role","BindName":"a","Selector":"@"}"#, "not ("),
+        (r#"{"AuthMethod":"iam","BindType":"role","BindName":"@"}"#, "${account_id}"),
+        (r#"{"AuthMethod":"iam","BindType":"role","BindName":"a","Selector":"@"}"#, "a == b or "),
     ]),
     ("/v1/acl/login", &[
-        (r#"{"AuthMethod":"m","Meta":{@}}"#, r#""k#":"""#),
+        (r#"{"AuthMethod":"iam","BearerToken":"{\"a\":[@ 0]}"}"#, "0,"),
+        (r#"{"AuthMethod":"iam","Meta":{@}}"#, r#""k#":"""#),
     ]),
     ("/v1/acl/create", &[
         (r#"{"Rules":"@"}"#, "a b c d e f g h{} "),

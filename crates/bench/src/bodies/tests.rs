@@ -53,8 +53,10 @@ struct Subject {
 impl Subject {
     async fn start() -> Subject {
         let subject = Subject { api: Arc::new(embedded::start(Some(MANAGER)).unwrap()), stop: watch::channel(false) };
-        let http = br#"{"Kind": "proxy-defaults", "Name": "global", "Config": {"protocol": "http"}}"#;
-        assert_eq!(subject.ask(&samples::request("/v1/config", http)).await.0, 200);
+        for (route, body) in samples::SETUP {
+            let (status, text) = subject.ask(&samples::request(route, body.as_bytes())).await;
+            assert_eq!(status, 200, "{text}");
+        }
         subject
     }
 
