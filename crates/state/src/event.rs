@@ -43,6 +43,10 @@ pub fn validate(event: &UserEvent) -> Result<(), String> {
     }
     for (what, filter) in [("node", &event.node_filter), ("service", &event.service_filter), ("tag", &event.tag_filter)]
     {
+        // The encoded event holds its filters, so a longer one cannot be sent. Compiling it could take seconds.
+        if filter.len() > SIZE_MAX {
+            return Err(format!("Invalid {what} filter: user event exceeds configured limit of {SIZE_MAX} bytes"));
+        }
         filter::check_pattern(filter).map_err(|error| format!("Invalid {what} filter: {error}"))?;
         if Regex::new(filter).is_err() {
             return Err(format!("Invalid {what} filter: error parsing regexp: expression too large: `{filter}`"));
@@ -133,6 +137,13 @@ mod tests {
         let events = ring.list("", &AllowAll).answer;
         assert_eq!((events.len(), events[0].name.as_str()), (RING_SIZE, "e3"));
         assert_eq!(ring.list("e5", &AllowAll).answer.len(), 1);
+    }
+
+    #[test]
+    fn a_filter_that_cannot_be_sent_is_not_compiled() {
+        let event = UserEvent { name: "e".into(), node_filter: r"(?i)\pL".repeat(8_000), ..UserEvent::default() };
+        let error = super::validate(&event).unwrap_err();
+        assert_eq!(error, "Invalid node filter: user event exceeds configured limit of 512 bytes");
     }
 
     #[test]
