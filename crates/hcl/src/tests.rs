@@ -242,6 +242,6 @@ fn only_a_callers_text_has_a_limit_on_its_values() {
         format!("{{\"a\":[{}0]}}", "0,".repeat(60_000)),
     ] {
         assert!(crate::parse_limited(&text).unwrap_err().message.contains("too many values"));
-        assert!(crate::parse(&text).is_ok());
+        assert!(parse(&text).is_ok());
     }
 }
