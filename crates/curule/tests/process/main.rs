@@ -39,6 +39,7 @@ mod federated_acl;
 mod files;
 mod format_1;
 mod format_2;
+mod format_3;
 mod full_disk;
 mod garbage;
 mod grpc_ports;
