@@ -307,7 +307,7 @@ impl Agent {
 
     /// Runs as a separate task, since an unresponsive server blocks it.
     async fn keep_flooding(self, flood: Arc<Notify>) {
-        let mut pause = FLOOD_INTERVAL;
+        let (mut pause, mut has_joined) = (FLOOD_INTERVAL, false);
         loop {
             tokio::select! {
                 () = flood.notified() => {}
@@ -316,20 +316,24 @@ impl Agent {
             }
             // Distances can change without a member event.
             self.follow_datacenters().await;
-            pause = if self.flood().await { FLOOD_INTERVAL } else { FLOOD_RETRY };
+            pause = if self.flood(&mut has_joined).await { FLOOD_INTERVAL } else { FLOOD_RETRY };
         }
     }
 
     /// Joins the servers of the LAN pool to the WAN pool, so that operators only need to join one pool. Returns `true`
     /// if they were all members already.
-    async fn flood(&self) -> bool {
+    ///
+    /// Until one join has succeeded, known members are joined too. A replaced server can hear of its peer through
+    /// gossip, and would then learn of other datacenters only with the next full sync.
+    async fn flood(&self, has_joined: &mut bool) -> bool {
         let (Some(lan), Some(wan)) = (self.pool(false), self.pool(true)) else { return true };
         let there = wan.view();
         let is_there = |name: &str| there.iter().any(|known| known.name == name && known.status == MemberStatus::Alive);
         let lan = lan.view();
         let alive = lan.iter().filter(|member| member.status == MemberStatus::Alive);
         let missing = alive.filter_map(consul::server).filter(|server| {
-            server.wan_join_port != 0 && !is_there(&consul::wan_name(&server.name, &server.datacenter))
+            let is_peer = server.wan_join_port != 0 && server.name != self.settings().node_name;
+            is_peer && !(*has_joined && is_there(&consul::wan_name(&server.name, &server.datacenter)))
         });
         let peers: Vec<Peer> = missing
             .map(|server| Peer {
@@ -342,6 +346,7 @@ impl Agent {
         }
         match wan.join_peers(peers).await {
             Ok(joined) => {
+                *has_joined |= joined.reached > 0;
                 for (_, error) in joined.errors {
                     tracing::debug!(error, "failed to reach a local server in the WAN pool");
                 }
