@@ -38,11 +38,15 @@ pub(crate) struct Datacenter {
 impl Datacenter {
     /// Reports a server that did not answer.
     pub(crate) fn failed(&self, address: SocketAddr, error: &Error) {
+        self.servers.failed(address);
+        // An older server did answer. The next call tries another one, which may be newer.
+        if matches!(error, Error::UnknownMethod(_)) {
+            return;
+        }
         let datacenter = &*self.client.datacenter;
         tracing::warn!(
             target: "agent.server.rpc", datacenter, %address, %error, "server in remote datacenter is not responding"
         );
-        self.servers.failed(address);
         self.servers.0.doubt.notify_one();
     }
 
