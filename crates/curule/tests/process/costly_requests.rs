@@ -89,7 +89,8 @@ fn large_ordinary_bodies_are_accepted_through_a_client_agent() {
     put("/v1/config", json!({"Kind": "service-intentions", "Name": "db", "Sources": sources})).status(200);
     let rules: String = (0..10_000).map(|at| format!("key \"{at}\"{{policy=\"read\"}}")).collect();
     put("/v1/acl/policy", json!({"Name": "large", "Rules": rules})).status(200);
-    let (tags, checks) = (many(|at| at.to_string().into()), many(|at| json!({"Name": format!("check-{at}")})));
+    let tags = many(|at| at.to_string().into());
+    let checks = many(|at| json!({"CheckID": format!("check-{at}"), "Name": "disk", "Status": "passing"}));
     let node = json!({"Node": "n", "Address": "10.0.0.1", "Service": {"Service": "s", "Tags": tags}, "Checks": checks});
     put("/v1/catalog/register", node).status(200);
     let empty = vec![json!({}); 100_000];
