@@ -42,9 +42,11 @@ impl Agent {
             let known = KnownServer::new(server.name, server.address, is_alive);
             datacenters.entry(server.datacenter).or_default().push(known);
         }
-        let mut foreign: Vec<_> = members.iter().filter_map(advertised).collect();
-        foreign.retain(|server| server.datacenter != self.settings().datacenter);
-        self.cluster().versions().follow(&foreign);
+        let mut called: Vec<_> = members.iter().filter_map(advertised).collect();
+        called.retain(|server| server.datacenter != self.settings().datacenter);
+        // During an upgrade, this server may forward to an older leader.
+        called.extend(self.lan_view().unwrap_or_default().iter().filter_map(advertised));
+        self.cluster().versions().follow(&called);
         own.datacenters().follow(datacenters);
         own.datacenters().sort(self.own_datacenters().await);
     }

@@ -1,9 +1,9 @@
 //! The versions of the servers that this agent calls, and the requests that they are too old for.
 //!
-//! Consul ignores fields that it does not know. A request that would then mean something else is not sent.
+//! Consul and Curule ignore fields that they do not know. A request that would then mean something else is not sent.
 //!
 //! Invariants: the oldest server of a datacenter counts for all, since any server may forward a request to it.
-//! Not here: requests and responses that can be translated (`rpc`), and the servers of one Raft cluster.
+//! Not here: requests and responses that can be translated (`rpc`), and the level that a cluster has reached (`server`).
 
 mod additions;
 mod condition;
@@ -18,6 +18,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use state::{Command, Level};
+use wire::msgpack;
 
 pub use self::additions::unknown_in_entry;
 use crate::{Error, LocalServer};
@@ -56,6 +58,8 @@ pub struct Advertised {
     /// The RPC address.
     pub address: SocketAddr,
     pub version: Version,
+    /// The highest feature level that it supports. `None` for Consul, and if the version says it all.
+    pub level: Option<Level>,
     pub is_alive: bool,
     pub has_acls: bool,
 }
@@ -70,7 +74,7 @@ impl ServerVersions {
         let mut known = BTreeMap::new();
         for server in servers {
             let peers = servers.iter().filter(|peer| peer.datacenter == server.datacenter);
-            let oldest = peers.min_by_key(|peer| (!peer.is_alive, peer.version)).unwrap_or(server);
+            let oldest = peers.min_by_key(|peer| (!peer.is_alive, peer.version, peer.level)).unwrap_or(server);
             if server.version < Version::OLDEST_SUPPORTED && !self.0.load().contains_key(&server.address) {
                 tracing::error!(
                     server = server.name, version = %server.version, needed = %Version::OLDEST_SUPPORTED,
@@ -91,14 +95,26 @@ impl ServerVersions {
     pub(crate) fn require_support(&self, address: SocketAddr, method: &str, args: &[u8]) -> Result<(), Error> {
         let known = self.0.load();
         let Some(server) = known.get(&address) else { return Ok(()) };
-        additions::unknown_to(server.version, method, args).map_or(Ok(()), |(feature, since)| {
-            Err(Error::Unsupported(Box::new(Unsupported { feature, since, server: server.clone() })))
-        })
+        additions::unknown_to(server.version, method, args)
+            .map(|(feature, since)| (feature, Since::Version(since)))
+            .or_else(|| above_level(server.level?, method, args))
+            .map_or(Ok(()), |(feature, since)| {
+                Err(Error::Unsupported(Box::new(Unsupported { feature, since, server: server.clone() })))
+            })
     }
 }
 
+/// Releases of Curule with different levels report the same version. Only config entries differ between them.
+fn above_level(supported: Level, method: &str, args: &[u8]) -> Option<(String, Since)> {
+    if supported >= Level::LATEST || method != "ConfigEntry.Apply" {
+        return None;
+    }
+    let needed = Command::ConfigEntry(msgpack::from_slice(args).ok()?).level();
+    (needed > supported).then(|| ("this config entry".to_owned(), Since::Level { needed, supported }))
+}
+
 impl LocalServer {
-    /// Whether the oldest server of some other datacenter has one of these versions.
+    /// Whether the oldest server of some datacenter has one of these versions.
     pub(crate) fn federates_with(&self, versions: Range<Version>) -> bool {
         self.parts.client.versions.0.load().values().any(|server| versions.contains(&server.version))
     }
@@ -108,13 +124,26 @@ impl LocalServer {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unsupported {
     feature: String,
-    since: Version,
+    since: Since,
     server: Advertised,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Since {
+    Version(Version),
+    Level { needed: Level, supported: Level },
 }
 
 impl fmt::Display for Unsupported {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Unsupported { feature, since, server: Advertised { name, version, .. } } = self;
-        write!(f, "{feature} needs servers of Consul {since} or later, but server {name:?} runs {version}")
+        match since {
+            Since::Version(since) => {
+                write!(f, "{feature} needs servers of Consul {since} or later, but server {name:?} runs {version}")
+            }
+            Since::Level { needed, supported } => {
+                write!(f, "{feature} needs feature level {needed}, but server {name:?} supports only level {supported}")
+            }
+        }
     }
 }

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use serde_json::{Value, json};
+use state::Level;
 use state::config_entry::{ConfigEntryRequest, Entry, Op};
 use wire::msgpack;
 
@@ -69,6 +70,7 @@ fn the_oldest_live_server_counts_for_its_datacenter() {
         datacenter: datacenter.into(),
         address: address(minor),
         version: Version::new(1, minor.into(), 0),
+        level: None,
         is_alive,
         has_acls: false,
     };
@@ -79,4 +81,32 @@ fn the_oldest_live_server_counts_for_its_datacenter() {
         versions.require_support(address(16), "Operator.Usage", &[]).unwrap_err().to_string(),
         r#"Operator.Usage needs servers of Consul 1.15.0 or later, but server "s14" runs 1.14.0"#
     );
+}
+
+#[test]
+fn an_older_curule_server_does_not_get_fields_that_it_would_drop() {
+    let address = |level| SocketAddr::from(([127, 0, 0, 1], level));
+    let server = |level: u16| Advertised {
+        name: format!("s{level}"),
+        datacenter: "dc1".into(),
+        address: address(level),
+        version: Version::new(2, 1, 0),
+        level: Some(Level(level.into())),
+        is_alive: true,
+        has_acls: false,
+    };
+    let versions = ServerVersions::default();
+    let write = |headers_kb: Option<u32>| {
+        let entry = json!({"Kind": "service-defaults", "Name": "web", "MaxRequestHeadersKB": headers_kb});
+        let args = msgpack::to_vec(&ConfigEntryRequest::new(Op::Upsert, Entry::from_tree(&entry).unwrap())).unwrap();
+        versions.require_support(address(4), "ConfigEntry.Apply", &args).map_err(|error| error.to_string())
+    };
+    versions.follow(&[server(4), server(3)]);
+    assert_eq!(write(None), Ok(()));
+    assert_eq!(
+        write(Some(96)).unwrap_err(),
+        r#"this config entry needs feature level 4, but server "s3" supports only level 3"#
+    );
+    versions.follow(&[server(4)]);
+    assert_eq!(write(Some(96)), Ok(()));
 }
