@@ -191,13 +191,14 @@ class Workload:
         listener = {"Name": "l", "Port": 80, "Protocol": self.pick("tcp", "grpc"), "MaxRequestHeadersKB": 96} | tls
         rule = {"Matches": [{"Headers": [{"Match": "present", "Name": "a", "Invert": True}]}], "Services": [service],
                 "Filters": {"ExtAuthz": {"Enabled": False}, "ExtProc": [{"Mode": "override", "Overrides": {"Processing": {"Request": {"MaxBodyBytes": 9}}}}]}}
-        return self.pick(
+        entry: tuple[str, str, Json] = self.pick(
             ("service-defaults", name, {"Protocol": protocol, "MaxRequestHeadersKB": 96, "UpstreamConfig": {"Defaults": check | {"Limits": check}}}),
             ("ingress-gateway", "entry", {"Defaults": check}),
             ("api-gateway", "edge", {"Listeners": [listener], "TLS": {"Enabled": True}, "Defaults": check, "ExtAuthz": {"Enabled": True}}),
             ("http-route", "route", {"Parents": [{"Name": "edge"}], "Rules": [rule]}),
             ("tcp-route", "route", {"Parents": [{"Name": "edge"}], "Services": [service]}),
         )
+        return entry
 
     def intention(self) -> None:
         source, destination = self.pick("*", *SERVICES[:2]), self.pick("*", *SERVICES[:4])
