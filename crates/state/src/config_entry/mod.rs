@@ -452,11 +452,16 @@ fn upsert(state: &mut State, apply: &mut Apply, op: Op, existing: Option<&Entry>
     if entry.name().is_empty() {
         return Err(Error::failed("failed inserting config entry: object missing primary index"));
     }
+    store(state, apply, existing, entry);
+    Ok(true)
+}
+
+/// Writes an entry without checking it against the others.
+fn store(state: &mut State, apply: &mut Apply, existing: Option<&Entry>, entry: Entry) {
     touched(state, apply, &entry);
     let entry = Arc::new(entry);
     state.config_entry.by_key.insert(entry.key(), Arc::clone(&entry));
     virtual_ip::entry_changed(state, apply, existing, Some(&entry));
-    Ok(true)
 }
 
 fn delete(
@@ -472,10 +477,15 @@ fn delete(
         return Ok(false);
     }
     Proposed::new(&state.config_entry, existing.key(), None).check(Some(existing)).map_err(Error::failed)?;
+    remove(state, apply, existing);
+    Ok(true)
+}
+
+/// Deletes an entry without checking whether others need it.
+fn remove(state: &mut State, apply: &mut Apply, existing: &Entry) {
     touched(state, apply, existing);
     state.config_entry.by_key.remove(&existing.key());
     virtual_ip::entry_changed(state, apply, Some(existing), None);
-    Ok(true)
 }
 
 /// The entry of this kind and name, noted as seen.
