@@ -16,6 +16,7 @@
 
 pub mod acl;
 pub mod autopilot;
+mod batching;
 mod byte_map;
 pub mod ca;
 pub mod catalog;

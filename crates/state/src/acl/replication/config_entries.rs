@@ -3,6 +3,7 @@
 //! Entries are checked against each other, so there may be no order in which they can be written one at a time.
 
 use super::Plan;
+use crate::batching::batches;
 use crate::config_entry::{ConfigEntryBatch, ConfigEntryRequest, Entry, Op};
 use crate::{Command, Error, Index, Level, Outcome, State};
 
@@ -16,7 +17,7 @@ pub(super) fn plan(here: &State, requests: Vec<ConfigEntryRequest>, is_whole: bo
     let is_supported = |request: &ConfigEntryRequest| Command::ConfigEntry(request.clone()).level() <= here.level();
     let (supported, newer): (Vec<_>, Vec<_>) = requests.into_iter().partition(is_supported);
     let mut plan = if is_whole && newer.is_empty() && here.level() >= Level::CONFIG_ENTRIES {
-        Plan { commands: batches(supported), ..Plan::default() }
+        Plan { commands: in_batches(supported), ..Plan::default() }
     } else {
         one_at_a_time(here, supported)
     };
@@ -27,20 +28,10 @@ pub(super) fn plan(here: &State, requests: Vec<ConfigEntryRequest>, is_whole: bo
     plan
 }
 
-fn batches(requests: Vec<ConfigEntryRequest>) -> Vec<Command> {
-    let (mut batches, mut bytes) = (Vec::<ConfigEntryBatch>::new(), 0);
-    for request in requests {
-        let size = request.entry.packed().map_or(0, |packed| packed.as_bytes().len());
-        bytes += size;
-        match batches.last_mut().filter(|_| bytes <= BATCH_BYTES) {
-            Some(batch) => batch.requests.push(request),
-            None => {
-                batches.push(ConfigEntryBatch { requests: vec![request] });
-                bytes = size;
-            }
-        }
-    }
-    batches.into_iter().map(Command::ConfigEntryBatch).collect()
+fn in_batches(requests: Vec<ConfigEntryRequest>) -> Vec<Command> {
+    let size = |request: &ConfigEntryRequest| request.entry.packed().map_or(0, |packed| packed.as_bytes().len());
+    let batches = batches(requests, usize::MAX, BATCH_BYTES, size);
+    batches.into_iter().map(|requests| Command::ConfigEntryBatch(ConfigEntryBatch { requests })).collect()
 }
 
 /// If entries block each other, does what an operator would: deletes some, and writes their new form afterwards.

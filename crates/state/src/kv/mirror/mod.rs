@@ -19,6 +19,7 @@ use std::sync::Arc;
 pub use self::query::{KvChanges, Page, Part, Position};
 use self::query::{REQUEST_BYTES, digest, take_bytes};
 use super::{Entry, Key, KeyList, Op as Verb};
+use crate::batching::batches;
 use crate::txn::{KvOp, Op, TxnRequest};
 use crate::{Command, Index, State};
 
@@ -141,20 +142,12 @@ pub fn changes(here: &State, prefix: &[u8], runs: &[Run]) -> Vec<KvOp> {
 /// Packs operations into log entries.
 #[must_use]
 pub fn commands(ops: Vec<KvOp>) -> Vec<Command> {
-    let (mut batches, mut bytes) = (Vec::<Vec<Op>>::new(), 0);
-    for op in ops {
-        let size = op.dir_ent.key.len() + op.dir_ent.value.0.len();
-        let op = Op { kv: Some(op), ..Op::default() };
-        bytes += size;
-        match batches.last_mut().filter(|batch| batch.len() < BATCH_KEYS && bytes <= BATCH_BYTES) {
-            Some(batch) => batch.push(op),
-            None => {
-                batches.push(vec![op]);
-                bytes = size;
-            }
-        }
-    }
-    batches.into_iter().map(|ops| Command::Txn(TxnRequest { ops, ..TxnRequest::default() })).collect()
+    let batches = batches(ops, BATCH_KEYS, BATCH_BYTES, |op| op.dir_ent.key.len() + op.dir_ent.value.0.len());
+    let transaction = |batch: Vec<KvOp>| {
+        let ops = batch.into_iter().map(|op| Op { kv: Some(op), ..Op::default() }).collect();
+        Command::Txn(TxnRequest { ops, ..TxnRequest::default() })
+    };
+    batches.into_iter().map(transaction).collect()
 }
 
 impl State {
