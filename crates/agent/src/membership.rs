@@ -80,7 +80,7 @@ impl Reporter {
 }
 
 /// The releases of levels 1 and 2 have no tag for it. They claim different versions of Consul.
-fn supported_level(member: &Member, server: &consul::Server) -> Level {
+pub(crate) fn supported_level(member: &Member, server: &consul::Server) -> Level {
     let untagged = if server.build >= consul::Version([2, 1, 0]) { Level::MESH } else { Level::FIRST };
     member.tag(consul::CURULE_LEVEL_TAG).parse().map_or(untagged, Level)
 }

@@ -3,17 +3,20 @@
 use cluster::versions::{Advertised, Version};
 use gossip::serf::consul;
 use gossip::serf::member::{Member, MemberStatus};
-use state::Level;
+
+use crate::membership::supported_level;
 
 /// The `build` tag of Curule's first release. Releases of Consul have a commit after the colon.
 const FIRST_CURULE_BUILD: &str = "1.22.0:";
-/// The same for the release of level 2, which has no tag for its level.
+/// The `build` tag of the release of level 2. That release has no tag for its level.
 const SECOND_CURULE_BUILD: &str = "2.1.0:";
 
 /// `None` unless the member is a server that has not left.
 pub(crate) fn advertised(member: &Member) -> Option<Advertised> {
     let server = consul::server(member).filter(|server| server.status != MemberStatus::Left)?;
-    let untagged = (member.tag("build") == SECOND_CURULE_BUILD).then_some(Level::MESH);
+    let is_later_curule =
+        !member.tag(consul::CURULE_LEVEL_TAG).is_empty() || member.tag("build") == SECOND_CURULE_BUILD;
+    let level = is_later_curule.then(|| supported_level(member, &server));
     Some(Advertised {
         name: server.name,
         datacenter: server.datacenter,
@@ -23,7 +26,7 @@ pub(crate) fn advertised(member: &Member) -> Option<Advertised> {
         } else {
             Version(server.build.0)
         },
-        level: member.tag(consul::CURULE_LEVEL_TAG).parse().ok().map(Level).or(untagged),
+        level,
         is_alive: matches!(server.status, MemberStatus::Alive | MemberStatus::Leaving),
         has_acls: member.tag("acls") != "0",
     })
