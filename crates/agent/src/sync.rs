@@ -184,15 +184,17 @@ async fn write_steps(agent: &Agent, compared: CompareResult, is_last: bool) -> P
             Ok(may) => write(agent, &step, &may).await,
             Err(error) => Err(error),
         };
-        if let (Step::Service { id, .. }, Ok(false)) = (&step, &written) {
-            unwritten.extend((!is_last).then(|| id.clone()));
-        }
         match written {
             Ok(true) => {
                 tracing::info!(step = %step.name(), "synced");
                 agent.settle(&step);
             }
-            Ok(false) if !is_last => pushed = pushed.max(PushResult::Conflict),
+            Ok(false) if !is_last => {
+                pushed = pushed.max(PushResult::Conflict);
+                if let Step::Service { id, .. } = step {
+                    unwritten.insert(id);
+                }
+            }
             Ok(false) => {
                 // Also skipped until the next comparison.
                 tracing::warn!(step = %step.name(), "refused by the catalog");
