@@ -221,6 +221,10 @@ mod tests {
         Schedule { interval, first_delay: Duration::ZERO, second_delay: interval }
     }
 
+    fn start(line: &str, thresholds: Thresholds, turns: Arc<Semaphore>, reports: mpsc::Sender<Report>) -> Runner {
+        Runner::start("c".to_owned(), script(line, BOUND), soon(), thresholds, || false, turns, reports)
+    }
+
     async fn next(reports: &mut mpsc::Receiver<Report>) -> Report {
         tokio::time::timeout(BOUND, reports.recv()).await.unwrap().unwrap()
     }
@@ -257,15 +261,7 @@ mod tests {
         let line = format!("echo x >> {count}; test $(wc -l < {count}) = 1 || exit 2");
         let (sender, mut reports) = mpsc::channel(8);
         let thresholds = Thresholds::new(0, 2, 3);
-        let _runner = Runner::start(
-            "c".to_owned(),
-            script(&line, BOUND),
-            soon(),
-            thresholds,
-            || false,
-            Arc::new(Semaphore::new(1)),
-            sender,
-        );
+        let _runner = start(&line, thresholds, Arc::new(Semaphore::new(1)), sender);
         let mut seen = Vec::new();
         for _ in 0..3 {
             seen.push(next(&mut reports).await.status);
@@ -282,15 +278,7 @@ mod tests {
         let line = format!("mkdir {held} || {{ echo overlap; exit 2; }}; sleep 0.05; rmdir {held}");
         let (sender, mut reports) = mpsc::channel(8);
         let thresholds = Thresholds::new(0, 0, 0);
-        let _runner = Runner::start(
-            "c".to_owned(),
-            script(&line, BOUND),
-            soon(),
-            thresholds,
-            || false,
-            Arc::new(Semaphore::new(1)),
-            sender,
-        );
+        let _runner = start(&line, thresholds, Arc::new(Semaphore::new(1)), sender);
         for _ in 0..5 {
             let report = next(&mut reports).await;
             assert_eq!((report.status, report.output.as_str()), (Status::Passing, ""));
@@ -301,15 +289,7 @@ mod tests {
     async fn checks_wait_for_their_turn() {
         let turns = Arc::new(Semaphore::new(0));
         let (sender, mut reports) = mpsc::channel(8);
-        let runner = Runner::start(
-            "c".to_owned(),
-            script("exit 0", BOUND),
-            soon(),
-            Thresholds::new(0, 0, 0),
-            || false,
-            Arc::clone(&turns),
-            sender,
-        );
+        let runner = start("exit 0", Thresholds::new(0, 0, 0), Arc::clone(&turns), sender);
         let early = tokio::time::timeout(Duration::from_millis(100), reports.recv()).await;
         assert!(early.is_err());
         turns.add_permits(1);

@@ -5,7 +5,7 @@
 
 use conformance::{Agent, json};
 
-use crate::harness::{Home, unpack};
+use crate::old_formats::{open_directory, restore_archive};
 
 const ARCHIVE: &[u8] = include_bytes!("format_1/archive.snap");
 const SESSION: &str = "f514a47d-179d-42cc-bab0-8f889f576cd4";
@@ -30,21 +30,16 @@ fn check(agent: &Agent) {
 
 #[test]
 fn a_data_directory_opens() {
-    let home = Home::durable().flag("-node=old");
-    unpack("format_1/data.tar.gz", &home.data_dir());
-    for life in 0..2 {
-        let agent = home.start();
-        check(&agent);
+    let mut life = 0;
+    open_directory("format_1/data.tar.gz", |agent| {
+        check(agent);
         agent.put(format!("/v1/kv/snapshot/new{life}"), "").expect(200, "true");
         agent.delete(format!("/v1/kv/snapshot/new{life}")).expect(200, "true");
-        agent.crash();
-    }
+        life += 1;
+    });
 }
 
 #[test]
 fn an_archive_is_restored() {
-    let home = Home::dev();
-    let agent = home.start();
-    agent.put("/v1/snapshot", ARCHIVE).expect(200, "");
-    check(&agent);
+    restore_archive(ARCHIVE, check);
 }

@@ -5,7 +5,8 @@
 
 use conformance::Agent;
 
-use crate::harness::{Home, unpack, wait_until};
+use crate::harness::wait_until;
+use crate::old_formats::{open_directory, restore_archive};
 
 const ARCHIVE: &[u8] = include_bytes!("format_2/archive.snap");
 const TRUST_DOMAIN: &str = "a14fd4bd-dc4b-dc11-c92d-bd784dfae3f6.consul";
@@ -27,19 +28,10 @@ fn check(agent: &Agent) {
 
 #[test]
 fn a_data_directory_opens() {
-    let home = Home::durable().flag("-node=old");
-    unpack("format_2/data.tar.gz", &home.data_dir());
-    for _ in 0..2 {
-        let agent = home.start();
-        check(&agent);
-        agent.crash();
-    }
+    open_directory("format_2/data.tar.gz", check);
 }
 
 #[test]
 fn an_archive_is_restored() {
-    let home = Home::dev();
-    let agent = home.start();
-    agent.put("/v1/snapshot", ARCHIVE).expect(200, "");
-    check(&agent);
+    restore_archive(ARCHIVE, check);
 }

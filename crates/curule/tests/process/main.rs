@@ -67,6 +67,7 @@ mod mirrors;
 mod multi_port;
 mod names;
 mod netns;
+mod old_formats;
 mod one_route;
 mod operators;
 mod partition;
