@@ -4,6 +4,7 @@ mod samples;
 #[cfg(test)]
 mod tests;
 
+use std::net::TcpListener;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -48,7 +49,8 @@ async fn measure(sample: &Sample, stride: usize) -> Result<(u16, u64, Duration)>
     let acl = serde_json::json!({"acl": {"enabled": true, "tokens": {"initial_management": MANAGER}}});
     let subject = Subject::start_with(None, acl).await?;
     let mut connection = Connection::open(subject.http).await?;
-    for (route, body) in samples::SETUP {
+    let sts = TcpListener::bind("127.0.0.1:0")?;
+    for (route, body) in samples::setup(sts.local_addr()?) {
         connection.ask(&samples::request(route, body.as_bytes())).await?;
     }
     // The first request loads the code.

@@ -1,19 +1,21 @@
 //! Request bodies that repeat one item until they have any size.
 
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
+
+use serde_json::json;
 
 use crate::load::request_as;
 
 pub(super) const MANAGER: &str = "5c3c0a3a-6a3b-4f5e-9d0e-2f1e8a7b6c5d";
 
-/// The routes and bodies of what other bodies refer to. No login gets far enough to call the auth method's endpoint.
-pub(super) const SETUP: [(&str, &str); 2] = [
-    ("/v1/config", r#"{"Kind":"proxy-defaults","Name":"global","Config":{"protocol":"http"}}"#),
-    (
-        "/v1/acl/auth-method",
-        r#"{"Name":"iam","Type":"aws-iam","Config":{"BoundIAMPrincipalARNs":["arn:aws:iam::1:role/a"],"STSEndpoint":"http://127.0.0.1:9"}}"#,
-    ),
-];
+/// The routes and bodies that create the objects which samples refer to. The auth method's endpoint is `sts`.
+pub(super) fn setup(sts: SocketAddr) -> [(&'static str, String); 2] {
+    let defaults = json!({"Kind": "proxy-defaults", "Name": "global", "Config": {"protocol": "http"}});
+    let config = json!({"BoundIAMPrincipalARNs": ["arn:aws:iam::1:role/a"], "STSEndpoint": format!("http://{sts}")});
+    let method = json!({"Name": "iam", "Type": "aws-iam", "Config": config});
+    [("/v1/config", defaults.to_string()), ("/v1/acl/auth-method", method.to_string())]
+}
 
 /// Bodies for any route: a wide object, a wide list, deep values and one long line.
 const GENERAL: [(&str, &str); 4] = [

@@ -1,5 +1,6 @@
 //! Walks the route table, and counts the memory and the allocations that each body causes.
 
+use std::net::TcpListener;
 use std::sync::Arc;
 
 use api::Api;
@@ -48,12 +49,15 @@ struct Cost {
 struct Subject {
     api: Arc<Api>,
     stop: (watch::Sender<bool>, watch::Receiver<bool>),
+    /// The endpoint of the auth method. The agent must refuse each login before it connects there.
+    sts: TcpListener,
 }
 
 impl Subject {
     async fn start() -> Subject {
-        let subject = Subject { api: Arc::new(embedded::start(Some(MANAGER)).unwrap()), stop: watch::channel(false) };
-        for (route, body) in samples::SETUP {
+        let (api, sts) = (Arc::new(embedded::start(Some(MANAGER)).unwrap()), TcpListener::bind("127.0.0.1:0").unwrap());
+        let subject = Subject { api, stop: watch::channel(false), sts };
+        for (route, body) in samples::setup(subject.sts.local_addr().unwrap()) {
             let (status, text) = subject.ask(&samples::request(route, body.as_bytes())).await;
             assert_eq!(status, 200, "{text}");
         }
@@ -64,6 +68,8 @@ impl Subject {
     async fn end(self) {
         self.api.agent.stop();
         self.api.cluster.server().unwrap().shutdown().await;
+        self.sts.set_nonblocking(true).unwrap();
+        assert!(self.sts.accept().is_err(), "a login has called the auth method's endpoint");
     }
 
     /// Returns the status and the body.
