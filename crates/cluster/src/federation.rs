@@ -22,7 +22,7 @@ use crate::rpc::{Fields, Meta, RpcClient, RpcQuery, unfit};
 use crate::servers::Datacenters;
 use crate::{Cluster, Error, LocalServer, MethodSpec, Owner};
 
-/// A server that has not heard from its leader for this long is cut off. One without a vote never gives up its leader.
+/// A server that has not heard from its leader for this long is cut off. A non-voter still names its leader then.
 const CUT_OFF: Duration = Duration::from_secs(5);
 
 /// How this datacenter relates to the primary one.

@@ -1,4 +1,4 @@
-//! How much the last answer of another datacenter still says about a copy of its data.
+//! Decides whether a copy of another datacenter's data is still known to be in sync.
 //!
 //! A blocking query is silent both while nothing changes and while the network is cut. So copies wait only briefly, and
 //! count as in sync only until the next answer is due.

@@ -126,8 +126,8 @@ impl Cluster {
         Cluster { is_prompt: true, ..self }
     }
 
-    /// A handle whose blocking queries have another datacenter probed only once they are overdue. Soon after that, they
-    /// move to another server.
+    /// A handle for long blocking queries to another datacenter. Its servers are probed only if an answer is overdue.
+    /// Soon after that, the query moves to another server.
     #[must_use]
     pub(crate) fn quiet(self) -> Self {
         Cluster { is_quiet: true, ..self }

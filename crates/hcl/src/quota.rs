@@ -2,9 +2,9 @@
 
 use crate::{Error, Position};
 
-/// What any text may have.
+/// The number of values that even the shortest text may have.
 const BASE_VALUES: usize = 32_768;
-/// This many bytes allow one more value. The shortest useful rule has about as many for each of its three.
+/// This many bytes allow one more value. The shortest useful rule has three values in about 24 bytes.
 const BYTES_PER_VALUE: usize = 8;
 const VALUES_MAX: usize = 262_144;
 

@@ -57,7 +57,7 @@ pub(crate) struct Resource {
     pub is_placeholder: bool,
     /// Resources of the same kind that a running proxy must have first.
     pub after: Vec<String>,
-    /// For a listener: how the names of listeners with the same address end. Envoy rejects two of them.
+    /// For a listener: its address, as a suffix of listener names. Envoy rejects two listeners on one address.
     pub address: Option<String>,
 }
 

@@ -323,8 +323,8 @@ impl Agent {
     /// Joins the servers of the LAN pool to the WAN pool, so that operators only need to join one pool. Returns `true`
     /// if they were all members already.
     ///
-    /// Until one join has succeeded, known members are joined too. A replaced server can hear of its peer through
-    /// gossip, and would then learn of other datacenters only with the next full sync.
+    /// Until one join has succeeded, this also joins servers that are already members. Gossip can tell a restarted
+    /// server about one member, but only a join or a full sync gives it the whole list.
     async fn flood(&self, has_joined: &mut bool) -> bool {
         let (Some(lan), Some(wan)) = (self.pool(false), self.pool(true)) else { return true };
         let there = wan.view();

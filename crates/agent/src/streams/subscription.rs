@@ -212,7 +212,7 @@ impl Subscription {
 }
 
 /// Checks the selected prefixes unless these permissions are the `checked` ones. The scope cannot tell when to check,
-/// because it is the same for `read` and `list`. Returns the index since which the token has had them.
+/// because it is the same for `read` and `list`. Returns the index at which the token got these permissions.
 fn check(
     server: &LocalServer,
     origin: &Origin,

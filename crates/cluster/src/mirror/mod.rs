@@ -72,7 +72,7 @@ pub(crate) struct Mirrors {
 
 #[derive(Debug, Clone)]
 struct Progress {
-    /// The last restore of this datacenter. All else here says nothing about a later one.
+    /// The index of this datacenter's last restore. A later restore invalidates the other fields.
     restored: Index,
     index: Index,
     /// Whether the copy matches the last answer.

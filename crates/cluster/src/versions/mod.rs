@@ -58,7 +58,7 @@ pub struct Advertised {
     /// The RPC address.
     pub address: SocketAddr,
     pub version: Version,
-    /// The highest feature level that it supports. `None` for Consul, and if the version says it all.
+    /// The highest feature level that it supports. `None` for Consul and for Curule's first release.
     pub level: Option<Level>,
     pub is_alive: bool,
     pub has_acls: bool,

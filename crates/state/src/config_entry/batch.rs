@@ -1,4 +1,4 @@
-//! Writes and deletes several config entries in one step. A secondary datacenter takes over the primary's entries so.
+//! Writes and deletes several config entries in one step. A secondary datacenter copies the primary's entries with it.
 //!
 //! The entries are not checked against each other, as in a restore. The primary has checked them, in an order that
 //! cannot always be repeated: a gateway and its service change their protocol only if the gateway is deleted between.

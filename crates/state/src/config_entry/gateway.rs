@@ -143,7 +143,7 @@ impl Rules for IngressGateway {
 }
 
 impl Sds {
-    /// For API gateways. The name of the cluster may come from further out.
+    /// For API gateways. With `inherits_cluster`, the gateway or the listener may supply `ClusterName`.
     pub(super) fn validate(&self, inherits_cluster: bool) -> Result<(), String> {
         match (self.cluster_name.is_empty(), self.cert_resource.is_empty()) {
             (false, true) => Err("TLS.SDS.CertResource is required if ClusterName is set".into()),

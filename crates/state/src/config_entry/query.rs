@@ -120,7 +120,7 @@ impl Query for ConfigEntryListAll {
 }
 
 impl Entry {
-    /// The type of resource whose `read` permission shows this entry; `None` if everybody may read it.
+    /// A token needs `read` on this type of resource to see the entry. `None` if every token may see it.
     pub(crate) fn guarding_resource(&self) -> Option<&'static str> {
         Some(self.body.rules().read_needs().last()?.resource.word())
     }

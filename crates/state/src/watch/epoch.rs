@@ -1,7 +1,7 @@
 //! Tells logs apart that have the same indexes: those of a rebuilt cluster, or of servers that were restored from a copy.
 //!
 //! Each leader writes a random number to the log. An epoch is a part of the log with one such number and one raft term.
-//! It has one writer, so two logs with the same epoch are equal up to where it ends in either of them.
+//! Only one leader writes in an epoch. So if two logs have an index in the same epoch, they are equal up to that index.
 
 use acl::Fingerprint;
 use serde::{Deserialize, Serialize};

@@ -348,7 +348,7 @@ impl<'v> MapAccess<'v> for Members<'v> {
 
 struct Elements<'v> {
     elements: std::slice::Iter<'v, Value<'v>>,
-    /// The first element pays for all, so that a list that is too long is not built at all.
+    /// The elements that the budget has not counted yet. It counts all at once, so an overlong list is never built.
     unpaid: usize,
     parent: TreeDeserializer<'v>,
 }

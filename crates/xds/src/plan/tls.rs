@@ -83,7 +83,7 @@ impl Builder<'_, '_> {
         if outgoing.is_none_or(|limits| matches!(&*limits.tls_max_version, "" | "TLS_AUTO")) {
             common["tls_params"]["tls_maximum_protocol_version"] = NEWEST.into();
         }
-        // The identity is checked without it. Only gateways need it, and they have no chain for such a name.
+        // Leave out an SNI that Envoy rejects. The peer's identity is still checked, and no gateway serves such a name.
         let sni = envoy_rules::server_name(sni).ok().map(|()| sni);
         common["combined_validation_context"] = json!({
             "default_validation_context": {"match_typed_subject_alt_names": names},

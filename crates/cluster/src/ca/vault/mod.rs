@@ -38,7 +38,7 @@ pub(super) struct Vault {
 #[derive(Default)]
 struct Signer {
     not_after: Option<i64>,
-    /// It was issued with the session's settings, so another one would not last longer.
+    /// This session has issued the intermediate. A new intermediate would not last longer.
     is_own: bool,
 }
 
@@ -118,8 +118,8 @@ impl Vault {
         Ok(())
     }
 
-    /// Vault shortens leaves to the mount's maximum, which may be from earlier settings. The token of an operator who
-    /// manages the mounts is not allowed to change it.
+    /// Raises the mount's `max_lease_ttl`, because Vault shortens every leaf to that limit. If an operator manages the
+    /// mounts, our token may lack the permission. So a failure is only logged.
     async fn allow_long_leaves(&self) {
         let mounts = self.session.mount(&self.intermediate.namespace, "sys/mounts");
         let config = json!({"max_lease_ttl": self.common.intermediate_ttl.to_string()});

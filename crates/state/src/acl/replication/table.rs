@@ -37,7 +37,7 @@ pub enum Object {
     ConfigEntry(Arc<Entry>),
 }
 
-/// How a table gets as close to that of the primary datacenter as it can.
+/// The commands that bring a local table up to date with the primary datacenter.
 #[derive(Debug, Default)]
 pub struct Plan {
     pub commands: Vec<Command>,
@@ -147,7 +147,7 @@ impl Table {
         Plan { commands, problems }
     }
 
-    /// The resource and the name that a token must be able to read, or a listing silently leaves out this row.
+    /// The resource and the name on which a token needs `read`. Without that permission, listings omit this row.
     #[must_use]
     pub fn guard(self, id: &str) -> Option<(&'static str, String)> {
         let entry = named(id).filter(|_| self == Table::ConfigEntries)?;

@@ -80,7 +80,7 @@ impl Mirroring {
         }
     }
 
-    /// Moves on. `here` must have the [`changes`] of this page.
+    /// Records that a page was copied. The caller must have written the page's [`changes`] to `here`.
     pub fn advance(&mut self, page: &Page, here: &State) -> Progress {
         let now = page.position;
         let began = self.unfinished.take().map_or(now, |(began, _)| began);
