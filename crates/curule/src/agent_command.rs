@@ -70,6 +70,7 @@ struct Prepared {
     node_id: String,
     identities: Identities,
     started: SystemTime,
+    files: auto_reload::Files,
     logbook: Arc<Logbook>,
     telemetry: Arc<Telemetry>,
 }
@@ -77,17 +78,19 @@ struct Prepared {
 impl Prepared {
     fn new(flags: Flags, arguments: Vec<String>) -> Result<Self, String> {
         let started = SystemTime::now();
+        let files = auto_reload::Files::of_configuration(&flags);
         let loaded = config::load_here(flags).map_err(|error| error.to_string())?;
         let Loaded { runtime, warnings } = definitions::checked(loaded)?;
         let logbook = Logbook::install(settings::logbook(&runtime)?)
             .map_err(|error| format!("Failed to setup logging: {error}"))?;
+        let files = files.with_identities(&runtime);
         let identities = Identities::load(&runtime)?;
         let fresh_id = if runtime.disable_host_node_id { node_id::random } else { node_id::of_host };
         let node_id = node_id::determine(&runtime.node_id, settings::data_dir(&runtime).as_deref(), fresh_id)
             .map_err(|error| format!("failed to setup node ID: {error}"))?;
         let telemetry = Telemetry::install(settings::telemetry(&runtime));
         telemetry.declare(runtime.server);
-        Ok(Prepared { arguments, runtime, warnings, node_id, identities, started, logbook, telemetry })
+        Ok(Prepared { arguments, runtime, warnings, node_id, identities, started, files, logbook, telemetry })
     }
 }
 
@@ -158,7 +161,8 @@ struct Running {
 
 impl Running {
     async fn start(prepared: Prepared, orders: &mpsc::Sender<ControlCommand>) -> Result<Self, String> {
-        let Prepared { arguments, mut runtime, node_id, mut identities, started, logbook, telemetry, .. } = prepared;
+        let Prepared { arguments, mut runtime, node_id, mut identities, started, files, logbook, telemetry, .. } =
+            prepared;
         let pid_file = PidFile::create(&runtime.pid_file)?;
         if runtime.is_enrolled() {
             identities.enroll(&runtime, &node_id).await?;
@@ -178,7 +182,7 @@ impl Running {
             );
         }
 
-        let file_watcher = auto_reload::watch(&arguments, &runtime, started, orders);
+        let file_watcher = files.watch(&runtime, orders);
         let grpc = Grpc::open(&runtime, identities.grpc.as_ref(), role.grpc_methods())?;
         let api_settings = settings::api(&runtime, &node_id, started, grpc.ports);
         let runtime = Arc::new(Mutex::new(runtime));
@@ -318,7 +322,8 @@ impl Running {
 
     /// Reads the configuration again and applies what may change while running.
     fn apply_configuration(&mut self, trigger: Trigger) -> Result<(), String> {
-        let read_at = SystemTime::now();
+        let flags = Flags::parse(&self.arguments).map_err(|error| error.to_string())?;
+        let files = auto_reload::Files::of_configuration(&flags);
         let loaded = load_again(&self.arguments, &self.identities)?;
         let mut runtime = loaded.runtime;
         if trigger == Trigger::FileChange && config::reload::keep_tls_policy(&self.runtime.lock(), &mut runtime) {
@@ -329,6 +334,7 @@ impl Running {
         }
         let dns = settings::dns(&runtime)?;
         let watches = watches::compile(&runtime).map_err(|error| format!("Failed reloading watches: {error}"))?;
+        let files = files.with_identities(&runtime);
         // First of all, because a file that cannot be read must leave everything as it was.
         self.identities.reload(&runtime).map_err(|error| format!("Failed reloading tls configuration: {error}"))?;
         let agent = self.role.agent();
@@ -343,7 +349,7 @@ impl Running {
         self.monitoring =
             Monitoring::start(self.role.agent(), &runtime, &self.telemetry, self.identities.internal_rpc.part());
         rate_limits::apply(&runtime, agent.cluster());
-        self.file_watcher = auto_reload::watch(&self.arguments, &runtime, read_at, &self.orders);
+        self.file_watcher = files.watch(&runtime, &self.orders);
         for key in config::reload::keys_that_need_a_restart(&self.runtime.lock(), &runtime) {
             tracing::warn!(target: "agent", key, "a changed config key takes effect only after a restart");
         }

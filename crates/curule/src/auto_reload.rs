@@ -36,27 +36,42 @@ struct Watched {
     any_extension: bool,
 }
 
-/// Watches the files of a configuration that was read at `read_at`, if it asks for that, until the handle is dropped.
-pub(crate) fn watch(
-    arguments: &[String],
-    runtime: &Runtime,
-    read_at: SystemTime,
-    orders: &mpsc::Sender<ControlCommand>,
-) -> Option<AbortOnDropHandle<()>> {
-    if runtime.merged.bool("auto_reload_config") != Some(true) {
-        return None;
+/// The files of a configuration, with the versions that they had before they were read. A change during or after
+/// the reading therefore causes another reload.
+pub(crate) struct Files {
+    watched: Watched,
+    loaded: Versions,
+}
+
+impl Files {
+    /// Call this before the configuration is read.
+    pub(crate) fn of_configuration(flags: &Flags) -> Self {
+        let watched = Watched {
+            paths: flags.config_paths.iter().map(PathBuf::from).collect(),
+            any_extension: flags.config_format.as_ref().is_some_and(|format| !format.is_empty()),
+        };
+        Files { loaded: watched.versions(), watched }
     }
-    let flags = Flags::parse(arguments).expect("the agent was started with these arguments");
-    let tls = [&runtime.tls.grpc, &runtime.tls.https, &runtime.tls.internal_rpc];
-    let identities = tls.into_iter().filter_map(|tls| tls.identity.clone()).flat_map(<[PathBuf; 2]>::from);
-    let watched = Watched {
-        paths: flags.config_paths.iter().map(PathBuf::from).chain(identities).collect(),
-        any_extension: flags.config_format.is_some_and(|format| !format.is_empty()),
-    };
-    let mut loaded = watched.versions();
-    // A file that has changed since it was read is not loaded yet.
-    loaded.retain(|_, version| !(read_at..=SystemTime::now()).contains(&version.changed));
-    Some(AbortOnDropHandle::new(tokio::spawn(poll(watched, loaded, orders.clone()))))
+
+    /// Adds the certificates and keys. Call this before they are read.
+    pub(crate) fn with_identities(mut self, runtime: &Runtime) -> Self {
+        let tls = [&runtime.tls.grpc, &runtime.tls.https, &runtime.tls.internal_rpc];
+        for file in tls.into_iter().filter_map(|tls| tls.identity.clone()).flat_map(<[PathBuf; 2]>::from) {
+            self.loaded.extend(version(&file).map(|version| (file.clone(), version)));
+            self.watched.paths.push(file);
+        }
+        self
+    }
+
+    /// Watches the files until the handle is dropped, if the configuration asks for that.
+    pub(crate) fn watch(
+        self,
+        runtime: &Runtime,
+        orders: &mpsc::Sender<ControlCommand>,
+    ) -> Option<AbortOnDropHandle<()>> {
+        let is_enabled = runtime.merged.bool("auto_reload_config") == Some(true);
+        is_enabled.then(|| AbortOnDropHandle::new(tokio::spawn(poll(self.watched, self.loaded, orders.clone()))))
+    }
 }
 
 async fn poll(watched: Watched, mut loaded: Versions, orders: mpsc::Sender<ControlCommand>) {
@@ -93,4 +108,24 @@ fn version(file: &Path) -> Option<Version> {
     let metadata = fs::metadata(file).ok().filter(fs::Metadata::is_file)?;
     let changed = Duration::new(metadata.ctime().try_into().ok()?, metadata.ctime_nsec().try_into().ok()?);
     Some(Version { inode: metadata.ino(), bytes: metadata.len(), changed: SystemTime::UNIX_EPOCH + changed })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The agent reads its files and registers their services before it starts to watch.
+    #[tokio::test]
+    async fn a_file_that_is_removed_before_the_watch_starts_causes_a_reload() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let file = directory.path().join("web.hcl");
+        fs::write(&file, "").expect("it is writable");
+        let flags = Flags::parse(&[format!("-config-dir={}", directory.path().display())]).expect("valid flags");
+        let files = Files::of_configuration(&flags);
+        fs::remove_file(file).expect("it exists");
+        let (orders, mut inbox) = mpsc::channel(1);
+        let _polling = AbortOnDropHandle::new(tokio::spawn(poll(files.watched, files.loaded, orders)));
+        let order = tokio::time::timeout(Duration::from_secs(60), inbox.recv()).await;
+        assert!(matches!(order, Ok(Some(ControlCommand::FilesChanged))));
+    }
 }
