@@ -6,6 +6,7 @@
 //! half-used stream behind.
 //! Not here: what methods and bodies mean, who may call them, the content of raft and snapshot streams.
 
+mod carrier;
 mod conversation;
 mod dialer;
 mod enrollment;

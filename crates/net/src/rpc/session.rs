@@ -8,7 +8,7 @@
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -17,9 +17,10 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tracing::debug;
 use yamux::{Config, Connection, DEFAULT_CREDIT, Mode};
 
+use super::carrier::Carrier;
 use super::conversation::{Common, converse};
 use super::pulse::Pulse;
-use super::stream::{BoxedStream, Carrier, MuxStream, Watched};
+use super::stream::{BoxedStream, MuxStream, Watched};
 
 /// How long closing a session may take.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -27,6 +28,9 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A connection with streams on it.
 pub(super) struct Session<S> {
     connection: Connection<Carrier<S>>,
+    carrier: Carrier<S>,
+    /// Other tasks have had their turn to add frames to those that are collected.
+    has_yielded: bool,
     pulse: Arc<Pulse>,
     keep_alive: Duration,
     timeout: Duration,
@@ -69,8 +73,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         config.set_max_num_streams(streams_max);
         config.set_max_connection_receive_window(Some(streams_max * DEFAULT_CREDIT as usize));
         let pulse = Arc::new(Pulse::new());
-        let connection = Connection::new(Carrier::new(Watched::new(stream, Arc::clone(&pulse))), config, mode);
-        Session { connection, pulse, keep_alive, timeout, next: KeepAliveStep::Ask(Instant::now() + keep_alive) }
+        let carrier = Carrier::new(Watched::new(stream, Arc::clone(&pulse)));
+        let connection = Connection::new(carrier.clone(), config, mode);
+        Session {
+            connection,
+            carrier,
+            has_yielded: false,
+            pulse,
+            keep_alive,
+            timeout,
+            next: KeepAliveStep::Ask(Instant::now() + keep_alive),
+        }
     }
 
     /// Waits for the next event; `wanted` asks for a stream of our own. Nothing is lost if the call is cancelled.
@@ -78,28 +91,45 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         let at = match self.next {
             KeepAliveStep::Ask(at) | KeepAliveStep::Expect(at) => at,
         };
-        let connection = &mut self.connection;
-        let turn = poll_fn(|cx| {
-            // Always poll this first: only this drives the connection and removes streams that were dropped.
-            if let Poll::Ready(opened) = connection.poll_next_inbound(cx) {
-                return Poll::Ready(match opened {
-                    Some(Ok(stream)) => SessionEvent::Opened(MuxStream::new(stream)),
-                    Some(Err(error)) => SessionEvent::Over(error.to_string()),
-                    None => SessionEvent::Over("EOF".to_owned()),
-                });
+        let turn = async {
+            loop {
+                if let Some(event) = poll_fn(|cx| self.poll_turn(cx, wanted)).await {
+                    return event;
+                }
+                tokio::task::yield_now().await;
             }
-            if !wanted {
-                return Poll::Pending;
-            }
-            connection.poll_new_outbound(cx).map(|opened| match opened {
-                Ok(stream) => SessionEvent::New(MuxStream::new(stream)),
-                Err(error) => SessionEvent::Over(error.to_string()),
-            })
-        });
+        };
         tokio::select! {
             happening = turn => happening,
             () = sleep_until(at) => self.beat(),
         }
+    }
+
+    /// Drives the connection. `None` asks to yield: calls and responses often become ready together, and are then sent
+    /// in one write.
+    fn poll_turn(&mut self, cx: &mut Context<'_>, wanted: bool) -> Poll<Option<SessionEvent>> {
+        // Always poll this first: only this drives the connection and removes streams that were dropped.
+        if let Poll::Ready(opened) = self.connection.poll_next_inbound(cx) {
+            return Poll::Ready(Some(match opened {
+                Some(Ok(stream)) => SessionEvent::Opened(MuxStream::new(stream)),
+                Some(Err(error)) => SessionEvent::Over(error.to_string()),
+                None => SessionEvent::Over("EOF".to_owned()),
+            }));
+        }
+        if wanted && let Poll::Ready(opened) = self.connection.poll_new_outbound(cx) {
+            return Poll::Ready(Some(match opened {
+                Ok(stream) => SessionEvent::New(MuxStream::new(stream)),
+                Err(error) => SessionEvent::Over(error.to_string()),
+            }));
+        }
+        if self.carrier.needs_flush() && !std::mem::replace(&mut self.has_yielded, true) {
+            return Poll::Ready(None);
+        }
+        if let Err(error) = ready!(self.carrier.poll_send(cx)) {
+            return Poll::Ready(Some(SessionEvent::Over(error.to_string())));
+        }
+        self.has_yielded = false;
+        Poll::Pending
     }
 
     fn beat(&mut self) -> SessionEvent {

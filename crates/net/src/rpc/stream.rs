@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
 use futures_util::io::{AsyncRead as FuturesRead, AsyncWrite as FuturesWrite};
-use tokio::io::{AsyncRead, AsyncWrite, BufStream, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::pulse::Pulse;
 
@@ -53,43 +53,6 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
-    }
-}
-
-/// Size of a session's buffers for reading and writing. The library handles a frame in two pieces; with a buffer, a
-/// small frame is one packet and one system call. Larger pieces bypass it.
-const AHEAD: usize = 2 * 1024;
-
-/// A connection with the traits that the multiplexing library needs.
-pub(super) struct Carrier<S> {
-    stream: BufStream<Watched<S>>,
-}
-
-impl<S: AsyncRead + AsyncWrite + Unpin> Carrier<S> {
-    pub(super) fn new(stream: Watched<S>) -> Carrier<S> {
-        Carrier { stream: BufStream::with_capacity(AHEAD, AHEAD, stream) }
-    }
-}
-
-impl<S: AsyncRead + AsyncWrite + Unpin> FuturesRead for Carrier<S> {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, out: &mut [u8]) -> Poll<io::Result<usize>> {
-        let mut out = ReadBuf::new(out);
-        ready!(Pin::new(&mut self.stream).poll_read(cx, &mut out))?;
-        Poll::Ready(Ok(out.filled().len()))
-    }
-}
-
-impl<S: AsyncRead + AsyncWrite + Unpin> FuturesWrite for Carrier<S> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, bytes)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
-    }
-
-    fn poll_close(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }
