@@ -44,6 +44,12 @@ pub trait Query: Clone + Send + Sync + Serialize + DeserializeOwned + 'static {
     /// Evaluates on one state. Everything that the response depends on is noted in `seen`.
     fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error>;
 
+    /// Like `run`, for a query whose answer does not show enough to be redacted afterwards. It leaves out what the token
+    /// may not see, and says so.
+    fn run_for(&self, state: &State, seen: &mut ReadSet, _may: &dyn Authorizer) -> Result<Found<Self::Answer>, Error> {
+        self.run(state, seen)
+    }
+
     /// The token to use instead of the client's, if the state has one for this query.
     fn captured_token(&self, _state: &State) -> Option<Secret> {
         None
@@ -61,10 +67,10 @@ pub fn execute<Q: Query>(
     may: &dyn Authorizer,
 ) -> Result<Found<Q::Answer>, Error> {
     query.authorize(state, may)?;
-    let mut found = query.run(state, seen)?;
+    let mut found = query.run_for(state, seen, may)?;
     found.index = found.index.max(state.restored);
     if !may.allows_everything() {
-        found.filtered = query.redact(&mut found.answer, may);
+        found.filtered |= query.redact(&mut found.answer, may);
     }
     Ok(found)
 }

@@ -36,7 +36,7 @@ pub(crate) struct Table {
 impl Table {
     /// Highest tombstone at or below `prefix`, zero when there is none.
     pub(crate) fn highest(&self, prefix: &[u8]) -> Index {
-        self.by_key.with_prefix(prefix).map(|(_, index)| *index).max().unwrap_or_default()
+        self.by_key.highest_index(prefix)
     }
 
     /// The keys and trees below `prefix` that were deleted after an index, in order.

@@ -200,7 +200,7 @@ impl Grants {
             Resource::Service(name) => self.services.decide(Kind::Service, name.as_bytes(), access),
             Resource::Session(name) => self.sessions.decide(Kind::Session, name.as_bytes(), access),
             Resource::Key(name) => self.keys.decide(Kind::Key, name, access),
-            Resource::KeyPrefix(prefix) if access == Access::Write => self.keys.decide_below(Kind::Key, prefix),
+            Resource::KeyPrefix(prefix) if access != Access::List => self.keys.decide_below(Kind::Key, prefix, access),
             // Compat: listing checks the prefix as if it were a key; the keys below it are filtered one by one.
             Resource::KeyPrefix(prefix) => self.keys.decide(Kind::Key, prefix, access),
             Resource::EveryNode => self.nodes.decide_all(Kind::Node, access),
@@ -332,16 +332,16 @@ impl Table {
         Decision { allowed: deciding.map(|by| reaches(by.grant.level, access)), rule: deciding }
     }
 
-    /// Write on everything below a prefix: the rule that applies to the prefix must grant it, and no rule below may
+    /// Access to everything below a prefix: the rule that applies to the prefix must grant it, and no rule below may
     /// take it away (CVE-2019-12291).
-    fn decide_below(&self, kind: Kind, prefix: &[u8]) -> Decision<'_> {
+    fn decide_below(&self, kind: Kind, prefix: &[u8], access: Access) -> Decision<'_> {
         let base = self.along(prefix).find_map(|slot| slot.prefix.map(|grant| slot.deciding(kind, false, grant)));
-        if let Some(by) = base.filter(|by| by.grant.level != Level::Write) {
+        if let Some(by) = base.filter(|by| !reaches(by.grant.level, access)) {
             return Decision { allowed: Some(false), rule: Some(by) };
         }
         let first = self.slots.partition_point(|slot| &*slot.name < prefix);
         let below = self.slots[first..].iter().take_while(|slot| slot.name.starts_with(prefix));
-        let less = below.flat_map(|slot| slot.rules(kind)).find(|by| by.grant.level != Level::Write);
+        let less = below.flat_map(|slot| slot.rules(kind)).find(|by| !reaches(by.grant.level, access));
         match less {
             Some(by) => Decision { allowed: Some(false), rule: Some(by) },
             None => Decision { allowed: base.map(|_| true), rule: base },

@@ -292,6 +292,16 @@ proptest! {
     }
 
     #[test]
+    fn a_listing_skips_its_checks_only_if_each_would_pass(
+        rules in prop::collection::vec(spoken(), 0..12), default in default(), prefix in name(), below in name(),
+    ) {
+        let (grants, name) = (compile(&rules, default), format!("{prefix}{below}"));
+        let reads = |resource| grants.allows(Need::read(resource));
+        prop_assert!(!reads(Resource::KeyPrefix(prefix.as_bytes())) || reads(Resource::Key(name.as_bytes())));
+        prop_assert!(!reads(Resource::EveryNode) || reads(Resource::Node(&name)));
+    }
+
+    #[test]
     fn a_deny_never_allows_more(
         rules in prop::collection::vec(spoken(), 0..8), at in 0usize..5, deny in spoken(), default in default(),
         asked in asked(), upper in prop::bool::ANY,

@@ -1,11 +1,11 @@
 //! `/v1/catalog`.
 
 use bytes::Bytes;
-use cluster::rpc::FilteredServices;
+
 use state::Command;
 use state::catalog::{
-    CatalogGatewayServices, CatalogListNodes, CatalogNodeServiceList, CatalogNodeServices, CatalogServiceNodes,
-    DeregisterRequest, NodeQuery, NodesQuery, RegisterRequest, ServiceQuery, tags_by_name,
+    CatalogGatewayServices, CatalogListNodes, CatalogListServices, CatalogNodeServiceList, CatalogNodeServices,
+    CatalogServiceNodes, DeregisterRequest, NodeQuery, NodesQuery, RegisterRequest, ServiceQuery,
 };
 
 use crate::Api;
@@ -146,17 +146,12 @@ async fn nodes(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, F
 
 async fn services(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
-    let expression = req.filled("filter").unwrap_or_default().to_owned();
-    let query = FilteredServices { node_meta_filters: node_meta(req), filter: expression };
-    let filter = Filtering::of(req, state::catalog::service_node_shape())?;
+    let filter = req.filled("filter").unwrap_or_default().to_owned();
+    // The query applies the filter. This reports an invalid one without asking a server.
+    Filtering::of(req, state::catalog::service_node_shape())?;
+    let query = CatalogListServices { node_meta_filters: node_meta(req), filter, ..CatalogListServices::default() };
     let key = answer_key(req, "services");
-    serve_query(api, req, caller, &options, &query, key.as_deref(), |(mut rows, is_filtered)| {
-        if !is_filtered {
-            filter.retain(&mut rows);
-        }
-        Ok(Rendered::json(&tags_by_name(&rows)))
-    })
-    .await
+    serve_query(api, req, caller, &options, &query, key.as_deref(), |services| Ok(Rendered::json(&services))).await
 }
 
 async fn service(

@@ -106,12 +106,9 @@ async fn keys(api: &Api, req: &Request, caller: &Caller, prefix: Key) -> Result<
     // that is no page size is not an error.
     let limit = limit(req).unwrap_or_default();
     let after = req.param_octets("after").map(Key::from);
-    let query = KeyList { prefix, separator };
-    serve_query(api, req, caller, &options, &KvKeys(query.clone()), None, |entries| {
-        let mut keys = query.cut(&entries);
-        if let Some(after) = &after {
-            keys.retain(|key| key > after);
-        }
+    // One more name shows whether there is another page.
+    let query = KvKeys(KeyList { prefix, separator, after, limit: limit.map(|limit| limit.saturating_add(1)) });
+    serve_query(api, req, caller, &options, &query, None, |mut keys| {
         let is_cut = limit.is_some_and(|limit| limit < keys.len());
         keys.truncate(limit.unwrap_or(usize::MAX));
         // Compat: the root is never missing, only empty.

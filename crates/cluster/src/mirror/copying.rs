@@ -10,7 +10,7 @@ use state::kv::mirror::{Mirroring, Progress as Step, Run, changes, commands};
 use state::kv::{Key, KeyList, KeyQuery, KvKeys, KvList, Op as Verb};
 use state::system_metadata::SystemMetadataRequest;
 use state::txn::KvOp;
-use state::{Command, Index, Level, Outcome};
+use state::{Command, Index, Level, Outcome, Query as _, ReadSet};
 use tokio::time::Instant;
 
 use super::{Mirror, Progress};
@@ -117,12 +117,12 @@ impl<'a> Copying<'a> {
 
     /// Waits with a query for the first level of names, since each timeout transfers the whole answer.
     async fn is_list_unchanged(&mut self, known: Index) -> Result<bool, Error> {
-        let query = KvKeys(KeyList { prefix: self.prefix.clone(), separator: "/".into() });
+        let query = KvKeys(KeyList { prefix: self.prefix.clone(), separator: "/".into(), ..KeyList::default() });
         let there = self.read(&query, known).await?;
         self.wait = wait_for(there.answer.len());
         // A lost permission changes the names, but not the index.
-        let here = self.server.state().key_names(&query.0);
-        if there.meta.index != known || !there.answer.iter().map(|entry| &entry.key).eq(&here) {
+        let here = query.run(&self.server.state(), &mut ReadSet::default())?.answer;
+        if there.meta.index != known || there.answer != here {
             return Ok(false);
         }
         let had_doubt = {

@@ -14,13 +14,13 @@ use state::autopilot::{AutopilotGet, Config};
 use state::catalog::{
     CatalogGatewayServices, CatalogListNodes, CatalogListServices, CatalogNodeServiceList, CatalogNodeServices,
     CatalogServiceList, CatalogServiceNodes, CheckServiceNode, InternalCatalogOverview, InternalGatewayServiceDump,
-    InternalNodeDump, InternalNodeInfo, InternalServiceDump, InternalServiceGateways, ServiceNode, WanAddress,
-    check_service_node_shape, node_service_shape, node_shape, service_node_shape, tags_by_name,
+    InternalNodeDump, InternalNodeInfo, InternalServiceDump, InternalServiceGateways, WanAddress,
+    check_service_node_shape, node_service_shape, node_shape, service_node_shape,
 };
 use state::config_entry::ConfigEntryResolvedExports;
 use state::coordinate::{CoordinateListNodes, CoordinateNode};
 use state::health::{ChecksInState, HealthNodeChecks, HealthServiceChecks, HealthServiceNodes, check_shape};
-use state::kv::{Entry, Key, KvGet, KvKeys, KvList};
+use state::kv::{Entry, KvGet, KvKeys, KvList};
 use state::prepared_query::{
     DnsOptions, Executed, PreparedQuery, PreparedQueryExecute, PreparedQueryExecuteRemote, PreparedQueryExplain,
     PreparedQueryGet, PreparedQueryList, ServiceQuery,
@@ -187,29 +187,14 @@ impl RpcQuery for CatalogNodeServices {
     }
 }
 
-/// Service names with their tags. Decoding yields one row per name, with all of its tags.
 impl RpcQuery for CatalogListServices {
     fn pack(&self, answer: Self::Answer) -> Result<Fields, msgpack::Error> {
-        Fields::of("Services", &tags_by_name(&answer))
+        Fields::of("Services", &answer)
     }
 
     fn unpack(&self, fields: &Fields) -> Result<Self::Answer, msgpack::Error> {
-        #[derive(Serialize)]
-        #[serde(rename_all = "PascalCase")]
-        struct Row {
-            service_name: String,
-            service_tags: Vec<String>,
-        }
-        let services: BTreeMap<String, Option<Vec<String>>> = fields.get("Services")?;
-        let rows = services.into_iter().map(|(service_name, tags)| {
-            let row = Row { service_name, service_tags: tags.unwrap_or_default() };
-            msgpack::from_slice::<ServiceNode>(&msgpack::to_vec(&row)?)
-        });
-        rows.collect()
-    }
-
-    fn filter(&self, answer: &mut Self::Answer, expression: &str) -> Result<(), Error> {
-        retain(answer, expression, service_node_shape())
+        let services: BTreeMap<Arc<str>, Option<BTreeSet<Arc<str>>>> = fields.get("Services")?;
+        Ok(services.into_iter().map(|(name, tags)| (name, tags.unwrap_or_default())).collect())
     }
 }
 
@@ -241,15 +226,15 @@ impl RpcQuery for KvGet {
     }
 }
 
-/// Key names, truncated at the separator. Decoding yields entries without values; truncating them again has no effect.
 impl RpcQuery for KvKeys {
     fn pack(&self, answer: Self::Answer) -> Result<Fields, msgpack::Error> {
-        Fields::of("Keys", &self.0.cut(&answer))
+        Fields::of("Keys", &answer)
     }
 
     fn unpack(&self, fields: &Fields) -> Result<Self::Answer, msgpack::Error> {
-        let keys: Vec<Key> = fields.get("Keys")?;
-        Ok(keys.into_iter().map(|key| Arc::new(Entry { key, ..Entry::default() })).collect())
+        let mut names = fields.get("Keys")?;
+        self.0.page(&mut names);
+        Ok(names)
     }
 }
 

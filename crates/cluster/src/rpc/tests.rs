@@ -8,7 +8,7 @@ use std::time::Duration;
 use acl::{AllowAll, DefaultPolicy, Secret};
 use bytes::Bytes;
 use server::{Config, QueryMeta, QueryResult, ReadMode, ReadOptions};
-use state::catalog::{CatalogListNodes, CatalogListServices, NodesQuery, tags_by_name};
+use state::catalog::{CatalogListNodes, CatalogListServices, NodesQuery};
 use state::kv::{Entry, KeyQuery, KvGet, KvsRequest, Octets, Op};
 use state::{Command, Index, Outcome, Query};
 
@@ -62,11 +62,10 @@ fn responses_round_trip_with_their_metadata() {
 
 #[test]
 fn names_of_services_keep_their_tags() {
-    let query = CatalogListServices(NodesQuery::default());
+    let query = CatalogListServices::default();
     let services = Fields::of("Services", &std::collections::BTreeMap::from([("web", vec!["a", "b"]), ("db", vec![])]));
-    let rows = query.unpack(&services.unwrap()).unwrap();
-    let tags = tags_by_name(&rows);
-    assert_eq!(tags["web"], BTreeSet::from(["a", "b"]));
+    let tags = query.unpack(&services.unwrap()).unwrap();
+    assert_eq!(tags["web"], BTreeSet::from(["a".into(), "b".into()]));
     assert!(tags["db"].is_empty());
 }
 

@@ -1,10 +1,12 @@
 //! The sorted keys and the values of one tree node.
 
 use std::cmp::Ordering;
+use std::sync::OnceLock;
 
 use arrayvec::ArrayVec;
 
 use super::{CACHE_LINE, Value, prefetch};
+use crate::Index;
 
 /// Larger nodes make the tree flatter, but each write copies more references.
 const ENTRIES_MAX: usize = 16;
@@ -16,18 +18,20 @@ const CAPACITY: usize = ENTRIES_MAX + ENTRIES_MIN - 1;
 pub(super) struct Entries<V> {
     pub(super) keys: Keys,
     pub(super) values: ArrayVec<V, CAPACITY>,
+    /// The highest index in and below this node, if it was computed since the last change.
+    pub(super) highest: OnceLock<Index>,
 }
 
 impl<V> Default for Entries<V> {
     fn default() -> Self {
-        Entries { keys: Keys::default(), values: ArrayVec::new() }
+        Entries { keys: Keys::default(), values: ArrayVec::new(), highest: OnceLock::new() }
     }
 }
 
 impl<V: Value> Clone for Entries<V> {
     fn clone(&self) -> Self {
         self.values.iter().for_each(V::prefetch);
-        Entries { keys: self.keys.clone(), values: self.values.clone() }
+        Entries { keys: self.keys.clone(), values: self.values.clone(), highest: OnceLock::new() }
     }
 }
 
@@ -45,7 +49,7 @@ impl<V> Entries<V> {
     /// Returns the upper half, or as little as possible if more keys are expected at the end.
     pub(super) fn split(&mut self, keeps_most: bool) -> Self {
         let at = if keeps_most { self.keys.len - ENTRIES_MIN } else { self.keys.len / 2 };
-        Entries { keys: self.keys.split_off(at), values: self.values.drain(at..).collect() }
+        Entries { keys: self.keys.split_off(at), values: self.values.drain(at..).collect(), highest: OnceLock::new() }
     }
 
     pub(super) fn append(&mut self, right: Self) {

@@ -7,6 +7,7 @@
 
 mod builder;
 mod entries;
+mod highest;
 #[cfg(test)]
 mod tests;
 
@@ -16,6 +17,7 @@ use std::sync::Arc;
 
 pub(crate) use self::builder::Builder;
 use self::entries::{ENTRIES_MIN, Entries};
+pub(crate) use self::highest::Indexed;
 
 const CACHE_LINE: usize = 64;
 
@@ -57,6 +59,16 @@ enum Node<V: Value> {
     Branch(Entries<Arc<Node<V>>>),
 }
 
+/// Copies the node if it is shared. Every write goes through here.
+fn edit<V: Value>(node: &mut Arc<Node<V>>) -> &mut Node<V> {
+    let node = Arc::make_mut(node);
+    match node {
+        Node::Leaf(entries) => entries.highest.take(),
+        Node::Branch(children) => children.highest.take(),
+    };
+    node
+}
+
 impl<V: Value> Default for ByteMap<V> {
     fn default() -> Self {
         ByteMap { root: Arc::new(Node::Leaf(Entries::default())), len: 0 }
@@ -87,7 +99,7 @@ impl<V: Value> ByteMap<V> {
     pub(crate) fn get_mut(&mut self, key: &[u8]) -> Option<&mut V> {
         let mut node = &mut self.root;
         loop {
-            match Arc::make_mut(node) {
+            match edit(node) {
                 Node::Branch(children) => node = &mut children.values[children.keys.child_for(key)],
                 Node::Leaf(entries) => return entries.keys.search(key).ok().map(|at| &mut entries.values[at]),
             }
@@ -96,7 +108,7 @@ impl<V: Value> ByteMap<V> {
 
     /// Returns the value that was replaced.
     pub(crate) fn insert(&mut self, key: &[u8], value: V) -> Option<V> {
-        let root = Arc::make_mut(&mut self.root);
+        let root = edit(&mut self.root);
         let replaced = root.insert(key, value, true);
         if let Some(right) = root.split_if_overfull(false) {
             let mut children = Entries::default();
@@ -111,7 +123,7 @@ impl<V: Value> ByteMap<V> {
     pub(crate) fn remove(&mut self, key: &[u8]) -> Option<V> {
         // Copy no nodes if the key is missing.
         self.get(key)?;
-        let removed = Arc::make_mut(&mut self.root).remove(key);
+        let removed = edit(&mut self.root).remove(key);
         if let Node::Branch(children) = &*self.root
             && let [only] = &children.values[..]
         {
@@ -170,7 +182,7 @@ impl<V: Value> Node<V> {
             },
             Node::Branch(children) => {
                 let at = if appends { len - 1 } else { children.keys.child_for(key) };
-                let child = Arc::make_mut(&mut children.values[at]);
+                let child = edit(&mut children.values[at]);
                 let replaced = child.insert(key, value, appends);
                 if let Some(right) = child.split_if_overfull(appends) {
                     children.insert_child(at + 1, right);
@@ -186,7 +198,7 @@ impl<V: Value> Node<V> {
             Node::Leaf(entries) => entries.keys.search(key).ok().map(|at| entries.remove(at)),
             Node::Branch(children) => {
                 let at = children.keys.child_for(key);
-                let removed = Arc::make_mut(&mut children.values[at]).remove(key);
+                let removed = edit(&mut children.values[at]).remove(key);
                 if children.values[at].keys().len() < ENTRIES_MIN {
                     children.merge_with_next(at.saturating_sub(1));
                 }
@@ -235,7 +247,7 @@ impl<V: Value> Entries<Arc<Node<V>>> {
     /// Joins two children, and splits the result in halves if it is too large.
     fn merge_with_next(&mut self, at: usize) {
         let right = Arc::unwrap_or_clone(self.remove(at + 1));
-        let left = Arc::make_mut(&mut self.values[at]);
+        let left = edit(&mut self.values[at]);
         match (&mut *left, right) {
             (Node::Leaf(left), Node::Leaf(right)) => left.append(right),
             (Node::Branch(left), Node::Branch(right)) => left.append(right),

@@ -28,6 +28,7 @@ mod query;
 mod register;
 mod row;
 mod service;
+mod service_list;
 mod snapshot;
 mod table;
 #[cfg(test)]
@@ -48,14 +49,15 @@ pub use self::proxy::{
     AccessLogs, Expose, ExposePath, MeshGateway, Proxy, ServiceConnect, TransparentProxy, Upstream, faults, faults_text,
 };
 pub use self::query::{
-    CatalogListNodes, CatalogListServices, CatalogNodeServiceList, CatalogNodeServices, CatalogServiceList,
-    CatalogServiceNodes, NodeQuery, NodesQuery, ServiceQuery, tags_by_name,
+    CatalogListNodes, CatalogNodeServiceList, CatalogNodeServices, CatalogServiceList, CatalogServiceNodes, NodeQuery,
+    NodesQuery, ServiceQuery,
 };
 pub(crate) use self::query::{may_read, no_peer};
 pub use self::register::{DeregisterRequest, RegisterRequest};
 pub(crate) use self::register::{deregister, effective_id, prepare_service, refuse_bad_node, register};
 pub use self::row::{CheckServiceNode, NodeServiceList, NodeServices, ServiceNode};
 pub use self::service::{CONNECT_PROXY, NodeService, ServiceAddress, Weights};
+pub use self::service_list::{CatalogListServices, ServiceTags};
 pub(crate) use self::snapshot::{records, restore};
 pub use self::table::Instance;
 pub(crate) use self::table::{Table, key_of, under};

@@ -1,6 +1,6 @@
 //! Catalog queries.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use acl::{Authorizer, Need, Resource};
@@ -37,27 +37,43 @@ pub struct NodeQuery {
     pub merge_central_config: bool,
 }
 
-/// The fields of `structs.ServiceSpecificRequest`, without the common read options.
+/// The fields of `structs.ServiceSpecificRequest`, without the common read options. This is the most frequent request
+/// of agents, so its empty fields are not sent.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ServiceQuery {
+    #[serde(skip_serializing_if = "is_default")]
     pub peer_name: String,
+    #[serde(skip_serializing_if = "is_default")]
     pub node_meta_filters: StringMap,
     pub service_name: String,
     /// The single tag of agents before 1.3; wins over `service_tags` when set.
+    #[serde(skip_serializing_if = "is_default")]
     pub service_tag: String,
+    #[serde(skip_serializing_if = "is_default")]
     pub service_tags: Vec<String>,
     /// If set, finds instances by address instead of by name.
+    #[serde(skip_serializing_if = "is_default")]
     pub service_address: String,
     /// Whether to filter by tags.
+    #[serde(skip_serializing_if = "is_default")]
     pub tag_filter: bool,
+    #[serde(skip_serializing_if = "is_default")]
     pub health_filter_type: HealthFilter,
+    #[serde(skip_serializing_if = "is_default")]
     pub source: Source,
     /// Finds the proxies, native instances and gateways through which the mesh reaches the service.
+    #[serde(skip_serializing_if = "is_default")]
     pub connect: bool,
+    #[serde(skip_serializing_if = "is_default")]
     pub ingress: bool,
     /// Merges central defaults into proxies and gateways.
+    #[serde(skip_serializing_if = "is_default")]
     pub merge_central_config: bool,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 impl ServiceQuery {
@@ -129,49 +145,6 @@ impl Query for CatalogListNodes {
     fn redact(&self, answer: &mut Self::Answer, may: &dyn Authorizer) -> bool {
         keep(answer, |node| may.allows(Need::read(Resource::Node(&node.node))))
     }
-}
-
-/// Every service with its tags.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct CatalogListServices(pub NodesQuery);
-
-impl Query for CatalogListServices {
-    const METHOD: &'static str = "Catalog.ListServices";
-    /// Instances, because redaction and `?filter=` come before they are merged: see [`tags_by_name`].
-    type Answer = Vec<ServiceNode>;
-
-    fn authorize(&self, _state: &State, _may: &dyn Authorizer) -> Result<(), Error> {
-        Ok(())
-    }
-
-    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
-        if no_peer(&self.0.peer_name).is_err() {
-            return Err(Error::failed("listing service names imported from a peer is not supported"));
-        }
-        seen.note(Topic::Services);
-        // Filters can select on node fields.
-        seen.note(Topic::Nodes);
-        let wanted = &self.0.node_meta_filters;
-        let mut rows = join(state, state.catalog.instances());
-        rows.retain(|row| meta_matches(row.node().meta.as_ref(), wanted));
-        let names: &[&str] = if wanted.is_empty() { &[index::SERVICES] } else { &[index::SERVICES, index::NODES] };
-        Ok(Found::new(state.indexes.max(names), rows))
-    }
-
-    fn redact(&self, answer: &mut Self::Answer, may: &dyn Authorizer) -> bool {
-        keep(answer, |row| may_read_row(row, may))
-    }
-}
-
-/// The distinct service names in `rows`, each with all of its tags.
-#[must_use]
-pub fn tags_by_name(rows: &[ServiceNode]) -> BTreeMap<&str, BTreeSet<&str>> {
-    let mut tags: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-    for row in rows {
-        tags.entry(&row.service().service).or_default().extend(row.service().tags.iter().map(String::as_str));
-    }
-    tags
 }
 
 /// The names of all services.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use super::node::{Node, fold};
 use super::service::NodeService;
+use super::service_list::NameCounts;
 use crate::byte_map::ByteMap;
 
 /// Joins names into a key that ignores case. Keys sort by their first name, then by the second, and so on, and the key
@@ -70,6 +71,7 @@ pub(crate) struct Table {
     by_name: ByteMap<Arc<Instance>>,
     /// By mesh destination, node and id.
     by_destination: ByteMap<Arc<Instance>>,
+    name_counts: NameCounts,
 }
 
 impl Table {
@@ -132,6 +134,10 @@ impl Table {
         self.by_name.values().map(|instance| (&instance.name_key, instance))
     }
 
+    pub(super) fn name_counts(&self) -> &NameCounts {
+        &self.name_counts
+    }
+
     pub(crate) fn put_node(&mut self, node: Arc<Node>) {
         let name = fold(&node.node);
         if let Some((_, previous)) = self.nodes.insert(&key_of(&[&name]), (Arc::clone(&name), Arc::clone(&node))) {
@@ -156,7 +162,9 @@ impl Table {
     }
 
     pub(crate) fn put_instance(&mut self, instance: Arc<Instance>) {
-        if let Some(previous) = self.instances.insert(&instance.place(), Arc::clone(&instance))
+        let previous = self.instances.insert(&instance.place(), Arc::clone(&instance));
+        self.name_counts.replace(previous.as_ref().map(|previous| &*previous.service), Some(&instance.service));
+        if let Some(previous) = previous
             && (previous.name_key != instance.name_key || previous.mesh_key != instance.mesh_key)
         {
             self.unindex(&previous);
@@ -169,6 +177,7 @@ impl Table {
 
     pub(crate) fn remove_instance(&mut self, node: &str, id: &str) {
         if let Some(instance) = self.instances.remove(&key_of(&[node, id])) {
+            self.name_counts.replace(Some(&instance.service), None);
             self.unindex(&instance);
         }
     }

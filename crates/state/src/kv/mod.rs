@@ -10,6 +10,7 @@
 //! [`crate::Command::locks`]).
 
 mod key;
+mod keys;
 #[cfg(test)]
 mod law;
 pub mod mirror;
@@ -25,7 +26,8 @@ use acl::{Authorizer, Need, Resource};
 use serde::{Deserialize, Serialize};
 
 pub use self::key::Key;
-pub use self::query::{KeyList, KeyQuery, KvGet, KvKeys, KvList};
+pub use self::keys::{KeyList, KvKeys};
+pub use self::query::{KeyQuery, KvGet, KvList};
 pub use self::record::EntryRecord;
 use crate::byte_map::{self, ByteMap};
 pub use crate::octets::Octets;
@@ -171,6 +173,12 @@ pub(crate) struct Table {
     by_key: ByteMap<Arc<Entry>>,
 }
 
+impl byte_map::Indexed for Arc<Entry> {
+    fn index(&self) -> Index {
+        self.modify_index
+    }
+}
+
 impl Table {
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Arc<Entry>> {
         self.by_key.get(key)
@@ -224,10 +232,9 @@ impl Table {
         if node.is_empty() {
             return node;
         }
-        // The first key after all keys with the node's prefix.
-        let mut end = node.to_vec();
-        while end.pop_if(|last| *last == u8::MAX).is_some() {}
-        let next = end.last_mut().map(|last| *last += 1).and_then(|()| above(&end));
+
+        let end = end_of(node);
+        let next = end.as_deref().and_then(above);
         let parent = shared(below(node), node).max(shared(next, node));
         &node[..parent + 1]
     }
@@ -235,6 +242,14 @@ impl Table {
     pub(crate) fn len(&self) -> usize {
         self.by_key.len()
     }
+}
+
+/// The first key after all keys with this prefix, if there can be one.
+fn end_of(prefix: &[u8]) -> Option<Vec<u8>> {
+    let mut end = prefix.to_vec();
+    while end.pop_if(|last| *last == u8::MAX).is_some() {}
+    *end.last_mut()? += 1;
+    Some(end)
 }
 
 /// Collects the entries of a snapshot.

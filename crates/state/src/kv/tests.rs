@@ -72,9 +72,9 @@ fn keys_are_cut_after_the_separator() {
     for (at, key) in ["a/x", "a/x/1", "a/x/2", "a/y/1", "b"].iter().enumerate() {
         put(&mut state, 5 + at as u64, Op::Set, key, "1", 0);
     }
-    let query = KeyList { prefix: "a/".into(), separator: "/".into() };
-    let found = KvKeys(query.clone()).run(&state, &mut ReadSet::default()).unwrap();
-    assert_eq!(query.cut(&found.answer), ["a/x", "a/x/", "a/y/"].map(Key::from));
+    let query = KeyList { prefix: "a/".into(), separator: "/".into(), ..KeyList::default() };
+    let found = KvKeys(query).run(&state, &mut ReadSet::default()).unwrap();
+    assert_eq!(found.answer, ["a/x", "a/x/", "a/y/"].map(Key::from));
 }
 
 /// Whether a watcher of a prefix is woken by a change of a key, in a store with other keys.
@@ -141,9 +141,9 @@ fn keys_are_bytes() {
     // In the order of their bytes; a prefix may end within a character.
     assert_eq!(found(&state, b"caf"), "321");
     assert_eq!(found(&state, b"caf\xc3"), "3");
-    let query = KeyList { prefix: b"c"[..].into(), separator: b"\xe8"[..].into() };
-    let keys = KvKeys(query.clone()).run(&state, &mut ReadSet::default()).unwrap();
-    assert_eq!(query.cut(&keys.answer), ["café".into(), Key::from(&b"caf\xe8"[..]), Key::from(&b"caf\xe9"[..])]);
+    let query = KeyList { prefix: b"c"[..].into(), separator: b"\xe8"[..].into(), ..KeyList::default() };
+    let keys = KvKeys(query).run(&state, &mut ReadSet::default()).unwrap();
+    assert_eq!(keys.answer, ["café".into(), Key::from(&b"caf\xe8"[..]), Key::from(&b"caf\xe9"[..])]);
     set(&mut state, 8, Op::Delete, b"caf\xe9", "");
     assert_eq!(found(&state, b""), "32");
     set(&mut state, 9, Op::DeleteTree, b"caf\xc3", "");

@@ -12,7 +12,7 @@ use super::{all_checks, connect, node, run, service};
 use crate::catalog::{
     CatalogListNodes, CatalogListServices, CatalogNodeServices, CatalogServiceNodes, DeregisterRequest,
     InternalNodeDump, InternalServiceDump, Locality, NodeService, NodesQuery, RegisterRequest, ServiceConnect, fold,
-    records, tags_by_name,
+    records,
 };
 use crate::health::{
     ChecksInState, HealthCheck, HealthNodeChecks, HealthServiceChecks, HealthServiceNodes, StateQuery,
@@ -110,11 +110,11 @@ where
 }
 
 fn watch_all(state: &State) -> Vec<Watched> {
-    // The rows expose extra fields to filters, but the index covers only names and tags.
-    let (_, rows) = run(state, &CatalogListServices(NodesQuery::default()));
-    let services = watch(state, &CatalogListServices(NodesQuery::default()));
+    // With a filter, the list of services comes from the instances instead of their counts.
+    let scanned = CatalogListServices { filter: "ServicePort != 9999".into(), ..CatalogListServices::default() };
+    assert_eq!(run(state, &CatalogListServices::default()), run(state, &scanned));
     let mut all = vec![
-        Watched { answer: format!("{:?}", tags_by_name(&rows)), ..services },
+        watch(state, &CatalogListServices::default()),
         watch(state, &CatalogListNodes(NodesQuery::default())),
         watch(state, &ChecksInState(all_checks())),
         watch(state, &ChecksInState(StateQuery { state: "critical".into(), ..StateQuery::default() })),

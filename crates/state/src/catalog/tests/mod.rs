@@ -67,7 +67,7 @@ fn reported(state: &State, paths: &[&str]) -> Vec<u64> {
         let (area, name) = path.split_once('/').unwrap_or((path, ""));
         match area {
             "nodes" => run(state, &CatalogListNodes(NodesQuery::default())).0,
-            "services" => run(state, &CatalogListServices(NodesQuery::default())).0,
+            "services" => run(state, &CatalogListServices::default()).0,
             "node" => run(state, &CatalogNodeServices(node(name))).0,
             "service" => run(state, &CatalogServiceNodes(service(name))).0,
             "connect" => run(state, &CatalogServiceNodes(connect(name))).0,

@@ -5,7 +5,7 @@ use serde_json::json;
 use super::{connect, deregister, node, node_names, register, reported, run, service, service_names, try_register};
 use crate::catalog::{
     CatalogListNodes, CatalogListServices, CatalogNodeServiceList, CatalogNodeServices, CatalogServiceNodes,
-    NodesQuery, ServiceQuery, records, restore, tags_by_name,
+    NodesQuery, ServiceQuery, records, restore,
 };
 use crate::coordinate::{Coord, Coordinate, CoordinateNode, Source};
 use crate::health::{HealthFilter, HealthNodeChecks, HealthServiceNodes};
@@ -284,9 +284,9 @@ fn services_are_listed_with_all_their_tags() {
     register(state, 7, r#"{"Node":"b","Address":"1","Service":{"Service":"db"}}"#);
     let list = |meta: &[(&str, &str)]| {
         let node_meta_filters = meta.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect();
-        let query = CatalogListServices(NodesQuery { node_meta_filters, ..NodesQuery::default() });
+        let query = CatalogListServices { node_meta_filters, ..CatalogListServices::default() };
         let (index, rows) = run(state, &query);
-        (index.0, serde_json::to_value(tags_by_name(&rows)).unwrap())
+        (index.0, serde_json::to_value(rows).unwrap())
     };
     assert_eq!(list(&[]), (7, json!({"db":[],"web":["x","y","z"]})));
     assert_eq!(list(&[("r", "1")]), (7, json!({"web":["x","y"]})));

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 pub use self::query::{KvChanges, Page, Part, Position};
 use self::query::{REQUEST_BYTES, digest, take_bytes};
-use super::{Entry, Key, KeyList, Op as Verb};
+use super::{Entry, Key, Op as Verb};
 use crate::batching::batches;
 use crate::txn::{KvOp, Op, TxnRequest};
 use crate::{Command, Index, State};
@@ -155,12 +155,6 @@ impl State {
     #[must_use]
     pub fn count_keys(&self, prefix: &[u8]) -> u64 {
         self.kv.below(prefix).count() as u64
-    }
-
-    /// The names that this listing has for the copy.
-    #[must_use]
-    pub fn key_names(&self, listing: &KeyList) -> Vec<Key> {
-        listing.cut(&self.kv.below(&listing.prefix).cloned().collect::<Vec<_>>())
     }
 
     /// The index of the last restore. What was known about the state before it no longer holds.
