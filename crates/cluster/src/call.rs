@@ -118,6 +118,11 @@ impl Cluster {
     {
         let (path, may) = self.path(request)?;
         let (mut router, began) = (Router::new(self.plan(request)), Instant::now());
+        if let Path::Client(servers) = &path
+            && router.prefers_leader()
+        {
+            servers.count_leader_call();
+        }
         loop {
             let (target, result) = match (path.view(|view| router.next(view, began.elapsed(), rand::random)), &path) {
                 (Step::Try(Target::Here), Path::Server(server)) => {

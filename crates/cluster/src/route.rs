@@ -77,12 +77,14 @@ pub struct KnownServer {
     /// Gossip has not marked it as failed.
     pub is_alive: bool,
     pub contact: Contact,
+    /// It has recently said that it leads. Calls that need the leader and do not block go there first.
+    pub leads: bool,
 }
 
 impl KnownServer {
     #[must_use]
     pub fn new(name: String, address: SocketAddr, is_alive: bool) -> Self {
-        KnownServer { name, address, is_alive, contact: Contact::Unknown }
+        KnownServer { name, address, is_alive, contact: Contact::Unknown, leads: false }
     }
 
     pub(crate) fn is_healthy(&self) -> bool {
@@ -154,6 +156,11 @@ impl Router {
         Step::Wait(pause)
     }
 
+    /// A blocking query stays on a follower, which moves it as soon as another server leads.
+    pub(crate) fn prefers_leader(&self) -> bool {
+        self.plan.needs_leader && self.plan.blocks.is_zero()
+    }
+
     /// Records a failed attempt.
     pub fn failed(&mut self, target: Target, error: Error, now: Duration) {
         if matches!(error, Error::Interrupted(_)) {
@@ -213,7 +220,9 @@ impl Router {
             View::Server { .. } => return None,
             View::Client(servers) | View::Datacenter(servers) => {
                 let usable = servers.iter().filter(|server| self.is_usable(server, view) && self.is_untried(server));
-                let rank = |server: &&KnownServer| (server.contact == Contact::Silent, !server.is_alive);
+                let is_detour = |server: &KnownServer| self.prefers_leader() && !server.leads;
+                let rank =
+                    |server: &&KnownServer| (server.contact == Contact::Silent, !server.is_alive, is_detour(server));
                 Target::There(usable.min_by_key(rank)?.address)
             }
         };

@@ -131,8 +131,10 @@ impl World {
         let mut unseen = self.phases.iter().filter(|phase| delayed.until < phase.until && phase.until <= now.until);
         let seen = unseen.rfind(|phase| phase.leaders.contains(&Some(agent))).unwrap_or(delayed);
         let known = |datacenter: usize| {
-            (datacenter * PER_DATACENTER..).take(PER_DATACENTER).map(|server| KnownServer {
+            (datacenter * PER_DATACENTER..).take(PER_DATACENTER).map(move |server| KnownServer {
                 contact: if seen.health[server] == Health::Frozen { Contact::Silent } else { Contact::Unknown },
+                // Only clients know it, and their knowledge lags behind.
+                leads: agent == SERVERS && seen.leaders[datacenter] == Some(server),
                 ..KnownServer::new(String::new(), address(server), seen.health[server] != Health::Down)
             })
         };

@@ -83,6 +83,18 @@ fn a_client_tries_each_server_once_and_without_a_pause() {
 }
 
 #[test]
+fn a_call_that_needs_the_leader_goes_there_first() {
+    let first = |plan, words| {
+        let mut known = servers(words);
+        known[2].leads = true;
+        run(plan, View::Client(&known), &[refused()]).0
+    };
+    let stale = Plan { needs_leader: false, ..READ };
+    assert_eq!([WRITE, READ, WATCH, stale].map(|plan| first(plan, "a b c")), ["cab", "cab", "abc", "abc"]);
+    assert_eq!(first(READ, "a b c-"), "abc");
+}
+
+#[test]
 fn an_election_is_waited_for_until_the_hold_timeout() {
     let known = servers("a b");
     let overloaded = Error::RateLimited(Exceeded::Server);

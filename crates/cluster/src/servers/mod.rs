@@ -3,6 +3,7 @@
 //! A client agent has one such list. A server has one for each other datacenter (`datacenters.rs`).
 
 mod datacenters;
+mod leader;
 mod order;
 
 use std::net::SocketAddr;
@@ -15,6 +16,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 pub(crate) use self::datacenters::Datacenter;
 pub use self::datacenters::Datacenters;
+use self::leader::Demand;
 use self::order::Order;
 use crate::route::{Contact, KnownServer};
 use crate::{Cluster, rpc};
@@ -36,11 +38,16 @@ struct List {
     order: watch::Sender<Order>,
     /// Asks for a round of probes.
     doubt: Notify,
+    demand: Demand,
 }
 
 impl Default for Servers {
     fn default() -> Self {
-        Servers(Arc::new(List { order: watch::Sender::new(Order::new(Instant::now())), doubt: Notify::new() }))
+        Servers(Arc::new(List {
+            order: watch::Sender::new(Order::new(Instant::now())),
+            doubt: Notify::new(),
+            demand: Demand::default(),
+        }))
     }
 }
 
@@ -63,6 +70,7 @@ impl Servers {
 
     /// Call this when gossip announces a new leader. The old one may be our server, and frozen or cut off.
     pub fn note_election(&self) {
+        self.reorder(|order| order.set_leader(None));
         self.0.doubt.notify_one();
     }
 
@@ -112,7 +120,11 @@ impl Cluster {
     /// of the gossip pool. Run it in a task that can be stopped.
     pub async fn tend_servers(&self, members: impl Fn() -> usize) {
         if let Some(servers) = self.servers() {
-            tokio::join!(self.rebalance(servers, members), self.check_after_elections(servers));
+            tokio::join!(
+                self.rebalance(servers, members),
+                self.check_after_elections(servers),
+                self.follow_leader(servers)
+            );
         }
     }
 
@@ -138,15 +150,15 @@ impl Cluster {
     /// The server in use is asked once for each election, so that agents do not keep moving between overloaded servers.
     async fn check_after_elections(&self, servers: &Servers) {
         loop {
+            let mut changes = servers.changes();
             let silent = servers.addresses(|server| server.contact == Contact::Silent);
             let doubted = tokio::select! {
-                () = servers.0.doubt.notified() => servers.pick().into_iter().collect(),
-                () = sleep(PROBE_INTERVAL), if !silent.is_empty() => silent,
-            };
+                            () = servers.0.doubt.notified() => servers.pick().into_iter().collect(),
+                            () = sleep(PROBE_INTERVAL), if !silent.is_empty() => silent,
+            _ = changes.changed(), if silent.is_empty() => continue,
+                        };
             let check = |address| async move {
-                let leader = self.client.probe(address, &rpc::LEADER, LEADER_TIMEOUT).await;
-                let leader = leader.and_then(|body| wire::msgpack::from_slice::<String>(&body).ok());
-                let has_leader = leader.is_some_and(|leader| !leader.is_empty());
+                let has_leader = self.leader_named_by(address).await.is_some_and(|leader| !leader.is_empty());
                 if !has_leader {
                     servers.failed(address);
                 }
@@ -154,5 +166,10 @@ impl Cluster {
             };
             join_all(doubted.into_iter().map(check)).await;
         }
+    }
+
+    /// `None` if the server does not answer in time. Empty if it knows no leader.
+    async fn leader_named_by(&self, address: SocketAddr) -> Option<String> {
+        wire::msgpack::from_slice(&self.client.probe(address, &rpc::LEADER, LEADER_TIMEOUT).await?).ok()
     }
 }

@@ -56,7 +56,8 @@ impl Order {
             let is_unchanged =
                 known.is_alive == server.is_alive || !known.is_alive && server.contact == Contact::Silent;
             let contact = if known.address == server.address && is_unchanged { server.contact } else { known.contact };
-            *server = KnownServer { contact, ..known };
+            let leads = server.leads && known.address == server.address;
+            *server = KnownServer { contact, leads, ..known };
             true
         });
         now_known.shuffle(rng);
@@ -66,6 +67,11 @@ impl Order {
     /// Moves a failed server to the end.
     pub(crate) fn failed(&mut self, address: SocketAddr) {
         self.servers.sort_by_key(|server| server.address == address);
+        self.servers.iter_mut().for_each(|server| server.leads &= server.address != address);
+    }
+
+    pub(crate) fn set_leader(&mut self, address: Option<SocketAddr>) {
+        self.servers.iter_mut().for_each(|server| server.leads = Some(server.address) == address);
     }
 
     pub(crate) fn set_contact(&mut self, address: SocketAddr, contact: Contact) {
