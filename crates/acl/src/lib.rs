@@ -12,12 +12,14 @@
 mod fingerprint;
 mod grants;
 mod need;
+mod recording;
 pub mod rules;
 pub mod secret;
 
 pub use fingerprint::Fingerprint;
 pub use grants::{Because, DefaultPolicy, Explanation, Grants, Named, TokenAuthorizer, prefixes};
 pub use need::{Access, Denied, Need, Resource};
+pub use recording::{Reads, record};
 pub use rules::Rules;
 pub use secret::Secret;
 

@@ -29,5 +29,6 @@ pub(crate) fn advertised(member: &Member) -> Option<Advertised> {
         level,
         is_alive: matches!(server.status, MemberStatus::Alive | MemberStatus::Leaving),
         has_acls: member.tag("acls") != "0",
+        offers_reuse: member.tag(consul::CURULE_REUSE_TAG) == "1",
     })
 }

@@ -154,6 +154,11 @@ impl LocalServer {
         }
     }
 
+    /// Whether [`LocalServer::fetch_token`] may have to ask the primary datacenter.
+    pub(crate) fn must_fetch(&self, token: &Secret) -> bool {
+        self.remote_primary().is_some() && self.acls_enabled() && !self.has_token(token)
+    }
+
     /// Boxed, so that other requests do not keep room for it.
     fn look_up<'a>(&'a self, token: &'a Secret) -> BoxFuture<'a, Option<Arc<dyn Authorizer>>> {
         Box::pin(async { self.parts.federation.settings.lookups.authorizer(&Primary(self), token).await.ok() })

@@ -18,7 +18,7 @@ use server::{QueryMeta, ReadMode, Registration, ResponseCache};
 use state::acl::Policy;
 use state::catalog::{NodeService, RegisterRequest};
 use state::session::Session;
-use state::{Command, Index, Outcome, ReadSet, State, Topic};
+use state::{Command, Outcome, ReadSet, State, Topic};
 use wire::rpc::Empty;
 
 use crate::cache::ReadCache;
@@ -26,6 +26,7 @@ use crate::call::{Attempt, Request};
 use crate::endpoint::Endpoint;
 use crate::limits::CallLimits;
 use crate::lookup::{Source, TokenCache};
+use crate::reuse::Reuse;
 use crate::rpc::{self, Fields, RpcClient};
 use crate::versions::{ServerVersions, Version};
 use crate::{Error, LocalServer, MethodSpec, Servers};
@@ -46,11 +47,12 @@ pub struct Cluster {
 #[derive(Clone)]
 pub(crate) enum Role {
     Server(LocalServer),
-    /// There is no cache for requests to another datacenter.
+    /// Responses from another datacenter are neither cached nor reused.
     Client {
         servers: Servers,
         tokens: TokenCache,
         cache: Option<ReadCache>,
+        reuse: Option<Reuse>,
     },
     /// This agent is a server, and requests are for another datacenter.
     OtherDatacenter(LocalServer),
@@ -89,7 +91,7 @@ impl Cluster {
     /// The handle of a client agent.
     #[must_use]
     pub fn remote(client: RpcClient, servers: Servers, tokens: TokenCache) -> Self {
-        let role = Role::Client { servers, tokens, cache: Some(ReadCache::default()) };
+        let role = Role::Client { servers, tokens, cache: Some(ReadCache::default()), reuse: Some(Reuse::default()) };
         Cluster { client, role, caller: Caller::Agent, is_prompt: false, is_quiet: false }
     }
 
@@ -102,7 +104,7 @@ impl Cluster {
         let role = match &self.role {
             // Servers forward requests for other datacenters.
             Role::Client { servers, tokens, .. } => {
-                Role::Client { servers: servers.clone(), tokens: tokens.clone(), cache: None }
+                Role::Client { servers: servers.clone(), tokens: tokens.clone(), cache: None, reuse: None }
             }
             Role::OtherDatacenter(server) if server.config().datacenter == datacenter => Role::Server(server.clone()),
             Role::Server(server) | Role::OtherDatacenter(server) => Role::OtherDatacenter(server.clone()),
@@ -386,15 +388,6 @@ impl Cluster {
         let mut seen = ReadSet::default();
         seen.note(Topic::Everything);
         self.server().map(|server| server.watch(&seen, &server.state()))
-    }
-
-    /// The query metadata for a response at `index`.
-    #[must_use]
-    pub fn meta(&self, index: Index, mode: ReadMode) -> QueryMeta {
-        match self.server() {
-            Some(server) => server.meta(index, mode),
-            None => QueryMeta { index, mode, ..QueryMeta::default() },
-        }
     }
 }
 

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use acl::{Authorizer, Secret};
-use bytes::Bytes;
+
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, TryFutureExt};
 use server::{AnyAnswer, CacheableResult, QueryResult, ReadMode, ReadOptions};
@@ -15,10 +15,10 @@ use state::prepared_query::{Executed, PreparedQueryExecute};
 use tokio::time::Instant;
 
 use crate::cache::{CacheControl, CacheRead, Cached};
-use crate::call::{Attempt, REQUESTS, Request};
+use crate::call::{Attempt, REQUESTS, Remote, Request};
 use crate::handle::Role;
 use crate::rpc::{AnyRpcQuery, RpcQuery, unpack};
-use crate::{Cluster, Error, LocalServer};
+use crate::{Cluster, Error, Held, LocalServer};
 
 /// A query with everything that is needed to run it.
 #[derive(Clone, Copy)]
@@ -26,8 +26,28 @@ pub struct Read<'a> {
     pub query: &'a dyn AnyRpcQuery,
     pub options: &'a ReadOptions,
     pub may: &'a Arc<dyn Authorizer>,
-    /// The key in the server's response cache.
+    /// Names the query and what the caller makes of its answer. A server caches the result under this key, and a client
+    /// agent holds it with the response.
     pub key: Option<&'a str>,
+}
+
+/// The result of a read.
+#[derive(Debug)]
+pub enum Answered {
+    /// From the server in this process, or from a plain call.
+    Result(CacheableResult),
+    /// A response that this client agent holds.
+    Held(Held),
+}
+
+impl Answered {
+    /// The result of a read for which nothing was cached or kept under a key.
+    pub fn decoded(self, query: &dyn AnyRpcQuery) -> Result<QueryResult<AnyAnswer>, Error> {
+        match self {
+            Answered::Result(result) => Ok(result.uncached()),
+            Answered::Held(held) => held.result(query),
+        }
+    }
 }
 
 impl Cluster {
@@ -47,11 +67,11 @@ impl Cluster {
         options: &'a ReadOptions,
         may: &'a Arc<dyn Authorizer>,
     ) -> BoxFuture<'a, Result<QueryResult<AnyAnswer>, Error>> {
-        async move { Ok(self.read_shared(&Read { query, options, may, key: None }).await?.uncached()) }.boxed()
+        async move { self.read_shared(&Read { query, options, may, key: None }).await?.decoded(query) }.boxed()
     }
 
     /// Evaluates a query or returns the cached response. Retries on the leader if the result is too stale.
-    pub async fn read_shared(&self, read: &Read<'_>) -> Result<CacheableResult, Error> {
+    pub async fn read_shared(&self, read: &Read<'_>) -> Result<Answered, Error> {
         let spec = read.query.spec();
         self.admit(spec)?;
         let began = (!read.options.min_index.is_zero()).then(Instant::now);
@@ -60,11 +80,13 @@ impl Cluster {
             (!spec.needs_leader(read.options.mode) || server.is_leader()) && server.owner_of(spec).is_none()
         };
         let mode = match self.server().filter(answers_here).filter(|_| !read.may.is_undecided()) {
-            Some(server) => match server.read_shared(read.query, read.options, read.may, read.key).await {
-                Ok(result) if self.is_too_stale(&result, read.options) => ReadMode::Default,
-                Err(Error::NoLeader) => read.options.mode,
-                done => return done,
-            },
+            Some(server) => {
+                match server.read_shared(read.query, read.options, read.may, read.key).await.map(Answered::Result) {
+                    Ok(result) if self.is_too_stale(&result, read.options) => ReadMode::Default,
+                    Err(Error::NoLeader) => read.options.mode,
+                    done => return done,
+                }
+            }
             None => read.options.mode,
         };
         self.read_with_retries(read, mode, began.unwrap_or_else(Instant::now)).await
@@ -87,15 +109,22 @@ impl Cluster {
         read: &'a Read<'a>,
         mode: ReadMode,
         began: Instant,
-    ) -> BoxFuture<'a, Result<CacheableResult, Error>> {
+    ) -> BoxFuture<'a, Result<Answered, Error>> {
         let remaining = move || ReadOptions { mode, ..read.options.after(began.elapsed()) };
         let attempt = move |attempt| async move {
             let options = remaining();
             match attempt {
                 // Boxed, so that a query that waits on another server does not keep room for it.
-                Attempt::Here(server, may) => Box::pin(server.read_shared(read.query, &options, &may, read.key)).await,
-                Attempt::There(remote) => unpack(read.query, &remote.read(read.query, &options).await?, mode)
-                    .map(CacheableResult::Uncacheable),
+                Attempt::Here(server, may) => {
+                    Box::pin(server.read_shared(read.query, &options, &may, read.key)).await.map(Answered::Result)
+                }
+                Attempt::There(remote) => {
+                    if let Some(held) = self.reuse(&remote, read, &options).await? {
+                        return Ok(Answered::Held(held));
+                    }
+                    let result = unpack(read.query, &remote.read(read.query, &options).await?, mode)?;
+                    Ok(Answered::Result(CacheableResult::Uncacheable(result)))
+                }
             }
         };
         Box::pin(async move {
@@ -108,10 +137,22 @@ impl Cluster {
         })
     }
 
-    fn is_too_stale(&self, result: &CacheableResult, options: &ReadOptions) -> bool {
-        let last_contact = || match result {
-            CacheableResult::Fresh { answer, .. } | CacheableResult::Uncacheable(answer) => answer.meta.last_contact,
-            CacheableResult::Kept(_) => self.server().map(|server| server.last_contact()).unwrap_or_default(),
+    /// `None` if the read needs a plain call.
+    async fn reuse(&self, remote: &Remote, read: &Read<'_>, options: &ReadOptions) -> Result<Option<Held>, Error> {
+        let Role::Client { reuse: Some(reuse), .. } = &self.role else { return Ok(None) };
+        // Boxed, so that a query that waits in a plain call does not keep room for it.
+        Box::pin(reuse.read(remote, read.query, options, read.key.unwrap_or_default())).await
+    }
+
+    fn is_too_stale(&self, answered: &Answered, options: &ReadOptions) -> bool {
+        let last_contact = || match answered {
+            Answered::Held(held) => held.meta.last_contact,
+            Answered::Result(CacheableResult::Fresh { answer, .. } | CacheableResult::Uncacheable(answer)) => {
+                answer.meta.last_contact
+            }
+            Answered::Result(CacheableResult::Kept(_)) => {
+                self.server().map(|server| server.last_contact()).unwrap_or_default()
+            }
         };
         options.mode == ReadMode::Stale && options.max_stale.is_some_and(|max| last_contact() > max)
     }
@@ -125,31 +166,29 @@ impl Cluster {
         options: &ReadOptions,
         may: &Arc<dyn Authorizer>,
         control: &CacheControl,
-    ) -> Result<Cached<Q::Answer>, Error> {
+    ) -> Result<Cached<QueryResult<Q::Answer>>, Error> {
         let Cached { answer, age } = self.read_any_cached(Read { query, options, may, key: None }, "", control).await?;
-        Ok(Cached { answer: answer.of::<Q>(), age })
+        Ok(Cached { answer: answer.decoded(query)?.of::<Q>(), age })
     }
 
     /// Like `read_cached`. `filter` is the `?filter=` expression that the rows will go through.
     pub fn read_any_cached<'a>(
         &'a self,
-        Read { query, options, may, .. }: Read<'a>,
+        read: Read<'a>,
         filter: &'a str,
         control: &'a CacheControl,
-    ) -> BoxFuture<'a, Result<Cached<AnyAnswer>, Error>> {
+    ) -> BoxFuture<'a, Result<Cached<Answered>, Error>> {
         Box::pin(async move {
             let Role::Client { tokens, cache: Some(cache), .. } = &self.role else {
-                let options = ReadOptions { mode: ReadMode::Stale, ..options.clone() };
-                return Ok(Cached { answer: self.read_any(query, &options, may).await?, age: None });
+                let options = &ReadOptions { mode: ReadMode::Stale, ..read.options.clone() };
+                return Ok(Cached { answer: self.read_shared(&Read { options, ..read }).await?, age: None });
             };
-            let rights = Box::pin(tokens.rights(self, may.secret())).await?;
-            let cached = cache.read(self, &CacheRead { query, options, may, rights, filter, control }).await?;
-            match options.max_stale {
-                Some(max) if options.mode == ReadMode::Stale && cached.answer.meta.last_contact > max => {
-                    Ok(Cached { answer: self.read_any(query, options, may).await?, age: None })
-                }
-                _ => Ok(cached),
+            let rights = Box::pin(tokens.rights(self, read.may.secret())).await?;
+            let cached = cache.read(self, &CacheRead { read, rights, filter, control }).await?;
+            if self.is_too_stale(&cached.answer, read.options) {
+                return Ok(Cached { answer: self.read_shared(&read).await?, age: None });
             }
+            Ok(cached)
         })
     }
 
@@ -167,17 +206,20 @@ impl Cluster {
         }
     }
 
-    /// Sends a query to a server and returns the response without decoding it.
-    pub(crate) async fn read_packed(
-        &self,
-        query: &dyn AnyRpcQuery,
-        options: &ReadOptions,
-        may: &Arc<dyn Authorizer>,
-    ) -> Result<Bytes, Error> {
-        let began = Instant::now();
+    /// Sends a query to a server, and returns a response that can be kept.
+    pub(crate) async fn read_held(&self, read: &Read<'_>) -> Result<Held, Error> {
+        let (Read { query, options, may, .. }, began) = (*read, Instant::now());
         let attempt = |attempt: Attempt<'_>| {
             let (remote, options) = (attempt.remote(), options.after(began.elapsed()));
-            async move { remote?.read(query, &options).await }
+            async move {
+                let remote = remote?;
+                if let Some(held) = self.reuse(&remote, read, &options).await? {
+                    return Ok(held);
+                }
+                let body = remote.read(query, &options).await?;
+                let meta = unpack(query, &body, options.mode)?.meta;
+                Ok(Held::plain(body, meta))
+            }
         };
         self.call(Request { spec: query.spec(), may, mode: options.mode, blocks: options.blocks() }, attempt).await
     }

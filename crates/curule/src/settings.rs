@@ -328,7 +328,9 @@ pub(crate) fn gossip(runtime: &Runtime, node_id: &str) -> agent::GossipSettings 
                 (consul::CURULE_BUILD_TAG.to_owned(), format!("{}+{}", BUILD.version, BUILD.commit)),
                 (consul::CURULE_LEVEL_TAG.to_owned(), state::Level::LATEST.to_string()),
             ]
-            .into(),
+            .into_iter()
+            .chain(runtime.server.then(|| (consul::CURULE_REUSE_TAG.to_owned(), "1".to_owned())))
+            .collect(),
         },
         advertise_reconnect_timeout: advertised.and_then(|text| GoDuration::parse(text).ok()).map(GoDuration::to_std),
         encrypt: (!key.is_empty()).then(|| key.to_owned()),

@@ -2,20 +2,21 @@
 //! entry.
 //!
 //! Invariants: a cached response is correct for a state at least as new as any that was published before the request
-//! arrived; the cache size is bounded, and stale entries are evicted promptly.
+//! arrived; a token gets only a response that it would have got from the query; the cache size is bounded, and stale
+//! entries are evicted promptly.
 
-use std::borrow::Cow;
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use acl::Authorizer;
-use bytes::Bytes;
 use parking_lot::RwLock;
-use state::{Index, ReadSet, State};
+use state::{Index, ReadSet};
 
+use crate::audience::Audience;
 use crate::watch::{Registration, Registry};
+use crate::{QueryMeta, SharedBody};
 
 /// The maximum total size of the cache, including keys.
 pub(crate) const BYTES_MAX: usize = 32 << 20;
@@ -30,8 +31,26 @@ const RECENT_KEYS_MAX: usize = 1024;
 /// An encoded response, ready to send.
 #[derive(Debug, Clone)]
 pub struct Encoded {
-    pub body: Bytes,
+    pub body: SharedBody,
     pub index: Index,
+    /// See [`QueryMeta::filtered`].
+    pub filtered: bool,
+}
+
+impl Encoded {
+    #[must_use]
+    pub fn new(body: SharedBody, meta: &QueryMeta) -> Self {
+        Encoded { body, index: meta.index, filtered: meta.filtered }
+    }
+}
+
+/// What a response was computed from, and who may get it.
+#[derive(Debug)]
+pub struct Basis {
+    pub(crate) seen: ReadSet,
+    /// The index of the state.
+    pub(crate) applied: Index,
+    pub(crate) audience: Audience,
 }
 
 /// What is needed to wait until a cached response changes.
@@ -46,11 +65,15 @@ pub(crate) struct Dependencies {
 #[derive(Debug)]
 struct CacheEntry {
     encoded: Encoded,
+    audience: Audience,
     registration: Registration,
+    /// The memory that it uses.
+    bytes: usize,
 }
 
 #[derive(Debug, Default)]
 struct CacheEntries {
+    /// The key of a response for a single token begins with the number of its authorizer.
     by_question: HashMap<Box<str>, CacheEntry>,
     bytes: usize,
     /// An upper bound on the number of stale entries.
@@ -86,12 +109,6 @@ impl ResponseCache {
         }
     }
 
-    /// Adds the caller's permissions to a key. `None` if responses for this caller cannot be shared.
-    #[must_use]
-    pub fn key_for<'a>(may: &dyn Authorizer, key: &'a str) -> Option<Cow<'a, str>> {
-        if may.allows_everything() { Some(key.into()) } else { Some(format!("{} {key}", may.number()?).into()) }
-    }
-
     /// Whether this key was requested recently; one-off requests are not worth caching. False positives and false
     /// negatives are both possible.
     #[must_use]
@@ -111,34 +128,33 @@ impl ResponseCache {
         published
     }
 
-    /// The cached response for this key, unless it is stale.
-    #[must_use]
-    pub fn get(&self, key: &str) -> Option<Encoded> {
+    /// The cached response for this key and this token, unless it is stale.
+    pub(crate) fn get(&self, key: &str, may: &dyn Authorizer) -> Option<Encoded> {
         // Read before the signal is checked.
         if self.is_suspended.load(Ordering::SeqCst) {
             return None;
         }
-        let kept = self.kept.read();
-        let found = kept.by_question.get(key)?;
-        (!found.registration.signal().is_touched()).then(|| found.encoded.clone())
+        self.kept.read().find(key, may).map(|found| found.encoded.clone())
     }
 
     /// The dependencies of the cached response for this key, unless it is stale.
-    pub(crate) fn dependencies(&self, key: &str) -> Option<Dependencies> {
+    pub(crate) fn dependencies(&self, key: &str, may: &dyn Authorizer) -> Option<Dependencies> {
         // Read before the signal is checked.
         let valid_at = self.registry.marked();
         let kept = self.kept.read();
-        let found = kept.by_question.get(key).filter(|found| !found.registration.signal().is_touched())?;
+        let found = kept.find(key, may)?;
         Some(Dependencies { index: found.encoded.index, seen: found.registration.read_set(), valid_at })
     }
 
-    /// Caches a response computed from `state`, unless it is already stale.
-    pub fn put(&self, key: &str, seen: &ReadSet, state: &State, encoded: Encoded) {
-        let size = cost(key, &encoded);
+    /// Caches a response, unless it is already stale.
+    pub fn put(&self, key: &str, Basis { seen, applied, audience }: Basis, encoded: Encoded) {
+        let key =
+            if let Audience::Only(number) = audience { own_key(number, key).into() } else { Box::<str>::from(key) };
+        let size = key.len() + encoded.body.bytes().len() + audience.bytes() + ENTRY_OVERHEAD;
         if size > self.bytes_max / 8 {
             return;
         }
-        let registration = self.registry.register_answer(seen, state.applied());
+        let registration = self.registry.register_answer(&seen, applied);
         if registration.signal().is_touched() {
             return;
         }
@@ -151,8 +167,10 @@ impl ResponseCache {
             }
         }
         kept.bytes += size;
-        if let Some(previous) = kept.by_question.insert(key.into(), CacheEntry { encoded, registration }) {
-            kept.bytes -= cost(key, &previous.encoded);
+        if let Some(previous) =
+            kept.by_question.insert(key, CacheEntry { encoded, audience, registration, bytes: size })
+        {
+            kept.bytes -= previous.bytes;
         }
     }
 
@@ -169,37 +187,82 @@ impl ResponseCache {
     }
 }
 
-impl CacheEntries {
-    fn clear_dead(&mut self) {
-        self.by_question.retain(|_, kept| !kept.registration.signal().is_touched());
-        self.bytes = self.by_question.iter().map(|(key, kept)| cost(key, &kept.encoded)).sum();
-        self.dead = 0;
-    }
+fn own_key(number: u64, key: &str) -> String {
+    format!("{number} {key}")
 }
 
-/// The memory used by an entry, in bytes.
-fn cost(key: &str, encoded: &Encoded) -> usize {
-    key.len() + encoded.body.len() + ENTRY_OVERHEAD
+impl CacheEntries {
+    /// Checking permissions costs as much as the response has rows, so it comes last.
+    fn find(&self, key: &str, may: &dyn Authorizer) -> Option<&CacheEntry> {
+        let current = |key: &str| self.by_question.get(key).filter(|found| !found.registration.signal().is_touched());
+        let shared = current(key);
+        shared
+            .filter(|shared| shared.audience.is_known_to_include(may))
+            .or_else(|| current(&own_key(may.number()?, key)).filter(|own| own.audience.is_known_to_include(may)))
+            .or_else(|| shared.filter(|shared| shared.audience.includes(may)))
+    }
+
+    fn clear_dead(&mut self) {
+        self.by_question.retain(|_, kept| !kept.registration.signal().is_touched());
+        self.bytes = self.by_question.values().map(|kept| kept.bytes).sum();
+        self.dead = 0;
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
 
-    use bytes::Bytes;
-    use state::{Index, ReadSet, State, Topic, Touched};
+    use acl::{AllowAll, Authorizer, Need, Resource};
+    use state::{Index, ReadSet, Topic, Touched};
 
-    use super::{Encoded, ResponseCache, STALE_MAX};
+    use super::{Audience, Basis, Encoded, ResponseCache, STALE_MAX, SharedBody};
     use crate::watch::Registry;
 
     fn encoded(size: usize) -> Encoded {
-        Encoded { body: Bytes::from(vec![0; size]), index: Index(1) }
+        Encoded { body: SharedBody::new(vec![0; size]), index: Index(1), filtered: false }
     }
 
-    fn state(applied: u64) -> State {
-        let mut state = State::default();
-        state.advance(Index(applied));
-        state
+    fn basis(seen: &ReadSet, applied: u64) -> Basis {
+        Basis { seen: seen.clone(), applied: Index(applied), audience: Audience::Unrestricted }
+    }
+
+    /// An authorizer with a number, which may not read one node.
+    struct Hiding(u64, &'static str);
+
+    impl Authorizer for Hiding {
+        fn allows(&self, need: Need<'_>) -> bool {
+            need.resource != Resource::Node(self.1)
+        }
+
+        fn accessor(&self) -> Option<&str> {
+            None
+        }
+
+        fn number(&self) -> Option<u64> {
+            Some(self.0)
+        }
+    }
+
+    #[test]
+    fn tokens_share_a_response_only_if_they_may_read_all_of_it() {
+        let cache = ResponseCache::new(Arc::new(Registry::default()), 1 << 20);
+        let put = |may: &dyn Authorizer| {
+            let count = |may: &dyn Authorizer| {
+                ["a", "b"].iter().filter(|node| may.allows(Need::read(Resource::Node(node)))).count()
+            };
+            let (rows, audience) = Audience::of(may, count);
+            cache.put("nodes", Basis { audience: audience.unwrap(), ..basis(&ReadSet::default(), 1) }, encoded(rows));
+        };
+        let rows = |may: &dyn Authorizer| cache.get("nodes", may).map(|encoded| encoded.body.bytes().len());
+        put(&AllowAll);
+        assert_eq!((rows(&AllowAll), rows(&Hiding(0, "x"))), (Some(2), None));
+        put(&Hiding(0, "x"));
+        assert_eq!([rows(&AllowAll), rows(&Hiding(0, "x")), rows(&Hiding(1, "y"))], [Some(2); 3]);
+        // The number 8 is remembered in the same place as 0.
+        assert_eq!(rows(&Hiding(8, "b")), None);
+        put(&Hiding(8, "b"));
+        assert_eq!([rows(&Hiding(8, "b")), rows(&Hiding(9, "a")), rows(&Hiding(0, "x"))], [Some(1), None, Some(2)]);
     }
 
     fn touch(topic: Topic) -> Touched {
@@ -214,19 +277,19 @@ mod tests {
         let cache = ResponseCache::new(Arc::clone(&registry), 1 << 20);
         let mut seen = ReadSet::default();
         seen.note(Topic::Nodes);
-        cache.put("nodes", &seen, &state(1), encoded(10));
-        assert!(cache.get("nodes").is_some());
+        cache.put("nodes", basis(&seen, 1), encoded(10));
+        assert!(cache.get("nodes", &AllowAll).is_some());
         cache.suspended(|| {
-            assert!(cache.get("nodes").is_none(), "the new state may have changed it");
+            assert!(cache.get("nodes", &AllowAll).is_none(), "the new state may have changed it");
             registry.wake(touch(Topic::Services), Index(2));
         });
-        assert!(cache.get("nodes").is_some());
+        assert!(cache.get("nodes", &AllowAll).is_some());
         registry.wake(touch(Topic::Nodes), Index(3));
-        assert!(cache.get("nodes").is_none());
-        cache.put("nodes", &seen, &state(2), encoded(10));
-        assert!(cache.get("nodes").is_none(), "touched between evaluation and now");
-        cache.put("nodes", &seen, &state(3), encoded(10));
-        assert!(cache.get("nodes").is_some());
+        assert!(cache.get("nodes", &AllowAll).is_none());
+        cache.put("nodes", basis(&seen, 2), encoded(10));
+        assert!(cache.get("nodes", &AllowAll).is_none(), "touched between evaluation and now");
+        cache.put("nodes", basis(&seen, 3), encoded(10));
+        assert!(cache.get("nodes", &AllowAll).is_some());
     }
 
     #[test]
@@ -247,7 +310,7 @@ mod tests {
         for at in 0..1000u64 {
             let mut seen = ReadSet::default();
             seen.note(Topic::Key("k".into()));
-            cache.put(&at.to_string(), &seen, &state(at), encoded(10));
+            cache.put(&at.to_string(), basis(&seen, at), encoded(10));
             let woken = registry.wake(touch(Topic::Key("k".into())), Index(at + 1));
             cache.touched(woken.answers);
             assert!(cache.kept.read().by_question.len() <= STALE_MAX + 1);
@@ -259,12 +322,12 @@ mod tests {
     fn cache_size_is_bounded() {
         let cache = ResponseCache::new(Arc::new(Registry::default()), 100_000);
         for at in 0..1000 {
-            cache.put(&at.to_string(), &ReadSet::default(), &state(1), encoded(1000));
+            cache.put(&at.to_string(), basis(&ReadSet::default(), 1), encoded(1000));
             let kept = cache.kept.read();
-            let total: usize = kept.by_question.iter().map(|(key, kept)| super::cost(key, &kept.encoded)).sum();
+            let total: usize = kept.by_question.values().map(|kept| kept.bytes).sum();
             assert!(total <= 100_000 && total == kept.bytes);
         }
-        cache.put("huge", &ReadSet::default(), &state(1), encoded(90_000));
-        assert!(cache.get("huge").is_none());
+        cache.put("huge", basis(&ReadSet::default(), 1), encoded(90_000));
+        assert!(cache.get("huge", &AllowAll).is_none());
     }
 }

@@ -9,6 +9,7 @@
 mod answers;
 mod any_query;
 mod archive;
+mod audience;
 mod change_times;
 #[cfg(test)]
 mod cluster_tests;
@@ -25,6 +26,7 @@ mod raft_runtime;
 mod read;
 mod recovery;
 mod replica_thread;
+mod shared_body;
 mod stall;
 #[cfg(test)]
 mod tests;
@@ -56,7 +58,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{oneshot, watch as changing};
 use tokio_util::task::AbortOnDropHandle;
 
-pub use crate::answers::{Encoded, ResponseCache};
+pub use crate::answers::{Basis, Encoded, ResponseCache};
 pub use crate::any_query::{AnyAnswer, AnyQuery};
 pub use crate::archive::{Extracted, extract_consul_archive, now_millis};
 pub use crate::error::Error;
@@ -67,6 +69,7 @@ pub use replica::founding::BootstrapOutcome;
 pub use replica::leader;
 pub use replica::{Peer, Role, Stats, number_of};
 
+pub use crate::shared_body::SharedBody;
 pub use crate::tokens::wall_clock;
 
 pub use crate::read::{CacheableResult, QueryMeta, QueryResult, ReadMode, ReadOptions, WaitLimits};

@@ -17,7 +17,8 @@ use state::kv::{Entry, KvGet};
 use state::{Found, Index, Query, ReadSet, State};
 use tokio::time::Instant;
 
-use crate::{AnyAnswer, AnyQuery, Encoded, Error, Registration, Server};
+use crate::audience::Audience;
+use crate::{AnyAnswer, AnyQuery, Basis, Encoded, Error, Registration, Server};
 
 /// The default time that a query blocks.
 const WAIT_DEFAULT: Duration = Duration::from_secs(300);
@@ -128,7 +129,7 @@ pub enum CacheableResult {
     /// A cached response to an identical request that is still current.
     Kept(Encoded),
     /// A new result, which may be cached: see [`crate::ResponseCache::put`].
-    Fresh { answer: QueryResult<AnyAnswer>, seen: ReadSet, state: Arc<State> },
+    Fresh { answer: QueryResult<AnyAnswer>, basis: Basis },
     /// For example the response of another server, since this one does not see when that changes.
     Uncacheable(QueryResult<AnyAnswer>),
 }
@@ -185,7 +186,7 @@ impl Server {
     }
 
     /// Like `read`, but returns the cached response for `key` if there is one. The key must cover everything that the
-    /// response depends on: see [`crate::ResponseCache::key_for`].
+    /// response depends on, except the token.
     ///
     /// Each parked query holds this future. An `async fn` would store its arguments twice.
     pub fn read_shared<'a>(
@@ -248,13 +249,9 @@ impl Server {
 
     /// The token's permissions may have changed while the query was waiting.
     fn refresh_permissions(&self, reading: &mut Reading<'_>) -> Result<(), Error> {
-        let Some(secret) = reading.may.secret() else { return Ok(()) };
-        let (before, now) = (&reading.may, self.authorizer(secret.expose())?);
-        if now.number() != before.number() && !(now.allows_everything() && before.allows_everything()) {
-            // The key stands for the old permissions.
-            reading.key = None;
+        if let Some(secret) = reading.may.secret() {
+            reading.may = self.authorizer(secret.expose())?;
         }
-        reading.may = now;
         Ok(())
     }
 
@@ -276,11 +273,12 @@ impl Server {
     fn evaluate(&self, reading: &mut Reading<'_>) -> Result<ControlFlow<CacheableResult, Registration>, Error> {
         self.authorize_listing(reading.query.lists(), &*reading.may)?;
         if let Some(key) = reading.key.filter(|_| reading.options.mode != ReadMode::Consistent) {
-            if let Some(encoded) = self.answers().get(key).filter(|encoded| reading.accepts(encoded.index)) {
+            let (answers, may) = (self.answers(), &*reading.may);
+            if let Some(encoded) = answers.get(key, may).filter(|encoded| reading.accepts(encoded.index)) {
                 return Ok(ControlFlow::Break(CacheableResult::Kept(encoded)));
             }
             // If the client has the cached response already, wait for a change without running the query.
-            if let Some(cached) = self.answers().dependencies(key).filter(|cached| !reading.accepts(cached.index)) {
+            if let Some(cached) = answers.dependencies(key, may).filter(|cached| !reading.accepts(cached.index)) {
                 reading.known = cached.index;
                 return self.park(reading, cached.seen, cached.valid_at).map(ControlFlow::Continue);
             }
@@ -289,7 +287,15 @@ impl Server {
         let captured = reading.query.own_token(&state);
         let captured =
             captured.map(|token| self.shared.tokens.watched(&state, token.expose(), &mut seen)).transpose()?;
-        let mut found = reading.query.execute(&state, &mut seen, captured.as_deref().unwrap_or(&*reading.may))?;
+        let mut execute = |may: &dyn Authorizer| reading.query.execute(&state, &mut seen, may);
+        // A change may come just after the timeout. Its data must not be cached with the old index.
+        let (found, audience) = match captured {
+            None if reading.key.is_some() && reading.reason != WakeReason::TimeIsUp => {
+                Audience::of(&*reading.may, execute)
+            }
+            _ => (execute(captured.as_deref().unwrap_or(&*reading.may)), None),
+        };
+        let mut found = found?;
         if reading.reason == WakeReason::TimeIsUp {
             // The response's data has not changed, so neither has its index. If there is no data, the index may come
             // from an unrelated change.
@@ -300,11 +306,11 @@ impl Server {
             return self.park(reading, seen, state.applied()).map(ControlFlow::Continue);
         }
         let answer = self.answer(found, reading.options.mode, &*reading.may);
-        // A change may come just after the timeout. Its data must not be cached with the old index.
-        Ok(ControlFlow::Break(if reading.key.is_some() && reading.reason != WakeReason::TimeIsUp {
-            CacheableResult::Fresh { answer, seen, state }
-        } else {
-            CacheableResult::Uncacheable(answer)
+        Ok(ControlFlow::Break(match audience {
+            Some(audience) => {
+                CacheableResult::Fresh { answer, basis: Basis { seen, applied: state.applied(), audience } }
+            }
+            None => CacheableResult::Uncacheable(answer),
         }))
     }
 
@@ -352,6 +358,12 @@ impl Server {
             mode,
             filtered: false,
         }
+    }
+
+    /// The metadata of a cached response.
+    #[must_use]
+    pub fn meta_of(&self, encoded: &Encoded, mode: ReadMode) -> QueryMeta {
+        QueryMeta { filtered: encoded.filtered, ..self.meta(encoded.index, mode) }
     }
 
     fn answer<A>(&self, found: Found<A>, mode: ReadMode, may: &dyn Authorizer) -> QueryResult<A> {

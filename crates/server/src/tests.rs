@@ -14,7 +14,7 @@ use replica::{LogStore, MemoryLog, SnapshotMeta, StoreError};
 use state::kv::{Entry, KeyQuery, KvGet, KvsRequest, Octets, Op};
 use state::{Command, Index, Outcome};
 
-use crate::{CacheableResult, Config, Encoded, Error, ReadMode, ReadOptions, Server};
+use crate::{CacheableResult, Config, Encoded, Error, ReadMode, ReadOptions, Server, SharedBody};
 
 /// One server that leads at once.
 pub(crate) fn config(data_dir: Option<&std::path::Path>) -> Config {
@@ -259,9 +259,9 @@ async fn identical_queries_share_a_response_until_it_changes() {
             ReadOptions { min_index: index, wait: Duration::from_secs(10), mode: ReadMode::Default, max_stale: None };
         match server.read_shared(&query, &options, &may, Some("kv/a")).await.unwrap() {
             CacheableResult::Kept(encoded) => (true, encoded.index),
-            CacheableResult::Fresh { answer, seen, state } => {
-                let encoded = Encoded { body: "body".into(), index: answer.meta.index };
-                server.answers().put("kv/a", &seen, &state, encoded);
+            CacheableResult::Fresh { answer, basis } => {
+                let encoded = Encoded::new(SharedBody::new("body"), &answer.meta);
+                server.answers().put("kv/a", basis, encoded);
                 (false, answer.meta.index)
             }
             CacheableResult::Uncacheable(answer) => panic!("no other server was asked: {:?}", answer.meta),

@@ -12,6 +12,7 @@ use http::header::{self, HeaderValue};
 use http::{HeaderMap, Method, Response, StatusCode};
 use http_body::{Frame, SizeHint};
 use http_body_util::{BodyExt, StreamBody, combinators::UnsyncBoxBody};
+use server::SharedBody;
 
 use super::{Body, Failure, JSON, PLAIN, Reply};
 use crate::Api;
@@ -58,6 +59,16 @@ pub(super) const GZIP_MIN: usize = 1400;
 /// Turns a handler's reply into bytes.
 pub fn finish(api: &Api, reply: Reply, pretty: bool, is_gzip: bool) -> Wire {
     let Reply { status, mut headers, body, is_json } = reply;
+    let mut whole = |mut bytes: Bytes, mut shared: Option<SharedBody>| {
+        if is_json && (pretty || api.settings.is_dev) {
+            (bytes, shared) = (indented(&bytes, pretty), None);
+        }
+        if is_gzip && bytes.len() >= GZIP_MIN {
+            bytes = shared.map_or_else(|| gzip(&bytes), |shared| shared.derived(|bytes| gzip(bytes)).clone());
+            headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+        }
+        full(bytes)
+    };
     let body = match body {
         Body::Empty => {
             // Compat: Consul sets a content type even on empty responses.
@@ -66,16 +77,8 @@ pub fn finish(api: &Api, reply: Reply, pretty: bool, is_gzip: bool) -> Wire {
             }
             full(Bytes::new())
         }
-        Body::Full(mut bytes) => {
-            if is_json && (pretty || api.settings.is_dev) {
-                bytes = indented(&bytes, pretty);
-            }
-            if is_gzip && bytes.len() >= GZIP_MIN {
-                bytes = gzip(&bytes);
-                headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-            }
-            full(bytes)
-        }
+        Body::Full(bytes) => whole(bytes, None),
+        Body::Shared(shared) => whole(shared.bytes().clone(), Some(shared)),
         Body::Stream(receiver) => {
             let frames = futures_util::stream::unfold(receiver, |mut receiver| async {
                 receiver.recv().await.map(|chunk| (chunk.map(Frame::data), receiver))
@@ -220,7 +223,8 @@ fn new_line(out: &mut Vec<u8>, depth: usize) {
 fn gzip(bytes: &[u8]) -> Bytes {
     let mut encoder = GzEncoder::new(Vec::with_capacity(bytes.len() / 4), Compression::fast());
     encoder.write_all(bytes).expect("writing to memory does not fail");
-    encoder.finish().expect("writing to memory does not fail").into()
+    // A shared body keeps the result, so it must not have spare capacity.
+    encoder.finish().expect("writing to memory does not fail").into_boxed_slice().into()
 }
 
 fn full(bytes: Bytes) -> Contents {

@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use cluster::rpc::RpcQuery;
-use cluster::{CacheControl, Cached, Cluster, Read};
+use cluster::{Answered, CacheControl, Cached, Cluster, Held, Read};
 use http::HeaderMap;
 use http::header::{HeaderName, HeaderValue};
 use serde::Serialize;
-use server::{AnyAnswer, CacheableResult, Encoded, QueryMeta, QueryResult, ReadMode, ReadOptions, ResponseCache};
+use server::{AnyAnswer, CacheableResult, Encoded, QueryMeta, QueryResult, ReadMode, SharedBody};
 use state::catalog::WanAddress;
 
 use super::{Caller, Failure, Options, Reply, Request};
@@ -16,7 +15,7 @@ use crate::Api;
 
 /// A rendered query result.
 pub enum Rendered {
-    Json(Bytes),
+    Json(SharedBody),
     /// 404 without a body, with the index headers.
     Missing,
     /// 404 without a body, and without the index headers.
@@ -28,12 +27,12 @@ pub enum Rendered {
 impl Rendered {
     /// A value as Go would encode it.
     pub fn json<T: Serialize + ?Sized>(value: &T) -> Self {
-        Rendered::Json(wire::json::to_vec(value).expect("responses are serializable").into())
+        Rendered::Json(SharedBody::new(wire::json::to_vec(value).expect("responses are serializable")))
     }
 }
 
 /// Runs a query and renders the result. `key` identifies the response in the encode-once cache and must include
-/// everything that `render` depends on besides the query. Pass `None` if the response differs between callers
+/// the query and everything else that `render` depends on. Pass `None` if the response differs between callers
 /// (shuffled, or sorted by distance).
 pub fn serve_query<'a, Q: RpcQuery>(
     api: &'a Api,
@@ -69,54 +68,56 @@ struct Served<'a> {
 
 impl Served<'_> {
     /// Each parked query holds this future. An `async fn` would store `self` twice.
+    #[allow(clippy::manual_async_fn, reason = "see above")]
     fn run(self) -> impl Future<Output = Result<Reply, Failure>> + Send {
-        let key = self.read.key.and_then(|key| ResponseCache::key_for(&**self.read.may, key));
         async move {
-            let read = Read { key: key.as_deref(), ..self.read };
             let result = match self.control {
-                None => self.cluster.read_shared(&read).await.map(|result| (result, None)),
-                Some(control) => Box::pin(self.read_cached(read, control)).await,
+                None => self.cluster.read_shared(&self.read).await.map(|answer| Cached { answer, age: None }),
+                Some(control) => {
+                    let filter = self.req.filled("filter").unwrap_or_default();
+                    self.cluster.read_any_cached(self.read, filter, control).await
+                }
             };
-            let (result, age) = result.map_err(|error| failed(self.req, error.into()))?;
-            self.reply(result, read.key, age)
+            self.reply(result.map_err(|error| failed(self.req, error.into()))?)
         }
     }
 
-    async fn read_cached(
-        &self,
-        read: Read<'_>,
-        control: &CacheControl,
-    ) -> Result<(CacheableResult, Option<Duration>), cluster::Error> {
-        if self.cluster.server().is_some() {
-            // Our own state is newer than any cache, and needs no leader.
-            let options = &ReadOptions { mode: ReadMode::Stale, ..read.options.clone() };
-            return Ok((self.cluster.read_shared(&Read { options, ..read }).await?, None));
+    /// Renders a response that this client agent holds, unless an earlier request has done that.
+    fn render_held(&self, held: &Held) -> Result<Rendered, Failure> {
+        let rendering = held.rendering();
+        if let Some(body) = rendering.kept() {
+            return Ok(Rendered::Json(body));
         }
-        let filter = self.req.filled("filter").unwrap_or_default();
-        let Cached { answer, age } = self.cluster.read_any_cached(read, filter, control).await?;
-        Ok((CacheableResult::Uncacheable(answer), age))
+        let rendered =
+            (self.render)(rendering.answer(self.read.query).map_err(|error| failed(self.req, error.into()))?)?;
+        let (Rendered::Json(body), Some(_)) = (&rendered, self.read.key) else { return Ok(rendered) };
+        // The copy has no spare capacity, which would not be counted.
+        let body = SharedBody::new(body.bytes().to_vec());
+        rendering.keep(body.clone(), body.bytes().len());
+        Ok(Rendered::Json(body))
     }
 
-    fn reply(&self, result: CacheableResult, key: Option<&str>, age: Option<Duration>) -> Result<Reply, Failure> {
-        let (rendered, mut meta, age) = match result {
-            CacheableResult::Kept(encoded) => {
-                let meta = self.cluster.meta(encoded.index, self.read.options.mode);
+    fn reply(&self, Cached { answer, age }: Cached<Answered>) -> Result<Reply, Failure> {
+        let server = || self.cluster.server().expect("only a server has a response cache");
+        let (rendered, mut meta, age) = match answer {
+            Answered::Held(held) => (self.render_held(&held)?, held.meta, age),
+            Answered::Result(CacheableResult::Kept(encoded)) => {
+                let meta = server().meta_of(&encoded, self.read.options.mode);
                 (Rendered::Json(encoded.body), meta, Some(meta.last_contact))
             }
-            CacheableResult::Fresh { answer: QueryResult { answer, meta }, seen, state } => {
+            Answered::Result(CacheableResult::Fresh { answer: QueryResult { answer, meta }, basis }) => {
                 let rendered = (self.render)(answer)?;
-                // Do not cache responses that ACLs filtered: the cache does not store the header that reports this.
-                if let (Rendered::Json(body), Some(key), Some(answers)) = (&rendered, key, self.cluster.answers())
-                    && !meta.filtered
-                {
-                    answers.put(key, &seen, &state, Encoded { body: body.clone(), index: meta.index });
+                if let (Rendered::Json(body), Some(key)) = (&rendered, self.read.key) {
+                    server().answers().put(key, basis, Encoded::new(body.clone(), &meta));
                 }
                 (rendered, meta, age)
             }
-            CacheableResult::Uncacheable(QueryResult { answer, meta }) => ((self.render)(answer)?, meta, age),
+            Answered::Result(CacheableResult::Uncacheable(QueryResult { answer, meta })) => {
+                ((self.render)(answer)?, meta, age)
+            }
         };
         let mut reply = match rendered {
-            Rendered::Json(body) => Reply::encoded(body),
+            Rendered::Json(body) => Reply::shared(body),
             Rendered::Missing => Reply::status(http::StatusCode::NOT_FOUND),
             Rendered::Unknown => return Ok(Reply::status(http::StatusCode::NOT_FOUND)),
             Rendered::Reply(reply) => *reply,

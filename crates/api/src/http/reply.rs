@@ -5,6 +5,7 @@ use bytes::Bytes;
 use http::header::{self, HeaderName, HeaderValue};
 use http::{HeaderMap, StatusCode};
 use serde::Serialize;
+use server::SharedBody;
 
 use super::FILTERED;
 
@@ -12,8 +13,10 @@ use super::FILTERED;
 pub enum Body {
     /// No body. Consul still sets a content type.
     Empty,
-    /// A complete body, possibly shared with other responses.
+    /// A complete body.
     Full(Bytes),
+    /// A complete body that other responses may have too. It is compressed only once.
+    Shared(SharedBody),
     /// A streamed body (log and metric streams, archives).
     Stream(tokio::sync::mpsc::Receiver<Result<Bytes, std::io::Error>>),
 }
@@ -58,6 +61,12 @@ impl Reply {
         let mut reply = Reply { body: Body::Full(json), is_json: true, ..Reply::empty() };
         reply.headers.insert(header::CONTENT_TYPE, JSON);
         reply
+    }
+
+    /// 200 with JSON that other responses may have too.
+    #[must_use]
+    pub fn shared(json: SharedBody) -> Self {
+        Reply { body: Body::Shared(json), ..Reply::encoded(Bytes::new()) }
     }
 
     /// 200 with plain text.

@@ -12,7 +12,9 @@ use state::{Command, Index, Outcome};
 use super::key_name;
 use super::search::Search;
 use crate::Api;
-use crate::http::{Answer, Body, Caller, Failure, Guard, Rendered, Reply, Request, Route, read_options, serve_query};
+use crate::http::{
+    Answer, Body, Caller, Failure, Guard, Options, Rendered, Reply, Request, Route, read_options, serve_query,
+};
 
 const LIMIT_PAGE: &str = "https://developer.hashicorp.com/docs/agent/config/config-files#kv_max_value_size";
 
@@ -54,14 +56,11 @@ fn get<'a>(api: &'a Api, req: &'a Request, caller: &'a Caller, key: Key) -> Resu
         return Err(Failure::bad_request("Missing key name"));
     }
     let raw = req.has("raw");
-    // Cache the response for clients that block on or poll the same key. A one-off read is not worth caching.
     let question = match std::str::from_utf8(&key) {
         Ok(text) => ["kv get ", text].concat(),
         Err(_) => format!("kv get-octets {key:?}"),
     };
-    let is_wanted = !options.read.min_index.is_zero()
-        || caller.cluster(api).answers().is_some_and(|answers| answers.was_requested(&question));
-    let (shared, query) = ((!raw && is_wanted).then(|| question.into_boxed_str()), KvGet(KeyQuery { key }));
+    let (shared, query) = (if_repeated(api, caller, &options, question).filter(|_| !raw), KvGet(KeyQuery { key }));
     let render = move |entry: Option<Arc<Entry>>| {
         Ok(match entry {
             None => Rendered::Missing,
@@ -70,6 +69,13 @@ fn get<'a>(api: &'a Api, req: &'a Request, caller: &'a Caller, key: Key) -> Resu
         })
     };
     Ok(Box::pin(async move { serve_query(api, req, caller, &options, &query, shared.as_deref(), render).await }))
+}
+
+/// A server caches the response for clients that block or poll. A one-off read is not worth that.
+fn if_repeated(api: &Api, caller: &Caller, options: &Options, key: String) -> Option<Box<str>> {
+    let is_repeated = !options.read.min_index.is_zero()
+        || caller.cluster(api).answers().is_none_or(|answers| answers.was_requested(&key));
+    is_repeated.then(|| key.into())
 }
 
 /// The raw value, with headers that stop browsers from sniffing or executing it (CVE-2020-25864).
@@ -86,8 +92,7 @@ fn raw_value(entry: &Entry) -> Reply {
 async fn list(api: &Api, req: &Request, caller: &Caller, key: Key) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
     let locked = req.has("locked");
-    // The watchers of a folder share one response.
-    let shared = (!options.read.min_index.is_zero()).then(|| format!("kv list {locked} {key:?}"));
+    let shared = if_repeated(api, caller, &options, format!("kv list {locked} {key:?}"));
     serve_query(api, req, caller, &options, &KvList(KeyQuery { key }), shared.as_deref(), |mut entries| {
         if locked {
             entries.retain(|entry| !entry.session.is_empty());

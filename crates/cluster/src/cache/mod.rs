@@ -17,7 +17,7 @@ use std::time::Duration;
 use acl::{Authorizer, Secret};
 use parking_lot::Mutex;
 
-use server::{AnyAnswer, QueryResult, ReadMode, ReadOptions};
+use server::{ReadMode, ReadOptions};
 
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
@@ -26,8 +26,8 @@ use tokio::time::Instant;
 use self::shelf::{BoundedEntries, CachedResponse, Key};
 use crate::follow::{Failure, Follow};
 use crate::limits::Bucket;
-use crate::rpc::{AnyRpcQuery, unpack};
-use crate::{Backoff, Cluster, Error};
+use crate::rpc::AnyRpcQuery;
+use crate::{Answered, Backoff, Cluster, Error, Read};
 
 /// Each entry may keep a blocking query open, and a server accepts a limited number of them.
 const ENTRIES_MAX: usize = 1024;
@@ -52,7 +52,7 @@ pub struct CacheControl {
 /// An answer that may come from the cache.
 #[derive(Debug)]
 pub struct Cached<A> {
-    pub answer: QueryResult<A>,
+    pub answer: A,
     /// The age of an answer from the cache; `None` if the servers were asked.
     pub age: Option<Duration>,
 }
@@ -104,9 +104,7 @@ impl Default for ReadCache {
 
 /// One read through the cache.
 pub(crate) struct CacheRead<'a> {
-    pub query: &'a dyn AnyRpcQuery,
-    pub options: &'a ReadOptions,
-    pub may: &'a Arc<dyn Authorizer>,
+    pub read: Read<'a>,
     /// Identifies the token's permissions: the number changes when they change.
     pub rights: Option<u64>,
     /// The `?filter=` expression: each filter has its own entry.
@@ -116,28 +114,31 @@ pub(crate) struct CacheRead<'a> {
 
 impl CacheRead<'_> {
     fn key(&self, datacenter: &str) -> Result<Key, Error> {
-        let query = self.query.encode().map_err(Error::other)?;
-        let token = self.may.secret().map_or("", Secret::expose);
-        let parts: [&[u8]; 5] = [
-            self.query.spec().name.as_bytes(),
+        let query = self.read.query.encode().map_err(Error::other)?;
+        let token = self.read.may.secret().map_or("", Secret::expose);
+        let parts: [&[u8]; 6] = [
+            self.read.query.spec().name.as_bytes(),
             datacenter.as_bytes(),
             token.as_bytes(),
             self.filter.as_bytes(),
+            self.read.key.unwrap_or_default().as_bytes(),
             &query,
         ];
         Ok(Key::of(&parts, self.rights))
     }
 
-    fn open(&self, kept: &CachedResponse, age: Option<Duration>) -> Result<Cached<AnyAnswer>, Error> {
-        Ok(Cached { answer: unpack(self.query, &kept.body, self.options.mode)?, age })
+    fn open(&self, kept: &CachedResponse, age: Option<Duration>) -> Cached<Answered> {
+        let mut held = kept.held.clone();
+        held.meta.mode = self.read.options.mode;
+        Cached { answer: Answered::Held(held), age }
     }
 }
 
 impl ReadCache {
     /// Answers from the cache, or asks the servers.
-    pub(crate) async fn read(&self, cluster: &Cluster, question: &CacheRead<'_>) -> Result<Cached<AnyAnswer>, Error> {
+    pub(crate) async fn read(&self, cluster: &Cluster, question: &CacheRead<'_>) -> Result<Cached<Answered>, Error> {
         let key = question.key(cluster.datacenter())?;
-        if question.query.spec().name == "PreparedQuery.Execute" {
+        if question.read.query.spec().name == "PreparedQuery.Execute" {
             Box::pin(self.fetched(cluster, question, key)).await
         } else {
             self.refreshed(cluster, question, key).await
@@ -150,9 +151,9 @@ impl ReadCache {
         cluster: &Cluster,
         question: &CacheRead<'_>,
         key: Key,
-    ) -> Result<Cached<AnyAnswer>, Error> {
-        let (min_index, last_read) = (question.options.min_index, Instant::now());
-        let deadline = last_read + question.options.wait;
+    ) -> Result<Cached<Answered>, Error> {
+        let (min_index, last_read) = (question.read.options.min_index, Instant::now());
+        let deadline = last_read + question.read.options.wait;
         let mut first_restores = None;
         let mut has_waited = false;
         loop {
@@ -162,9 +163,9 @@ impl ReadCache {
                 // After a restore, indexes start over. Return the new answer, so that the reader drops its old index.
                 let is_restored = *first_restores.get_or_insert(kept.restores) != kept.restores;
                 let is_late = !min_index.is_zero() && now >= deadline;
-                if min_index.is_zero() || kept.index > min_index || is_restored || is_late {
+                if min_index.is_zero() || kept.held.meta.index > min_index || is_restored || is_late {
                     let is_hit = !has_waited || kept.lost_at.is_some();
-                    return question.open(kept, is_hit.then(|| kept.lost_for(now)));
+                    return Ok(question.open(kept, is_hit.then(|| kept.lost_for(now))));
                 }
             }
             has_waited = true;
@@ -178,8 +179,8 @@ impl ReadCache {
             match changed {
                 EntryUpdate::Stored => {}
                 EntryUpdate::Dropped => {
-                    let options = question.options.after(last_read.elapsed());
-                    let answer = cluster.read_any(question.query, &options, question.may).await?;
+                    let options = &question.read.options.after(last_read.elapsed());
+                    let answer = cluster.read_shared(&Read { options, ..question.read }).await?;
                     return Ok(Cached { answer, age: None });
                 }
                 EntryUpdate::Failed(error) => return Err(error),
@@ -198,8 +199,9 @@ impl ReadCache {
         if let Some((kept, attached)) = shelf.ask(&key, now) {
             return (kept, attached.news.subscribe());
         }
-        let refreshing =
-            tokio::spawn(refresh(self.clone(), cluster.clone(), question.query.boxed(), Arc::clone(question.may), key));
+        let Read { query, may, key: form, .. } = question.read;
+        let read = OwnedRead { query: query.boxed(), may: Arc::clone(may), form: form.map(Box::from) };
+        let refreshing = tokio::spawn(refresh(self.clone(), cluster.clone(), read, key));
         let attached = EntryTask { news: watch::Sender::default(), refreshing: Some(refreshing.abort_handle()) };
         let news = shelf.begin(&key, attached, now).news.subscribe();
         drop(shelf);
@@ -208,7 +210,7 @@ impl ReadCache {
     }
 
     /// An answer that is fetched on request.
-    async fn fetched(&self, cluster: &Cluster, question: &CacheRead<'_>, key: Key) -> Result<Cached<AnyAnswer>, Error> {
+    async fn fetched(&self, cluster: &Cluster, question: &CacheRead<'_>, key: Key) -> Result<Cached<Answered>, Error> {
         let control = question.control;
         let kept = self.shelf.lock().ask(&key, Instant::now()).and_then(|(kept, _)| kept);
         let age = kept.as_ref().map(|kept| kept.age(Instant::now()));
@@ -216,23 +218,23 @@ impl ReadCache {
             && !control.must_revalidate
             && control.max_age.is_none_or(|max_age| age <= max_age)
         {
-            return question.open(kept, Some(age));
+            return Ok(question.open(kept, Some(age)));
         }
-        let options = ReadOptions { mode: ReadMode::Stale, max_stale: None, ..question.options.clone() };
-        let read = cluster.read_packed(question.query, &options, question.may).await;
+        let options = &ReadOptions { mode: ReadMode::Stale, max_stale: None, ..question.read.options.clone() };
+        let read = cluster.read_held(&Read { options, ..question.read }).await;
         count_fetch(&read);
         match read {
-            Ok(body) => {
-                let answer = unpack(question.query, &body, question.options.mode)?;
+            Ok(mut held) => {
+                held.meta.mode = question.read.options.mode;
                 let (mut shelf, now) = (self.shelf.lock(), Instant::now());
                 if shelf.ask(&key, now).is_none() {
                     let attached = EntryTask { news: watch::Sender::default(), refreshing: None };
                     shelf.begin(&key, attached, now);
                 }
-                shelf.store(&key, body, answer.meta.index, now);
+                shelf.store(&key, held.clone(), now);
                 drop(shelf);
                 self.sweep();
-                Ok(Cached { answer, age: None })
+                Ok(Cached { answer: Answered::Held(held), age: None })
             }
             Err(error @ Error::Refused(_)) => {
                 self.shelf.lock().remove(&key);
@@ -240,7 +242,7 @@ impl ReadCache {
             }
             Err(error) => match (kept, age) {
                 (Some(kept), Some(age)) if control.stale_if_error.is_some_and(|limit| age <= limit) => {
-                    question.open(&kept, Some(age))
+                    Ok(question.open(&kept, Some(age)))
                 }
                 _ => Err(error),
             },
@@ -269,8 +271,15 @@ impl ReadCache {
     }
 }
 
+/// A read that outlives its request.
+struct OwnedRead {
+    query: Box<dyn AnyRpcQuery>,
+    may: Arc<dyn Authorizer>,
+    form: Option<Box<str>>,
+}
+
 /// Keeps one answer up to date until its entry is dropped.
-async fn refresh(cache: ReadCache, cluster: Cluster, query: Box<dyn AnyRpcQuery>, may: Arc<dyn Authorizer>, key: Key) {
+async fn refresh(cache: ReadCache, cluster: Cluster, OwnedRead { query, may, form }: OwnedRead, key: Key) {
     let mut follow = Follow::new(BACKOFF);
     let mut has_answer = false;
     let mut bucket = Bucket::default();
@@ -284,16 +293,16 @@ async fn refresh(cache: ReadCache, cluster: Cluster, query: Box<dyn AnyRpcQuery>
         }
         let fetch = async |min_index| {
             let options = ReadOptions { min_index, wait: REFRESH_WAIT, mode: ReadMode::Stale, max_stale: None };
-            let body = cluster.read_packed(&*query, &options, &may).await?;
-            let index = unpack(&*query, &body, ReadMode::Stale)?.meta.index;
-            Ok((index, (index, body)))
+            let held =
+                cluster.read_held(&Read { query: &*query, options: &options, may: &may, key: form.as_deref() }).await?;
+            Ok((held.meta.index, held))
         };
         let read = follow.next(fetch).await;
         count_fetch(&read);
         match read {
-            Ok((index, body)) => {
+            Ok(held) => {
                 has_answer = true;
-                let is_kept = match cache.shelf.lock().store(&key, body, index, Instant::now()) {
+                let is_kept = match cache.shelf.lock().store(&key, held, Instant::now()) {
                     Some(attached) => {
                         attached.news.send_replace(EntryUpdate::Stored);
                         true

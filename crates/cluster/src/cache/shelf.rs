@@ -7,10 +7,10 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use bytes::Bytes;
 use sha2::{Digest, Sha256};
-use state::Index;
 use tokio::time::Instant;
+
+use crate::Held;
 
 /// An entry expires this long after it was last read (Consul documentation, "Agent Caching").
 pub(super) const TTL: Duration = Duration::from_secs(3 * 24 * 60 * 60);
@@ -41,9 +41,7 @@ impl Key {
 /// A cached response.
 #[derive(Debug, Clone)]
 pub(super) struct CachedResponse {
-    /// As the server sent it.
-    pub body: Bytes,
-    pub index: Index,
+    pub held: Held,
     pub fetched_at: Instant,
     /// When refreshing started to fail.
     pub lost_at: Option<Instant>,
@@ -73,7 +71,7 @@ struct Entry<T> {
 
 impl<T> Entry<T> {
     fn bytes(&self) -> usize {
-        ENTRY_BYTES + self.kept.as_ref().map_or(0, |kept| kept.body.len())
+        ENTRY_BYTES + self.kept.as_ref().map_or(0, |kept| kept.held.received_bytes())
     }
 }
 
@@ -113,17 +111,18 @@ impl<T> BoundedEntries<T> {
     }
 
     /// Stores a new answer. `None` if the entry is gone, or if the answer is too large.
-    pub(super) fn store(&mut self, key: &Key, body: Bytes, index: Index, now: Instant) -> Option<&T> {
-        let is_small = body.len() <= self.bytes_max / 8;
+    pub(super) fn store(&mut self, key: &Key, held: Held, now: Instant) -> Option<&T> {
+        let (size, index) = (held.received_bytes(), held.meta.index);
+        let is_small = size <= self.bytes_max / 8;
         let entry = self.entry(key).filter(|_| is_small)?;
         let (before, last_read) = (entry.bytes(), entry.last_read);
-        let restores = entry.kept.as_ref().map_or(0, |kept| kept.restores + u64::from(index < kept.index));
+        let restores = entry.kept.as_ref().map_or(0, |kept| kept.restores + u64::from(index < kept.held.meta.index));
         // Counts as just read, so that `make_room` does not drop this entry.
         entry.last_read = now;
-        self.make_room(0, (ENTRY_BYTES + body.len()).saturating_sub(before));
+        self.make_room(0, (ENTRY_BYTES + size).saturating_sub(before));
         let entry = self.entry(key)?;
         entry.last_read = last_read;
-        entry.kept = Some(CachedResponse { body, index, fetched_at: now, lost_at: None, restores });
+        entry.kept = Some(CachedResponse { held, fetched_at: now, lost_at: None, restores });
         let after = entry.bytes();
         self.bytes = self.bytes - before + after;
         self.entries.get(&key.question).map(|entry| &entry.attached)
@@ -184,11 +183,15 @@ fn report_size(entries: usize) {
 mod tests {
     use std::time::Duration;
 
-    use bytes::Bytes;
+    use server::QueryMeta;
     use state::Index;
     use tokio::time::Instant;
 
-    use super::{BoundedEntries, CachedResponse, ENTRY_BYTES, Key, TTL};
+    use super::{BoundedEntries, CachedResponse, ENTRY_BYTES, Held, Key, TTL};
+
+    fn held(size: usize, index: u64) -> Held {
+        Held::plain(vec![0; size].into(), QueryMeta { index: Index(index), ..QueryMeta::default() })
+    }
 
     fn key(name: &str) -> Key {
         Key::of(&[name.as_bytes()], None)
@@ -196,7 +199,7 @@ mod tests {
 
     fn put(shelf: &mut BoundedEntries<()>, name: &str, size: usize, index: u64, now: Instant) {
         shelf.begin(&key(name), (), now);
-        shelf.store(&key(name), Bytes::from(vec![0; size]), Index(index), now);
+        shelf.store(&key(name), held(size, index), now);
     }
 
     fn get(shelf: &mut BoundedEntries<()>, name: &str, now: Instant) -> Option<CachedResponse> {
@@ -217,7 +220,7 @@ mod tests {
         let later = start + TTL / 2;
         assert!(get(&mut shelf, "a", later).is_some());
         // Only reads keep an entry alive, not new answers.
-        shelf.store(&key("b"), Bytes::from_static(b"new"), Index(2), later);
+        shelf.store(&key("b"), held(3, 2), later);
         shelf.expire(start + TTL - Duration::from_secs(1));
         assert_eq!(shelf.entries.len(), 2);
         shelf.expire(start + TTL);
@@ -247,13 +250,13 @@ mod tests {
         let (mut shelf, now) = (BoundedEntries::new(4, 1 << 20), Instant::now());
         let [before, after] = [1, 2].map(|rights| Key::of(&[b"a"], Some(rights)));
         shelf.begin(&before, (), now);
-        shelf.store(&before, Bytes::from_static(b"secret"), Index(1), now);
+        shelf.store(&before, held(6, 1), now);
         assert!(shelf.ask(&before, now).is_some());
         assert!(shelf.ask(&after, now).is_none());
         assert!(shelf.ask(&before, now).is_none(), "it is gone for good");
         shelf.begin(&after, (), now);
         // An answer to the dropped entry arrives too late.
-        assert!(shelf.store(&before, Bytes::from_static(b"secret"), Index(1), now).is_none());
+        assert!(shelf.store(&before, held(6, 1), now).is_none());
         assert!(shelf.remove(&before).is_none());
         assert!(shelf.ask(&after, now).is_some_and(|(kept, ())| kept.is_none()));
     }
@@ -271,7 +274,7 @@ mod tests {
         shelf.lose(&key("a"), second(110));
         shelf.lose(&key("a"), second(120));
         assert_eq!(age(&mut shelf, 130), (20, 130));
-        shelf.store(&key("a"), Bytes::new(), Index(5), second(140));
+        shelf.store(&key("a"), held(0, 5), second(140));
         assert_eq!(age(&mut shelf, 150), (0, 10));
     }
 
@@ -280,7 +283,7 @@ mod tests {
         let (mut shelf, now) = (BoundedEntries::new(4, 1 << 20), Instant::now());
         shelf.begin(&key("a"), (), now);
         let mut restores = |index| {
-            shelf.store(&key("a"), Bytes::new(), Index(index), now);
+            shelf.store(&key("a"), held(0, index), now);
             get(&mut shelf, "a", now).unwrap().restores
         };
         assert_eq!([5, 7, 7, 3, 4, 1].map(&mut restores), [0, 0, 0, 1, 1, 2]);

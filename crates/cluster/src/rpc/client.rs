@@ -53,6 +53,11 @@ impl RpcClient {
         self.limiter.limits().timeout
     }
 
+    /// How long a query may take. The server adds up to 1/16 of the wait as jitter.
+    pub(crate) fn read_timeout(&self, options: &ReadOptions) -> Duration {
+        options.blocks() + options.blocks() / 16 + self.timeout()
+    }
+
     /// Calls a method without arguments. `None` if the server does not answer in time.
     pub(crate) async fn probe(&self, server: SocketAddr, spec: &MethodSpec, timeout: Duration) -> Option<Bytes> {
         self.pool.call(server, spec.name, msgpack::to_vec(&Empty {}).ok()?, timeout).await.ok()
@@ -94,9 +99,8 @@ impl Remote {
     /// Runs a query and returns the encoded response; see [`unpack`].
     pub(crate) async fn read(&self, query: &dyn AnyRpcQuery, options: &ReadOptions) -> Result<Bytes, Error> {
         let args = pack_query(query, Options::of(&self.client.datacenter, options, &*self.may));
-        // The server adds up to 1/16 of the wait as jitter.
-        let blocks = options.blocks() + options.blocks() / 16;
-        self.send(query.spec(), args.map_err(Error::other)?, blocks + self.client.timeout()).await
+
+        self.send(query.spec(), args.map_err(Error::other)?, self.client.read_timeout(options)).await
     }
 
     pub(crate) async fn write(&self, spec: &MethodSpec, command: &Command) -> Result<Outcome, Error> {

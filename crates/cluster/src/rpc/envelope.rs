@@ -215,7 +215,7 @@ impl Options {
         }
     }
 
-    pub(super) fn read_options(&self) -> ReadOptions {
+    pub(crate) fn read_options(&self) -> ReadOptions {
         let wait = u64::try_from(self.max_query_time).ok().map(Duration::from_nanos);
         ReadOptions::blocking(Index(self.min_query_index), wait, self.mode(), &mut rand::rng())
     }

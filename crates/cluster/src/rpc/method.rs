@@ -30,7 +30,7 @@ pub struct Call {
     pub peer: Option<IpAddr>,
     /// The permissions of the caller's token; none if the method does not resolve it.
     pub may: Arc<dyn Authorizer>,
-    pub(super) options: Options,
+    pub(crate) options: Options,
 }
 
 impl Call {
@@ -52,7 +52,7 @@ pub(super) fn decode_call<T>(
     Budget::for_call(args).decode(|| decode(args))?
 }
 
-pub(super) fn unreadable(error: &msgpack::Error) -> Error {
+pub(crate) fn unreadable(error: &msgpack::Error) -> Error {
     Error::Other(format!("rpc: cannot decode: {error}"))
 }
 

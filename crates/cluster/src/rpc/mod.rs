@@ -9,7 +9,6 @@ mod archive_stream;
 mod client;
 mod commands;
 mod config_entries;
-
 mod dispatch;
 mod enrollment;
 mod envelope;
@@ -33,5 +32,7 @@ pub use self::dispatch::Dispatcher;
 pub use self::enrollment::{AUTO_CONFIG, AUTO_ENCRYPT};
 pub(crate) use self::envelope::Meta;
 pub use self::envelope::{AnyRpcQuery, Fields, RpcQuery};
+pub(crate) use self::method::unreadable;
 pub use self::method::{Call, Method, Methods};
+pub(crate) use self::serve_query::{Decode, decoder, in_turns};
 pub(crate) use self::state_methods::{LEADER, PEERS, PING, RENEW};

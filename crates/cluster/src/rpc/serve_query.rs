@@ -7,7 +7,7 @@ use std::task::Poll;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use server::{AnyAnswer, CacheableResult, Encoded, ResponseCache};
+use server::{AnyAnswer, CacheableResult, Encoded, SharedBody};
 use state::catalog::CatalogListServices;
 use state::health::HealthServiceNodes;
 use state::kv::KvList;
@@ -22,7 +22,7 @@ use crate::{Error, MethodSpec};
 const QUEUED_MAX: usize = 32;
 
 /// The steps that depend on the type of the query.
-trait Served: AnyRpcQuery {
+pub(crate) trait Served: AnyRpcQuery {
     fn answer_fields(&self, answer: AnyAnswer, call: &Call) -> Result<Fields, Error>;
     fn body(&self, fields: Fields) -> Result<Vec<u8>, msgpack::Error>;
 }
@@ -44,18 +44,21 @@ impl<Q: RpcQuery> Served for Q {
     }
 }
 
-type Decode = fn(&Call) -> Result<Box<dyn Served>, Error>;
+pub(crate) type Decode = fn(&[u8]) -> Result<Box<dyn Served>, Error>;
+
+/// Decodes the arguments of this query.
+pub(crate) fn decoder<Q: RpcQuery>(args: &[u8]) -> Result<Box<dyn Served>, Error> {
+    Ok(Box::new(decode_call(args, Q::unpack_arguments).map_err(|error| unreadable(&error))?))
+}
 
 /// The RPC method of a query.
 pub(super) fn query<Q: RpcQuery>() -> Method {
-    method(&Q::SPEC, |call| {
-        Ok(Box::new(decode_call(&call.args, Q::unpack_arguments).map_err(|error| unreadable(&error))?))
-    })
+    method(&Q::SPEC, decoder::<Q>)
 }
 
 fn method(spec: &'static MethodSpec, decode: Decode) -> Method {
     Method::packed(spec, move |call| async move {
-        let query = decode(&call)?;
+        let query = decode(&call.args)?;
         let answering = pin!(answer(&*query, &call));
         if call.options.min_query_index == 0 { answering.await } else { in_turns(answering).await }
     })
@@ -64,7 +67,7 @@ fn method(spec: &'static MethodSpec, decode: Decode) -> Method {
 /// Runs a blocking query, but lets it wait outside the runtime's queue whenever it is woken.
 ///
 /// The runtime runs tasks in order. Without this, a write would wait until thousands of large responses are encoded.
-async fn in_turns<F: Future>(mut query: Pin<&mut F>) -> F::Output {
+pub(crate) async fn in_turns<F: Future>(mut query: Pin<&mut F>) -> F::Output {
     static TURNS: Semaphore = Semaphore::const_new(QUEUED_MAX);
     loop {
         let turn = TURNS.acquire().await;
@@ -81,18 +84,18 @@ async fn in_turns<F: Future>(mut query: Pin<&mut F>) -> F::Output {
 async fn answer(query: &dyn Served, call: &Call) -> Result<Vec<u8>, Error> {
     let (server, may, options) = (&call.server, &call.may, call.options.read_options());
     let key = cache_key(query, call);
-    let key = key.as_deref().and_then(|key| ResponseCache::key_for(&**may, key));
+
     let (fields, meta) = match server.read_shared(query, &options, may, key.as_deref()).await? {
         CacheableResult::Kept(encoded) => (
-            Fields::decode(&encoded.body).map_err(|error| unreadable(&error))?,
-            server.meta(encoded.index, options.mode),
+            Fields::decode(encoded.body.bytes()).map_err(|error| unreadable(&error))?,
+            server.meta_of(&encoded, options.mode),
         ),
-        CacheableResult::Fresh { answer, seen, state } => {
+        CacheableResult::Fresh { answer, basis } => {
             let (fields, meta) = (query.answer_fields(answer.answer, call)?, answer.meta);
-            if let Some(key) = key.filter(|_| !meta.filtered)
+            if let Some(key) = key
                 && let Ok(body) = fields.encode()
             {
-                server.answers().put(&key, &seen, &state, Encoded { body: body.into(), index: meta.index });
+                server.answers().put(&key, basis, Encoded::new(SharedBody::new(body), &meta));
             }
             (fields, meta)
         }

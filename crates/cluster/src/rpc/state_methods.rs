@@ -17,7 +17,7 @@ use super::envelope::{Meta, RpcQuery, pack_answer};
 use super::method::{Call, Method, decode_call, unreadable};
 use super::serve_query::query;
 use crate::endpoint::{self, Endpoint};
-use crate::{Error, MethodSpec, MirrorList, Owner};
+use crate::{Error, MethodSpec, MirrorList, Owner, reuse};
 
 pub(crate) const PING: MethodSpec = status("Status.Ping");
 pub(crate) const LEADER: MethodSpec = status("Status.Leader");
@@ -42,6 +42,7 @@ pub(super) fn all() -> Vec<Method> {
         Method::new(&PEERS, peers),
         Method::new(&RAFT_STATS, raft_stats),
         Method::packed(&RENEW, renew),
+        Method::new(&reuse::SPEC, reuse::answer),
         run::<endpoint::BootstrapTokens>(),
         run::<endpoint::TokenSet>(),
         run::<endpoint::TokenClone>(),

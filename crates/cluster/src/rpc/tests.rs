@@ -15,7 +15,7 @@ use state::{Command, Index, Outcome, Query};
 use super::envelope::{Meta, Options, pack_answer, pack_query};
 use super::{Dispatcher, Fields, Method, Methods, RpcQuery, commands};
 use crate::tests::{config, start};
-use crate::{HandledBy, MethodSpec, RateClass};
+use crate::{HandledBy, MethodSpec, RateClass, reuse};
 
 pub(super) fn meta() -> QueryMeta {
     QueryMeta {
@@ -114,6 +114,8 @@ fn methods_count_against_the_same_rate_limit_as_in_consul() {
     for MethodSpec { name, rate_class, .. } in Methods::new(Vec::new()).specs() {
         let expected = match name.split('.').next() {
             Some("Operator" | "Status") => RateClass::Exempt,
+            // Its reads are counted one by one.
+            _ if *name == reuse::SPEC.name => RateClass::Exempt,
             _ if writes.split(' ').any(|verb| name.ends_with(verb)) => RateClass::Write,
             _ => RateClass::Read,
         };
@@ -218,9 +220,10 @@ async fn every_method_enforces_acls() {
             "TokenID": "zqx", "TokenIDType": "secret", "IncludeLocal": true, "IncludeGlobal": true}}"#
     );
     let mut telling = 0;
-    // Roots are public.
+    // Roots are public. Reads that share a call have their own tokens, which the process tests compare.
     let queries = dispatcher.methods.specs().filter(|spec| spec.handled_by == HandledBy::AnyServerIfStale);
-    for method in queries.map(|spec| spec.name).filter(|method| *method != "ConnectCA.Roots") {
+    for method in queries.map(|spec| spec.name).filter(|method| !["ConnectCA.Roots", reuse::SPEC.name].contains(method))
+    {
         let holds_mark = |answer: &CallResult| {
             answer.as_ref().is_ok_and(|body| body.windows(MARK.len()).any(|window| window == MARK.as_bytes()))
         };

@@ -62,6 +62,8 @@ pub struct Advertised {
     pub level: Option<Level>,
     pub is_alive: bool,
     pub has_acls: bool,
+    /// Whether it names the responses that a client agent holds already (`reuse`).
+    pub offers_reuse: bool,
 }
 
 /// For the address of each server, the oldest server of its datacenter.
@@ -74,7 +76,9 @@ impl ServerVersions {
         let mut known = BTreeMap::new();
         for server in servers {
             let peers = servers.iter().filter(|peer| peer.datacenter == server.datacenter);
-            let oldest = peers.min_by_key(|peer| (!peer.is_alive, peer.version, peer.level)).unwrap_or(server);
+            let oldest = peers
+                .min_by_key(|peer| (!peer.is_alive, peer.version, peer.level, peer.offers_reuse))
+                .unwrap_or(server);
             if server.version < Version::OLDEST_SUPPORTED && !self.0.load().contains_key(&server.address) {
                 tracing::error!(
                     server = server.name, version = %server.version, needed = %Version::OLDEST_SUPPORTED,
@@ -89,6 +93,10 @@ impl ServerVersions {
     #[must_use]
     pub fn oldest_in(&self, datacenter: &str) -> Option<Advertised> {
         self.0.load().values().find(|server| server.datacenter == datacenter).cloned()
+    }
+
+    pub(crate) fn offers_reuse(&self, address: SocketAddr) -> bool {
+        self.0.load().get(&address).is_some_and(|server| server.offers_reuse)
     }
 
     /// Fails if this call uses something that the servers behind this address do not know.

@@ -73,6 +73,7 @@ fn the_oldest_live_server_counts_for_its_datacenter() {
         level: None,
         is_alive,
         has_acls: false,
+        offers_reuse: false,
     };
     let versions = ServerVersions::default();
     versions.follow(&[server("a", 16, true), server("a", 14, true), server("b", 15, true), server("b", 7, false)]);
@@ -94,6 +95,7 @@ fn an_older_curule_server_does_not_get_fields_that_it_would_drop() {
         level: Some(Level(level.into())),
         is_alive: true,
         has_acls: false,
+        offers_reuse: false,
     };
     let versions = ServerVersions::default();
     let write = |headers_kb: Option<u32>| {

@@ -87,6 +87,7 @@ mod replication;
 mod request_log;
 mod restart;
 mod restored_watchers;
+mod reused_responses;
 mod samples;
 mod secrets;
 mod servers_away;

@@ -1,4 +1,5 @@
-//! Checks a history of reads and writes over HTTP, with the response cache in use. The simulator has no such cache.
+//! Checks a history of reads and writes over HTTP, with the response cache in use, and through client agents that share
+//! calls and reuse responses. The simulator has none of these.
 //!
 //! One writer counts a version up, in a key and in a service's port at once. Such a history is linearizable if no
 //! operation has a lower version than one that ended before it began, and no read is ahead of the writer.
@@ -13,8 +14,11 @@ use crate::harness::wait_until;
 
 const VERSIONS: u64 = 12;
 /// Paths, with the place of the version in their responses. The first is never answered from the cache.
-const READS: [(&str, &str); 4] = [
+const READS: [(&str, &str); 7] = [
+    ("/v1/catalog/service/web?near=a", "/0/ServicePort"),
+    ("/v1/kv/version?index=0", "/0/Flags"),
     ("/v1/kv/version?recurse", "/0/Flags"),
+    ("/v1/health/service/web?passing", "/0/Service/Port"),
     ("/v1/health/service/web?index=1", "/0/Service/Port"),
     ("/v1/kv/version?recurse&index=1", "/0/Flags"),
     ("/v1/catalog/service/web?index=0", "/0/ServicePort"),
@@ -29,6 +33,8 @@ fn write(agent: &Agent, version: u64, begun: &AtomicU64) {
     let operations = json!([
         {"KV": {"Verb": "delete-tree", "Key": "bulk/"}},
         {"KV": {"Verb": "set", "Key": "version", "Flags": version}},
+        // This makes the listing large, so that it is sent as changes.
+        {"KV": {"Verb": "set", "Key": "version/padding", "Value": "abcd".repeat(10_000)}},
         {"Service": {"Verb": "set", "Node": "a", "Service": {"ID": "web", "Service": "web", "Port": version}}},
     ]);
     begun.store(version, SeqCst);
@@ -50,9 +56,13 @@ fn check_reads(agent: &Agent, mode: &str, begun: &AtomicU64, ended: &AtomicU64) 
 #[test]
 fn default_reads_are_linearizable_and_stale_reads_never_go_back() {
     let servers = three();
-    let (_home, client) = client("c1", "", &servers);
+    let [(_home, client), (_other_home, other_client)] = ["c1", "c2"].map(|name| client(name, "", &servers));
     let node = json!({"Node": "a", "Address": "127.0.0.9"});
-    wait_until("the client reaches the leader", || client.put_json("/v1/catalog/register", &node).send().code == 200);
+    for client in [&client, &other_client] {
+        wait_until("the client reaches the leader", || {
+            client.put_json("/v1/catalog/register", &node).send().code == 200
+        });
+    }
     let at = leading(&servers);
     let (leader, follower) = (&servers[at].1, &servers[(at + 1) % 3].1);
     let [begun, ended, ended_on_follower] = &[1; 3].map(AtomicU64::new);
@@ -65,8 +75,9 @@ fn default_reads_are_linearizable_and_stale_reads_never_go_back() {
                 ended.fetch_max(version, SeqCst);
             }
         }));
-        for (agent, mode, ended) in [(leader, "", ended), (&client, "", ended), (follower, "&stale", ended_on_follower)]
-        {
+        // Two readers at the same client agent make it share calls.
+        let linearizable = [leader, &client, &client, &other_client].map(|agent| (agent, "", ended));
+        for (agent, mode, ended) in linearizable.into_iter().chain([(follower, "&stale", ended_on_follower)]) {
             let writer = std::sync::Arc::clone(&writer);
             scope.spawn(move || {
                 while !writer.is_finished() {

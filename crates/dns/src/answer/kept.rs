@@ -15,7 +15,7 @@ use state::State;
 
 use super::Subject;
 use crate::record::{Content, Record};
-use crate::request::Question;
+use crate::request::{Question, Request};
 use crate::settings::Settings;
 
 /// The maximum size of all cached replies, including the requests that they answer.
@@ -65,8 +65,7 @@ impl ReplyCache {
     pub(crate) fn write_cached(&mut self, request: &[u8], rng: &mut impl Rng, reply: &mut Vec<u8>) -> Option<Subject> {
         let (id, rest) = request.split_at_checked(ID_BYTES)?;
         let template = self.by_request.get_mut(rest)?;
-        template.write(id, rng, reply);
-        Some(template.subject)
+        Some(template.write(id, rng, reply))
     }
 
     /// Caches the reply to a request.
@@ -104,6 +103,15 @@ pub(crate) struct ReplyTemplate {
 }
 
 impl ReplyTemplate {
+    /// Splits a request into its id and the rest, if other requests are likely to have the same rest. Options such as
+    /// cookies make it unique, and so does a name in random letter case.
+    pub(crate) fn split_if_repeated(request: &[u8]) -> Option<(&[u8], &[u8])> {
+        let Question { name, .. } = Request::parse(request).ok()?.question;
+        let length_max = HEADER_BYTES + name.as_slice().len() + QUESTION_TAIL_BYTES + OPT_BYTES;
+        let has_capitals = name.iter().any(|label| label.as_slice().iter().any(u8::is_ascii_uppercase));
+        request.split_at_checked(ID_BYTES).filter(|_| request.len() <= length_max && !has_capitals)
+    }
+
     /// The addresses of the answers, if the answers differ in nothing else.
     pub(crate) fn addresses(answers: &[Record], question: &Question) -> Option<Vec<IpAddr>> {
         let first = answers.first()?;
@@ -152,14 +160,14 @@ impl ReplyTemplate {
         })
     }
 
-    fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         let parts = self.before.len() + self.record.len() + self.behind.len();
         parts + self.addresses.len() * size_of::<IpAddr>()
     }
 
     /// Writes a reply with newly shuffled addresses: every choice in every order is equally likely, whatever the last
     /// one was.
-    fn write(&mut self, id: &[u8], rng: &mut impl Rng, reply: &mut Vec<u8>) {
+    pub(crate) fn write(&mut self, id: &[u8], rng: &mut impl Rng, reply: &mut Vec<u8>) -> Subject {
         reply.clear();
         reply.extend_from_slice(id);
         reply.extend_from_slice(&self.before);
@@ -173,5 +181,6 @@ impl ReplyTemplate {
             }
         }
         reply.extend_from_slice(&self.behind);
+        self.subject
     }
 }

@@ -26,10 +26,10 @@ use rand::Rng;
 use state::State;
 
 pub use self::alias::Aliases;
-pub(crate) use self::kept::ReplyCache;
-use self::kept::ReplyTemplate;
+pub(crate) use self::kept::{ReplyCache, ReplyTemplate};
+pub(crate) use self::service::trim;
 pub use self::source::Fetched;
-pub(crate) use self::source::Freshness;
+pub(crate) use self::source::{Freshness, Key, Known, Wanted, known, shared};
 use crate::message::{self, Reply};
 use crate::name::Starts;
 use crate::record::Record;
@@ -116,8 +116,8 @@ pub(crate) fn answer_and_cache(
     answered
 }
 
-/// If the reply can be cached, its template is stored in `write_cached`.
-fn answer_once(
+/// Like `answer`. If the reply can be cached, this also makes its template.
+pub(crate) fn answer_once(
     context: &Context<'_>,
     request: &[u8],
     rng: &mut impl Rng,
@@ -227,7 +227,7 @@ struct Answerer<'a, R> {
     wanted: Vec<Name<Bytes>>,
     /// How many aliases were followed for this request.
     followed: usize,
-    /// The answer has one record per instance, in random order.
+    /// All orders of the answer's records are equally likely.
     any_order: bool,
     /// Another datacenter must be queried first.
     needs_others: bool,

@@ -9,9 +9,9 @@ use domain::base::Name;
 use domain::base::iana::Rtype;
 use rand::Rng;
 use rand::seq::SliceRandom;
-use state::catalog::{CheckServiceNode, ServiceQuery};
+use state::catalog::{CheckServiceNode, Node, NodeService, ServiceQuery};
 use state::coordinate::Source;
-use state::health::{CRITICAL, HealthFilter, HealthServiceNodes, PASSING, WARNING};
+use state::health::{CRITICAL, HealthCheck, HealthFilter, HealthServiceNodes, PASSING, WARNING};
 use state::prepared_query::PreparedQueryExecute;
 use wire::duration::GoDuration;
 
@@ -77,7 +77,8 @@ impl<R: Rng> Answerer<'_, R> {
         let result = self.instances(asked, &instances, ttl_s, found);
         // An address shared by several instances is more likely to come first. Shuffling the records alone cannot
         // reproduce that.
-        self.any_order = found.answer.len() == instances.len();
+        let has_one_address = found.answer.len() == 1 && self.settings().a_record_limit != 1;
+        self.any_order = found.answer.len() == instances.len() || has_one_address;
         result
     }
 
@@ -221,6 +222,31 @@ impl<R: Rng> Answerer<'_, R> {
         }
         records
     }
+}
+
+/// Drops large parts of instances that no reply depends on. Returns about how much memory the rest uses.
+#[allow(clippy::ptr_arg, reason = "it has the type of the query's answer")]
+pub(crate) fn trim(instances: &mut Vec<CheckServiceNode>) -> usize {
+    /// A map allocates room for eleven entries at a time.
+    const MAP_ENTRY_BYTES: usize = 128;
+    instances.shrink_to_fit();
+    let mut bytes = 0;
+    for CheckServiceNode { node, service, checks } in instances {
+        checks.retain(|check| check.status != PASSING || state::health::is_maintenance(&check.check_id));
+        checks.shrink_to_fit();
+        for check in checks.iter_mut() {
+            let HealthCheck { check_id, status, service_name, .. } = HealthCheck::clone(check);
+            *check = Arc::new(HealthCheck { check_id, status, service_name, ..HealthCheck::default() });
+        }
+        let service = Arc::make_mut(service);
+        (service.tags, service.meta, service.proxy, service.connect) = Default::default();
+        let meta = node.meta.iter().flatten().map(|(key, value)| MAP_ENTRY_BYTES + key.len() + value.len());
+        let addresses =
+            node.tagged_addresses.iter().flatten().count() + service.tagged_addresses.iter().flatten().count();
+        bytes += size_of::<(CheckServiceNode, Node, NodeService)>() + checks.len() * size_of::<HealthCheck>();
+        bytes += meta.sum::<usize>() + (addresses + 2) * MAP_ENTRY_BYTES;
+    }
+    bytes
 }
 
 /// Keeps the instances that have a port of this name, and makes it their port.

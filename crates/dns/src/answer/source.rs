@@ -2,7 +2,7 @@
 //! state, and a server has none of other datacenters. They make a first attempt at a reply to find out which queries are
 //! needed, send them, and try again.
 //!
-//! Invariants: fetched answers are used for one request only. Older answers come only from the agent's cache, if
+//! Invariants: each request asks a server again. Older answers come only from the agent's cache, if
 //! `dns_config.use_cache` is set.
 
 use std::any::Any;
@@ -16,14 +16,15 @@ use cluster::rpc::RpcQuery;
 use cluster::{CacheControl, Cluster};
 use server::{QueryResult, ReadOptions};
 use state::catalog::WanAddress;
+use state::health::HealthServiceNodes;
 use state::prepared_query::{Executed, PreparedQueryExecute};
 use state::{Error, Found};
 
 use super::Context;
 
 /// Identifies a query by datacenter, method and encoded request. The local datacenter is "".
-type Key = (String, &'static str, Vec<u8>);
-type Known = Arc<dyn Any + Send + Sync>;
+pub(crate) type Key = (String, &'static str, Vec<u8>);
+pub(crate) type Known = Arc<dyn Any + Send + Sync>;
 type Fetching = Pin<Box<dyn Future<Output = (Key, Known)> + Send>>;
 type Fetch = Box<dyn FnOnce(Cluster, Freshness, Arc<dyn Authorizer>) -> Fetching + Send>;
 
@@ -44,7 +45,23 @@ const CACHED: &[&str] = &["Health.ServiceNodes", "Catalog.NodeServices", "Prepar
 #[derive(Default)]
 pub struct Fetched {
     known: HashMap<Key, Known>,
-    wanted: RefCell<Vec<Fetch>>,
+    wanted: RefCell<Vec<Wanted>>,
+}
+
+/// A query that must be fetched.
+pub(crate) enum Wanted {
+    /// The instances of a service in this datacenter. A client agent shares them between requests.
+    Instances(Key, Box<HealthServiceNodes>),
+    Other(Fetch),
+}
+
+impl Wanted {
+    pub(crate) fn fetch(self, cluster: Cluster, freshness: Freshness, may: Arc<dyn Authorizer>) -> Fetching {
+        match self {
+            Wanted::Instances(key, query) => fetch(cluster, freshness, may, *query, key),
+            Wanted::Other(fetch) => fetch(cluster, freshness, may),
+        }
+    }
 }
 
 impl Fetched {
@@ -53,7 +70,7 @@ impl Fetched {
     }
 
     /// Splits this into the fetched answers and the missing queries.
-    pub(crate) fn split(self) -> (HashMap<Key, Known>, Vec<Fetch>) {
+    pub(crate) fn split(self) -> (HashMap<Key, Known>, Vec<Wanted>) {
         (self.known, self.wanted.into_inner())
     }
 
@@ -62,21 +79,7 @@ impl Fetched {
         Q: RpcQuery,
         Q::Answer: Clone,
     {
-        self.find(datacenter, query, |cluster, freshness, may, query, key| {
-            Box::pin(async move {
-                let Freshness { options, cache, translates_from } = freshness;
-                let mut read = match cache.filter(|_| CACHED.contains(&Q::METHOD)) {
-                    Some(control) => {
-                        cluster.read_cached(&query, &options, &may, &control).await.map(|cached| cached.answer)
-                    }
-                    None => cluster.read(&query, &options, &may).await,
-                };
-                if let (Ok(found), Some(_), false) = (&mut read, translates_from, key.0.is_empty()) {
-                    query.translate(&mut found.answer, WanAddress::Chosen);
-                }
-                (key, known::<Q>(read))
-            })
-        })
+        self.find(datacenter, query, fetch)
     }
 
     /// The same for a prepared query, which may fail over to other datacenters.
@@ -95,7 +98,7 @@ impl Fetched {
                 {
                     query.translate(&mut found.answer, WanAddress::Chosen);
                 }
-                (key, known::<PreparedQueryExecute>(read))
+                (key, known(read.map(shared)))
             })
         })
     }
@@ -114,25 +117,56 @@ impl Fetched {
         let packed = wire::msgpack::to_vec(query).map_err(|error| Error::failed(error.to_string()))?;
         let key = (datacenter.unwrap_or_default().to_owned(), Q::METHOD, packed);
         if let Some(known) = self.known.get(&key) {
-            return match known.downcast_ref::<Result<Found<Q::Answer>, Error>>() {
-                Some(found) => found.clone(),
+            return match known.downcast_ref::<Result<Found<Arc<Q::Answer>>, Error>>() {
+                Some(Ok(found)) => Ok(Found::new(found.index, Q::Answer::clone(&found.answer))),
+                Some(Err(error)) => Err(error.clone()),
                 None => Err(Error::failed("another answer")),
             };
         }
-        let query = query.clone();
-        self.wanted.borrow_mut().push(Box::new(move |cluster, freshness, may| {
-            let (cluster, may) = match key.0.as_str() {
-                "" => (cluster, may),
-                datacenter => cluster.forward_to(datacenter, &may.secret().cloned().unwrap_or_default()),
-            };
-            fetch(cluster, freshness, may, query, key)
-        }));
+        let instances = (query as &dyn Any).downcast_ref::<HealthServiceNodes>().filter(|_| datacenter.is_none());
+        let wanted = if let Some(query) = instances {
+            Wanted::Instances(key, Box::new(query.clone()))
+        } else {
+            let query = query.clone();
+            Wanted::Other(Box::new(move |cluster, freshness, may| {
+                let (cluster, may) = match key.0.as_str() {
+                    "" => (cluster, may),
+                    datacenter => cluster.forward_to(datacenter, &may.secret().cloned().unwrap_or_default()),
+                };
+                fetch(cluster, freshness, may, query, key)
+            }))
+        };
+        self.wanted.borrow_mut().push(wanted);
         Err(Error::failed("to be fetched"))
     }
 }
 
-fn known<Q: RpcQuery>(read: Result<QueryResult<Q::Answer>, cluster::Error>) -> Known {
-    let found: Result<Found<Q::Answer>, Error> = match read {
+fn fetch<Q: RpcQuery>(
+    cluster: Cluster,
+    freshness: Freshness,
+    may: Arc<dyn Authorizer>,
+    query: Q,
+    key: Key,
+) -> Fetching {
+    Box::pin(async move {
+        let Freshness { options, cache, translates_from } = freshness;
+        let mut read = match cache.filter(|_| CACHED.contains(&Q::METHOD)) {
+            Some(control) => cluster.read_cached(&query, &options, &may, &control).await.map(|cached| cached.answer),
+            None => cluster.read(&query, &options, &may).await,
+        };
+        if let (Ok(found), Some(_), false) = (&mut read, translates_from, key.0.is_empty()) {
+            query.translate(&mut found.answer, WanAddress::Chosen);
+        }
+        (key, known(read.map(shared)))
+    })
+}
+
+pub(crate) fn shared<A>(result: QueryResult<A>) -> QueryResult<Arc<A>> {
+    QueryResult { answer: Arc::new(result.answer), meta: result.meta }
+}
+
+pub(crate) fn known<A: Send + Sync + 'static>(read: Result<QueryResult<Arc<A>>, cluster::Error>) -> Known {
+    let found: Result<Found<Arc<A>>, Error> = match read {
         Ok(answer) => {
             crate::serve::count_if_stale(answer.meta.last_contact);
             Ok(Found::new(answer.meta.index, answer.answer))

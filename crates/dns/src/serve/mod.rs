@@ -6,12 +6,12 @@
 mod datagrams;
 mod meter;
 mod recursor;
+mod remote;
 mod tcp;
 #[cfg(test)]
 mod tests;
 mod udp;
 
-use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -19,9 +19,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use acl::Authorizer;
 use arc_swap::ArcSwap;
-use cluster::{CacheControl, Cluster};
+use cluster::Cluster;
 use domain::base::Message;
-use server::{ReadMode, ReadOptions};
+
 use state::State;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
@@ -31,9 +31,8 @@ use tokio_util::sync::CancellationToken;
 pub(crate) use self::datagrams::Datagrams;
 use self::meter::Meter;
 pub(crate) use self::meter::count_if_stale;
-use crate::answer::{
-    Aliases, Context, Fetched, Freshness, Handled, Outcome, ReplyCache, Subject, Transport, answer, answer_and_cache,
-};
+use self::remote::{Asked, Remote};
+use crate::answer::{Aliases, Context, Handled, Outcome, ReplyCache, Subject, Transport, answer, answer_and_cache};
 use crate::settings::Settings;
 
 /// The listening sockets.
@@ -54,8 +53,6 @@ pub struct Sources {
     pub cluster: Option<Cluster>,
 }
 
-/// Maximum number of fetch rounds per request. Each round may reveal that more data is needed.
-const FETCHES_MAX: usize = 8;
 /// Maximum number of requests waiting for upstream resolvers. Further ones fail immediately.
 const MAX_WAITING: usize = 1024;
 /// The interval of TCP keep-alive probes.
@@ -219,52 +216,11 @@ impl Responder {
             }
         }
         match &self.sources.cluster {
-            Some(cluster) => self.answer_remotely(cluster, request, transport, source, aliases, reply).await,
+            Some(cluster) => {
+                Remote::new(&self.sources, cluster, Asked { request, transport, source, aliases }).answer(reply).await
+            }
             None => Handled { outcome: Outcome::Ignore, subject: Subject::Elsewhere },
         }
-    }
-
-    /// Answers with data fetched from servers. Each attempt reveals which queries are still needed.
-    async fn answer_remotely(
-        &self,
-        cluster: &Cluster,
-        request: &[u8],
-        transport: Transport,
-        source: IpAddr,
-        aliases: &Aliases,
-        reply: &mut Vec<u8>,
-    ) -> Handled {
-        let mut known = HashMap::new();
-        for _ in 0..FETCHES_MAX {
-            let (answered, wanted) = {
-                let (state, may) = ((self.sources.state)(), (self.sources.authorizer)());
-                let settings = self.sources.settings.load();
-                let fetched = Fetched::with(std::mem::take(&mut known));
-                let context = Context {
-                    state: &state,
-                    is_loaded: false,
-                    fetched: Some(&fetched),
-                    settings: &settings,
-                    may: &*may,
-                    transport,
-                    source: Some(source),
-                    now_s: now_s(),
-                    aliases,
-                };
-                reply.clear();
-                let answered = answer(&context, request, &mut rand::rng(), reply);
-                let wanted;
-                (known, wanted) = fetched.split();
-                (answered, wanted)
-            };
-            if wanted.is_empty() {
-                return answered;
-            }
-            let (freshness, may) = (freshness(&self.sources.settings.load()), (self.sources.authorizer)());
-            let fetching = wanted.into_iter().map(|fetch| fetch(cluster.clone(), freshness.clone(), Arc::clone(&may)));
-            known.extend(futures_util::future::join_all(fetching).await);
-        }
-        Handled { outcome: Outcome::Ignore, subject: Subject::Elsewhere }
     }
 
     /// Answers a UDP request, from the reply cache if possible.
@@ -331,20 +287,6 @@ impl Responder {
             }
         }
     }
-}
-
-/// How fresh answers must be (`dns_config.allow_stale`, `max_stale`, `use_cache` and `cache_max_age`).
-fn freshness(settings: &Settings) -> Freshness {
-    let mode = if settings.allow_stale { ReadMode::Stale } else { ReadMode::Default };
-    let options = ReadOptions { mode, max_stale: Some(settings.max_stale), ..ReadOptions::default() };
-    let cache = settings.use_cache.then(|| CacheControl {
-        max_age: Some(settings.cache_max_age).filter(|max_age| !max_age.is_zero()),
-        must_revalidate: false,
-        // An old answer is better than none.
-        stale_if_error: Some(Duration::MAX),
-    });
-    let translates_from = settings.translate_wan_addrs.then(|| settings.datacenter.clone());
-    Freshness { options, cache, translates_from }
 }
 
 fn now_s() -> u64 {

@@ -20,6 +20,8 @@ pub const RECONNECT_TIMEOUT_TAG: &str = "rc_tm";
 pub const CURULE_BUILD_TAG: &str = "curule";
 /// The highest feature level that a version of Curule supports.
 pub const CURULE_LEVEL_TAG: &str = "curule_level";
+/// Set to 1 by servers that can tell a client agent that a response is unchanged.
+pub const CURULE_REUSE_TAG: &str = "curule_reuse";
 /// The minimum and maximum Consul protocol versions (`vsn_min`, `vsn_max`).
 pub const PROTOCOL_MIN: u8 = 2;
 pub const PROTOCOL_MAX: u8 = 3;

@@ -91,7 +91,7 @@ fn counter_of(api: &str, query: &ServiceQuery, name: &str, tags: &[String]) -> C
 
 fn is_empty<Row: 'static>(answer: &CacheableResult) -> bool {
     match answer {
-        CacheableResult::Kept(encoded) => encoded.body == "[]",
+        CacheableResult::Kept(encoded) => encoded.body.bytes() == "[]",
         CacheableResult::Fresh { answer, .. } | CacheableResult::Uncacheable(answer) => {
             answer.answer.0.downcast_ref().is_some_and(Vec::<Row>::is_empty)
         }

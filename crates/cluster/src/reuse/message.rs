@@ -1,0 +1,72 @@
+//! The request and the response of the RPC method that runs several reads.
+
+use acl::Secret;
+use serde::{Deserialize, Serialize};
+use state::kv::Octets;
+
+use super::chunks::Piece;
+use crate::MethodSpec;
+
+/// Each read has its own token, and counts against the rate limit by itself.
+pub(crate) const SPEC: MethodSpec = MethodSpec::query("Internal.ReadMany").exempt().without_token();
+pub(super) const READS_MAX: usize = 128;
+
+/// The first fields are the common read options. Only a single read may block.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct Request {
+    pub datacenter: String,
+    pub allow_stale: bool,
+    pub min_query_index: u64,
+    /// Nanoseconds.
+    pub max_query_time: i64,
+    pub reads: Vec<Read>,
+    /// If false, large responses are only named.
+    pub wants_large: bool,
+    /// The hashes of the chunks that the agent has of an earlier large response.
+    pub chunks: Octets,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct Read {
+    pub method: String,
+    /// The encoded query, without the common read options.
+    pub args: Octets,
+    #[serde(with = "acl::secret::exposed")]
+    pub token: Secret,
+    /// The hashes of the responses that the agent holds for this query.
+    pub held: Octets,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct Reply {
+    pub(super) known_leader: bool,
+    /// Nanoseconds.
+    pub(super) last_contact: u64,
+    /// One for each read.
+    pub(super) results: Vec<ReadResult>,
+    /// Each response at most once.
+    pub(super) bodies: Vec<Body>,
+}
+
+/// Without a digest and without an error, the read was not run and needs a plain call.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct ReadResult {
+    pub digest: Octets,
+    pub index: u64,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub filtered: bool,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub error: String,
+}
+
+/// A response of the query's own method, without its metadata.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct Body {
+    pub digest: Octets,
+    pub pieces: Vec<Piece>,
+}
