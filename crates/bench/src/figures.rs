@@ -47,7 +47,7 @@ pub(crate) async fn run(words: &[String]) -> Result<()> {
         rows.push(dns_a().await?);
     }
     if wanted("watch") {
-        rows.extend(watchers::run().await?);
+        rows.extend(watchers::measure(&binary()?).await?.rows);
     }
     if wanted("million-keys") {
         rows.extend(many_keys::run().await?);

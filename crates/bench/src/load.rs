@@ -9,6 +9,9 @@ use anyhow::{Context, Result, bail};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+/// How much of a dropped body is read at a time.
+const SKIPPED_BYTES: usize = 64 << 10;
+
 /// A keep-alive connection.
 pub(crate) struct Connection<S = TcpStream> {
     stream: S,
@@ -54,23 +57,63 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 
     /// Reads one response: status, index header, body length.
     pub(crate) async fn receive(&mut self) -> Result<(u16, u64, usize)> {
+        self.read_response(true).await
+    }
+
+    /// Like `receive`, but drops the response as it arrives, so that many connections can read large ones.
+    pub(crate) async fn skip(&mut self) -> Result<(u16, u64, usize)> {
+        self.read_response(false).await
+    }
+
+    async fn read_response(&mut self, keeps: bool) -> Result<(u16, u64, usize)> {
         self.buffer.clear();
+        let mut at = self.position_after(0, b"\r\n\r\n").await?;
+        let head = std::str::from_utf8(&self.buffer[..at])?.to_ascii_lowercase();
+        let status = head.get(9..12).context("no status")?.parse()?;
+        let header = |name: &str| head.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
+        let index = header("x-consul-index:").map_or(Ok(0), str::parse)?;
+        if header("transfer-encoding:").is_none() {
+            let length = header("content-length:").map_or(Ok(0), str::parse)?;
+            self.read_to(at + length, keeps).await?;
+            return Ok((status, index, length));
+        }
+        // Consul sends larger bodies in chunks. Their framing is removed from the buffer.
+        let mut length = 0;
         loop {
-            if let Some(end) = find(&self.buffer, b"\r\n\r\n") {
-                let head = std::str::from_utf8(&self.buffer[..end])?.to_ascii_lowercase();
-                let status = head.get(9..12).context("no status")?.parse()?;
-                let header = |name: &str| {
-                    head.lines().find_map(|line| line.strip_prefix(name)).and_then(|value| value.trim().parse().ok())
-                };
-                let length = usize::try_from(header("content-length:").unwrap_or(0))?;
-                let index = header("x-consul-index:").unwrap_or(0);
-                while self.buffer.len() < end + 4 + length {
-                    self.more().await?;
-                }
+            let start = self.position_after(at, b"\r\n").await?;
+            let size = usize::from_str_radix(std::str::from_utf8(&self.buffer[at..start])?.trim(), 16)?;
+            self.buffer.drain(at..start);
+            at = self.read_to(at + size, keeps).await?;
+            let end = self.position_after(at, b"\r\n").await?;
+            self.buffer.drain(at..end);
+            length += size;
+            if size == 0 {
                 return Ok((status, index, length));
+            }
+        }
+    }
+
+    /// Reads until the buffer has `mark` at or after `from`.
+    async fn position_after(&mut self, from: usize, mark: &[u8]) -> Result<usize> {
+        loop {
+            if let Some(at) = find(&self.buffer[from..], mark) {
+                return Ok(from + at + mark.len());
             }
             self.more().await?;
         }
+    }
+
+    /// Reads up to a position in the buffer. Returns where that is after bytes were dropped.
+    async fn read_to(&mut self, mut end: usize, keeps: bool) -> Result<usize> {
+        while self.buffer.len() < end {
+            if !keeps {
+                end -= self.buffer.len();
+                self.buffer.clear();
+                self.buffer.reserve(SKIPPED_BYTES);
+            }
+            self.more().await?;
+        }
+        Ok(end)
     }
 
     async fn more(&mut self) -> Result<()> {

@@ -19,6 +19,7 @@ mod many_keys;
 mod many_watchers;
 mod mesh;
 mod pool;
+mod production;
 mod recovery;
 mod row;
 mod subject;
@@ -42,6 +43,7 @@ fn main() -> Result<()> {
         Some("bare-udp") => bare::udp(),
         Some("bodies") => runtime.block_on(bodies::run(&arguments[1..])),
         Some("large-fleet") => runtime.block_on(large_fleet::run()),
+        Some("production") => runtime.block_on(production::run(&arguments[1..])),
         Some("mesh") => runtime.block_on(mesh::run(&arguments[1..])),
         Some(name) if name.starts_with('-') => bail!("figures are chosen by name, there are no flags: {name}"),
         _ => runtime.block_on(figures::run(&arguments)),

@@ -6,7 +6,7 @@ use std::time::Duration;
 pub(crate) const HEADING: &str = "| figure | ours | limit | ratio | goal |\n|---|---|---|---|---|";
 
 pub(crate) struct Row {
-    name: &'static str,
+    name: String,
     unit: &'static str,
     ours: f64,
     /// A baseline from the same run, or a fixed target.
@@ -15,16 +15,16 @@ pub(crate) struct Row {
 }
 
 impl Row {
-    pub(crate) fn plain(name: &'static str, unit: &'static str, ours: f64) -> Row {
-        Row { name, unit, ours, limit: None, goal: "" }
+    pub(crate) fn plain(name: impl Into<String>, unit: &'static str, ours: f64) -> Row {
+        Row { name: name.into(), unit, ours, limit: None, goal: "" }
     }
 
     /// `goal` is about the ratio of `ours` to `limit`.
-    pub(crate) fn ratio(name: &'static str, unit: &'static str, ours: f64, limit: f64, goal: &'static str) -> Row {
-        Row { name, unit, ours, limit: Some(limit), goal }
+    pub(crate) fn ratio(name: impl Into<String>, unit: &'static str, ours: f64, limit: f64, goal: &'static str) -> Row {
+        Row { name: name.into(), unit, ours, limit: Some(limit), goal }
     }
 
-    pub(crate) fn at_most(name: &'static str, unit: &'static str, ours: f64, target: f64) -> Row {
+    pub(crate) fn at_most(name: impl Into<String>, unit: &'static str, ours: f64, target: f64) -> Row {
         Row::ratio(name, unit, ours, target, "≤ 1")
     }
 
@@ -42,10 +42,14 @@ impl Row {
 
 impl fmt::Display for Row {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let compared = self.limit.map(|limit| (self.amount(limit), format!("{:.2}", self.ours / limit)));
+        let compared = self.limit.map(|limit| (self.amount(limit), ratio(self.ours / limit)));
         let (limit, ratio) = compared.unwrap_or_default();
         write!(f, "| {} | {} | {limit} | {ratio} | {} |", self.name, self.amount(self.ours), self.goal)
     }
+}
+
+fn ratio(value: f64) -> String {
+    if value < 0.1 { format!("{value:.3}") } else { format!("{value:.2}") }
 }
 
 pub(crate) fn millis(span: Duration) -> f64 {
