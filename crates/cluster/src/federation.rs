@@ -156,7 +156,10 @@ impl LocalServer {
 
     /// Whether [`LocalServer::fetch_token`] may have to ask the primary datacenter.
     pub(crate) fn must_fetch(&self, token: &Secret) -> bool {
-        self.remote_primary().is_some() && self.acls_enabled() && !self.has_token(token)
+        self.remote_primary().is_some()
+            && self.acls_enabled()
+            && !self.has_token(token)
+            && !self.parts.federation.settings.lookups.is_fresh(token)
     }
 
     /// Boxed, so that other requests do not keep room for it.

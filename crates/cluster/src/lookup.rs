@@ -99,6 +99,11 @@ impl TokenCache {
         self.settings.enabled
     }
 
+    /// Whether this token can be resolved without asking a server.
+    pub(crate) fn is_fresh(&self, token: &Secret) -> bool {
+        self.kept.lock().get(token.expose()).is_some_and(|known| Instant::now() < known.until)
+    }
+
     /// An authorizer that passes the token on to a server.
     #[must_use]
     pub fn carrier(&self, token: &Secret) -> Arc<dyn Authorizer> {

@@ -122,7 +122,7 @@ impl Cluster {
                     if let Some(held) = self.reuse(&remote, read, &options).await? {
                         return Ok(Answered::Held(held));
                     }
-                    let result = unpack(read.query, &remote.read(read.query, &options).await?, mode)?;
+                    let result = unpack(read.query, &remote.read(read.query, &remaining()).await?, mode)?;
                     Ok(Answered::Result(CacheableResult::Uncacheable(result)))
                 }
             }
@@ -216,7 +216,7 @@ impl Cluster {
                 if let Some(held) = self.reuse(&remote, read, &options).await? {
                     return Ok(held);
                 }
-                let body = remote.read(query, &options).await?;
+                let body = remote.read(query, &read.options.after(began.elapsed())).await?;
                 let meta = unpack(query, &body, options.mode)?.meta;
                 Ok(Held::plain(body, meta))
             }

@@ -6,7 +6,7 @@
 use std::any::Any;
 
 use acl::{Authorizer, Secret};
-use state::{Found, Query, ReadSet, State};
+use state::{Found, Index, Query, ReadSet, State};
 
 use crate::QueryResult;
 
@@ -17,6 +17,9 @@ pub trait AnyQuery: Any + Send + Sync {
 
     /// See [`Query::listed_prefix`].
     fn lists(&self) -> Option<&[u8]>;
+
+    /// See [`Query::drifting_index`].
+    fn drifted_index(&self, state: &State) -> Index;
 
     /// See [`state::execute`].
     fn execute(
@@ -34,6 +37,10 @@ impl<Q: Query> AnyQuery for Q {
 
     fn lists(&self) -> Option<&[u8]> {
         self.listed_prefix()
+    }
+
+    fn drifted_index(&self, state: &State) -> Index {
+        self.drifting_index(state)
     }
 
     fn execute(

@@ -274,7 +274,12 @@ impl Server {
         self.authorize_listing(reading.query.lists(), &*reading.may)?;
         if let Some(key) = reading.key.filter(|_| reading.options.mode != ReadMode::Consistent) {
             let (answers, may) = (self.answers(), &*reading.may);
-            if let Some(encoded) = answers.get(key, may).filter(|encoded| reading.accepts(encoded.index)) {
+            // Read first, so that the cached response is at least as new.
+            let drifted = reading.query.drifted_index(&self.shared.state.load());
+            if let Some(mut encoded) = answers.get(key, may).filter(|encoded| reading.accepts(encoded.index)) {
+                let has_timed_out = encoded.index <= reading.options.min_index;
+                encoded.index =
+                    encoded.index.max(if has_timed_out { drifted.min(reading.options.min_index) } else { drifted });
                 return Ok(ControlFlow::Break(CacheableResult::Kept(encoded)));
             }
             // If the client has the cached response already, wait for a change without running the query.

@@ -50,6 +50,12 @@ pub trait Query: Clone + Send + Sync + Serialize + DeserializeOwned + 'static {
         self.run(state, seen)
     }
 
+    /// The index of the response, if it also moves with changes that the response does not depend on. A cached response
+    /// is served with it, so that all servers report the same index.
+    fn drifting_index(&self, _state: &State) -> Index {
+        Index(0)
+    }
+
     /// The token to use instead of the client's, if the state has one for this query.
     fn captured_token(&self, _state: &State) -> Option<Secret> {
         None

@@ -20,7 +20,7 @@ const DENIALS: [&str; 6] = [
     r#"service "Web" { policy = "deny" }"#,
     r#"service "unused" { policy = "deny" }"#,
 ];
-const READS: [&str; 15] = [
+const READS: [&str; 18] = [
     "kv/app/1?",
     "kv/app/1?raw",
     "kv/app/?recurse",
@@ -36,6 +36,9 @@ const READS: [&str; 15] = [
     "catalog/services?",
     "catalog/services?filter=ServicePort==1",
     "catalog/node/n1?",
+    "catalog/nodes?",
+    "health/node/n1?",
+    "health/checks/web?",
 ];
 
 /// Values are long, so that some responses are sent in chunks.

@@ -139,7 +139,11 @@ impl Query for CatalogListNodes {
             .map(|(_, node)| Arc::clone(node))
             .collect();
         coordinate::sort_by_distance(state, seen, &self.0.source, &mut nodes, |node| &node.node);
-        Ok(Found::new(state.indexes.get(index::NODES), nodes))
+        Ok(Found::new(self.drifting_index(state), nodes))
+    }
+
+    fn drifting_index(&self, state: &State) -> Index {
+        state.indexes.get(index::NODES)
     }
 
     fn redact(&self, answer: &mut Self::Answer, may: &dyn Authorizer) -> bool {

@@ -92,7 +92,11 @@ impl Query for ChecksInState {
         };
         keep_by_node_meta(state, seen, &query.node_meta_filters, &mut checks);
         coordinate::sort_by_distance(state, seen, &query.source, &mut checks, |check| &check.node);
-        Ok(Found::new(state.indexes.get(index::CHECKS), checks))
+        Ok(Found::new(self.drifting_index(state), checks))
+    }
+
+    fn drifting_index(&self, state: &State) -> Index {
+        state.indexes.get(index::CHECKS)
     }
 
     fn redact(&self, answer: &mut Self::Answer, may: &dyn Authorizer) -> bool {
@@ -117,7 +121,11 @@ impl Query for HealthNodeChecks {
         let node = fold(&self.0.node);
         let checks = state.health.on_node(&node).filter(|_| self.0.peer_name.is_empty()).cloned().collect();
         seen.note(Topic::NodeChecks(node));
-        Ok(Found::new(state.indexes.get(index::CHECKS), checks))
+        Ok(Found::new(self.drifting_index(state), checks))
+    }
+
+    fn drifting_index(&self, state: &State) -> Index {
+        state.indexes.get(index::CHECKS)
     }
 
     fn redact(&self, answer: &mut Self::Answer, may: &dyn Authorizer) -> bool {
@@ -148,13 +156,16 @@ impl Query for HealthServiceChecks {
             state.health.of_service(&name).filter(|_| query.peer_name.is_empty()).cloned().collect();
         keep_by_node_meta(state, seen, &query.node_meta_filters, &mut checks);
         coordinate::sort_by_distance(state, seen, &query.source, &mut checks, |check| &check.node);
-        let at = if query.node_meta_filters.is_empty() {
+        seen.note(Topic::ServiceChecks(name));
+        Ok(Found::new(self.drifting_index(state), checks))
+    }
+
+    fn drifting_index(&self, state: &State) -> Index {
+        if self.0.node_meta_filters.is_empty() {
             state.indexes.get(index::CHECKS)
         } else {
-            index::reported_for_service(&state.indexes, &name, true, true)
-        };
-        seen.note(Topic::ServiceChecks(name));
-        Ok(Found::new(at, checks))
+            index::reported_for_service(&state.indexes, &fold(&self.0.service_name), true, true)
+        }
     }
 
     fn redact(&self, answer: &mut Self::Answer, may: &dyn Authorizer) -> bool {
