@@ -160,6 +160,16 @@ impl Step {
     }
 }
 
+/// Who must look at a check after a result. Most results concern nobody, and looking costs as much as there are checks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CheckUpdate {
+    None,
+    /// Only anti-entropy: a write is still open, or is due later.
+    Pending,
+    /// The catalog and alias checks must be updated at once.
+    Changed,
+}
+
 impl Local {
     /// The service with this id.
     #[must_use]
@@ -299,31 +309,33 @@ impl Local {
         true
     }
 
-    /// Records the result of a check. Returns whether the catalog and alias checks should be updated immediately.
+    /// Records the result of a check.
     ///
     /// `defer` is `check_update_interval` with its stagger; zero writes output changes at once.
-    pub fn update_check(&mut self, id: &str, status: &str, output: &str, defer: Duration, now: Instant) -> bool {
-        let Some(local) = self.checks.get_mut(id) else { return false };
+    pub fn update_check(&mut self, id: &str, status: &str, output: &str, defer: Duration, now: Instant) -> CheckUpdate {
+        let Some(local) = self.checks.get_mut(id) else { return CheckUpdate::None };
         let is_first = std::mem::take(&mut local.awaits_result);
         if status == "critical" {
             local.critical_since.get_or_insert(now);
         } else {
             local.critical_since = None;
         }
+        let as_before = if local.in_sync { CheckUpdate::None } else { CheckUpdate::Pending };
         if local.check.status == status && local.check.output == output {
-            return is_first;
+            return if is_first { CheckUpdate::Changed } else { as_before };
         }
         let same_status = local.check.status == status && !is_first;
         let check = Arc::make_mut(&mut local.check);
         status.clone_into(&mut check.status);
         output.clone_into(&mut check.output);
         if same_status && !defer.is_zero() {
+            let was_deferred = local.deferred_until.is_some();
             local.deferred_until.get_or_insert(now + defer);
-            return false;
+            return if was_deferred { as_before } else { CheckUpdate::Pending };
         }
         local.in_sync = false;
         local.deferred_until = None;
-        true
+        CheckUpdate::Changed
     }
 
     /// Marks the deferred output changes that are due. Returns when the next one is.
@@ -572,7 +584,7 @@ mod tests {
     use state::health::HealthCheck;
     use tokio::time::Instant;
 
-    use super::{Identity, Local, Source, Step};
+    use super::{CheckUpdate, Identity, Local, Source, Step};
 
     fn identity() -> Identity {
         Identity { node: Node { node: "n1".into(), address: "127.0.0.1".into(), ..Node::default() } }
@@ -675,10 +687,14 @@ mod tests {
         let (mut local, now, defer) = (Local::default(), Instant::now(), Duration::from_secs(300));
         local.put_check(check("c", "", "passing"), String::new(), Source::Api, now);
         settle_all(&mut local);
-        assert!(!local.update_check("c", "passing", "new text", defer, now));
+        let mut pass = |output| local.update_check("c", "passing", output, defer, now);
+        assert_eq!(
+            ["text", "text", "new text"].map(&mut pass),
+            [CheckUpdate::Pending, CheckUpdate::None, CheckUpdate::None]
+        );
         assert!(!local.is_dirty());
         assert_eq!(local.wake_deferred(now), Some(now + defer));
-        assert!(local.update_check("c", "critical", "new text", defer, now));
+        assert_eq!(local.update_check("c", "critical", "new text", defer, now), CheckUpdate::Changed);
         assert!(local.is_dirty());
         settle_all(&mut local);
         local.update_check("c", "critical", "later", defer, now);

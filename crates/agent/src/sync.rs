@@ -48,10 +48,10 @@ pub(crate) async fn run(agent: Agent) {
             let pause = if compared == CompareResult::Done { interval * scale(&agent) } else { RETRY };
             full_at = Instant::now() + stagger(pause);
         }
+        let deferred = agent.with_local(|local| local.wake_deferred(Instant::now()));
         if !push(&agent, compared).await {
             full_at = full_at.min(Instant::now() + stagger(RETRY));
         }
-        let deferred = agent.with_local(|local| local.wake_deferred(Instant::now()));
         let wake = deferred.map_or(full_at, |at| at.min(full_at));
         tokio::select! {
             () = agent.changed() => {}

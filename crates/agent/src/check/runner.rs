@@ -1,11 +1,11 @@
 //! Runs checks at their intervals: each check one run at a time, and a limited number of checks at once.
 //!
-//! Invariants: after the first runs, each run starts one interval after the last one ended; a killed program is waited
-//! for before the check runs again; dropping a runner stops its check and kills the program it was running; when the
-//! receiver of reports is slow, checks wait, so that no report is lost and none pile up.
+//! Invariants: after the first runs, each run starts one interval after the last one ended, or up to [`TICK`] sooner;
+//! a killed program is waited for before the check runs again; dropping a runner stops its check and kills the program
+//! it was running; when the receiver of reports is slow, checks wait, so that no report is lost and none pile up.
 //! Not here: choosing random numbers.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{Notify, Semaphore, mpsc};
@@ -22,6 +22,9 @@ pub const RUNS_AT_ONCE_MAX: usize = 256;
 /// Checks without a result start this far apart. The first one starts at once, and a restarted agent with hundreds of
 /// checks does not query one backend with all of them at the same moment.
 const START_SPACING: Duration = Duration::from_millis(10);
+
+/// Checks that are due within this time run together. Waking a thread for each one costs more than an HTTP check.
+const TICK: Duration = Duration::from_millis(20);
 
 /// When a check runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +48,11 @@ impl Schedule {
         let random_share = share(interval, random);
         Schedule { interval, first_delay: wait.min(random_share), second_delay: random_share }
     }
+}
+
+/// Shortens a pause that begins at `uptime`, so that it ends on a tick.
+fn until_tick(uptime: Duration, pause: Duration) -> Duration {
+    pause.saturating_sub(Duration::from_nanos(((uptime + pause).as_nanos() % TICK.as_nanos()) as u64))
 }
 
 /// A random fraction of the interval.
@@ -92,6 +100,7 @@ impl Runner {
         turns: Arc<Semaphore>,
         reports: mpsc::Sender<Report>,
     ) -> Runner {
+        static FIRST_START: LazyLock<Instant> = LazyLock::new(Instant::now);
         let task = tokio::spawn(async move {
             tokio::time::sleep(schedule.first_delay).await;
             let mut pause = schedule.second_delay;
@@ -110,7 +119,7 @@ impl Runner {
                 if let Some(lingering) = lingering {
                     lingering.end().await;
                 }
-                tokio::time::sleep(pause).await;
+                tokio::time::sleep(until_tick(FIRST_START.elapsed(), pause)).await;
                 pause = schedule.interval;
             }
         });
@@ -196,7 +205,7 @@ fn lock(ttl: &Mutex<Ttl>) -> std::sync::MutexGuard<'_, Ttl> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Runner, START_SPACING, Schedule, StartQueue, TtlRunner};
+    use super::{Runner, START_SPACING, Schedule, StartQueue, TtlRunner, until_tick};
     use crate::check::probe::Probe;
     use crate::check::script::Script;
     use crate::check::thresholds::Thresholds;
@@ -251,6 +260,15 @@ mod tests {
         assert_eq!((schedule.first_delay, schedule.second_delay), (waits[3], Duration::from_secs(4)));
         let crowded = Schedule::soon(Duration::from_secs(1), 100_000_000, waits[400]);
         assert_eq!(crowded.first_delay, Duration::from_millis(100), "no later than without the queue");
+    }
+
+    #[test]
+    fn checks_that_are_due_within_one_tick_run_together() {
+        let due = |ended_ms| {
+            Duration::from_millis(ended_ms) + until_tick(Duration::from_millis(ended_ms), Duration::from_secs(1))
+        };
+        assert_eq!([40, 41, 59, 60].map(|ended_ms| due(ended_ms).as_millis()), [1040, 1040, 1040, 1060]);
+        assert_eq!(until_tick(Duration::from_millis(7), Duration::ZERO), Duration::ZERO);
     }
 
     #[tokio::test]
