@@ -5,7 +5,6 @@
 use std::sync::Arc;
 
 use acl::{Authorizer, Secret};
-
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, TryFutureExt};
 use server::{AnyAnswer, CacheableResult, QueryResult, ReadMode, ReadOptions};

@@ -151,7 +151,7 @@ impl ResponseCache {
         let key =
             if let Audience::Only(number) = audience { own_key(number, key).into() } else { Box::<str>::from(key) };
         let size = key.len() + encoded.body.bytes().len() + audience.bytes() + ENTRY_OVERHEAD;
-        if size > self.bytes_max / 8 {
+        if size > self.bytes_max / 2 {
             return;
         }
         let registration = self.registry.register_answer(&seen, applied);

@@ -276,15 +276,19 @@ impl Server {
             let (answers, may) = (self.answers(), &*reading.may);
             // Read first, so that the cached response is at least as new.
             let drifted = reading.query.drifted_index(&self.shared.state.load());
-            if let Some(mut encoded) = answers.get(key, may).filter(|encoded| reading.accepts(encoded.index)) {
-                let has_timed_out = encoded.index <= reading.options.min_index;
-                encoded.index =
-                    encoded.index.max(if has_timed_out { drifted.min(reading.options.min_index) } else { drifted });
-                return Ok(ControlFlow::Break(CacheableResult::Kept(encoded)));
+            // A client that has this response keeps its index.
+            let min_index = reading.options.min_index;
+            let reported =
+                |cached: Index| cached.max(if cached > min_index { drifted } else { drifted.min(min_index) });
+            if let Some(encoded) = answers.get(key, may).filter(|encoded| reading.accepts(encoded.index)) {
+                return Ok(ControlFlow::Break(CacheableResult::Kept(Encoded {
+                    index: reported(encoded.index),
+                    ..encoded
+                })));
             }
             // If the client has the cached response already, wait for a change without running the query.
             if let Some(cached) = answers.dependencies(key, may).filter(|cached| !reading.accepts(cached.index)) {
-                reading.known = cached.index;
+                reading.known = reported(cached.index);
                 return self.park(reading, cached.seen, cached.valid_at).map(ControlFlow::Continue);
             }
         }

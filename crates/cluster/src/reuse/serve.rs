@@ -18,6 +18,8 @@ use crate::{Error, shortened};
 
 /// Smaller responses are empty. Their index may move without a change that would invalidate them, so they are not cached.
 const CACHED_BYTES_MIN: usize = 32;
+/// Responses up to this size are cheap to encode, so they are cached only if they are asked for again.
+const ONE_OFF_BYTES_MAX: usize = 1 << 10;
 /// Once a call has encoded or sent this much, its other reads are left to plain calls.
 const WORK_BYTES_MAX: usize = 8 << 20;
 
@@ -89,9 +91,9 @@ impl<'a> Batch<'a> {
         };
         let body = query.body(query.answer_fields(answer.answer, self.call)?).map_err(|error| unreadable(&error))?;
         self.work_bytes += body.len();
-        // A small response is worth caching only if it is asked for again.
+
         let is_wanted = || {
-            body.len() > SMALL_BYTES_MAX || !self.options.min_index.is_zero() || server.answers().was_requested(&key)
+            body.len() > ONE_OFF_BYTES_MAX || !self.options.min_index.is_zero() || server.answers().was_requested(&key)
         };
         let basis = basis.filter(|_| body.len() >= CACHED_BYTES_MIN && is_wanted());
         let encoded = Encoded::new(SharedBody::new(body), &answer.meta);

@@ -14,6 +14,8 @@ use super::chunks::Digest;
 use super::response::Response;
 
 const BYTES_MAX: usize = 12 << 20;
+/// One entry may use this much. It counts as at most a third of [`BYTES_MAX`], so it does not displace all others.
+const ENTRY_BYTES_MAX: usize = 32 << 20;
 /// Memory used by an entry besides its question and its responses.
 const ENTRY_OVERHEAD: usize = 512;
 /// Tokens with different permissions may get different responses. This many are held for one question.
@@ -33,6 +35,7 @@ struct Entry {
     versions: Vec<Arc<Response>>,
     /// The index that a server has last reported for all versions.
     index: Index,
+    /// What it counts as.
     bytes: usize,
 }
 
@@ -101,19 +104,18 @@ impl Entries {
         let Some(entry) = self.by_question.peek_mut(question) else { return };
         let responses: usize = entry.versions.iter().map(|response| response.bytes()).sum();
         let bytes = ENTRY_OVERHEAD + question.args.len() + question.form.len() + responses;
-        self.bytes -= std::mem::replace(&mut entry.bytes, bytes);
-        // One response must not displace all others.
-        if bytes > self.bytes_max / 2 {
+        self.bytes -= std::mem::replace(&mut entry.bytes, bytes.min(self.bytes_max / 3));
+        if bytes > ENTRY_BYTES_MAX {
             self.by_question.pop(question);
         } else {
-            self.bytes += bytes;
+            self.bytes += entry.bytes;
         }
         while self.bytes > self.bytes_max
             && let Some((_, oldest)) = self.by_question.pop_lru()
         {
             self.bytes -= oldest.bytes;
         }
-        metrics::gauge!("curule.client.held_bytes").set(self.bytes as f64);
+        metrics::gauge!("curule.client.held_responses").set(self.by_question.len() as f64);
     }
 }
 
@@ -138,7 +140,7 @@ mod tests {
         let (store, used) = (Store::new(100_000), response(0, 10));
         store.put(&question("used"), Arc::clone(&used), Index(1));
         for at in 0..500 {
-            let response = response(1, at * 200);
+            let response = response(1, at * 20);
             store.put(&question(at), Arc::clone(&response), Index(1));
             let held = Held { response, meta: QueryMeta::default(), owner: Some((store.clone(), question(at))) };
             held.rendering().keep((), at % 7 * 3000);
@@ -149,6 +151,18 @@ mod tests {
             assert!(entries.bytes <= 100_000);
             assert_eq!(entries.bytes, entries.by_question.iter().map(|(_, entry)| entry.bytes).sum::<usize>());
         }
+    }
+
+    #[test]
+    fn a_large_response_displaces_few_others_and_a_huge_one_is_not_held() {
+        let store = Store::default();
+        for (name, size) in [("small", 10), ("large", BYTES_MAX), ("huge", ENTRY_BYTES_MAX)] {
+            let response = response(1, 10);
+            store.put(&question(name), Arc::clone(&response), Index(1));
+            let owner = Some((store.clone(), question(name)));
+            Held { response, meta: QueryMeta::default(), owner }.rendering().keep((), size);
+        }
+        assert_eq!(["small", "large", "huge"].map(|name| store.digests(&question(name)).len()), [1, 1, 0]);
     }
 
     #[test]
