@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use nix::sys::resource::{Resource, getrlimit};
 use serde_json::Value;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -24,6 +25,8 @@ const AGENTS: usize = 10_000;
 const BOOT: Duration = Duration::from_secs(10);
 const STEADY: Duration = Duration::from_secs(30);
 const PHASE_MAX: Duration = Duration::from_secs(300);
+/// A server uses a quarter of its open files for RPC connections. This leaves room for those between the servers.
+const SPARE_FILES: u64 = 1000;
 /// An application writes a key this often, to show what users of the cluster would notice.
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -50,6 +53,11 @@ pub(crate) async fn run() -> Result<()> {
     sleep(BOOT).await;
     fleet.measure("steady state", first_leader, JoinSet::from_iter([sleep(STEADY)])).await?;
 
+    let (_, open_files) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    ensure!(
+        open_files > 2 * size as u64 + SPARE_FILES,
+        "two servers cannot accept {size} agents with {open_files} open files each"
+    );
     let leader = cluster::leader(&fleet.servers).await?;
     fleet.servers.children[leader].kill()?;
     let writes = fleet.each(|agent| async move { agent.change_check().await });

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::deployment::{Deployment, Manager};
+use super::deployment::{Admin, Deployment};
 use super::{Figure, median};
 use crate::dns;
 use crate::row::millis;
@@ -55,7 +55,7 @@ impl Application {
     }
 
     /// Registers it with a check that runs every second.
-    async fn register(&self, agent: &mut Manager, number: usize) -> Result<()> {
+    async fn register(&self, agent: &mut Admin, number: usize) -> Result<()> {
         let check = json!({"HTTP": format!("http://{}/health", self.address), "Interval": "1s"});
         let service = json!({"ID": format!("web{number}"), "Name": "web", "Port": self.address.port(), "Check": check});
         agent.put("/v1/agent/service/register", &service).await.map(drop)
@@ -70,7 +70,7 @@ impl Application {
 
 pub(super) async fn cost(binary: &Path) -> Result<Vec<Figure>> {
     let (deployment, application) = (Deployment::start(binary, 1).await?, Application::start().await?);
-    let (mut agent, began) = (Manager::at(deployment.http(0)).await?, Instant::now());
+    let (mut agent, began) = (Admin::at(deployment.http(0)).await?, Instant::now());
     for number in 0..CHECKS {
         application.register(&mut agent, number).await?;
     }
@@ -93,7 +93,7 @@ pub(super) async fn cost(binary: &Path) -> Result<Vec<Figure>> {
 /// The service fails right after a check, which is the worst case.
 pub(super) async fn death(binary: &Path) -> Result<Vec<Figure>> {
     let (deployment, mut application) = (Deployment::start(binary, 2).await?, Application::start().await?);
-    application.register(&mut Manager::at(deployment.http(1)).await?, 0).await?;
+    application.register(&mut Admin::at(deployment.http(1)).await?, 0).await?;
     let (mut totals, mut delays) = (Vec::new(), Vec::new());
     for _ in 0..DEATHS {
         application.is_healthy.store(true, Ordering::Relaxed);

@@ -74,20 +74,20 @@ impl Deployment {
             ensure!(began.elapsed() < READY_TIMEOUT, "the cluster did not get ready");
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
-        let mut manager = deployment.manager().await?;
-        manager.put("/v1/acl/policy", &json!({"Name": "application", "Rules": RULES})).await?;
-        manager.put("/v1/acl/token", &json!({"SecretID": APPLICATION, "Policies": [{"Name": "application"}]})).await?;
+        let mut admin = deployment.admin().await?;
+        admin.put("/v1/acl/policy", &json!({"Name": "application", "Rules": RULES})).await?;
+        admin.put("/v1/acl/token", &json!({"SecretID": APPLICATION, "Policies": [{"Name": "application"}]})).await?;
         Ok(deployment)
     }
 
     async fn is_complete(&self) -> Result<bool> {
-        let nodes = Manager::at(self.http(0)).await?.get("/v1/catalog/nodes").await?;
+        let nodes = Admin::at(self.http(0)).await?.get("/v1/catalog/nodes").await?;
         Ok(nodes.as_array().map(Vec::len) == Some(self.0.children.len()))
     }
 
     /// Talks to a server, so that the client agents do only the work that is measured.
-    pub(super) async fn manager(&self) -> Result<Manager> {
-        Manager::at(self.0.addresses[0]).await
+    pub(super) async fn admin(&self) -> Result<Admin> {
+        Admin::at(self.0.addresses[0]).await
     }
 
     pub(super) fn http(&self, client: usize) -> SocketAddr {
@@ -116,11 +116,11 @@ impl Deployment {
 }
 
 /// A connection with the management token.
-pub(super) struct Manager(Connection);
+pub(super) struct Admin(Connection);
 
-impl Manager {
+impl Admin {
     pub(super) async fn at(address: SocketAddr) -> Result<Self> {
-        Ok(Manager(Connection::open(address).await?))
+        Ok(Admin(Connection::open(address).await?))
     }
 
     async fn ask(&mut self, method: &str, target: &str, body: &[u8]) -> Result<Value> {

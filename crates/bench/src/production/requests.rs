@@ -10,7 +10,7 @@ use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use super::deployment::{Deployment, Manager, instance, node};
+use super::deployment::{Admin, Deployment, instance, node};
 use super::{Figure, median};
 use crate::dns;
 use crate::load::{Connection, request};
@@ -85,10 +85,10 @@ pub(super) async fn growth(binary: &Path) -> Result<Vec<Figure>> {
 /// Only the first part is read. The others have their own names.
 async fn filled(binary: &Path, parts: usize) -> Result<Deployment> {
     let deployment = Deployment::start(binary, 1).await?;
-    let mut manager = deployment.manager().await?;
+    let mut admin = deployment.admin().await?;
     let key = |at| json!({"KV": {"Verb": "set", "Key": format!("bench/{}/{}", at / KEYS, at % KEYS), "Value": "eHh4".repeat(85)}});
-    manager.apply((0..parts * KEYS).map(key).chain((0..parts * NODES).map(node))).await?;
-    manager.apply((0..parts * INSTANCES).flat_map(|number| numbered(number, 0))).await?;
+    admin.apply((0..parts * KEYS).map(key).chain((0..parts * NODES).map(node))).await?;
+    admin.apply((0..parts * INSTANCES).flat_map(|number| numbered(number, 0))).await?;
     Ok(deployment)
 }
 
@@ -99,18 +99,18 @@ fn numbered(number: usize, version: usize) -> [Value; 2] {
 }
 
 /// Changes one instance after the other. Every second one belongs to `big`.
-async fn churn(mut manager: Manager) -> Result<()> {
+async fn churn(mut admin: Admin) -> Result<()> {
     for version in rand::random_range(0..1_000_000).. {
         tokio::time::sleep(CHANGE_INTERVAL).await;
         let number = if version % 2 == 0 { version % BIG } else { BIG + version % (INSTANCES - BIG) };
-        manager.apply(numbered(number, version).into_iter().take(1)).await?;
+        admin.apply(numbered(number, version).into_iter().take(1)).await?;
     }
     Ok(())
 }
 
 /// Microseconds of CPU time for each request.
 async fn measure(deployment: &Deployment, load: &Load) -> Result<f64> {
-    let mut changes = JoinSet::from_iter([churn(deployment.manager().await?)]);
+    let mut changes = JoinSet::from_iter([churn(deployment.admin().await?)]);
     let mut costs = Vec::new();
     for _ in 0..TURNS {
         let before = deployment.cpu_time()?;

@@ -41,12 +41,12 @@ impl Watcher {
 
 pub(super) async fn run(binary: &Path) -> Result<Vec<Figure>> {
     let deployment = Deployment::start(binary, 1).await?;
-    let mut manager = deployment.manager().await?;
-    manager.apply((0..INSTANCES).map(node).chain((0..INSTANCES).flat_map(|at| instance("web", at, at, 0)))).await?;
+    let mut admin = deployment.admin().await?;
+    admin.apply((0..INSTANCES).map(node).chain((0..INSTANCES).flat_map(|at| instance("web", at, at, 0)))).await?;
     let mut watchers = Vec::new();
     for at in 0..WATCHERS {
         let token =
-            manager.put("/v1/acl/token", &json!({"ServiceIdentities": [{"ServiceName": format!("app{at}")}]})).await?;
+            admin.put("/v1/acl/token", &json!({"ServiceIdentities": [{"ServiceName": format!("app{at}")}]})).await?;
         let token = token["SecretID"].as_str().context("the token has no secret")?.to_owned();
         watchers.push(Watcher { connection: Connection::open(deployment.http(0)).await?, token, index: 0 });
     }
@@ -62,7 +62,7 @@ pub(super) async fn run(binary: &Path) -> Result<Vec<Figure>> {
         let waiting: JoinSet<_> = watchers.into_iter().map(Watcher::follow).collect();
         tokio::time::sleep(SETTLE).await;
         let (wave, began) = (step * WAVE..(step + 1) * WAVE, Instant::now());
-        manager.apply(wave.flat_map(|at| instance("web", at, at, 1))).await?;
+        admin.apply(wave.flat_map(|at| instance("web", at, at, 1))).await?;
         watchers = waiting.join_all().await.into_iter().collect::<Result<_>>()?;
         delay += began.elapsed();
     }
