@@ -160,11 +160,12 @@ impl Step {
     }
 }
 
-/// Who must look at a check after a result. Most results concern nobody, and looking costs as much as there are checks.
+/// Says which tasks the agent must wake after a check has run. Each of these tasks scans all checks or services, so an
+/// unchanged result wakes none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CheckUpdate {
     None,
-    /// Only anti-entropy: a write is still open, or is due later.
+    /// Anti-entropy must run. The check is not in the catalog yet, or its new output must be written later.
     Pending,
     /// The catalog and alias checks must be updated at once.
     Changed,

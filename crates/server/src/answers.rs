@@ -44,7 +44,8 @@ impl Encoded {
     }
 }
 
-/// What a response was computed from, and who may get it.
+/// The cache needs these facts to store a response: the topics that the query has read, the index of the state, and
+/// the tokens that may get the response.
 #[derive(Debug)]
 pub struct Basis {
     pub(crate) seen: ReadSet,
@@ -192,7 +193,7 @@ fn own_key(number: u64, key: &str) -> String {
 }
 
 impl CacheEntries {
-    /// Checking permissions costs as much as the response has rows, so it comes last.
+    /// Checks the token's permissions last, because that takes one check for each row.
     fn find(&self, key: &str, may: &dyn Authorizer) -> Option<&CacheEntry> {
         let current = |key: &str| self.by_question.get(key).filter(|found| !found.registration.signal().is_touched());
         let shared = current(key);

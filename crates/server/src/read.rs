@@ -274,7 +274,7 @@ impl Server {
         self.authorize_listing(reading.query.lists(), &*reading.may)?;
         if let Some(key) = reading.key.filter(|_| reading.options.mode != ReadMode::Consistent) {
             let (answers, may) = (self.answers(), &*reading.may);
-            // Read first, so that the cached response is at least as new.
+            // The index is read before the cache, so the cached response is valid at that index.
             let drifted = reading.query.drifted_index(&self.shared.state.load());
             // A client that has this response keeps its index.
             let min_index = reading.options.min_index;

@@ -26,7 +26,7 @@ pub(super) struct Asked {
 
 pub(super) enum Outcome {
     Held(Held),
-    /// The server has only named the response, and the agent lacks it.
+    /// The server has sent only the hash of the response, and the agent does not hold that response.
     NotSent,
     /// The server has not run the read.
     Declined,

@@ -19,7 +19,7 @@ use super::message::READS_MAX;
 use super::store::{Question, Store};
 use crate::rpc::RpcClient;
 
-/// The next call does not wait longer for the one before it, which may be held by an election or a frozen server.
+/// A lane waits this long for a call, then sends the next one. An election or a frozen server may delay a call.
 const PATIENCE: Duration = Duration::from_millis(20);
 
 /// What the reads of one call have in common.

@@ -21,7 +21,7 @@ pub(super) struct Request {
     /// Nanoseconds.
     pub max_query_time: i64,
     pub reads: Vec<Read>,
-    /// If false, large responses are only named.
+    /// If false, the server sends only the hash of a large response.
     pub wants_large: bool,
     /// The hashes of the chunks that the agent has of an earlier large response.
     pub chunks: Octets,

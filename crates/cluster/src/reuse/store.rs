@@ -21,7 +21,7 @@ const ENTRY_OVERHEAD: usize = 512;
 /// Tokens with different permissions may get different responses. This many are held for one question.
 const VERSIONS_MAX: usize = 4;
 
-/// A query, and what its readers make of the answer.
+/// The key of a held response. `form` names how the agent renders it, such as JSON or a DNS reply.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(super) struct Question {
     pub method: &'static str,
@@ -35,7 +35,7 @@ struct Entry {
     versions: Vec<Arc<Response>>,
     /// The index that a server has last reported for all versions.
     index: Index,
-    /// What it counts as.
+    /// The bytes that this entry adds to the store's total.
     bytes: usize,
 }
 

@@ -37,7 +37,7 @@ pub(super) struct Asked<'a> {
 /// What a client agent keeps of a response.
 #[derive(Clone)]
 enum Kept {
-    /// It holds its settings, so that their address stays unique as a part of its form.
+    /// The template's key contains the address of the settings. Holding them keeps new settings from reusing it.
     Template(Arc<(Mutex<ReplyTemplate>, Arc<Settings>)>),
     Instances(Arc<Vec<CheckServiceNode>>),
 }

@@ -1,6 +1,6 @@
 //! Finds the highest index below a prefix without visiting every entry.
 //!
-//! A node remembers its highest index once a reader has computed it. Writers only forget it, along their path.
+//! A node remembers its highest index once a reader has computed it. A write clears it in each node that it changes.
 
 use super::{ByteMap, Node, Value};
 use crate::Index;
