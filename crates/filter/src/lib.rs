@@ -38,7 +38,20 @@ pub struct Filter(check::Test);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Error(String);
 
+impl Error {
+    /// The message with which Consul refuses a request for this filter.
+    #[must_use]
+    pub fn refusal(&self) -> String {
+        format!("Failed to create boolean expression evaluator: {self}")
+    }
+}
+
 impl Filter {
+    /// Like [`Filter::parse`]. An empty text is no filter.
+    pub fn parse_if_given(text: &str, shape: &'static Shape) -> Result<Option<Filter>, Error> {
+        (!text.is_empty()).then(|| Filter::parse(text, shape)).transpose()
+    }
+
     /// Parses `text` for rows of `shape`, which is a [`Shape::Struct`].
     pub fn parse(text: &str, shape: &'static Shape) -> Result<Filter, Error> {
         check::check(parsed(text)?, shape).map(Filter)

@@ -1,7 +1,6 @@
 //! `/v1/catalog`.
 
 use bytes::Bytes;
-
 use state::Command;
 use state::catalog::{
     CatalogGatewayServices, CatalogListNodes, CatalogListServices, CatalogNodeServiceList, CatalogNodeServices,

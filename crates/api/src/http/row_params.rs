@@ -23,8 +23,7 @@ impl Filtering {
     /// selectors are not an error; with rows, the error lacks its usual prefix.
     pub fn of_rows(req: &Request, shape: &'static Shape, any_rows: bool) -> Result<Self, Failure> {
         let Some(text) = req.filled("filter") else { return Ok(Filtering(None)) };
-        filter::check_syntax(text)
-            .map_err(|error| Failure::internal(format!("Failed to create boolean expression evaluator: {error}")))?;
+        filter::check_syntax(text).map_err(|error| Failure::internal(error.refusal()))?;
         if !any_rows {
             return Ok(Filtering(None));
         }
@@ -34,10 +33,8 @@ impl Filtering {
 
     /// Parses the expression. Error texts match Consul's.
     pub fn of(req: &Request, shape: &'static Shape) -> Result<Self, Failure> {
-        let Some(text) = req.filled("filter") else { return Ok(Filtering(None)) };
-        Filter::parse(text, shape).map(|filter| Filtering(Some(filter))).map_err(|error| {
-            failed(req, Failure::internal(format!("Failed to create boolean expression evaluator: {error}")))
-        })
+        let parsed = Filter::parse_if_given(req.filled("filter").unwrap_or_default(), shape);
+        parsed.map(Filtering).map_err(|error| failed(req, Failure::internal(error.refusal())))
     }
 
     /// Whether a row matches.

@@ -536,9 +536,8 @@ fn list_exported(invocation: &mut Invocation<'_>) -> Exit {
     let answer = invocation.ask(Request::get("/v1/exported-services"), ERROR_PREFIX)?;
     let mut rows: Vec<Exported> = answer.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
     if !expression.is_empty() {
-        let filter = Filter::parse(&expression, &EXPORTED_SHAPE).map_err(|error| {
-            format!("Error while creating filter: Failed to create boolean expression evaluator: {error}")
-        })?;
+        let filter = Filter::parse(&expression, &EXPORTED_SHAPE)
+            .map_err(|error| format!("Error while creating filter: {}", error.refusal()))?;
         rows.retain(|row| filter.matches(row));
     }
     if rows.is_empty() {

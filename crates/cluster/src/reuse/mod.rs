@@ -27,6 +27,7 @@ use self::exchange::{Asked, Outcome, exchange};
 use self::lanes::{Lane, Lanes};
 pub(crate) use self::message::SPEC;
 use self::queries::Cost;
+pub(crate) use self::queries::is_cacheable;
 pub use self::response::{Held, Rendering};
 pub(crate) use self::serve::answer;
 use self::store::{Question, Store};

@@ -62,6 +62,11 @@ pub(super) fn cost(query: &dyn AnyRpcQuery) -> Option<Cost> {
     KINDS.iter().find(|kind| (kind.matches)(query)).map(|kind| kind.cost)
 }
 
+/// Whether a server may cache the response to this query.
+pub(crate) fn is_cacheable(query: &dyn AnyRpcQuery) -> bool {
+    cost(query).is_some()
+}
+
 pub(super) fn decoder_of(method: &str) -> Option<Decode> {
     KINDS.iter().find(|kind| kind.method == method).map(|kind| kind.decode)
 }

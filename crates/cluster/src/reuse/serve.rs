@@ -75,7 +75,7 @@ impl<'a> Batch<'a> {
         let query = queries::decoder_of(&read.method).map(|decode| decode(&read.args.0)).transpose()?;
         // Other reads must not wait while the primary datacenter is asked for a token.
         let is_accepted = self.work_bytes <= WORK_BYTES_MAX && !server.must_fetch(&read.token);
-        let Some(query) = query.filter(|query| is_accepted && queries::cost(&**query).is_some()) else {
+        let Some(query) = query.filter(|query| is_accepted && queries::is_cacheable(&**query)) else {
             return Ok(ReadResult::default());
         };
         server.admit(query.spec())?;
@@ -91,7 +91,6 @@ impl<'a> Batch<'a> {
         };
         let body = query.body(query.answer_fields(answer.answer, self.call)?).map_err(|error| unreadable(&error))?;
         self.work_bytes += body.len();
-
         let is_wanted = || {
             body.len() > ONE_OFF_BYTES_MAX || !self.options.min_index.is_zero() || server.answers().was_requested(&key)
         };

@@ -99,7 +99,6 @@ impl Remote {
     /// Runs a query and returns the encoded response; see [`unpack`].
     pub(crate) async fn read(&self, query: &dyn AnyRpcQuery, options: &ReadOptions) -> Result<Bytes, Error> {
         let args = pack_query(query, Options::of(&self.client.datacenter, options, &*self.may));
-
         self.send(query.spec(), args.map_err(Error::other)?, self.client.read_timeout(options)).await
     }
 

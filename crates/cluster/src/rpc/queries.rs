@@ -35,11 +35,7 @@ use super::envelope::{Fields, RpcQuery};
 use crate::MethodSpec;
 
 fn parse(expression: &str, shape: &'static Shape) -> Result<Option<Filter>, Error> {
-    if expression.is_empty() {
-        return Ok(None);
-    }
-    let parsed = Filter::parse(expression, shape);
-    parsed.map(Some).map_err(|error| Error::failed(format!("Failed to create boolean expression evaluator: {error}")))
+    Filter::parse_if_given(expression, shape).map_err(|error| Error::failed(error.refusal()))
 }
 
 pub(super) fn retain<T: Record>(rows: &mut Vec<T>, expression: &str, shape: &'static Shape) -> Result<(), Error> {

@@ -16,7 +16,7 @@ use wire::msgpack;
 
 use super::envelope::{AnyRpcQuery, Fields, RpcQuery};
 use super::method::{Call, Method, decode_call, unreadable};
-use crate::{Error, MethodSpec};
+use crate::{Error, MethodSpec, reuse};
 
 /// How many blocking queries may be in the runtime's queue at a time.
 const QUEUED_MAX: usize = 32;
@@ -84,7 +84,6 @@ pub(crate) async fn in_turns<F: Future>(mut query: Pin<&mut F>) -> F::Output {
 async fn answer(query: &dyn Served, call: &Call) -> Result<Vec<u8>, Error> {
     let (server, may, options) = (&call.server, &call.may, call.options.read_options());
     let key = cache_key(query, call);
-
     let (fields, meta) = match server.read_shared(query, &options, may, key.as_deref()).await? {
         CacheableResult::Kept(encoded) => (
             Fields::decode(encoded.body.bytes()).map_err(|error| unreadable(&error))?,
@@ -107,11 +106,8 @@ async fn answer(query: &dyn Served, call: &Call) -> Result<Vec<u8>, Error> {
 /// Only blocking queries are cached, of the kinds that many agents watch and that may have large answers.
 fn cache_key(query: &dyn Served, call: &Call) -> Option<String> {
     let any: &dyn Any = query;
-    let is_shared = any.is::<CatalogListServices>()
-        || any.is::<KvList>()
-        // An order by distance changes without invalidating the cache.
-        || any.downcast_ref().is_some_and(|HealthServiceNodes(query)| query.source.node.is_empty());
-    if !is_shared || call.options.min_query_index == 0 {
+    let is_shared = any.is::<CatalogListServices>() || any.is::<KvList>() || any.is::<HealthServiceNodes>();
+    if !is_shared || !reuse::is_cacheable(query) || call.options.min_query_index == 0 {
         return None;
     }
     Some(format!("rpc {} {} {}", call.method, STANDARD.encode(query.encode().ok()?), call.options.filter))

@@ -153,10 +153,10 @@ impl Cluster {
             let mut changes = servers.changes();
             let silent = servers.addresses(|server| server.contact == Contact::Silent);
             let doubted = tokio::select! {
-                            () = servers.0.doubt.notified() => servers.pick().into_iter().collect(),
-                            () = sleep(PROBE_INTERVAL), if !silent.is_empty() => silent,
-            _ = changes.changed(), if silent.is_empty() => continue,
-                        };
+                () = servers.0.doubt.notified() => servers.pick().into_iter().collect(),
+                () = sleep(PROBE_INTERVAL), if !silent.is_empty() => silent,
+                _ = changes.changed(), if silent.is_empty() => continue,
+            };
             let check = |address| async move {
                 let has_leader = self.leader_named_by(address).await.is_some_and(|leader| !leader.is_empty());
                 if !has_leader {

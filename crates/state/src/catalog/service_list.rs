@@ -111,9 +111,8 @@ impl Query for CatalogListServices {
             found.answer = state.catalog.name_counts().list();
             return Ok(found);
         }
-        let filter = (!self.filter.is_empty()).then(|| Filter::parse(&self.filter, service_node_shape())).transpose();
-        let filter =
-            filter.map_err(|error| Error::failed(format!("Failed to create boolean expression evaluator: {error}")))?;
+        let filter = Filter::parse_if_given(&self.filter, service_node_shape())
+            .map_err(|error| Error::failed(error.refusal()))?;
         let rows = join(state, state.catalog.instances());
         let mut services: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         for row in rows.iter().filter(|row| meta_matches(row.node().meta.as_ref(), wanted)) {
