@@ -40,8 +40,9 @@ pub use url::{ParseUrlError, Scheme, Url};
 
 /// Maximum number of bytes of a response's status line and headers.
 const HEAD_BYTES_MAX: usize = 1 << 20;
-/// The maximum number of response headers. Some servers send hundreds.
-const HEADERS_MAX: usize = 10_000;
+/// The maximum number of response headers. Some servers send hundreds. `hyper` fills 64 bytes for each possible header
+/// of every response, so a higher limit makes HTTP checks slower.
+const HEADERS_MAX: usize = 1_000;
 /// The ALPN protocols to offer, in order of preference.
 const PROTOCOLS: &[&[u8]] = &[HTTP2, b"http/1.1"];
 const HTTP2: &[u8] = b"h2";
