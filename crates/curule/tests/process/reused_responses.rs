@@ -139,6 +139,20 @@ fn a_deleted_token_gets_nothing_that_the_agent_holds() {
     assert_eq!(finds(), (403, 403, 0));
 }
 
+#[test]
+fn dns_replies_follow_a_reload_of_the_settings() {
+    let server = server("dc1", "s1", "", None);
+    let (home, client) = client("c1", "", std::slice::from_ref(&server));
+    let web = json!({"Node": "a", "Address": "127.0.0.9", "Service": {"Service": "web"}});
+    wait_until("the client reaches the leader", || client.put_json("/v1/catalog/register", &web).send().code == 200);
+    let answer = || client.dig("web.service.consul", "A").ask().answer.concat();
+    let before = answer();
+    assert!(before.contains(" 0 ") && answer() == before, "{before}");
+    home.write("config2.hcl", r#"dns_config { service_ttl { "*" = "77s" } }"#);
+    client.put("/v1/agent/reload", "").status(200);
+    assert_eq!(answer(), before.replace(" 0 ", " 77 "));
+}
+
 /// Gossip notices no failure, and calls outlast the test. Only the agents' own checks of the leader can move them.
 #[test]
 fn a_busy_client_calls_the_leader_directly_and_leaves_it_when_it_freezes() {

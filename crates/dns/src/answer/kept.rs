@@ -70,10 +70,9 @@ impl ReplyCache {
 
     /// Caches the reply to a request.
     pub(crate) fn keep(&mut self, request: &[u8], template: ReplyTemplate) {
-        let Some((_, rest)) = request.split_at_checked(ID_BYTES) else { return };
+        let Some((_, rest)) = ReplyTemplate::split_if_repeated(request) else { return };
         let size = rest.len() + template.bytes() + ENTRY_OVERHEAD;
-        // Requests with options such as cookies do not repeat, so their replies are not cached.
-        if size > BYTES_MAX / 8 || rest.len() > template.before.len() + OPT_BYTES {
+        if size > BYTES_MAX / 8 {
             return;
         }
         // The cache is full: clear it. Replies are then made again on demand.

@@ -21,7 +21,7 @@ const BUFFER_BYTES: usize = 4 << 20;
 /// How often a receiver without packets checks whether it should stop.
 const RECEIVE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The socket. Receiving and sending block.
+/// The socket. By default, receiving and sending block.
 #[derive(Debug)]
 pub struct Datagrams {
     socket: UdpSocket,
@@ -75,6 +75,12 @@ impl Datagrams {
             }
         }
         Ok(Datagrams { socket, is_wildcard })
+    }
+
+    /// Makes the socket non-blocking. The result tells when it has a packet.
+    pub(super) fn without_blocking(&self) -> io::Result<tokio::net::UdpSocket> {
+        self.socket.set_nonblocking(true)?;
+        tokio::net::UdpSocket::from_std(self.socket.try_clone()?)
     }
 
     /// Waits for a packet, for [`RECEIVE_TIMEOUT`] at most. `control` is a buffer for the packet's metadata.

@@ -21,7 +21,6 @@ use acl::Authorizer;
 use arc_swap::ArcSwap;
 use cluster::Cluster;
 use domain::base::Message;
-
 use state::State;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
@@ -105,6 +104,12 @@ pub async fn serve(listeners: Listeners, sources: Sources, shutdown: Cancellatio
 /// Restarts the loop of a socket if it panics: one packet must not end the service for all.
 async fn supervise(socket: Datagrams, responder: Arc<Responder>, shutdown: CancellationToken) {
     let socket = Arc::new(socket);
+    if responder.sources.cluster.as_ref().is_some_and(|cluster| cluster.servers().is_some()) {
+        if let Some(Err(error)) = shutdown.run_until_cancelled(udp::run_on_client(&socket, &responder)).await {
+            tracing::error!(%error, "failed to serve DNS over UDP");
+        }
+        return;
+    }
     let waker = tokio::spawn(wake(Arc::clone(&socket), shutdown.clone()));
     loop {
         let (socket, responder, shutdown) = (Arc::clone(&socket), Arc::clone(&responder), shutdown.clone());

@@ -1,18 +1,19 @@
 //! The UDP loop: answers one packet after the other, and starts a task only if the state cannot answer.
 //!
-//! It runs on its own thread with a blocking socket: waking a scheduler for each packet takes three times as long as
-//! the answer itself (measured).
+//! On a server, it runs on its own thread with a blocking socket: waking a scheduler for each packet takes three times
+//! as long as the answer itself (measured). A client agent needs a task for every request, so its loop is a task too.
 
 use std::io;
 use std::sync::Arc;
 use std::time::Instant;
 
+use tokio::io::Interest;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::Responder;
 use super::datagrams::{Client, Datagrams, control_buffer};
-use crate::answer::{Aliases, Outcome, ReplyCache, Transport};
+use crate::answer::{Aliases, Handled, Outcome, ReplyCache, Subject, Transport};
 
 const MAX_PACKET_BYTES: usize = 65535;
 
@@ -24,10 +25,8 @@ pub(super) fn run(socket: &Arc<Datagrams>, responder: &Arc<Responder>, shutdown:
     let mut reply = Vec::with_capacity(4096);
     let aliases = Aliases::default();
     let mut kept = ReplyCache::default();
-    // Dropped, and thereby stopped, with this loop.
-    let mut waiting = JoinSet::new();
+    let mut waiting = Waiting { socket, responder, tasks: JoinSet::new() };
     while !shutdown.is_cancelled() {
-        while waiting.try_join_next().is_some() {}
         let (length, client) = match socket.receive(&mut packet, &mut control) {
             Ok(received) => received,
             // No packet for a while: check for shutdown, and clear the cache, which may be outdated.
@@ -50,26 +49,9 @@ pub(super) fn run(socket: &Arc<Datagrams>, responder: &Arc<Responder>, shutdown:
             Outcome::Ignore => continue,
             Outcome::Reply => send(socket, &reply, &client),
             outcome @ (Outcome::Recurse | Outcome::Resolve(..) | Outcome::Fetch) => {
-                // If too many requests wait, the reply so far is sent. A request that needs a server has none yet.
-                if outcome == Outcome::Fetch {
-                    reply.clear();
-                }
-                let Ok(permit) = Arc::clone(&responder.waiting).try_acquire_owned() else {
-                    if !reply.is_empty() {
-                        send(socket, &reply, &client);
-                    }
-                    continue;
-                };
-                let (socket, responder, request) = (Arc::clone(socket), Arc::clone(responder), request.to_vec());
-                let mut reply = reply.clone();
-                waiting.spawn(async move {
-                    let _permit = permit;
-                    responder.complete(outcome, &request, Transport::Udp, from.ip(), &mut reply).await;
-                    if !reply.is_empty() {
-                        send(&socket, &reply, &client);
-                    }
-                    responder.served(answered.subject, &request, Transport::Udp, from, since);
-                });
+                // A request that needs a server has no reply yet.
+                let so_far = if outcome == Outcome::Fetch { &[][..] } else { &reply };
+                waiting.complete(Handled { outcome, ..answered }, request, so_far, client, since);
                 continue;
             }
         }
@@ -77,9 +59,53 @@ pub(super) fn run(socket: &Arc<Datagrams>, responder: &Arc<Responder>, shutdown:
     }
 }
 
+/// The loop of a client agent, which asks a server about every request.
+pub(super) async fn run_on_client(socket: &Arc<Datagrams>, responder: &Arc<Responder>) -> io::Result<()> {
+    let (mut packet, mut control) = (vec![0; MAX_PACKET_BYTES], control_buffer());
+    let mut waiting = Waiting { socket, responder, tasks: JoinSet::new() };
+    let readiness = socket.without_blocking()?;
+    loop {
+        match readiness.async_io(Interest::READABLE, || socket.receive(&mut packet, &mut control)).await {
+            Ok((length, client)) => {
+                let unanswered = Handled { outcome: Outcome::Fetch, subject: Subject::Elsewhere };
+                waiting.complete(unanswered, &packet[..length], &[], client, Instant::now());
+            }
+            Err(error) => tracing::debug!(%error, "receiving a DNS request failed"),
+        }
+    }
+}
+
+/// The requests that wait for a server or a recursor. Dropping this stops them.
+struct Waiting<'a> {
+    socket: &'a Arc<Datagrams>,
+    responder: &'a Arc<Responder>,
+    tasks: JoinSet<()>,
+}
+
+impl Waiting<'_> {
+    /// If too many requests wait, this sends the reply so far.
+    fn complete(&mut self, handled: Handled, request: &[u8], so_far: &[u8], client: Client, since: Instant) {
+        while self.tasks.try_join_next().is_some() {}
+        let Ok(permit) = Arc::clone(&self.responder.waiting).try_acquire_owned() else {
+            return send(self.socket, so_far, &client);
+        };
+        let (socket, responder) = (Arc::clone(self.socket), Arc::clone(self.responder));
+        let (request, mut reply, from) = (request.to_vec(), so_far.to_vec(), client.address());
+        self.tasks.spawn(async move {
+            let _permit = permit;
+            responder.complete(handled.outcome, &request, Transport::Udp, from.ip(), &mut reply).await;
+            send(&socket, &reply, &client);
+            responder.served(handled.subject, &request, Transport::Udp, from, since);
+        });
+    }
+}
+
+/// An empty reply is not sent.
 fn send(socket: &Datagrams, reply: &[u8], client: &Client) {
     // A reply that cannot be sent is lost as any packet may be; the client asks again.
-    if let Err(error) = socket.reply(reply, client) {
+    if !reply.is_empty()
+        && let Err(error) = socket.reply(reply, client)
+    {
         tracing::debug!(%error, to = %client.address(), "sending a DNS reply failed");
     }
 }
