@@ -13,16 +13,20 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("wire", &["go"]),
     ("acl", &["go", "hcl"]),
     ("ca", &["go", "acl", "wire"]),
-    ("state", &["go", "acl", "ca", "filter", "wire"]),
+    ("bridge", &["wire"]),
+    ("state", &["go", "acl", "bridge", "ca", "filter", "wire"]),
     ("gossip", &["wire"]),
-    ("replica", &["acl", "state", "wire"]),
+    ("replica", &["acl", "bridge", "state", "wire"]),
     ("xds", &["go", "acl", "ca", "filter", "state", "wire"]),
     // I/O.
     ("disk", &["replica", "state", "wire"]),
     ("net", &["go", "gossip", "wire"]),
     ("discover", &["net", "wire"]),
-    ("server", &["go", "acl", "disk", "net", "replica", "state", "wire"]),
-    ("cluster", &["go", "acl", "ca", "discover", "disk", "filter", "net", "replica", "server", "state", "wire"]),
+    ("server", &["go", "acl", "bridge", "disk", "net", "replica", "state", "wire"]),
+    (
+        "cluster",
+        &["go", "acl", "bridge", "ca", "discover", "disk", "filter", "net", "replica", "server", "state", "wire"],
+    ),
     ("agent", &["go", "acl", "ca", "cluster", "discover", "filter", "gossip", "net", "server", "state", "wire"]),
     // Interfaces.
     ("ui", &[]),
@@ -51,14 +55,17 @@ const TEST_CRATES: &[(&str, &[&str])] = &[
     ("conformance", &[]),
     (
         "fuzzing",
-        &["acl", "agent", "api", "config", "dns", "filter", "gossip", "hcl", "net", "replica", "state", "wire"],
+        &[
+            "acl", "agent", "api", "bridge", "config", "dns", "filter", "gossip", "hcl", "net", "replica", "state",
+            "wire",
+        ],
     ),
-    ("sim", &["acl", "cluster", "disk", "gossip", "replica", "server", "state", "wire"]),
+    ("sim", &["acl", "bridge", "cluster", "disk", "gossip", "replica", "server", "state", "wire"]),
     ("xtask", &["conformance"]),
 ];
 
-/// The tests of the program falsify a log, which needs its format.
-const ONLY_IN_TESTS: (&str, &str) = ("curule", "disk");
+/// The tests of the program falsify a log and replay a recorded migration, which needs their formats.
+const ONLY_IN_TESTS: [(&str, &str); 3] = [("curule", "bridge"), ("curule", "disk"), ("curule", "replica")];
 
 #[test]
 fn crates_use_only_what_lies_below_them() {
@@ -71,7 +78,7 @@ fn crates_use_only_what_lies_below_them() {
         };
         for used in package.dependencies.iter().filter(|used| used.ours) {
             let is_test_crate = TEST_CRATES.iter().any(|(name, _)| *name == used.name);
-            let proves = used.dev && (is_test_crate || (&*package.name, &*used.name) == ONLY_IN_TESTS);
+            let proves = used.dev && (is_test_crate || ONLY_IN_TESTS.contains(&(&*package.name, &*used.name)));
             if !proves && !allowed.contains(&used.name.as_str()) {
                 wrong.push(format!("{} must not use {}", package.name, used.name));
             }
