@@ -16,6 +16,7 @@ impl Agent {
     pub async fn run_server_tasks(self, server: LocalServer) {
         tokio::select! {
             () = server.clone().run_leader_tasks() => {}
+            () = server.clone().run_migration() => {}
             () = self.keep_own_tokens_known(&server), if server.remote_primary().is_some() => {}
             () = self.stopped() => {}
         }

@@ -22,6 +22,7 @@ pub mod host;
 pub mod local;
 pub mod logbook;
 mod membership;
+mod migration;
 mod operator;
 mod permits;
 pub mod persist;

@@ -16,6 +16,8 @@ use server::{ClusterView, Server};
 use state::Level;
 use tokio::task::JoinSet;
 
+use crate::server_versions::runs_consul;
+
 /// Retry interval for a server that is not yet allowed to join.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
@@ -24,6 +26,7 @@ const ASK_AGAIN: Duration = Duration::from_secs(1);
 pub(crate) struct Reporter {
     /// The members that were reported last.
     told: Option<Arc<Vec<Member>>>,
+    was_migrating: bool,
     /// What servers outside of raft's configuration have answered, by node id, and when they were asked.
     admissions: BTreeMap<String, (Admission, Instant)>,
     asking: JoinSet<(String, Admission)>,
@@ -32,12 +35,14 @@ pub(crate) struct Reporter {
 impl Reporter {
     /// Reports the members if they have changed. On the leader, also asks new servers whether they may join.
     pub(crate) fn report(&mut self, server: &Server, members: &Arc<Vec<Member>>, position: &ClusterView) {
-        let newcomers = || {
-            let alive = members.iter().filter(|member| member.status == MemberStatus::Alive);
-            alive.filter_map(consul::server).filter(|server| position.configuration.peer(&server.id).is_none())
-        };
+        let is_migrating = position.stage.is_some();
+        if std::mem::replace(&mut self.was_migrating, is_migrating) != is_migrating {
+            self.told = None;
+        }
+        let newcomers =
+            || own_servers(members, is_migrating).filter(|server| position.configuration.peer(&server.id).is_none());
         self.admissions.retain(|id, _| newcomers().any(|server| server.id == *id));
-        for newcomer in newcomers().filter(|_| position.leads) {
+        for newcomer in newcomers().filter(|_| position.leads_raft()) {
             let now = Instant::now();
             let known = self.admissions.get_mut(&newcomer.id);
             if known.as_ref().is_some_and(|(_, asked)| now.duration_since(*asked) < ASK_AGAIN) {
@@ -55,7 +60,8 @@ impl Reporter {
         if self.told.as_ref().is_some_and(|told| Arc::ptr_eq(told, members)) {
             return;
         }
-        let translated = members.iter().filter_map(|member| translate(member, &self.admissions)).collect();
+        let translated =
+            members.iter().filter_map(|member| translate(member, &self.admissions, is_migrating)).collect();
         // If this fails, it is repeated at the next call.
         if server.set_members(translated).is_ok() {
             self.told = Some(Arc::clone(members));
@@ -79,6 +85,12 @@ impl Reporter {
     }
 }
 
+/// The live servers that may form a cluster with this one.
+pub(crate) fn own_servers(members: &[Member], is_migrating: bool) -> impl Iterator<Item = consul::Server> {
+    let alive = members.iter().filter(|member| member.status == MemberStatus::Alive);
+    alive.filter(move |member| !(is_migrating && runs_consul(member))).filter_map(consul::any_server)
+}
+
 /// The releases of levels 1 and 2 have no tag for it. They claim different versions of Consul.
 pub(crate) fn supported_level(member: &Member, server: &consul::Server) -> Level {
     let untagged = if server.build >= consul::Version([2, 1, 0]) { Level::MESH } else { Level::FIRST };
@@ -86,8 +98,12 @@ pub(crate) fn supported_level(member: &Member, server: &consul::Server) -> Level
 }
 
 /// `None` for members that are not Consul agents.
-fn translate(member: &Member, admissions: &BTreeMap<String, (Admission, Instant)>) -> Option<leader::Member> {
-    let server = consul::server(member);
+fn translate(
+    member: &Member,
+    admissions: &BTreeMap<String, (Admission, Instant)>,
+    is_migrating: bool,
+) -> Option<leader::Member> {
+    let server = consul::any_server(member);
     if server.is_none() && member.tag("role") != "node" {
         return None;
     }
@@ -111,7 +127,10 @@ fn translate(member: &Member, admissions: &BTreeMap<String, (Admission, Instant)
             bootstrap: server.bootstrap,
             level: supported_level(member, &server),
             build: member.tag(consul::CURULE_BUILD_TAG).to_owned(),
-            admission: admissions.get(&server.id).map(|(admission, _)| admission.clone()).unwrap_or_default(),
+            admission: match admissions.get(&server.id) {
+                _ if is_migrating && runs_consul(member) => Admission::Consul,
+                known => known.map(|(admission, _)| admission.clone()).unwrap_or_default(),
+            },
         }),
     })
 }
@@ -137,15 +156,15 @@ mod tests {
     #[test]
     fn only_agents_of_consul_are_nodes() {
         let client = [("role", "node"), ("dc", "dc1"), ("id", "i"), ("vsn", "2"), ("build", "1.22.0:")];
-        let translated = translate(&member(&client), &BTreeMap::new()).unwrap();
+        let translated = translate(&member(&client), &BTreeMap::new(), false).unwrap();
         assert_eq!((translated.id.as_str(), translated.server), ("i", None));
         let server =
             [("role", "consul"), ("dc", "dc1"), ("id", "i"), ("vsn", "2"), ("build", "1.22.0:"), ("port", "8300")];
-        let translated = translate(&member(&server), &BTreeMap::new()).unwrap();
+        let translated = translate(&member(&server), &BTreeMap::new(), false).unwrap();
         assert_eq!(translated.version, "1.22.0");
         assert_eq!(translated.server.unwrap().address, "10.0.0.1:8300".parse().unwrap());
         // Debian's `serf`, with a role of its own and without any.
-        assert_eq!(translate(&member(&[("role", "foo")]), &BTreeMap::new()), None);
-        assert_eq!(translate(&member(&[]), &BTreeMap::new()), None);
+        assert_eq!(translate(&member(&[("role", "foo")]), &BTreeMap::new(), false), None);
+        assert_eq!(translate(&member(&[]), &BTreeMap::new(), false), None);
     }
 }

@@ -3,7 +3,7 @@
 //! Not here: methods that access the state (`cluster::rpc`).
 
 use acl::{Need, Resource};
-use cluster::rpc::{Call, Method};
+use cluster::rpc::{Call, LIST_DATACENTERS, Method};
 use cluster::{Error, MethodSpec};
 use gossip::serf::consul;
 use serde::{Deserialize, Serialize};
@@ -11,7 +11,7 @@ use state::kv::Octets;
 use wire::rpc::Empty;
 
 use crate::Agent;
-use crate::datacenters::{DATACENTER_MAPS, DatacenterMap, LIST_DATACENTERS};
+use crate::datacenters::{DATACENTER_MAPS, DatacenterMap};
 use crate::operator::{KEYRING, answer_keyring};
 
 pub(crate) const FIRE_EVENT: MethodSpec = MethodSpec::write("Internal.EventFire").on_any_server();

@@ -11,9 +11,15 @@ const FIRST_CURULE_BUILD: &str = "1.22.0:";
 /// The `build` tag of the release of level 2. That release has no tag for its level.
 const SECOND_CURULE_BUILD: &str = "2.1.0:";
 
+/// Whether a member is Consul itself.
+pub(crate) fn runs_consul(member: &Member) -> bool {
+    member.tag(consul::CURULE_LEVEL_TAG).is_empty()
+        && ![FIRST_CURULE_BUILD, SECOND_CURULE_BUILD].contains(&member.tag("build"))
+}
+
 /// `None` unless the member is a server that has not left.
 pub(crate) fn advertised(member: &Member) -> Option<Advertised> {
-    let server = consul::server(member).filter(|server| server.status != MemberStatus::Left)?;
+    let server = consul::any_server(member).filter(|server| server.status != MemberStatus::Left)?;
     let is_later_curule =
         !member.tag(consul::CURULE_LEVEL_TAG).is_empty() || member.tag("build") == SECOND_CURULE_BUILD;
     let level = is_later_curule.then(|| supported_level(member, &server));

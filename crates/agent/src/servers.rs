@@ -5,8 +5,10 @@
 //! Not here: which servers join and vote (`server::leader`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
+use cluster::LocalServer;
 use gossip::serf::consul;
 use gossip::serf::member::MemberStatus;
 use rand::Rng;
@@ -14,7 +16,7 @@ use server::{BootstrapOutcome, Server};
 use wire::duration::GoDuration;
 
 use crate::Agent;
-use crate::membership::Reporter;
+use crate::membership::{Reporter, own_servers};
 
 /// How often the member list is checked, even without a change.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -26,15 +28,16 @@ const BOOTSTRAP_INTERVAL: Duration = Duration::from_millis(500);
 impl Agent {
     /// Bootstraps the cluster or waits to be added, and reports members to the leader's tasks. Runs until the agent
     /// stops. `expect` is the number of servers needed to bootstrap; zero means wait to be added.
-    pub async fn maintain_server_membership(self, server: Server, expect: usize) {
+    pub async fn maintain_server_membership(self, server: LocalServer, expect: usize) {
         let (mut position, mut force_leaves) = (server.position(), server.force_leaves());
         let (mut reporter, mut told, mut up, mut led) = (Reporter::default(), String::new(), BTreeSet::new(), false);
+        let (mut reminders, mut migration_knows) = (server.migration_reminders(), Arc::default());
         loop {
             let current = position.borrow_and_update().clone();
             let members = self.lan_view().unwrap_or_default();
-            let alive = members.iter().filter(|member| member.status == MemberStatus::Alive);
+            self.follow_migration(&server, &members, &mut migration_knows).await;
             let mut names = BTreeSet::new();
-            for known in alive.filter_map(consul::server) {
+            for known in own_servers(&members, false) {
                 server.introduce(&known.id, &known.address.to_string());
                 names.insert(known.name);
             }
@@ -63,6 +66,7 @@ impl Agent {
                 }
                 () = self.shared.servers_changed.notified() => {}
                 () = reporter.answered() => {}
+                _ = reminders.changed() => {}
                 () = self.stopped() => return,
             }
         }
@@ -94,8 +98,7 @@ impl Agent {
             }
         };
         let members = self.lan_view().unwrap_or_default();
-        let alive = members.iter().filter(|member| member.status == MemberStatus::Alive);
-        let servers: Vec<_> = alive.filter_map(consul::server).collect();
+        let servers: Vec<_> = own_servers(&members, server.stage().is_some()).collect();
         if let Some(other) = servers.iter().find(|other| other.expect != 0 && other.expect != expect as i64) {
             tell(format!(
                 "Member has a conflicting expect value. All nodes should expect the same number. member={}",
@@ -131,7 +134,8 @@ impl Agent {
     /// this server from the configuration when gossip reports that it has left.
     pub(crate) async fn leave_servers(&self) {
         let Some(server) = self.cluster().server() else { return };
-        let is_one_of_several = server.is_leader() && server.position().borrow().configuration.voters() > 1;
+        let view = server.position().borrow().clone();
+        let is_one_of_several = view.leads_raft() && view.configuration.voters() > 1;
         if is_one_of_several && let Err(error) = server.transfer_leadership(None).await {
             tracing::warn!(target: "agent.server", %error, "leadership could not be handed over");
         }
@@ -149,7 +153,7 @@ impl Agent {
                 if current.configuration.peer(server.node_id()).is_none() || peers.len() == 1 {
                     return;
                 }
-                if current.leads {
+                if current.leads_raft() {
                     // Another leaving server may have transferred leadership to this one. A failed transfer is retried.
                     let _ = server.transfer_leadership(None).await;
                 }
@@ -180,7 +184,7 @@ impl Agent {
     #[must_use]
     pub fn server_names(&self) -> BTreeMap<String, String> {
         let members = self.lan_view().unwrap_or_default();
-        let servers = members.iter().filter_map(consul::server).map(|server| (server.id, server.name));
+        let servers = members.iter().filter_map(consul::any_server).map(|server| (server.id, server.name));
         let settings = self.settings();
         servers.chain([(settings.node_id.clone(), settings.node_name.clone())]).collect()
     }

@@ -17,6 +17,7 @@ pub mod health;
 pub mod http;
 pub mod intention;
 pub mod kv;
+pub mod migration;
 pub mod operator;
 pub mod prepared_query;
 pub mod session;
@@ -87,6 +88,7 @@ pub fn routes() -> Vec<Route> {
         health::http::routes(),
         intention::http::routes(),
         kv::http::routes(),
+        migration::http::routes(),
         operator::http::routes(),
         prepared_query::http::routes(),
         session::http::routes(),

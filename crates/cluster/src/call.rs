@@ -167,6 +167,12 @@ impl Cluster {
     /// The servers for this request, and the token that they get.
     fn path(&self, request: Request<'_>) -> Result<(Path<'_>, Arc<dyn Authorizer>), Error> {
         let may = Arc::clone(request.may);
+        if let Some(server) = self.own_server().filter(|server| server.relays() && request.spec.is_relayed) {
+            // Any Consul server passes a request on to the datacenter that owns it.
+            let is_local = self.server().is_some() && server.owner_of(request.spec).is_none();
+            let servers = server.relay_servers(self.caller, is_local && request.spec.needs_leader(request.mode));
+            return Ok((servers.map_or(Path::Server(server), Path::Client), may));
+        }
         let (server, datacenter, may) = match &self.role {
             Role::Client { servers, .. } => return Ok((Path::Client(servers), may)),
             Role::Server(server) => match server.owner_of(request.spec) {
@@ -227,7 +233,10 @@ impl Path<'_> {
         let expected = if is_quiet { router.longest_block() } else { Duration::ZERO };
         let is_lost = || self.view(|view| router.is_lost(view, address));
         match self {
-            Path::Server(server) => until(server.position(), is_lost).await,
+            Path::Server(server) => tokio::select! {
+                () = until(server.position(), is_lost) => {}
+                () = Box::pin(until(server.relay_leader_changes(), is_lost)) => {}
+            },
             Path::Client(servers) => until(servers.changes(), is_lost).await,
             Path::Datacenter(datacenter) => tokio::select! {
                 () = until(datacenter.servers.changes(), is_lost) => {}

@@ -35,7 +35,8 @@ pub(crate) struct StateDigest {
 }
 
 impl Endpoint for StateDigest {
-    const SPEC: MethodSpec = MethodSpec::read("Status.StateDigest").exempt().on_any_server();
+    const SPEC: MethodSpec =
+        MethodSpec::read("Status.StateDigest").exempt().on_any_server().without_token().never_relayed();
     type Answer = Option<Digest>;
 
     async fn run(self, server: &LocalServer, _may: &Arc<dyn Authorizer>) -> Result<Option<Digest>, Error> {

@@ -125,8 +125,11 @@ impl LocalServer {
         if answer.meta.filtered { Err(state::Error::failed(refusal).into()) } else { Ok(answer) }
     }
 
-    /// Resolves a token, in the primary datacenter if necessary.
+    /// Resolves a token: in the primary datacenter if necessary, or at Consul while this server relays.
     pub async fn resolve(&self, token: &Secret) -> Result<Arc<dyn Authorizer>, Error> {
+        if self.relays() {
+            return self.resolve_at_consul(token).await;
+        }
         self.fetch_token(token).await;
         Ok(self.authorizer(token.expose())?)
     }

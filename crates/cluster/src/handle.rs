@@ -116,7 +116,8 @@ impl Cluster {
     #[must_use]
     pub fn forward_to(&self, datacenter: &str, token: &Secret) -> (Self, Arc<dyn Authorizer>) {
         let may = match self.own_server() {
-            Some(server) => server.forwarded(Some(token)),
+            Some(server) if !server.relays() => server.forwarded(Some(token)),
+            Some(_) => Arc::new(ForwardedToken::undecided(token.clone())),
             None => Arc::new(ForwardedToken::granting(token.clone())),
         };
         (self.of_datacenter(datacenter), may)
@@ -162,6 +163,12 @@ impl Cluster {
         }
     }
 
+    /// Like `server`, unless that server relays its requests to Consul.
+    #[must_use]
+    pub fn answering_server(&self) -> Option<&LocalServer> {
+        self.server().filter(|server| !server.relays())
+    }
+
     /// The server in this process, whichever datacenter requests are for.
     pub(crate) fn own_server(&self) -> Option<&LocalServer> {
         match &self.role {
@@ -187,7 +194,7 @@ impl Cluster {
     /// The authorizer for cluster requests with this token. A server resolves the token. A client agent forwards it,
     /// and so does a follower that does not know the token yet.
     pub async fn on_behalf_of(&self, token: &Secret) -> Result<Arc<dyn Authorizer>, Error> {
-        if let Some(server) = self.server() {
+        if let Some(server) = self.answering_server() {
             server.fetch_token(token).await;
         }
         self.with_own_token(token)
@@ -196,6 +203,9 @@ impl Cluster {
     /// Like `on_behalf_of`, but never asks the primary datacenter. The agent does that regularly for its own tokens.
     pub fn with_own_token(&self, token: &Secret) -> Result<Arc<dyn Authorizer>, Error> {
         match &self.role {
+            Role::Server(server) if server.relays() && server.acls_enabled() => {
+                Ok(Arc::new(ForwardedToken::undecided(token.clone())))
+            }
             Role::Server(server) => match server.authorizer(token.expose()) {
                 Err(server::Error::Refused(_)) if !server.is_leader() => {
                     Ok(Arc::new(ForwardedToken::undecided(token.clone())))
@@ -356,7 +366,7 @@ impl Cluster {
 
     /// The leader's RPC address; empty if there is none.
     pub async fn leader_address(&self) -> Result<String, Error> {
-        match self.server() {
+        match self.answering_server() {
             Some(server) => Ok(server.leader_address().unwrap_or_default()),
             None => self.ask_public(&rpc::LEADER).await,
         }
@@ -364,7 +374,7 @@ impl Cluster {
 
     /// The RPC addresses of the servers in raft's configuration.
     pub async fn peer_addresses(&self) -> Result<Vec<String>, Error> {
-        match self.server() {
+        match self.answering_server() {
             Some(server) => Ok(server.raft_configuration().into_iter().map(|peer| peer.address).collect()),
             None => self.ask_public(&rpc::PEERS).await,
         }

@@ -28,6 +28,7 @@ pub mod limits;
 mod local;
 pub mod lookup;
 mod method;
+pub mod migration;
 mod mirror;
 mod operator;
 mod read;

@@ -17,6 +17,7 @@ use crate::coordinates::{CoordinateBatches, Coordinates};
 use crate::endpoint::Endpoint;
 use crate::federation::{Federation, FederationSettings};
 
+use crate::migration::Migration;
 use crate::mirror::{Mirror, Mirrors};
 use crate::route::{Leader, View};
 use crate::rpc::{self, AnyRpcQuery, RpcClient, RpcQuery};
@@ -54,6 +55,7 @@ pub(crate) struct Parts {
     pub mirrors: Mirrors,
     pub ca: Ca,
     pub coordinates: Coordinates,
+    pub migration: Migration,
 }
 
 impl Deref for LocalServer {
@@ -73,11 +75,13 @@ impl LocalServer {
             request_limiter: limits::RequestLimiter::default(),
             verifier: auth_method::Verifier::default(),
             feeds: streaming::Feeds::default(),
+            migration: Migration::new(server.config(), settings.federation.lookups.another()),
             federation: Federation::new(settings.federation, client.clone()),
             replicated: replication::Replicated::default(),
             mirrors: Mirrors::new(settings.mirrors),
             ca: Ca::new(settings.ca),
             coordinates: Coordinates::new(server.clone(), settings.coordinates),
+
             server,
             client,
         };
@@ -94,6 +98,7 @@ impl LocalServer {
         let leads = self.is_leader();
         let leader = match (!leads).then(|| self.leader()) {
             None => Leader::This,
+            Some(_) if self.relays() => self.relay_leader(),
             Some(Some(leader)) if leader.id == self.node_id() => Leader::This,
             Some(leader) => {
                 leader.and_then(|peer| self.address_of(&peer).parse().ok()).map_or(Leader::Unknown, Leader::Other)
@@ -102,14 +107,16 @@ impl LocalServer {
         View::Server { leads, leader, has_left: self.parts.has_left.load(Ordering::Relaxed) }
     }
 
-    /// Like [`Server::write`], but refuses to modify keys that are mirrored from another datacenter.
+    /// Like [`Server::write`], but refuses to modify keys that are mirrored from another datacenter. During a
+    /// migration, it also refuses what Consul lacks.
     pub(crate) fn write<'a>(
         &'a self,
         command: Command,
         may: &'a dyn Authorizer,
     ) -> BoxFuture<'a, Result<Outcome, Error>> {
         let timer = self.time_call(rpc::spec_of(&command), None);
-        let proposed = self.parts.mirrors.refuse(&command).map(|()| self.parts.server.write(command, may));
+        let permitted = self.require_consul_support(&command).and_then(|()| Ok(self.parts.mirrors.refuse(&command)?));
+        let proposed = permitted.map(|()| self.parts.server.write(command, may));
         Box::pin(async move { Ok(proposed?.await.inspect(|_| timer.succeeded())?) })
     }
 
@@ -144,8 +151,11 @@ impl LocalServer {
         self.in_datacenter(primary).ask(&E::SPEC, &request, &self.forwarded(may.secret())).await
     }
 
-    /// Whether a read needs no rate limit, no timer and no other datacenter.
+    /// Whether a read needs no rate limit, no timer and no other server.
     pub(crate) fn reads_plainly(&self) -> bool {
-        !self.limits_reads() && !self.parts.times_all_calls.load(Ordering::Relaxed) && self.remote_primary().is_none()
+        !self.limits_reads()
+            && !self.parts.times_all_calls.load(Ordering::Relaxed)
+            && self.remote_primary().is_none()
+            && !self.relays()
     }
 }

@@ -93,6 +93,21 @@ impl TokenCache {
         TokenCache { settings, ..TokenCache::default() }
     }
 
+    /// An empty cache with the same settings.
+    pub(crate) fn another(&self) -> Self {
+        TokenCache::new(self.settings)
+    }
+
+    /// The default policy and the down policy, as the configuration spells them.
+    pub(crate) fn policy_words(&self) -> (&'static str, &'static str) {
+        let down = match self.settings.down {
+            DownPolicy::Allow => "allow",
+            DownPolicy::Deny => "deny",
+            DownPolicy::ExtendCache => "extend-cache",
+        };
+        (if self.settings.default == DefaultPolicy::Allow { "allow" } else { "deny" }, down)
+    }
+
     /// Whether ACLs are enabled on this agent.
     #[must_use]
     pub fn enabled(&self) -> bool {

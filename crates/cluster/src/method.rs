@@ -39,6 +39,8 @@ pub struct MethodSpec {
     pub is_repeatable: bool,
     /// If false, an unknown token is no error, and the method gets no permissions.
     pub resolves_token: bool,
+    /// Whether Consul answers it while a migration has not taken over.
+    pub is_relayed: bool,
     /// The metric that times it.
     pub timer: Option<&'static str>,
 }
@@ -54,6 +56,7 @@ impl MethodSpec {
             rate_class: RateClass::Write,
             is_repeatable: false,
             resolves_token: true,
+            is_relayed: true,
             timer: None,
         }
     }
@@ -98,6 +101,11 @@ impl MethodSpec {
     #[must_use]
     pub const fn without_token(self) -> Self {
         MethodSpec { resolves_token: false, ..self }
+    }
+
+    #[must_use]
+    pub const fn never_relayed(self) -> Self {
+        MethodSpec { is_relayed: false, ..self }
     }
 
     #[must_use]

@@ -76,7 +76,9 @@ impl Cluster {
         let began = (!read.options.min_index.is_zero()).then(Instant::now);
         // The first attempt on this server needs no router and no allocation. If it fails, the router takes over.
         let answers_here = |server: &&LocalServer| {
-            (!spec.needs_leader(read.options.mode) || server.is_leader()) && server.owner_of(spec).is_none()
+            (!spec.needs_leader(read.options.mode) || server.is_leader())
+                && server.owner_of(spec).is_none()
+                && !server.relays()
         };
         let mode = match self.server().filter(answers_here).filter(|_| !read.may.is_undecided()) {
             Some(server) => {

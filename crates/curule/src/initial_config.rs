@@ -43,6 +43,7 @@ pub(crate) fn compile(runtime: &Runtime, node_id: &str) -> Result<Settings, Stri
         feature_gates: feature_gates(runtime)?,
         dead_server_patience_ns: written.dead_server_last_contact_threshold.0,
         max_level: max_level(runtime)?,
+        awaits_migration: runtime.merged.bool("migrate_from_consul") == Some(true),
     })
 }
 

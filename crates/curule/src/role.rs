@@ -80,7 +80,7 @@ impl Role {
         let listening = listen(dispatcher, runtime, tls, stop.clone())?;
         agent.start_gossip(settings::gossip(runtime, node_id)).await?;
         let expect = usize::try_from(runtime.bootstrap_expect).unwrap_or(0);
-        tokio::spawn(agent.clone().maintain_server_membership(Server::clone(&server), expect));
+        tokio::spawn(agent.clone().maintain_server_membership(server.clone(), expect));
         Ok(Role::Server { agent, grpc, server, listening, stop })
     }
 

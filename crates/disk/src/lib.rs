@@ -30,6 +30,7 @@ mod segment;
 mod snapshot;
 
 use std::fs;
+use std::io::Write as _;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -38,6 +39,7 @@ use replica::{LogStore, StoreError};
 pub use crate::consul::export::{copy_stopped_raft, forget_members, write_consul_snapshot};
 pub use crate::consul::{
     Extracted, copy_without_raft, extract_consul_state, missing_wal_segment, read_consul_log, refuse_consul_state,
+    rehearse_consul_log,
 };
 use crate::files::RealFiles;
 pub use crate::import_note::ImportNote;
@@ -47,6 +49,15 @@ pub use crate::snapshot::{prune_snapshots, write_snapshot};
 /// Opens the log of a data directory, creating it if necessary.
 pub fn open(data_dir: &Path) -> Result<Box<dyn LogStore>, StoreError> {
     Ok(Box::new(DiskLog::open(data_dir, RealFiles)?))
+}
+
+/// Replaces a file in the data directory with an archive. Only its owner can read it.
+pub fn write_backup(data_dir: &Path, name: &str, archive: &[u8]) -> Result<(), StoreError> {
+    let (path, scratch) = (data_dir.join(name), data_dir.join(format!("{name}.tmp")));
+    let file = private().write(true).create(true).truncate(true).open(&scratch);
+    let written = file.and_then(|mut file| file.write_all(archive).and_then(|()| file.sync_all()));
+    written.and_then(|()| fs::rename(&scratch, &path)).map_err(|error| failed(&path, "cannot write", &error))?;
+    sync_dir(data_dir)
 }
 
 pub(crate) fn raft_dir(data_dir: &Path) -> PathBuf {

@@ -4,8 +4,21 @@ mod check;
 mod export;
 mod extract;
 mod import;
+mod live;
+mod rehearse;
 
 use cli::Command;
 
-pub const COMMANDS: &[Command] =
-    &[check::command::GROUP, check::command::MIGRATE_CHECK, export::command::EXPORT, extract::EXTRACT, import::IMPORT];
+pub const COMMANDS: &[Command] = &[
+    check::command::GROUP,
+    check::command::MIGRATE_CHECK,
+    export::command::EXPORT,
+    extract::EXTRACT,
+    import::IMPORT,
+    rehearse::REHEARSE,
+    live::FOLLOW,
+    live::STATUS,
+    live::TAKE_OVER,
+    live::ROLL_BACK,
+    live::FINISH,
+];

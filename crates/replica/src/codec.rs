@@ -36,6 +36,8 @@ const RESTORED: MessageType = match MessageType::new(122) {
 const FEATURE_LEVEL: MessageType = MessageType::new(123).expect("the highest bit is not set");
 /// Curule's entry that writes and deletes several config entries.
 const CONFIG_ENTRY_BATCH: MessageType = MessageType::new(125).expect("the highest bit is not set");
+/// Curule's entry and record for a live migration.
+pub(crate) const MIGRATION: MessageType = MessageType::new(126).expect("the highest bit is not set");
 /// Flags entries that older versions may skip.
 pub(crate) const IGNORABLE: u8 = 128;
 
@@ -107,6 +109,12 @@ pub fn encode(command: &Command) -> Result<Vec<u8>, Error> {
         Command::SystemMetadata(request) => log_entry::encode(MessageType::SYSTEM_METADATA, request),
     };
     Ok(entry?)
+}
+
+/// Consul's form of [`CaCommand::Leaf`].
+pub(crate) fn consul_leaf() -> Vec<u8> {
+    let request = std::collections::BTreeMap::from([("Op", "increment-index")]);
+    ignorable(log_entry::encode(MessageType::CONNECT_CA_LEAF, &request).expect("texts can be encoded"))
 }
 
 fn ignorable(mut entry: Vec<u8>) -> Vec<u8> {
@@ -285,6 +293,7 @@ fn write_record(writer: &mut state_bin::Writer<&mut dyn Write>, record: Record) 
         Record::LockDelay(delay) => writer.write(LOCK_DELAY, &delay),
         Record::Restored(index) => writer.write(RESTORED, &index),
         Record::FeatureLevel(level) => writer.write(FEATURE_LEVEL, &level),
+        Record::Migration(record) => writer.write(MIGRATION, &record),
         Record::Index { name, value } => writer.write(MessageType::INDEX, &IndexRow { key: name, value }),
         Record::Foreign(foreign) => {
             let kind = MessageType::new(foreign.kind).ok_or(Error::UnknownKind(foreign.kind))?;
@@ -356,6 +365,7 @@ fn read_record(kind: MessageType, body: &[u8], no_session: &Arc<str>) -> Result<
         LOCK_DELAY => Record::LockDelay(value(body)?),
         RESTORED => Record::Restored(value(body)?),
         FEATURE_LEVEL => Record::FeatureLevel(known_level(body)?),
+        MIGRATION => Record::Migration(value(body)?),
         MessageType::INDEX => {
             let IndexRow { key, value } = value(body)?;
             Record::Index { name: key, value }

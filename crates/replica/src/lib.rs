@@ -31,6 +31,7 @@ mod lease;
 mod log;
 mod membership;
 pub mod message;
+pub mod migration;
 mod moment;
 mod peers;
 mod probe;
@@ -342,7 +343,10 @@ impl Replica {
         }
         // A newly elected leader may not have applied all committed entries yet. The command would be checked against a
         // stale state and uninitialized timers.
-        if !self.is_leader() {
+        let is_about_migration =
+            migration::is_step(&data) || restore::is_piece(&data) && self.state.migration().is_some();
+        // The leader's own tasks know what they may do during a migration.
+        if !(self.serves() || self.is_leader() && (is_about_migration || id.0 >= OWN)) {
             return Err(Error::NotLeader);
         }
         self.staged.push((id, data));
@@ -385,6 +389,7 @@ impl Replica {
         if self.full.is_none() {
             self.tick(now);
             if self.is_leader() {
+                self.tasks.set_stage(self.stage(), &self.state, now);
                 self.run_tasks(now, &mut turn);
             }
         }
@@ -392,6 +397,7 @@ impl Replica {
         self.drive(now, &mut turn)?;
         self.update_leadership(now, &mut turn);
         self.take_own_answers(now, &mut turn);
+        self.tasks.set_stage(self.stage(), &self.state, now);
         self.probe.turned(self.is_leader());
         Ok(turn)
     }
@@ -502,10 +508,11 @@ impl Replica {
             let answered = self.pending.remove(&entry.index).filter(|(term, _)| *term == entry.term);
             let is_change = entry.get_entry_type() != EntryType::EntryNormal;
             let is_piece = !is_change && restore::is_piece(&entry.data);
+            let is_step = !is_change && migration::is_step(&entry.data);
             if !is_change && entry.data.is_empty() {
                 self.restoring.abandon();
             }
-            let command = if is_change || is_piece || entry.data.is_empty() {
+            let command = if is_change || is_piece || is_step || entry.data.is_empty() {
                 None
             } else {
                 codec::decode(&entry.data)
@@ -513,7 +520,11 @@ impl Replica {
             };
             turn.changed = true;
             let outcome = match command {
+                Some(command) if self.state.migration().is_some() => {
+                    self.apply_for_consul(&entry.data, &command, now, turn)
+                }
                 Some(command) => Some(self.apply_command(index, command, is_observed, now, turn)),
+                None if is_step => Some(self.apply_step(&entry, now, turn)?),
                 None if is_piece => Some(self.apply_piece(&entry, index, now, turn)),
                 None => {
                     self.state.advance(index);
@@ -537,7 +548,7 @@ impl Replica {
                 (None, _) => {}
                 (Some((_, id)), Some(outcome)) => turn.answers.push((id, Ok(outcome))),
                 (Some((_, id)), None) if is_change => turn.confirmed.push(id),
-                // Raft replaced the proposal with an empty entry.
+                // Raft replaced the proposal with an empty entry, or Consul leads again.
                 (Some((_, id)), None) => turn.answers.push((id, Err(Error::NotLeader))),
             }
         }

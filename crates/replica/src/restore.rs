@@ -8,7 +8,7 @@
 
 use serde::{Deserialize, Serialize};
 use state::kv::Octets;
-use state::{Error, Index, Limits, Outcome, State};
+use state::{Index, Limits, State};
 use wire::archive;
 use wire::msgpack;
 
@@ -19,7 +19,7 @@ pub const PIECE: usize = 512 << 10;
 /// A larger archive is refused: every server holds it in memory while it is restored.
 pub const ARCHIVE_MAX: usize = 1 << 30;
 /// The maximum decompressed size of an archive.
-const STATE_MAX: u64 = 16 << 30;
+pub(crate) const STATE_MAX: u64 = 16 << 30;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -73,33 +73,29 @@ impl Restoring {
         *self = Restoring::default();
     }
 
-    /// Adds a piece. After the last one, returns the archive's state, with an index above both `applied` and the
-    /// archive's.
-    pub fn take(&mut self, entry: &[u8], applied: Index, current: &State) -> (Outcome, Option<State>) {
-        let failed = |text: &str| (Outcome::Failed(Error::failed(text.to_owned())), None);
+    /// Adds a piece. After the last one, returns the archive.
+    pub fn take(&mut self, entry: &[u8]) -> Result<Option<Vec<u8>>, String> {
         let Some(Ok(piece)) = entry.get(1..).map(msgpack::from_slice::<Piece>) else {
-            return failed("failed to restore snapshot: a piece cannot be read");
+            return Err("failed to restore snapshot: a piece cannot be read".to_owned());
         };
         if piece.offset == 0 {
             *self = Restoring { id: piece.id, archive: Vec::new(), under_way: true };
         }
         let fits = self.archive.len() + piece.data.0.len() <= ARCHIVE_MAX;
         if !self.under_way || piece.id != self.id || piece.offset != self.archive.len() as u64 || !fits {
-            return failed("failed to restore snapshot: another restore took over");
+            return Err("failed to restore snapshot: another restore took over".to_owned());
         }
         self.archive.extend_from_slice(&piece.data.0);
-        if !piece.is_last {
-            return (Outcome::Done, None);
-        }
-        let archive = std::mem::take(self).archive;
-        match read(&archive, current.limits) {
-            Ok((mut state, index)) => {
-                state.restored_at(Index(index.0.max(applied.0) + 1), current.level());
-                (Outcome::Done, Some(state))
-            }
-            Err(text) => failed(&text),
-        }
+        Ok(piece.is_last.then(|| std::mem::take(self).archive))
     }
+}
+
+/// The state that replaces `current` when the entry at `applied` completes an archive. Its index is above both that one
+/// and the archive's.
+pub fn replacement(archive: &[u8], applied: Index, current: &State) -> Result<State, String> {
+    let (mut state, index) = read(archive, current.limits)?;
+    state.restored_at(Index(index.0.max(applied.0) + 1), current.level());
+    Ok(state)
 }
 
 /// The state of an archive, verified, with the archive's own index.

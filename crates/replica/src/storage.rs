@@ -9,7 +9,7 @@ use state::{Index, Outcome, State};
 
 use crate::configuration::Configuration;
 use crate::view::LogView;
-use crate::{Error, Full, LogStore, Moment, RETRY_NS, Replica, SnapshotMeta, StoreError, Turn, fatal, node};
+use crate::{Error, Full, LogStore, Moment, RETRY_NS, Replica, SnapshotMeta, StoreError, Turn, fatal, node, restore};
 
 impl Replica {
     /// The number of entries after the last snapshot.
@@ -104,18 +104,27 @@ impl Replica {
 
     /// Applies a piece of an archive; the last one replaces the state.
     pub(crate) fn apply_piece(&mut self, entry: &Entry, index: Index, now: Moment, turn: &mut Turn) -> Outcome {
-        let (outcome, state) = self.restoring.take(&entry.data, index, &self.state);
-        match state {
-            None => self.state.advance(index),
-            Some(state) => {
-                self.ahead = state.applied().0.saturating_sub(entry.index);
-                self.state = state;
-                self.probe.replaced(&self.state, entry.term);
-                turn.touched.note(state::Topic::Everything);
-                self.tasks.replace_state(&self.state, now);
+        let done = self.restoring.take(&entry.data).and_then(|archive| match archive {
+            None => Ok(()),
+            Some(archive) if self.state.migration().is_some() => {
+                self.install_consul_archive(&archive, entry, now, turn)
             }
-        }
-        outcome
+            Some(archive) => {
+                self.state = restore::replacement(&archive, index, &self.state)?;
+                self.state_replaced(entry, now, turn);
+                Ok(())
+            }
+        });
+        self.state.advance(index);
+        done.map_or_else(|text| Outcome::Failed(state::Error::failed(text)), |()| Outcome::Done)
+    }
+
+    /// Call this when the log entry has replaced the state.
+    pub(crate) fn state_replaced(&mut self, entry: &Entry, now: Moment, turn: &mut Turn) {
+        self.ahead = self.state.applied().0.saturating_sub(entry.index);
+        self.probe.replaced(&self.state, entry.term);
+        turn.touched.note(state::Topic::Everything);
+        self.tasks.replace_state(&self.state, now);
     }
 
     /// Whether an archive is partially applied. No snapshot may be taken during that time.

@@ -45,6 +45,7 @@ fn kind(record: &Record) -> &'static str {
         Record::FeatureLevel(_) => "feature level",
         Record::Index { .. } => "index",
         Record::Foreign(_) => "foreign",
+        Record::Migration(_) => unreachable!("the simulation of a migration restarts its servers from snapshots"),
     }
 }
 

@@ -113,7 +113,7 @@ impl Server {
         let patience = Timing::of_multiplier(self.shared.config.raft_multiplier).election_ns();
         let patience = 2 * Duration::from_nanos(u64::try_from(patience).unwrap_or(0));
         let fault = |text: String| failed(replica::Error::NoChange(text));
-        let moved = position.wait_for(|position| !position.leads && position.leader.is_some());
+        let moved = position.wait_for(|position| !position.leads_raft() && position.leader.is_some());
         let leader = match tokio::time::timeout(patience, moved).await {
             Ok(Ok(position)) => position.leader.as_ref().map(|peer| peer.id.clone()).unwrap_or_default(),
             Ok(Err(_)) => return Err(Error::NoLeader),

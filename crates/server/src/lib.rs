@@ -20,6 +20,7 @@ mod founding;
 mod history;
 pub mod import;
 mod leadership;
+mod migration;
 mod monitoring;
 mod queue;
 mod raft_runtime;
@@ -67,10 +68,12 @@ pub use crate::monitoring::TOKENS;
 pub use crate::recovery::commit_everything;
 pub use replica::founding::BootstrapOutcome;
 pub use replica::leader;
+pub use replica::migration::Stage;
 pub use replica::{Peer, Role, Stats, number_of};
 
 pub use crate::shared_body::SharedBody;
 pub use crate::tokens::wall_clock;
+pub use crate::transport::FromConsul;
 
 pub use crate::read::{CacheableResult, QueryMeta, QueryResult, ReadMode, ReadOptions, WaitLimits};
 pub use crate::watch::{Registration, Registry, Signal, Woken};
@@ -119,13 +122,23 @@ pub struct Config {
 /// A server's view of the cluster's leadership and membership.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ClusterView {
-    /// Whether this server is the leader and has applied all previously committed entries.
+    /// Whether this server is the leader and has applied all previously committed entries. False while it relays.
     pub leads: bool,
-    /// The term in which this server leads; zero if it does not.
+    /// The term in which this server leads Curule's servers; zero if it does not.
     pub led_term: u64,
     pub leader: Option<Peer>,
     /// The servers in the cluster; empty until this server joins one.
     pub configuration: Configuration,
+    /// `None` unless a migration is awaited or under way.
+    pub stage: Option<Stage>,
+}
+
+impl ClusterView {
+    /// Like `leads`, also while the cluster relays requests to Consul.
+    #[must_use]
+    pub fn leads_raft(&self) -> bool {
+        self.led_term != 0
+    }
 }
 
 /// A handle to a running server. The server stops when the last clone is dropped.
@@ -191,6 +204,8 @@ pub(crate) struct Shared {
     state: ArcSwap<State>,
     stats: ArcSwap<Stats>,
     leads: AtomicBool,
+    relays: AtomicBool,
+    journal_changes: changing::Sender<()>,
     /// Whether the state is complete enough to serve reads. Never reset.
     has_caught_up: AtomicBool,
     lease: Lease,
@@ -383,14 +398,16 @@ impl Server {
             snapshots: Arc::new(tokio::sync::Semaphore::new(1)),
         };
         let change_times = change_times::ChangeTimes::default();
-        if replica.has_caught_up() {
+        if replica_thread::is_readable(&replica) {
             change_times.record(replica.state().applied(), wall_clock().unix_seconds());
         }
         let shared = Arc::new(Shared {
             state: ArcSwap::from_pointee(replica.state().clone()),
             stats: ArcSwap::from_pointee(replica.stats()),
-            leads: AtomicBool::new(replica.is_leader()),
-            has_caught_up: AtomicBool::new(replica.has_caught_up()),
+            leads: AtomicBool::new(replica.serves()),
+            relays: AtomicBool::new(replica.stage().is_some_and(Stage::relays)),
+            journal_changes: changing::Sender::new(()),
+            has_caught_up: AtomicBool::new(replica_thread::is_readable(&replica)),
             lease: replica.lease(),
             position: changing::Sender::new(Arc::new(replica_thread::position(&replica))),
             force_leaves: changing::Sender::new(Vec::new()),
@@ -529,8 +546,8 @@ impl Server {
     }
 
     /// Handles an incoming raft connection whose first byte has been read. Returns when the connection ends, with the
-    /// reason.
-    pub async fn receive_raft<S>(&self, stream: S) -> Result<(), Error>
+    /// reason. A connection of a Consul server is handed back.
+    pub async fn receive_raft<S>(&self, stream: S) -> Result<Option<FromConsul<S>>, Error>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
@@ -677,6 +694,11 @@ impl Server {
 
     /// Confirms that this server still leads and has applied everything that was committed.
     pub(crate) async fn confirm(&self) -> Result<(), Error> {
+        self.confirm_raft().await?;
+        if self.relays() { Err(Error::NoLeader) } else { Ok(()) }
+    }
+
+    async fn confirm_raft(&self) -> Result<(), Error> {
         let (answer, confirmed) = oneshot::channel();
         self.inbox.send(Request::Confirm { answer })?;
         self.await_answer(confirmed).await?
@@ -698,6 +720,12 @@ impl Server {
 
     /// Replaces the current state with an archive. The new state is durable when this returns.
     pub async fn restore_snapshot(&self, archive: Bytes) -> Result<(), Error> {
+        if self.stage().is_some() {
+            return Err(state::Error::failed(
+                "a snapshot cannot be restored while Curule leads a migration. Finish it or roll it back first",
+            )
+            .into());
+        }
         metrics::counter!("consul.raft.restore").increment(1);
         let _timer = net::meter::Timer::start(metrics::histogram!("consul.raft.restoreUserSnapshot"));
         let limits = self.shared.config.limits;

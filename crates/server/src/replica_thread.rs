@@ -21,7 +21,7 @@ use tokio::sync::oneshot;
 use crate::monitoring::Saturation;
 use crate::queue::Queue;
 use crate::stall::StallDetector;
-use crate::{ClusterView, Error, Locks, Request, Shared, Write, leadership, now, wall_clock};
+use crate::{ClusterView, Error, Locks, Request, Shared, Stage, Write, leadership, now, wall_clock};
 
 /// The longest time that the thread sleeps.
 const IDLE: Duration = Duration::from_secs(30);
@@ -122,7 +122,7 @@ impl ReplicaLoop {
             Request::Renew { id, answer } => {
                 // Only the leader's timers count.
                 let renewed = match &mut self.replica {
-                    Some(replica) if replica.is_leader() => Ok(replica.renew(&id, at)),
+                    Some(replica) if replica.serves() => Ok(replica.renew(&id, at)),
                     _ => Err(Error::NoLeader),
                 };
                 let _ = answer.send(renewed);
@@ -284,19 +284,26 @@ impl ReplicaLoop {
         if turn.changed {
             self.shared.stats.store(Arc::new(replica.stats()));
         }
-        let has_caught_up = replica.has_caught_up();
+        let has_caught_up = is_readable(replica);
         let had_caught_up = self.shared.has_caught_up.swap(has_caught_up, Ordering::AcqRel);
         // Entries replayed after a start were written earlier, so the current time would be wrong for them.
         if has_caught_up && (turn.changed || !had_caught_up) {
             self.shared.change_times.record(index, wall_clock().unix_seconds());
         }
-        let led = self.shared.leads.swap(replica.is_leader(), Ordering::AcqRel);
+        let (stage, known) = (replica.stage(), Arc::clone(&self.shared.position.borrow()));
+        self.shared.relays.store(stage.is_some_and(Stage::relays), Ordering::Release);
+        self.shared.leads.store(replica.serves(), Ordering::Release);
         if let Some(heard) = replica.last_contact(now()) {
             self.shared.heard.store(heard.0, Ordering::Release);
         }
         if turn.leadership_changed {
-            log_role_change(led, replica);
+            log_role_change(known.leads_raft(), replica);
+        }
+        if turn.leadership_changed || stage != known.stage {
             self.publish_cluster_view();
+        }
+        if turn.changed && stage.is_some() {
+            self.shared.journal_changes.send_replace(());
         }
         let is_full = replica.refuses_writes();
         if !turn.answers.is_empty() {
@@ -486,11 +493,18 @@ impl ReplicaLoop {
 /// The replica's current position.
 pub(crate) fn position(replica: &Replica) -> ClusterView {
     ClusterView {
-        leads: replica.is_leader(),
+        leads: replica.serves(),
+        stage: replica.stage(),
         led_term: if replica.is_leader() { replica.stats().term } else { 0 },
         leader: replica.leader().cloned(),
         configuration: replica.configuration().clone(),
     }
+}
+
+/// Whether the state may answer reads. In a migration, it first needs Consul's data.
+pub(crate) fn is_readable(replica: &Replica) -> bool {
+    let lacks_data = replica.stage().is_some_and(|stage| stage.phase.is_none() || replica.state().applied().is_zero());
+    replica.has_caught_up() && !lacks_data
 }
 
 /// Logs a change of role.

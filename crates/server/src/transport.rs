@@ -16,6 +16,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bridge::message::is_from_consul;
 use net::rpc::{BoxedStream, Dialer, FirstByte};
 use parking_lot::Mutex;
 use replica::founding::{BootstrapRequest, BootstrapStatus, Promise};
@@ -354,23 +355,44 @@ pub(crate) struct RaftReceiver {
     pub snapshots: Arc<tokio::sync::Semaphore>,
 }
 
+/// A raft connection of a Consul server.
+pub struct FromConsul<S> {
+    /// The bytes that were read from it.
+    pub first: [u8; 2],
+    pub stream: S,
+}
+
 impl RaftReceiver {
     /// Handles a connection from another server, after its first byte. `standing` returns the local bootstrap status.
-    pub(crate) async fn receive<S>(self, mut stream: S, standing: impl Fn() -> BootstrapStatus) -> Result<(), Error>
+    pub(crate) async fn receive<S>(
+        self,
+        mut stream: S,
+        standing: impl Fn() -> BootstrapStatus,
+    ) -> Result<Option<FromConsul<S>>, Error>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let broken = |error: std::io::Error| Error::Connection(error.to_string());
         let mut bytes = Vec::new();
-        let greeting = tokio::time::timeout(CONNECT_WAIT, read_frame(&mut stream, &mut bytes, GREETING_MAX));
+        let mut first = [0; 2];
+        let greeting = tokio::time::timeout(CONNECT_WAIT, async {
+            stream.read_exact(&mut first).await?;
+            if is_from_consul(first) {
+                return Ok(());
+            }
+            read_frame(&mut AsyncReadExt::chain(&first[..], &mut stream), &mut bytes, GREETING_MAX).await
+        });
         greeting.await.map_err(|_| Error::Connection("no greeting".to_owned()))?.map_err(broken)?;
+        if is_from_consul(first) {
+            return Ok(Some(FromConsul { first, stream }));
+        }
         let greeting: Handshake =
             wire::msgpack::from_slice(&bytes).map_err(|error| Error::Connection(format!("bad greeting: {error}")))?;
         if greeting.version != VERSION {
             return Err(Error::Connection(format!("{} speaks version {}", greeting.id, greeting.version)));
         }
         if matches!(greeting.purpose, Purpose::Ask | Purpose::Promise | Purpose::Release) {
-            return self.answer(stream, &greeting, standing).await;
+            return self.answer(stream, &greeting, standing).await.map(|()| None);
         }
         let own = standing().cluster;
         if own != 0 && greeting.cluster != own {
@@ -382,7 +404,7 @@ impl RaftReceiver {
             self.receive_snapshot(stream, &greeting).await?;
             net::meter::record_ms("consul.raft.rpc.installSnapshot", started);
             crate::monitoring::record_restore(started);
-            return Ok(());
+            return Ok(None);
         }
         loop {
             read_frame(&mut stream, &mut bytes, message::BYTES_MAX).await.map_err(broken)?;

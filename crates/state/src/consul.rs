@@ -7,21 +7,29 @@
 
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 use crate::catalog::{NodeService, fold};
+use crate::config_entry::Body;
+use crate::config_entry::api_gateway::{ApiGateway, TcpRoute};
 use crate::intention::{LegacyChange, LegacyTable, Op};
+use crate::snapshot::Record;
 use crate::system_metadata::SystemMetadataRequest;
 use crate::txn::{self, Verb};
 use crate::{Apply, Command, Index, Outcome, State, acl, virtual_ip};
 
 /// A release of Consul.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Version(pub [u64; 3]);
 
 impl Version {
     /// The releases whose logs were compared with their states.
     pub const TESTED: [Version; 2] = [Version([1, 7, 3]), Version::ASSUMED];
     /// Used until the catalog names a version.
-    const ASSUMED: Version = Version([1, 16, 3]);
+    pub const ASSUMED: Version = Version([1, 16, 3]);
+
+    /// Curule's servers appear in the catalog with this version.
+    const OF_CURULE: Version = Version([2, 1, 0]);
 
     fn parse(text: &str) -> Option<Version> {
         let mut numbers = text.split(|character: char| !character.is_ascii_digit()).map(|digits| digits.parse().ok());
@@ -47,8 +55,9 @@ impl fmt::Display for Version {
 }
 
 /// The lists and maps of a service or a check that are empty instead of missing. For Consul, replacing one by the other
-/// is a change. This is set only while its log is replayed, and never stored.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+/// is a change. This is set only while its log is applied. Only the snapshots of a migration store it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
 pub struct EmptyFields {
     pub tags: bool,
     pub tagged_addresses: bool,
@@ -131,9 +140,7 @@ impl ConsulState {
     /// Applies changes to the intentions of Consul 1.8 and older, all or none.
     pub fn change_intentions(&mut self, index: Index, changes: Vec<LegacyChange>) {
         if changes.iter().any(|change| change.op == Op::DeleteAll) {
-            // Consul 1.9 has moved them to config entries.
-            let format = SystemMetadataRequest::set("intention-format", "config-entry".to_owned());
-            self.state.apply(index, Command::SystemMetadata(format));
+            self.state.apply(index, intentions_moved());
         }
         self.intentions.apply(index, changes);
         self.state.advance(index);
@@ -149,19 +156,68 @@ impl ConsulState {
     pub fn finish(self) -> State {
         let mut state = State { consul: None, ..self.state };
         self.intentions.move_to_entries(&mut state);
-        acl::complete_legacy_tokens(&mut state);
-        virtual_ip::consul::take_over(&mut state);
+        state.leave_consul_rules();
         state.level = state.implied_level();
         state
+    }
+
+    /// The state as Consul has it, without the intentions of Consul 1.8 and older.
+    #[must_use]
+    pub fn into_unconverted(self) -> State {
+        self.state
+    }
+}
+
+/// What Consul stores when it deletes the intentions that it has moved to config entries.
+#[must_use]
+pub fn intentions_moved() -> Command {
+    Command::SystemMetadata(SystemMetadataRequest::set("intention-format", "config-entry".to_owned()))
+}
+
+impl Record {
+    /// The record without what a snapshot of this version of Consul does not have in this form.
+    #[must_use]
+    pub fn comparable(mut self, version: Version) -> Option<Record> {
+        match &mut self {
+            // Each program has its own set of table indexes. Unsupported records are reported as left out.
+            Record::Index { .. } | Record::Foreign(_) => return None,
+            Record::AclAuthMethod(_) if !version.keeps_auth_methods() => return None,
+            Record::ConfigEntry(entry) => {
+                entry.hash = 0;
+                // Consul's leader changes stored conditions in place, before it logs them.
+                if let Body::ApiGateway(ApiGateway { status, .. }) | Body::TcpRoute(TcpRoute { status, .. }) =
+                    &mut entry.body
+                {
+                    status.conditions = None;
+                }
+            }
+            Record::Register(node) => {
+                // Consul leaves it out of snapshots.
+                node.locality = None;
+                if !version.keeps_catalog_indexes() {
+                    (node.create_index, node.modify_index) = (Index(0), Index(0));
+                }
+            }
+            Record::VirtualIp(assignment) => assignment.manual_ips.sort(),
+            _ => {}
+        }
+        Some(self)
     }
 }
 
 impl State {
-    /// The highest version among the servers in the catalog.
+    pub(crate) fn leave_consul_rules(&mut self) {
+        self.consul = None;
+        acl::complete_legacy_tokens(self);
+        virtual_ip::consul::take_over(self);
+    }
+
+    /// The highest version among the servers in the catalog. The bridge of a live migration does not count.
     #[must_use]
     pub fn consul_version(&self) -> Option<Version> {
         let name = fold("consul");
         let servers = self.catalog.instances_of(&name);
-        servers.filter_map(|server| Version::parse(server.service.meta.as_ref()?.get("version")?)).max()
+        let versions = servers.filter_map(|server| Version::parse(server.service.meta.as_ref()?.get("version")?));
+        versions.max_by_key(|version| (*version != Version::OF_CURULE, *version))
     }
 }

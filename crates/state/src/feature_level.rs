@@ -35,8 +35,10 @@ impl Level {
     /// Adds the fields of config entries that current clients send, and writing several entries in one step. Leaders
     /// begin epochs (`watch::Epoch`).
     pub const CONFIG_ENTRIES: Level = Level(4);
+    /// Adds the live migration from Consul.
+    pub const MIGRATION: Level = Level(5);
     /// The highest level that this version supports.
-    pub const LATEST: Level = Level::CONFIG_ENTRIES;
+    pub const LATEST: Level = Level::MIGRATION;
 
     /// The command that raises a cluster to this level.
     #[must_use]

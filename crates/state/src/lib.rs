@@ -33,6 +33,7 @@ pub mod health;
 mod index;
 pub mod intention;
 pub mod kv;
+pub mod migration;
 mod octets;
 pub mod peering;
 pub mod prepared_query;
@@ -66,8 +67,9 @@ pub struct State {
     /// The index of the last restore from an archive; zero if there was none.
     restored: Index,
     level: Level,
-    /// Set while the log of this version of Consul is replayed. Its rules then replace those of the level.
+    /// Set while the log of this version of Consul is applied. Its rules then replace those of the level.
     consul: Option<consul::Version>,
+    migration: Option<std::sync::Arc<migration::Migration>>,
     /// Consul's `index` table: highest index per table and per service.
     pub(crate) indexes: Indexes,
     pub(crate) catalog: catalog::Table,
@@ -155,8 +157,11 @@ impl State {
         }
     }
 
-    /// Advances to `index` for a log entry that does not change the state.
+    /// Advances to `index` for a log entry that does not change the state. During a migration, only Consul's entries
+    /// have an index.
     pub fn advance(&mut self, index: Index) {
-        self.applied = self.applied.max(index);
+        if self.migration.is_none() {
+            self.applied = self.applied.max(index);
+        }
     }
 }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use crate::consul::ConsulState;
 use crate::{
-    Index, Level, State, acl, autopilot, ca, catalog, config_entry, coordinate, feature_gate, intention, kv,
+    Index, Level, State, acl, autopilot, ca, catalog, config_entry, coordinate, feature_gate, intention, kv, migration,
     prepared_query, session, system_metadata, tombstone, virtual_ip,
 };
 
@@ -66,6 +66,8 @@ pub enum Record {
     Restored(Index),
     /// Only in Curule's own snapshots.
     FeatureLevel(Level),
+    /// Only in Curule's own snapshots.
+    Migration(migration::MigrationRecord),
     /// Type 16: one row of the index table.
     Index { name: String, value: Index },
     /// Anything else that Consul is known to write.
@@ -91,7 +93,8 @@ impl State {
     pub fn own_records(&self) -> impl Iterator<Item = Record> + '_ {
         let restored = (!self.restored.is_zero()).then_some(Record::Restored(self.restored));
         let level = (self.level >= Level::RECORDED).then_some(Record::FeatureLevel(self.level));
-        self.lock_delays().cloned().map(Record::LockDelay).chain(restored).chain(level)
+        let migration = migration::records(self).map(Record::Migration);
+        self.lock_delays().cloned().map(Record::LockDelay).chain(restored).chain(level).chain(migration)
     }
 
     /// All records that Consul supports, in the order in which it writes them.
@@ -184,6 +187,7 @@ impl Restore {
             Record::LockDelay(delay) => state.session.lock_delays.restore(delay),
             Record::Restored(index) => state.restored = index,
             Record::FeatureLevel(level) => state.raise_level(level),
+            Record::Migration(record) => migration::restore(state, record),
             Record::Index { name, value } => state.indexes.restore(&name, value),
             Record::Foreign(foreign) => state.foreign.push_back(foreign),
         }

@@ -5,6 +5,7 @@ mod distance;
 use std::collections::BTreeMap;
 
 use cluster::route::KnownServer;
+use cluster::rpc::LIST_DATACENTERS;
 use cluster::{Error, MethodSpec};
 use gossip::serf::consul;
 use gossip::serf::member::MemberStatus;
@@ -14,8 +15,6 @@ use state::coordinate::Coordinate;
 use crate::Agent;
 use crate::server_versions::advertised;
 
-pub(crate) const LIST_DATACENTERS: MethodSpec =
-    MethodSpec::read("Catalog.ListDatacenters").on_any_server().without_token();
 pub(crate) const DATACENTER_MAPS: MethodSpec =
     MethodSpec::read("Coordinate.ListDatacenters").on_any_server().without_token();
 
@@ -53,7 +52,7 @@ impl Agent {
 
     /// The datacenters, the nearest first; a client agent asks a server.
     pub async fn datacenters(&self) -> Result<Vec<String>, Error> {
-        if self.cluster().server().is_some() {
+        if self.cluster().answering_server().is_some() {
             Ok(self.own_datacenters().await)
         } else {
             self.cluster().ask_public(&LIST_DATACENTERS).await
@@ -71,7 +70,7 @@ impl Agent {
 
     /// The datacenters with their servers' coordinates; a client agent asks a server.
     pub async fn datacenter_maps(&self) -> Result<Vec<DatacenterMap>, Error> {
-        if self.cluster().server().is_some() {
+        if self.cluster().answering_server().is_some() {
             Ok(self.own_datacenter_maps().await)
         } else {
             self.cluster().ask_public(&DATACENTER_MAPS).await

@@ -63,6 +63,7 @@ impl Pool {
     pub(super) async fn enter(
         all: &GossipSettings,
         settings: &PoolSettings,
+        tags: gossip::serf::member::Tags,
         told: mpsc::Sender<PoolEvent>,
         lan: Option<&Pool>,
     ) -> Result<Pool, String> {
@@ -91,7 +92,7 @@ impl Pool {
         memberlist.packet_overhead = budget::envelope(0, keyring.is_some());
         let clock = Clock::start();
         let mut outputs = Vec::new();
-        let usual = Config::consul(&settings.name, tags(all, settings.kind));
+        let usual = Config::consul(&settings.name, tags);
         let setup = Setup {
             config: Config {
                 reconnect_timeout: settings.reconnect_timeout.unwrap_or(usual.reconnect_timeout),
@@ -282,6 +283,11 @@ impl Pool {
         self.stop();
     }
 
+    pub(super) async fn set_tags(&self, tags: gossip::serf::member::Tags) -> Result<(), String> {
+        let change = move |serf: &mut Serf, now, out: &mut Vec<Output>| serf.set_tags(now, tags, out);
+        self.shared.handle.run(change).await.map_err(|stopped| stopped.to_string())?
+    }
+
     pub(super) async fn user_event(&self, name: String, payload: Bytes) -> Result<(), String> {
         let fire = move |serf: &mut Serf, now, out: &mut Vec<Output>| serf.user_event(now, &name, payload, false, out);
         self.shared.handle.run(fire).await.map_err(|stopped| stopped.to_string())?
@@ -369,7 +375,7 @@ pub(super) fn name_of(kind: PoolKind) -> &'static str {
     }
 }
 
-fn tags(all: &GossipSettings, kind: PoolKind) -> gossip::serf::member::Tags {
+pub(super) fn tags(all: &GossipSettings, kind: PoolKind) -> gossip::serf::member::Tags {
     match &all.server {
         Some(server) => consul::server_tags(&all.tags, server, kind),
         None => consul::client_tags(&all.tags, all.advertise_reconnect_timeout),

@@ -17,17 +17,19 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use gossip::io::Peer;
 use gossip::memberlist;
-use gossip::serf::consul::{self, AgentTags, PoolKind, ServerTags};
-use gossip::serf::member::MemberStatus;
+use gossip::serf::consul::{self, AgentTags, Migrating, PoolKind, ServerTags};
+use gossip::serf::member::{MemberStatus, Tags};
 use state::coordinate::Coord;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::{Notify, mpsc, watch};
 
 pub(crate) use self::join::resolve_servers;
 pub use self::keys::{KeyringOperation, KeyringResponse};
 use self::member::Pool;
 use crate::Agent;
+use crate::migration::appearance;
 
 /// Maximum number of queued member and user events.
 const EVENTS_MAX: usize = 4096;
@@ -123,6 +125,15 @@ pub struct GossipSettings {
 pub(crate) struct Pools {
     lan: Pool,
     wan: Option<Pool>,
+    /// The LAN pool's tags without a migration.
+    tags: Tags,
+    migrating: watch::Sender<Option<Migrating>>,
+}
+
+fn adjusted(tags: &Tags, migrating: Option<Migrating>) -> Tags {
+    let mut tags = tags.clone();
+    migrating.into_iter().for_each(|migrating| migrating.adjust(&mut tags));
+    tags
 }
 
 /// Events that the pools send to the agent.
@@ -141,12 +152,16 @@ impl Agent {
     /// Starts gossip. Returns once the sockets are open; joining continues in the background.
     pub async fn start_gossip(&self, settings: GossipSettings) -> Result<(), String> {
         let (told, events) = mpsc::channel(EVENTS_MAX);
-        let lan = Pool::enter(&settings, &settings.lan, told.clone(), None).await?;
+        let migrating = self.cluster().server().and_then(|server| appearance(server.stage(), 0));
+        let tags = member::tags(&settings, PoolKind::Lan);
+        let lan = Pool::enter(&settings, &settings.lan, adjusted(&tags, migrating), told.clone(), None).await?;
         let wan = match &settings.wan {
-            Some(wan) => Some(Pool::enter(&settings, wan, told, Some(&lan)).await?),
+            Some(wan) => {
+                Some(Pool::enter(&settings, wan, member::tags(&settings, PoolKind::Wan), told, Some(&lan)).await?)
+            }
             None => None,
         };
-        let pools = Arc::new(Pools { lan, wan });
+        let pools = Arc::new(Pools { lan, wan, tags, migrating: watch::Sender::new(migrating) });
         if self.shared.pools.set(Arc::clone(&pools)).is_err() {
             return Err("gossip has already been started".to_owned());
         }
@@ -158,10 +173,34 @@ impl Agent {
             if let (Some(pool), Some(settings)) = (pool, settings)
                 && !settings.join.addresses.is_empty()
             {
-                tokio::spawn(pool.clone().keep_joining(settings.join.clone(), self.clone()));
+                let (joining, agent) = (pool.clone().keep_joining(settings.join.clone(), self.clone()), self.clone());
+                let is_wan = settings.kind == PoolKind::Wan;
+                tokio::spawn(async move {
+                    if is_wan {
+                        agent.may_join_wan().await;
+                    }
+                    joining.await;
+                });
             }
         }
         Ok(())
+    }
+
+    /// Changes this server's tags if the stage of its migration asks for that.
+    pub(crate) async fn appear_as(&self, migrating: Option<Migrating>) {
+        let Some(pools) = self.shared.pools.get().filter(|pools| *pools.migrating.borrow() != migrating) else {
+            return;
+        };
+        match pools.lan.set_tags(adjusted(&pools.tags, migrating)).await {
+            Ok(()) => drop(pools.migrating.send_replace(migrating)),
+            Err(error) => tracing::error!(target: "agent.server.migration", error, "failed to change the gossip tags"),
+        }
+    }
+
+    /// Until a take-over begins, other datacenters must not send their requests to a migrating server.
+    async fn may_join_wan(&self) {
+        let Some(mut migrating) = self.shared.pools.get().map(|pools| pools.migrating.subscribe()) else { return };
+        drop(migrating.wait_for(|migrating| migrating.is_none_or(|migrating| migrating.joins_wan)).await);
     }
 
     fn pool(&self, wan: bool) -> Option<&Pool> {
@@ -316,6 +355,9 @@ impl Agent {
             }
             // Distances can change without a member event.
             self.follow_datacenters().await;
+            if self.may_join_wan().now_or_never().is_none() {
+                continue;
+            }
             pause = if self.flood(&mut has_joined).await { FLOOD_INTERVAL } else { FLOOD_RETRY };
         }
     }
@@ -331,7 +373,7 @@ impl Agent {
         let is_there = |name: &str| there.iter().any(|known| known.name == name && known.status == MemberStatus::Alive);
         let lan = lan.view();
         let alive = lan.iter().filter(|member| member.status == MemberStatus::Alive);
-        let missing = alive.filter_map(consul::server).filter(|server| {
+        let missing = alive.filter_map(consul::any_server).filter(|server| {
             let is_peer = server.wan_join_port != 0 && server.name != self.settings().node_name;
             is_peer && !(*has_joined && is_there(&consul::wan_name(&server.name, &server.datacenter)))
         });

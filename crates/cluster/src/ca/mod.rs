@@ -130,7 +130,7 @@ fn unix_now() -> i64 {
 impl Cluster {
     /// Call this before reading [`CaRoots`]. On a server, it does what the RPC method does for other agents.
     pub async fn await_ca(&self) -> Result<(), Error> {
-        match self.server() {
+        match self.answering_server() {
             Some(server) => server.await_ca().await,
             None => Ok(()),
         }

@@ -34,7 +34,8 @@ impl Signs {
 
 impl LocalServer {
     fn is_freshly_imported(&self) -> bool {
-        self.config().data_dir.as_ref().is_some_and(|dir| matches!(ImportNote::Fresh.read(dir), Ok(Some(_))))
+        let has_note = |dir: &std::path::PathBuf| matches!(ImportNote::Fresh.read(dir), Ok(Some(_)));
+        self.stage().is_some() || self.config().data_dir.as_ref().is_some_and(has_note)
     }
 
     /// Records that the import no longer explains where the objects of this datacenter come from.

@@ -50,7 +50,7 @@ pub(super) fn fields_of(args: &[u8]) -> Result<Fields, Error> {
 }
 
 /// Arguments with these fields added or replaced.
-pub(super) fn with_fields(args: &[u8], fields: Fields) -> Packed {
+pub(crate) fn with_fields(args: &[u8], fields: Fields) -> Packed {
     match unwrapped(args) {
         Some((kind, inner)) => Wrapping::default().with(&kind)?.with(&inner.and(fields))?.close(),
         None => Fields::decode(args)?.and(fields).encode(),

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use acl::{Authorizer, ForwardedToken, Secret};
 use bytes::Bytes;
-use futures_util::TryFutureExt as _;
+
 use futures_util::future::BoxFuture;
 use net::grpc::{self, KeepAlive, Port};
 use net::rpc::{BoxedStream, Handler};
@@ -23,7 +23,7 @@ use super::method::{Call, Methods, decode_call, unreadable};
 use crate::call::{Attempt, Remote, Request};
 use crate::error::shortened;
 use crate::handle::Caller;
-use crate::{Cluster, LocalServer, MethodSpec};
+use crate::{Cluster, Error, LocalServer, MethodSpec};
 
 /// How long the next server may work on a forwarded call, beyond its wait for a leader and for changes.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -63,14 +63,20 @@ impl Dispatcher {
     }
 
     async fn answer_peer(&self, name: &str, args: Bytes, peer: Option<IpAddr>) -> CallResult {
-        let (method, options) = (self.methods.find(name).map_err(|error| error.to_string())?, options_of(&args));
-        let (cluster, may) = self.server.on_arrival(method.spec, &options.datacenter, &options.token);
-        if let Some(server) = cluster.server().filter(|server| server.owner_of(method.spec).is_some())
+        let (method, options) = (self.methods.find(name), options_of(&args));
+        let is_relayed = self.server.relays() && method.as_ref().ok().is_none_or(|method| method.spec.is_relayed);
+        let spec = match &method {
+            Ok(method) => method.spec,
+            Err(_) if is_relayed => &LocalServer::UNKNOWN_METHOD,
+            Err(error) => return Err(error.to_string()),
+        };
+        let (cluster, may) = self.server.on_arrival(spec, &options.datacenter, &options.token);
+        if let Some(server) = cluster.answering_server().filter(|server| server.owner_of(spec).is_some())
             && let Some((kind, _)) = unwrapped(&args)
         {
             server.require_replicated(&kind).map_err(|error| error.to_string())?;
         }
-        let args = match cluster.server() {
+        let args = match cluster.answering_server() {
             Some(_) => without_foreign_source(args, &options, cluster.datacenter()),
             None => args,
         };
@@ -80,33 +86,41 @@ impl Dispatcher {
             let is_repeated = !std::mem::take(&mut is_first) && !blocks.is_zero();
             let rest = is_repeated
                 .then(|| i64::try_from(blocks.saturating_sub(began.elapsed()).as_nanos()).unwrap_or(0).max(1));
-            match attempt {
-                Attempt::Here(server, may) => {
+            match (attempt, &method) {
+                (Attempt::Here(..), Err(error)) => Box::pin(std::future::ready(Err(error.clone()))) as BoxFuture<'_, _>,
+                (Attempt::Here(server, may), Ok(method)) => {
                     let options = Options { max_query_time: rest.unwrap_or(options.max_query_time), ..options.clone() };
                     let (server, datacenter) = (server.clone(), Arc::clone(&cluster.client.datacenter));
                     method.answer(Call {
                         server,
                         datacenter,
-                        method: method.spec.name,
+                        method: spec.name,
                         args: args.clone(),
                         peer,
                         may,
                         options,
                     })
                 }
-                Attempt::There(remote) => {
+                (Attempt::There(remote), _) => {
                     let args = self.forwarded_args(&args, &options, &remote, rest);
                     let timeout = blocks + blocks / 8 + remote.client.hold + FORWARD_TIMEOUT;
-                    let spec = method.spec;
                     Box::pin(async move {
                         let args = args.map_err(|error| unreadable(&error))?;
-                        remote.send(spec, args, timeout).map_ok(|body| body.to_vec()).await
+                        let body = if is_relayed {
+                            remote.client.pool.call(remote.address, name, args, timeout).await?
+                        } else {
+                            remote.send(spec, args, timeout).await?
+                        };
+                        Ok(body.to_vec())
                     })
                 }
             }
         };
-        let request = Request { spec: method.spec, may: &may, mode: options.mode(), blocks };
-        cluster.call(request, attempt).await.map_err(|error| shortened(error.to_string().into()).into_owned())
+        let result = cluster.call(Request { spec, may: &may, mode: options.mode(), blocks }, attempt).await;
+        if is_relayed && self.server.relays() {
+            self.shadow(name, args, options, &result);
+        }
+        result.map_err(|error| shortened(error.to_string().into()).into_owned())
     }
 
     /// The caller's arguments, with the values that must differ for the next server.
@@ -181,8 +195,16 @@ impl Handler for Dispatcher {
     fn raft(&self, stream: BoxedStream, peer: SocketAddr) -> BoxFuture<'static, ()> {
         let server = self.server.clone();
         Box::pin(async move {
-            if let Err(error) = server.receive_raft(stream).await {
-                tracing::debug!(target: "agent.server.raft", %peer, %error, "raft connection closed");
+            let ended = match server.receive_raft(stream).await {
+                Ok(Some(connection)) => server.serve_consul(connection).await,
+                other => other.map(drop).map_err(Error::from),
+            };
+            match ended {
+                Ok(()) => {}
+                Err(Error::Refused(error)) => {
+                    tracing::warn!(target: "agent.server.raft", %peer, %error, "refused a raft call")
+                }
+                Err(error) => tracing::debug!(target: "agent.server.raft", %peer, %error, "raft connection closed"),
             }
         })
     }
@@ -197,9 +219,14 @@ impl Handler for Dispatcher {
     }
 
     fn grpc(&self, stream: BoxedStream, peer: SocketAddr) -> BoxFuture<'static, ()> {
-        let methods = self.grpc.clone();
+        let (server, methods) = (self.server.clone(), self.grpc.clone());
         Box::pin(async move {
-            if let Err(error) = grpc::serve(stream, methods, Port::Rpc, KeepAlive::DEFAULT).await {
+            let ended = if server.relays() {
+                server.relay_grpc(stream).await.map_err(|error| error.to_string())
+            } else {
+                grpc::serve(stream, methods, Port::Rpc, KeepAlive::DEFAULT).await
+            };
+            if let Err(error) = ended {
                 tracing::debug!(target: "agent.server", %peer, error, "gRPC connection closed");
             }
         })

@@ -59,6 +59,8 @@ pub(crate) fn unreadable(error: &msgpack::Error) -> Error {
 /// One method.
 pub struct Method {
     pub spec: &'static MethodSpec,
+    /// Its response depends only on the state, the arguments and the token.
+    pub(crate) is_pure: bool,
     answer: Box<dyn Fn(Call) -> CallFuture + Send + Sync>,
 }
 
@@ -80,10 +82,14 @@ impl Method {
     where
         F: Future<Output = Result<Vec<u8>, Error>> + Send + 'static,
     {
-        Method { spec, answer: Box::new(move |call| Box::pin(answer(call))) }
+        Method { spec, is_pure: false, answer: Box::new(move |call| Box::pin(answer(call))) }
     }
 
-    pub(super) fn answer(&self, call: Call) -> CallFuture {
+    pub(super) fn pure(self) -> Self {
+        Method { is_pure: true, ..self }
+    }
+
+    pub(crate) fn answer(&self, call: Call) -> CallFuture {
         (self.answer)(call)
     }
 }
@@ -110,7 +116,7 @@ impl Methods {
         self.0.keys().copied().collect()
     }
 
-    pub(super) fn find(&self, name: &str) -> Result<&Method, Error> {
+    pub(crate) fn find(&self, name: &str) -> Result<&Method, Error> {
         self.0.get(name).ok_or_else(|| Error::UnknownMethod(self.unknown(name)))
     }
 

@@ -53,7 +53,7 @@ pub(crate) fn decoder<Q: RpcQuery>(args: &[u8]) -> Result<Box<dyn Served>, Error
 
 /// The RPC method of a query.
 pub(super) fn query<Q: RpcQuery>() -> Method {
-    method(&Q::SPEC, decoder::<Q>)
+    method(&Q::SPEC, decoder::<Q>).pure()
 }
 
 fn method(spec: &'static MethodSpec, decode: Decode) -> Method {

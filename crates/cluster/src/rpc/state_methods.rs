@@ -2,6 +2,7 @@
 //!
 //! Not here: methods for the agent and its gossip pools, which the agent registers itself.
 
+use bridge::Position;
 use serde::Serialize;
 use server::ReadMode;
 use state::Command;
@@ -19,10 +20,12 @@ use super::serve_query::query;
 use crate::endpoint::{self, Endpoint};
 use crate::{Error, MethodSpec, MirrorList, Owner, reuse};
 
-pub(crate) const PING: MethodSpec = status("Status.Ping");
+pub(crate) const PING: MethodSpec = status("Status.Ping").never_relayed();
 pub(crate) const LEADER: MethodSpec = status("Status.Leader");
 pub(crate) const PEERS: MethodSpec = status("Status.Peers");
-const RAFT_STATS: MethodSpec = status("Status.RaftStats");
+pub(crate) const RAFT_STATS: MethodSpec = status("Status.RaftStats").never_relayed();
+/// The agent answers it, from its WAN pool.
+pub const LIST_DATACENTERS: MethodSpec = MethodSpec::read("Catalog.ListDatacenters").on_any_server().without_token();
 pub(crate) const RENEW: MethodSpec = MethodSpec::write("Session.Renew").repeatable();
 const REMOVE_BY_ADDRESS: MethodSpec =
     MethodSpec { name: "Operator.RaftRemovePeerByAddress", ..endpoint::RaftRemove::SPEC };
@@ -70,6 +73,7 @@ pub(super) fn all() -> Vec<Method> {
         run::<endpoint::ChangeTimesOf>(),
         run::<MirrorList>(),
         run::<crate::digest::StateDigest>(),
+        run::<crate::migration::MigrationRequest>(),
         run::<endpoint::LeaderIndex>(),
         run::<endpoint::AutopilotState>(),
         run::<endpoint::ServerHealth>(),
@@ -219,6 +223,7 @@ struct RaftStats {
 
 async fn raft_stats(call: Call) -> Result<RaftStats, Error> {
     let stats = call.server.stats();
-    let last_contact = GoDuration::from(call.server.last_contact()).to_string();
-    Ok(RaftStats { last_contact, last_term: stats.last_log_term, last_index: stats.last_log_index })
+    let own = || (call.server.last_contact(), Position { term: stats.last_log_term, index: stats.last_log_index });
+    let (silence, last) = call.server.raft_stats_for_consul().unwrap_or_else(own);
+    Ok(RaftStats { last_contact: GoDuration::from(silence).to_string(), last_term: last.term, last_index: last.index })
 }

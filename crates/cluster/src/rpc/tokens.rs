@@ -43,7 +43,13 @@ impl RpcQuery for TokenRead {
         if let Some(token) = answer.token.as_mut().filter(|_| resolves && !args.has("Exact")) {
             link_substitutes(token, &args, call).map_err(|error| msgpack::Error::Message(error.to_string()))?;
         }
-        self.pack(answer)
+        if answer.expanded.is_none() {
+            return self.pack(answer);
+        }
+        // Consul's agents show the server's settings with an expanded token.
+        let (default, down) = call.server.parts.federation.settings.lookups.policy_words();
+        let policies = Fields::of("AgentACLDefaultPolicy", default)?.and(Fields::of("AgentACLDownPolicy", down)?);
+        Ok(self.pack(answer)?.and(policies).and(Fields::of("ResolvedByAgent", &call.server.config().node_name)?))
     }
 
     /// Consul's agents accept a local token only if this field names their datacenter.

@@ -15,7 +15,7 @@ use crate::rpc::{Fields, unwrapped};
 type Addition = (&'static str, [i64; 3], &'static [&'static str]);
 
 /// The first feature of this call that a version does not know, and the version that it needs.
-pub(super) fn unknown_to(version: Version, method: &str, args: &[u8]) -> Option<(String, Version)> {
+pub(crate) fn unknown_to(version: Version, method: &str, args: &[u8]) -> Option<(String, Version)> {
     match method {
         "ConfigEntry.Get" | "ConfigEntry.List" => {
             find(ENTRIES, version, &Fields::decode(args).ok()?.get::<String>("Kind").ok()?, &[])

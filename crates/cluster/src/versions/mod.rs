@@ -22,6 +22,7 @@ use state::{Command, Level};
 use wire::msgpack;
 
 pub use self::additions::unknown_in_entry;
+pub(crate) use self::additions::unknown_to;
 use crate::{Error, LocalServer};
 
 /// A version of Consul, or the one that a Curule server is compatible with.
@@ -103,7 +104,7 @@ impl ServerVersions {
     pub(crate) fn require_support(&self, address: SocketAddr, method: &str, args: &[u8]) -> Result<(), Error> {
         let known = self.0.load();
         let Some(server) = known.get(&address) else { return Ok(()) };
-        additions::unknown_to(server.version, method, args)
+        unknown_to(server.version, method, args)
             .map(|(feature, since)| (feature, Since::Version(since)))
             .or_else(|| above_level(server.level?, method, args))
             .map_or(Ok(()), |(feature, since)| {
@@ -114,7 +115,7 @@ impl ServerVersions {
 
 /// Releases of Curule with different levels report the same version. Only config entries differ between them.
 fn above_level(supported: Level, method: &str, args: &[u8]) -> Option<(String, Since)> {
-    if supported >= Level::LATEST || method != "ConfigEntry.Apply" {
+    if supported >= Level::CONFIG_ENTRIES || method != "ConfigEntry.Apply" {
         return None;
     }
     let needed = Command::ConfigEntry(msgpack::from_slice(args).ok()?).level();

@@ -97,6 +97,7 @@ pub static AGENT: Schema = Schema {
         text("raft_snapshot_interval"),
         integer("raft_trailing_logs"),
         integer("max_feature_level"),
+        boolean("migrate_from_consul"),
         boolean("raft_prevote_disabled"),
         text("reconnect_timeout"),
         text("reconnect_timeout_wan"),

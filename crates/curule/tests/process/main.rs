@@ -40,6 +40,7 @@ mod files;
 mod format_1;
 mod format_2;
 mod format_3;
+mod format_4;
 mod full_disk;
 mod garbage;
 mod grpc_ports;

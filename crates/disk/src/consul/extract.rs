@@ -52,6 +52,40 @@ pub fn extract_consul_state(data_dir: &Path) -> Result<Extracted, StoreError> {
     Ok(Extracted { replayed, snapshot })
 }
 
+/// Replays the log up to the newest snapshot, from as early as possible. Returns the result, and that snapshot.
+pub fn rehearse_consul_log(data_dir: &Path) -> Result<(Replayed, Replayed), StoreError> {
+    let mut first = None;
+    read_consul_log(data_dir, &mut |coding, entry| {
+        if first.is_none() {
+            first = Some(coding.index_of(entry)?);
+        }
+        Ok(())
+    })?;
+    let unfit = |what: &str| {
+        StoreError::Broken(format!(
+            "{} has {what}. Run `consul snapshot save -stale` against this server twice, a few minutes apart, and copy \
+             the directory again",
+            data_dir.display()
+        ))
+    };
+    let (first, mut older) = (first.unwrap_or(u64::MAX), list_snapshots(&raft_dir(data_dir).join("snapshots")));
+    let newest = older.pop().ok_or_else(|| unfit("no snapshot"))?;
+    let start = match older.iter().find(|older| older.index < newest.index && older.index >= first.saturating_sub(1)) {
+        _ if first == 1 => Replay::default(),
+        Some(older) => older.read()?,
+        None => return Err(unfit("no log that leads from an older state to its newest snapshot")),
+    };
+    let theirs = newest.read()?.finish();
+    let mut replay = theirs.version.into_iter().fold(start, Replay::by_rules_of);
+    read_consul_log(data_dir, &mut |coding, entry| {
+        if replay.index() < newest.index { replay.add(coding, entry) } else { Ok(()) }
+    })?;
+    if replay.index() < newest.index {
+        return Err(unfit("a log that ends before its newest snapshot"));
+    }
+    Ok((replay.finish(), theirs))
+}
+
 /// Visits the entries of a stopped Consul server's log in order.
 pub fn read_consul_log(
     data_dir: &Path,
@@ -73,8 +107,23 @@ fn log_path(data_dir: &Path) -> Result<PathBuf, StoreError> {
     log.ok_or_else(|| StoreError::Broken(format!("{} holds no raft log of a Consul server", raft.display())))
 }
 
-/// Reads the newest intact snapshot. An older one also works, because the log reaches back over the last few snapshots.
-fn newest_snapshot(snapshots: &Path) -> Result<(Replay, Option<PathBuf>), StoreError> {
+/// A snapshot in a data directory. Newer ones sort last.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Listed {
+    term: u64,
+    index: u64,
+    path: PathBuf,
+    checksum: Option<String>,
+}
+
+impl Listed {
+    fn read(&self) -> Result<Replay, StoreError> {
+        read_snapshot(&self.path, self.index, self.term, self.checksum.as_deref())
+            .map_err(|error| StoreError::Broken(format!("{}: {error}", self.path.display())))
+    }
+}
+
+fn list_snapshots(snapshots: &Path) -> Vec<Listed> {
     let mut found = Vec::new();
     for entry in fs::read_dir(snapshots).into_iter().flatten().flatten() {
         let path = entry.path();
@@ -82,17 +131,20 @@ fn newest_snapshot(snapshots: &Path) -> Result<(Replay, Option<PathBuf>), StoreE
         let meta = text.and_then(|text| serde_json::from_slice::<Meta>(&text).ok());
         // Unfinished snapshots have the extension `tmp`.
         if let Some(meta) = meta.filter(|_| path.extension().is_none_or(|ending| ending != "tmp")) {
-            found.push((meta.term, meta.index, path, meta.checksum));
+            found.push(Listed { term: meta.term, index: meta.index, path, checksum: meta.checksum });
         }
     }
     found.sort();
+    found
+}
+
+/// Reads the newest intact snapshot. An older one also works, because the log reaches back over the last few snapshots.
+fn newest_snapshot(snapshots: &Path) -> Result<(Replay, Option<PathBuf>), StoreError> {
     let mut damaged = None;
-    for (term, index, path, checksum) in found.into_iter().rev() {
-        match read_snapshot(&path, index, term, checksum.as_deref()) {
-            Ok(replay) => return Ok((replay, Some(path))),
-            Err(error) => {
-                damaged.get_or_insert(StoreError::Broken(format!("{}: {error}", path.display())));
-            }
+    for snapshot in list_snapshots(snapshots).into_iter().rev() {
+        match snapshot.read() {
+            Ok(replay) => return Ok((replay, Some(snapshot.path))),
+            Err(error) => damaged = damaged.or(Some(error)),
         }
     }
     damaged.map_or_else(|| Ok((Replay::default(), None)), Err)

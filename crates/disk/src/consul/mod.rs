@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use replica::StoreError;
 
 pub use self::copy::copy_without_raft;
-pub use self::extract::{Extracted, extract_consul_state, read_consul_log};
+pub use self::extract::{Extracted, extract_consul_state, read_consul_log, rehearse_consul_log};
 pub use self::wal::missing_wal_segment;
 use crate::raft_dir;
 

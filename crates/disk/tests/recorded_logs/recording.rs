@@ -6,10 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use replica::codec;
-use state::config_entry::Body;
-use state::config_entry::api_gateway::{ApiGateway, TcpRoute};
+use state::State;
+use state::consul::Version;
 use state::snapshot::Record;
-use state::{Index, State};
 use tempfile::TempDir;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -100,35 +99,15 @@ pub(crate) fn difference(program: Program, replayed: &State, expected: &State, n
 type Records = BTreeMap<Vec<u8>, Record>;
 
 fn records(program: Program, state: &State) -> Records {
-    let records = state
-        .records()
-        .filter_map(|record| if program == Program::Curule { Some(record) } else { comparable(program, record) });
+    let records = state.records().filter_map(|record| comparable(program, record));
     records.map(|record| (codec::record_body(record.clone()).expect("records can be encoded"), record)).collect()
 }
 
-/// A record without what Consul does not have in this form.
-fn comparable(program: Program, mut record: Record) -> Option<Record> {
-    match &mut record {
-        // Each program has its own set of table indexes. Unsupported records are reported as left out.
-        Record::Index { .. } | Record::Foreign(_) => return None,
-        Record::AclAuthMethod(_) if program == Program::OldConsul => return None,
-        Record::ConfigEntry(entry) => {
-            entry.hash = 0;
-            // Consul's leader changes stored conditions in place, before it logs them.
-            if let Body::ApiGateway(ApiGateway { status, .. }) | Body::TcpRoute(TcpRoute { status, .. }) =
-                &mut entry.body
-            {
-                status.conditions = None;
-            }
-        }
-        Record::Register(node) => {
-            // Consul leaves it out of snapshots.
-            node.locality = None;
-            if program == Program::OldConsul {
-                (node.create_index, node.modify_index) = (Index(0), Index(0));
-            }
-        }
-        _ => {}
+fn comparable(program: Program, record: Record) -> Option<Record> {
+    let [old, new] = Version::TESTED;
+    match program {
+        Program::Curule => Some(record),
+        Program::Consul => record.comparable(new),
+        Program::OldConsul => record.comparable(old),
     }
-    Some(record)
 }

@@ -138,7 +138,7 @@ impl Responder {
     /// The cluster to query instead of the local state: a client agent has no state, and a server's may be too stale.
     fn elsewhere(&self, settings: &Settings) -> Option<&Cluster> {
         let cluster = self.sources.cluster.as_ref()?;
-        let is_fresh = cluster.server().is_some_and(|server| {
+        let is_fresh = cluster.answering_server().is_some_and(|server| {
             // Without a leader the server cannot catch up, so use the state that it has.
             let is_settled = || server.has_caught_up() || server.leader().is_none();
             server.is_leader() || (settings.allow_stale && is_settled() && server.last_contact() <= settings.max_stale)

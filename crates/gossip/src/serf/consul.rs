@@ -22,6 +22,8 @@ pub const CURULE_BUILD_TAG: &str = "curule";
 pub const CURULE_LEVEL_TAG: &str = "curule_level";
 /// Set to 1 by servers that can tell a client agent that a response is unchanged.
 pub const CURULE_REUSE_TAG: &str = "curule_reuse";
+/// Marks a server that poses as a client agent during a migration. The value is its `bootstrap_expect`.
+const CURULE_HIDDEN_TAG: &str = "curule_hidden";
 /// The minimum and maximum Consul protocol versions (`vsn_min`, `vsn_max`).
 pub const PROTOCOL_MIN: u8 = 2;
 pub const PROTOCOL_MAX: u8 = 3;
@@ -130,6 +132,32 @@ pub fn server_tags(agent: &AgentTags, server: &ServerTags, pool: PoolKind) -> Ta
     tags
 }
 
+/// How a server appears in the LAN pool while it shares it with Consul's servers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Migrating {
+    /// It poses as a client agent, so Consul's leader does not add it, and agents do not call it.
+    pub is_hidden: bool,
+    pub joins_wan: bool,
+    /// A new value makes Consul's leader look at this server again.
+    pub reminders: u32,
+}
+
+impl Migrating {
+    /// Changes a server's tags for the LAN pool.
+    pub fn adjust(self, tags: &mut Tags) {
+        // Consul's servers would take these for a second cluster that is being bootstrapped.
+        let (expect, _) = (tags.remove("expect").unwrap_or_else(|| "0".to_owned()), tags.remove("bootstrap"));
+        if !self.joins_wan {
+            tags.remove("wan_join_port");
+        }
+        if self.is_hidden {
+            tags.extend([("role".to_owned(), "node".to_owned()), (CURULE_HIDDEN_TAG.to_owned(), expect)]);
+        } else {
+            tags.insert("curule_bridge".to_owned(), self.reminders.to_string());
+        }
+    }
+}
+
 /// The name of a server in the WAN pool.
 #[must_use]
 pub fn wan_name(node: &str, datacenter: &str) -> String {
@@ -217,9 +245,16 @@ pub fn build(member: &Member) -> Option<Version> {
 /// Parses a member as a server. Returns `None` if it is not one or its tags are invalid.
 #[must_use]
 pub fn server(member: &Member) -> Option<Server> {
-    if member.tag("role") != "consul" {
-        return None;
-    }
+    (member.tag("role") == "consul").then(|| parse_server(member, "expect"))?
+}
+
+/// Like [`server`], also for a Curule server that is hidden during a migration.
+#[must_use]
+pub fn any_server(member: &Member) -> Option<Server> {
+    if member.tags.contains_key(CURULE_HIDDEN_TAG) { parse_server(member, CURULE_HIDDEN_TAG) } else { server(member) }
+}
+
+fn parse_server(member: &Member, expect_tag: &str) -> Option<Server> {
     let datacenter = member.tag("dc");
     let (mut segments, mut features) = (BTreeMap::new(), BTreeMap::new());
     for (tag, value) in &member.tags {
@@ -245,7 +280,7 @@ pub fn server(member: &Member) -> Option<Server> {
         grpc_port,
         grpc_tls_port,
         bootstrap: member.tags.contains_key("bootstrap"),
-        expect: number_or_zero(member, "expect")?,
+        expect: number_or_zero(member, expect_tag)?,
         build: build(member)?,
         protocol: member.tag("vsn").parse().ok()?,
         raft_protocol: number_or_zero(member, "raft_vsn")?,

@@ -1,7 +1,7 @@
 //! `migrate check`: lists what would stop working if this Consul datacenter moved to Curule.
 
 use cli::client::CLIENT;
-use cli::{Command, Exit, Invocation};
+use cli::{Command, CommandError, Exit, Invocation};
 use go::flags::{Flag, Kind};
 
 use super::findings::Findings;
@@ -20,8 +20,9 @@ const CHECK: &[Flag] = &[
         Kind::Bool,
         "Does not name the keys that sessions have locked, which takes a read of all keys.",
     ),
-    Flag::new("format", Kind::Text, "Output format: pretty or json."),
+    FORMAT,
 ];
+pub(crate) const FORMAT: Flag = Flag::new("format", Kind::Text, "Output format: pretty or json.");
 
 pub(crate) const GROUP: Command = Command::group_of_options(
     "migrate",
@@ -41,23 +42,37 @@ pub(crate) const MIGRATE_CHECK: Command = Command {
 
 fn check(invocation: &mut Invocation<'_>) -> Exit {
     invocation.at_most(0)?;
-    let is_json = match invocation.parsed.text("format") {
-        "" | "pretty" => false,
-        "json" => true,
-        other => return Err(format!("Unknown format: {other}").into()),
-    };
+    let is_json = is_json(invocation)?;
     let envoy = match invocation.parsed.text("envoy-version") {
         "" => Envoy::Unknown,
         "none" => Envoy::Unused,
         text => Envoy::Oldest(xds::Version::parse(text).ok_or("-envoy-version must be a version or none")?),
     };
     let reads_keys = !invocation.parsed.bool("skip-keys");
+    let findings = examine(invocation, envoy, reads_keys)?;
+    let text = if is_json { serde_json::to_string_pretty(&findings) } else { Ok(findings.text()) };
+    invocation.io.say(text.map_err(|error| error.to_string())?);
+    Ok(i32::from(!findings.is_ready()))
+}
+
+pub(crate) fn is_json(invocation: &Invocation<'_>) -> Result<bool, String> {
+    match invocation.parsed.text("format") {
+        "" | "pretty" => Ok(false),
+        "json" => Ok(true),
+        other => Err(format!("Unknown format: {other}")),
+    }
+}
+
+/// What stands against replacing the servers. Envoy's version does not, because client agents configure it.
+pub(crate) fn server_blockers(invocation: &mut Invocation<'_>) -> Result<Vec<String>, CommandError> {
+    Ok(examine(invocation, Envoy::Unused, false)?.blockers.into_iter().collect())
+}
+
+fn examine(invocation: &mut Invocation<'_>, envoy: Envoy, reads_keys: bool) -> Result<Findings, CommandError> {
     let survey = invocation.block_on(|client| survey::read(client, reads_keys))?;
     let survey = survey.map_err(|failure| format!("Error reading the cluster: {failure}"))?;
     let mut findings = Findings { unchecked: survey.unread.clone(), ..Findings::default() };
     cluster::judge(&survey, &mut findings);
     mesh::judge(&survey, envoy, &mut findings);
-    let text = if is_json { serde_json::to_string_pretty(&findings) } else { Ok(findings.text()) };
-    invocation.io.say(text.map_err(|error| error.to_string())?);
-    Ok(i32::from(!findings.is_ready()))
+    Ok(findings)
 }

@@ -90,7 +90,7 @@ impl<'s> Conversion<'s> {
                 self.release >= PEERING
             }
             Record::FeatureGates(_) => self.release >= Release(2, 1),
-            Record::LockDelay(_) | Record::Restored(_) | Record::FeatureLevel(_) => false,
+            Record::LockDelay(_) | Record::Restored(_) | Record::FeatureLevel(_) | Record::Migration(_) => false,
             Record::Coordinates(_)
             | Record::Session(_)
             | Record::Kv(_)

@@ -14,6 +14,9 @@ use wire::time::GoTime;
 
 use crate::number_of;
 
+/// The structs in a proxy's settings. Curule encodes an unset one as an empty map, which Consul does not notice.
+const STRUCTS: [&str; 4] = ["AccessLogs", "Expose", "MeshGateway", "TransparentProxy"];
+
 /// The paths of the fields in a msgpack value, such as `.Checks.0.Name`.
 #[derive(Debug, Default)]
 pub(super) struct Fields {
@@ -27,19 +30,16 @@ impl Fields {
     /// The fields of a command or a snapshot record.
     pub(super) fn of(kind: MessageType, body: &[u8]) -> Result<Fields, msgpack::Error> {
         let mut fields = Fields::default();
-        let value = if kind == MessageType::CONFIG_ENTRY { config_entry(body)? } else { msgpack::from_slice(body)? };
-        fields.collect(String::new(), &value)?;
+        fields.collect(String::new(), &unwrapped(kind, body)?)?;
         Ok(fields)
     }
 
     /// The decoder has limited the depth.
     fn collect(&mut self, path: String, value: &RawValue) -> Result<(), msgpack::Error> {
-        let children: BTreeMap<String, RawValue> = match value.as_bytes() {
-            [0x80..=0x8f | 0xde | 0xdf, ..] => value.decode()?,
-            [0x90..=0x9f | 0xdc | 0xdd, ..] => {
-                (0_u64..).map(|at| at.to_string()).zip(value.decode::<Vec<RawValue>>()?).collect()
-            }
-            _ => {
+        let children: BTreeMap<String, RawValue> = match children(value)? {
+            Some(Children::Fields(fields)) => fields,
+            Some(Children::Items(items)) => (0_u64..).map(|at| at.to_string()).zip(items).collect(),
+            None => {
                 self.set.extend((!is_zero(value)).then_some(path));
                 return Ok(());
             }
@@ -104,11 +104,31 @@ impl Fields {
 
     fn hash_empty_below(&self, prefix: &str) -> u32 {
         let below = self.empty.range(prefix.to_owned()..).map_while(|path| path.strip_prefix(prefix));
-        below.fold(0, |hash, path| hash ^ number_of(path) as u32)
+        let is_struct = |path: &str| STRUCTS.contains(&path.rsplit('.').next().unwrap_or(path));
+        below.filter(|path| !is_struct(path)).fold(0, |hash, path| hash ^ number_of(path) as u32)
     }
 }
 
-fn is_zero(value: &RawValue) -> bool {
+pub(super) enum Children {
+    Fields(BTreeMap<String, RawValue>),
+    Items(Vec<RawValue>),
+}
+
+/// `None` unless the value is a map or a list.
+pub(super) fn children(value: &RawValue) -> Result<Option<Children>, msgpack::Error> {
+    Ok(match value.as_bytes() {
+        [0x80..=0x8f | 0xde | 0xdf, ..] => Some(Children::Fields(value.decode()?)),
+        [0x90..=0x9f | 0xdc | 0xdd, ..] => Some(Children::Items(value.decode()?)),
+        _ => None,
+    })
+}
+
+/// The value that has the fields of a command or a snapshot record.
+pub(super) fn unwrapped(kind: MessageType, body: &[u8]) -> Result<RawValue, msgpack::Error> {
+    if kind == MessageType::CONFIG_ENTRY { config_entry(body) } else { msgpack::from_slice(body) }
+}
+
+pub(super) fn is_zero(value: &RawValue) -> bool {
     match value.as_bytes() {
         // Zero, an empty string, nil and false.
         [0x00 | 0xa0 | 0xc0 | 0xc2] => true,

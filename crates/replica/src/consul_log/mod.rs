@@ -4,6 +4,8 @@
 //! a gap, an entry that cannot be read, or one with an unknown outcome is an error.
 //! Not here: the files that hold the log (`disk`), and Consul's rules (`state::consul`).
 
+mod comparison;
+mod difference;
 mod entry;
 mod fields;
 mod omissions;
@@ -13,17 +15,21 @@ mod tests;
 use std::collections::BTreeMap;
 use std::io::Read;
 
+use bridge::Entry;
 use serde::Deserialize;
+use state::catalog::RegisterRequest;
 use state::config_entry::KINDS;
 use state::consul::{ConsulState, UnknownOutcome, Version};
-use state::intention::LegacyChange;
+use state::intention::{self, LegacyChange};
+use state::migration::Parts;
 use state::snapshot::{Record, Restore};
 use state::{Command, Index, Limits, Outcome, State, txn};
 use wire::log_entry::{self, MessageType};
 use wire::{msgpack, state_bin};
 
+pub use self::comparison::Comparison;
+pub use self::difference::differing_answers;
 pub use self::entry::Coding;
-use self::entry::{Entry, Parts};
 use self::fields::Fields;
 use self::omissions::{Omissions, config_entry_kind};
 use crate::codec;
@@ -71,7 +77,7 @@ impl Replay {
         while let Some(batch) = reader.next_batch()? {
             for ((kind, body), mut record) in batch.records().zip(codec::read_records(&batch)?) {
                 if kind == MessageType::CHUNKING_STATE {
-                    replay.parts = Parts::from_record(body)?;
+                    replay.parts = entry::parts_of_record(body)?;
                 } else {
                     replay.inspect_record(kind, body, &mut record)?;
                     restore.add(record);
@@ -113,11 +119,11 @@ impl Replay {
 
     /// Applies the next entry. Those that the snapshot includes are skipped.
     pub fn add(&mut self, coding: Coding, bytes: &[u8]) -> Result<(), String> {
-        let entry = Entry::decode(coding, bytes).map_err(|error| format!("entry {}: {error}", self.next))?;
+        let entry = entry::decode(coding, bytes).map_err(|error| format!("entry {}: {error}", self.next))?;
         if entry.index < self.next {
             let index = Index(entry.index);
             if self.state.lacks_auth_methods()
-                && let Ok(Some(data)) = Parts::default().command(entry)
+                && let Ok(Some(data)) = entry::command(&mut Parts::default(), entry)
                 && let Ok(Some(Command::Acl(command))) = codec::decode(&data)
             {
                 self.state.recover_auth_methods(index, command);
@@ -138,8 +144,21 @@ impl Replay {
     }
 
     fn apply(&mut self, index: Index, entry: Entry) -> Result<(), String> {
-        let Some(data) = self.parts.command(entry)? else { return Ok(()) };
-        let Some(command) = self.decode(index, &data).map_err(|error| error.to_string())? else { return Ok(()) };
+        let Some(data) = entry::command(&mut self.parts, entry)? else { return Ok(()) };
+        let command = match decode(&data, Some(&mut self.omissions)).map_err(|error| error.to_string())? {
+            Decoded::Command(command) => command,
+            Decoded::Imported(request) => {
+                if let Some(service) = &request.service {
+                    self.state.skip_imported_service(index, &request.peer_name, service);
+                }
+                return Ok(());
+            }
+            Decoded::Intentions(changes) => {
+                self.state.change_intentions(index, changes);
+                return Ok(());
+            }
+            Decoded::Nothing => return Ok(()),
+        };
         let config_entry = match &command {
             Command::ConfigEntry(request) => Some(format!("{} {:?}", request.entry.kind(), request.entry.name())),
             _ => None,
@@ -156,41 +175,16 @@ impl Replay {
         Ok(())
     }
 
-    /// Returns the command, unless the entry is left out or was applied in another way.
-    fn decode(&mut self, index: Index, data: &[u8]) -> Result<Option<Command>, codec::Error> {
-        let log_entry::Record { kind, body, .. } = log_entry::split(data).ok_or(codec::Error::Empty)?;
-        let is_known = config_entry_kind(kind, body).is_none_or(|entry| KINDS.contains(&&*entry));
-        match if is_known { codec::decode(data) } else { Ok(None) } {
-            // Without verification, a server stores the leader's checkpoints like commands.
-            _ if kind == MessageType::RAFT_LOG_VERIFIER_CHECKPOINT => {}
-            Ok(None) | Err(codec::Error::UnknownKind(_)) => self.omissions.note_unsupported(kind, body),
-            Err(error) => return Err(error),
-            Ok(Some(Command::Register(request))) if !request.peer_name.is_empty() => {
-                request
-                    .service
-                    .iter()
-                    .for_each(|service| self.state.skip_imported_service(index, &request.peer_name, service));
-                self.omissions.note_unsupported(kind, body);
-            }
-            Ok(Some(Command::Deregister(request))) if !request.peer_name.is_empty() => {
-                self.omissions.note_unsupported(kind, body)
-            }
-            Ok(Some(Command::Intention(request))) if request.is_legacy() => {
-                self.state.change_intentions(index, vec![msgpack::from_slice(body)?]);
-            }
-            Ok(Some(Command::Txn(request))) if request.ops.iter().all(|op| *op == txn::Op::default()) => {
-                let ops = msgpack::from_slice::<IntentionTxn>(body)?.ops;
-                self.state.change_intentions(index, ops.into_iter().map(|op| op.intention).collect());
-            }
-            Ok(Some(command @ Command::Kvs(_))) => return Ok(Some(command)),
-            Ok(Some(mut command)) => {
-                let (written, kept) = (Fields::of(kind, body)?, Fields::of(kind, &codec::encode(&command)?[1..])?);
-                self.omissions.note_fields(kind, body, &written, &kept);
-                written.mark_empty(&mut command);
-                return Ok(Some(command));
-            }
-        }
-        Ok(None)
+    /// What this version does not support, with the number of log entries and snapshot records.
+    #[must_use]
+    pub fn passed_over(&self) -> &BTreeMap<String, u64> {
+        &self.omissions.0
+    }
+
+    /// The state as Consul has it, and the parts of its incomplete commands.
+    #[must_use]
+    pub fn into_unconverted(self) -> (State, Parts) {
+        (self.state.into_unconverted(), self.parts)
     }
 
     #[must_use]
@@ -202,6 +196,69 @@ impl Replay {
         }
         Replayed { state, index: next - 1, term, entries, version, passed_over: omissions.0 }
     }
+}
+
+/// What an entry means for Curule.
+enum Decoded {
+    Command(Command),
+    /// A node or a service of a peer.
+    Imported(RegisterRequest),
+    /// Changes to the intentions of Consul 1.8 and older.
+    Intentions(Vec<LegacyChange>),
+    Nothing,
+}
+
+/// Finding the fields that are left out takes long, so it is optional.
+fn decode(data: &[u8], mut omissions: Option<&mut Omissions>) -> Result<Decoded, codec::Error> {
+    let log_entry::Record { kind, body, .. } = log_entry::split(data).ok_or(codec::Error::Empty)?;
+    let is_known = config_entry_kind(kind, body).is_none_or(|entry| KINDS.contains(&&*entry));
+    let mut leave_out = |decoded| {
+        omissions.iter_mut().for_each(|omissions| omissions.note_unsupported(kind, body));
+        decoded
+    };
+    Ok(match if is_known { codec::decode(data) } else { Ok(None) } {
+        // Without verification, a server stores the leader's checkpoints like commands.
+        _ if kind == MessageType::RAFT_LOG_VERIFIER_CHECKPOINT => Decoded::Nothing,
+        Ok(None) | Err(codec::Error::UnknownKind(_)) => leave_out(Decoded::Nothing),
+        Err(error) => return Err(error),
+        Ok(Some(Command::Register(request))) if !request.peer_name.is_empty() => leave_out(Decoded::Imported(request)),
+        Ok(Some(Command::Deregister(request))) if !request.peer_name.is_empty() => leave_out(Decoded::Nothing),
+        Ok(Some(Command::Intention(request))) if request.is_legacy() => {
+            Decoded::Intentions(vec![msgpack::from_slice(body)?])
+        }
+        Ok(Some(Command::Txn(request))) if request.ops.iter().all(|op| *op == txn::Op::default()) => {
+            let ops = msgpack::from_slice::<IntentionTxn>(body)?.ops;
+            Decoded::Intentions(ops.into_iter().map(|op| op.intention).collect())
+        }
+        Ok(Some(command @ Command::Kvs(_))) => Decoded::Command(command),
+        Ok(Some(command)) if omissions.is_none() && !has_catalog_objects(&command) => Decoded::Command(command),
+        Ok(Some(mut command)) => {
+            let written = Fields::of(kind, body)?;
+            if let Some(omissions) = omissions {
+                omissions.note_fields(kind, body, &written, &Fields::of(kind, &codec::encode(&command)?[1..])?);
+            }
+            written.mark_empty(&mut command);
+            Decoded::Command(command)
+        }
+    })
+}
+
+fn has_catalog_objects(command: &Command) -> bool {
+    let is_about_catalog = |op: &txn::Op| op.service.is_some() || op.check.is_some();
+    matches!(command, Command::Register(_))
+        || matches!(command, Command::Txn(txn) if txn.ops.iter().any(is_about_catalog))
+}
+
+/// The command that an entry of a running cluster holds or completes. What is left out shows in Consul's snapshots.
+pub(crate) fn live_command(parts: &mut Parts, entry: Entry) -> Result<Option<Command>, String> {
+    let Some(data) = entry::command(parts, entry)? else { return Ok(None) };
+    Ok(match decode(&data, None).map_err(|error| error.to_string())? {
+        Decoded::Command(command) => Some(command),
+        Decoded::Intentions(changes) if changes.iter().any(|change| change.op == intention::Op::DeleteAll) => {
+            Some(state::consul::intentions_moved())
+        }
+        Decoded::Imported(_) | Decoded::Intentions(_) | Decoded::Nothing => None,
+    })
 }
 
 impl Replayed {

@@ -15,6 +15,11 @@ const EXPIRY_BATCH_NS: i64 = 1_000_000_000;
 
 /// The next command that the ACL tables need. `initial_management` is the configured token and may be empty.
 pub(super) fn missing(look: &TaskContext<'_>, initial_management: &Secret) -> Option<Command> {
+    if look.state.migration().is_some() {
+        // The built-in policies stay Consul's, and it has created the first tokens.
+        let global = (!look.settings.follows_primary).then(|| expired(look.state, false, look.wall));
+        return global.flatten().or_else(|| expired(look.state, true, look.wall)).map(Command::Acl);
+    }
     if look.settings.follows_primary {
         // Everything else is replicated from the primary datacenter.
         return builtin_policies(look.state).or_else(|| expired(look.state, true, look.wall)).map(Command::Acl);

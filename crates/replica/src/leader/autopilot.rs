@@ -53,6 +53,7 @@ impl ServerFacts {
 /// The servers that gossip or raft's configuration know, in the order of their ids.
 pub(super) fn servers(look: &TaskContext<'_>, config: &Config) -> Vec<ServerFacts> {
     let known = look.members.iter().filter_map(|member| Some((member, member.server.as_ref()?)));
+    let known = known.filter(|(_, server)| server.admission != Admission::Consul);
     let bootstraps = known.clone().filter(|(member, server)| server.bootstrap && member.status == Status::Alive);
     let several_bootstrap = bootstraps.count() > 1;
     let mut servers: Vec<ServerFacts> =

@@ -80,4 +80,6 @@ pub enum Admission {
     Returning,
     /// It cannot join, for this reason.
     Refused(String),
+    /// It is one of Consul's servers in a migration. It belongs in the catalog, but not in Curule's cluster.
+    Consul,
 }

@@ -42,6 +42,7 @@ pub use self::autopilot::{CuruleReport, Progress, Report, ServerReport};
 pub(crate) use self::feature_level::Offer;
 pub use self::member::{Admission, GrpcPorts, Member, ServerMember, Status};
 use self::raft_membership::Step;
+use crate::migration::Stage;
 use crate::{Change, Configuration, Error, Moment, number_of};
 
 /// The delay before a failed action is retried.
@@ -81,6 +82,8 @@ pub struct Settings {
     pub dead_server_patience_ns: i64,
     /// This server holds the feature level back at this one, also as a follower.
     pub max_level: Level,
+    /// A blank cluster stores nothing of its own, and waits for a migration from Consul.
+    pub awaits_migration: bool,
 }
 
 impl Default for Settings {
@@ -95,6 +98,7 @@ impl Default for Settings {
             feature_gates: BTreeMap::new(),
             dead_server_patience_ns: DEAD_SERVER_PATIENCE_NS,
             max_level: Level::LATEST,
+            awaits_migration: false,
         }
     }
 }
@@ -153,6 +157,27 @@ const TASKS: [Task; 8] = [
     Task::RaftMembership,
 ];
 
+/// Which tasks run.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Scope {
+    #[default]
+    All,
+    /// Curule leads during a migration. It writes nothing that only Curule needs.
+    Shared,
+    /// Consul's leader maintains the state. This leader looks after its own servers, and its timers do not run.
+    OwnServers,
+}
+
+impl Scope {
+    fn includes(self, task: Task) -> bool {
+        match task {
+            Task::FeatureLevel | Task::RaftMembership => true,
+            Task::Acl | Task::Catalog => self != Scope::OwnServers,
+            Task::ApiGateways | Task::ConfigEntries | Task::Epoch | Task::FeatureGates => self == Scope::All,
+        }
+    }
+}
+
 /// An action for the leader to execute.
 #[derive(Debug)]
 pub(crate) struct Action {
@@ -198,6 +223,7 @@ struct Proposed {
 /// The leader's tasks. Followers keep the timers of lock-delays and tombstones as well, since they may lead next.
 #[derive(Debug, Default)]
 pub(crate) struct Tasks {
+    scope: Scope,
     sessions: session_expiry::SessionExpiry,
     tombstones: tombstones::Tombstones,
     lock_delays: lock_delay::LockDelays,
@@ -238,6 +264,14 @@ impl Tasks {
         self.proposed.clear();
         self.acl_steps = 0;
         self.next_look = TASKS.map(|task| (task, now)).into();
+    }
+
+    /// Starts all timers again if a migration has changed which tasks run. Renewals of sessions are not in the log.
+    pub(crate) fn set_stage(&mut self, stage: Option<Stage>, state: &State, now: Moment) {
+        let scope = stage.map_or(Scope::All, |stage| if stage.relays() { Scope::OwnServers } else { Scope::Shared });
+        if std::mem::replace(&mut self.scope, scope) != scope {
+            self.lead(state, now);
+        }
     }
 
     /// Called when pending proposals will never complete, because leadership was lost or the store is full.
@@ -335,7 +369,8 @@ impl Tasks {
     /// When the leader has something to do next.
     pub(crate) fn deadline(&self) -> Option<Moment> {
         let looks = self.next_look.iter().filter(|(task, _)| !self.waits(**task)).map(|(_, at)| *at).min();
-        [self.sessions.deadline(), self.tombstones.deadline(), looks].into_iter().flatten().min()
+        let timers = [self.sessions.deadline(), self.tombstones.deadline()];
+        timers.into_iter().filter(|_| self.scope != Scope::OwnServers).chain([looks]).flatten().min()
     }
 
     fn is_due(&self, task: Task, now: Moment) -> bool {
@@ -359,8 +394,11 @@ impl Tasks {
     /// Runs the tasks that are due and returns their actions. Commands above the feature level wait until it rises.
     pub(crate) fn due(&mut self, look: &TaskContext<'_>) -> (Vec<Action>, Vec<Notice>) {
         let timer = |command| Action { task: None, about: String::new(), what: ActionKind::Write(command) };
-        let mut actions: Vec<Action> = self.sessions.due(look.state, look.now).into_iter().map(timer).collect();
-        actions.extend(self.tombstones.due(look.now).map(timer));
+        let mut actions: Vec<Action> = Vec::new();
+        if self.scope != Scope::OwnServers {
+            actions.extend(self.sessions.due(look.state, look.now).into_iter().map(timer));
+            actions.extend(self.tombstones.due(look.now).map(timer));
+        }
         let mut notices = Vec::new();
         for task in TASKS {
             if self.is_due(task, look.now) {
@@ -393,6 +431,7 @@ impl Tasks {
             commands.into_iter().map(|(command, about)| (ActionKind::Write(command), about)).collect()
         };
         match task {
+            _ if !self.scope.includes(task) => (Vec::new(), i64::MAX),
             Task::Acl => {
                 let Some(token) = &look.settings.acls else { return (Vec::new(), RECONCILE_NS) };
                 let about = "ACLs could not be brought up to date".to_owned();

@@ -167,7 +167,7 @@ impl RaftMembership {
             let peer = Peer { id: server.id.clone(), address: server.address.clone(), voter: server.votes() };
             let is_returning = match (&server.peer, &server.admission) {
                 (Some(known), _) if known.address == server.address => continue,
-                (None, Admission::Unknown | Admission::Refused(_)) => continue,
+                (None, Admission::Unknown | Admission::Refused(_) | Admission::Consul) => continue,
                 (None, _) if self.servers.get(&server.id).is_some_and(|own| own.configured_at.is_some()) => continue,
                 (Some(_), _) => false,
                 (None, admission) => *admission == Admission::Returning,

@@ -96,9 +96,11 @@ impl Chronicle {
             return Ok(event);
         }
         if restore::is_piece(&entry.data) {
-            let (outcome, state) = self.restoring.take(&entry.data, index, &self.state);
-            event.outcome = Some(outcome);
-            match state {
+            let replace = |archive: Vec<u8>| restore::replacement(&archive, index, &self.state);
+            let state = self.restoring.take(&entry.data).and_then(|archive| archive.map(replace).transpose());
+            let failed = |text: &String| Outcome::Failed(state::Error::failed(text.clone()));
+            event.outcome = Some(state.as_ref().map_or_else(failed, |_| Outcome::Done));
+            match state.ok().flatten() {
                 None => self.state.advance(index),
                 Some(state) => {
                     self.ahead = state.applied().0.saturating_sub(entry.index);

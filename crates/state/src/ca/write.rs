@@ -1,6 +1,6 @@
 //! The commands of the certificate authority.
 //!
-//! Our leaders write only `replace`. The other operations are Consul's, and occur when its log is replayed.
+//! Our leaders write only `replace`. The other operations are Consul's, and occur in its log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -55,6 +55,28 @@ impl CaCommand {
 
     pub(crate) fn authorize(&self, may: &dyn Authorizer) -> Result<(), Error> {
         Ok(may.require(Need::write(Resource::Operator))?)
+    }
+}
+
+impl CaRequest {
+    /// Consul's operations with the same effect, except that old keys stay.
+    pub(crate) fn for_consul(&self, state: &State) -> Result<Vec<CaRequest>, Error> {
+        let (stored, next) = (state.ca(), changed(state, self.clone())?);
+        let new_keys = next.keys.into_iter().filter(|(id, key)| stored.keys.get(id) != Some(key));
+        let set_key =
+            |(_, key)| CaRequest { op: "set-provider-state".into(), provider_state: Some(key), ..Self::default() };
+        let mut requests: Vec<CaRequest> = new_keys.map(set_key).collect();
+        if (&next.roots, &next.config) != (&stored.roots, &stored.config) {
+            let modify_index = stored.config.as_ref().map(|config| config.modify_index).unwrap_or_default();
+            requests.push(CaRequest {
+                op: "set-roots-config".into(),
+                index: state.indexes.get(ROOTS_INDEX),
+                roots: next.roots.into_values().collect(),
+                config: next.config.map(|config| Config { modify_index, ..config }),
+                provider_state: None,
+            });
+        }
+        Ok(requests)
     }
 }
 

@@ -432,6 +432,16 @@ pub(crate) fn apply(state: &mut State, apply: &mut Apply, request: ConfigEntryRe
     decided.map_or_else(Outcome::Failed, Outcome::Decided)
 }
 
+impl ConfigEntryRequest {
+    /// Whether it writes what is stored already.
+    pub(crate) fn is_unchanged(&self, state: &State) -> bool {
+        let stored = state.config_entry.by_key.get(&self.entry.key());
+        matches!(self.op, Op::Upsert | Op::UpsertCas | Op::Replicate)
+            && stored
+                .is_some_and(|stored| stored.has_same_content(&Entry::clone(&self.entry).with_status_of(Some(stored))))
+    }
+}
+
 fn upsert(state: &mut State, apply: &mut Apply, op: Op, existing: Option<&Entry>, entry: Entry) -> Result<bool, Error> {
     let entry =
         if matches!(op, Op::UpsertWithStatusCas | Op::StatusCas) { entry } else { entry.with_status_of(existing) };

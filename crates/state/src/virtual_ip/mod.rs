@@ -59,6 +59,13 @@ pub struct Assignment {
     modify_index: Index,
 }
 
+impl Assignment {
+    #[must_use]
+    pub fn service_name(&self) -> &str {
+        &self.service.service_name.name
+    }
+}
+
 /// `structs.PeeredServiceName`. Only archives of Consul contain services of peers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]

@@ -116,7 +116,7 @@ pub(super) async fn list(api: &Api, req: &Request, caller: &Caller) -> Result<Re
         let legacy = tokens.iter().filter(|token| !token.is_expired(now)).filter_map(|token| token.as_legacy());
         Ok(Rendered::json(&legacy.collect::<Vec<_>>()))
     };
-    if caller.cluster(api).server().is_some() {
+    if caller.cluster(api).answering_server().is_some() {
         caller.may.require(Need::write(Resource::Acl)).map_err(|denied| failed(req, denied.into()))?;
     }
     // The listing of another server has no types and rules, and before Consul 1.11 no secrets.

@@ -16,7 +16,8 @@ const DISPENSABLE: [&str; 3] = ["ingress-gateway", "service-router", "service-sp
 pub(super) fn plan(here: &State, requests: Vec<ConfigEntryRequest>, is_whole: bool) -> Plan {
     let is_supported = |request: &ConfigEntryRequest| Command::ConfigEntry(request.clone()).level() <= here.level();
     let (supported, newer): (Vec<_>, Vec<_>) = requests.into_iter().partition(is_supported);
-    let mut plan = if is_whole && newer.is_empty() && here.level() >= Level::CONFIG_ENTRIES {
+    let has_batches = here.level() >= Level::CONFIG_ENTRIES && here.migration().is_none();
+    let mut plan = if is_whole && newer.is_empty() && has_batches {
         Plan { commands: in_batches(supported), ..Plan::default() }
     } else {
         one_at_a_time(here, supported)

@@ -1,0 +1,58 @@
+//! A server's gossip during a live migration: the tags that it shows, and what it tells the migration about the pool.
+
+use std::sync::Arc;
+
+use cluster::LocalServer;
+use cluster::migration::{ConsulServer, Pool};
+use gossip::serf::consul::{self, Migrating};
+use gossip::serf::member::{Member, MemberStatus};
+use server::Stage;
+use state::consul::Version;
+
+use crate::Agent;
+use crate::server_versions::runs_consul;
+
+/// How a server appears in the LAN pool at this stage.
+pub(crate) fn appearance(stage: Option<Stage>, reminders: u32) -> Option<Migrating> {
+    stage.map(|stage| Migrating { is_hidden: stage.is_hidden(), joins_wan: stage.has_begun_take_over, reminders })
+}
+
+impl Agent {
+    /// `told` holds the members that the migration knows already.
+    pub(crate) async fn follow_migration(
+        &self,
+        server: &LocalServer,
+        members: &Arc<Vec<Member>>,
+        told: &mut Arc<Vec<Member>>,
+    ) {
+        let (stage, reminders) = (server.stage(), *server.migration_reminders().borrow());
+        self.appear_as(appearance(stage, reminders)).await;
+        if stage.is_some() && !Arc::ptr_eq(members, told) {
+            server.set_migration_pool(pool(members));
+            *told = Arc::clone(members);
+        }
+    }
+}
+
+fn pool(members: &[Member]) -> Pool {
+    let mut pool = Pool::default();
+    for member in members.iter().filter(|member| member.status != MemberStatus::Left) {
+        let is_alive = member.status != MemberStatus::Failed;
+        pool.alive.extend(is_alive.then(|| member.name.to_lowercase()));
+        match consul::any_server(member) {
+            Some(server) if runs_consul(member) => pool.consul.push(ConsulServer {
+                id: server.id,
+                name: server.name,
+                address: server.address,
+                version: Version(server.build.0.map(i64::unsigned_abs)),
+                is_alive,
+                has_acls: member.tag("acls") != "0",
+                is_enterprise: server.features.contains_key("ns") || member.tag("build").contains("ent"),
+                federates_through_gateways: member.tag("wanfed") == "1",
+            }),
+            Some(server) if is_alive => drop(pool.curule.insert(server.id, server.name)),
+            _ => {}
+        }
+    }
+    pool
+}

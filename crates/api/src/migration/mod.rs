@@ -1,0 +1,3 @@
+//! The live migration from Consul's servers.
+
+pub mod http;

@@ -1,0 +1,306 @@
+//! The operator's commands. Each runs in the background, and the status shows its progress.
+//!
+//! Invariants: an operation first looks at the stored phase, so it can be repeated after any failure. The operator's
+//! token is kept only while it runs.
+
+use std::time::Duration;
+
+use acl::Secret;
+use bridge::{Journal, Order, Phase};
+use replica::migration::Step;
+use state::Level;
+use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::driver::Event;
+use super::{Action, ConsulServer, MigrationOptions, OperationStatus, refused};
+use crate::rpc::LIST_DATACENTERS;
+use crate::{Error, LocalServer};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Enough to transfer the largest snapshot.
+const CATCH_UP_MAX: Duration = Duration::from_secs(900);
+/// Consul's autopilot needs up to 25 seconds with its default settings.
+const PROMOTION_MAX: Duration = Duration::from_secs(90);
+const SWITCH_MAX: Duration = Duration::from_secs(15);
+const TRANSFER_ATTEMPTS: usize = 3;
+/// A Consul server that was silent for longer does not count for a roll-back.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
+const BACKUP: &str = "before-take-over.snap";
+
+/// The running or the last operation. Dropping it stops it.
+pub(super) struct Operation {
+    pub status: OperationStatus,
+    _task: AbortOnDropHandle<()>,
+}
+
+/// An operation while it runs.
+struct Run {
+    server: LocalServer,
+    options: MigrationOptions,
+    token: Secret,
+}
+
+impl LocalServer {
+    /// A roll-back replaces any running operation. A take-over replaces a roll-back that is stuck.
+    pub(super) fn start_operation(
+        &self,
+        action: Action,
+        options: MigrationOptions,
+        token: Secret,
+    ) -> Result<(), Error> {
+        if self.stage().is_none() {
+            return Err(refused(
+                "no migration is under way. It needs new servers with empty data directories and migrate_from_consul = true",
+            ));
+        }
+        let is_stuck = |journal: Journal| journal.phase() == Phase::RollingBack && journal.can_resume();
+        let resumes = action == Action::TakeOver && self.journal().is_ok_and(is_stuck);
+        let mut operation = self.migration().operation.lock();
+        match operation.as_ref().map(|operation| &operation.status).filter(|status| !status.has_ended) {
+            Some(running) if running.action == action.word() => return Ok(()),
+            Some(running) if action != Action::RollBack && !resumes => {
+                return Err(refused(format!("`migrate {}` is still running", running.action)));
+            }
+            _ => {}
+        }
+        let run = Run { server: self.clone(), options, token };
+        let task = tokio::spawn(async move {
+            let error = run.perform(action).await.err().map(|error| error.to_string()).unwrap_or_default();
+            run.update(|status| (status.has_ended, status.error) = (true, error));
+        });
+        let status = OperationStatus { action: action.word().to_owned(), ..OperationStatus::default() };
+        *operation = Some(Operation { status, _task: AbortOnDropHandle::new(task) });
+        Ok(())
+    }
+
+    /// Consul's leader. While Curule leads, all Consul servers that answer the feed.
+    pub(super) fn servers_to_compare(&self) -> Vec<ConsulServer> {
+        let (leader, report) = (self.consul_leader(), self.migration().report.lock());
+        let is_fed = |id: &String| {
+            let silence = report.progress.get(id).and_then(|progress| report.age(progress.replied_at?));
+            silence.is_some_and(|silence| silence < SILENCE_MAX)
+        };
+        self.pool()
+            .consul
+            .iter()
+            .filter(|server| Some(server.address) == leader || is_fed(&server.id))
+            .cloned()
+            .collect()
+    }
+}
+
+impl Run {
+    fn update(&self, change: impl FnOnce(&mut OperationStatus)) {
+        if let Some(operation) = &mut *self.server.migration().operation.lock() {
+            change(&mut operation.status);
+        }
+    }
+
+    fn begin(&self, step: impl Into<String>) {
+        let step = step.into();
+        tracing::info!(target: "agent.server.migration", "{step}");
+        self.update(|status| status.steps.push(step));
+    }
+
+    /// `what` completes the sentence "Waiting until …".
+    async fn wait(&self, limit: Duration, what: &str, is_done: impl Fn(&Journal) -> bool) -> Result<(), Error> {
+        let deadline = Instant::now() + limit;
+        if !is_done(&self.server.journal()?) {
+            self.begin(format!("Waiting until {what}"));
+        }
+        while !is_done(&self.server.journal()?) {
+            if Instant::now() > deadline {
+                return Err(refused(format!("gave up waiting until {what}")));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    async fn order(&self, order: Order) -> Result<(), Error> {
+        self.server.tell_bridge(Event::Order(order)).await
+    }
+
+    async fn perform(&self, action: Action) -> Result<(), Error> {
+        let phase = self.server.journal().map(|journal| journal.phase());
+        match (action, phase) {
+            (Action::Follow, Err(_)) => self.follow().await,
+            (_, Err(error)) => Err(error),
+            (Action::Follow, Ok(Phase::Following)) => self.catch_up_and_compare().await.map(drop),
+            (Action::Compare, Ok(Phase::Following | Phase::TakingOver)) => self.catch_up_and_compare().await.map(drop),
+            (Action::Compare, Ok(Phase::Leading | Phase::Finishing)) => self.compare_fed_servers(false).await,
+            (Action::TakeOver, Ok(Phase::Following | Phase::TakingOver | Phase::Leading)) => self.take_over().await,
+            (Action::TakeOver, Ok(Phase::RollingBack)) if self.server.journal()?.can_resume() => {
+                self.order(Order::TakeOver).await?;
+                self.wait(SWITCH_MAX, "Curule leads again", |journal| journal.phase() == Phase::Leading).await
+            }
+            (Action::RollBack, Ok(Phase::Following | Phase::TakingOver | Phase::Leading | Phase::RollingBack)) => {
+                self.roll_back().await
+            }
+            (Action::Finish, Ok(Phase::Leading | Phase::Finishing)) => self.finish().await,
+            (_, Ok(phase)) => Err(refused(format!(
+                "`migrate {}` is not possible in the phase {}",
+                action.word(),
+                super::status::word(phase)
+            ))),
+        }
+    }
+
+    async fn follow(&self) -> Result<(), Error> {
+        let version = self.server.version_to_follow(self.options.allow_untested_version)?;
+        self.server.require_level(Level::MIGRATION).await?;
+        self.begin(format!("Joining the servers of Consul {version} as a non-voter"));
+        self.server.store_step(&Step::Begin { version, bridge: self.server.identity() }).await?;
+        self.catch_up_and_compare().await.map(drop)
+    }
+
+    /// Returns Consul's leader, and the archive that it has saved.
+    async fn catch_up_and_compare(&self) -> Result<bytes::Bytes, Error> {
+        let server = &self.server;
+        let is_ready =
+            |journal: &Journal| server.has_caught_up_with_consul(journal) && server.consul_leader().is_some();
+        self.wait(CATCH_UP_MAX, "Curule has Consul's log", is_ready).await?;
+        let leader = server.servers_to_compare().pop().ok_or(Error::NoLeader)?;
+        self.begin(format!("Comparing all records with {}", leader.name));
+        Ok(server.compare_records(&leader, &self.token).await?.1)
+    }
+
+    async fn compare_fed_servers(&self, repairs: bool) -> Result<(), Error> {
+        for consul in self.server.servers_to_compare() {
+            let name = &consul.name;
+            let differs = async || {
+                self.begin(format!("Comparing all records with {name}"));
+                Ok::<_, Error>(self.server.compare_records(&consul, &self.token).await?.0.comparison.differing > 0)
+            };
+            if differs().await? && repairs {
+                self.begin(format!("Replacing the state of {name}, which differs"));
+                self.order(Order::Repair(consul.id.clone())).await?;
+                let is_due =
+                    || self.server.migration().report.lock().progress.get(&consul.id).map(|known| known.needs_repair);
+                sleep(bridge::TICK * 2).await;
+                self.wait(CATCH_UP_MAX, &format!("{name} has the snapshot"), |_| is_due() == Some(false)).await?;
+                if differs().await? {
+                    return Err(refused(format!(
+                        "{name} still differs. To go back with its state, add -keep-consul-state"
+                    )));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn require_no_blockers(&self) -> Result<(), Error> {
+        match self.server.blockers(self.options.accept_differing_answers).await?.join("; ") {
+            none if none.is_empty() => Ok(()),
+            blockers => Err(refused(format!("the take-over is blocked: {blockers}"))),
+        }
+    }
+
+    async fn take_over(&self) -> Result<(), Error> {
+        let is_leading = |journal: &Journal| journal.phase() == Phase::Leading;
+        let journal = self.server.journal()?;
+        if journal.leads() && journal.phase() != Phase::Following {
+            return self.wait(SWITCH_MAX, "Consul's servers are demoted", is_leading).await;
+        }
+        drop(journal);
+        let archive = self.catch_up_and_compare().await?;
+        self.require_no_blockers().await?;
+        if let Some(dir) = self.server.config().data_dir.clone() {
+            self.begin(format!(
+                "Saving Consul's snapshot as {} on {}",
+                dir.join(BACKUP).display(),
+                self.server.config().node_name
+            ));
+            let saving = tokio::task::spawn_blocking(move || disk::write_backup(&dir, BACKUP, &archive));
+            saving.await.map_err(Error::other)?.map_err(Error::other)?;
+        }
+        self.order(Order::TakeOver).await?;
+        let won = self.win_election().await;
+        if won.is_err() && !self.server.journal()?.leads() {
+            self.order(Order::RollBack).await?;
+        }
+        won?;
+        self.wait(SWITCH_MAX, "Consul's servers are demoted", is_leading).await
+    }
+
+    async fn win_election(&self) -> Result<(), Error> {
+        let (server, id) = (&self.server, self.server.node_id());
+        let has_vote =
+            |journal: &Journal| journal.phase() != Phase::Following && journal.committed_configuration().votes(id);
+        self.wait(PROMOTION_MAX, "Consul's autopilot gives the bridge a vote", has_vote).await?;
+        let leader =
+            || server.consul_leader().map(|address| server.remote(address, &self.token)).ok_or(Error::NoLeader);
+        let datacenters: Vec<String> = leader()?.ask(&LIST_DATACENTERS, &wire::rpc::Empty {}).await?;
+        let is_known = |name: &String| *name == server.config().datacenter || server.datacenters().get(name).is_some();
+        self.wait(SWITCH_MAX, "the WAN pool shows the other datacenters", |_| datacenters.iter().all(is_known)).await?;
+        let mut failure = Error::TimedOut;
+        for _ in 0..TRANSFER_ATTEMPTS {
+            self.require_no_blockers().await?;
+            self.begin("Asking Consul's leader to hand over. Writes pause");
+            // The result says little: the leader may step down before it answers.
+            failure = leader()?.transfer_leadership(Some(id)).await.err().unwrap_or(Error::TimedOut);
+            sleep(bridge::TICK).await;
+            let is_decided =
+                |journal: &Journal| journal.leads() || server.has_caught_up_with_consul(journal) && leader().is_ok();
+            self.wait(SWITCH_MAX, "the election is decided", is_decided).await?;
+            if server.journal()?.leads() {
+                return Ok(());
+            }
+            sleep(SILENCE_MAX).await;
+        }
+        Err(refused(format!("Consul's leader did not hand over: {failure}")))
+    }
+
+    async fn roll_back(&self) -> Result<(), Error> {
+        let server = &self.server;
+        if server.journal()?.phase() == Phase::Leading {
+            self.require_majority()?;
+            if !self.options.keep_consul_state {
+                self.compare_fed_servers(true).await?;
+            }
+            let applied = server.state().applied().0;
+            let has_caught_up = |id: &String| {
+                server.migration().report.lock().progress.get(id).is_some_and(|known| known.matched >= applied)
+            };
+            let is_ready = |_: &Journal| server.servers_to_compare().iter().all(|consul| has_caught_up(&consul.id));
+            self.wait(CATCH_UP_MAX, "Consul's servers have the log", is_ready).await?;
+            self.require_majority()?;
+            self.begin("Giving Consul's servers their votes back. Writes pause");
+        }
+        self.order(Order::RollBack).await?;
+        let is_back = |journal: &Journal| journal.phase() == Phase::Following && server.consul_leader().is_some();
+        self.wait(PROMOTION_MAX, "Consul has a leader", is_back).await
+    }
+
+    /// With the bridge, the servers that answer must be a majority. Otherwise neither side could go on.
+    fn require_majority(&self) -> Result<(), Error> {
+        let (fed, all) = (self.server.servers_to_compare().len(), self.server.journal()?.peers().count());
+        if fed * 2 > all {
+            return Ok(());
+        }
+        Err(refused(format!("only {fed} of Consul's {all} servers answer. Start a majority of them first")))
+    }
+
+    async fn finish(&self) -> Result<(), Error> {
+        if self.server.journal()?.phase() == Phase::Leading {
+            let endings = self.server.endings();
+            if !endings.is_empty() && !self.options.accept_losses {
+                let endings = endings.join("; ");
+                return Err(refused(format!(
+                    "these end with Consul's servers: {endings}. Move them, or add -accept-losses"
+                )));
+            }
+            self.begin("Announcing all of Curule's servers. There is no way back from here");
+            self.order(Order::Finish).await?;
+        }
+        let is_finishing = |journal: &Journal| journal.phase() == Phase::Finishing;
+        let mut result = self.wait(SWITCH_MAX, "the phase is stored", is_finishing).await;
+        if self.options.end_feed_now && result.is_ok() {
+            self.begin("Ending the feed");
+            result = self.server.store_step(&Step::End).await.map_err(Error::from);
+        }
+        // The migration ends by itself if Consul's servers have stopped.
+        result.or_else(|error| if self.server.stage().is_none() { Ok(()) } else { Err(error) })
+    }
+}

@@ -1,0 +1,113 @@
+//! Where requests go while Consul is in charge.
+//!
+//! Invariants: a call that needs the leader goes only to a server that has said itself that it leads. Any other could
+//! take the bridge for its leader, and send the call back.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use acl::{Authorizer, Secret};
+use bridge::{Phase, Position};
+use futures_util::StreamExt as _;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use net::rpc::BoxedStream;
+use tokio::sync::watch;
+
+use crate::handle::Caller;
+use crate::route::Leader;
+use crate::{Error, LocalServer, MethodSpec, Servers, rpc};
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often Consul's servers are asked for their leader, while one is known and while none is.
+const PROBE_INTERVALS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_millis(100));
+
+impl LocalServer {
+    /// The route of a method that Curule lacks. It may be a write.
+    pub(crate) const UNKNOWN_METHOD: MethodSpec = MethodSpec::write("(unknown)").without_token();
+
+    /// The servers for a relayed request. `None` if it goes to Consul's leader: see [`LocalServer::relay_leader`].
+    pub(crate) fn relay_servers(&self, caller: Caller, needs_leader: bool) -> Option<&Servers> {
+        match caller {
+            Caller::Peer if needs_leader => None,
+            Caller::Peer => Some(&self.migration().consul),
+            Caller::Agent | Caller::Task => Some(&self.migration().itself),
+        }
+    }
+
+    pub(crate) fn relay_leader(&self) -> Leader {
+        let is_switching = self.stage().is_some_and(|stage| stage.bridge_leads);
+        self.migration().leader.borrow().filter(|_| !is_switching).map_or(Leader::Unknown, Leader::Other)
+    }
+
+    pub(crate) fn relay_leader_changes(&self) -> watch::Receiver<Option<SocketAddr>> {
+        self.migration().leader.subscribe()
+    }
+
+    pub(super) fn consul_leader(&self) -> Option<SocketAddr> {
+        *self.migration().leader.borrow()
+    }
+
+    /// Resolves a token as a client agent of Consul does. Boxed, because its calls resolve tokens too.
+    pub(crate) fn resolve_at_consul<'a>(
+        &'a self,
+        token: &'a Secret,
+    ) -> BoxFuture<'a, Result<Arc<dyn Authorizer>, Error>> {
+        Box::pin(async move { self.migration().tokens.authorizer(&self.cluster_for(Caller::Task), token).await })
+    }
+
+    /// Connects a gRPC connection to a Consul server. It may stay there after a take-over, since that server is fed.
+    pub(crate) async fn relay_grpc(&self, mut stream: BoxedStream) -> std::io::Result<()> {
+        let consul = &self.migration().consul;
+        let address = consul.pick().ok_or_else(|| std::io::Error::other("no Consul server is known"))?;
+        let mut next = self.parts.client.pool.grpc(address).await.inspect_err(|_| consul.failed(address))?;
+        tokio::io::copy_bidirectional(&mut stream, &mut next).await.map(drop)
+    }
+
+    /// The last contact and the end of the log, as Consul's autopilot may see them. `None` without a migration.
+    ///
+    /// Compat: autopilot promotes every healthy server. The term zero keeps this one unhealthy until a take-over.
+    pub(crate) fn raft_stats_for_consul(&self) -> Option<(Duration, Position)> {
+        let stage = self.stage()?;
+        let last = self.journal().map(|journal| journal.last()).unwrap_or_default();
+        let silence = self.migration().report.lock().silence();
+        Some(match silence.filter(|_| stage.is_bridge && stage.phase == Some(Phase::TakingOver)) {
+            Some(silence) => (silence, last),
+            None => (silence.unwrap_or_default(), Position { term: 0, ..last }),
+        })
+    }
+
+    /// The address of the leader that this server knows; empty if it knows none.
+    pub(super) async fn leader_known_to(&self, server: SocketAddr) -> Option<String> {
+        wire::msgpack::from_slice(&self.parts.client.probe(server, &rpc::LEADER, PROBE_TIMEOUT).await?).ok()
+    }
+
+    pub(super) async fn track_consul_leader(&self) {
+        let mut views = self.position();
+        loop {
+            let stage = views.borrow_and_update().stage;
+            let is_wanted = stage.is_some_and(|stage| stage.relays() && !stage.bridge_leads);
+            let leader = if is_wanted { self.find_consul_leader().await } else { None };
+            self.migration().leader.send_if_modified(|known| std::mem::replace(known, leader) != leader);
+            let pause = if is_wanted && leader.is_none() { PROBE_INTERVALS.1 } else { PROBE_INTERVALS.0 };
+            if let Ok(Err(_)) = tokio::time::timeout(pause, views.changed()).await {
+                return std::future::pending().await;
+            }
+        }
+    }
+
+    async fn find_consul_leader(&self) -> Option<SocketAddr> {
+        let leads = |server: SocketAddr| async move {
+            (self.leader_known_to(server).await? == server.to_string()).then_some(server)
+        };
+        let pool = self.pool();
+        let mut answers: FuturesUnordered<_> = pool.consul.iter().map(|server| leads(server.address)).collect();
+        while let Some(answer) = answers.next().await {
+            if answer.is_some() {
+                return answer;
+            }
+        }
+        None
+    }
+}
