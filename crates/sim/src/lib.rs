@@ -8,4 +8,5 @@
 pub mod cluster;
 pub mod federation;
 pub mod gossip;
+pub mod migration;
 pub mod routing;

@@ -11,11 +11,13 @@ use sim::cluster::{find_breach, founding, upkeep, world};
 use sim::gossip::experiment::{
     Anomaly, Detection, FalsePositives, count_false_positives, detect, with_lifeguard, without_lifeguard,
 };
+use sim::migration;
 
 const USAGE: &str = "\
 Usage: sim detection [--seeds N] [--members N,N,...] [--loss PERCENT]
        sim lifeguard [--seeds N] [--members N]
        sim cluster [--seeds N] [--foundings N] [--first SEED] [--rules WORD]
+       sim migration [--seeds N] [--first SEED]
 
 detection: how soon a pool knows that a member has crashed, beside what SWIM says, and what that costs at rest.
 lifeguard: who is wrongly declared dead within two minutes while the messages of some members stop and run by turns, with Lifeguard and
@@ -23,6 +25,8 @@ without, beside what the paper on Lifeguard says.
 cluster: servers under crashes, partitions, pauses, drifting clocks and bad disks, and clusters that begin; which seeds break
 a promise. With `rules`, the rules whose names contain the word (`all`: every one) are broken on purpose, and the seed that
 notices is shown.
+migration: take-overs and roll-backs of a model of Consul, with crashes and partitions at every step. Then rules are
+broken on purpose.
 ";
 
 fn main() -> ExitCode {
@@ -40,6 +44,9 @@ fn run(arguments: &[String]) -> Result<()> {
     let [experiment, flags @ ..] = arguments else { bail!("no experiment given") };
     if experiment == "cluster" {
         return cluster(flags);
+    }
+    if experiment == "migration" {
+        return migration(flags);
     }
     let plan = plan(flags)?;
     match experiment.as_str() {
@@ -88,6 +95,26 @@ fn cluster(flags: &[String]) -> Result<()> {
         }
     }
     anyhow::ensure!(wrong.is_empty() && missed == 0, "{} seeds broke a promise, {missed} broken rules", wrong.len());
+    Ok(())
+}
+
+fn migration(flags: &[String]) -> Result<()> {
+    let (mut seeds, mut first) = (10_000, 1);
+    for flag in flags.chunks(2) {
+        match flag {
+            [name, value] if name == "--seeds" => seeds = number(name, value)?,
+            [name, value] if name == "--first" => first = number(name, value)?,
+            _ => bail!("no such flag: {}", flag.join(" ")),
+        }
+    }
+    let (wrong, figures) = run_seeds(first, seeds, |seed| migration::run(seed, migration::Planted::Nothing).0);
+    println!("{seeds} seeds of migrations, from {first}:\n{figures}");
+    wrong.iter().for_each(|(seed, breach)| println!("seed {seed}: {breach}"));
+    anyhow::ensure!(wrong.is_empty(), "{} seeds broke a promise", wrong.len());
+    for planted in migration::Planted::ALL {
+        let (seed, breach) = planted.find_breach().with_context(|| format!("{planted:?} was not noticed"))?;
+        println!("{planted:?}: noticed by seed {seed}: {breach}");
+    }
     Ok(())
 }
 

@@ -54,6 +54,8 @@ pub enum Counter {
     FalseAlarms,
     /// Periods in which a machine received no gossip.
     Deafness,
+    TakeOvers,
+    RollBacks,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
