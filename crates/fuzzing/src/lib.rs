@@ -13,6 +13,7 @@ mod configuration;
 mod headers;
 mod membership;
 mod messages;
+mod migration;
 mod names;
 mod requests;
 mod texts;
@@ -29,8 +30,9 @@ pub struct Target {
 }
 
 /// All targets.
-pub const TARGETS: [Target; 18] = [
+pub const TARGETS: [Target; 20] = [
     Target { name: "config_files", run: config_files },
+    Target { name: "consul_raft_calls", run: consul_raft_calls },
     Target { name: "dns_packets", run: dns_packets },
     Target { name: "filters", run: filters },
     Target { name: "go_texts", run: go_texts },
@@ -44,6 +46,7 @@ pub const TARGETS: [Target; 18] = [
     Target { name: "http_connections", run: http_connections },
     Target { name: "json_bodies", run: json_bodies },
     Target { name: "log_entries", run: log_entries },
+    Target { name: "migration_steps", run: migration_steps },
     Target { name: "msgpack_values", run: msgpack_values },
     Target { name: "raft_messages", run: raft_messages },
     Target { name: "rpc_connections", run: rpc_connections },
@@ -59,6 +62,7 @@ pub use membership::{
     gossip_keyrings, gossip_machines, gossip_packets, gossip_seeds, gossip_snapshots, gossip_streams,
 };
 pub use messages::{message_seeds, raft_messages};
+pub use migration::{consul_raft_calls, migration_seeds, migration_steps};
 pub use names::dns_packets;
 pub use requests::http_connections;
 pub use texts::{filters, go_texts};

@@ -9,7 +9,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use fuzzing::{TARGETS, Target, call_seeds, command_seeds, gossip_seeds, message_seeds};
+use fuzzing::{TARGETS, Target, call_seeds, command_seeds, gossip_seeds, message_seeds, migration_seeds};
 
 /// A run stops after this many mutations or after `SPAN`, whichever comes first.
 const MUTATIONS: u32 = 20_000;
@@ -156,8 +156,12 @@ fn every_target_is_a_target_of_cargo_fuzz() {
 
 #[test]
 fn generated_seeds_exist() {
-    for (target, name, bytes) in
-        command_seeds().into_iter().chain(gossip_seeds()).chain(call_seeds()).chain(message_seeds())
+    for (target, name, bytes) in command_seeds()
+        .into_iter()
+        .chain(gossip_seeds())
+        .chain(call_seeds())
+        .chain(message_seeds())
+        .chain(migration_seeds())
     {
         let path = root().join("seeds").join(target).join(name);
         if std::env::var_os("WRITE_SEEDS").is_some() {
@@ -180,5 +184,5 @@ macro_rules! targets {
 targets! {
     config_files dns_packets filters go_texts gossip_keyrings gossip_machines gossip_packets gossip_snapshots
     gossip_streams hcl_texts http_connections json_bodies log_entries msgpack_values raft_messages rpc_connections
-    snapshot_archives
+    snapshot_archives consul_raft_calls migration_steps
 }

@@ -1,0 +1,5 @@
+//! See `fuzzing::migration_steps`.
+
+#![no_main]
+
+libfuzzer_sys::fuzz_target!(|data: &[u8]| fuzzing::migration_steps(data));
