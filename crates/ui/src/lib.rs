@@ -28,6 +28,8 @@ pub struct PageSettings<'a> {
     pub base: &'a str,
     /// Whether ACLs are enabled.
     pub acls: bool,
+    /// Whether the agent is a server in a live migration.
+    pub migrates: bool,
     /// The agent's datacenter. Needs no escaping.
     pub datacenter: &'a str,
     /// The agent's node name. Services on this node can be changed through this agent.
@@ -42,9 +44,14 @@ pub fn page(place: PageSettings<'_>) -> String {
 
 /// Fills in the placeholders of a page.
 #[must_use]
-pub fn filled(page: &str, PageSettings { base, acls, datacenter, node }: PageSettings<'_>, assets: &str) -> String {
-    let acls = if acls { "on" } else { "off" };
-    let page = page.replace("{base}", base).replace("{acls}", acls).replace("{datacenter}", datacenter);
+pub fn filled(page: &str, settings: PageSettings<'_>, assets: &str) -> String {
+    let PageSettings { base, acls, migrates, datacenter, node } = settings;
+    let [acls, migration] = [acls, migrates].map(|is_on| if is_on { "on" } else { "off" });
+    let page = page
+        .replace("{base}", base)
+        .replace("{acls}", acls)
+        .replace("{migration}", migration)
+        .replace("{datacenter}", datacenter);
     // Last, so that placeholders in the node name are not expanded.
     page.replace("{assets}", assets).replace("{node}", &escaped(node))
 }
@@ -57,7 +64,8 @@ fn escaped(text: &str) -> String {
 mod tests {
     use super::{FILES, PageSettings, asset, page};
 
-    const PLACE: PageSettings<'_> = PageSettings { base: "/ui/", acls: true, datacenter: "dc1", node: "a\"<b>" };
+    const PLACE: PageSettings<'_> =
+        PageSettings { base: "/ui/", acls: true, migrates: false, datacenter: "dc1", node: "a\"<b>" };
 
     /// The size limit for the page and the files that it loads initially.
     const FIRST_VISIT_MAX: usize = 300 * 1024;

@@ -1,6 +1,6 @@
 /** The application shell: navigation, login, keyboard shortcuts and routing. */
 
-import { ApiError, base, call, hasAcls, ownDatacenter, path, token, useDatacenter } from "./lib/api.js";
+import { ApiError, base, call, hasAcls, isMigrating, ownDatacenter, path, token, useDatacenter } from "./lib/api.js";
 import { ask, attempt, report } from "./lib/ask.js";
 import { html, render } from "./lib/html.js";
 import { glyphs } from "./lib/icons.js";
@@ -12,6 +12,7 @@ import "./views/events.js";
 import "./views/key.js";
 import "./views/keys.js";
 import "./views/logs.js";
+import "./views/migration.js";
 import "./views/node.js";
 import "./views/nodes.js";
 import "./views/queries.js";
@@ -25,6 +26,9 @@ import { keyOf, toKey } from "./views/keys.js";
 /** @typedef {import("./lib/router.js").Place} Place */
 /** @typedef {import("./lib/view.js").View} View */
 /** @typedef {{ address: keyof typeof glyphs, title: string, key: string }} Section */
+
+/** Only a server that takes part in a live migration has this section. @type {Section[]} */
+const MIGRATION = isMigrating ? [{ address: "migration", title: "Migration", key: "m" }] : [];
 
 /** The parts of the UI: address, name, and the key that goes there after `g`. @type {[string, Section[]][]} */
 const GROUPS = [
@@ -48,6 +52,7 @@ const GROUPS = [
     "Operation",
     [
       { address: "servers", title: "Servers", key: "r" },
+      ...MIGRATION,
       { address: "logs", title: "Agent log", key: "o" },
       { address: "snapshots", title: "Snapshots", key: "b" },
       { address: "acls", title: "Access control", key: "a" },

@@ -159,6 +159,7 @@ async fn page(api: &Api, method: &Method, path: &str, is_gzip: bool) -> Option<W
     let place = ui::PageSettings {
         base,
         acls: api.settings.acls,
+        migrates: api.cluster.server().is_some_and(|server| server.stage().is_some()),
         datacenter: &api.settings.datacenter,
         node: &api.settings.node_name,
     };

@@ -62,7 +62,8 @@ mod tests {
     use super::{PageSettings, serve};
     use crate::http::Body;
 
-    const PLACE: PageSettings<'_> = PageSettings { base: "/ui/", acls: false, datacenter: "dc1", node: "here" };
+    const PLACE: PageSettings<'_> =
+        PageSettings { base: "/ui/", acls: false, migrates: false, datacenter: "dc1", node: "here" };
 
     #[test]
     fn views_get_the_page_and_files_are_kept_for_ever() {

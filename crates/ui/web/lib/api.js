@@ -8,6 +8,7 @@ const told = (name) => document.querySelector(`meta[name="${name}"]`)?.getAttrib
 
 /** Whether ACLs are enabled. */
 export const hasAcls = told("acls") !== "off";
+export const isMigrating = told("migration") === "on";
 const ownNode = told("node");
 export const ownDatacenter = told("datacenter");
 
