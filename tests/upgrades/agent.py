@@ -11,12 +11,12 @@ from typing import Any
 TOKEN = "11111111-2222-3333-4444-555555555555"
 
 
-def wait_until(what: str, condition: Callable[[], object], seconds: float = 120) -> None:
+def wait_until(what: str, condition: Callable[[], object], seconds: float = 120, pause: float = 0.1) -> None:
     deadline = time.monotonic() + seconds
     while not condition():
         if time.monotonic() > deadline:
             raise TimeoutError(f"gave up waiting until {what}")
-        time.sleep(0.1)
+        time.sleep(pause)
 
 
 class Agent:

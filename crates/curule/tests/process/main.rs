@@ -64,6 +64,7 @@ mod limits;
 mod lock_signals;
 mod mesh;
 mod metrics;
+mod migration;
 mod mirrors;
 mod multi_port;
 mod names;

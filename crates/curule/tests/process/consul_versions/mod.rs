@@ -5,6 +5,7 @@
 
 mod clients;
 mod datacenters;
+mod migration;
 
 use std::ffi::OsString;
 use std::net::{SocketAddr, TcpStream};
