@@ -8,7 +8,7 @@
 //! Consul refuses candidates that have no vote in its own log. Without the middle step, the way back would therefore
 //! stall if a server fails.
 
-use crate::{Bridge, Change, Configuration, Phase, Step};
+use crate::{Bridge, Change, Configuration, Journal, Phase, Step};
 
 impl Bridge {
     pub(crate) fn lead(&mut self, step: &mut Step) {
@@ -25,19 +25,17 @@ impl Bridge {
         }
     }
 
+    /// How far the log of a member is known to match.
+    fn matched(&self, journal: &Journal, id: &str) -> u64 {
+        if id == journal.bridge().id { journal.last().index } else { self.feed.matched(id) }
+    }
+
     fn commit(&self, step: &mut Step) {
         let journal = &step.journal;
-        let matched = |id: &str| if id == journal.bridge().id { journal.last().index } else { self.feed.matched(id) };
-        let index = journal.reached_by_quorum(matched);
+        let index = journal.reached_by_quorum(|id| self.matched(journal, id));
         if index > journal.commit().index && journal.term_at(index) == Some(journal.term()) {
             step.change(Change::Commit(index));
         }
-    }
-
-    /// Whether enough servers have the whole log. The others may not know the bridge's ID, and would refuse it.
-    fn could_be_elected_again(&self, step: &Step) -> bool {
-        let (last, peers) = (step.journal.last().index, step.journal.peers().count());
-        step.journal.peers().filter(|peer| self.feed.matched(&peer.id) == last).count() * 2 > peers
     }
 
     /// Takes the next step towards the goal. All entries are committed.
@@ -48,18 +46,25 @@ impl Bridge {
                 let has_vote = votes(server.id == bridge.id, has_vote);
                 (server, has_vote)
             });
-            Change::Configure(Configuration::new(0, members))
+            Configuration::new(0, members)
         };
         let (is_alone, has_vote) = (current.has_sole_voter(&bridge.id), current.votes(&bridge.id));
         match step.journal.phase() {
             Phase::Leading | Phase::Finishing if bridge != self.own => step.change(Change::Move(self.own.clone())),
             Phase::Leading | Phase::Finishing | Phase::Abandoned => {}
             Phase::TakingOver if is_alone => step.change(Change::Phase(Phase::Leading)),
-            Phase::TakingOver if has_vote => step.change(with_votes(&|is_bridge, _| is_bridge)),
-            _ if is_alone && self.could_be_elected_again(step) => step.change(with_votes(&|_, _| true)),
-            _ if is_alone => {}
-            _ if has_vote => step.change(with_votes(&|is_bridge, has_vote| has_vote && !is_bridge)),
+            Phase::TakingOver if has_vote => self.configure(step, with_votes(&|is_bridge, _| is_bridge)),
+            _ if is_alone => self.configure(step, with_votes(&|_, _| true)),
+            _ if has_vote => self.configure(step, with_votes(&|is_bridge, has_vote| has_vote && !is_bridge)),
             _ => self.feed.hand_over(step),
+        }
+    }
+
+    /// Waits until a majority of the next voters has the whole log. If the bridge then fails, they can elect a leader.
+    /// Servers that lag may refuse every candidate.
+    fn configure(&self, step: &mut Step, next: Configuration) {
+        if next.reached_by_majority(|id| self.matched(&step.journal, id)) == step.journal.last().index {
+            step.change(Change::Configure(next));
         }
     }
 }
