@@ -13,6 +13,7 @@ mod exec_command;
 mod files;
 mod grpc;
 mod identities;
+mod init;
 mod initial_config;
 mod last_seen;
 mod listeners;
@@ -57,6 +58,12 @@ fn main() -> ExitCode {
         std::env::args_os().map(|argument| argument.to_string_lossy().into_owned()).collect();
     let invoked = if arguments.is_empty() { String::new() } else { arguments.remove(0) };
     match arguments.first().map(String::as_str) {
+        Some("agent") if std::process::id() == 1 => {
+            return ExitCode::from(init::supervise_agent().unwrap_or_else(|error| {
+                Io::of_process().complain(format_args!("==> Failed to run the agent under process 1: {error}"));
+                1
+            }));
+        }
         Some("agent") => {
             agent::program::prepare_process();
             return ExitCode::from(agent_command::run(&arguments[1..]));

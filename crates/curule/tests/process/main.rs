@@ -77,6 +77,7 @@ mod permits;
 mod pipelining;
 mod plain_reads;
 mod pool;
+mod process_one;
 mod programs;
 mod rate_limits;
 mod read_history;
