@@ -9,26 +9,34 @@ use agent::Agent;
 use cluster::Error;
 use tonic::{Code, Status};
 
-/// Checks the proxy's token, and returns the token that its inputs are read with.
+/// Checks the proxy's token. Returns the token that its inputs are read with, and the permissions of that token.
 ///
-/// Compat: that is the token of the registration. If that one has been deleted or lacks the permission, it is the
-/// proxy's own, so that the proxy keeps getting updates.
+/// Compat: that is the token of the registration. If there is none, or it has been deleted or lacks the permission, it
+/// is the proxy's own, so that the proxy keeps getting updates.
 pub(crate) async fn authorize(
     agent: &Agent,
     own: &Secret,
-    registered: &Secret,
+    registered: Option<&Secret>,
     service: &str,
-) -> Result<Secret, Status> {
-    let need = Need::write(Resource::Service(service));
-    let (own, registered) = (or_default(agent, own), or_default(agent, registered));
+) -> Result<(Secret, Arc<dyn Authorizer>), Status> {
+    let (need, own) = (Need::write(Resource::Service(service)), or_default(agent, own));
     let may = authenticate(agent, &own).await?;
     may.require(need).map_err(|denied| Status::new(Code::PermissionDenied, denied.to_string()))?;
-    let is_usable = registered != own && authenticate(agent, &registered).await.is_ok_and(|may| may.allows(need));
-    Ok(if is_usable { registered } else { own })
+    if let Some(registered) = registered.map(|token| or_default(agent, token)).filter(|token| *token != own)
+        && let Some(may) = agent.authorizer(&registered).await.ok().filter(|may| may.allows(need))
+    {
+        return Ok((registered, may));
+    }
+    Ok((own, may))
 }
 
 pub(crate) async fn authenticate(agent: &Agent, token: &Secret) -> Result<Arc<dyn Authorizer>, Status> {
-    agent.authorizer(token).await.map_err(|error| match error {
+    let resolved = match (agent.authorizer(token).await, agent.cluster().server()) {
+        // The proxy may have logged in a moment ago.
+        (Err(Error::Refused(_)), Some(server)) => server.resolve_newest(token).await,
+        (resolved, _) => resolved,
+    };
+    resolved.map_err(|error| match error {
         error if error.lacks_permission() => Status::new(Code::PermissionDenied, error.to_string()),
         Error::Refused(error) => Status::new(Code::Unauthenticated, format!("unauthenticated: {error}")),
         error => Status::new(Code::Unavailable, format!("error resolving acl token: {error}")),

@@ -2,12 +2,16 @@
 //!
 //! Each call is a task (`session.rs`) that checks the proxy's token (`access.rs`), watches the inputs that its plan names
 //! (`watches.rs`, `source.rs`), and sends what has changed. An agent without connected proxies does none of this.
+//! Servers also configure proxies that are only in the catalog (`registration.rs`, `dataplane.rs`, `spread.rs`).
 //!
 //! Not here: what to send, and in which order (the `xds` crate).
 
 mod access;
+mod dataplane;
+mod registration;
 mod session;
 mod source;
+mod spread;
 mod watches;
 
 use std::sync::Arc;
@@ -22,6 +26,7 @@ use xds::message::{DELTA_PATH, DeltaDiscoveryRequest, DeltaDiscoveryResponse};
 use xds::plan::Settings;
 
 use crate::session::Session;
+use crate::spread::Spread;
 use crate::watches::Watches;
 
 /// Room for one unacknowledged response of each kind, and for the final status.
@@ -32,13 +37,23 @@ struct Discovery {
     agent: Agent,
     settings: Settings,
     watches: Arc<Watches>,
+    spread: Arc<Spread>,
 }
 
-/// The row of this service in the table of gRPC methods.
+/// The rows of these services in the table of gRPC methods.
 #[must_use]
-pub fn method(agent: Agent, settings: Settings) -> Method {
-    let discovery = Arc::new(Discovery { watches: Watches::new(agent.clone()), agent, settings });
-    Method::streaming(DELTA_PATH, Port::Public, move |request| open(Arc::clone(&discovery), request))
+pub fn methods(agent: &Agent, settings: Settings) -> Vec<Method> {
+    let spread = Arc::new(Spread::default());
+    let discovery =
+        Discovery { watches: Watches::new(agent.clone()), agent: agent.clone(), settings, spread: Arc::clone(&spread) };
+    let discovery = Arc::new(discovery);
+    let mut methods =
+        vec![Method::streaming(DELTA_PATH, Port::Public, move |request| open(Arc::clone(&discovery), request))];
+    if let Some(server) = agent.cluster().server() {
+        tokio::spawn(spread.run(server.clone()));
+        methods.extend(dataplane::methods(server));
+    }
+    methods
 }
 
 /// The session has a task of its own, so that its deadlines also apply to a proxy that has stopped reading.

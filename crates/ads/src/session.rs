@@ -5,18 +5,19 @@
 
 use std::collections::BTreeSet;
 use std::error::Error as _;
-use std::sync::Arc;
 use std::time::Duration;
 
 use acl::Secret;
+use futures_util::StreamExt as _;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior};
 use tonic::{Code, Status, Streaming};
 use xds::Version;
 use xds::delta::{Fault, Rejection, Stream};
 use xds::message::{DeltaDiscoveryRequest, DeltaDiscoveryResponse, Node};
-use xds::plan::{Plan, Registration};
+use xds::plan::Plan;
 
+use crate::registration::{self, Registered, Registrations};
 use crate::watches::WatchSet;
 use crate::{Discovery, access};
 
@@ -26,7 +27,7 @@ const TICK: Duration = Duration::from_secs(5);
 const START_TIMEOUT: Duration = Duration::from_secs(15);
 /// Changes within this time after a plan go into one next plan, so that a busy upstream cannot occupy the agent.
 const PLAN_PAUSE: Duration = Duration::from_millis(10);
-/// The longest proxy ID. It is written to the log.
+/// The longest proxy ID or node name. They are written to the log.
 const ID_BYTES_MAX: usize = 1024;
 
 type Requests = Streaming<DeltaDiscoveryRequest>;
@@ -37,8 +38,9 @@ pub(crate) struct Session<'a> {
     proxy_id: String,
     envoy_version: Option<Version>,
     token: Secret,
-    /// With the token that the proxy was registered with.
-    registration: Option<(Registration, Secret)>,
+    /// The node of the catalog that the proxy is on, unless it is registered with this agent.
+    foreign_node: Option<String>,
+    registration: Registered,
     watches: WatchSet,
     /// `None` if it has to be computed again.
     plan: Option<Plan>,
@@ -60,15 +62,18 @@ impl<'a> Session<'a> {
         let first = tokio::time::timeout(START_TIMEOUT, next_request(&mut requests)).await;
         let first = first.map_err(|_| Status::new(Code::DeadlineExceeded, "the proxy has sent no request"))?;
         let Some(mut first) = first? else { return Ok(()) };
-        let node = first.node.take().filter(|node| (1..=ID_BYTES_MAX).contains(&node.id.len()));
+        let is_short = |node: &Node| node.id.len().max(node.node_name().map_or(0, str::len)) <= ID_BYTES_MAX;
+        let node = first.node.take().filter(|node| !node.id.is_empty() && is_short(node));
         let node = node.ok_or_else(|| {
             Status::new(Code::InvalidArgument, "the first request must have the proxy's ID in node.id")
         })?;
+        let own_node = &discovery.agent.settings().node_name;
         let mut session = Session {
             discovery,
             proxy_id: node.id.clone(),
             envoy_version: node.envoy_version(),
             token,
+            foreign_node: node.node_name().filter(|name| !name.eq_ignore_ascii_case(own_node)).map(str::to_owned),
             registration: None,
             watches: WatchSet::default(),
             plan: None,
@@ -79,32 +84,38 @@ impl<'a> Session<'a> {
             has_started: false,
         };
         let ended = async {
-            session.admit(node).await?;
+            let registrations = session.admit().await?;
             session.handle(first)?;
-            session.run(requests, responses).await
+            session.run(registrations, requests, responses).await
         };
         ended.await.inspect_err(|status| {
             tracing::warn!(target: "agent.envoy", service_id = session.proxy_id, error = status.message(), "closing xDS stream");
         })
     }
 
-    async fn admit(&self, node: Node) -> Result<(), Status> {
-        let agent = &self.discovery.agent;
+    async fn admit(&self) -> Result<Registrations, Status> {
+        let (agent, id, version) = (&self.discovery.agent, self.proxy_id.clone(), self.envoy_version);
         access::authenticate(agent, &self.token).await?;
-        if node.node_name().is_some_and(|name| !name.eq_ignore_ascii_case(&agent.settings().node_name)) {
-            return Err(Status::new(
-                Code::Unimplemented,
-                "proxies that are registered on another node are not supported yet",
-            ));
-        }
-        self.envoy_version
+        version
             .map_or(Ok(()), Version::check_not_too_old)
-            .map_err(|error| Status::new(Code::InvalidArgument, error))
+            .map_err(|error| Status::new(Code::InvalidArgument, error))?;
+        match (&self.foreign_node, agent.cluster().answering_server()) {
+            (None, _) => Ok(registration::at_agent(agent.clone(), id, version)),
+            (Some(node), Some(server)) => Ok(registration::in_catalog(server.clone(), node.clone(), id, version)),
+            (Some(_), None) => Err(Status::new(
+                Code::FailedPrecondition,
+                "only servers configure proxies that are registered on another node",
+            )),
+        }
     }
 
-    async fn run(&mut self, mut requests: Requests, responses: &Responses) -> Result<(), Status> {
-        let mut local_changes = self.discovery.agent.versions();
-        local_changes.mark_changed();
+    async fn run(
+        &mut self,
+        mut registrations: Registrations,
+        mut requests: Requests,
+        responses: &Responses,
+    ) -> Result<(), Status> {
+        let mut surplus = std::pin::pin!(self.discovery.spread.until_surplus());
         let mut ticks = tokio::time::interval_at(self.opened + TICK, TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -114,29 +125,23 @@ impl<'a> Session<'a> {
                     Some(request) => self.handle(request)?,
                     None => return Ok(()),
                 },
-                Ok(()) = local_changes.changed() => {
-                    let registration = self.look_up();
+                () = &mut surplus, if self.foreign_node.is_some() => {
+                    metrics::counter!("consul.xds.server.streamDrained").increment(1);
+                    return Err(Status::new(Code::ResourceExhausted, "this server has more than its share of proxies; try another"));
+                }
+                Some(registration) = registrations.next() => {
                     if registration == self.registration {
                         continue;
                     }
                     (self.registration, self.plan) = (registration, None);
                 }
-                () = self.watches.changed(), if !is_paused => self.plan = None,
+                () = self.watches.changed(), if !is_paused => {}
                 () = tokio::time::sleep_until(self.paused_until), if is_paused => continue,
                 _ = ticks.tick() => {}
             }
             self.update_plan().await?;
             self.send(responses)?;
         }
-    }
-
-    fn look_up(&self) -> Option<(Registration, Secret)> {
-        let agent = &self.discovery.agent;
-        let (service, token) = agent.with_local(|local| {
-            local.service(&self.proxy_id).map(|own| (Arc::clone(&own.written), Secret::new(&own.token)))
-        })?;
-        let exposed_checks = agent.exposed_checks(&self.proxy_id);
-        Some((Registration { service, exposed_checks, envoy_version: self.envoy_version }, token))
     }
 
     fn handle(&mut self, request: DeltaDiscoveryRequest) -> Result<(), Status> {
@@ -150,20 +155,25 @@ impl<'a> Session<'a> {
 
     /// Checks the token, and plans again if something has changed.
     async fn update_plan(&mut self) -> Result<(), Status> {
-        let Discovery { agent, settings, watches } = self.discovery;
+        let Discovery { agent, settings, watches, .. } = self.discovery;
         let Some((registration, registered)) = &self.registration else {
             if !self.has_started && self.opened.elapsed() < START_TIMEOUT {
                 return Ok(());
             }
+            let place =
+                self.foreign_node.as_ref().map_or("with this agent".to_owned(), |node| format!("on node {node:?}"));
             return Err(Status::new(
                 Code::Unavailable,
-                format!("no proxy with the ID {:?} is registered with this agent", self.proxy_id),
+                format!("no proxy with the ID {:?} is registered {place}", self.proxy_id),
             ));
         };
-        let token = access::authorize(agent, &self.token, registered, registration.identity()).await?;
+        let (token, may) = access::authorize(agent, &self.token, registered.as_ref(), registration.identity()).await?;
         registration.check_kind().map_err(|error| Status::new(Code::Unimplemented, error))?;
         if token != self.watches.token {
             (self.watches, self.plan) = (WatchSet::new(token), None);
+        }
+        if Instant::now() >= self.paused_until && self.watches.refresh(watches, may) {
+            self.plan = None;
         }
         if self.plan.is_none() {
             let mut plan = Plan::new(settings, registration, &self.watches.readings());

@@ -6,14 +6,13 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use acl::{Authorizer, Secret};
+use acl::{AllowAll, Authorizer, Secret};
 use agent::{Agent, LeafRequest, Watched};
 use cluster::follow::{Failure, Follow};
 use cluster::rpc::RpcQuery;
-use cluster::{Backoff, Cluster, Error};
+use cluster::{Backoff, Cluster, Error, LocalServer};
 use futures_util::future::BoxFuture;
-use server::{ReadMode, ReadOptions};
-use state::Index;
+use server::{ReadMode, ReadOptions, Server};
 use state::catalog::{
     CatalogGatewayServices, CatalogServiceList, CompoundName, DumpQuery, InternalServiceDump, MeshGateway, NodesQuery,
     ServiceQuery,
@@ -23,6 +22,7 @@ use state::discovery_chain::{DiscoveryChainGet, Overrides};
 use state::health::HealthServiceNodes;
 use state::intention::{IntentionMatch, IntentionUpstreams};
 use state::prepared_query::PreparedQueryExecute;
+use state::{Index, Query};
 use tokio::sync::watch;
 use wire::duration::GoDuration;
 use xds::input::{Content, Input, Reading};
@@ -38,14 +38,63 @@ const BACKOFF: Backoff = Backoff { min: Duration::from_millis(100), max: POLL };
 /// Runs until it is dropped.
 type Following<'a> = BoxFuture<'a, Infallible>;
 
+/// Tells whether a token may read all of a value.
+type Permission = Arc<dyn Fn(&dyn Authorizer) -> bool + Send + Sync>;
+/// A value that was read without a token comes with its permission.
+type Read = (Content, Option<Permission>);
+
+/// The state of a watch.
+#[derive(Clone, Default)]
+pub(crate) struct Value {
+    pub reading: Reading,
+    permission: Option<Permission>,
+    /// Counts the changes.
+    version: u64,
+}
+
+impl Value {
+    pub(crate) fn is_pending(&self) -> bool {
+        self.version == 0
+    }
+
+    /// Only for values of the same watch.
+    pub(crate) fn is_same(&self, other: &Value) -> bool {
+        self.version == other.version
+    }
+
+    pub(crate) fn is_readable(&self, may: &dyn Authorizer) -> bool {
+        self.permission.as_ref().is_none_or(|is_granted| is_granted(may))
+    }
+}
+
 pub(crate) struct Source {
     pub agent: Agent,
-    pub token: Secret,
+    /// `None` reads for all proxies: see [`Source::can_share`].
+    pub token: Option<Secret>,
     pub input: Input,
-    pub reading: watch::Sender<Reading>,
+    pub value: watch::Sender<Value>,
 }
 
 impl Source {
+    /// Whether this agent can read an input without a token, and tell afterwards which tokens may see the result.
+    pub(crate) fn can_share(agent: &Agent, input: &Input) -> bool {
+        let is_local = agent.cluster().answering_server().is_some();
+        match input {
+            Input::Roots => true,
+            Input::MeshInstances { datacenter, .. } | Input::MeshGateways { datacenter } => {
+                is_local && *datacenter == agent.settings().datacenter
+            }
+            Input::Defaults { .. }
+            | Input::Entry { .. }
+            | Input::Intentions { .. }
+            | Input::AllowedUpstreams { .. }
+            | Input::Chain { .. }
+            | Input::Instances { .. }
+            | Input::GatewayServices { .. } => is_local,
+            Input::Leaf { .. } | Input::PreparedQuery { .. } | Input::Services | Input::Datacenters => false,
+        }
+    }
+
     pub(crate) fn follow(&self) -> Following<'_> {
         let of = |service_name, connect| ServiceQuery { service_name, connect, ..ServiceQuery::default() };
         match self.input.clone() {
@@ -54,9 +103,10 @@ impl Source {
                 pem: roots.trust_bundle(),
             }),
             Input::Leaf { service, dns_names } => {
-                let leaf = self
-                    .agent
-                    .watch_leaf(LeafRequest { dns_names, ..LeafRequest::service(&service, self.token.clone()) });
+                let leaf = self.agent.watch_leaf(LeafRequest {
+                    dns_names,
+                    ..LeafRequest::service(&service, self.token.clone().unwrap_or_default())
+                });
                 self.mirror(leaf, |leaf| Content::Leaf {
                     certificate: leaf.cert_pem.clone(),
                     key: leaf.private_key_pem.clone(),
@@ -108,7 +158,7 @@ impl Source {
             Input::Datacenters => self.repeat(POLL, |_| async {
                 let mut names = self.agent.datacenters().await?;
                 names.sort();
-                Ok((Index(0), Content::Names(names)))
+                Ok((Index(0), (Content::Names(names), None)))
             }),
         }
     }
@@ -116,9 +166,10 @@ impl Source {
     /// The cluster that has the input, and the authorizer to ask it with.
     async fn cluster(&self) -> Result<(Cluster, Arc<dyn Authorizer>), Error> {
         let cluster = self.agent.cluster();
-        match self.other_datacenter() {
-            Some(datacenter) => Ok(cluster.forward_to(datacenter, &self.token)),
-            None => Ok((cluster.clone(), cluster.on_behalf_of(&self.token).await?)),
+        match (&self.token, self.other_datacenter()) {
+            (None, _) => Ok((cluster.clone(), Arc::new(AllowAll))),
+            (Some(token), Some(datacenter)) => Ok(cluster.forward_to(datacenter, token)),
+            (Some(token), None) => Ok((cluster.clone(), cluster.on_behalf_of(token).await?)),
         }
     }
 
@@ -133,24 +184,33 @@ impl Source {
         }
     }
 
-    fn block<Q: RpcQuery>(&self, query: Q, content: fn(Q::Answer) -> Content) -> Following<'_> {
+    fn block<Q: RpcQuery<Answer: Clone>>(&self, query: Q, content: fn(Q::Answer) -> Content) -> Following<'_> {
         self.repeat(Duration::ZERO, move |index| {
             let query = query.clone();
             let mut options = ReadOptions::blocking(index, Some(WAIT), ReadMode::Stale, &mut rand::rng());
             options.max_stale =
-                matches!(*self.reading.borrow(), Reading::Known(_) | Reading::Stale(_)).then_some(STALE_MAX);
+                matches!(self.value.borrow().reading, Reading::Known(_) | Reading::Stale(_)).then_some(STALE_MAX);
             async move {
                 let (cluster, may) = self.cluster().await?;
-                match (cluster.read(&query, &options, &may).await, &self.input) {
+                let sharing = cluster.server().filter(|_| self.token.is_none());
+                let found = match sharing {
+                    // Another server would need a token.
+                    Some(server) => Server::read(server, &query, &options, &may).await.map_err(Error::from),
+                    None => cluster.read(&query, &options, &may).await,
+                };
+                match (found, &self.input) {
                     // Servers that do not know a kind have no such entry.
-                    (Err(Error::Unsupported(_)), Input::Entry { .. }) => Ok((Index(0), Content::Entry(None))),
-                    (found, _) => found.map(|found| (found.meta.index, content(found.answer))),
+                    (Err(Error::Unsupported(_)), Input::Entry { .. }) => Ok((Index(0), (Content::Entry(None), None))),
+                    (found, _) => found.map(|found| {
+                        let permission = sharing.map(|server| permission(server.clone(), query, found.answer.clone()));
+                        (found.meta.index, (content(found.answer), permission))
+                    }),
                 }
             }
         })
     }
 
-    async fn execute(&self, name: String) -> Result<(Index, Content), Error> {
+    async fn execute(&self, name: String) -> Result<(Index, Read), Error> {
         let mut query =
             PreparedQueryExecute { query_id_or_name: name, connect: true, ..PreparedQueryExecute::default() };
         query.agent.node.clone_from(&self.agent.settings().node_name);
@@ -162,19 +222,19 @@ impl Source {
         };
         // Results are shuffled.
         rows.sort_by(|one, other| (&one.node.node, &one.service.id).cmp(&(&other.node.node, &other.service.id)));
-        Ok((Index(0), Content::Instances(rows)))
+        Ok((Index(0), (Content::Instances(rows), None)))
     }
 
     /// Calls `read` again and again, with the index that it returned last, and with this pause between results.
     fn repeat<'a, F>(&'a self, pause: Duration, read: impl Fn(Index) -> F + Send + Sync + 'a) -> Following<'a>
     where
-        F: Future<Output = Result<(Index, Content), Error>> + Send,
+        F: Future<Output = Result<(Index, Read), Error>> + Send,
     {
         Box::pin(async move {
             let mut follow = Follow::new(BACKOFF).pausing(pause);
             loop {
                 match follow.next(&read).await {
-                    Ok(content) => self.publish(Reading::Known(Arc::new(content))),
+                    Ok((content, permission)) => self.publish(Reading::Known(Arc::new(content)), permission),
                     Err(Failure { error, count, .. }) => self.fail(&error, count == 1),
                 }
             }
@@ -189,7 +249,7 @@ impl Source {
             while watched.changed().await.is_ok() {
                 let Some(result) = watched.borrow_and_update().clone() else { continue };
                 match &result {
-                    Ok(value) => self.publish(Reading::Known(Arc::new(content(value)))),
+                    Ok(value) => self.publish(Reading::Known(Arc::new(content(value))), None),
                     Err(error) => self.fail(error, !has_failed),
                 }
                 has_failed = result.is_err();
@@ -204,17 +264,28 @@ impl Source {
         if is_first {
             tracing::warn!(target: "agent.envoy", input = ?self.input, %error, "failed to read data for a proxy");
         }
-        let last = self.reading.borrow().clone();
-        self.publish(match last {
+        let last = self.value.borrow().reading.clone();
+        let reading = match last {
             _ if error.lacks_permission() => Reading::Denied,
             Reading::Pending | Reading::Failed if error.is_broken_chain() => Reading::Broken,
             Reading::Pending => Reading::Failed,
             Reading::Known(content) if self.other_datacenter().is_some() => Reading::Stale(content),
             _ => return,
-        });
+        };
+        self.publish(reading, None);
     }
 
-    fn publish(&self, new: Reading) {
-        self.reading.send_if_modified(|reading| std::mem::replace(reading, new) != *reading);
+    fn publish(&self, reading: Reading, permission: Option<Permission>) {
+        self.value.send_if_modified(|value| {
+            let has_changed = value.reading != reading;
+            if has_changed {
+                *value = Value { reading, permission, version: value.version + 1 };
+            }
+            has_changed
+        });
     }
+}
+
+fn permission<Q: Query<Answer: Clone>>(server: LocalServer, query: Q, answer: Q::Answer) -> Permission {
+    Arc::new(move |may| query.authorize(&server.state(), may).is_ok() && !query.redact(&mut answer.clone(), may))
 }

@@ -17,7 +17,6 @@ use serde::{Deserialize, Serialize};
 use crate::call::Remote;
 use crate::endpoint::Endpoint;
 use crate::handle::anonymous;
-
 use crate::{Error, LocalServer, MethodSpec};
 
 /// The shortest time between two comparisons.

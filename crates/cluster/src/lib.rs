@@ -13,6 +13,7 @@ mod backoff;
 pub mod ca;
 mod cache;
 mod call;
+mod catch_up;
 mod coordinates;
 mod digest;
 pub mod endpoint;

@@ -16,7 +16,6 @@ use crate::ca::{Ca, CaSettings};
 use crate::coordinates::{CoordinateBatches, Coordinates};
 use crate::endpoint::Endpoint;
 use crate::federation::{Federation, FederationSettings};
-
 use crate::migration::Migration;
 use crate::mirror::{Mirror, Mirrors};
 use crate::route::{Leader, View};
@@ -81,7 +80,6 @@ impl LocalServer {
             mirrors: Mirrors::new(settings.mirrors),
             ca: Ca::new(settings.ca),
             coordinates: Coordinates::new(server.clone(), settings.coordinates),
-
             server,
             client,
         };

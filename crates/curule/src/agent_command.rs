@@ -183,14 +183,15 @@ impl Running {
         }
 
         let file_watcher = files.watch(&runtime, orders);
-        let grpc = Grpc::open(&runtime, identities.grpc.as_ref(), role.grpc_methods())?;
+        let dns = crate::listeners::dns_sources(&runtime, &role)?;
+        let grpc = Grpc::open(&runtime, identities.grpc.as_ref(), role.agent(), dns.clone())?;
         let api_settings = settings::api(&runtime, &node_id, started, grpc.ports);
         let runtime = Arc::new(Mutex::new(runtime));
         let agent = role.agent().clone();
         let observers = (Arc::clone(&telemetry), Arc::clone(&logbook));
         let hooks = hooks(&runtime, &node_id, orders);
         let api = Arc::new(Api::new(api_settings, agent.cluster().clone(), agent, observers, hooks));
-        let listeners = Listeners::open(&runtime.lock(), &api, identities.https.as_ref(), &role)?;
+        let listeners = Listeners::open(&runtime.lock(), &api, identities.https.as_ref(), &dns)?;
         role.agent().start_checks();
         let watches = watches.start();
         tracing::info!(target: "agent", "Consul agent running!");

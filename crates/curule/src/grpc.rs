@@ -10,7 +10,7 @@ use agent::Agent;
 use api::GrpcPorts;
 use config::runtime::{Listen, Runtime};
 use net::grpc::server::{Server, Socket};
-use net::grpc::{KeepAlive, Methods};
+use net::grpc::{KeepAlive, Method, Methods};
 use net::tls::server::Acceptor;
 use tokio::task::JoinSet;
 
@@ -27,11 +27,10 @@ pub(crate) struct Grpc {
     serving: JoinSet<()>,
 }
 
-/// The gRPC methods of this agent, for all its ports.
-pub(crate) fn methods(runtime: &Runtime, agent: &Agent) -> Methods {
+/// The gRPC methods of a server's RPC port and of its public ports. A client agent has none of them.
+pub(crate) fn server_methods(runtime: &Runtime, agent: &Agent) -> impl Iterator<Item = Method> + use<> {
     let streaming = runtime.merged.bool("rpc.enable_streaming").unwrap_or(true);
-    let of_server = agent.cluster().server().into_iter().flat_map(|server| server.grpc_methods(streaming));
-    Methods::new(of_server.chain([ads::method(agent.clone(), proxy_settings(runtime, agent))]))
+    agent.cluster().server().map(|server| server.grpc_methods(streaming)).into_iter().flatten()
 }
 
 /// The ports that this configuration serves.
@@ -51,7 +50,14 @@ fn names_tls_port(runtime: &Runtime) -> bool {
 }
 
 impl Grpc {
-    pub(crate) fn open(runtime: &Runtime, tls: Option<&Acceptor>, methods: Methods) -> Result<Self, String> {
+    pub(crate) fn open(
+        runtime: &Runtime,
+        tls: Option<&Acceptor>,
+        agent: &Agent,
+        dns: dns::Sources,
+    ) -> Result<Self, String> {
+        let of_proxies = ads::methods(agent, proxy_settings(runtime, agent));
+        let methods = Methods::new(server_methods(runtime, agent).chain(of_proxies).chain([dns::grpc_method(dns)]));
         let limits = &runtime.limits;
         let keep_alive = KeepAlive {
             interval: limits.grpc_keepalive_interval.to_std(),

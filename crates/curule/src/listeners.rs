@@ -30,18 +30,17 @@ impl Listeners {
         runtime: &Runtime,
         api: &Arc<Api>,
         https: Option<&Acceptor>,
-        role: &Role,
+        dns: &dns::Sources,
     ) -> Result<Self, String> {
-        let dns_settings = settings::dns(runtime)?;
         let mut listeners = Listeners {
             http: Vec::new(),
             stop_http: watch::Sender::new(false),
             stop_dns: CancellationToken::new(),
-            dns_settings: Arc::new(ArcSwap::from_pointee(dns_settings)),
+            dns_settings: Arc::clone(&dns.settings),
         };
         listeners.open_http(runtime, api)?;
         listeners.open_https(runtime, api, https)?;
-        listeners.open_dns(runtime, role)?;
+        listeners.open_dns(runtime, dns)?;
         Ok(listeners)
     }
 
@@ -76,14 +75,7 @@ impl Listeners {
         self.http.push(tokio::spawn(serving));
     }
 
-    fn open_dns(&mut self, runtime: &Runtime, role: &Role) -> Result<(), String> {
-        let agent = role.agent().clone();
-        let sources = dns::Sources {
-            state: role.state(),
-            cluster: Some(agent.cluster().clone()),
-            authorizer: Arc::new(move || agent.dns_authorizer()),
-            settings: Arc::clone(&self.dns_settings),
-        };
+    fn open_dns(&self, runtime: &Runtime, sources: &dns::Sources) -> Result<(), String> {
         for listen in &runtime.addresses.dns {
             // Consul does not serve DNS on Unix sockets.
             if let Listen::Socket(address) = listen {
@@ -102,6 +94,17 @@ impl Listeners {
             let _ = serving.await;
         }
     }
+}
+
+/// What DNS answers are made from, on its own ports and over gRPC.
+pub(crate) fn dns_sources(runtime: &Runtime, role: &Role) -> Result<dns::Sources, String> {
+    let agent = role.agent().clone();
+    Ok(dns::Sources {
+        state: role.state(),
+        cluster: Some(agent.cluster().clone()),
+        authorizer: Arc::new(move || agent.dns_authorizer()),
+        settings: Arc::new(ArcSwap::from_pointee(settings::dns(runtime)?)),
+    })
 }
 
 /// Applies `unix_sockets` to a Unix socket that was just bound.

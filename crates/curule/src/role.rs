@@ -12,7 +12,6 @@ use net::tls::rpc::Policy;
 use server::Server;
 use server::leader::Settings;
 use state::State;
-
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -21,17 +20,8 @@ use crate::{last_seen, rate_limits, settings};
 
 /// A running agent and its role-specific parts.
 pub(crate) enum Role {
-    Server {
-        agent: Agent,
-        grpc: grpc::Methods,
-        server: LocalServer,
-        listening: JoinHandle<()>,
-        stop: CancellationToken,
-    },
-    Client {
-        agent: Agent,
-        grpc: grpc::Methods,
-    },
+    Server { agent: Agent, server: LocalServer, listening: JoinHandle<()>, stop: CancellationToken },
+    Client { agent: Agent },
 }
 
 /// Turns bootstrapping off for a directory of `import -join`. Gossip then does not offer this server as a founder either.
@@ -71,17 +61,16 @@ impl Role {
         tokio::spawn(agent.clone().run_server_tasks(server.clone()));
         let enrollment = crate::enrollment::registrar(runtime, agent.clone(), tls.clone())?.start();
         let stop = CancellationToken::new();
-        let grpc = crate::grpc::methods(runtime, &agent);
         let dispatcher = Dispatcher {
             server: server.clone(),
             methods: Methods::new(agent.rpc_methods().into_iter().chain(enrollment).collect()),
-            grpc: grpc.clone(),
+            grpc: grpc::Methods::new(crate::grpc::server_methods(runtime, &agent)),
         };
         let listening = listen(dispatcher, runtime, tls, stop.clone())?;
         agent.start_gossip(settings::gossip(runtime, node_id)).await?;
         let expect = usize::try_from(runtime.bootstrap_expect).unwrap_or(0);
         tokio::spawn(agent.clone().maintain_server_membership(server.clone(), expect));
-        Ok(Role::Server { agent, grpc, server, listening, stop })
+        Ok(Role::Server { agent, server, listening, stop })
     }
 
     /// Starts a client: its pool, and the servers that it finds there.
@@ -92,18 +81,12 @@ impl Role {
         let agent = Agent::start(settings::agent(runtime, node_id), settings::reloadable(runtime), cluster);
         agent.start_gossip(settings::gossip(runtime, node_id)).await?;
         tokio::spawn(agent.clone().keep_servers_known(servers));
-        Ok(Role::Client { grpc: crate::grpc::methods(runtime, &agent), agent })
+        Ok(Role::Client { agent })
     }
 
     pub(crate) fn agent(&self) -> &Agent {
         match self {
             Role::Server { agent, .. } | Role::Client { agent, .. } => agent,
-        }
-    }
-
-    pub(crate) fn grpc_methods(&self) -> grpc::Methods {
-        match self {
-            Role::Server { grpc, .. } | Role::Client { grpc, .. } => grpc.clone(),
         }
     }
 

@@ -8,6 +8,7 @@
 
 mod access_log;
 pub mod bootstrap;
+pub mod dataplane;
 pub mod delta;
 mod envoy;
 pub mod input;
@@ -16,6 +17,7 @@ pub mod plan;
 mod proto;
 mod rbac;
 mod resource;
+pub mod spread;
 mod version;
 
 pub use crate::resource::{Kind, Resources};

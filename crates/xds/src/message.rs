@@ -49,6 +49,13 @@ pub struct Node {
 }
 
 impl Node {
+    /// A proxy that is registered on this node of the catalog.
+    #[must_use]
+    pub fn in_catalog(node_name: &str, id: &str) -> Self {
+        let fields = [("node_name".to_owned(), Kind::StringValue(node_name.to_owned()).into())].into();
+        Node { id: id.to_owned(), metadata: Some(Struct { fields }), ..Node::default() }
+    }
+
     /// The version, if the proxy is an Envoy that reports one.
     #[must_use]
     pub fn envoy_version(&self) -> Option<Version> {

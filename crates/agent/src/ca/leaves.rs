@@ -23,6 +23,8 @@ use super::{Latest, Watched, current};
 use crate::Agent;
 
 const ENTRIES_MAX: usize = 4096;
+/// A server also has one for each proxy without an agent.
+const SERVER_ENTRIES_MAX: usize = 65_536;
 /// How long a request waits for a first certificate while the leader's rate limit holds it back.
 const FIRST_WAIT: Duration = Duration::from_secs(60);
 /// How long a request waits for a certificate from the new root before it gets the old one, which is still valid.
@@ -154,7 +156,8 @@ impl Agent {
         };
 
         let mut entries = self.shared.certificates.leaves.0.lock();
-        if entries.len() >= ENTRIES_MAX && !entries.contains_key(&key) {
+        let limit = if self.cluster().server().is_some() { SERVER_ENTRIES_MAX } else { ENTRIES_MAX };
+        if entries.len() >= limit && !entries.contains_key(&key) {
             let unwatched = entries.iter().filter(|(_, entry)| entry.slot.latest.is_closed());
             let oldest = unwatched.min_by_key(|(_, entry)| entry.used_at).ok_or(Error::Busy)?.0.clone();
             entries.remove(&oldest);

@@ -3,13 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use acl::{AllowAll, Authorizer};
-use cluster::endpoint::LeaderIndex;
+use acl::Authorizer;
 use cluster::{Error, LocalServer};
 use server::ReadMode;
 use state::Index;
 use state::watch::{Batch, Cursor, Reader, Selection, Source};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::hub::{Member, Queued};
 use super::permit::{Permit, Purpose};
@@ -181,23 +180,11 @@ impl Subscription {
     /// Waits until this server has applied all acknowledged writes. A stale stream does so only if it would otherwise
     /// go back in time.
     async fn wait_until_current(&self, server: &LocalServer) -> Result<(), Error> {
-        let Origin { cluster, mode, .. } = &self.origin;
+        let mode = &self.origin.mode;
         if *mode == ReadMode::Stale && server.has_caught_up() && self.cursor.index <= server.state().applied() {
             return Ok(());
         }
-        let request = LeaderIndex { require_consistent: *mode == ReadMode::Consistent };
-        let anonymous: Arc<dyn Authorizer> = Arc::new(AllowAll);
-        let index = cluster.run(&request, &anonymous).await.map_err(explain_unsupported)?;
-        let applied = timeout(cluster.hold(), async {
-            loop {
-                let published = server.next_state();
-                if server.state().applied() >= index {
-                    return;
-                }
-                published.await;
-            }
-        });
-        applied.await.map_err(|_| state::Error::failed("this server has not caught up with the leader").into())
+        server.catch_up_with_leader(*mode).await.map_err(explain_unsupported)
     }
 
     /// The token's current permissions. Fails if this server may be too far behind to know them.

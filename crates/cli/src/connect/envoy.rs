@@ -43,7 +43,7 @@ const FLAGS: &[Flag] = &[
     Flag::new("prometheus-key-file", Kind::Text, "Private key for serving metrics over TLS."),
     Flag::new("enable-config-gen-logging", Kind::Bool, "Log the proxy ID and the gRPC address that are used."),
     Flag::new("envoy-version", Kind::Text, "Has no effect, as in Consul."),
-    Flag::new("node-name", Kind::Text, "Not supported yet.").hidden(),
+    Flag::new("node-name", Kind::Text, "Node of the catalog that has -proxy-id. The gRPC address must be a server's."),
 ];
 
 pub(super) const ENVOY: Command = Command {
@@ -58,8 +58,11 @@ pub(super) const ENVOY: Command = Command {
 };
 
 fn run(invocation: &mut Invocation<'_>) -> Exit {
-    if !invocation.parsed.text("node-name").is_empty() {
-        return Err("-node-name is not supported yet: register the proxy with the local agent".into());
+    let node_name = Some(invocation.parsed.text("node-name").to_owned()).filter(|name| !name.is_empty());
+    if node_name.is_some()
+        && (setting(invocation, "proxy-id", "CONNECT_PROXY_ID").is_none() || invocation.parsed.bool("register"))
+    {
+        return Err("-node-name needs -proxy-id, and cannot be used with -register".into());
     }
     let token = invocation.connect()?.token();
     let kind = gateway::kind(&invocation.parsed)?;
@@ -77,9 +80,10 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
     if let Some(kind) = kind.filter(|_| parsed.bool("register")) {
         gateway::register(invocation, kind, proxy_id)?;
     }
-    let Registered { service, datacenter, proxy, .. } = &registered(invocation, proxy_id)?;
+    let Registered { service, datacenter, proxy, .. } = &registered(invocation, node_name.as_deref(), proxy_id)?;
     let bootstrap = Bootstrap {
         proxy_id,
+        node_name: node_name.as_deref(),
         service: if proxy.destination_service_name.is_empty() { service } else { &proxy.destination_service_name },
         datacenter,
         proxy,
@@ -122,10 +126,19 @@ fn proxy_id(invocation: &mut Invocation<'_>, gateway: Option<&str>) -> Result<St
     }
 }
 
-fn registered(invocation: &mut Invocation<'_>, proxy_id: &str) -> Result<Registered, CommandError> {
+fn registered(
+    invocation: &mut Invocation<'_>,
+    node_name: Option<&str>,
+    proxy_id: &str,
+) -> Result<Registered, CommandError> {
     const ERROR_PREFIX: &str = "failed fetch proxy config from local agent";
-    let answer = invocation.ask(Request::get(Path::to("/v1/agent/service/", proxy_id)), ERROR_PREFIX)?;
-    let mut registered: Registered = answer.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
+    let mut registered: Registered = match node_name {
+        Some(node) => in_catalog(invocation, node, proxy_id)?,
+        None => {
+            let answer = invocation.ask(Request::get(Path::to("/v1/agent/service/", proxy_id)), ERROR_PREFIX)?;
+            answer.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?
+        }
+    };
     if registered.kind.is_empty() {
         return Err("service is not a Connect proxy or gateway".into());
     }
@@ -133,6 +146,19 @@ fn registered(invocation: &mut Invocation<'_>, proxy_id: &str) -> Result<Registe
         registered.proxy.config = None;
     }
     Ok(registered)
+}
+
+fn in_catalog(invocation: &mut Invocation<'_>, node: &str, proxy_id: &str) -> Result<Registered, CommandError> {
+    const ERROR_PREFIX: &str = "failed to fetch proxy config from catalog";
+    let request = Request::get(Path::to("/v1/catalog/node-services/", node)).with_if(true, "merge-central-config");
+    let listed: Value =
+        invocation.ask(request, ERROR_PREFIX)?.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
+    let has_id = |service: &&Value| service["ID"].as_str().is_some_and(|id| id.eq_ignore_ascii_case(proxy_id));
+    let service = listed["Services"].as_array().into_iter().flatten().find(has_id);
+    let service = service
+        .ok_or_else(|| format!("{ERROR_PREFIX}: node {node:?} has no service {proxy_id:?} that the token may read"))?;
+    let registered = serde_json::from_value(service.clone()).map_err(|error| format!("{ERROR_PREFIX}: {error}"))?;
+    Ok(Registered { datacenter: listed["Node"]["Datacenter"].as_str().unwrap_or_default().to_owned(), ..registered })
 }
 
 /// The address that was given, or else a port that the agent reports.

@@ -109,11 +109,9 @@ async fn sign(server: LocalServer, request: Request<SignRequest>) -> Result<Resp
 fn watch_roots(server: LocalServer, request: Request<()>) -> Messages<WatchRootsResponse> {
     let opened = async move {
         require_connect(&server)?;
-        server.on_grpc(&CaRoots::SPEC, &request).0.admit(&CaRoots::SPEC)?;
+        server.admit_grpc(&CaRoots::SPEC, &request)?;
         let token = token(&request);
-        if server.resolve(&token).await?.accessor().is_none() && server.acls_enabled() {
-            return Err(Status::unauthenticated("this method needs a token in the metadata x-consul-token"));
-        }
+        server.require_token(&token).await?;
         server.await_ca().await?;
         let watch = RootsWatch { server, token, follow: Follow::new(BACKOFF), sent: Roots::default() };
         Ok(stream::try_unfold(watch, async |mut watch| Ok(Some((watch.next().await?.into(), watch)))))

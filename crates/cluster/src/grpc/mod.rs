@@ -5,12 +5,14 @@
 
 mod agents;
 mod ca;
+mod login;
+mod servers;
 
 use std::sync::Arc;
 
 use acl::{Authorizer, Secret};
 use net::grpc::Method;
-use tonic::Request;
+use tonic::{Request, Status};
 
 use crate::{Cluster, LocalServer, MethodSpec};
 
@@ -21,7 +23,21 @@ impl LocalServer {
     /// `streaming` says whether client agents may subscribe to health (`rpc.enable_streaming`).
     #[must_use]
     pub fn grpc_methods(&self, streaming: bool) -> Vec<Method> {
-        agents::methods(self, streaming).into_iter().chain(ca::methods(self)).collect()
+        let public = ca::methods(self).into_iter().chain(login::methods(self)).chain([servers::method(self)]);
+        agents::methods(self, streaming).into_iter().chain(public).collect()
+    }
+
+    /// Accepts any token but the anonymous one, as long as it exists.
+    pub async fn require_token(&self, token: &Secret) -> Result<(), Status> {
+        if self.resolve_newest(token).await?.accessor().is_none() && self.acls_enabled() {
+            return Err(Status::unauthenticated("this method needs a token in the metadata x-consul-token"));
+        }
+        Ok(())
+    }
+
+    /// Counts a request against the rate limits.
+    pub fn admit_grpc<T>(&self, spec: &'static MethodSpec, request: &Request<T>) -> Result<(), Status> {
+        Ok(self.on_grpc(spec, request).0.admit(spec)?)
     }
 
     /// The handle and the token for a gRPC request.
@@ -46,4 +62,12 @@ fn with<Q, A>(
 ) -> impl Fn(Request<Q>) -> A + Clone + use<Q, A> {
     let server = server.clone();
     move |request| answer(server.clone(), request)
+}
+
+/// Namespaces and partitions are features of Consul Enterprise.
+pub fn require_default_tenant(namespace: &str, partition: &str) -> Result<(), Status> {
+    if [namespace, partition].iter().all(|name| matches!(*name, "" | "default")) {
+        return Ok(());
+    }
+    Err(Status::invalid_argument("namespaces and partitions other than default are not supported"))
 }

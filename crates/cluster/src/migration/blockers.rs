@@ -118,7 +118,7 @@ impl LocalServer {
         let mut list =
             |text: &str, names: Vec<&str>| obstacles.extend((!names.is_empty()).then(|| format!("{text}: {names:?}")));
         list(
-            "these nodes have proxies but no agent, and Consul Dataplane is not supported yet",
+            "these nodes have proxies but no agent, and a live migration with Consul Dataplane is not supported yet",
             state.nodes_with_agentless_proxies().take(NAMES_MAX).collect(),
         );
         list(

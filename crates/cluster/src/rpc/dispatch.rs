@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use acl::{Authorizer, ForwardedToken, Secret};
 use bytes::Bytes;
-
 use futures_util::future::BoxFuture;
 use net::grpc::{self, KeepAlive, Port};
 use net::rpc::{BoxedStream, Handler};

@@ -11,7 +11,6 @@ use acl::Authorizer;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-
 use wire::budget::Budget;
 use wire::msgpack;
 

@@ -24,6 +24,7 @@ mod current_client;
 mod damage;
 mod datacenters;
 mod datacenters_net;
+mod dataplane;
 mod debug;
 mod descriptors;
 mod early_answers;

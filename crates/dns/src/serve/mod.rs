@@ -4,6 +4,7 @@
 //! a limited number of separate tasks. Shutdown stops all of them.
 
 mod datagrams;
+mod grpc;
 mod meter;
 mod recursor;
 mod remote;
@@ -28,6 +29,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::datagrams::Datagrams;
+pub use self::grpc::method as grpc_method;
 use self::meter::Meter;
 pub(crate) use self::meter::count_if_stale;
 use self::remote::{Asked, Remote};
@@ -84,9 +86,7 @@ fn bind_both(address: SocketAddr, udp_sockets: usize) -> io::Result<Listeners> {
 
 /// Answers until `shutdown`. Returns when every loop has ended.
 pub async fn serve(listeners: Listeners, sources: Sources, shutdown: CancellationToken) {
-    let node_name = sources.settings.load().node_name.clone();
-    let responder =
-        Arc::new(Responder { sources, waiting: Arc::new(Semaphore::new(MAX_WAITING)), meter: Meter::new(&node_name) });
+    let responder = Arc::new(Responder::new(sources));
     let mut loops = JoinSet::new();
     for socket in listeners.udp {
         loops.spawn(supervise(socket, Arc::clone(&responder), shutdown.clone()));
@@ -128,13 +128,43 @@ async fn wake(socket: Arc<Datagrams>, shutdown: CancellationToken) {
 }
 
 /// State shared by all loops.
+#[derive(Clone)]
 struct Responder {
     sources: Sources,
     waiting: Arc<Semaphore>,
-    meter: Meter,
+    meter: Arc<Meter>,
 }
 
 impl Responder {
+    fn new(sources: Sources) -> Self {
+        let meter = Arc::new(Meter::new(&sources.settings.load().node_name));
+        Responder { sources, waiting: Arc::new(Semaphore::new(MAX_WAITING)), meter }
+    }
+
+    /// Answers a request whose caller can wait. `None` if it is to be ignored.
+    async fn answer_fully(
+        &self,
+        request: &[u8],
+        transport: Transport,
+        source: IpAddr,
+        reply: &mut Vec<u8>,
+    ) -> Option<Subject> {
+        let Handled { outcome, subject } = self.answer(request, transport, source, &Aliases::default(), reply);
+        match outcome {
+            Outcome::Ignore => return None,
+            Outcome::Reply => {}
+            Outcome::Recurse | Outcome::Resolve(..) | Outcome::Fetch => {
+                if outcome == Outcome::Fetch {
+                    reply.clear();
+                }
+                if let Ok(_permit) = self.waiting.try_acquire() {
+                    self.complete(outcome, request, transport, source, reply).await;
+                }
+            }
+        }
+        Some(subject)
+    }
+
     /// The cluster to query instead of the local state: a client agent has no state, and a server's may be too stale.
     fn elsewhere(&self, settings: &Settings) -> Option<&Cluster> {
         let cluster = self.sources.cluster.as_ref()?;

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::Responder;
-use crate::answer::{Aliases, Outcome, Transport};
+use crate::answer::Transport;
 
 /// Maximum number of concurrent connections; further ones wait in the kernel's queue.
 const MAX_CONNECTIONS: usize = 1024;
@@ -71,7 +71,6 @@ async fn accept(
 async fn serve_connection(stream: TcpStream, from: SocketAddr, responder: &Responder) -> io::Result<()> {
     let mut stream = BufReader::with_capacity(BUFFER_BYTES, stream);
     let (mut request, mut reply, mut framed) = (Vec::new(), Vec::new(), Vec::new());
-    let aliases = Aliases::default();
     for _ in 0..MAX_REQUESTS {
         let length = match timeout(IDLE_TIMEOUT, stream.read_u16()).await? {
             Ok(length) => usize::from(length),
@@ -85,25 +84,15 @@ async fn serve_connection(stream: TcpStream, from: SocketAddr, responder: &Respo
             return Ok(());
         }
         let since = Instant::now();
-        let answered = responder.answer(&request, Transport::Tcp, from.ip(), &aliases, &mut reply);
-        match answered.outcome {
-            Outcome::Ignore => continue,
-            Outcome::Reply => {}
-            outcome @ (Outcome::Recurse | Outcome::Resolve(..) | Outcome::Fetch) => {
-                if outcome == Outcome::Fetch {
-                    reply.clear();
-                }
-                if let Ok(_permit) = responder.waiting.try_acquire() {
-                    responder.complete(outcome, &request, Transport::Tcp, from.ip(), &mut reply).await;
-                }
-            }
-        }
+        let Some(subject) = responder.answer_fully(&request, Transport::Tcp, from.ip(), &mut reply).await else {
+            continue;
+        };
         let Ok(length) = u16::try_from(reply.len()) else { return Err(io::ErrorKind::InvalidData.into()) };
         framed.clear();
         framed.extend_from_slice(&length.to_be_bytes());
         framed.extend_from_slice(&reply);
         timeout(TRANSFER_TIMEOUT, stream.write_all(&framed)).await??;
-        responder.served(answered.subject, &request, Transport::Tcp, from, since);
+        responder.served(subject, &request, Transport::Tcp, from, since);
     }
     Ok(())
 }

@@ -48,9 +48,9 @@ pub(super) fn judge(survey: &Survey, envoy: Envoy, findings: &mut Findings) {
         }
         if !agents.contains(text(&proxy["Node"])) {
             let node = &proxy["Node"];
-            findings
-                .blockers
-                .insert(format!("{subject}: node {node} has no agent, and Consul Dataplane is not supported"));
+            findings.warnings.insert(format!(
+                "{subject}: node {node} has no agent. With Consul Dataplane, move the servers offline"
+            ));
         }
     }
     if !survey.proxies.is_empty() {

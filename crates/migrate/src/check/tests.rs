@@ -46,7 +46,9 @@ fn unsupported_mesh_features_block() {
     let ca = json!({"Provider": "vault", "Config": {"AuthMethod": {"type": "aws"}}});
     blocks(&Survey { ca, ..Survey::default() }, "aws credentials");
     let proxies = vec![json!({"Node": "s1", "ServiceName": "proxy"})];
-    blocks(&Survey { proxies: proxies.clone(), ..Survey::default() }, "Dataplane");
+    let mut findings = Findings::default();
+    mesh::judge(&Survey { proxies: proxies.clone(), ..Survey::default() }, Envoy::Unused, &mut findings);
+    assert!(findings.blockers.is_empty() && findings.text().contains("Dataplane"), "{}", findings.text());
     blocks(&Survey { proxies, members: server(json!({"build": "1.21.0"})), ..Survey::default() }, "incomplete");
 }
 

@@ -19,6 +19,7 @@ mod filter;
 pub(crate) mod gateway;
 mod gateway_dump;
 pub(crate) mod index;
+mod instance;
 mod node;
 mod overview;
 mod permit;
@@ -40,6 +41,7 @@ pub use self::dump::{DumpQuery, InternalNodeDump, InternalNodeInfo, InternalServ
 pub use self::filter::{check_service_node_shape, node_service_shape, node_shape, service_node_shape};
 pub use self::gateway::{CatalogGatewayServices, CompoundName, GatewayService};
 pub use self::gateway_dump::{InternalGatewayServiceDump, InternalServiceGateways, ServiceInfo};
+pub use self::instance::InstanceLookup;
 pub(crate) use self::node::fold;
 pub use self::node::{Locality, Node, StringMap, meta_matches};
 pub use self::overview::{CatalogSummary, HealthSummary, InternalCatalogOverview};

@@ -28,6 +28,8 @@ pub enum AgentAddress {
 /// Everything that the file is made from.
 pub struct Bootstrap<'a> {
     pub proxy_id: &'a str,
+    /// The node of the catalog, for a proxy that is not registered with an agent.
+    pub node_name: Option<&'a str>,
     /// The service that the proxy acts for.
     pub service: &'a str,
     pub datacenter: &'a str,
@@ -86,6 +88,9 @@ impl Bootstrap<'_> {
             "dynamic_resources": self.dynamic_resources(),
             "stats_config": self.stats_config(&options)?,
         });
+        if let Some(name) = self.node_name {
+            file["node"]["metadata"]["node_name"] = name.into();
+        }
         for (field, value) in [
             ("stats_sinks", if_set(self.stats_sinks(&options)?).map(Value::from)),
             ("stats_flush_interval", if_set(options.envoy_stats_flush_interval).map(Value::from)),

@@ -55,7 +55,7 @@ pub struct Settings {
     pub uses_central_defaults: bool,
 }
 
-/// A proxy as its agent knows it.
+/// A proxy as its agent or the catalog knows it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Registration {
     /// Without central defaults.
@@ -63,6 +63,8 @@ pub struct Registration {
     /// The checks that the agent sends through this proxy.
     pub exposed_checks: Vec<ExposePath>,
     pub envoy_version: Option<Version>,
+    /// It is only in the catalog. Central defaults then always apply.
+    pub is_agentless: bool,
 }
 
 impl Registration {
@@ -129,7 +131,7 @@ fn build(
     // All are looked up before any is required, so that they are fetched concurrently.
     let (roots, mesh) = (reader.get(Input::Roots), reader.entry("mesh", "mesh"));
     let mut proxy = registration.service.proxy.clone();
-    if settings.uses_central_defaults {
+    if settings.uses_central_defaults || registration.is_agentless {
         reader.complete(registration.identity(), &mut proxy)?;
     }
     let Content::Roots { trust_domain, pem } = roots? else { return None };

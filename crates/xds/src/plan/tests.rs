@@ -56,7 +56,7 @@ fn plan_with(service: Value, read: &dyn Fn(Input) -> (Input, Reading)) -> Plan {
         uses_central_defaults: true,
     };
     let service = serde_json::from_value(service).unwrap();
-    let registration = Registration { service, exposed_checks: Vec::new(), envoy_version: None };
+    let registration = Registration { service, exposed_checks: Vec::new(), envoy_version: None, is_agentless: false };
     // Each round finds the inputs that those before lead to.
     (0..8).fold(Plan::default(), |plan, _| {
         Plan::new(&settings, &registration, &plan.inputs.into_iter().map(read).collect::<Readings>())

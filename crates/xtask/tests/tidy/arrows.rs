@@ -50,7 +50,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
 
 /// The crates for tests and measurements. Crates that ship may use them only in their tests.
 const TEST_CRATES: &[(&str, &[&str])] = &[
-    ("bench", &["acl", "agent", "api", "cluster", "gossip", "net", "server", "state", "wire"]),
+    ("bench", &["acl", "agent", "api", "cluster", "gossip", "net", "server", "state", "wire", "xds"]),
     // It uses no crate of ours, so that it tests Consul in the same way.
     ("conformance", &[]),
     (

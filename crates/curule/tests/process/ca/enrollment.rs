@@ -90,8 +90,8 @@ fn a_caller_without_an_agent_certificate_can_only_ask_for_one() {
     assert!(!is_let_in());
 }
 
-fn jwt(issuer: &KeyPair, node: &str) -> String {
-    let parts = [json!({"alg": "RS256"}), json!({"sub": node, "exp": 1_u64 << 33, "nbf": 1})];
+pub(crate) fn jwt(issuer: &KeyPair, subject: &str) -> String {
+    let parts = [json!({"alg": "RS256"}), json!({"sub": subject, "exp": 1_u64 << 33, "nbf": 1})];
     let signed = parts.map(|part| BASE64_URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
     format!("{signed}.{}", BASE64_URL_SAFE_NO_PAD.encode(issuer.sign(signed.as_bytes()).expect("it can sign")))
 }

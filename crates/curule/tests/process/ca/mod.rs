@@ -1,7 +1,7 @@
 //! The certificate authority of the mesh. Chains are verified by `webpki`, which shares no code with the authority.
 
 mod cluster;
-mod enrollment;
+pub(crate) mod enrollment;
 mod grpc;
 mod leaves;
 mod requests;
