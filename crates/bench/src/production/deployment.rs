@@ -54,6 +54,11 @@ fn configuration(at: usize) -> Value {
 
 impl Deployment {
     pub(super) async fn start(binary: &Path, clients: usize) -> Result<Self> {
+        Self::start_with(binary, clients, &json!({})).await
+    }
+
+    /// All agents also get these settings.
+    pub(super) async fn start_with(binary: &Path, clients: usize, settings: &Value) -> Result<Self> {
         let mut agents = Servers { children: Vec::new(), addresses: Vec::new(), dir: here()? };
         let dir = agents.dir().to_owned();
         let command = || {
@@ -64,9 +69,12 @@ impl Deployment {
         for words in ["tls ca create", "tls cert create -server", "tls cert create -client"] {
             ensure!(command().args(words.split(' ')).status()?.success(), "`{words}` has failed");
         }
+        std::fs::write(dir.join("more.json"), settings.to_string())?;
         for at in 0..SERVERS + clients {
             std::fs::write(dir.join(format!("{at}.json")), configuration(at).to_string())?;
-            agents.children.push(command().args(["agent", &format!("-config-file={at}.json")]).spawn()?);
+            agents
+                .children
+                .push(command().args(["agent", &format!("-config-file={at}.json"), "-config-file=more.json"]).spawn()?);
             agents.addresses.push(SocketAddr::from((host(at), 8500)));
         }
         let (deployment, began) = (Deployment(agents), Instant::now());
@@ -81,7 +89,10 @@ impl Deployment {
     }
 
     async fn is_complete(&self) -> Result<bool> {
-        let nodes = Admin::at(self.http(0)).await?.get("/v1/catalog/nodes").await?;
+        let nodes = Admin::at(self.0.addresses[self.0.addresses.len().min(SERVERS + 1) - 1])
+            .await?
+            .get("/v1/catalog/nodes")
+            .await?;
         Ok(nodes.as_array().map(Vec::len) == Some(self.0.children.len()))
     }
 
@@ -92,6 +103,11 @@ impl Deployment {
 
     pub(super) fn http(&self, client: usize) -> SocketAddr {
         self.0.addresses[SERVERS + client]
+    }
+
+    /// The servers take turns.
+    pub(super) fn grpc(&self, turn: usize) -> SocketAddr {
+        SocketAddr::new(self.0.addresses[turn % SERVERS].ip(), 8502)
     }
 
     pub(super) fn dns(&self, client: usize) -> SocketAddr {

@@ -5,6 +5,7 @@
 
 mod checks;
 mod deployment;
+mod proxies;
 mod requests;
 mod rollout;
 
@@ -16,7 +17,7 @@ use crate::row::{HEADING, Row};
 use crate::subject::binary;
 use crate::watchers;
 
-const SCENARIOS: [&str; 6] = ["requests", "tenfold", "rollout", "checks", "death", "watchers"];
+const SCENARIOS: [&str; 7] = ["requests", "tenfold", "rollout", "checks", "death", "proxies", "watchers"];
 
 /// One result of one binary.
 struct Figure {
@@ -60,6 +61,7 @@ async fn measure(scenario: &str, binary: &Path) -> Result<Vec<Figure>> {
         "tenfold" => requests::growth(binary).await,
         "rollout" => rollout::run(binary).await,
         "checks" => checks::cost(binary).await,
+        "proxies" => proxies::run(binary).await,
         "death" => checks::death(binary).await,
         _ => {
             let name = "one server: until 5,000 watchers of a key have its new value, p99";
