@@ -136,13 +136,13 @@ class Run:
         wait_until("finish names the service", lambda: "beside-consul" in str(deployment.status()["Endings"]))
         assert deployment.migrate("finish").returncode == 1
         newer = {"Node": "newer", "Address": "127.0.0.1", "Service": {"Service": "newer", "Ports": [{"Name": "http", "Port": 80, "Default": True}]}}
-        assert b"until the migration is finished" in deployment.new[0].send("PUT", "catalog/register", newer)[1]
+        assert [server.send("PUT", "catalog/register", newer)[0] for server in deployment.new] == [500] * 3
         self.kill_bridge("finish", "-accept-losses", at="no way back", delay=0.05)
         for server in deployment.old:
             self.consul_command(server, "leave")
             self.report(f"{server.name} has left")
         wait_until("the migration ends", lambda: deployment.status()["Phase"] == "none")
-        assert deployment.new[0].put("catalog/register", newer)
+        wait_until("newer features work", lambda: all(server.put("catalog/register", newer) for server in deployment.new))
         for server in deployment.new:
             server.stop()
             server.start(deployment.curule, migrate_from_consul=False)
