@@ -23,7 +23,7 @@ impl Bridge {
                 Ok(step.reply(is_accepted))
             }
             Request::Vote(vote) => Ok(self.vote(step, from, &vote)),
-            Request::PreVote(vote) if !self.keeps_leader(step, &vote) && vote.last >= step.journal.last() => {
+            Request::PreVote(vote) if !self.keeps_leader(step, &vote) && has_fitting_log(step, &vote) => {
                 Ok(Reply { term: vote.term, ..step.reply(true) })
             }
             Request::PreVote(_) => Ok(step.reply(false)),
@@ -76,7 +76,7 @@ impl Bridge {
         if vote.term > step.journal.term() {
             step.change(Change::Term(vote.term));
         }
-        if step.journal.vote().is_empty() && vote.last >= step.journal.last() {
+        if step.journal.vote().is_empty() && has_fitting_log(step, vote) {
             // This does not postpone the bridge's own campaign. Servers that lag may refuse every other candidate.
             step.change(Change::Vote(candidate.id.clone()));
         }
@@ -103,6 +103,17 @@ impl Bridge {
             _ => {}
         }
     }
+}
+
+/// Whether a candidate's log is new enough.
+///
+/// With an even number of Consul voters, half of them and the bridge are a majority. After an interrupted roll-back,
+/// their leader could remove the bridge before the other half has its votes back. So the bridge then leads itself,
+/// unless the candidate has more.
+fn has_fitting_log(step: &Step, candidate: &Vote) -> bool {
+    let (journal, last) = (&step.journal, step.journal.last());
+    let others = journal.configuration().voters().filter(|id| *id != journal.bridge().id).count();
+    if others.is_multiple_of(2) { candidate.last > last } else { candidate.last >= last }
 }
 
 /// Returns whether the journal now has these entries and all before them.

@@ -91,6 +91,10 @@ impl LocalServer {
                 None => Some(format!("Consul's configuration has {}, which is not one of its servers", peer.address)),
             });
         }
+        if journal.peers().count() == 2 {
+            // One failure during a switch could leave both without a leader.
+            blockers.push("Consul has two servers. Add a third one".to_owned());
+        }
         let records = self.migration().records.lock();
         if records.is_empty() {
             blockers.push("the records have not been compared yet".to_owned());

@@ -184,12 +184,8 @@ impl Servers {
         self.planted.distort(&mut effects);
         let (changes, revision) =
             (effects.changes.clone(), state.migration().map_or(0, |migration| migration.revision));
-        if changes.is_empty() || self.planted == Planted::SendsBeforeStoring {
-            let early = Effects { changes: Vec::new(), ..std::mem::take(&mut effects) };
-            self.send(leader, early, &state, network);
-            effects.changes.clone_from(&changes);
-        }
         if changes.is_empty() {
+            self.send(leader, effects, &state, network);
             leader.next_step = network.now + TICK;
         } else {
             let limit = if network.dice.random_bool(network.lateness) { 1500 } else { 30 };

@@ -20,8 +20,8 @@ pub use self::world::run;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Planted {
     Nothing,
-    /// Replies and calls leave before the step is stored.
-    SendsBeforeStoring,
+    /// Curule applies Consul's entries before they are committed.
+    AppliesEarly,
     /// Curule acknowledges writes as soon as the bridge has won, before Consul's servers are demoted.
     LeadsWithoutDemotion,
     /// The bridge commits a configuration without the majority of the one before.
@@ -36,7 +36,7 @@ pub enum Planted {
 
 impl Planted {
     pub const ALL: [Planted; 6] = [
-        Planted::SendsBeforeStoring,
+        Planted::AppliesEarly,
         Planted::LeadsWithoutDemotion,
         Planted::CommitsAlone,
         Planted::ClaimsNewerLog,
@@ -49,7 +49,9 @@ impl Planted {
             (Planted::LeadsWithoutDemotion, _) if effects.changes.contains(&Change::Lead) => {
                 effects.changes.push(Change::Phase(Phase::Leading));
             }
-            (Planted::CommitsAlone, Some(Change::Configure(_))) => effects.changes.push(Change::Commit(u64::MAX)),
+            (Planted::CommitsAlone, Some(Change::Configure(_))) | (Planted::AppliesEarly, Some(Change::Append(_))) => {
+                effects.changes.push(Change::Commit(u64::MAX))
+            }
             (Planted::ClaimsNewerLog, _) => {
                 for call in &mut effects.calls {
                     if let Question::Raft(Request::Vote(vote)) = &mut call.question {

@@ -47,7 +47,7 @@ fn identity(name: String) -> Identity {
 #[must_use]
 pub fn run(seed: u64, planted: Planted) -> (Outcome, Coverage) {
     let mut network = Network::new(StdRng::seed_from_u64(seed));
-    let names = (0..[3, 3, 3, 5, 1, 2, 4][seed as usize % 7]).map(|number| identity(format!("consul-{number}")));
+    let names = (0..[3, 3, 3, 5, 1, 3, 4][seed as usize % 7]).map(|number| identity(format!("consul-{number}")));
     let founders = Configuration::new(1, names.clone().map(|server| (server, true)));
     let hosts: Vec<Identity> = (0..3).map(|number| identity(format!("curule-{number}"))).collect();
     network.lateness = network.dice.random_range(0.0..0.02);
