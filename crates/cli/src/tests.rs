@@ -89,7 +89,7 @@ fn version_output_matches_consul() {
         offline(&["version", "-format=json"]).out,
         "{\n   \"Version\": \"1.22.0\",\n   \"Revision\": \"\",\n   \"Prerelease\": \"dev\",\n   \"BuildDate\": \
          \"1970-01-01T00:00:01Z\",\n   \"RPC\": {\n      \"Default\": 2,\n      \"Min\": 2,\n      \"Max\": 3\n   },\n   \
-         \"Curule\": {\n      \"Version\": \"0.1.0\",\n      \"Commit\": \"0a1b2c3d\",\n      \"MaxFeatureLevel\": 4\n   }\n}\n"
+         \"Curule\": {\n      \"Version\": \"0.1.0\",\n      \"Commit\": \"0a1b2c3d\",\n      \"MaxFeatureLevel\": 5\n   }\n}\n"
     );
     assert_eq!(offline(&["version", "-format=x"]).err, "Unknown format: x\n");
 }

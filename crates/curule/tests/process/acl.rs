@@ -188,6 +188,7 @@ fn sample_request(method: &str, pattern: &str, known: &CreatedIds) -> SampleRequ
         ("GET", "/v1/internal/rpc/methods") => ask("/v1/internal/rpc/methods?dc=other", "", OtherData),
         ("GET", "/v1/operator/feature/") => ask("/v1/operator/feature/consul-ai", "", OtherData),
         ("PUT", "/v1/operator/feature/") => ask("/v1/operator/feature/consul-ai", r#"{"Enabled": true}"#, Refused),
+        _ if pattern.starts_with("/v1/operator/migration") => ask(pattern, "", Refused),
         ("GET", "/v1/operator/keyring") => ask(pattern, "", OtherData),
         ("POST" | "PUT" | "DELETE", "/v1/operator/keyring") => {
             refused_only(pattern, r#"{"Key": "MTIzNDU2Nzg5MDEyMzQ1Ng=="}"#)
