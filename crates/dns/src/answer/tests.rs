@@ -730,7 +730,7 @@ fn a_cached_reply_matches_a_fresh_one() {
         let (state, settings) = (Arc::new(ask.state.clone()), Arc::new(ask.settings.clone()));
         let mut kept = ReplyCache::default();
         kept.renew(&state, &settings);
-        let (mut request, mut reply) = (ask.request("Crowd.service.consul", Rtype::A), Vec::new());
+        let (mut request, mut reply) = (ask.request("crowd.service.consul", Rtype::A), Vec::new());
         assert_eq!(kept.write_cached(&request, &mut rng, &mut reply), None);
         let source = Some(IpAddr::from([127, 0, 0, 1]));
         let (may, transport, aliases) = (&AllowAll, Transport::Udp, &ask.aliases);
@@ -761,6 +761,10 @@ fn a_cached_reply_matches_a_fresh_one() {
         }
         // The chance that one of 60 addresses never comes first in 2000 draws is 10^-13.
         assert_eq!((all.len(), firsts.len()), (60, 60));
+        // A resolver that varies the letter case would fill the cache.
+        let varied = ask.request("CrOwd.service.consul", Rtype::A);
+        answer_and_cache(&context, &varied, &mut rng, &mut reply, &mut kept);
+        assert_eq!(kept.write_cached(&varied, &mut rng, &mut reply), None);
         kept.renew(&state, &settings);
         assert!(kept.write_cached(&request, &mut rng, &mut reply).is_some());
         // An equal state in a different allocation.

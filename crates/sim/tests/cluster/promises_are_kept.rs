@@ -25,7 +25,7 @@ fn no_seed_breaks_a_promise() {
 
 #[test]
 fn servers_are_upgraded_and_downgraded_at_any_moment() {
-    let (wrong, figures) = run_seeds(1, 6, |seed| world::run(Plan { clients: 2, ..Plan::of_seed(5 * seed) }));
+    let (wrong, figures) = run_seeds(1, 10, |seed| world::run(Plan { clients: 2, ..Plan::of_seed(5 * seed) }));
     assert_eq!(wrong, [], "{figures}");
     for what in [Counter::Upgrades, Counter::Downgrades, Counter::LevelsRaised, Counter::Elections, Counter::Restores] {
         assert!(figures.of(what) > 0, "{what:?}\n{figures}");
