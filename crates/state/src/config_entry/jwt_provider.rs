@@ -194,7 +194,7 @@ impl Rules for JwtProvider {
     }
 
     fn read_needs(&self) -> Vec<Need<'_>> {
-        vec![Need::write(Resource::Service("")), Need::read(Resource::Mesh)]
+        vec![Need::write(Resource::AnyService), Need::read(Resource::Mesh)]
     }
 
     fn write_needs(&self) -> Vec<Need<'_>> {
