@@ -86,6 +86,10 @@ impl Query for CatalogGatewayServices {
                 row.gateway.name.clone_from(gateway);
                 kind.clone_into(&mut row.gateway_kind);
                 (row.create_index, row.modify_index) = (entry.modify_index, entry.modify_index);
+                if row.service.name == EVERY || kind == TERMINATING {
+                    // Destinations and protocols are in other config entries.
+                    at = at.max(state.indexes.get(config_entry::INDEX));
+                }
                 if row.service.name == EVERY {
                     at = at.max(state.indexes.get(index::SERVICES));
                     for row in expanded(state, seen, &row) {

@@ -96,7 +96,8 @@ impl Query for InternalServiceGateways {
         let kind = [gateway::INGRESS, gateway::TERMINATING].into_iter().find(|kind| *kind == self.service_kind);
         let Some(kind) = kind else { return Ok(Found::new(state.applied(), Vec::new())) };
         let (at, instances) = gateway::before(state, seen, &self.service_name, kind);
-        Ok(Found::new(at, with_checks(state, instances)))
+        // A new destination is behind every gateway for `*`.
+        Ok(Found::new(at.max(state.indexes.get(crate::config_entry::INDEX)), with_checks(state, instances)))
     }
 
     fn redact(&self, answer: &mut Self::Answer, may: &dyn Authorizer) -> bool {
