@@ -59,14 +59,13 @@ class Check(ClusterTest):
         self.check("-envoy-version=1.32.0", code=0)
         if IS_OLD:
             return
-        arguments = {"ProxyType": "connect-proxy", "Config": {"GrpcService": {"Target": {"URI": "127.0.0.1:9191"}}}}
-        extension = {"Name": "builtin/ext-authz", "Arguments": arguments}
-        server.put("config", {"Kind": "service-defaults", "Name": "guarded", "EnvoyExtensions": [extension]})
+        extension = {"Name": "builtin/aws/lambda", "Arguments": {"ARN": "arn:aws:lambda:us-east-1:1:function:f"}}
+        server.put("config", {"Kind": "service-defaults", "Name": "function", "EnvoyExtensions": [extension]})
         server.put(
             "config",
             {"Kind": "api-gateway", "Name": "edge", "Listeners": [{"Name": "a", "Port": 1, "Protocol": "tcp"}]},
         )
         server.ask("POST", "peering/token", {"PeerName": "partner", "ServerExternalAddresses": ["127.0.0.1:1"]})
         blockers = self.check("-envoy-version=none")["Blockers"]
-        for name in ("builtin/ext-authz", "edge", "partner"):
+        for name in ("builtin/aws/lambda", "edge", "partner"):
             self.assertIn(name, blockers)

@@ -14,13 +14,13 @@ use cluster::{Backoff, Cluster, Error, LocalServer};
 use futures_util::future::BoxFuture;
 use server::{ReadMode, ReadOptions, Server};
 use state::catalog::{
-    CatalogGatewayServices, CatalogServiceList, CompoundName, DumpQuery, InternalServiceDump, MeshGateway, NodesQuery,
-    ServiceQuery,
+    CatalogGatewayServices, CatalogServiceList, CompoundName, DumpQuery, InternalServiceDump, InternalServiceGateways,
+    MeshGateway, NodesQuery, ServiceQuery,
 };
 use state::config_entry::{ConfigEntryGet, ConfigEntryResolveServiceConfig, UpstreamName};
 use state::discovery_chain::{DiscoveryChainGet, Overrides};
 use state::health::HealthServiceNodes;
-use state::intention::{IntentionMatch, IntentionUpstreams};
+use state::intention::{IntentionDestinations, IntentionMatch, IntentionUpstreams};
 use state::prepared_query::PreparedQueryExecute;
 use state::{Index, Query};
 use tokio::sync::watch;
@@ -88,6 +88,8 @@ impl Source {
             | Input::Entry { .. }
             | Input::Intentions { .. }
             | Input::AllowedUpstreams { .. }
+            | Input::AllowedDestinations { .. }
+            | Input::TerminatingGateways { .. }
             | Input::Chain { .. }
             | Input::Instances { .. }
             | Input::GatewayServices { .. } => is_local,
@@ -124,10 +126,14 @@ impl Source {
             Input::Intentions { service } => {
                 self.block(IntentionMatch::destination(&service), |lists| Content::Intentions(lists.concat()))
             }
-            Input::AllowedUpstreams { service } => self
-                .block(IntentionUpstreams { service_name: service }, |services| {
-                    Content::Names(services.into_iter().map(|service| service.name).collect())
-                }),
+            Input::AllowedUpstreams { service } => self.block(IntentionUpstreams { service_name: service }, names),
+            Input::AllowedDestinations { service } => {
+                self.block(IntentionDestinations(IntentionUpstreams { service_name: service }), names)
+            }
+            Input::TerminatingGateways { service } => {
+                let service_kind = "terminating-gateway".to_owned();
+                self.block(InternalServiceGateways { service_name: service, service_kind }, Content::Instances)
+            }
             Input::Chain { service, datacenter, protocol, gateway_mode, connect_timeout_ms } => {
                 let connect_timeout = GoDuration(connect_timeout_ms.saturating_mul(1_000_000));
                 let overrides =
@@ -201,6 +207,9 @@ impl Source {
                 match (found, &self.input) {
                     // Servers that do not know a kind have no such entry.
                     (Err(Error::Unsupported(_)), Input::Entry { .. }) => Ok((Index(0), (Content::Entry(None), None))),
+                    (Err(Error::Unsupported(_)), Input::AllowedDestinations { .. }) => {
+                        Ok((Index(0), (Content::Names(Vec::new()), None)))
+                    }
                     (found, _) => found.map(|found| {
                         let permission = sharing.map(|server| permission(server.clone(), query, found.answer.clone()));
                         (found.meta.index, (content(found.answer), permission))
@@ -284,6 +293,10 @@ impl Source {
             has_changed
         });
     }
+}
+
+fn names(services: Vec<CompoundName>) -> Content {
+    Content::Names(services.into_iter().map(|service| service.name).collect())
 }
 
 fn permission<Q: Query<Answer: Clone>>(server: LocalServer, query: Q, answer: Q::Answer) -> Permission {

@@ -3,7 +3,7 @@
     pip install xds-protos==1.85.0 && python generate.py
 
 The result is a FileDescriptorSet with the messages in ROOTS and all that they refer to, without options and services.
-The definitions are the work of the Envoy and xDS authors, under the Apache License 2.0.
+The definitions are the work of the Envoy, xDS and OpenTelemetry authors, under the Apache License 2.0.
 """
 
 import importlib
@@ -17,23 +17,31 @@ ROOTS: dict[str, str] = {
     "envoy.config.cluster.v3.cluster": "Cluster",
     "envoy.config.listener.v3.listener": "Listener",
     "envoy.extensions.access_loggers.file.v3.file": "FileAccessLog",
+    "envoy.extensions.access_loggers.open_telemetry.v3.logs_service": "OpenTelemetryAccessLogConfig",
     "envoy.extensions.access_loggers.stream.v3.stream": "StdoutAccessLog StderrAccessLog",
     "envoy.extensions.clusters.aggregate.v3.cluster": "ClusterConfig",
+    "envoy.extensions.filters.http.ext_authz.v3.ext_authz": "ExtAuthz",
     "envoy.extensions.filters.http.grpc_http1_bridge.v3.config": "Config",
     "envoy.extensions.filters.http.grpc_stats.v3.config": "FilterConfig",
+    "envoy.extensions.filters.http.jwt_authn.v3.config": "JwtAuthentication",
     "envoy.extensions.filters.http.lua.v3.lua": "Lua",
     "envoy.extensions.filters.http.rbac.v3.rbac": "RBACPerRoute",
     "envoy.extensions.filters.http.router.v3.router": "Router",
+    "envoy.extensions.filters.http.wasm.v3.wasm": "Wasm",
+    "envoy.extensions.filters.listener.http_inspector.v3.http_inspector": "HttpInspector",
     "envoy.extensions.filters.listener.original_dst.v3.original_dst": "OriginalDst",
     "envoy.extensions.filters.listener.tls_inspector.v3.tls_inspector": "TlsInspector",
     "envoy.extensions.filters.network.connection_limit.v3.connection_limit": "ConnectionLimit",
+    "envoy.extensions.filters.network.ext_authz.v3.ext_authz": "ExtAuthz",
     "envoy.extensions.filters.network.http_connection_manager.v3.http_connection_manager": "HttpConnectionManager",
     "envoy.extensions.filters.network.rbac.v3.rbac": "RBAC",
     "envoy.extensions.filters.network.sni_cluster.v3.sni_cluster": "SniCluster",
     "envoy.extensions.filters.network.tcp_proxy.v3.tcp_proxy": "TcpProxy",
+    "envoy.extensions.filters.network.wasm.v3.wasm": "Wasm",
     "envoy.extensions.transport_sockets.tls.v3.secret": "Secret",
     "envoy.extensions.transport_sockets.tls.v3.tls": "DownstreamTlsContext UpstreamTlsContext",
     "envoy.extensions.upstreams.http.v3.http_protocol_options": "HttpProtocolOptions",
+    "google.protobuf.wrappers": "StringValue",
     "xds.type.v3.typed_struct": "TypedStruct",
 }
 

@@ -68,6 +68,23 @@ pub(crate) fn static_cluster(name: &str, connect_timeout: &str, address: &Value)
     }})
 }
 
+/// A cluster for one host. Envoy resolves a name, and tries its IPv4 and IPv6 addresses.
+pub(crate) fn host_cluster(name: &str, connect_timeout: &str, host: &str, port: i64) -> Value {
+    let mut cluster = static_cluster(name, connect_timeout, &socket_address(host, port));
+    if host.parse::<std::net::IpAddr>().is_err() {
+        (cluster["type"], cluster["dns_lookup_family"]) = ("LOGICAL_DNS".into(), "ALL".into());
+    }
+    cluster
+}
+
+/// How Envoy repeats a call of its own. Zero values leave its defaults.
+pub(crate) fn retry_policy(retries: i64, base: GoDuration, max: GoDuration) -> Value {
+    let base = if base.0 > 0 { base } else { GoDuration(1_000_000_000) };
+    let back_off =
+        json!({"base_interval": duration(base), "max_interval": (max.0 > 0).then(|| duration(max.max(base)))});
+    json!({"num_retries": if_set(uint32(retries)), "retry_back_off": back_off})
+}
+
 /// Sets the version of HTTP that a cluster speaks.
 pub(crate) fn set_http_options(cluster: &mut Value, options: Value) {
     const MESSAGE: &str = "upstreams.http.v3.HttpProtocolOptions";
@@ -76,6 +93,12 @@ pub(crate) fn set_http_options(cluster: &mut Value, options: Value) {
 
 pub(crate) fn use_http2(cluster: &mut Value) {
     set_http_options(cluster, json!({"explicit_http_config": {"http2_protocol_options": {}}}));
+}
+
+/// Lets a cluster speak the version of HTTP that each client speaks.
+pub(crate) fn use_client_protocol(cluster: &mut Value) {
+    let both = json!({"http_protocol_options": {}, "http2_protocol_options": {}});
+    set_http_options(cluster, json!({"use_downstream_protocol_config": both}));
 }
 
 pub(crate) fn router() -> Value {

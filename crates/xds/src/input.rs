@@ -36,6 +36,10 @@ pub enum Input {
     AllowedUpstreams {
         service: String,
     },
+    /// The same for destinations outside the catalog.
+    AllowedDestinations {
+        service: String,
+    },
     /// A discovery chain, with the overrides of an upstream.
     Chain {
         service: String,
@@ -55,6 +59,10 @@ pub enum Input {
     },
     MeshGateways {
         datacenter: String,
+    },
+    /// The terminating gateways in front of a service.
+    TerminatingGateways {
+        service: String,
     },
     PreparedQuery {
         name: String,

@@ -13,6 +13,7 @@ pub mod delta;
 mod envoy;
 pub mod input;
 pub mod message;
+mod patch;
 pub mod plan;
 mod proto;
 mod rbac;

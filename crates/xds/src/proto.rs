@@ -9,13 +9,13 @@ use prost_reflect::{DescriptorPool, DynamicMessage, FieldDescriptor, Kind, Messa
 use serde_json::{Value, json};
 
 pub(crate) const TYPE_PREFIX: &str = "type.googleapis.com/";
-const ANY: &str = "google.protobuf.Any";
+pub(crate) const ANY: &str = "google.protobuf.Any";
 
 static DEFINITIONS: LazyLock<DescriptorPool> = LazyLock::new(|| {
     DescriptorPool::decode(&include_bytes!("../api/envoy.binpb")[..]).expect("the tests load the same definitions")
 });
 
-fn definition(message: &str) -> Result<MessageDescriptor, String> {
+pub(crate) fn definition(message: &str) -> Result<MessageDescriptor, String> {
     DEFINITIONS.get_message_by_name(message).ok_or_else(|| format!("unknown type {message}"))
 }
 

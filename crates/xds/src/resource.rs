@@ -16,11 +16,14 @@ pub enum Kind {
     Cluster,
     Endpoints,
     Listener,
+    /// The settings of an HTTP filter. They can change without a change of its listener.
+    Filter,
     Route,
 }
 
 impl Kind {
-    pub const ALL: [Kind; 5] = [Kind::Secret, Kind::Cluster, Kind::Endpoints, Kind::Listener, Kind::Route];
+    pub const ALL: [Kind; 6] =
+        [Kind::Secret, Kind::Cluster, Kind::Endpoints, Kind::Listener, Kind::Filter, Kind::Route];
 
     pub(crate) fn message(self) -> &'static str {
         match self {
@@ -28,6 +31,7 @@ impl Kind {
             Kind::Cluster => "envoy.config.cluster.v3.Cluster",
             Kind::Endpoints => "envoy.config.endpoint.v3.ClusterLoadAssignment",
             Kind::Listener => "envoy.config.listener.v3.Listener",
+            Kind::Filter => "envoy.config.core.v3.TypedExtensionConfig",
             Kind::Route => "envoy.config.route.v3.RouteConfiguration",
         }
     }
@@ -84,6 +88,13 @@ impl Resources {
         self.by_kind[kind as usize]
             .entry(name.as_str().unwrap_or_default().to_owned())
             .or_insert_with(|| Resource::new(resource))
+    }
+
+    /// Changes the content of a resource.
+    pub(crate) fn replace(&mut self, kind: Kind, name: &str, content: &Value) {
+        if let Some(resource) = self.by_kind[kind as usize].get_mut(name) {
+            Resource { version: resource.version, json: resource.json, .. } = Resource::new(content);
+        }
     }
 
     pub(crate) fn of(&self, kind: Kind) -> &BTreeMap<String, Resource> {

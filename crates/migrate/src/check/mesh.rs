@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 use state::config_entry::Entry;
-use xds::plan::HARMLESS_EXTENSIONS;
 use xds::{ENVOY_MIN, Version};
 
 use super::findings::{Findings, some_of};
@@ -21,13 +20,11 @@ pub(super) enum Envoy {
 
 /// Earlier releases of Consul support no Envoy that Curule accepts.
 const COMMON_ENVOY: Release = Release(1, 18);
+const LAMBDA: &str = "builtin/aws/lambda";
 const NO_API_GATEWAYS: &str = "API gateways are not supported";
 
 /// Fields of config entries and of proxy registrations that Curule stores but does not apply, by consequence.
-const UNSUPPORTED: [(&str, &[&str]); 5] = [
-    ("the traffic would be denied", &["JWT", "Sources.Permissions.JWT"]),
-    ("the port would stay closed", &["TLS.SDS", "Listeners.TLS.SDS", "Listeners.Services.TLS.SDS"]),
-    ("the addresses would not be reachable through the mesh", &["Destination", "TransparentProxy.DialedDirectly"]),
+const UNSUPPORTED: [(&str, &[&str]); 2] = [
     ("the peer would not be reachable", &["Redirect.Peer", "Failover.*.Targets.Peer", "Upstreams.DestinationPeer"]),
     (
         "`connect envoy` would fail",
@@ -81,23 +78,10 @@ fn judge_fields(subject: &str, record: &Value, findings: &mut Findings) {
         let used = paths.iter().filter(|path| !values_at(record, path).is_empty());
         findings.blockers.extend(used.map(|path| format!("{subject}: {path} is not supported; {consequence}")));
     }
-    if record["MutualTLSMode"] == "permissive" {
-        findings
-            .blockers
-            .insert(format!("{subject}: permissive MutualTLSMode is not supported; plain callers would fail"));
-    }
-    for extension in values_at(record, "EnvoyExtensions") {
-        let name = text(&extension["Name"]);
-        let is_for_sidecar = values_at(extension, "Arguments.ProxyType").iter().all(|kind| *kind == "connect-proxy");
-        if name == "builtin/lua" && is_for_sidecar {
-            continue;
-        }
-        let is_left_out = HARMLESS_EXTENSIONS.contains(&name) && extension["Required"] != true;
-        let consequence = if is_left_out { "it would be left out" } else { "the proxy would pass no traffic" };
-        // A Lambda function is reached only through its extension.
-        let list =
-            if is_left_out && name != "builtin/aws/lambda" { &mut findings.warnings } else { &mut findings.blockers };
-        list.insert(format!("{subject}: the extension {name:?} is not supported; {consequence}"));
+    if values_at(record, "EnvoyExtensions.Name").iter().any(|name| *name == LAMBDA) {
+        let blocker =
+            format!("{subject}: the extension {LAMBDA:?} is not supported; the function would not be reachable");
+        findings.blockers.insert(blocker);
     }
 }
 

@@ -38,7 +38,10 @@ fn unsupported_mesh_features_block() {
     for (entry, cause) in [
         (json!({"Kind": "service-defaults", "Name": "a", "FromTheFuture": 1}), "FromTheFuture"),
         (json!({"Kind": "service-resolver", "Name": "a", "Failover": {"v1": {"Targets": [{"Peer": "p"}]}}}), "peer"),
-        (json!({"Kind": "ingress-gateway", "Name": "a", "Listeners": [{"TLS": {"SDS": {"ClusterName": "c"}}}]}), "SDS"),
+        (
+            json!({"Kind": "service-defaults", "Name": "a", "EnvoyExtensions": [{"Name": "builtin/aws/lambda"}]}),
+            "lambda",
+        ),
     ] {
         blocks(&Survey { config_entries: vec![entry], ..Survey::default() }, cause);
     }

@@ -302,6 +302,23 @@ impl ServiceConfig {
         }
     }
 
+    /// Whether the service also accepts connections without mutual TLS.
+    #[must_use]
+    pub fn is_permissive(&self) -> bool {
+        self.mutual_tls_mode == "permissive"
+    }
+
+    /// The addresses of a service outside the catalog. There are none for other services.
+    #[must_use]
+    pub fn destination(&self) -> &Destination {
+        &self.destination
+    }
+
+    #[must_use]
+    pub fn protocol(&self) -> &str {
+        self.config.get(PROTOCOL).and_then(Value::as_str).unwrap_or_default()
+    }
+
     /// Fills in the settings that a proxy lacks.
     pub fn complete(self, proxy: &mut Proxy) {
         if !self.config.is_empty() {

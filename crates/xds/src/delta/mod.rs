@@ -99,7 +99,9 @@ impl Stream {
         kind: Kind,
         wanted: &Resources,
     ) -> Result<Option<DeltaDiscoveryResponse>, Fault> {
-        if matches!(kind, Kind::Listener | Kind::Route) && self.unacknowledged_since(Kind::Cluster).is_some() {
+        if matches!(kind, Kind::Listener | Kind::Filter | Kind::Route)
+            && self.unacknowledged_since(Kind::Cluster).is_some()
+        {
             return Ok(None);
         }
         let may_remove = self.may_remove(kind, wanted);
@@ -154,10 +156,12 @@ impl Stream {
             Kind::Cluster => {
                 // After a rejection, the proxy keeps its old listener or routes, which may use the old clusters.
                 let is_settled = self.subscription(kind).is_none_or(|own| own.is_settled(wanted.of(kind)));
-                is_settled && is_current(Kind::Listener) && is_current(Kind::Route) && !has_old_listeners()
+                is_settled
+                    && [Kind::Listener, Kind::Filter, Kind::Route].into_iter().all(is_current)
+                    && !has_old_listeners()
             }
             // A draining listener may still use these. The proxy unsubscribes when it is done with them.
-            Kind::Secret | Kind::Endpoints | Kind::Route => false,
+            Kind::Secret | Kind::Endpoints | Kind::Filter | Kind::Route => false,
         }
     }
 

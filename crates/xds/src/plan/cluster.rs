@@ -59,6 +59,7 @@ impl<'r> Builder<'_, 'r> {
                 probe(&mut cluster);
             }
             self.add_cluster(&cluster, endpoints);
+            self.upstream_of.insert(member.clone(), chain.service_name.clone());
             members.push(member);
         }
         if fails_over {
@@ -67,6 +68,7 @@ impl<'r> Builder<'_, 'r> {
                 "cluster_type": extension("clusters.aggregate.v3.ClusterConfig", json!({"clusters": members})),
             });
             self.resources.add(Kind::Cluster, &aggregate).after = members;
+            self.upstream_of.insert(name, chain.service_name.clone());
         }
         Some(())
     }
@@ -125,7 +127,12 @@ impl<'r> Builder<'_, 'r> {
     }
 
     /// A cluster with the settings of an upstream, without TLS. `None` if its override is invalid.
-    fn upstream_cluster(&mut self, name: &str, connect_timeout: &str, config: &UpstreamConfig) -> Option<Value> {
+    pub(super) fn upstream_cluster(
+        &mut self,
+        name: &str,
+        connect_timeout: &str,
+        config: &UpstreamConfig,
+    ) -> Option<Value> {
         if !config.envoy_cluster_json.is_empty() {
             return self.parse_override("envoy_cluster_json", Kind::Cluster.message(), &config.envoy_cluster_json);
         }

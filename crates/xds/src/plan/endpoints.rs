@@ -56,6 +56,11 @@ impl<'r> Endpoint<'r> {
         })
     }
 
+    /// An endpoint whose health nobody checks.
+    pub(super) fn at(host: &'r str, port: u16) -> Self {
+        Endpoint { host, port, is_unhealthy: false, weight: 1 }
+    }
+
     pub(super) fn has_hostname(&self) -> bool {
         self.host.parse::<IpAddr>().is_err()
     }

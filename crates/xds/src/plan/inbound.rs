@@ -1,29 +1,32 @@
 //! Traffic from the mesh to a service: the public listener and the cluster of the local application.
 //!
 //! Invariants: every filter chain requires a client certificate and enforces intentions, also in a listener that a user
-//! has written. For HTTP, the rules are part of the route, so a change applies to the next request on open connections.
+//! has written. Only permissive mode adds one that does not. For HTTP, the rules are part of the route, so a change
+//! applies to the next request on open connections.
 
 use serde_json::{Value, json};
 
 use super::Builder;
 use super::cluster::connect_timeout;
-use super::extension::Extensions;
+use super::extension::Side;
+use super::jwt::Verifier;
 use super::listener::{
-    INBOUND, LOOPBACK, balanced, chains_of, filter_chain, http_proxy_of, insert_before_router, list,
+    INBOUND, LOOPBACK, balanced, chains_of, filter_chain, http_proxy_of, list, original_destination,
 };
 use super::options::Protocol;
 use crate::envoy::{self, extension, if_set, milliseconds, routes_for_any_host, typed, with};
 use crate::input::{Content, Input};
 use crate::{Kind, rbac};
 
-const PUBLIC_LISTENER: &str = "public_listener";
+pub(super) const PUBLIC_LISTENER: &str = "public_listener";
 pub(super) const LOCAL_APP: &str = "local_app";
 
 /// A service that a filter chain accepts mesh traffic for.
 pub(super) struct Destination<'d> {
     pub service: &'d str,
     pub protocol: Protocol,
-    pub extensions: &'d Extensions,
+    /// A setting that protects the service cannot be applied.
+    pub is_blocked: bool,
     pub stat_prefix: &'d str,
     pub route_name: &'d str,
     /// A route action. Only its cluster counts for TCP.
@@ -32,20 +35,20 @@ pub(super) struct Destination<'d> {
 
 impl<'a> Builder<'a, '_> {
     pub(super) fn add_inbound(&mut self) -> Option<()> {
-        let (options, mut extensions) = (self.options, self.extensions.clone());
+        let (options, mut is_blocked) = (self.options, self.extensions.is_blocked);
         let protocol = Protocol::named(&options.protocol);
         self.add_local_app(protocol);
         if let Some(text) = if_set(options.envoy_public_listener_json.as_str()) {
             match self.parse_override("envoy_public_listener_json", Kind::Listener.message(), text) {
                 Some(listener) => return self.add_custom_listener(listener, protocol),
                 // The user's listener may have had filters that restrict access.
-                None => extensions.is_blocked = true,
+                None => is_blocked = true,
             }
         }
         let mut chain = self.inbound_chain(Destination {
             service: self.registration.identity(),
             protocol,
-            extensions: &extensions,
+            is_blocked,
             stat_prefix: PUBLIC_LISTENER,
             route_name: PUBLIC_LISTENER,
             action: json!({
@@ -60,9 +63,29 @@ impl<'a> Builder<'a, '_> {
             filters.insert(filters.len() - 1, extension("filters.network.connection_limit.v3.ConnectionLimit", limit));
         }
         let port = if_set(options.bind_port).unwrap_or(self.registration.service.port);
-        let listener = self.listener(PUBLIC_LISTENER, self.public_host(), port, INBOUND);
-        self.add_listener(balanced(listener, &options.balance_inbound_connections), vec![chain]);
+        let mut listener = self.listener(PUBLIC_LISTENER, self.public_host(), port, INBOUND);
+        let mut chains = vec![chain];
+        if let Some(plain) = self.permissive_chain(port).filter(|_| !is_blocked) {
+            listener["listener_filters"] = json!([original_destination()]);
+            chains.push(plain);
+        }
+        chains.iter_mut().for_each(|chain| self.extend(Side::Inbound, chain));
+        self.add_listener(balanced(listener, &options.balance_inbound_connections), chains);
         Some(())
+    }
+
+    /// Passes on the connections that the firewall has redirected from the application's own port.
+    fn permissive_chain(&mut self, public_port: i64) -> Option<Value> {
+        let port = self.proxy.local_service_port;
+        if !self.is_permissive || self.proxy.mode != "transparent" || !(1..=0xffff).contains(&port) {
+            return None;
+        }
+        if port == public_port {
+            self.warn("MutualTLSMode is strict: the proxy and the application have the same port");
+            return None;
+        }
+        let chain = filter_chain(vec![self.tcp_proxy(&format!("permissive_{PUBLIC_LISTENER}"), LOCAL_APP)]);
+        Some(with(chain, "filter_chain_match", json!({"destination_port": port})))
     }
 
     pub(super) fn public_host(&self) -> &'a str {
@@ -73,14 +96,14 @@ impl<'a> Builder<'a, '_> {
 
     /// `None` while the intentions are not known.
     pub(super) fn inbound_chain(&mut self, destination: Destination<'_>) -> Option<Value> {
-        let Destination { service, protocol, extensions, stat_prefix, route_name, action } = destination;
-        let rules = if extensions.is_blocked { rbac::deny_all() } else { self.rules(service, protocol.is_http())? };
+        let Destination { service, protocol, is_blocked, stat_prefix, route_name, action } = destination;
+        let (rules, verifier) = self.rules(service, protocol.is_http(), is_blocked)?;
         let filters = if protocol.is_http() {
             let mut route = json!({"match": {"prefix": "/"}, "route": action});
             route["typed_per_filter_config"]["envoy.filters.http.rbac"] =
                 typed("filters.http.rbac.v3.RBACPerRoute", json!({"rbac": {"rules": rules}}));
             // The filter's own rules apply only to requests without a route.
-            let filters = [&[http_rbac(rbac::deny_all())], &extensions.inbound[..]].concat();
+            let filters = vec![self.add_verifier(service, &verifier), http_rbac(rbac::deny_all())];
             let mut proxy =
                 self.http_proxy(stat_prefix, protocol, routes_for_any_host(route_name, vec![route]), filters);
             self.normalize_requests(&mut proxy["typed_config"]);
@@ -96,29 +119,36 @@ impl<'a> Builder<'a, '_> {
         let service = self.registration.identity();
         for chain in chains_of(&mut listener) {
             let http = http_proxy_of(chain).filter(|_| protocol.is_http());
-            let rules =
-                if self.extensions.is_blocked { rbac::deny_all() } else { self.rules(service, http.is_some())? };
+            let (rules, verifier) = self.rules(service, http.is_some(), self.extensions.is_blocked)?;
             if let Some(http) = http {
-                insert_before_router(http, &self.extensions.inbound);
-                list(http, "http_filters").insert(0, http_rbac(rules));
+                list(http, "http_filters").splice(0..0, verifier.inline().into_iter().chain([http_rbac(rules)]));
                 self.normalize_requests(http);
             } else {
                 list(chain, "filters").insert(0, network_rbac(rules));
             }
+            self.extend(Side::Inbound, chain);
             chain["transport_socket"] = self.inbound_tls(service, protocol);
         }
         self.resources.add(Kind::Listener, &listener);
         Some(())
     }
 
-    fn rules(&mut self, service: &str, is_http: bool) -> Option<Value> {
+    /// The rules for a service, and the verifier of the tokens that they refer to.
+    fn rules(&mut self, service: &str, is_http: bool, is_blocked: bool) -> Option<(Value, Verifier)> {
         let input = Input::Intentions { service: service.to_owned() };
-        let is_denied = self.reader.is_denied(&input);
-        let Some(Content::Intentions(intentions)) = self.reader.get(input) else {
-            return is_denied.then(rbac::deny_all);
+        let is_denied = is_blocked || self.reader.is_denied(&input);
+        let Some(Content::Intentions(intentions)) = self.reader.get(input).filter(|_| !is_blocked) else {
+            return is_denied.then(|| (rbac::deny_all(), Verifier::default()));
         };
-        let (trust_domain, default_allows) = (self.trust_domain, self.settings.default_allows);
-        Some(rbac::Translation { trust_domain, default_allows, is_http, warnings: self.warnings }.rules(intentions))
+        let verifier = if is_http { self.verifier(intentions)? } else { Verifier::default() };
+        let translation = rbac::Translation {
+            trust_domain: self.trust_domain,
+            default_allows: self.settings.default_allows,
+            is_http,
+            issuers: &verifier.issuers,
+            warnings: self.warnings,
+        };
+        Some((translation.rules(intentions), verifier))
     }
 
     /// Keeps paths such as `/public/../admin` from passing permissions. Fields that a user has set stay.
@@ -157,8 +187,7 @@ impl<'a> Builder<'a, '_> {
         }
         let mut cluster = self.local_cluster(LOCAL_APP, self.proxy.local_service_port);
         if protocol.is_http2() {
-            let both = json!({"http_protocol_options": {}, "http2_protocol_options": {}});
-            envoy::set_http_options(&mut cluster, json!({"use_downstream_protocol_config": both}));
+            envoy::use_client_protocol(&mut cluster);
         }
         self.resources.add(Kind::Cluster, &cluster);
     }

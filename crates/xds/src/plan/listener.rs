@@ -95,6 +95,11 @@ pub(super) fn filter_chain(filters: Vec<Value>) -> Value {
     with(json!({}), "filters", filters)
 }
 
+/// Restores the address that a redirected connection was made to.
+pub(super) fn original_destination() -> Value {
+    extension("filters.listener.original_dst.v3.OriginalDst", json!({}))
+}
+
 /// Applies `balance_inbound_connections` or `balance_outbound_connections`.
 pub(super) fn balanced(listener: Value, setting: &str) -> Value {
     with(listener, "connection_balance_config", (setting == "exact_balance").then(|| json!({"exact_balance": {}})))
@@ -121,11 +126,4 @@ pub(super) fn list<'v>(message: &'v mut Value, field: &str) -> &'v mut Vec<Value
         message[field] = json!([]);
     }
     message[field].as_array_mut().expect("it was just made an array")
-}
-
-/// Inserts HTTP filters before the last one, which is the router.
-pub(super) fn insert_before_router(http_proxy: &mut Value, filters: &[Value]) {
-    let all = list(http_proxy, "http_filters");
-    let at = all.len().saturating_sub(1);
-    all.splice(at..at, filters.iter().cloned());
 }

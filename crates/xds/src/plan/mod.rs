@@ -8,11 +8,13 @@
 //! - Names of listeners, clusters and statistics are those of Consul, because dashboards and overrides use them.
 
 mod cluster;
+mod destination;
 mod endpoints;
 mod expose;
 mod extension;
 mod gateway;
 mod inbound;
+mod jwt;
 mod listener;
 mod options;
 mod reader;
@@ -23,7 +25,7 @@ mod tls;
 mod transparent;
 mod upstream;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -32,7 +34,6 @@ use state::catalog::{CONNECT_PROXY, ExposePath, NodeService, Proxy};
 use state::config_entry::{Body, Mesh};
 
 use self::extension::Extensions;
-pub use self::extension::HARMLESS_EXTENSIONS;
 use self::options::Options;
 use self::reader::Reader;
 use crate::access_log::access_log;
@@ -117,6 +118,10 @@ struct Builder<'a, 'r> {
     access_log: Option<Value>,
     tracing: Option<Value>,
     extensions: Extensions,
+    /// The service also accepts connections without mutual TLS.
+    is_permissive: bool,
+    /// The upstream service that a resource is for, by the resource's name.
+    upstream_of: BTreeMap<String, String>,
     reader: &'a mut Reader<'r>,
     warnings: &'a mut BTreeSet<String>,
     resources: Resources,
@@ -131,9 +136,8 @@ fn build(
     // All are looked up before any is required, so that they are fetched concurrently.
     let (roots, mesh) = (reader.get(Input::Roots), reader.entry("mesh", "mesh"));
     let mut proxy = registration.service.proxy.clone();
-    if settings.uses_central_defaults || registration.is_agentless {
-        reader.complete(registration.identity(), &mut proxy)?;
-    }
+    let uses_defaults = settings.uses_central_defaults || registration.is_agentless;
+    let is_permissive = uses_defaults && reader.complete(registration.identity(), &mut proxy)?.is_permissive();
     let Content::Roots { trust_domain, pem } = roots? else { return None };
     let no_mesh = Mesh::default();
     let options: Options = options::decode(proxy.config.as_ref(), warnings);
@@ -147,6 +151,8 @@ fn build(
         access_log: access_log(&proxy.access_logs).map_err(|error| warnings.insert(error)).unwrap_or_default(),
         tracing: None,
         extensions: Extensions::default(),
+        is_permissive,
+        upstream_of: BTreeMap::new(),
         reader,
         warnings,
         resources: Resources::default(),
@@ -166,11 +172,15 @@ fn build(
 impl Builder<'_, '_> {
     fn add_sidecar(&mut self) {
         self.add_leaf(self.registration.identity(), Vec::new());
+        if self.extensions.is_waiting {
+            return;
+        }
         self.add_inbound();
         if !self.extensions.is_blocked {
             self.add_exposed_paths();
             self.add_upstreams();
             self.add_transparent_listener();
+            self.apply_patches();
         }
     }
 

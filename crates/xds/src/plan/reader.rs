@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use state::catalog::{CheckServiceNode, GatewayService, Proxy};
-use state::config_entry::Body;
+use state::config_entry::{Body, ServiceConfig};
 
 use crate::input::{Content, Input, Reading, Readings};
 
@@ -76,8 +76,8 @@ impl<'r> Reader<'r> {
         if let Content::GatewayServices(services) = self.get(input)? { Some(services) } else { None }
     }
 
-    /// Adds the central defaults to a proxy of this service.
-    pub(super) fn complete(&mut self, service: &str, proxy: &mut Proxy) -> Option<()> {
+    /// Adds the central defaults to a proxy of this service, and returns them.
+    pub(super) fn complete(&mut self, service: &str, proxy: &mut Proxy) -> Option<&'r ServiceConfig> {
         let services = proxy.upstreams.iter().filter(|upstream| upstream.destination_type != super::upstream::QUERY);
         let input = Input::Defaults {
             service: service.to_owned(),
@@ -89,6 +89,6 @@ impl<'r> Reader<'r> {
         let own = std::mem::take(&mut proxy.envoy_extensions);
         defaults.clone().complete(proxy);
         proxy.envoy_extensions.extend(own);
-        Some(())
+        Some(defaults)
     }
 }

@@ -1,5 +1,6 @@
 //! Plans for inputs that are missing, denied or wrong. The tests with real Envoy cover those that work.
 
+mod extensions;
 mod neighbours;
 
 use std::sync::Arc;

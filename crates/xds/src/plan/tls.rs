@@ -98,6 +98,14 @@ pub(super) fn presenting(service: &str, limits: Option<&DirectionalTls>) -> Valu
     json!({"tls_certificate_sds_secret_configs": [secret(&leaf_name(service))], "tls_params": limits.map(parameters)})
 }
 
+/// A TLS context with a certificate from the operator's own SDS server, which is a static cluster of Envoy.
+pub(super) fn presenting_from(cluster: &str, certificate: &str, limits: &DirectionalTls) -> Value {
+    let server = json!({"api_type": "GRPC", "transport_api_version": "V3", "grpc_services": [{"envoy_grpc": {"cluster_name": cluster}}]});
+    let secret =
+        json!({"name": certificate, "sds_config": {"api_config_source": server, "resource_api_version": "V3"}});
+    json!({"tls_certificate_sds_secret_configs": [secret], "tls_params": parameters(limits)})
+}
+
 fn parameters(limits: &DirectionalTls) -> Value {
     let (min, max) = (limits.tls_min_version.as_str(), limits.tls_max_version.as_str());
     // Envoy rejects a curve that is listed twice.

@@ -6,7 +6,8 @@ use state::config_entry::service_defaults::UpstreamConfig;
 use state::discovery_chain::Chain;
 
 use super::cluster::cluster_name;
-use super::listener::{LOOPBACK, OUTBOUND, balanced, chains_of, filter_chain, http_proxy_of, insert_before_router};
+use super::extension::Side;
+use super::listener::{LOOPBACK, OUTBOUND, balanced, chains_of, filter_chain};
 use super::options::{self, Protocol};
 use super::{Builder, route};
 use crate::Kind;
@@ -41,16 +42,43 @@ impl<'r> Builder<'_, 'r> {
         };
         if config.envoy_listener_json.is_empty() {
             let listener = balanced(self.upstream_listener(&name, upstream)?, &config.balance_outbound_connections);
-            self.add_listener(listener, vec![filter_chain(vec![filter])]);
+            for resource in [listener["name"].as_str()?, &name] {
+                self.upstream_of.insert(resource.to_owned(), upstream.destination_name.clone());
+            }
+            let chain = self.outbound_chain(filter);
+            self.add_listener(listener, vec![chain]);
         } else {
             let mut listener =
                 self.parse_override("envoy_listener_json", Kind::Listener.message(), &config.envoy_listener_json)?;
-            for http in chains_of(&mut listener).filter_map(http_proxy_of) {
-                insert_before_router(http, &self.extensions.outbound);
-            }
+            chains_of(&mut listener).for_each(|chain| self.extend(Side::Outbound, chain));
             self.resources.add(Kind::Listener, &listener);
         }
         Some(())
+    }
+
+    /// A filter chain with the outbound extensions, which ends with this filter.
+    pub(super) fn outbound_chain(&mut self, filter: Value) -> Value {
+        let mut chain = filter_chain(vec![filter]);
+        self.extend(Side::Outbound, &mut chain);
+        chain
+    }
+
+    /// The settings for a service that need not be among the upstreams.
+    pub(super) fn implicit_upstream(&mut self, service: &str) -> (Upstream, UpstreamConfig) {
+        let configured = |name: &str| {
+            let mut local =
+                self.proxy.upstreams.iter().filter(|own| own.datacenter.is_empty() && own.destination_peer.is_empty());
+            local.find(|own| own.destination_name == name && own.destination_type != QUERY).cloned()
+        };
+        let settings = configured(service).or_else(|| configured("*")).unwrap_or_default();
+        let config = options::decode(settings.config.as_ref(), self.warnings);
+        (Upstream { destination_name: service.to_owned(), ..settings }, config)
+    }
+
+    /// Adds the clusters of such a service.
+    pub(super) fn add_implicit_upstream(&mut self, service: &str) -> Option<&'r Chain> {
+        let (upstream, mut config) = self.implicit_upstream(service);
+        self.add_chain(&upstream, &mut config)
     }
 
     fn upstream_listener(&mut self, name: &str, upstream: &Upstream) -> Option<Value> {
@@ -118,7 +146,7 @@ impl<'r> Builder<'_, 'r> {
     }
 
     fn outbound_http(&mut self, stat_prefix: &str, protocol: Protocol, name: &str, routes: Vec<Value>) -> Value {
-        self.http_proxy(stat_prefix, protocol, routes_for_any_host(name, routes), self.extensions.outbound.clone())
+        self.http_proxy(stat_prefix, protocol, routes_for_any_host(name, routes), Vec::new())
     }
 
     fn datacenter_of(&self, upstream: &Upstream) -> String {

@@ -9,7 +9,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ca::SpiffeId;
 use serde_json::{Map, Value, json};
@@ -19,7 +19,13 @@ use state::intention::{Intention, WILDCARD};
 
 use crate::envoy::{method_matcher, named_matcher, string_matcher, with};
 
-const NO_JWT: &str = "JWT requirements in intentions are not supported yet; the traffic that they apply to is denied";
+/// The filter that verifies tokens, and the namespace of the metadata in which it leaves their claims.
+pub(crate) const JWT_FILTER: &str = "envoy.filters.http.jwt_authn";
+
+/// The key of a provider's claims in that metadata.
+pub(crate) fn claims_key(provider: &str) -> String {
+    format!("jwt_payload_{provider}")
+}
 
 /// Rules that allow nothing.
 pub(crate) fn deny_all() -> Value {
@@ -32,6 +38,8 @@ pub(crate) struct Translation<'a> {
     pub default_allows: bool,
     /// Whether the filter sees requests. If not, a source with permissions is denied.
     pub is_http: bool,
+    /// The issuer of each JWT provider whose tokens are verified.
+    pub issuers: &'a BTreeMap<String, String>,
     pub warnings: &'a mut BTreeSet<String>,
 }
 
@@ -87,36 +95,70 @@ impl Translation<'_> {
     }
 
     fn access(&mut self, intention: &Intention) -> Access {
-        if self.requires_jwt(intention.jwt.as_ref()) {
-            return Access::Nothing;
-        }
+        let token = self.token(intention.jwt.as_ref());
         if intention.permissions.is_empty() {
-            return if intention.action == "allow" { Access::Everything } else { Access::Nothing };
+            return match token {
+                _ if intention.action != "allow" => Access::Nothing,
+                None => Access::Everything,
+                Some(token) if self.is_http => Access::Requests(token),
+                Some(_) => {
+                    self.warnings
+                        .insert("an intention needs a JWT, so connections that are not HTTP are denied".into());
+                    Access::Nothing
+                }
+            };
         }
         if !self.is_http {
             return Access::Nothing;
         }
-        let mut rules: Vec<Rule> = intention.permissions.iter().map(|permission| self.rule(permission)).collect();
+        let mut rules: Vec<Rule> =
+            intention.permissions.iter().flat_map(|permission| self.rules_of(permission)).collect();
         rules.push(Rule { matches: anything(), allows: self.default_allows });
-        allowed(&rules).map_or(Access::Nothing, Access::Requests)
+        let requests = allowed(&rules).and_then(|requests| combine("and_rules", token.into_iter().chain([requests])));
+        requests.map_or(Access::Nothing, Access::Requests)
     }
 
-    fn rule(&mut self, permission: &Permission) -> Rule {
-        let allows = !self.requires_jwt(permission.jwt.as_ref()) && permission.action == "allow";
-        match permission.http.as_ref().map_or_else(|| Ok(anything()), requests) {
-            Ok(matches) => Rule { matches, allows },
+    /// A permission decides all requests that it matches. Without the token that it needs, they are denied.
+    fn rules_of(&mut self, permission: &Permission) -> Vec<Rule> {
+        let matches = match permission.http.as_ref().map_or_else(|| Ok(anything()), requests) {
+            Ok(matches) => matches,
             // Envoy would reject the update and keep its old rules.
             Err(error) => {
                 self.warnings.insert(format!("a permission of an intention denies all requests: {error}"));
-                Rule { matches: anything(), allows: false }
+                return vec![Rule { matches: anything(), allows: false }];
+            }
+        };
+        let allows = permission.action == "allow";
+        match self.token(permission.jwt.as_ref()).filter(|_| allows) {
+            None => vec![Rule { matches, allows }],
+            Some(token) => {
+                let with_token = json!({"and_rules": {"rules": [matches, token]}});
+                vec![Rule { matches: with_token, allows: true }, Rule { matches, allows: false }]
             }
         }
     }
 
-    fn requires_jwt(&mut self, requirement: Option<&JwtRequirement>) -> bool {
-        let is_required = requirement.is_some_and(|jwt| !jwt.providers.is_empty());
-        self.warnings.extend(is_required.then(|| NO_JWT.to_owned()));
-        is_required
+    /// Matches the requests with a token of one of the providers, and all its claims. `None` if none is needed.
+    fn token(&self, requirement: Option<&JwtRequirement>) -> Option<Value> {
+        let providers = &requirement.filter(|jwt| !jwt.providers.is_empty())?.providers;
+        let choices = providers.iter().filter_map(|provider| {
+            let claim = |path: &[String], value: Value| {
+                let keys = [claims_key(&provider.name)].into_iter().chain(path.iter().cloned());
+                let path: Value = keys.map(|key| json!({"key": key})).collect();
+                json!({"metadata": {"filter": JWT_FILTER, "path": path, "value": value}})
+            };
+            let exact = |text: &str| json!({"string_match": {"exact": text}});
+            // Envoy would reject an empty key, and keep its old rules.
+            let claims = Some(&provider.verify_claims)
+                .filter(|all| !all.iter().flat_map(|own| &own.path).any(String::is_empty))?;
+            let issuer = match self.issuers.get(&provider.name)?.as_str() {
+                "" => json!({"present_match": true}),
+                issuer => exact(issuer),
+            };
+            let claims = claims.iter().map(|own| claim(&own.path, exact(&own.value)));
+            combine("and_rules", [claim(&["iss".to_owned()], issuer)].into_iter().chain(claims))
+        });
+        Some(combine("or_rules", choices).unwrap_or_else(|| json!({"not_rule": anything()})))
     }
 }
 

@@ -18,15 +18,18 @@ struct Filter {
     rules: Value,
     patterns: BTreeMap<String, Regex>,
     warnings: BTreeSet<String>,
+    /// What the verifying filter has found out about the request.
+    metadata: Value,
 }
 
 impl Filter {
     fn new(intentions: &[Intention], default_allows: bool, is_http: bool) -> Self {
         let mut warnings = BTreeSet::new();
-        let rules = Translation { trust_domain: "x.consul", default_allows, is_http, warnings: &mut warnings }
+        let issuers = &[("okta".to_owned(), "issuer".to_owned())].into();
+        let rules = Translation { trust_domain: "x.consul", default_allows, is_http, issuers, warnings: &mut warnings }
             .rules(intentions);
         crate::proto::encode("envoy.config.rbac.v3.RBAC", &rules.to_string()).unwrap();
-        Filter { rules, patterns: BTreeMap::new(), warnings }
+        Filter { rules, patterns: BTreeMap::new(), warnings, metadata: Value::Null }
     }
 
     fn allows(&mut self, source: &str, path: &str) -> bool {
@@ -51,6 +54,10 @@ impl Filter {
             "not_id" | "not_rule" => !self.matches(operand, subject),
             "or_rules" => self.count(&operand["rules"], subject) > 0,
             "ids" | "rules" => self.count(operand, subject) == operand.as_array().unwrap().len(),
+            "metadata" => {
+                let keys = operand["path"].as_array().unwrap().iter().map(|step| step["key"].as_str().unwrap());
+                *keys.fold(&self.metadata, |found, key| &found[key]) == operand["value"]["string_match"]["exact"]
+            }
             "prefix" => subject.starts_with(text),
             "regex" => self.patterns.entry(text.into()).or_insert_with(|| Regex::new(text).unwrap()).is_match(subject),
             _ => self.matches(operand, subject),
@@ -62,26 +69,42 @@ fn action(allows: bool) -> &'static str {
     if allows { "allow" } else { "deny" }
 }
 
+/// Nothing, or a token of `okta` with the role `admin`.
+fn requirement() -> impl Strategy<Value = Value> {
+    let provider = json!({"Name": "okta", "VerifyClaims": [{"Path": ["perms", "role"], "Value": "admin"}]});
+    select(vec![Value::Null, Value::Null, json!({"Providers": [{"Name": "missing"}, provider]})])
+}
+
 fn intention() -> impl Strategy<Value = Intention> {
-    let permission = (any::<bool>(), select(PATHS))
-        .prop_map(|(allows, path)| json!({"Action": action(allows), "HTTP": {"PathPrefix": path}}));
-    (select(&["web", "w.b", "*"]), any::<bool>(), vec(permission, 0..6)).prop_map(|(source, allows, permissions)| {
+    let permission = (any::<bool>(), select(PATHS), requirement())
+        .prop_map(|(allows, path, jwt)| json!({"Action": action(allows), "HTTP": {"PathPrefix": path}, "JWT": jwt}));
+    let parts = (select(&["web", "w.b", "*"]), any::<bool>(), vec(permission, 0..6), requirement());
+    parts.prop_map(|(source, allows, permissions, jwt)| {
         let action = if permissions.is_empty() { action(allows) } else { "" };
-        serde_json::from_value(json!({"SourceName": source, "Action": action, "Permissions": permissions})).unwrap()
+        let intention = json!({"SourceName": source, "Action": action, "Permissions": permissions, "JWT": jwt});
+        serde_json::from_value(intention).unwrap()
     })
 }
 
 proptest! {
     #[test]
-    fn the_first_match_decides(intentions in vec(intention(), 0..4), default: bool, is_http: bool) {
+    fn the_first_match_decides(
+        intentions in vec(intention(), 0..4),
+        default: bool,
+        is_http: bool,
+        (issuer, role) in select(&[("issuer", "admin"), ("issuer", "admin"), ("other", "admin"), ("issuer", "guest")]),
+    ) {
         let mut filter = Filter::new(&intentions, default, is_http);
+        filter.metadata = json!({"jwt_payload_okta": {"iss": issuer, "perms": {"role": role}}});
+        let has_token = is_http && (issuer, role) == ("issuer", "admin");
         for (source, path) in ["web", "w.b", "web2"].iter().flat_map(|source| PATHS.iter().map(move |path| (source, path))) {
             let expected = match intentions.iter().find(|intention| intention.matches_source(source)) {
                 None => default,
+                Some(first) if first.jwt.is_some() && !has_token => false,
                 Some(first) if first.permissions.is_empty() || !is_http => first.action == "allow",
                 Some(first) => {
                     let found = first.permissions.iter().find(|own| path.starts_with(&own.http.as_ref().unwrap().path_prefix));
-                    found.map_or(default, |permission| permission.action == "allow")
+                    found.map_or(default, |own| own.action == "allow" && (own.jwt.is_none() || has_token))
                 }
             };
             assert_eq!(filter.allows(source, path), expected, "{source} {path}");
@@ -91,14 +114,12 @@ proptest! {
 
 #[test]
 fn a_condition_that_cannot_be_enforced_denies() {
-    let jwt = json!({"Providers": [{"Name": "okta"}]});
-    for mut intention in [
-        json!({"Action": "allow", "JWT": jwt}),
-        json!({"Permissions": [{"Action": "allow", "HTTP": {"PathPrefix": "/a"}, "JWT": jwt}]}),
-        json!({"Permissions": [{"Action": "deny", "HTTP": {"PathRegex": "("}}]}),
+    for (mut intention, is_http) in [
+        (json!({"Action": "allow", "JWT": {"Providers": [{"Name": "okta"}]}}), false),
+        (json!({"Permissions": [{"Action": "deny", "HTTP": {"PathRegex": "("}}]}), true),
     ] {
         intention["SourceName"] = json!("web");
-        let mut filter = Filter::new(&[serde_json::from_value(intention).unwrap()], true, true);
+        let mut filter = Filter::new(&[serde_json::from_value(intention).unwrap()], true, is_http);
         assert!(!filter.allows("web", "/a") && filter.allows("other", "/a"));
         assert_eq!(filter.warnings.len(), 1);
     }

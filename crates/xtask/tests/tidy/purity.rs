@@ -10,7 +10,7 @@ use crate::tree::{Package, packages, sources_of};
 const PURE: [&str; 11] = ["acl", "bridge", "ca", "filter", "go", "gossip", "hcl", "replica", "state", "wire", "xds"];
 
 /// Libraries that compute and do nothing else.
-const LIBRARIES: [&str; 25] = [
+const LIBRARIES: [&str; 26] = [
     "arrayvec",
     "aws-lc-rs",
     "base64",
@@ -33,6 +33,8 @@ const LIBRARIES: [&str; 25] = [
     "serde",
     "serde_json",
     "sha2",
+    // Only to parse.
+    "url",
     "slog",
     "thiserror",
     "weezl",

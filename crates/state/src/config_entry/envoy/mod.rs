@@ -80,7 +80,8 @@ impl EnvoyExtension {
             .map_err(|error| format!("error decoding extension arguments: {error}"))
     }
 
-    fn check(&self) -> Result<(), String> {
+    /// Validates the arguments.
+    pub fn check(&self) -> Result<(), String> {
         let mut faults = Faults::default();
         match self.name.as_str() {
             "builtin/aws/lambda" => {

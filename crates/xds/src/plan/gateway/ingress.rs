@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 use state::catalog::{GatewayService, Upstream};
-use state::config_entry::gateway::{GatewayTls, IngressService};
+use state::config_entry::gateway::{GatewayTls, IngressService, Sds};
 use state::config_entry::mesh::DirectionalTls;
 use state::config_entry::service_defaults::{PassiveHealthCheck, UpstreamConfig, UpstreamLimits};
 use state::config_entry::{Body, IngressGateway, Listener, envoy_rules};
 use state::discovery_chain::Chain;
 
+use super::reading_server_names;
 use crate::envoy::{if_set, server_tls, with};
 use crate::plan::listener::{OUTBOUND, filter_chain};
 use crate::plan::options::Protocol;
@@ -25,19 +26,14 @@ impl Builder<'_, '_> {
         self.add_leaf(name, self.ingress_names(entry));
         let Some(linked) = linked.filter(|_| !self.extensions.is_blocked) else { return };
         for listener in entry.listeners.iter().flatten() {
-            let mut of_services = listener.services.iter().flatten().filter_map(|service| service.tls.as_ref());
-            if tls_settings(entry, listener).any(|tls| tls.sds.is_some()) || of_services.any(|tls| tls.sds.is_some()) {
-                self.warn(format!("port {} stays closed: TLS.SDS is not supported yet", listener.port));
-            } else {
-                self.add_ingress_listener(entry, listener, linked);
-            }
+            self.add_ingress_listener(entry, listener, linked);
         }
     }
 
     /// The DNS names in the gateway's certificate.
     fn ingress_names(&self, entry: &IngressGateway) -> Vec<String> {
         let mut names = BTreeSet::new();
-        for listener in entry.listeners.iter().flatten().filter(|listener| tls_limits(entry, listener).is_some()) {
+        for listener in entry.listeners.iter().flatten().filter(|listener| uses_leaf(entry, listener)) {
             for domain in &self.settings.dns_domains {
                 names.extend([
                     format!("*.ingress.{domain}"),
@@ -65,26 +61,96 @@ impl Builder<'_, '_> {
             Some((service, self.add_chain(&upstream, &mut upstream_config(entry, service))?))
         });
         let services: Vec<_> = services.collect();
-        let (_, first) = services.first().filter(|_| self.reader.misses == misses)?;
-        let (name, filter) = if protocol.is_http() {
-            let hosts = services.iter().zip(self.domains(&services, port));
-            let hosts: Value =
-                hosts.filter_map(|((service, chain), domains)| self.virtual_host(service, chain, &domains)).collect();
-            let routes = with(json!({"name": port.to_string()}), "virtual_hosts", hosts);
-            (&listener.protocol, self.http_proxy(&format!("ingress_upstream_{port}"), protocol, routes, Vec::new()))
+        let (service, first) = services.first().filter(|_| self.reader.misses == misses)?;
+        let (name, chains) = if protocol.is_http() {
+            (&listener.protocol, self.http_chains(entry, listener, &services))
         } else {
-            (&first.service_name, self.chain_filter(&first.service_name, first)?)
+            let filter = self.chain_filter(&first.service_name, first)?;
+            (&first.service_name, self.ingress_chain(entry, listener, Some(service), filter).into_iter().collect())
         };
-        let mut chain = filter_chain(vec![filter]);
-        if let Some(limits) = tls_limits(entry, listener) {
-            let common =
-                with(tls::presenting(self.registration.identity(), Some(&limits)), "alpn_protocols", protocol.alpn());
-            chain["transport_socket"] = server_tls(json!({"common_tls_context": common}));
-        }
-        for (host, _) in self.bind_addresses().into_keys() {
-            self.add_listener(self.listener(name, host, port, OUTBOUND), vec![chain.clone()]);
+        let is_by_name = chains.iter().any(|chain| chain["filter_chain_match"].is_object());
+        for (host, _) in self.bind_addresses().into_keys().filter(|_| !chains.is_empty()) {
+            let bound = self.listener(name, host, port, OUTBOUND);
+            self.add_listener(if is_by_name { reading_server_names(bound) } else { bound }, chains.clone());
         }
         Some(())
+    }
+
+    /// A filter chain for each service with a certificate of its own, and one for all others.
+    fn http_chains(
+        &mut self,
+        entry: &IngressGateway,
+        listener: &Listener,
+        services: &[(&IngressService, &Chain)],
+    ) -> Vec<Value> {
+        let (mut chains, mut others, mut taken) = (Vec::new(), None::<Vec<Value>>, BTreeSet::new());
+        for ((service, chain), domains) in services.iter().zip(self.domains(services, listener.port)) {
+            let host = self.virtual_host(service, chain, &domains);
+            if own_sds(service).is_none_or(|sds| sds.cert_resource.is_empty()) {
+                others.get_or_insert_default().extend(host);
+                continue;
+            }
+            // Envoy rejects the listener if a server name occurs twice, or has another kind of wildcard.
+            let names = domains.iter().filter_map(|domain| domain.split(':').next()).map(str::to_ascii_lowercase);
+            let names = names.filter(|name| !name.strip_prefix("*.").unwrap_or(name).contains('*'));
+            let Some(names) = if_set(names.filter(|name| taken.insert(name.clone())).collect::<Vec<_>>()) else {
+                self.warn(format!(
+                    "{:?} is left out: its certificate needs a host name of its own",
+                    chain.service_name
+                ));
+                continue;
+            };
+            let filter = self.ingress_proxy(
+                &format!("{}_{}", listener.port, chain.service_name),
+                listener,
+                host.into_iter().collect(),
+            );
+            let chain = self.ingress_chain(entry, listener, Some(service), filter);
+            chains.extend(chain.map(|chain| with(chain, "filter_chain_match", json!({"server_names": names}))));
+        }
+        if let Some(hosts) = others {
+            let filter = self.ingress_proxy(&listener.port.to_string(), listener, hosts);
+            chains.extend(self.ingress_chain(entry, listener, None, filter));
+        }
+        chains
+    }
+
+    fn ingress_proxy(&mut self, name: &str, listener: &Listener, hosts: Vec<Value>) -> Value {
+        let routes = with(json!({"name": name}), "virtual_hosts", hosts);
+        self.http_proxy(&format!("ingress_upstream_{name}"), Protocol::named(&listener.protocol), routes, Vec::new())
+    }
+
+    /// A filter chain with the TLS settings of the service, or else of the listener, or else of the gateway.
+    fn ingress_chain(
+        &mut self,
+        entry: &IngressGateway,
+        listener: &Listener,
+        service: Option<&IngressService>,
+        filter: Value,
+    ) -> Option<Value> {
+        let sources = || {
+            service
+                .and_then(own_sds)
+                .into_iter()
+                .chain(tls_settings(entry, listener).filter_map(|tls| tls.sds.as_ref()))
+        };
+        let cluster = sources().find_map(|sds| if_set(sds.cluster_name.as_str()));
+        let certificate = sources().find_map(|sds| if_set(sds.cert_resource.as_str()));
+        let (chain, limits) = (filter_chain(vec![filter]), tls_limits(entry, listener));
+        let common = match (cluster, certificate) {
+            (Some(cluster), Some(certificate)) => tls::presenting_from(cluster, certificate, &limits),
+            (None, None) if uses_leaf(entry, listener) => tls::presenting(self.registration.identity(), Some(&limits)),
+            (None, None) => return Some(chain),
+            _ => {
+                self.warn(format!(
+                    "services on port {} are left out: TLS.SDS needs ClusterName and CertResource",
+                    listener.port
+                ));
+                return None;
+            }
+        };
+        let common = with(common, "alpn_protocols", Protocol::named(&listener.protocol).alpn());
+        Some(with(chain, "transport_socket", server_tls(json!({"common_tls_context": common}))))
     }
 
     /// The domains of each service. Envoy rejects all routes of the port if a domain occurs twice, in any case.
@@ -133,15 +199,23 @@ fn tls_settings<'e>(entry: &'e IngressGateway, listener: &'e Listener) -> impl I
     listener.tls.iter().chain([&entry.tls])
 }
 
-/// `None` if the listener serves plain text.
-fn tls_limits(entry: &IngressGateway, listener: &Listener) -> Option<DirectionalTls> {
+fn own_sds(service: &IngressService) -> Option<&Sds> {
+    service.tls.as_ref()?.sds.as_ref()
+}
+
+/// Whether the listener serves TLS with the gateway's leaf certificate, unless it has another one.
+fn uses_leaf(entry: &IngressGateway, listener: &Listener) -> bool {
+    tls_settings(entry, listener).any(|tls| tls.enabled)
+}
+
+fn tls_limits(entry: &IngressGateway, listener: &Listener) -> DirectionalTls {
     let settings = || tls_settings(entry, listener);
-    settings().any(|tls| tls.enabled).then(|| DirectionalTls {
+    DirectionalTls {
         tls_min_version: settings().find_map(|tls| if_set(tls.tls_min_version.clone())).unwrap_or_default(),
         tls_max_version: settings().find_map(|tls| if_set(tls.tls_max_version.clone())).unwrap_or_default(),
         cipher_suites: settings().find_map(|tls| if_set(tls.cipher_suites.clone())).unwrap_or_default(),
         ecdh_curves: Vec::new(),
-    })
+    }
 }
 
 /// The limits of a service, completed with the gateway's defaults.

@@ -4,20 +4,21 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 use state::catalog::{GatewayService, Proxy};
-use state::config_entry::{Body, envoy_rules};
+use state::config_entry::{Body, ServiceConfig, envoy_rules};
 
 use super::{for_server_name, reading_server_names};
 use crate::envoy::{client_tls, if_set, with};
 use crate::input::Input;
 use crate::plan::Builder;
 use crate::plan::cluster::balance;
+use crate::plan::endpoints::{Endpoint, Endpoints};
 use crate::plan::inbound::Destination;
 use crate::plan::listener::{INBOUND, filter_chain, http_proxy_of};
 use crate::plan::options::{self, Options, Protocol};
 use crate::plan::route::to_cluster;
 use crate::plan::tls;
 
-impl Builder<'_, '_> {
+impl<'r> Builder<'_, 'r> {
     pub(super) fn add_terminating_gateway(&mut self) {
         let Some(linked) = self.reader.gateway_services(self.registration.identity()) else { return };
         let mut taken = BTreeSet::new();
@@ -37,10 +38,6 @@ impl Builder<'_, '_> {
     /// `taken` has the server names so far, in lower case.
     fn linked_chains(&mut self, linked: &GatewayService, taken: &mut BTreeSet<String>) -> Option<Vec<Value>> {
         let service = &linked.service.name;
-        if linked.service_kind == "destination" {
-            self.warn(format!("{service:?} is left out: Destination in service-defaults is not supported yet"));
-            return None;
-        }
         // The listener of all services would wait for its certificate forever.
         if service.contains('/') {
             self.warn(format!("{service:?} is left out: a name with a slash gets no certificate"));
@@ -52,15 +49,22 @@ impl Builder<'_, '_> {
         let (instances, resolver) =
             (self.reader.instances(Input::Instances { service: service.clone() }), self.resolver(service));
         let mut defaults = Proxy::default();
-        self.reader.complete(service, &mut defaults)?;
+        let central = self.reader.complete(service, &mut defaults)?;
         let (instances, resolver) = instances.zip(resolver).filter(|_| may_act)?;
         let options: Options = options::decode(defaults.config.as_ref(), self.warnings);
         let (protocol, headers_kb) = (Protocol::named(&options.protocol), self.request_headers_kb(&options));
-        let extensions = &self.extensions_of(&defaults);
+        let is_blocked = self.extensions_of(&defaults).is_blocked;
         let stat_prefix = &format!("upstream.{service}.default.default.{}", self.settings.datacenter);
-        let rewrites_host = linked.auto_host_rewrite || !self.disables_host_rewrite(linked)?;
+        let is_destination = linked.service_kind == "destination";
+        let rewrites_host = !is_destination && (linked.auto_host_rewrite || !self.disables_host_rewrite(linked)?);
+        let clusters: Vec<_> = if is_destination {
+            self.destination_clusters(service, central)
+        } else {
+            let subsets = self.server_names(service, &resolver).into_iter();
+            subsets.map(|(name, subset)| (name, self.endpoints(instances, &subset))).collect()
+        };
         let mut chains = Vec::new();
-        for (name, subset) in self.server_names(service, &resolver) {
+        for (name, endpoints) in clusters {
             // Envoy would reject the listener of all services.
             if name.contains('*') || !taken.insert(name.to_ascii_lowercase()) {
                 self.warn(format!("{name:?} is left out: this server name has a wildcard, or another service has it"));
@@ -69,11 +73,10 @@ impl Builder<'_, '_> {
             let mut cluster =
                 with(self.gateway_cluster(&name, protocol, &resolver), "transport_socket", origination(linked));
             balance(&mut cluster, resolver.load_balancer.as_ref());
-            let endpoints = self.endpoints(instances, &subset);
             self.add_remote_cluster(cluster, endpoints);
             let action = to_cluster(&name, resolver.request_timeout, resolver.load_balancer.as_ref());
             let action = with(action, "auto_host_rewrite", if_set(rewrites_host));
-            let destination = Destination { service, protocol, extensions, stat_prefix, route_name: &name, action };
+            let destination = Destination { service, protocol, is_blocked, stat_prefix, route_name: &name, action };
             let mut chain = self.inbound_chain(destination)?;
             if let Some((http, size)) = http_proxy_of(&mut chain).zip(headers_kb) {
                 // The service's own limit may be higher than the gateway's.
@@ -82,6 +85,14 @@ impl Builder<'_, '_> {
             chains.push(for_server_name(chain, &name));
         }
         Some(chains)
+    }
+
+    /// The name and the endpoint of the cluster for each address of a destination.
+    fn destination_clusters(&mut self, service: &str, central: &'r ServiceConfig) -> Vec<(String, Endpoints<'r>)> {
+        let port = central.destination().port.try_into().unwrap_or_default();
+        let endpoints = |address| Endpoints { list: vec![Endpoint::at(address, port)], ..Endpoints::default() };
+        let addresses = self.addresses(service, central).into_iter();
+        addresses.map(|address| (self.destination_name(service, address), endpoints(address))).collect()
     }
 
     /// Older servers never set `AutoHostRewrite`, so only the config entry tells whether it is turned off.
