@@ -29,11 +29,12 @@ const TABLE: Table = &[
     crate::lock::command::COMMANDS,
     crate::operator::COMMANDS,
     crate::snapshot::COMMANDS,
+    crate::troubleshoot::COMMANDS,
     crate::watch::command::COMMANDS,
 ];
 
 /// Commands of Consul that are not supported yet.
-const UNSUPPORTED: &[&str] = &["peering", "resource", "troubleshoot"];
+const UNSUPPORTED: &[&str] = &["peering", "resource"];
 
 /// Whether this is an unsupported command of Consul, rather than a typing mistake.
 pub fn is_unsupported(path: &str) -> bool {

@@ -27,6 +27,7 @@ mod operator;
 pub mod snapshot;
 pub mod text;
 mod tls;
+mod troubleshoot;
 mod validate;
 mod version;
 pub mod watch;
@@ -240,6 +241,12 @@ impl Invocation<'_> {
     /// As [`Invocation::argument`], byte for byte.
     pub fn octets(&self, number: usize) -> &[u8] {
         self.parsed.octets.get(number).map(Vec::as_slice).unwrap_or_default()
+    }
+
+    /// The value of a flag, or else of an environment variable.
+    pub fn setting(&self, flag: &str, variable: &str) -> Option<String> {
+        let value = self.parsed.given(flag).or_else(|| self.io.environment.get(variable).map(String::as_str));
+        value.filter(|value| !value.is_empty()).map(str::to_owned)
     }
 
     /// The value of a flag of the kind `Duration`.

@@ -22,8 +22,8 @@ fn an_unknown_command_prints_the_usage_and_exits_127() {
                 .err
                 .starts_with("Usage: consul [--version] [--help] <command> [<args>]\n\nAvailable commands are:\n")
         );
-        assert!(outcome.err.contains("\n    agent          Runs an agent\n"), "{}", outcome.err);
-        assert!(outcome.err.ends_with("    watch          Watch for changes\n\n"), "{}", outcome.err);
+        assert!(outcome.err.contains("\n    agent           Runs an agent\n"), "{}", outcome.err);
+        assert!(outcome.err.ends_with("    watch           Watch for changes\n\n"), "{}", outcome.err);
     }
 }
 

@@ -10,10 +10,11 @@ use anyhow::{Result, bail};
 use crate::step::{output, run, succeeds};
 
 /// Programs that some tests run: a command that detects each one, and its Debian package.
-const PROGRAMS: [(&[&str], &str); 4] = [
+const PROGRAMS: [(&[&str], &str); 5] = [
     (&["unshare", "--version"], "util-linux"),
     (&["ip", "-V"], "iproute2"),
     (&["tc", "-V"], "iproute2"),
+    (&["iptables", "--version"], "iptables"),
     (&["serf", "version"], "serf"),
 ];
 

@@ -6,8 +6,8 @@ use go::flags::{Flag, Kind};
 use serde_json::Value;
 use xds::bootstrap::{AgentAddress, Bootstrap, Prometheus};
 
-use super::{Registered, envoy_process, gateway, sidecar_of};
-use crate::client::{CLIENT, Failure, NAMESPACE, PARTITION, Path, Request};
+use super::{Registered, envoy_process, find_proxy, gateway, sidecar_of};
+use crate::client::{CLIENT, Failure, NAMESPACE, PARTITION, Request};
 use crate::{Command, CommandError, Exit, Invocation};
 
 const FLAGS: &[Flag] = &[
@@ -60,7 +60,7 @@ pub(super) const ENVOY: Command = Command {
 fn run(invocation: &mut Invocation<'_>) -> Exit {
     let node_name = Some(invocation.parsed.text("node-name").to_owned()).filter(|name| !name.is_empty());
     if node_name.is_some()
-        && (setting(invocation, "proxy-id", "CONNECT_PROXY_ID").is_none() || invocation.parsed.bool("register"))
+        && (invocation.setting("proxy-id", "CONNECT_PROXY_ID").is_none() || invocation.parsed.bool("register"))
     {
         return Err("-node-name needs -proxy-id, and cannot be used with -register".into());
     }
@@ -107,16 +107,10 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
     Ok(0)
 }
 
-/// The value of a flag, or else of an environment variable.
-fn setting(invocation: &Invocation<'_>, flag: &str, variable: &str) -> Option<String> {
-    let value = invocation.parsed.given(flag).or_else(|| invocation.io.environment.get(variable).map(String::as_str));
-    value.filter(|value| !value.is_empty()).map(str::to_owned)
-}
-
 fn proxy_id(invocation: &mut Invocation<'_>, gateway: Option<&str>) -> Result<String, CommandError> {
     match (
-        setting(invocation, "proxy-id", "CONNECT_PROXY_ID"),
-        setting(invocation, "sidecar-for", "CONNECT_SIDECAR_FOR"),
+        invocation.setting("proxy-id", "CONNECT_PROXY_ID"),
+        invocation.setting("sidecar-for", "CONNECT_SIDECAR_FOR"),
         gateway,
     ) {
         (Some(id), ..) => Ok(id),
@@ -131,39 +125,16 @@ fn registered(
     node_name: Option<&str>,
     proxy_id: &str,
 ) -> Result<Registered, CommandError> {
-    const ERROR_PREFIX: &str = "failed fetch proxy config from local agent";
-    let mut registered: Registered = match node_name {
-        Some(node) => in_catalog(invocation, node, proxy_id)?,
-        None => {
-            let answer = invocation.ask(Request::get(Path::to("/v1/agent/service/", proxy_id)), ERROR_PREFIX)?;
-            answer.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?
-        }
-    };
-    if registered.kind.is_empty() {
-        return Err("service is not a Connect proxy or gateway".into());
-    }
+    let mut registered = find_proxy(invocation, node_name, proxy_id)?;
     if invocation.parsed.bool("no-central-config") {
         registered.proxy.config = None;
     }
     Ok(registered)
 }
 
-fn in_catalog(invocation: &mut Invocation<'_>, node: &str, proxy_id: &str) -> Result<Registered, CommandError> {
-    const ERROR_PREFIX: &str = "failed to fetch proxy config from catalog";
-    let request = Request::get(Path::to("/v1/catalog/node-services/", node)).with_if(true, "merge-central-config");
-    let listed: Value =
-        invocation.ask(request, ERROR_PREFIX)?.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
-    let has_id = |service: &&Value| service["ID"].as_str().is_some_and(|id| id.eq_ignore_ascii_case(proxy_id));
-    let service = listed["Services"].as_array().into_iter().flatten().find(has_id);
-    let service = service
-        .ok_or_else(|| format!("{ERROR_PREFIX}: node {node:?} has no service {proxy_id:?} that the token may read"))?;
-    let registered = serde_json::from_value(service.clone()).map_err(|error| format!("{ERROR_PREFIX}: {error}"))?;
-    Ok(Registered { datacenter: listed["Node"]["Datacenter"].as_str().unwrap_or_default().to_owned(), ..registered })
-}
-
 /// The address that was given, or else a port that the agent reports.
 fn grpc_address(invocation: &mut Invocation<'_>) -> Result<String, CommandError> {
-    if let Some(address) = setting(invocation, "grpc-addr", "CONSUL_GRPC_ADDR") {
+    if let Some(address) = invocation.setting("grpc-addr", "CONSUL_GRPC_ADDR") {
         return Ok(address);
     }
     let agent: Value = match invocation.attempt(Request::get("/v1/agent/self"))?.and_then(|answer| answer.json()) {
@@ -187,7 +158,7 @@ fn grpc_address(invocation: &mut Invocation<'_>) -> Result<String, CommandError>
 /// The agent's socket, and its authorities if it uses TLS.
 fn agent(invocation: &Invocation<'_>, address: &str) -> Result<(AgentAddress, Option<String>), String> {
     let first =
-        |sources: [(&str, &str); 2]| sources.iter().find_map(|(flag, variable)| setting(invocation, flag, variable));
+        |sources: [(&str, &str); 2]| sources.iter().find_map(|(flag, variable)| invocation.setting(flag, variable));
     let for_grpc = first([("grpc-ca-file", "CONSUL_GRPC_CACERT"), ("grpc-ca-path", "CONSUL_GRPC_CAPATH")]);
     let (scheme, rest) = address.split_once("://").unwrap_or(("http", address));
     let (agent, ca) = match scheme.to_ascii_lowercase().as_str() {

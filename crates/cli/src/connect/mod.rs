@@ -1,18 +1,21 @@
-//! `connect envoy`, and finding a proxy among the services of an agent.
+//! `connect envoy` and `connect redirect-traffic`, and finding a proxy among the services of an agent.
 
 mod envoy;
 mod envoy_process;
+mod firewall;
 mod gateway;
+mod redirect_traffic;
 
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
+use serde_json::Value;
 use state::catalog::{CONNECT_PROXY, Proxy};
 
-use crate::client::Request;
+use crate::client::{Path, Request};
 use crate::{Command, CommandError, Invocation};
 
-pub const COMMANDS: &[Command] = &[envoy::ENVOY];
+pub const COMMANDS: &[Command] = &[envoy::ENVOY, redirect_traffic::REDIRECT_TRAFFIC];
 
 /// A service as its agent shows it.
 #[derive(Default, Deserialize)]
@@ -20,6 +23,7 @@ pub const COMMANDS: &[Command] = &[envoy::ENVOY];
 struct Registered {
     kind: String,
     service: String,
+    port: i64,
     datacenter: String,
     proxy: Proxy,
 }
@@ -39,6 +43,32 @@ pub fn sidecar_of(invocation: &mut Invocation<'_>, service_id: &str) -> Result<S
         )
         .into()),
     }
+}
+
+/// A proxy or gateway with its central defaults, from the agent or from a node of the catalog.
+fn find_proxy(invocation: &mut Invocation<'_>, node: Option<&str>, proxy_id: &str) -> Result<Registered, CommandError> {
+    const ERROR_PREFIX: &str = "failed fetch proxy config from local agent";
+    let registered: Registered = match node {
+        Some(node) => in_catalog(invocation, node, proxy_id)?,
+        None => {
+            let answer = invocation.ask(Request::get(Path::to("/v1/agent/service/", proxy_id)), ERROR_PREFIX)?;
+            answer.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?
+        }
+    };
+    if registered.kind.is_empty() { Err("service is not a Connect proxy or gateway".into()) } else { Ok(registered) }
+}
+
+fn in_catalog(invocation: &mut Invocation<'_>, node: &str, proxy_id: &str) -> Result<Registered, CommandError> {
+    const ERROR_PREFIX: &str = "failed to fetch proxy config from catalog";
+    let request = Request::get(Path::to("/v1/catalog/node-services/", node)).with_if(true, "merge-central-config");
+    let listed: Value =
+        invocation.ask(request, ERROR_PREFIX)?.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
+    let has_id = |service: &&Value| service["ID"].as_str().is_some_and(|id| id.eq_ignore_ascii_case(proxy_id));
+    let service = listed["Services"].as_array().into_iter().flatten().find(has_id);
+    let service = service
+        .ok_or_else(|| format!("{ERROR_PREFIX}: node {node:?} has no service {proxy_id:?} that the token may read"))?;
+    let registered = serde_json::from_value(service.clone()).map_err(|error| format!("{ERROR_PREFIX}: {error}"))?;
+    Ok(Registered { datacenter: listed["Node"]["Datacenter"].as_str().unwrap_or_default().to_owned(), ..registered })
 }
 
 /// The IDs of the agent's services that meet a condition. Error messages start with `words`.

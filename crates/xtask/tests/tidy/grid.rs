@@ -10,8 +10,8 @@ use crate::tree::{root, sources};
 const PIPELINE: &str = "http";
 /// Concepts without replicated state of their own: they are about the agent, the servers, or other concepts.
 const API_ONLY: [&str; 5] = ["agent", "debug", "operator", "status", "ui"];
-/// Concepts with commands only, which send requests that belong to other concepts.
-const CLI_ONLY: [&str; 2] = ["connect", "lock"];
+/// Concepts with commands only, which send requests that belong to other concepts or to Envoy.
+const CLI_ONLY: [&str; 3] = ["connect", "lock", "troubleshoot"];
 
 fn folders(of: &str) -> Vec<String> {
     let entries = fs::read_dir(root().join(of)).expect("the crate is there");
