@@ -16,6 +16,7 @@ use std::net::Ipv4Addr;
 use std::process::{Child, Command, Stdio};
 
 use conformance::skipped;
+use nix::sched::{CloneFlags, setns};
 use nix::unistd::geteuid;
 
 use crate::harness::{Home, LEASH, wait_until};
@@ -120,7 +121,7 @@ impl Net {
             .expect("the trial found it");
         let node = Node { number, holder };
         let own = fs::read_link("/proc/self/ns/net").expect("there is /proc");
-        let its = format!("/proc/{}/ns/net", node.holder.id());
+        let its = node.path();
         wait_until("the node has a namespace of its own", || fs::read_link(&its).is_ok_and(|its| its != own));
         for (interface, switch) in [("lan", NEAR), ("control", "control")] {
             let port = format!("{interface}{number}");
@@ -222,6 +223,21 @@ impl Node {
     /// The command prefix that runs a program on this node. It execs the program, so signals reach it directly.
     pub(crate) fn entrance(&self) -> [String; 3] {
         ["nsenter".into(), format!("--target={}", self.holder.id()), "--net".into()]
+    }
+
+    /// The file that stands for its network namespace.
+    pub(crate) fn path(&self) -> String {
+        format!("/proc/{}/ns/net", self.holder.id())
+    }
+
+    /// Runs a function on this node. The sockets that it opens stay there.
+    pub(crate) fn inside<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
+        let namespace = fs::File::open(self.path()).expect("the node has one");
+        let entered = || {
+            setns(namespace, CloneFlags::CLONE_NEWNET).expect("the test owns the namespace");
+            work()
+        };
+        std::thread::scope(|scope| scope.spawn(entered).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }
 
     /// Runs a command on this node and returns its output. The command must succeed.

@@ -18,24 +18,44 @@ pub(super) struct App {
 
 impl App {
     pub(super) fn start(name: &str) -> App {
-        let listener = TcpListener::bind("10.8.0.254:0").expect("the test has this address");
-        let (address, name) = (listener.local_addr().expect("it is bound"), name.to_owned());
+        App::on_port(name, 0)
+    }
+
+    pub(super) fn on_port(name: &str, port: u16) -> App {
+        let name = name.to_owned();
+        App::answering(listen(port), move |head| (200, format!("{name} {head}").into_bytes()))
+    }
+
+    /// Serves one file on all paths.
+    pub(super) fn serving(content: Vec<u8>) -> App {
+        App::answering(listen(0), move |_| (200, content.clone()))
+    }
+
+    /// `answer` turns the head of a request into a status and a body.
+    pub(super) fn answering(
+        listener: TcpListener,
+        answer: impl Fn(&str) -> (u16, Vec<u8>) + Clone + Send + 'static,
+    ) -> App {
+        let address = listener.local_addr().expect("it is bound");
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
-                let name = name.clone();
-                thread::spawn(move || serve(BufReader::new(stream), &name));
+                let answer = answer.clone();
+                thread::spawn(move || serve(BufReader::new(stream), answer));
             }
         });
         App { address }
     }
 }
 
-fn serve(mut stream: BufReader<TcpStream>, name: &str) -> io::Result<()> {
+pub(super) fn listen(port: u16) -> TcpListener {
+    TcpListener::bind(("10.8.0.254", port)).expect("the test has this address")
+}
+
+fn serve(mut stream: BufReader<TcpStream>, answer: impl Fn(&str) -> (u16, Vec<u8>)) -> io::Result<()> {
     loop {
-        let body = format!("{name} {}", read_head(&mut stream)?);
-        stream
-            .get_mut()
-            .write_all(format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len()).as_bytes())?;
+        let (status, body) = answer(&read_head(&mut stream)?);
+        let head = format!("HTTP/1.1 {status} Answer\r\ncontent-length: {}\r\n\r\n", body.len());
+        stream.get_mut().write_all(&[head.as_bytes(), &body].concat())?;
     }
 }
 
@@ -66,13 +86,26 @@ impl Client {
 
     fn exchange(&mut self, request: &str) -> Option<String> {
         let (stream, mut lines) = (self.0.as_mut()?, request.lines());
-        let first = format!("{} HTTP/1.1\r\nhost: api.ingress.consul\r\n", lines.next()?);
+        let host = if request.contains("\nhost: ") { "" } else { "host: api.ingress.consul\r\n" };
+        let first = format!("{} HTTP/1.1\r\n{host}", lines.next()?);
         stream.get_mut().write_all((lines.fold(first, |head, line| head + line + "\r\n") + "\r\n").as_bytes()).ok()?;
         let head = read_head(stream).ok()?;
         let mut body = vec![0; head.lines().find_map(|line| line.strip_prefix("content-length: "))?.parse().ok()?];
         stream.read_exact(&mut body).ok()?;
         Some(format!("{} {}", head.split(' ').nth(1)?, String::from_utf8_lossy(&body)))
     }
+}
+
+/// Sends a request over TLS, if the server has this certificate for the host. Returns the whole response.
+pub(super) fn ask_with_tls(address: SocketAddr, host: &str, certificate: &rcgen::Certificate) -> Option<String> {
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(certificate.der().clone()).ok()?;
+    let config = rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+    let tls = rustls::ClientConnection::new(config.into(), host.to_owned().try_into().ok()?).ok()?;
+    let (mut stream, mut response) =
+        (rustls::StreamOwned::new(tls, Client::connect(address).0?.into_inner()), String::new());
+    stream.write_all(format!("GET / HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n").as_bytes()).ok()?;
+    stream.read_to_string(&mut response).ok().map(|_| response)
 }
 
 /// Asserts how the answer on a new connection starts, and returns it.

@@ -2,7 +2,8 @@
 
 use serde_json::json;
 
-use super::app::{App, expect, wait_for};
+use super::app::{App, ask_with_tls, expect, listen, wait_for};
+use super::grpc::{self, field};
 use super::{Host, ROOT, put, with_envoy};
 use crate::harness::{Home, wait_until};
 use crate::netns::Net;
@@ -47,6 +48,55 @@ fn from_an_ingress_gateway_to_a_terminating_gateway() {
         wait_until("a client gets through with TLS", || {
             host.agent.get("/v1/agent/checks").header("X-Consul-Token", ROOT).json()["tls"]["Status"] == "passing"
         });
+    });
+}
+
+/// Serves a certificate for each host, under the host's name. Returns Envoy's cluster for this server.
+fn secret_server<const N: usize>(hosts: [&str; N]) -> (String, [rcgen::Certificate; N]) {
+    const TYPE: &str = "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret";
+    let issued = hosts.map(|host| rcgen::generate_simple_self_signed([host.to_owned()]).expect("the name is valid"));
+    let responses = hosts.iter().zip(&issued).map(|(host, own)| {
+        let pair = [field(1, field(3, own.cert.pem())), field(2, field(3, own.signing_key.serialize_pem()))].concat();
+        let secret = [field(1, TYPE), field(2, [field(1, host), field(2, pair)].concat())].concat();
+        ((*host).to_owned(), [field(1, "1"), field(2, secret), field(4, TYPE)].concat())
+    });
+    let responses: Vec<_> = responses.collect();
+    grpc::serve(listen(9443), move |request| {
+        responses.iter().filter(|(host, _)| request.contains(host)).flat_map(|(_, response)| response.clone()).collect()
+    });
+    let endpoint = json!({"endpoint": {"address": {"socket_address": {"address": "10.8.0.254", "port_value": 9443}}}});
+    let cluster = json!({"name": "sds", "connect_timeout": "5s", "http2_protocol_options": {},
+        "load_assignment": {"cluster_name": "sds", "endpoints": [{"lb_endpoints": [endpoint]}]}});
+    (cluster.to_string(), issued.map(|own| own.cert))
+}
+
+#[test]
+fn an_ingress_gateway_gets_certificates_from_an_sds_server() {
+    with_envoy("gateways::an_ingress_gateway_gets_certificates_from_an_sds_server", |net| {
+        let (host, (cluster, [for_api, for_all])) = (Host::server(net), secret_server(["api.example", "www.example"]));
+        host.use_http();
+        host.intend("in", "*", "allow");
+        let _proxies = ["api", "www"].map(|name| host.service(name, json!({})));
+        let proxy = json!({"Config": {"envoy_extra_static_clusters_json": cluster}});
+        put(
+            &host.agent,
+            "/v1/agent/service/register",
+            &json!({"Kind": "ingress-gateway", "Name": "in", "Port": 8888, "Proxy": proxy}),
+        );
+        let _ingress = host.envoy(&["-gateway=ingress", "-proxy-id=in", "-token", ROOT]);
+        let services = json!([
+            {"Name": "api", "Hosts": ["api.example"], "TLS": {"SDS": {"CertResource": "api.example"}}},
+            {"Name": "www", "Hosts": ["www.example"]},
+        ]);
+        host.write(json!({"Kind": "ingress-gateway", "Name": "in", "TLS": {"SDS": {"ClusterName": "sds", "CertResource": "www.example"}},
+            "Listeners": [{"Port": 9000, "Protocol": "http", "Services": services}]}));
+        for (name, certificate) in [("api", &for_api), ("www", &for_all)] {
+            wait_until(&format!("{name} answers with its certificate"), || {
+                let response = ask_with_tls(host.at(9000), &format!("{name}.example"), certificate);
+                response.is_some_and(|response| response.contains(&format!("\r\n{name} GET")))
+            });
+        }
+        expect(host.at(9000), "GET /\nhost: www.example", "closed");
     });
 }
 

@@ -7,11 +7,16 @@ mod app;
 mod command;
 mod continuity;
 mod convergence;
+mod extensions;
 mod gateways;
+mod grpc;
 mod idle;
+mod jwt;
 mod options;
 mod refusals;
 mod routing;
+mod transparent;
+mod troubleshoot;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -121,8 +126,12 @@ impl Host {
     }
 
     /// Starts an application that answers with its ID, and registers it with a sidecar. `api-1` is an instance of `api`.
-    fn register(&self, id: &str, mut proxy: Value) -> (App, String) {
-        let (name, app) = (id.split('-').next().unwrap_or(id), App::start(id));
+    fn register(&self, id: &str, proxy: Value) -> (App, String) {
+        self.register_app(App::start(id), id, proxy)
+    }
+
+    fn register_app(&self, app: App, id: &str, mut proxy: Value) -> (App, String) {
+        let name = id.split('-').next().unwrap_or(id);
         let token = token_for(&self.agent, name);
         proxy["LocalServiceAddress"] = json!(app.address.ip());
         let sidecar = json!({"Proxy": proxy, "Check": {"Name": "alias", "AliasService": id}});
@@ -133,7 +142,11 @@ impl Host {
 
     /// Like [`Host::register`], and runs the sidecar.
     fn service(&self, id: &str, proxy: Value) -> Envoy {
-        let (_, token) = self.register(id, proxy);
+        self.service_of(App::start(id), id, proxy)
+    }
+
+    fn service_of(&self, app: App, id: &str, proxy: Value) -> Envoy {
+        let (_, token) = self.register_app(app, id, proxy);
         self.envoy(&["-sidecar-for", id, "-token", &token])
     }
 
@@ -194,6 +207,12 @@ impl Envoy {
         let dump = self.admin.get("/config_dump?resource=dynamic_active_secrets").json();
         let secrets = dump["configs"].as_array().into_iter().flatten();
         secrets.filter_map(|secret| secret.pointer(&format!("/secret/{field}/inline_string"))?.as_str()).collect()
+    }
+
+    /// The output of a `troubleshoot` command for this proxy.
+    fn troubleshoot(&self, command: &str) -> String {
+        let program = env!("CARGO_BIN_EXE_curule");
+        crate::netns::run(&format!("{program} troubleshoot {command} -envoy-admin-endpoint={}", self.admin.http))
     }
 
     fn leaf(&self) -> String {
