@@ -67,5 +67,6 @@ class Check(ClusterTest):
         )
         server.ask("POST", "peering/token", {"PeerName": "partner", "ServerExternalAddresses": ["127.0.0.1:1"]})
         blockers = self.check("-envoy-version=none")["Blockers"]
-        for name in ("builtin/aws/lambda", "edge", "partner"):
+        for name in ("builtin/aws/lambda", "partner"):
             self.assertIn(name, blockers)
+        self.assertNotIn("edge", blockers)

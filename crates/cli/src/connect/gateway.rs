@@ -12,10 +12,11 @@ use crate::client::Request;
 use crate::{CommandError, Invocation};
 
 pub(super) const INGRESS: &str = "ingress-gateway";
+const API: &str = "api-gateway";
 const PORT_DEFAULT: u16 = 8443;
 
 pub(super) const FLAGS: &[Flag] = &[
-    Flag::new("gateway", Kind::Text, "Run a gateway: ingress, terminating or mesh."),
+    Flag::new("gateway", Kind::Text, "Run a gateway: api, ingress, terminating or mesh."),
     Flag::new("mesh-gateway", Kind::Bool, "The older form of -gateway=mesh."),
     Flag::new("register", Kind::Bool, "Register the gateway with the local agent first."),
     Flag::new("service", Kind::Text, "Service name to register the gateway with."),
@@ -43,7 +44,7 @@ pub(super) fn kind(parsed: &Parsed) -> Result<Option<&'static str>, &'static str
         ("", _) => Ok(None),
         ("ingress", _) => Ok(Some(INGRESS)),
         ("terminating", _) => Ok(Some("terminating-gateway")),
-        ("api", _) => Err("API gateways are not supported yet"),
+        ("api", _) => Ok(Some(API)),
         _ => Err("Gateway must be one of: api, terminating, mesh, or ingress"),
     }
 }
@@ -69,7 +70,7 @@ pub(super) fn register(invocation: &mut Invocation<'_>, kind: &str, id: &str) ->
     let (lan, wan) = (address(invocation, parsed.text("address"))?, address(invocation, parsed.text("wan-address"))?);
     let tagged: BTreeMap<_, _> =
         [("lan", &lan), ("wan", &wan)].into_iter().filter(|(_, own)| !own.address.is_empty()).collect();
-    let service = json!({
+    let mut service = json!({
         "Kind": kind, "ID": id, "Name": name, "Address": lan.address, "Port": lan.port, "TaggedAddresses": tagged,
         "Proxy": {"Config": bind_config(invocation, &lan.address, &wan.address)?},
         "Check": {
@@ -77,6 +78,10 @@ pub(super) fn register(invocation: &mut Invocation<'_>, kind: &str, id: &str) ->
             "DeregisterCriticalServiceAfter": parsed.text("deregister-after-critical"),
         },
     });
+    if kind == API {
+        // It listens only on the ports of its config entry.
+        service["Check"] = Value::Null;
+    }
     let request = Request::put("/v1/agent/service/register").json(&service).map_err(|failure| failure.to_string())?;
     invocation.ask(request, &format!("Error registering service {name:?}"))?;
     if !invocation.parsed.bool("bootstrap") {

@@ -21,7 +21,6 @@ pub(super) enum Envoy {
 /// Earlier releases of Consul support no Envoy that Curule accepts.
 const COMMON_ENVOY: Release = Release(1, 18);
 const LAMBDA: &str = "builtin/aws/lambda";
-const NO_API_GATEWAYS: &str = "API gateways are not supported";
 
 /// Fields of config entries and of proxy registrations that Curule stores but does not apply, by consequence.
 const UNSUPPORTED: [(&str, &[&str]); 2] = [
@@ -40,9 +39,6 @@ pub(super) fn judge(survey: &Survey, envoy: Envoy, findings: &mut Findings) {
     for proxy in &survey.proxies {
         let subject = format!("Proxy {}", proxy["ServiceName"]);
         judge_fields(&subject, &proxy["ServiceProxy"], findings);
-        if proxy["ServiceKind"] == "api-gateway" {
-            findings.blockers.insert(format!("{subject}: {NO_API_GATEWAYS}"));
-        }
         if !agents.contains(text(&proxy["Node"])) {
             let node = &proxy["Node"];
             findings.warnings.insert(format!(
@@ -59,9 +55,9 @@ pub(super) fn judge(survey: &Survey, envoy: Envoy, findings: &mut Findings) {
 fn judge_entry(entry: &Value, findings: &mut Findings) {
     let kind = text(&entry["Kind"]);
     let subject = format!("Config entry {kind} {:?}", entry["Name"].as_str().unwrap_or(kind));
-    if ["api-gateway", "http-route", "tcp-route"].contains(&kind) {
-        findings.blockers.insert(format!("{subject}: {NO_API_GATEWAYS}"));
-        return;
+    if kind == "api-gateway" {
+        let delay = "in a live migration, routes that are added after take-over are bound only after finish";
+        findings.warnings.insert(format!("{subject}: {delay}"));
     }
     if let Err(error) = Entry::from_tree(entry) {
         let error = error.split_whitespace().collect::<Vec<_>>().join(" ");

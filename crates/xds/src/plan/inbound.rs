@@ -152,7 +152,7 @@ impl<'a> Builder<'a, '_> {
     }
 
     /// Keeps paths such as `/public/../admin` from passing permissions. Fields that a user has set stay.
-    fn normalize_requests(&self, http: &mut Value) {
+    pub(super) fn normalize_requests(&self, http: &mut Value) {
         let wanted = self.mesh.http.as_ref().and_then(|http| http.incoming.as_ref()?.request_normalization.clone());
         let wanted = wanted.unwrap_or_default();
         let fill = |field: &mut Value, value: Value| {

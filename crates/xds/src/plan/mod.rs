@@ -77,11 +77,10 @@ impl Registration {
 
     /// Refuses services that cannot be configured.
     pub fn check_kind(&self) -> Result<(), String> {
-        match self.service.kind.as_str() {
-            "api-gateway" => Err("API gateways are not supported yet".to_owned()),
-            kind if kind == CONNECT_PROXY || self.service.is_gateway() => Ok(()),
-            _ => Err(format!("service {:?} is not a Connect proxy or gateway", self.service.id)),
+        if self.service.kind == CONNECT_PROXY || self.service.is_gateway() {
+            return Ok(());
         }
+        Err(format!("service {:?} is not a Connect proxy or gateway", self.service.id))
     }
 }
 

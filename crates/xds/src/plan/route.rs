@@ -122,7 +122,7 @@ pub(super) fn unavailable(matcher: &Value) -> Value {
     json!({"match": matcher, "direct_response": {"status": 503}})
 }
 
-fn adjust(route: &mut Value, destination: &RouteDestination) {
+pub(super) fn adjust(route: &mut Value, destination: &RouteDestination) {
     let action = &mut route["route"];
     action["prefix_rewrite"] = destination.prefix_rewrite.as_str().into();
     action["idle_timeout"] = if_set(destination.idle_timeout).map(duration).into();
@@ -137,7 +137,7 @@ pub(super) fn to_cluster(name: &str, timeout: GoDuration, balancer: Option<&Load
     json!({"cluster": name, "timeout": if_set(timeout).map(duration), "hash_policy": hash_policies(balancer)})
 }
 
-fn matcher(http: &HttpMatch) -> Value {
+pub(super) fn matcher(http: &HttpMatch) -> Value {
     let path = string_matcher(&[("path", &http.path_exact), ("prefix", &http.path_prefix)], &http.path_regex);
     let headers = http.header.iter().map(|header| {
         let literals = [("exact", &header.exact), ("prefix", &header.prefix), ("suffix", &header.suffix)];

@@ -12,7 +12,7 @@ use state::config_entry::mesh::DirectionalTls;
 
 use super::Builder;
 use super::options::Protocol;
-use crate::envoy::{client_tls, if_set, server_tls};
+use crate::envoy::{client_tls, if_set, server_tls, with};
 use crate::input::{Content, Input};
 use crate::{Kind, Version};
 
@@ -95,15 +95,22 @@ impl Builder<'_, '_> {
 
 /// A TLS context with the leaf certificate of a service.
 pub(super) fn presenting(service: &str, limits: Option<&DirectionalTls>) -> Value {
-    json!({"tls_certificate_sds_secret_configs": [secret(&leaf_name(service))], "tls_params": limits.map(parameters)})
+    json!({"tls_certificate_sds_secret_configs": [leaf_secret(service)], "tls_params": limits.map(parameters)})
 }
 
-/// A TLS context with a certificate from the operator's own SDS server, which is a static cluster of Envoy.
-pub(super) fn presenting_from(cluster: &str, certificate: &str, limits: &DirectionalTls) -> Value {
+/// A TLS context with these certificates. Envoy selects one by the server name, or else takes the first.
+pub(super) fn presenting_any(certificates: Vec<Value>, limits: &DirectionalTls) -> Value {
+    with(json!({"tls_params": parameters(limits)}), "tls_certificate_sds_secret_configs", certificates)
+}
+
+/// Refers to a certificate of the operator's own SDS server, which is a static cluster of Envoy.
+pub(super) fn external_secret(cluster: &str, name: &str) -> Value {
     let server = json!({"api_type": "GRPC", "transport_api_version": "V3", "grpc_services": [{"envoy_grpc": {"cluster_name": cluster}}]});
-    let secret =
-        json!({"name": certificate, "sds_config": {"api_config_source": server, "resource_api_version": "V3"}});
-    json!({"tls_certificate_sds_secret_configs": [secret], "tls_params": parameters(limits)})
+    json!({"name": name, "sds_config": {"api_config_source": server, "resource_api_version": "V3"}})
+}
+
+pub(super) fn leaf_secret(service: &str) -> Value {
+    secret(&leaf_name(service))
 }
 
 fn parameters(limits: &DirectionalTls) -> Value {
@@ -139,7 +146,7 @@ fn leaf_name(service: &str) -> String {
 }
 
 /// Without a timeout, because a listener without its certificate would pass TCP checks and serve nothing.
-fn secret(name: &str) -> Value {
+pub(super) fn secret(name: &str) -> Value {
     json!({"name": name, "sds_config": {"ads": {}, "resource_api_version": "V3", "initial_fetch_timeout": "0s"}})
 }
 

@@ -52,7 +52,7 @@ fn from_an_ingress_gateway_to_a_terminating_gateway() {
 }
 
 /// Serves a certificate for each host, under the host's name. Returns Envoy's cluster for this server.
-fn secret_server<const N: usize>(hosts: [&str; N]) -> (String, [rcgen::Certificate; N]) {
+pub(super) fn secret_server<const N: usize>(hosts: [&str; N]) -> (String, [rcgen::Certificate; N]) {
     const TYPE: &str = "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret";
     let issued = hosts.map(|host| rcgen::generate_simple_self_signed([host.to_owned()]).expect("the name is valid"));
     let responses = hosts.iter().zip(&issued).map(|(host, own)| {

@@ -193,7 +193,8 @@ impl Listener {
     }
 
     /// Whether it takes requests for this host.
-    fn serves(&self, host: &str) -> bool {
+    #[must_use]
+    pub fn serves(&self, host: &str) -> bool {
         match self.hostname.strip_prefix('*') {
             Some(suffix) => host.ends_with(suffix) || suffix.strip_prefix('.') == Some(host),
             None => self.hostname.is_empty() || self.hostname == host,

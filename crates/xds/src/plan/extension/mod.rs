@@ -202,10 +202,13 @@ fn decode<T: DeserializeOwned>(written: &EnvoyExtension) -> Result<T, String> {
 }
 
 fn lua(arguments: &Arguments, kind: &str) -> Result<Filter, String> {
-    if kind != CONNECT_PROXY || !matches!(&*arguments.listener, "inbound" | "outbound") {
-        return Err("it needs a sidecar, and inbound or outbound as its Listener".to_owned());
-    }
-    let (side, http) = (Side::named(&arguments.listener), Some(lua_filter(&arguments.script)));
+    let side = match (kind, arguments.listener.as_str()) {
+        (CONNECT_PROXY, listener @ ("inbound" | "outbound")) => Side::named(listener),
+        // All listeners of a gateway lead to upstreams.
+        ("api-gateway", "inbound" | "outbound") => Side::Outbound,
+        _ => return Err("it needs a sidecar or an API gateway, and inbound or outbound as its Listener".to_owned()),
+    };
+    let http = Some(lua_filter(&arguments.script));
     Ok(Filter { side, http, tcp: None, is_optional: true, place: Place::default() })
 }
 

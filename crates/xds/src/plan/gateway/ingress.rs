@@ -138,7 +138,9 @@ impl Builder<'_, '_> {
         let certificate = sources().find_map(|sds| if_set(sds.cert_resource.as_str()));
         let (chain, limits) = (filter_chain(vec![filter]), tls_limits(entry, listener));
         let common = match (cluster, certificate) {
-            (Some(cluster), Some(certificate)) => tls::presenting_from(cluster, certificate, &limits),
+            (Some(cluster), Some(certificate)) => {
+                tls::presenting_any(vec![tls::external_secret(cluster, certificate)], &limits)
+            }
             (None, None) if uses_leaf(entry, listener) => tls::presenting(self.registration.identity(), Some(&limits)),
             (None, None) => return Some(chain),
             _ => {

@@ -1,5 +1,7 @@
 //! Gateways: the addresses that they listen on, and the clusters that mesh and terminating gateways have in common.
 
+mod api;
+mod http_route;
 mod ingress;
 mod mesh;
 mod terminating;
@@ -20,6 +22,7 @@ use crate::envoy::{duration, extension, if_set, with};
 impl<'a> Builder<'a, '_> {
     pub(super) fn add_gateway(&mut self) {
         match self.registration.service.kind.as_str() {
+            "api-gateway" => self.add_api_gateway(),
             "ingress-gateway" => self.add_ingress_gateway(),
             _ if self.extensions.is_blocked => {}
             "terminating-gateway" => self.add_terminating_gateway(),
