@@ -1,8 +1,8 @@
-//! Proxies without an agent, as on Kubernetes. Each has its own token, and its stream goes to one of the servers.
+//! Proxies without an agent, as on Kubernetes. Each has its own token, and its own connection to one of the servers.
 //!
 //! The proxies are simulated: they subscribe and acknowledge as Envoy does, and decode only the names of resources.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ use http::uri::{PathAndQuery, Uri};
 use hyper::client::conn::http2::{SendRequest, handshake};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::{Value, json};
-use tokio::net::TcpStream;
+use tokio::net::TcpSocket;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -28,7 +28,6 @@ use crate::row::millis;
 const PROXIES_DEFAULT: usize = 5000;
 const SERVICES: usize = 100;
 const PROXIES_PER_NODE: usize = 50;
-const STREAMS_PER_CONNECTION: usize = 10;
 /// All proxies have this many instances as their upstream.
 const BACKENDS: usize = 20;
 const CHANGES: usize = 5;
@@ -108,9 +107,13 @@ async fn simulate(mut sender: Sender, number: usize, token: String, reports: mps
     bail!("the server has ended the stream")
 }
 
-async fn connect(address: SocketAddr) -> Result<Sender> {
-    let (sender, connection) =
-        handshake(TokioExecutor::new(), TokioIo::new(TcpStream::connect(address).await?)).await?;
+/// Servers limit the connections of each address, so each proxy has its own.
+async fn connect(server: SocketAddr, number: usize) -> Result<Sender> {
+    let socket = TcpSocket::new_v4()?;
+    socket.bind((Ipv4Addr::from_bits(0x7f10_0001 + u32::try_from(number)?), 0).into())?;
+    let stream = socket.connect(server).await?;
+    stream.set_nodelay(true)?;
+    let (sender, connection) = handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
     tokio::spawn(connection);
     Ok(sender)
 }
@@ -135,11 +138,8 @@ pub(super) async fn run(binary: &Path) -> Result<Vec<Figure>> {
 
     let ((reports, mut reported), mut running) = (mpsc::unbounded_channel(), JoinSet::new());
     let (began, cpu_before) = (Instant::now(), deployment.cpu_time()?);
-    for (at, tokens) in tokens.chunks(STREAMS_PER_CONNECTION).enumerate() {
-        let sender = connect(deployment.grpc(at)).await?;
-        for (number, token) in (at * STREAMS_PER_CONNECTION..).zip(tokens) {
-            running.spawn(simulate(sender.clone(), number, token.clone(), reports.clone()));
-        }
+    for (number, token) in tokens.into_iter().enumerate() {
+        running.spawn(simulate(connect(deployment.grpc(number), number).await?, number, token, reports.clone()));
     }
     let mut until_all_have_it = async || {
         for _ in 0..count {
