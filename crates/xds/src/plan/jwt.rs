@@ -93,9 +93,7 @@ impl Builder<'_, '_> {
     fn provider(&mut self, name: &str, provider: &JwtProvider) -> Result<Value, String> {
         let (locations, forwarding) = (&provider.locations, provider.forwarding.clone().unwrap_or_default());
         let headers = || locations.iter().filter_map(|location| location.header.as_ref());
-        let mut names = headers()
-            .map(|header| &header.name)
-            .chain(if_set(forwarding.header_name.as_str()).map(|_| &forwarding.header_name));
+        let mut names = headers().map(|header| &header.name).chain([&forwarding.header_name]);
         if let Some(wrong) = names.find(|name| !name.bytes().all(|byte| byte.is_ascii_graphic())) {
             return Err(format!("{wrong:?} is not the name of a header"));
         }

@@ -1,7 +1,8 @@
 //! The applications on both ends of the mesh: an HTTP server, a client, and steady load.
 
-use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::io::{self, BufRead as _, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::Duration;
@@ -51,7 +52,24 @@ pub(super) fn listen(port: u16) -> TcpListener {
     TcpListener::bind(("10.8.0.254", port)).expect("the test has this address")
 }
 
-fn serve(mut stream: BufReader<TcpStream>, answer: impl Fn(&str) -> (u16, Vec<u8>)) -> io::Result<()> {
+/// Serves one file over TLS.
+pub(super) fn serve_with_tls(listener: TcpListener, own: &rcgen::CertifiedKey<rcgen::KeyPair>, content: Vec<u8>) {
+    let key = rustls::pki_types::PrivateKeyDer::Pkcs8(own.signing_key.serialize_der().into());
+    let config =
+        rustls::ServerConfig::builder().with_no_client_auth().with_single_cert(vec![own.cert.der().clone()], key);
+    let config = Arc::new(config.expect("the key fits"));
+    thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            let (tls, content) =
+                (rustls::ServerConnection::new(Arc::clone(&config)).expect("it is valid"), content.clone());
+            thread::spawn(move || {
+                serve(BufReader::new(rustls::StreamOwned::new(tls, stream)), |_| (200, content.clone()))
+            });
+        }
+    });
+}
+
+fn serve(mut stream: BufReader<impl Read + Write>, answer: impl Fn(&str) -> (u16, Vec<u8>)) -> io::Result<()> {
     loop {
         let (status, body) = answer(&read_head(&mut stream)?);
         let head = format!("HTTP/1.1 {status} Answer\r\ncontent-length: {}\r\n\r\n", body.len());
@@ -59,7 +77,7 @@ fn serve(mut stream: BufReader<TcpStream>, answer: impl Fn(&str) -> (u16, Vec<u8
     }
 }
 
-fn read_head(stream: &mut BufReader<TcpStream>) -> io::Result<String> {
+fn read_head(stream: &mut BufReader<impl Read>) -> io::Result<String> {
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
         if stream.read_line(&mut head)? == 0 {

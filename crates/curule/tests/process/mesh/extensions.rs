@@ -1,6 +1,5 @@
 //! The built-in extensions that call other services or change resources.
 
-use std::net::TcpListener;
 use std::sync::mpsc::channel;
 
 use serde_json::{Value, json};
@@ -37,10 +36,6 @@ fn extend(host: &Host, service: &str, name: &str, is_required: bool, arguments: 
     host.write(json!({"Kind": "service-defaults", "Name": service, "EnvoyExtensions": [extension]}));
 }
 
-fn on_loopback(host: &Host, port: u16) -> TcpListener {
-    host.node.inside(|| TcpListener::bind(("127.0.0.1", port)).expect("the node has no other programs"))
-}
-
 /// Waits until a request through the mesh reaches `api` with this header, or without it.
 fn wait_for_header(host: &Host, header: &str, is_present: bool) {
     wait_until(&format!("{header} is sent: {is_present}"), || {
@@ -58,7 +53,7 @@ fn an_http_authorizer_decides_about_requests() {
         let decide = |status| {
             move |head: &str| (if head.starts_with("GET /check/secret") { status } else { 200 }, b"no".to_vec())
         };
-        App::answering(on_loopback(&host, 9191), decide(401));
+        App::answering(host.listen_locally(9191), decide(401));
         let _authorizer = host.service_of(App::answering(super::app::listen(0), decide(402)), "authz", json!({}));
         let calling = |target: Value| json!({"Config": {"HttpService": {"Target": target, "PathPrefix": "/check"}, "StatusOnError": 502}});
         for (target, denial) in
@@ -82,7 +77,7 @@ fn a_grpc_authorizer_learns_who_calls() {
         let _proxies = two_services(&host);
         let _other = host.service("other", json!({"Upstreams": [host.upstream("api", 9001)]}));
         let (requests, received) = channel();
-        grpc::serve(on_loopback(&host, 9191), move |request| {
+        grpc::serve(host.listen_locally(9191), move |request| {
             requests.send(request.to_owned()).unwrap();
             // The status is OK, or permission denied.
             field(1, if request.contains("/svc/web") { &[][..] } else { &[8, 7] })
@@ -145,7 +140,7 @@ fn properties_are_overridden_and_requests_are_logged() {
         });
 
         let (entries, received) = channel();
-        grpc::serve(on_loopback(&host, 4317), move |entry| {
+        grpc::serve(host.listen_locally(4317), move |entry| {
             entries.send(entry.to_owned()).unwrap();
             Vec::new()
         });

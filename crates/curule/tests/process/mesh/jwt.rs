@@ -4,7 +4,7 @@ use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine as _};
 use rcgen::{KeyPair, SigningKey as _};
 use serde_json::{Value, json};
 
-use super::app::{App, Client, expect, wait_for};
+use super::app::{App, Client, expect, serve_with_tls, wait_for};
 use super::{Host, with_envoy};
 use crate::harness::wait_until;
 
@@ -89,5 +89,37 @@ fn a_request_needs_the_identity_and_the_token() {
         wait_until("the old key is refused", || lasting.ask(&valid).starts_with("403"));
         assert!(lasting.ask(&next.request("/", json!({}))).starts_with("200"));
         assert_eq!(api.stat("listener_modified"), updates);
+    });
+}
+
+#[test]
+fn a_key_server_must_have_a_trusted_certificate_for_its_name() {
+    with_envoy("jwt::a_key_server_must_have_a_trusted_certificate_for_its_name", |net| {
+        let (host, issuer) = (Host::server(net), Issuer::new());
+        let [own, other] = ["localhost"; 2].map(|name| rcgen::generate_simple_self_signed([name.to_owned()]).unwrap());
+        serve_with_tls(host.listen_locally(8443), &own, issuer.keys());
+        let trust = |server: &str, ca: &rcgen::Certificate| {
+            let cluster = json!({"TLSCertificates": {"TrustedCA": {"InlineString": ca.pem()}}});
+            provide(
+                &host,
+                "login",
+                json!({"Remote": {"URI": format!("https://{server}:8443/keys"), "JWKSCluster": cluster}}),
+            );
+        };
+        trust("localhost", &other.cert);
+        host.use_http();
+        host.write(json!({"Kind": "service-intentions", "Name": "api", "JWT": {"Providers": [{"Name": "login"}]},
+            "Sources": [{"Name": "web", "Action": "allow"}]}));
+        let api = host.service("api", json!({}));
+        let _web = host.service("web", json!({"Upstreams": [host.upstream("api", 9000)]}));
+        let request = issuer.request("/", json!({}));
+        wait_for(host.at(9000), &request, "403");
+        assert!(api.stat("jwks_cluster_login.ssl.fail_verify_error") > 0);
+        trust("localhost", &own.cert);
+        wait_for(host.at(9000), &request, "200 api");
+        trust("127.0.0.1", &own.cert);
+        wait_until("the server's name is refused", || {
+            Client::connect(host.at(9000)).ask(&request).starts_with("403") && api.stat("ssl.fail_verify_san") > 0
+        });
     });
 }

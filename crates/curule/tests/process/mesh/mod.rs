@@ -19,7 +19,7 @@ mod routing;
 mod transparent;
 mod troubleshoot;
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -104,6 +104,10 @@ impl Host {
     /// A port of this host, as the test reaches it.
     fn at(&self, port: u16) -> SocketAddr {
         (self.node.control(), port).into()
+    }
+
+    fn listen_locally(&self, port: u16) -> TcpListener {
+        self.node.inside(|| TcpListener::bind(("127.0.0.1", port)).expect("the node has no other programs"))
     }
 
     #[track_caller]
