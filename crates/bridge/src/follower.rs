@@ -109,7 +109,7 @@ impl Bridge {
 ///
 /// With an even number of Consul voters, half of them and the bridge are a majority. After an interrupted roll-back,
 /// their leader could remove the bridge before the other half has its votes back. So the bridge then leads itself,
-/// unless the candidate has more.
+/// unless the candidate has a newer log.
 fn has_fitting_log(step: &Step, candidate: &Vote) -> bool {
     let (journal, last) = (&step.journal, step.journal.last());
     let others = journal.configuration().voters().filter(|id| *id != journal.bridge().id).count();

@@ -77,7 +77,7 @@ pub(crate) fn host_cluster(name: &str, connect_timeout: &str, host: &str, port: 
     cluster
 }
 
-/// How Envoy repeats a call of its own. Zero values leave its defaults.
+/// The retry policy for calls that Envoy makes itself, such as fetching keys. Zero selects the default.
 pub(crate) fn retry_policy(retries: i64, base: GoDuration, max: GoDuration) -> Value {
     let base = if base.0 > 0 { base } else { GoDuration(1_000_000_000) };
     let back_off =

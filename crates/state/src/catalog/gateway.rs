@@ -87,7 +87,7 @@ impl Query for CatalogGatewayServices {
                 kind.clone_into(&mut row.gateway_kind);
                 (row.create_index, row.modify_index) = (entry.modify_index, entry.modify_index);
                 if row.service.name == EVERY || kind == TERMINATING {
-                    // Destinations and protocols are in other config entries.
+                    // These rows also depend on `service-defaults`, which define destinations and protocols.
                     at = at.max(state.indexes.get(config_entry::INDEX));
                 }
                 if row.service.name == EVERY {

@@ -96,7 +96,7 @@ impl Query for InternalServiceGateways {
         let kind = [gateway::INGRESS, gateway::TERMINATING].into_iter().find(|kind| *kind == self.service_kind);
         let Some(kind) = kind else { return Ok(Found::new(state.applied(), Vec::new())) };
         let (at, instances) = gateway::before(state, seen, &self.service_name, kind);
-        // A new destination is behind every gateway for `*`.
+        // A gateway that lists `*` also serves new destinations, so their config entries count for the index.
         Ok(Found::new(at.max(state.indexes.get(crate::config_entry::INDEX)), with_checks(state, instances)))
     }
 

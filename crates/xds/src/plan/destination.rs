@@ -1,7 +1,7 @@
 //! Destinations outside the catalog (`Destination` in `service-defaults`), as a transparent proxy reaches them.
 //!
 //! HTTP is matched by its host, other traffic by its IP address or its TLS server name. All of it goes to terminating
-//! gateways. Invariants: other traffic to the same ports goes where it would go without the destination.
+//! gateways. Invariants: a destination does not affect other traffic to the same port.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -47,7 +47,7 @@ impl Destinations {
             .into()
     }
 
-    /// Envoy selects by port first, and does not go back. So each port needs a copy of the chains for any port.
+    /// If any chain names a port, Envoy ignores the chains without a port there. So each such port gets a copy of them.
     pub(super) fn together_with(mut self, for_any_port: Vec<Value>) -> Vec<Value> {
         for port in self.ports {
             for mut chain in for_any_port.iter().cloned() {

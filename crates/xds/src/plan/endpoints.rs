@@ -56,7 +56,7 @@ impl<'r> Endpoint<'r> {
         })
     }
 
-    /// An endpoint whose health nobody checks.
+    /// An address outside the catalog. It has no health checks, so it counts as healthy.
     pub(super) fn at(host: &'r str, port: u16) -> Self {
         Endpoint { host, port, is_unhealthy: false, weight: 1 }
     }

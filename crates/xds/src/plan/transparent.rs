@@ -73,7 +73,7 @@ impl<'r> Builder<'_, 'r> {
         Some(with(self.outbound_chain(filter), "filter_chain_match", matcher))
     }
 
-    /// A filter chain for each instance that is dialed directly. Envoy drains a chain that changes, so they share none.
+    /// A filter chain for each instance that is dialed directly. Envoy drains a chain that changes, so each has its own.
     fn direct_chains(&mut self, upstreams: &[&'r Chain], taken: &mut BTreeSet<IpAddr>) -> Vec<Value> {
         let datacenter = &self.settings.datacenter;
         let mut owners: BTreeMap<IpAddr, (Index, &Target)> = BTreeMap::new();

@@ -60,12 +60,12 @@ pub(super) struct Extensions {
     pub is_waiting: bool,
 }
 
-/// The filter of an extension, in the form for each kind of traffic that it has one for.
+/// The filter of an extension. It has a form for HTTP, for TCP, or for both.
 struct Filter {
     side: Side,
     http: Option<Value>,
     tcp: Option<Value>,
-    /// Whether traffic may pass if there is no form for it.
+    /// Whether traffic passes if the filter has no form for its protocol.
     is_optional: bool,
     place: Place,
 }

@@ -149,7 +149,8 @@ impl<'r> Builder<'_, 'r> {
         Some(())
     }
 
-    /// `None` without routes, or if an input has been missed since `misses` was counted.
+    /// The HTTP connection manager of a port. `None` if the port has no routes, or one of its inputs has not arrived.
+    /// `misses` is the reader's count from before the port's first lookup.
     fn port_proxy(&mut self, port: &Port<'r>, misses: usize) -> Option<Value> {
         let (listener, hosts) = (port.listener(), self.virtual_hosts(port));
         let hosts = if_set(hosts).filter(|_| self.reader.misses == misses)?;
