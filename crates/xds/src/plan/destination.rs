@@ -111,8 +111,7 @@ impl<'r> Builder<'_, 'r> {
 
     /// The name of the cluster for one address, which is also the server name that the gateway selects it by.
     pub(super) fn destination_name(&self, service: &str, address: &str) -> String {
-        let (address, datacenter) = (address.replace([':', '.'], "-"), &self.settings.datacenter);
-        format!("destination.{address}.{service}.default.{datacenter}.internal.{}", self.trust_domain)
+        format!("destination.{}.{}", address.replace([':', '.'], "-"), self.server_name(service))
     }
 
     fn add_destination_cluster(&mut self, service: &str, address: &str, protocol: &str) -> Option<String> {

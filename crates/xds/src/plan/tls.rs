@@ -59,6 +59,11 @@ impl Builder<'_, '_> {
         presenting(service, (own.is_some() || !limits.ecdh_curves.is_empty()).then_some(&limits))
     }
 
+    /// The TLS server name of a service in this datacenter.
+    pub(super) fn server_name(&self, service: &str) -> String {
+        format!("{service}.default.{}.internal.{}", self.settings.datacenter, self.trust_domain)
+    }
+
     fn directions(&self) -> (Option<&DirectionalTls>, Option<&DirectionalTls>) {
         self.mesh.tls.as_ref().map_or((None, None), |tls| (tls.incoming.as_ref(), tls.outgoing.as_ref()))
     }

@@ -98,7 +98,7 @@ impl<'r> Builder<'_, 'r> {
 
     fn direct_chain(&mut self, ip: IpAddr, target: &Target) -> Value {
         let (service, datacenter) = (target.service.as_str(), target.datacenter.as_str());
-        let sni = format!("{service}.default.{datacenter}.internal.{}", self.trust_domain);
+        let sni = self.server_name(service);
         let name = format!("passthrough~{sni}");
         if self.upstream_of.insert(name.clone(), service.to_owned()).is_none() {
             let tls = self.outbound_tls(&sni, &[(datacenter, service)].into());

@@ -59,7 +59,7 @@ impl<'a> Builder<'a, '_> {
 
     /// The server names by which clients ask for a service of this datacenter, each with the subset that it selects.
     fn server_names(&self, service: &str, resolver: &ServiceResolver) -> Vec<(String, Subset)> {
-        let name = format!("{service}.default.{}.internal.{}", self.settings.datacenter, self.trust_domain);
+        let name = self.server_name(service);
         let mut names: Vec<_> =
             resolver.subsets.iter().map(|(own, subset)| (format!("{own}.{name}"), subset.clone())).collect();
         names.push((name, resolver.subsets.get(&resolver.default_subset).cloned().unwrap_or_default()));
