@@ -63,11 +63,8 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
 
 /// The registered proxy to run; `None` if flags describe the proxy.
 fn proxy_id(invocation: &mut Invocation<'_>) -> Result<Option<String>, CommandError> {
-    let setting = |flag: &str, variable: &str| {
-        let given = invocation.parsed.given(flag).map(str::to_owned);
-        given.or_else(|| invocation.io.environment.get(variable).cloned()).filter(|value| !value.is_empty())
-    };
-    match (setting("proxy-id", "CONNECT_PROXY_ID"), setting("sidecar-for", "CONNECT_SIDECAR_FOR")) {
+    match (invocation.setting("proxy-id", "CONNECT_PROXY_ID"), invocation.setting("sidecar-for", "CONNECT_SIDECAR_FOR"))
+    {
         (None, Some(service)) => cli::connect::sidecar_of(invocation, &service).map(Some),
         (id, _) => Ok(id),
     }
