@@ -67,6 +67,6 @@ class Check(ClusterTest):
         )
         server.ask("POST", "peering/token", {"PeerName": "partner", "ServerExternalAddresses": ["127.0.0.1:1"]})
         blockers = self.check("-envoy-version=none")["Blockers"]
-        for name in ("builtin/aws/lambda", "partner"):
-            self.assertIn(name, blockers)
-        self.assertNotIn("edge", blockers)
+        self.assertIn("builtin/aws/lambda", blockers)
+        for name in ("edge", "partner"):
+            self.assertNotIn(name, blockers)

@@ -56,10 +56,15 @@ def main() -> None:
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as home:
         agent = Agent(Path(home), "server", options.address, server=True, bootstrap=True)
-        agent.start(options.binary)
+        peer = Agent(Path(home), "peer", options.address.rsplit(".", 1)[0] + ".253", server=True, bootstrap=True)
+        stated = re.search(r"feature level (\d+)", subprocess.check_output([options.binary, "version"], text=True))
+        level = int(stated[1]) if stated else 0
+        if level >= 6:
+            peer.start(options.binary)
+        agent.start(options.binary, connect={"enabled": True} | ({"enable_mesh_gateway_wan_federation": True} if level >= 6 else {}))
         try:
             wait_until("the server leads", lambda: agent.get("catalog/service/consul") and agent.get("acl/policies"))
-            workload = Workload(agent, options.seed)
+            workload = Workload(agent, options.seed, peer if level >= 6 else None)
             (agent.data / "states").mkdir()
             for number in range(1, options.states + 1):
                 if number == options.states and not options.quick:
@@ -67,11 +72,11 @@ def main() -> None:
                 for _ in range(100):
                     workload.step()
                 save(agent, number)
-            level = re.search(r"feature level (\d+)", subprocess.check_output([options.binary, "version"], text=True))
-            if level and int(level[1]) >= 4:
+            if level >= 4:
                 follow(agent, options.binary, options.seed, options.states + 1)
         finally:
             agent.stop(kill=True)
+            peer.stop(kill=True)
         with tarfile.open(options.output, "w:gz") as output:
             for name in ("raft", "states"):
                 output.add(agent.data / name, name, filter=lambda file: None if "snapshots" in file.name else file)

@@ -33,14 +33,15 @@ Json = dict[str, Any]
 
 
 class Workload:
-    def __init__(self, agent: Agent, seed: int) -> None:
-        self.agent, self.dice = agent, random.Random(seed)
+    def __init__(self, agent: Agent, seed: int, peer: Agent | None = None) -> None:
+        self.agent, self.dice, self.peer = agent, random.Random(seed), peer
 
     def step(self) -> None:
         weights = {
             self.key: 24, self.session: 5, self.register: 18, self.deregister: 5, self.transaction: 14,
             self.config_entry: 16, self.intention: 6, self.acl: 9, self.legacy_token: 2, self.query: 3,
             self.autopilot: 1, self.coordinate: 1, self.manual_ips: 1, self.authority: 1, self.feature_gate: 0.3,
+            self.peering: 20 if self.peer else 0,
         }
         self.dice.choices(list(weights), list(weights.values()))[0]()
 
@@ -261,3 +262,20 @@ class Workload:
     def feature_gate(self) -> None:
         for gate in self.agent.get("operator/features") or []:
             self.agent.put(f"operator/feature/{gate['Name']}", {"Enabled": self.pick(True, False)})
+
+    def peering(self) -> None:
+        """Changes a peering, or what the peer exports."""
+        assert self.peer
+        name, theirs = self.pick("east", "west"), Workload(self.peer, self.dice.getrandbits(32))
+        acceptor, dialer = (self.agent, self.peer) if name == "east" else (self.peer, self.agent)
+        action = self.dice.choices(["connect", "delete", "export", "change"], [3, 1, 1, 25])[0]
+        if action == "connect":
+            token = acceptor.call("POST", "peering/token", {"PeerName": name, "Meta": self.pick({}, {"a": "b"})})
+            dialer.call("POST", "peering/establish", {"PeerName": name, **(token or {})})
+        elif action == "delete":
+            self.pick(acceptor, dialer).call("DELETE", f"peering/{name}")
+        elif action == "export":
+            services = [{"Name": self.pick("*", "*", *SERVICES), "Consumers": [{"Peer": "east"}, {"Peer": "west"}]}]
+            self.peer.put("config", {"Kind": "exported-services", "Name": "default", "Services": services})
+        else:
+            self.dice.choices([theirs.register, theirs.deregister, theirs.authority], [20, 6, 1])[0]()

@@ -48,7 +48,6 @@ fn pool(members: &[Member]) -> Pool {
                 is_alive,
                 has_acls: member.tag("acls") != "0",
                 is_enterprise: server.features.contains_key("ns") || member.tag("build").contains("ent"),
-                federates_through_gateways: member.tag("wanfed") == "1",
             }),
             Some(server) if is_alive => drop(pool.curule.insert(server.id, server.name)),
             _ => {}

@@ -6,6 +6,7 @@ use serde::Deserialize;
 use state::Error;
 use state::catalog::{
     Locality, NodeService, Proxy, ServiceAddress, ServiceConnect, ServicePort, Weights, faults, faults_text,
+    refuse_bad_meta,
 };
 
 use crate::check::Status;
@@ -64,8 +65,6 @@ fn check_types<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Vec<
     CheckTypes::deserialize(deserializer).map(|list| list.0)
 }
 
-/// Metadata keys with this prefix are reserved for the agent.
-const RESERVED_META: &str = "consul-";
 /// The longest DNS label.
 const LABEL_BYTES_MAX: usize = 63;
 
@@ -81,7 +80,8 @@ impl ServiceDefinition {
         if let Some(weights) = &self.weights {
             check_weights(weights).map_err(|reason| Error::invalid(format!("Invalid Weights: {reason}")))?;
         }
-        check_meta(&self.meta).map_err(|reason| Error::invalid(format!("Invalid Service Meta: {reason}")))?;
+        refuse_bad_meta(&self.kind, Some(&self.meta))
+            .map_err(|reason| Error::invalid(format!("Invalid Service Meta: {reason}")))?;
         let faults = self.faults();
         if !faults.is_empty() {
             return Err(Error::invalid(format!("Validation failed: {}", faults_text(&faults))));
@@ -166,7 +166,7 @@ impl ServiceDefinition {
             proxy,
             connect: ServiceConnect {
                 native: self.connect.as_ref().is_some_and(|connect| connect.native),
-                sidecar_service: None,
+                ..ServiceConnect::default()
             },
             ..NodeService::default()
         }
@@ -183,20 +183,5 @@ fn check_weights(weights: &Weights) -> Result<(), &'static str> {
         Err("DNS Weight must be between 0 and 65535")
     } else {
         Ok(())
-    }
-}
-
-pub(crate) fn check_meta(meta: &BTreeMap<String, String>) -> Result<(), String> {
-    state::catalog::refuse_bad_meta("Service", Some(meta)).map_err(|reason| {
-        // The catalog's text starts with the kind; the agent's does not.
-        reason.strip_prefix("Service ").map_or(reason.clone(), str::to_owned)
-    })?;
-    match meta.keys().find(|key| key.starts_with(RESERVED_META)) {
-        Some(key) => Err(format!(
-            "Couldn't load metadata pair ('{key}', '{}'): Key prefix '{RESERVED_META}' is \
-                                  reserved for internal use",
-            meta[key]
-        )),
-        None => Ok(()),
     }
 }

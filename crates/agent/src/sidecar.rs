@@ -12,7 +12,7 @@ use wire::duration::GoDuration;
 
 use crate::check::definition::CheckType;
 use crate::local::Local;
-use crate::service::{ServiceDefinition, check_meta};
+use crate::service::ServiceDefinition;
 
 /// Appended to the id and the name of the service.
 const SUFFIX: &str = "-sidecar-proxy";
@@ -43,7 +43,8 @@ impl ServiceDefinition {
         let Some(written) = self.connect.as_ref().and_then(|connect| connect.sidecar_service.as_deref()) else {
             return Ok(None);
         };
-        check_meta(&written.meta).map_err(|reason| Error::invalid(format!("Invalid SidecarService: {reason}")))?;
+        state::catalog::refuse_bad_meta("", Some(&written.meta))
+            .map_err(|reason| Error::invalid(format!("Invalid SidecarService: {reason}")))?;
         let parent = self.node_service();
         let mut sidecar = written.node_service();
         sidecar.id = id_of(&parent.id);

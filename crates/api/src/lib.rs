@@ -13,12 +13,14 @@ pub mod debug;
 pub mod discovery_chain;
 pub mod event;
 pub mod feature_gate;
+pub mod federation_state;
 pub mod health;
 pub mod http;
 pub mod intention;
 pub mod kv;
 pub mod migration;
 pub mod operator;
+pub mod peering;
 pub mod prepared_query;
 pub mod session;
 mod settings;
@@ -85,11 +87,13 @@ pub fn routes() -> Vec<Route> {
         discovery_chain::http::routes(),
         event::http::routes(),
         feature_gate::http::routes(),
+        federation_state::http::routes(),
         health::http::routes(),
         intention::http::routes(),
         kv::http::routes(),
         migration::http::routes(),
         operator::http::routes(),
+        peering::http::routes(),
         prepared_query::http::routes(),
         session::http::routes(),
         snapshot::http::routes(),

@@ -28,13 +28,14 @@ const TABLE: Table = &[
     crate::kv::COMMANDS,
     crate::lock::command::COMMANDS,
     crate::operator::COMMANDS,
+    crate::peering::COMMANDS,
     crate::snapshot::COMMANDS,
     crate::troubleshoot::COMMANDS,
     crate::watch::command::COMMANDS,
 ];
 
 /// Commands of Consul that are not supported yet.
-const UNSUPPORTED: &[&str] = &["peering", "resource"];
+const UNSUPPORTED: &[&str] = &["resource"];
 
 /// Whether this is an unsupported command of Consul, rather than a typing mistake.
 pub fn is_unsupported(path: &str) -> bool {

@@ -24,6 +24,7 @@ mod keygen;
 mod kv;
 pub mod lock;
 mod operator;
+mod peering;
 pub mod snapshot;
 pub mod text;
 mod tls;

@@ -44,6 +44,10 @@ pub enum Error {
     CaStateReadOnly,
     /// The cluster has no feature gates yet.
     GatesUninitialized,
+    /// `peering.enabled` is false on the servers.
+    PeeringDisabled,
+    /// A peering token was used already, or replaced.
+    WrongPeeringSecret,
     /// The server does not have this RPC method.
     UnknownMethod(String),
     /// The servers that would get the request are too old for it. It was not sent.
@@ -65,7 +69,7 @@ const FORWARDED: &str = "rpc error making call: ";
 const UNKNOWN_TOKEN: &str = "ACL not found";
 
 /// The errors whose text is fixed. Compat: agents and clients recognize them by it.
-const FIXED: [(Error, &str); 15] = [
+const FIXED: [(Error, &str); 17] = [
     (Error::NoLeader, "No cluster leader"),
     (Error::NoPath, "No path to datacenter"),
     (Error::DatacenterDown, "Remote DC has no server currently reachable"),
@@ -85,6 +89,8 @@ const FIXED: [(Error, &str); 15] = [
     (Error::Stopping, "the agent is shutting down"),
     (Error::CaStateReadOnly, "CA Provider State is read-only"),
     (Error::GatesUninitialized, state::feature_gate::UNINITIALIZED),
+    (Error::PeeringDisabled, "peering must be enabled to use this endpoint"),
+    (Error::WrongPeeringSecret, "invalid peering establishment secret"),
     (Error::TimedOut, "raft apply failed: timed out enqueuing operation"),
     (Error::LeadershipLost, "leadership lost while committing log"),
 ];
@@ -228,7 +234,10 @@ impl From<Error> for Status {
     fn from(error: Error) -> Self {
         let code = match &error {
             Error::Refused(state::Error::Denied(denied)) if denied.is_unknown_token() => Code::Unauthenticated,
-            Error::Refused(state::Error::Denied(_)) | Error::AlreadyBootstrapped(_) => Code::PermissionDenied,
+            Error::Refused(state::Error::Denied(_)) | Error::AlreadyBootstrapped(_) | Error::WrongPeeringSecret => {
+                Code::PermissionDenied
+            }
+            Error::PeeringDisabled => Code::FailedPrecondition,
             Error::Refused(state::Error::Invalid(_)) | Error::CaStateReadOnly => Code::InvalidArgument,
             Error::Refused(state::Error::NotFound(_)) => Code::NotFound,
             Error::NoLeader

@@ -24,11 +24,14 @@ impl LocalServer {
             tasks.spawn(self.clone().replicate());
             tasks.spawn(self.clone().mirror_keys());
             tasks.spawn(self.clone().compare_states());
+            tasks.spawn(self.clone().maintain_peerings());
+            tasks.spawn(self.clone().maintain_federation_states());
         };
         let clear = || {
             self.parts.ca.forget_session();
             self.parts.replicated.stop();
             self.parts.mirrors.forget_progress();
+            self.parts.peerings.forget_streams();
             self.report_comparison(BTreeMap::new());
         };
         while_leader(self.position(), start, clear).await;

@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use acl::Authorizer;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, TryFutureExt as _};
-use server::{CacheableResult, QueryResult, ReadOptions, Server};
-use state::{Command, Outcome};
+use server::{CacheableResult, QueryResult, ReadOptions, Registration, Server};
+use state::{Command, Outcome, ReadSet, State};
 
 use crate::ca::{Ca, CaSettings};
 use crate::coordinates::{CoordinateBatches, Coordinates};
@@ -18,6 +18,7 @@ use crate::endpoint::Endpoint;
 use crate::federation::{Federation, FederationSettings};
 use crate::migration::Migration;
 use crate::mirror::{Mirror, Mirrors};
+use crate::peering::{PeeringSettings, Peerings};
 use crate::route::{Leader, View};
 use crate::rpc::{self, AnyRpcQuery, RpcClient, RpcQuery};
 use crate::{Error, auth_method, limits, replication, streaming};
@@ -30,6 +31,7 @@ pub struct Settings {
     pub mirrors: Vec<Mirror>,
     pub ca: CaSettings,
     pub coordinates: CoordinateBatches,
+    pub peering: PeeringSettings,
 }
 
 /// The server in this process. Clones are handles to the same one.
@@ -55,6 +57,7 @@ pub(crate) struct Parts {
     pub ca: Ca,
     pub coordinates: Coordinates,
     pub migration: Migration,
+    pub peerings: Peerings,
 }
 
 impl Deref for LocalServer {
@@ -80,6 +83,7 @@ impl LocalServer {
             mirrors: Mirrors::new(settings.mirrors),
             ca: Ca::new(settings.ca),
             coordinates: Coordinates::new(server.clone(), settings.coordinates),
+            peerings: Peerings::new(settings.peering),
             server,
             client,
         };
@@ -147,6 +151,22 @@ impl LocalServer {
             return request.run(self, may).await.inspect(|_| timer.succeeded());
         };
         self.in_datacenter(primary).ask(&E::SPEC, &request, &self.forwarded(may.secret())).await
+    }
+
+    /// Reads this server's state, and registers for the next change of what was read.
+    pub(crate) fn look<T>(&self, read: impl FnOnce(&State, &mut ReadSet) -> T) -> (T, Registration) {
+        let (state, mut seen) = (self.state(), ReadSet::default());
+        (read(&state, &mut seen), self.watch(&seen, &state))
+    }
+
+    /// Waits until this server's state has something.
+    pub(crate) async fn until<T>(&self, find: impl Fn(&State, &mut ReadSet) -> Option<T>) -> T {
+        loop {
+            match self.look(&find) {
+                (Some(found), _) => return found,
+                (None, changes) => changes.touched().await,
+            }
+        }
     }
 
     /// Whether a read needs no rate limit, no timer and no other server.

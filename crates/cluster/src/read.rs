@@ -141,6 +141,10 @@ impl Cluster {
     /// `None` if the read needs a plain call.
     async fn reuse(&self, remote: &Remote, read: &Read<'_>, options: &ReadOptions) -> Result<Option<Held>, Error> {
         let Role::Client { reuse: Some(reuse), .. } = &self.role else { return Ok(None) };
+        // Only a plain call checks whether the servers have the method.
+        if crate::versions::came_with_peering(read.query.spec().name) {
+            return Ok(None);
+        }
         // Boxed, so that a query that waits in a plain call does not keep room for it.
         Box::pin(reuse.read(remote, read.query, options, read.key.unwrap_or_default())).await
     }

@@ -41,6 +41,23 @@ impl Runtime {
         keys.iter().any(|key| self.is_on(key))
     }
 
+    #[must_use]
+    pub fn peering_enabled(&self) -> bool {
+        self.is_on("peering.enabled")
+    }
+
+    /// Whether the servers of peers may connect to `ports.grpc_tls`.
+    #[must_use]
+    pub fn accepts_peers(&self) -> bool {
+        self.server && self.peering_enabled() && self.connect_enabled() && self.ports.grpc_tls.is_some()
+    }
+
+    /// Whether the servers of other datacenters are reached through mesh gateways.
+    #[must_use]
+    pub fn federates_through_gateways(&self) -> bool {
+        self.is_on("connect.enable_mesh_gateway_wan_federation")
+    }
+
     /// Whether this agent gets its certificate from the servers.
     #[must_use]
     pub fn is_enrolled(&self) -> bool {

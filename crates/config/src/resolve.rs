@@ -103,6 +103,11 @@ impl Reader<'_> {
                 interval: wan,
                 max_attempts: self.integer("retry_max_wan"),
             },
+            primary_gateways: Join {
+                addresses: self.address_texts("primary_gateways"),
+                interval: self.duration("primary_gateways_interval"),
+                max_attempts: 0,
+            },
         }
     }
 

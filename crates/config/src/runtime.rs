@@ -303,6 +303,7 @@ pub struct Joining {
     pub auto_config_servers: Vec<String>,
     pub lan: Join,
     pub wan: Join,
+    pub primary_gateways: Join,
 }
 
 #[derive(Debug, Clone)]

@@ -408,7 +408,10 @@ fn keys_without_effect_cause_warnings() {
         "raft_prevote_disabled = true",
         &["config key \"raft_prevote_disabled\" is not supported yet and has no effect"],
     );
-    warns("peering { enabled = true }", &["config key \"peering\" is not supported yet and has no effect"]);
+    warns(
+        "raft_prevote_disabled = true",
+        &["config key \"raft_prevote_disabled\" is not supported yet and has no effect"],
+    );
 }
 
 #[test]

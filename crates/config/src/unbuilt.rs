@@ -12,16 +12,14 @@ use crate::written::{RawConfig, Setting};
 /// (nothing is ever checked) or `use_streaming_backend` (reads wake at once in any case).
 const NO_EFFECT: &[&str] = &[
     "cloud",
-    "connect.enable_mesh_gateway_wan_federation",
     "connect.virtual_ip_cidr_v4",
     "connect.virtual_ip_cidr_v6",
     "experiments",
     "federation_state_anti_entropy_sync_interval",
-    "peering",
+    "peering.test_allow_peer_registrations",
     "performance.enable_xds_load_balancing",
     "ports.proxy_max_port",
     "ports.proxy_min_port",
-    "primary_gateways",
     "raft_logstore.verification.enabled",
     "raft_prevote_disabled",
     "snapshot_agent",

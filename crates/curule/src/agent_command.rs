@@ -172,7 +172,7 @@ impl Running {
         let watches = watches::compile(&runtime)?;
         let tasks = initial_config::compile(&runtime, &node_id)?;
         check_protocol_version(runtime.merged.integer("protocol"))?;
-        let role = Role::start(&runtime, &node_id, tasks, identities.internal_rpc.clone()).await?;
+        let role = Role::start(&runtime, &node_id, tasks, &identities).await?;
         register_configured(role.agent(), &runtime)?;
         role.agent().start_sync();
         if let Some(enrollment) = identities.enrollment.clone() {
@@ -184,7 +184,7 @@ impl Running {
 
         let file_watcher = files.watch(&runtime, orders);
         let dns = crate::listeners::dns_sources(&runtime, &role)?;
-        let grpc = Grpc::open(&runtime, identities.grpc.as_ref(), role.agent(), dns.clone())?;
+        let grpc = Grpc::open(&runtime, &identities.grpc, role.agent(), dns.clone())?;
         let api_settings = settings::api(&runtime, &node_id, started, grpc.ports);
         let runtime = Arc::new(Mutex::new(runtime));
         let agent = role.agent().clone();

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use config::runtime::{Runtime, Tls};
 use go::reason;
-use net::tls::enrolled::Part;
+use net::tls::enrolled::{IssuedIdentity, Part};
 use net::tls::rpc::Policy;
 use net::tls::server::{Acceptor, Settings};
 use net::tls::{SettingsError, check_authorities};
@@ -26,6 +26,13 @@ pub(crate) fn grpc(runtime: &Runtime, part: &Part) -> Result<Option<Acceptor>, S
     }
     let part = if runtime.merged.bool("tls.grpc.use_auto_cert") == Some(true) { part } else { &Part::None };
     acceptor("grpc", &runtime.tls.grpc, settings::grpc_tls(runtime), part)
+}
+
+/// How `ports.grpc_tls` accepts the servers of peers. They show a secret instead of a certificate.
+pub(crate) fn for_peers(runtime: &Runtime, identity: &IssuedIdentity) -> Result<Option<Acceptor>, String> {
+    let settings = Settings { verify_incoming: false, ..settings::grpc_tls(runtime) };
+    let acceptor = runtime.accepts_peers().then(|| settings.load_issued(identity.clone()));
+    acceptor.transpose().map_err(|error| tls_fault("grpc", error))
 }
 
 fn acceptor(section: &str, tls: &Tls, settings: Settings, part: &Part) -> Result<Option<Acceptor>, String> {

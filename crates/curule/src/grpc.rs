@@ -9,9 +9,8 @@ use std::sync::Arc;
 use agent::Agent;
 use api::GrpcPorts;
 use config::runtime::{Listen, Runtime};
-use net::grpc::server::{Server, Socket};
+use net::grpc::server::{Acceptors, Server, Socket};
 use net::grpc::{KeepAlive, Method, Methods};
-use net::tls::server::Acceptor;
 use tokio::task::JoinSet;
 
 use crate::listeners::{cannot_listen, own_socket};
@@ -21,7 +20,7 @@ const DEV_PORT: u16 = 8502;
 
 /// The open gRPC sockets. Dropping this closes them and their connections.
 pub(crate) struct Grpc {
-    /// The ports that are open.
+    /// The ports that are open to proxies.
     pub ports: GrpcPorts,
     server: Arc<Server>,
     serving: JoinSet<()>,
@@ -41,7 +40,7 @@ pub(crate) fn ports(runtime: &Runtime) -> GrpcPorts {
     let may_mean_tls = has_certificate && !names_tls_port(runtime);
     GrpcPorts {
         plaintext: runtime.ports.grpc.filter(|_| !may_mean_tls),
-        tls: runtime.ports.grpc_tls.filter(|_| has_certificate),
+        tls: runtime.ports.grpc_tls.filter(|_| has_certificate || runtime.accepts_peers()),
     }
 }
 
@@ -50,12 +49,7 @@ fn names_tls_port(runtime: &Runtime) -> bool {
 }
 
 impl Grpc {
-    pub(crate) fn open(
-        runtime: &Runtime,
-        tls: Option<&Acceptor>,
-        agent: &Agent,
-        dns: dns::Sources,
-    ) -> Result<Self, String> {
+    pub(crate) fn open(runtime: &Runtime, tls: &Acceptors, agent: &Agent, dns: dns::Sources) -> Result<Self, String> {
         let of_proxies = ads::methods(agent, proxy_settings(runtime, agent));
         let methods = Methods::new(server_methods(runtime, agent).chain(of_proxies).chain([dns::grpc_method(dns)]));
         let limits = &runtime.limits;
@@ -72,15 +66,15 @@ impl Grpc {
             let sockets = bind(runtime, &runtime.addresses.grpc, is_default)?;
             grpc.ports.plaintext = grpc.serve(sockets, None).then_some(port);
         }
-        if let (Some(port), Some(tls)) = (ports.tls, tls) {
+        if let Some(port) = ports.tls {
             let sockets = bind(runtime, &runtime.addresses.grpc_tls, !names_tls_port(runtime))?;
-            grpc.ports.tls = grpc.serve(sockets, Some(tls)).then_some(port);
+            grpc.ports.tls = (grpc.serve(sockets, Some(tls)) && tls.configured.is_some()).then_some(port);
         }
         Ok(grpc)
     }
 
     /// Returns whether there is a socket to serve.
-    fn serve(&mut self, sockets: Vec<Socket>, tls: Option<&Acceptor>) -> bool {
+    fn serve(&mut self, sockets: Vec<Socket>, tls: Option<&Acceptors>) -> bool {
         let is_open = !sockets.is_empty();
         for socket in sockets {
             self.serving.spawn(Arc::clone(&self.server).serve(socket, tls.cloned()));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use agent::enrollment::Enrollment;
 use config::runtime::Runtime;
+use net::grpc::server::Acceptors;
 use net::tls::enrolled::{IssuedIdentity, MeshRoots, Part};
 use net::tls::rpc::Policy;
 use net::tls::server::Acceptor;
@@ -13,7 +14,9 @@ use crate::{enrollment, files};
 pub(crate) struct Identities {
     /// `None` without a certificate.
     pub https: Option<Acceptor>,
-    pub grpc: Option<Acceptor>,
+    pub grpc: Acceptors,
+    /// The certificate of `grpc.for_peers`. The server renews it.
+    pub shown_to_peers: IssuedIdentity,
     pub internal_rpc: Policy,
     /// Set once this agent has its certificate from the servers.
     pub enrollment: Option<Arc<Enrollment>>,
@@ -28,11 +31,16 @@ impl Identities {
         } else {
             Part::None
         };
+        let shown_to_peers = IssuedIdentity::default();
         Ok(Identities {
             enrollment: None,
             https: files::https(runtime, &part)?,
             internal_rpc: files::internal_rpc(runtime, &part)?,
-            grpc: files::grpc(runtime, &part)?,
+            grpc: Acceptors {
+                configured: files::grpc(runtime, &part)?,
+                for_peers: files::for_peers(runtime, &shown_to_peers)?,
+            },
+            shown_to_peers,
         })
     }
 
@@ -52,8 +60,11 @@ impl Identities {
             *authorities = enrollment.authorities();
         }
         let internal_rpc = files::internal_rpc(runtime, &part)?;
-        for (current, new) in [(&self.https, files::https(runtime, &part)?), (&self.grpc, files::grpc(runtime, &part)?)]
-        {
+        for (current, new) in [
+            (&self.https, files::https(runtime, &part)?),
+            (&self.grpc.configured, files::grpc(runtime, &part)?),
+            (&self.grpc.for_peers, files::for_peers(runtime, &self.shown_to_peers)?),
+        ] {
             if let (Some(current), Some(new)) = (current, new) {
                 current.follow(&new);
             }

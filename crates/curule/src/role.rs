@@ -15,6 +15,7 @@ use state::State;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use crate::identities::Identities;
 use crate::listeners::cannot_listen;
 use crate::{last_seen, rate_limits, settings};
 
@@ -34,21 +35,43 @@ fn as_imported(runtime: &Runtime) -> Result<Cow<'_, Runtime>, String> {
     Ok(Cow::Owned(Runtime { bootstrap: false, bootstrap_expect: 0, ..runtime.clone() }))
 }
 
+/// Such a server runs, as in Consul, but it reaches no other datacenter.
+fn warn_without_certificate(runtime: &Runtime) {
+    let rpc = &runtime.tls.internal_rpc;
+    let is_complete = rpc.identity.is_some() && (rpc.ca_file.is_some() || rpc.ca_path.is_some());
+    if runtime.federates_through_gateways() && !is_complete {
+        tracing::error!(target: "agent.server", "federation through mesh gateways needs a certificate and a CA in tls.internal_rpc");
+    }
+}
+
 impl Role {
     /// Starts the configured role. `tasks` configures the leader's tasks.
-    pub(crate) async fn start(runtime: &Runtime, node_id: &str, tasks: Settings, tls: Policy) -> Result<Self, String> {
+    pub(crate) async fn start(
+        runtime: &Runtime,
+        node_id: &str,
+        tasks: Settings,
+        identities: &Identities,
+    ) -> Result<Self, String> {
         if runtime.server {
-            Self::server(&*as_imported(runtime)?, node_id, tasks, tls).await
+            Self::server(&*as_imported(runtime)?, node_id, tasks, identities).await
         } else {
-            Self::client(runtime, node_id, tls).await
+            Self::client(runtime, node_id, identities.internal_rpc.clone()).await
         }
     }
 
     /// Starts a server: its state, its RPC port, its pools.
-    async fn server(runtime: &Runtime, node_id: &str, tasks: Settings, tls: Policy) -> Result<Self, String> {
+    async fn server(
+        runtime: &Runtime,
+        node_id: &str,
+        tasks: Settings,
+        identities: &Identities,
+    ) -> Result<Self, String> {
         last_seen::check(runtime)?;
+        warn_without_certificate(runtime);
+        let tls = identities.internal_rpc.clone();
         let config = server::Config { tasks, ..settings::server(runtime, node_id, tls.clone()) };
-        let cluster_settings = settings::cluster(runtime)?;
+        let cluster_settings =
+            settings::cluster(runtime, runtime.accepts_peers().then(|| identities.shown_to_peers.clone()))?;
         let server = tokio::task::spawn_blocking(move || Server::start(config))
             .await
             .map_err(|error| error.to_string())?
@@ -67,7 +90,7 @@ impl Role {
             grpc: grpc::Methods::new(crate::grpc::server_methods(runtime, &agent)),
         };
         let listening = listen(dispatcher, runtime, tls, stop.clone())?;
-        agent.start_gossip(settings::gossip(runtime, node_id)).await?;
+        agent.start_gossip(settings::gossip(runtime, node_id, server.gateways().cloned())).await?;
         let expect = usize::try_from(runtime.bootstrap_expect).unwrap_or(0);
         tokio::spawn(agent.clone().maintain_server_membership(server.clone(), expect));
         Ok(Role::Server { agent, server, listening, stop })
@@ -79,7 +102,7 @@ impl Role {
         let cluster = Cluster::remote(settings::rpc_client(runtime, tls), servers.clone(), settings::lookups(runtime)?);
         rate_limits::apply(runtime, &cluster);
         let agent = Agent::start(settings::agent(runtime, node_id), settings::reloadable(runtime), cluster);
-        agent.start_gossip(settings::gossip(runtime, node_id)).await?;
+        agent.start_gossip(settings::gossip(runtime, node_id, None)).await?;
         tokio::spawn(agent.clone().keep_servers_known(servers));
         Ok(Role::Client { agent })
     }

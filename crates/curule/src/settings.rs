@@ -17,12 +17,15 @@ use config::runtime::{Gossip, Join, RecursorStrategy, Runtime, Tls, UnixSockets}
 use gossip::memberlist;
 use gossip::serf::consul::{self, AgentTags, PoolKind, ServerTags};
 use http::header::{HeaderName, HeaderValue};
+use net::gateways::Gateways;
 use net::rpc::{Dialer, Pool, PoolLimits};
 use net::tls;
+use net::tls::enrolled::IssuedIdentity;
 use net::tls::rpc::{Outgoing, Policy};
 use state::Limits;
 use state::catalog::Locality;
 use state::intention::DefaultIntention;
+use state::peering::RemoteLocality;
 use wire::duration::GoDuration;
 
 use crate::{BUILD, BUILD_DATE, COMPATIBLE_VERSION, files};
@@ -106,7 +109,8 @@ fn limits(runtime: &Runtime) -> Limits {
         configured => configured,
     };
     let mesh_enabled = runtime.connect_enabled();
-    Limits { session_ttl_min_ns, mesh_enabled, default_intention: default_intention(runtime) }
+    let peering_enabled = runtime.peering_enabled();
+    Limits { session_ttl_min_ns, mesh_enabled, peering_enabled, default_intention: default_intention(runtime) }
 }
 
 /// Without `default_intention_policy`, the default policy of ACLs applies. Without ACLs, connections are allowed.
@@ -121,17 +125,21 @@ pub(crate) fn default_intention(runtime: &Runtime) -> DefaultIntention {
 }
 
 pub(crate) fn dialer(runtime: &Runtime, tls: Policy) -> Dialer {
-    Dialer { source: Some(runtime.addresses.bind), tls }
+    Dialer { source: Some(runtime.addresses.bind), tls, gateways: None }
 }
 
 /// The RPC client for calls to servers.
 pub(crate) fn rpc_client(runtime: &Runtime, tls: Policy) -> RpcClient {
-    let pool = Pool::dialing(PoolLimits::default(), dialer(runtime, tls));
+    let direct = dialer(runtime, tls);
+    let gateways = runtime.federates_through_gateways().then(|| {
+        Arc::new(Gateways::new(&runtime.datacenter, &runtime.primary_datacenter, &runtime.dns.domain, direct.clone()))
+    });
+    let pool = Pool::dialing(PoolLimits::default(), Dialer { gateways, ..direct });
     RpcClient::new(pool, &runtime.datacenter, runtime.performance.rpc_hold_timeout.to_std())
 }
 
 /// The settings of a server's part in the cluster.
-pub(crate) fn cluster(runtime: &Runtime) -> Result<cluster::Settings, String> {
+pub(crate) fn cluster(runtime: &Runtime, for_peers: Option<IssuedIdentity>) -> Result<cluster::Settings, String> {
     let federation = cluster::FederationSettings {
         primary: Some(runtime.primary_datacenter.clone()).filter(|_| follows_primary(runtime)),
         replicates_tokens: runtime.acl.enable_token_replication,
@@ -143,6 +151,10 @@ pub(crate) fn cluster(runtime: &Runtime) -> Result<cluster::Settings, String> {
         mirrors: runtime.kv_mirrors.iter().map(mirror).collect(),
         ca: crate::authority::settings(runtime)?,
         coordinates: coordinates(runtime),
+        peering: cluster::peering::PeeringSettings {
+            identity: for_peers,
+            locality: locality(runtime).map(|Locality { region, zone }| RemoteLocality { region, zone }),
+        },
     })
 }
 
@@ -268,7 +280,7 @@ pub(crate) fn telemetry(runtime: &Runtime) -> telemetry::Config {
 }
 
 /// Gossip settings.
-pub(crate) fn gossip(runtime: &Runtime, node_id: &str) -> agent::GossipSettings {
+pub(crate) fn gossip(runtime: &Runtime, node_id: &str, gateways: Option<Arc<Gateways>>) -> agent::GossipSettings {
     let addresses = &runtime.addresses;
     let rejoin_after_leave = runtime.rejoin_after_leave;
     let coordinates = !runtime.disable_coordinates;
@@ -282,6 +294,7 @@ pub(crate) fn gossip(runtime: &Runtime, node_id: &str) -> agent::GossipSettings 
         coordinates,
         memberlist: pace(lan, &runtime.gossip_lan, runtime.serf_lan_allowed_cidrs.as_deref()),
         join: joining(&runtime.joining.lan),
+        gateways: None,
     };
     let wan = match (addresses.serf_wan_bind, addresses.serf_wan_advertise) {
         (Some(bind), Some(advertise)) if runtime.server => {
@@ -296,6 +309,7 @@ pub(crate) fn gossip(runtime: &Runtime, node_id: &str) -> agent::GossipSettings 
                 coordinates,
                 memberlist: pace(wan, &runtime.gossip_wan, runtime.serf_wan_allowed_cidrs.as_deref()),
                 join: joining(&runtime.joining.wan),
+                gateways,
             })
         }
         _ => None,
@@ -318,6 +332,7 @@ pub(crate) fn gossip(runtime: &Runtime, node_id: &str) -> agent::GossipSettings 
         }),
         lan,
         wan,
+        primary_gateways: joining(&runtime.joining.primary_gateways),
         tags: AgentTags {
             datacenter: runtime.datacenter.clone(),
             segment: String::new(),
@@ -484,6 +499,7 @@ pub(crate) fn internal_rpc(runtime: &Runtime) -> tls::rpc::Settings {
         is_tls13_only: is_tls13_only(rpc),
         cipher_suites: rpc.cipher_suites.clone(),
         ecdh_curves: rpc.ecdh_curves.clone(),
+        uses_gateways: runtime.federates_through_gateways(),
     }
 }
 

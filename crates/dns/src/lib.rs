@@ -10,7 +10,7 @@
 //! - Everything that is shown was asked for through an [`acl::Authorizer`].
 //! - Question and owner names are echoed with the letter case in which they came.
 //!
-//! Not here: peers and caches. What other datacenters have is asked of their servers.
+//! Not here: caches. What other datacenters have is asked of their servers.
 
 mod answer;
 mod labels;

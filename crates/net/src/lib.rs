@@ -7,6 +7,7 @@
 pub mod connections;
 pub mod costly;
 pub mod dial;
+pub mod gateways;
 pub mod gossip;
 pub mod grpc;
 pub mod http_client;

@@ -4,13 +4,16 @@ use std::fmt;
 use std::io::{Read, Write};
 use std::sync::Arc;
 
+use prost::Message;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use state::acl::AclCommand;
 use state::ca::CaCommand;
 use state::catalog::RegisterRequest;
 use state::config_entry::{ConfigEntryRequest, Entry, KINDS, Op};
+use state::federation_state::FederationStateRequest;
 use state::kv::{EntryRecord, Key};
+use state::peering::PeeringCommand;
 use state::snapshot::{Foreign, Record, Restore};
 use state::tombstone::Tombstone;
 use state::{Command, Index, Level, Limits, State};
@@ -48,6 +51,7 @@ pub enum Error {
     UnknownKind(u8),
     UnknownLevel(Level),
     Body(msgpack::Error),
+    Protobuf(prost::DecodeError),
     State(state_bin::Error),
 }
 
@@ -60,6 +64,7 @@ impl fmt::Display for Error {
                 write!(f, "it needs feature level {level}, and this version supports {}", Level::LATEST)
             }
             Error::Body(error) => error.fmt(f),
+            Error::Protobuf(error) => error.fmt(f),
             Error::State(error) => error.fmt(f),
         }
     }
@@ -107,6 +112,8 @@ pub fn encode(command: &Command) -> Result<Vec<u8>, Error> {
             log_entry::encode(MessageType::CONNECT_CA_LEAF, request).map(ignorable)
         }
         Command::SystemMetadata(request) => log_entry::encode(MessageType::SYSTEM_METADATA, request),
+        Command::Peering(command) => encode_peering(command),
+        Command::FederationState(request) => log_entry::encode(MessageType::FEDERATION_STATE, request),
     };
     Ok(entry?)
 }
@@ -139,6 +146,28 @@ fn encode_acl(command: &AclCommand) -> Result<Vec<u8>, msgpack::Error> {
     }
 }
 
+/// Apart from imports, these entries are protobuf.
+fn encode_peering(command: &PeeringCommand) -> Result<Vec<u8>, msgpack::Error> {
+    let (kind, body) = match command {
+        PeeringCommand::Import(request) => return log_entry::encode(MessageType::REGISTER, request),
+        PeeringCommand::Write(request) => (MessageType::PEERING_WRITE, request.encode_to_vec()),
+        PeeringCommand::Delete(named) => (MessageType::PEERING_DELETE, named.encode_to_vec()),
+        PeeringCommand::Terminate(named) => (MessageType::PEERING_TERMINATE_BY_ID, named.encode_to_vec()),
+        PeeringCommand::Bundle(request) => (MessageType::PEERING_TRUST_BUNDLE_WRITE, request.encode_to_vec()),
+        PeeringCommand::DeleteBundle(named) => (MessageType::PEERING_TRUST_BUNDLE_DELETE, named.encode_to_vec()),
+        PeeringCommand::Secrets(request) => (MessageType::PEERING_SECRETS_WRITE, request.encode_to_vec()),
+    };
+    Ok(log_entry::join(kind, &body))
+}
+
+fn protobuf(message: &impl Message) -> bytes::Bytes {
+    message.encode_to_vec().into()
+}
+
+fn peering<T: Message + Default>(command: fn(T) -> PeeringCommand, body: &[u8]) -> Result<Command, Error> {
+    T::decode(body).map(|request| Command::Peering(command(request))).map_err(Error::Protobuf)
+}
+
 /// The command's name in metrics (`consul.fsm.<name>`).
 #[must_use]
 pub fn word(command: &Command) -> &'static str {
@@ -159,6 +188,9 @@ pub fn word(command: &Command) -> &'static str {
         Command::SystemMetadata(_) => "system_metadata",
         Command::FeatureGate(_) => "feature_gate",
         Command::FeatureLevel(_) => "feature_level",
+        Command::Peering(PeeringCommand::Import(_)) => "register",
+        Command::Peering(_) => "peering",
+        Command::FederationState(_) => "federation_state",
         Command::Ca(CaCommand::Change(_)) => "ca",
         Command::Ca(CaCommand::Leaf(_)) => "ca.leaf",
         Command::Acl(AclCommand::Legacy(_)) => "acl",
@@ -174,7 +206,10 @@ pub fn word(command: &Command) -> &'static str {
 pub fn decode(entry: &[u8]) -> Result<Option<Command>, Error> {
     let log_entry::Record { kind, ignorable, body } = log_entry::split(entry).ok_or(Error::Empty)?;
     let command = match kind {
-        MessageType::REGISTER => Command::Register(msgpack::from_slice(body)?),
+        MessageType::REGISTER => match msgpack::from_slice::<RegisterRequest>(body)? {
+            local if local.peer_name.is_empty() => Command::Register(local),
+            imported => Command::Peering(PeeringCommand::Import(Box::new(imported))),
+        },
         MessageType::DEREGISTER => Command::Deregister(msgpack::from_slice(body)?),
         MessageType::KVS => Command::Kvs(msgpack::from_slice(body)?),
         MessageType::SESSION => Command::Session(msgpack::from_slice(body)?),
@@ -202,6 +237,13 @@ pub fn decode(entry: &[u8]) -> Result<Option<Command>, Error> {
         MessageType::SYSTEM_METADATA => Command::SystemMetadata(msgpack::from_slice(body)?),
         MessageType::CONNECT_CA => Command::Ca(CaCommand::Change(msgpack::from_slice(body)?)),
         MessageType::CONNECT_CA_LEAF => Command::Ca(CaCommand::Leaf(msgpack::from_slice(body)?)),
+        MessageType::PEERING_WRITE => peering(PeeringCommand::Write, body)?,
+        MessageType::PEERING_DELETE => peering(PeeringCommand::Delete, body)?,
+        MessageType::PEERING_TERMINATE_BY_ID => peering(PeeringCommand::Terminate, body)?,
+        MessageType::PEERING_TRUST_BUNDLE_WRITE => peering(PeeringCommand::Bundle, body)?,
+        MessageType::PEERING_TRUST_BUNDLE_DELETE => peering(PeeringCommand::DeleteBundle, body)?,
+        MessageType::PEERING_SECRETS_WRITE => peering(PeeringCommand::Secrets, body)?,
+        MessageType::FEDERATION_STATE => Command::FederationState(msgpack::from_slice(body)?),
         FEATURE_GATES => Command::FeatureGate(msgpack::from_slice(body)?),
         FEATURE_LEVEL => Command::FeatureLevel(known_level(body)?),
         _ if ignorable => return Ok(None),
@@ -289,6 +331,12 @@ fn write_record(writer: &mut state_bin::Writer<&mut dyn Write>, record: Record) 
         Record::CaRoot(root) => writer.write(MessageType::CONNECT_CA, &root),
         Record::CaProviderState(key) => writer.write(MessageType::CONNECT_CA_PROVIDER_STATE, &key),
         Record::CaConfig(config) => writer.write(MessageType::CONNECT_CA_CONFIG, &config),
+        Record::FederationState(state) => {
+            writer.write(MessageType::FEDERATION_STATE, &FederationStateRequest::upsert(state))
+        }
+        Record::Peering(peering) => writer.write(MessageType::PEERING_WRITE, &protobuf(&*peering)),
+        Record::TrustBundle(bundle) => writer.write(MessageType::PEERING_TRUST_BUNDLE_WRITE, &protobuf(&*bundle)),
+        Record::PeeringSecrets(secrets) => writer.write(MessageType::PEERING_SECRETS_WRITE, &protobuf(&*secrets)),
         Record::FeatureGates(table) => writer.write(FEATURE_GATES, &table),
         Record::LockDelay(delay) => writer.write(LOCK_DELAY, &delay),
         Record::Restored(index) => writer.write(RESTORED, &index),

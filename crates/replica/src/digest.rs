@@ -88,6 +88,8 @@ fn table(record: &Record) -> Option<&'static str> {
         | Record::AclBindingRule(_)
         | Record::AclAuthMethod(_) => "acl",
         Record::VirtualIp(_) | Record::FreeVirtualIp(_) => "virtual-ips",
+        Record::Peering(_) | Record::TrustBundle(_) | Record::PeeringSecrets(_) => "peerings",
+        Record::FederationState(_) => "federation-states",
         Record::Foreign(_) => "unsupported",
         // These only decide `X-Consul-Index`. Older releases left harmless differences in them.
         Record::Index { .. } | Record::Tombstone(_) => return None,

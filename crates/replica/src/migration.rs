@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use state::ca::CaCommand;
 use state::consul::Version;
 use state::migration::ForConsul;
-use state::{Command, Index, Outcome, State};
+use state::{Command, Index, Level, Outcome, State};
 use wire::{archive, msgpack};
 
 use crate::consul_log::{self, Replay};
@@ -174,7 +174,7 @@ impl Replica {
         now: Moment,
         turn: &mut Turn,
     ) -> Result<(), String> {
-        let (meta, replay) = read_archive(archive)?;
+        let (meta, replay) = read_archive(archive, self.state.level())?;
         let migration = self.state.migration_mut().ok_or("the migration has ended")?;
         migration.revision += 1;
         let configuration = Configuration { index: meta.configuration_index, servers: meta.configuration.servers };
@@ -205,11 +205,12 @@ impl Replica {
     }
 }
 
-/// Decodes an archive of Consul.
-pub fn read_archive(archive: &[u8]) -> Result<(archive::SnapshotMeta, Replay), String> {
+/// Decodes an archive of Consul, for a cluster at this level.
+pub fn read_archive(archive: &[u8], level: Level) -> Result<(archive::SnapshotMeta, Replay), String> {
     let mut body = Vec::new();
     let meta = archive::read(archive, &mut body, crate::restore::STATE_MAX).map_err(|error| error.to_string())?;
-    let replay = Replay::after_snapshot(&body[..], meta.index, meta.term).map_err(|error| error.to_string())?;
+    let replay =
+        Replay::after_snapshot_at(level, &body[..], meta.index, meta.term).map_err(|error| error.to_string())?;
     Ok((meta, replay))
 }
 
@@ -232,7 +233,7 @@ fn command_of(state: &mut State, entry: Entry) -> Option<Command> {
     if command.is_err() && migration.unreadable.is_zero() {
         migration.unreadable = index;
     }
-    let command = command.ok().flatten();
+    let command = command.ok().flatten().filter(|command| state.has_peering() || command.level() < Level::PEERING);
     if command.is_none() {
         state.advance_with_consul(index);
     }

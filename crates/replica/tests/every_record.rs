@@ -8,14 +8,15 @@ use std::collections::BTreeSet;
 use replica::codec::{read_state, write_snapshot, write_state};
 use serde::de::DeserializeOwned;
 use state::config_entry::{ConfigEntryRequest, Entry, Op};
+use state::peering::{BundleWrite, PeeringCommand, SecretChange, SecretPair};
 use state::snapshot::Record;
 use state::system_metadata::SystemMetadataRequest;
 use state::{Command, Index, Limits, Outcome, State};
 use wire::json::{self, Options};
 
-/// Access control as a Consul 1.22 wrote it, then a federation state, of which only the bytes are known.
+/// Access control as a Consul 1.22 wrote it, then a resource, of which only the bytes are known.
 const BEGINNING: [&[u8]; 2] =
-    [include_bytes!("../src/acl_records.bin"), b"\x1e\x82\xa2ID\xa1x\xa4Name\xa3\xff\xfe\xfd"];
+    [include_bytes!("../src/acl_records.bin"), b"\x2a\x82\xa2ID\xa1x\xa4Name\xa3\xff\xfe\xfd"];
 
 /// Names every record kind. A new kind must be added here and to the state below.
 fn kind(record: &Record) -> &'static str {
@@ -40,6 +41,10 @@ fn kind(record: &Record) -> &'static str {
         Record::CaProviderState(_) => "CA key",
         Record::CaConfig(_) => "CA config",
         Record::FeatureGates(_) => "feature gates",
+        Record::FederationState(_) => "federation state",
+        Record::Peering(_) => "peering",
+        Record::TrustBundle(_) => "trust bundle",
+        Record::PeeringSecrets(_) => "peering secrets",
         Record::LockDelay(_) => "lock-delay",
         Record::Restored(_) => "restored",
         Record::FeatureLevel(_) => "feature level",
@@ -49,7 +54,7 @@ fn kind(record: &Record) -> &'static str {
     }
 }
 
-const KINDS: usize = 25;
+const KINDS: usize = 29;
 
 fn decode<T: DeserializeOwned>(text: &str) -> T {
     json::from_slice(text.as_bytes(), Options::STRICT).unwrap()
@@ -91,6 +96,17 @@ fn full() -> State {
         state::virtual_ip::enabling(&state).unwrap(),
         Command::SystemMetadata(SystemMetadataRequest::set("a", "b".to_owned())),
         Command::FeatureGate(decode(r#"{"Policy": {"Settings": {"consul-ai": {"Enabled": true}}}}"#)),
+        Command::FederationState(decode(r#"{"Op": "upsert", "State": {"Datacenter": "dc2"}}"#)),
+        PeeringCommand::write(
+            decode(r#"{"ID": "1", "Name": "far"}"#),
+            Some(SecretChange::Generate(SecretPair::one("s"))),
+        ),
+        Command::Peering(PeeringCommand::Bundle(BundleWrite {
+            bundle: decode(r#"{"PeerName": "far", "TrustDomain": "far.consul", "RootPEMs": ["root"]}"#),
+        })),
+        Command::Peering(PeeringCommand::Import(decode(
+            r#"{"PeerName": "far", "Node": "n", "Service": {"PeerName": "far", "ID": "db", "Service": "db"}}"#,
+        ))),
     ];
     for (at, command) in commands.into_iter().enumerate() {
         let outcome = state.apply(Index(1001 + at as u64), command).outcome;
@@ -119,9 +135,10 @@ fn nothing_is_lost_on_the_way_through_a_snapshot() {
     assert!(again == snapshot);
 
     // Archives must be readable by Consul, so they omit Curule's own records.
-    let restored = read_state(&archive[..], Limits::default()).unwrap();
-    assert!(state.records().eq(restored.records()));
+    let mut restored = read_state(&archive[..], Limits::default()).unwrap();
     assert_eq!(restored.own_records().count(), 0);
+    restored.raise_level(state::Level::LATEST);
+    assert!(state.records().eq(restored.records()));
 }
 
 #[test]

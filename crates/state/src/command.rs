@@ -8,7 +8,8 @@ use ::acl::Authorizer;
 use crate::watch::Journal;
 use crate::{
     Error, Index, Level, State, Topic, Touched, acl, autopilot, ca, catalog, config_entry, coordinate, feature_gate,
-    feature_level, intention, kv, prepared_query, session, system_metadata, tombstone, txn, virtual_ip,
+    feature_level, federation_state, intention, kv, peering, prepared_query, session, system_metadata, tombstone, txn,
+    virtual_ip,
 };
 
 /// A change of state, ready to be replicated.
@@ -33,6 +34,8 @@ pub enum Command {
     Ca(ca::CaCommand),
     SystemMetadata(system_metadata::SystemMetadataRequest),
     FeatureGate(feature_gate::FeatureGateUpdate),
+    Peering(peering::PeeringCommand),
+    FederationState(federation_state::FederationStateRequest),
     /// Raises the feature level. Consul has no such command.
     FeatureLevel(Level),
 }
@@ -142,6 +145,8 @@ impl Command {
             Command::Acl(command) => command.authorize(may),
             Command::SystemMetadata(request) => request.authorize(may),
             Command::FeatureGate(update) => update.authorize(may),
+            Command::Peering(_) => peering::PeeringCommand::authorize(may),
+            Command::FederationState(_) => federation_state::FederationStateRequest::authorize(may),
             Command::FeatureLevel(_) => feature_level::authorize(may),
         }
     }
@@ -162,8 +167,13 @@ impl Command {
             Command::ConfigEntry(request) => request.prepare(state),
             Command::ConfigEntryBatch(_) => Ok(()),
             Command::ManualIps(request) => request.prepare(),
+            Command::FederationState(request) => request.check(),
             // These need the time and new ids, so their endpoints prepare them (see `acl::admit`).
-            Command::Acl(_) | Command::Intention(_) | Command::Ca(_) | Command::SystemMetadata(_) => Ok(()),
+            Command::Acl(_)
+            | Command::Peering(_)
+            | Command::Intention(_)
+            | Command::Ca(_)
+            | Command::SystemMetadata(_) => Ok(()),
         }
     }
 
@@ -197,6 +207,8 @@ pub(crate) fn dispatch(state: &mut State, apply: &mut Apply, command: Command) -
         Command::Acl(command) => acl::apply(state, apply, command),
         Command::SystemMetadata(request) => system_metadata::apply(state, apply, request),
         Command::FeatureGate(update) => feature_gate::apply(state, apply, update),
-        Command::FeatureLevel(level) => feature_level::apply(state, level),
+        Command::Peering(command) => peering::apply(state, apply, command),
+        Command::FederationState(request) => federation_state::apply(state, apply, request),
+        Command::FeatureLevel(level) => feature_level::apply(state, apply, level),
     }
 }

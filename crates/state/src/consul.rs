@@ -9,14 +9,14 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{NodeService, fold};
+use crate::catalog::fold;
 use crate::config_entry::Body;
 use crate::config_entry::api_gateway::{ApiGateway, TcpRoute};
 use crate::intention::{LegacyChange, LegacyTable, Op};
 use crate::snapshot::Record;
 use crate::system_metadata::SystemMetadataRequest;
 use crate::txn::{self, Verb};
-use crate::{Apply, Command, Index, Outcome, State, acl, virtual_ip};
+use crate::{Command, Index, Outcome, State, acl, virtual_ip};
 
 /// A release of Consul.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -146,11 +146,6 @@ impl ConsulState {
         self.state.advance(index);
     }
 
-    /// A peer's service is left out, but its virtual IP decides which ones the local services get.
-    pub fn skip_imported_service(&mut self, index: Index, peer: &str, service: &NodeService) {
-        virtual_ip::consul::reserve_for_peer(&mut self.state, &Apply::new(index), peer, service);
-    }
-
     /// Converts the state to one that Curule continues with.
     #[must_use]
     pub fn finish(self) -> State {
@@ -181,6 +176,8 @@ impl Record {
         match &mut self {
             // Each program has its own set of table indexes. Unsupported records are reported as left out.
             Record::Index { .. } | Record::Foreign(_) => return None,
+            // Each leader writes it again.
+            Record::FederationState(_) => return None,
             Record::AclAuthMethod(_) if !version.keeps_auth_methods() => return None,
             Record::ConfigEntry(entry) => {
                 entry.hash = 0;

@@ -17,7 +17,7 @@ use crate::catalog::NodeService;
 use crate::config_entry::{Body, Entry};
 use crate::snapshot::Record;
 use crate::watch::epoch;
-use crate::{Command, Error, Outcome, State, kv, txn, virtual_ip};
+use crate::{Apply, Command, Error, Outcome, State, Topic, kv, txn, virtual_ip};
 
 /// A feature level. Other servers may advertise levels that this version does not know.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -37,8 +37,10 @@ impl Level {
     pub const CONFIG_ENTRIES: Level = Level(4);
     /// Adds the live migration from Consul.
     pub const MIGRATION: Level = Level(5);
+    /// Adds cluster peering and federation states. Below it, their records from Consul's archives are kept unread.
+    pub const PEERING: Level = Level(6);
     /// The highest level that this version supports.
-    pub const LATEST: Level = Level::MIGRATION;
+    pub const LATEST: Level = Level::PEERING;
 
     /// The command that raises a cluster to this level.
     #[must_use]
@@ -72,6 +74,9 @@ impl State {
     /// Applies all further commands by the rules of at least this level.
     pub fn raise_level(&mut self, level: Level) {
         self.level = self.level.max(level);
+        if self.level >= Level::PEERING {
+            crate::snapshot::read_foreign(self);
+        }
     }
 
     /// The records of an archive. Consul 1.8 and older crash on the marker of level 2 and on the epoch, so both are left
@@ -98,8 +103,13 @@ pub(crate) fn authorize(may: &dyn Authorizer) -> Result<(), Error> {
 }
 
 /// Returns [`Outcome::Done`].
-pub(crate) fn apply(state: &mut State, level: Level) -> Outcome {
+pub(crate) fn apply(state: &mut State, apply: &mut Apply, level: Level) -> Outcome {
+    let unread = state.foreign.len();
     state.raise_level(level);
+    if state.foreign.len() != unread {
+        apply.touch(Topic::Peerings);
+        apply.touch(Topic::FederationStates);
+    }
     Outcome::Done
 }
 
@@ -127,6 +137,7 @@ impl Command {
             | Command::Ca(_)
             | Command::SystemMetadata(_)
             | Command::FeatureGate(_) => Level::MESH,
+            Command::Peering(_) | Command::FederationState(_) => Level::PEERING,
             Command::FeatureLevel(level) => *level,
         }
     }

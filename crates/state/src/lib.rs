@@ -29,6 +29,7 @@ mod error;
 pub mod event;
 pub mod feature_gate;
 mod feature_level;
+pub mod federation_state;
 pub mod health;
 mod index;
 pub mod intention;
@@ -86,6 +87,10 @@ pub struct State {
     pub(crate) system_metadata: system_metadata::Table,
     pub(crate) feature_gate: feature_gate::Table,
     pub(crate) virtual_ip: virtual_ip::Table,
+    pub(crate) peering: peering::Table,
+    pub(crate) federation_state: federation_state::Table,
+    /// Empty, except in the state that holds a peer's catalog (`peering::imports`).
+    pub(crate) peer: std::sync::Arc<str>,
     /// The limits that `prepare` enforces.
     pub limits: Limits,
     /// Restored records of unimplemented features, kept verbatim so that saving a new archive loses nothing.
@@ -99,6 +104,8 @@ pub struct Limits {
     pub session_ttl_min_ns: i64,
     /// `connect.enabled`.
     pub mesh_enabled: bool,
+    /// `peering.enabled`.
+    pub peering_enabled: bool,
     pub default_intention: intention::DefaultIntention,
 }
 
@@ -107,6 +114,7 @@ impl Default for Limits {
         Limits {
             session_ttl_min_ns: session::TTL_MIN_NS,
             mesh_enabled: true,
+            peering_enabled: true,
             default_intention: intention::DefaultIntention::ALLOW,
         }
     }
@@ -154,6 +162,9 @@ impl State {
         }
         if !self.follows(Rule::RestoreKeepsImportedServices) {
             self.foreign.retain(|record| record.kind != wire::log_entry::MessageType::REGISTER.number());
+        }
+        if level >= Level::PEERING {
+            snapshot::read_foreign(self);
         }
     }
 

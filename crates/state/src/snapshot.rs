@@ -8,8 +8,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use wire::log_entry::MessageType;
+use wire::msgpack;
 
 use crate::consul::ConsulState;
+use crate::federation_state::{self, FederationState, FederationStateRequest};
+use crate::peering::{self, imports};
 use crate::{
     Index, Level, State, acl, autopilot, ca, catalog, config_entry, coordinate, feature_gate, intention, kv, migration,
     prepared_query, session, system_metadata, tombstone, virtual_ip,
@@ -58,6 +62,14 @@ pub enum Record {
     FreeVirtualIp(virtual_ip::FreeAddress),
     /// Type 31.
     SystemMetadata(system_metadata::MetadataEntry),
+    /// Type 30. Like the next three and the registrations of peers, it is read as [`Record::Foreign`] at first.
+    FederationState(Arc<FederationState>),
+    /// Type 35.
+    Peering(Arc<peering::Peering>),
+    /// Type 38.
+    TrustBundle(Arc<peering::TrustBundle>),
+    /// Type 40.
+    PeeringSecrets(Arc<peering::Secrets>),
     /// Type 45.
     FeatureGates(feature_gate::Table),
     /// A key whose last holder's session ended. Only our own snapshots have it.
@@ -83,6 +95,39 @@ pub struct Foreign {
     pub body: Bytes,
 }
 
+impl Foreign {
+    /// The record, if [`Level::PEERING`] reads it.
+    #[must_use]
+    pub fn decoded(&self) -> Option<Record> {
+        let body = &self.body;
+        Some(match MessageType::new(self.kind)? {
+            MessageType::REGISTER => Record::Register(msgpack::from_slice(body).ok()?),
+            MessageType::FEDERATION_STATE => {
+                Record::FederationState(msgpack::from_slice::<FederationStateRequest>(body).ok()?.state)
+            }
+            MessageType::PEERING_WRITE => Record::Peering(protobuf(body)?),
+            MessageType::PEERING_TRUST_BUNDLE_WRITE => Record::TrustBundle(protobuf(body)?),
+            MessageType::PEERING_SECRETS_WRITE => Record::PeeringSecrets(protobuf(body)?),
+            _ => return None,
+        })
+    }
+}
+
+fn protobuf<T: prost::Message + Default>(body: &[u8]) -> Option<Arc<T>> {
+    T::decode(msgpack::from_slice::<Bytes>(body).ok()?).ok().map(Arc::new)
+}
+
+/// Brings the records into use that lower levels keep verbatim. Servers of different versions agree on those until then.
+pub(crate) fn read_foreign(state: &mut State) {
+    let unread = std::mem::take(&mut state.foreign);
+    let mut restore = Restore { state: std::mem::take(state), ..Restore::default() };
+    for foreign in unread {
+        restore.add(foreign.decoded().unwrap_or(Record::Foreign(foreign)));
+    }
+    *state = restore.state;
+    imports::take_indexes(state);
+}
+
 impl State {
     /// The lock-delays that may still be running.
     pub fn lock_delays(&self) -> impl Iterator<Item = &session::LockDelay> {
@@ -99,7 +144,8 @@ impl State {
 
     /// All records that Consul supports, in the order in which it writes them.
     pub fn records(&self) -> impl Iterator<Item = Record> + '_ {
-        let catalog = catalog::records(self).map(|request| Record::Register(Box::new(request)));
+        let catalogs = std::iter::once(self).chain(imports::catalogs(self));
+        let catalog = catalogs.flat_map(catalog::records).map(|request| Record::Register(Box::new(request)));
         let coordinates = self.coordinate.records().map(|coordinate| Record::Coordinates(vec![coordinate.clone()]));
         let sessions = self.session.iter().map(|session| Record::Session(Box::new(session::Session::clone(session))));
         let kv = self.kv.records().map(Record::Kv);
@@ -128,8 +174,11 @@ impl State {
             .chain(entries)
             .chain(facts)
             .chain(self.feature_gate.record().map(Record::FeatureGates))
+            .chain(self.federation_state.values().cloned().map(Record::FederationState))
+            .chain(self.peering.records())
             .chain(foreign)
             .chain(indexes)
+            .chain(imports::index_records(self))
     }
 }
 
@@ -154,7 +203,14 @@ impl Restore {
     pub fn add(&mut self, record: Record) {
         let state = &mut self.state;
         match record {
-            Record::Register(request) => catalog::restore(state, self.at, *request),
+            Record::Register(request) if request.peer_name.is_empty() => catalog::restore(state, self.at, *request),
+            Record::Register(request) => {
+                catalog::restore(imports::restoring(state, &request.peer_name), self.at, *request);
+            }
+            Record::FederationState(stored) => federation_state::restore(state, stored),
+            Record::Peering(peering) => peering::restore(state, peering),
+            Record::TrustBundle(bundle) => peering::restore_bundle(state, bundle),
+            Record::PeeringSecrets(secrets) => peering::restore_secrets(state, secrets),
             Record::Coordinates(batch) => {
                 for coordinate in batch {
                     state.coordinate.restore(coordinate, self.at, &mut state.indexes);
@@ -204,6 +260,7 @@ impl Restore {
     #[must_use]
     pub fn finish(mut self) -> State {
         intention::restore_legacy(&mut self.state, self.legacy_intentions);
+        imports::take_indexes(&mut self.state);
         self.state.kv = self.keys.finish();
         self.state.applied = self.at;
         self.state.raise_level(self.state.implied_level());

@@ -80,6 +80,16 @@ pub enum Topic {
     AclAuthMethods,
     /// All ACL binding rules.
     AclBindingRules,
+    /// All peerings, their secrets and their trust bundles.
+    Peerings,
+    /// A topic in a peer's catalog. Lower-cased name.
+    OfPeer(Arc<(Arc<str>, Topic)>),
+    /// The virtual IPs of the services of all peers.
+    ImportedVirtualIps,
+    /// The set of mesh gateways, with their nodes and checks.
+    MeshGateways,
+    /// The mesh gateways that all datacenters have reported.
+    FederationStates,
     /// A restore replaced the whole state: everything is touched.
     Everything,
 }

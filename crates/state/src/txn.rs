@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::{Node, NodeService, Permit};
 use crate::health::HealthCheck;
+use crate::peering::imports;
 use crate::session::Session;
 use crate::{Apply, Error, Found, Outcome, Query, ReadSet, Rule, State, Topic, catalog, health, kv, session};
 
@@ -245,7 +246,22 @@ impl Op {
         self.kv.is_none() && !self.is_read()
     }
 
+    /// The peer that the node, service or check names.
+    fn peer(&self) -> &str {
+        match self {
+            Op { kv: Some(_), .. } => "",
+            Op { node: Some(op), .. } => &op.node.peer_name,
+            Op { service: Some(op), .. } => &op.service.peer_name,
+            Op { check: Some(op), .. } => &op.check.peer_name,
+            _ => "",
+        }
+    }
+
     fn check_before(&self, state: &State, may: &dyn Authorizer) -> Result<(), Error> {
+        // It would change the local record of the same name.
+        if state.peering(self.peer()).is_some() && !self.is_read() {
+            return Err(Error::failed("a transaction cannot change what is imported from a peer"));
+        }
         match self {
             Op { kv: Some(op), .. } => {
                 if op.dir_ent.key.is_empty() && op.verb != kv::Op::DeleteTree {
@@ -327,6 +343,15 @@ pub(crate) fn apply(state: &mut State, apply: &mut Apply, request: TxnRequest) -
 }
 
 fn run(state: &mut State, apply: &mut Apply, op: Op) -> Result<Vec<TxnResult>, Error> {
+    // Consul's leader removes a peer's nodes in transactions.
+    let is_imported = |peer: &&str| !peer.is_empty() && state.consul.is_some() && state.has_peering();
+    match Some(op.peer()).filter(is_imported).map(str::to_owned) {
+        Some(peer) => imports::change(state, apply, &peer, |imported, apply| run_in(imported, apply, op)),
+        None => run_in(state, apply, op),
+    }
+}
+
+fn run_in(state: &mut State, apply: &mut Apply, op: Op) -> Result<Vec<TxnResult>, Error> {
     match op {
         Op { kv: Some(op), .. } => run_kv(state, apply, op),
         Op { node: Some(op), .. } => run_node(state, apply, op),

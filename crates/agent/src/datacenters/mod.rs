@@ -36,7 +36,9 @@ impl Agent {
         let members = self.wan_view().unwrap_or_default();
         let mut datacenters: BTreeMap<String, Vec<KnownServer>> = BTreeMap::new();
         let servers = members.iter().filter(|member| member.status != MemberStatus::Left).filter_map(consul::server);
+        let mut names = BTreeMap::new();
         for server in servers {
+            names.insert((server.datacenter.clone(), server.address), server.short_name);
             let is_alive = matches!(server.status, MemberStatus::Alive | MemberStatus::Leaving);
             let known = KnownServer::new(server.name, server.address, is_alive);
             datacenters.entry(server.datacenter).or_default().push(known);
@@ -46,6 +48,9 @@ impl Agent {
         // During an upgrade, this server may forward to an older leader.
         called.extend(self.lan_view().unwrap_or_default().iter().filter_map(advertised));
         self.cluster().versions().follow(&called);
+        if let Some(gateways) = own.gateways() {
+            gateways.update(|routes| routes.servers = names);
+        }
         own.datacenters().follow(datacenters);
         own.datacenters().sort(self.own_datacenters().await);
     }

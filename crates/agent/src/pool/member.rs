@@ -163,7 +163,7 @@ impl Pool {
             network: if settings.kind == PoolKind::Lan { "lan" } else { "wan" },
             stop: stop.clone(),
         };
-        let (handle, _task) = drive(sockets, member);
+        let (handle, _task) = drive(sockets.through(settings.gateways.clone()), member);
         let shared = Shared {
             envelope: shown_envelope,
             kind: settings.kind,

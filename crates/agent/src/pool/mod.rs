@@ -6,6 +6,7 @@
 //! Invariants: reading the member list never blocks, and every member event updates it. A keyring change is written to
 //! its file before it is acknowledged.
 
+mod gateways;
 mod join;
 mod keys;
 mod member;
@@ -22,6 +23,7 @@ use gossip::io::Peer;
 use gossip::memberlist;
 use gossip::serf::consul::{self, AgentTags, Migrating, PoolKind, ServerTags};
 use gossip::serf::member::{MemberStatus, Tags};
+use net::gateways::Gateways;
 use state::coordinate::Coord;
 use tokio::sync::{Notify, mpsc, watch};
 
@@ -89,6 +91,8 @@ pub struct PoolSettings {
     pub coordinates: bool,
     pub memberlist: memberlist::Config,
     pub join: JoinSettings,
+    /// Set if the members of other datacenters are reached through mesh gateways.
+    pub gateways: Option<Arc<Gateways>>,
 }
 
 /// Settings for joining at startup (`retry_join` and related keys).
@@ -106,6 +110,8 @@ pub struct GossipSettings {
     pub lan: PoolSettings,
     /// Servers only.
     pub wan: Option<PoolSettings>,
+    /// The mesh gateways through which a server of a secondary datacenter joins the WAN pool.
+    pub primary_gateways: JoinSettings,
     pub tags: AgentTags,
     /// A client agent asks the others to forget it after it has been unreachable for this long.
     pub advertise_reconnect_timeout: Option<Duration>,
@@ -169,6 +175,7 @@ impl Agent {
         tokio::spawn(self.clone().handle_pool_events(events, Arc::clone(&flood)));
         tokio::spawn(self.clone().keep_flooding(flood));
         tokio::spawn(self.clone().report_coordinates());
+        tokio::spawn(self.clone().join_through_gateways(settings.primary_gateways));
         for (pool, settings) in [(Some(&pools.lan), Some(&settings.lan)), (pools.wan.as_ref(), settings.wan.as_ref())] {
             if let (Some(pool), Some(settings)) = (pool, settings)
                 && !settings.join.addresses.is_empty()

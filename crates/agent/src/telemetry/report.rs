@@ -49,6 +49,7 @@ fn record_state(datacenter: &str, state: &State) {
         ("consul.state.service_instances", services.service_instances),
         ("consul.state.billable_service_instances", services.billable_service_instances),
         ("consul.state.kv_entries", state::usage::keys(state)),
+        ("consul.state.peerings", state.peerings(&mut state::ReadSet::default()).count() as _),
     ];
     for (name, count) in counts {
         gauge!(name, "datacenter" => datacenter.to_owned()).set(count as f64);

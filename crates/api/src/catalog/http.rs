@@ -9,8 +9,8 @@ use state::catalog::{
 
 use crate::Api;
 use crate::http::{
-    Caller, Failure, Filtering, Guard, Rendered, Reply, Request, Route, answer_key, decode, node_meta, read_options,
-    serve_query, source, tags,
+    Caller, Failure, Filtering, Guard, Rendered, Reply, Request, Route, answer_key, decode, node_meta, peer,
+    read_options, serve_query, source, tags,
 };
 
 /// The routes of this module.
@@ -132,7 +132,7 @@ async fn nodes(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, F
     let query = CatalogListNodes(NodesQuery {
         node_meta_filters: node_meta(req),
         source: source(api, req),
-        ..NodesQuery::default()
+        peer_name: peer(req),
     });
     let filter = Filtering::of(req, state::catalog::node_shape())?;
     let key = answer_key(req, "nodes");
@@ -148,7 +148,7 @@ async fn services(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply
     let filter = req.filled("filter").unwrap_or_default().to_owned();
     // The query applies the filter. This reports an invalid one without asking a server.
     Filtering::of(req, state::catalog::service_node_shape())?;
-    let query = CatalogListServices { node_meta_filters: node_meta(req), filter, ..CatalogListServices::default() };
+    let query = CatalogListServices { node_meta_filters: node_meta(req), filter, peer_name: peer(req) };
     let key = answer_key(req, "services");
     serve_query(api, req, caller, &options, &query, key.as_deref(), |services| Ok(Rendered::json(&services))).await
 }
@@ -172,7 +172,7 @@ async fn service(
         service_tags: tags,
         node_meta_filters: node_meta(req),
         source: source(api, req),
-        peer_name: req.param("peer").unwrap_or("").to_owned(),
+        peer_name: peer(req),
         merge_central_config: req.has("merge-central-config"),
         connect,
         ..ServiceQuery::default()
@@ -202,7 +202,7 @@ async fn node(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Fa
     if node.is_empty() {
         return Err(Failure::bad_request("Missing node name"));
     }
-    let query = CatalogNodeServices(NodeQuery { node, ..NodeQuery::default() });
+    let query = CatalogNodeServices(NodeQuery { node, peer_name: peer(req), ..NodeQuery::default() });
     let filter = Filtering::of(req, state::catalog::node_service_shape())?;
     let key = answer_key(req, "node");
     serve_query(api, req, caller, &options, &query, key.as_deref(), |mut found| {
@@ -221,7 +221,7 @@ async fn node_services(api: &Api, req: &mut Request, caller: &Caller) -> Result<
         return Err(Failure::bad_request("Missing node name"));
     }
     let merge_central_config = req.has("merge-central-config");
-    let query = CatalogNodeServiceList(NodeQuery { node, merge_central_config, ..NodeQuery::default() });
+    let query = CatalogNodeServiceList(NodeQuery { node, merge_central_config, peer_name: peer(req) });
     let filter = Filtering::of(req, state::catalog::node_service_shape())?;
     let key = answer_key(req, "node-services");
     serve_query(api, req, caller, &options, &query, key.as_deref(), |mut found| {

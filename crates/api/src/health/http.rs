@@ -8,7 +8,7 @@ use state::health::{
 use super::{explain, summary};
 use crate::Api;
 use crate::http::{
-    Caller, Failure, Filtering, Guard, Rendered, Reply, Request, Route, answer_key, node_meta, read_options,
+    Caller, Failure, Filtering, Guard, Rendered, Reply, Request, Route, answer_key, node_meta, peer, read_options,
     serve_query, source, tags,
 };
 
@@ -80,7 +80,7 @@ async fn node(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Fa
     if node.is_empty() {
         return Err(Failure::bad_request("Missing node name"));
     }
-    let query = HealthNodeChecks(NodeQuery { node, ..NodeQuery::default() });
+    let query = HealthNodeChecks(NodeQuery { node, peer_name: peer(req), ..NodeQuery::default() });
     let filter = Filtering::of(req, state::health::check_shape())?;
     let key = answer_key(req, "node-checks");
     serve_query(api, req, caller, &options, &query, key.as_deref(), |mut checks| {
@@ -100,6 +100,7 @@ async fn checks(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, 
         service_name: name,
         node_meta_filters: node_meta(req),
         source: source(api, req),
+        peer_name: peer(req),
         ..ServiceQuery::default()
     });
     let filter = Filtering::of(req, state::health::check_shape())?;
@@ -121,7 +122,7 @@ async fn in_state(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply
         state,
         node_meta_filters: node_meta(req),
         source: source(api, req),
-        ..StateQuery::default()
+        peer_name: peer(req),
     });
     let filter = Filtering::of(req, state::health::check_shape())?;
     let key = answer_key(req, "checks-in-state");
@@ -173,7 +174,7 @@ pub(super) fn service_query(api: &Api, req: &Request, prefix: &str) -> Result<Se
         service_tags: tags,
         node_meta_filters: node_meta(req),
         source: source(api, req),
-        peer_name: req.param("peer").unwrap_or("").to_owned(),
+        peer_name: peer(req),
         merge_central_config: req.has("merge-central-config"),
         health_filter_type: if only_passing { HealthFilter::OnlyPassing } else { HealthFilter::All },
         ..ServiceQuery::default()

@@ -48,7 +48,7 @@ pub use self::read::{BodyMeta, FILTERED, Rendered, X_CACHE, failed, serve_query,
 pub use self::reply::{Body, JSON, PLAIN, Reply};
 pub use self::request::{Incoming, Request};
 pub use self::route::{Answer, Caller, Decides, Guard, Handler, Route, Routes};
-pub use self::row_params::{Filtering, answer_key, node_meta, source, tags};
+pub use self::row_params::{Filtering, answer_key, node_meta, peer, source, tags};
 pub use self::serve::{Listener, SocketOwner, serve};
 use crate::Api;
 

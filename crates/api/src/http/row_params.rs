@@ -68,6 +68,12 @@ pub fn node_meta(req: &Request) -> BTreeMap<String, String> {
         .collect()
 }
 
+/// The peer whose catalog is read; empty for the local one.
+#[must_use]
+pub fn peer(req: &Request) -> String {
+    req.param("peer").unwrap_or_default().to_owned()
+}
+
 /// `?tag`, repeatable. Each tag is kept once, because every instance is compared with all of them.
 #[must_use]
 pub fn tags(req: &Request) -> Vec<String> {

@@ -29,15 +29,19 @@ pub(super) const FLAGS: &[Flag] = &[
         "Deregister the gateway after its check has failed for this long.",
     )
     .or("6h"),
-    Flag::new("expose-servers", Kind::Bool, "Not supported yet.").hidden(),
+    Flag::new(
+        "expose-servers",
+        Kind::Bool,
+        "Let this mesh gateway carry the traffic between the servers of federated datacenters.",
+    ),
 ];
 
 /// The service kind that the flags ask for; `None` for a sidecar.
 pub(super) fn kind(parsed: &Parsed) -> Result<Option<&'static str>, &'static str> {
+    let exposes = parsed.bool("expose-servers");
     match (parsed.text("gateway"), parsed.bool("mesh-gateway")) {
-        _ if parsed.bool("expose-servers") => {
-            Err("-expose-servers: WAN federation through mesh gateways is not supported yet")
-        }
+        (gateway, false) if exposes && gateway != "mesh" => Err("'-expose-servers' can only be used for mesh gateways"),
+        _ if exposes && !parsed.bool("register") => Err("'-expose-servers' requires '-register'"),
         ("", true) | ("mesh", false) => Ok(Some("mesh-gateway")),
         (_, true) => Err("The mesh-gateway flag is deprecated and cannot be used alongside the gateway flag"),
         ("", _) if parsed.bool("register") => Err("Auto-Registration can only be used for gateways"),
@@ -78,6 +82,9 @@ pub(super) fn register(invocation: &mut Invocation<'_>, kind: &str, id: &str) ->
             "DeregisterCriticalServiceAfter": parsed.text("deregister-after-critical"),
         },
     });
+    if parsed.bool("expose-servers") {
+        service["Meta"] = json!({ state::federation_state::EXPOSES_SERVERS: "1" });
+    }
     if kind == API {
         // It listens only on the ports of its config entry.
         service["Check"] = Value::Null;

@@ -1,36 +1,30 @@
 //! The methods that Consul's client agents call over gRPC on the RPC port: the server's side and the client's.
-//!
-//! Not here: managing peers, which is not supported.
 
 use futures_util::{StreamExt as _, stream};
 use net::grpc::{self, Messages, Method, Port};
 use prost::Message;
 use server::{QueryMeta, ReadMode, ReadOptions};
+use state::Index;
 use state::config_entry::ConfigEntryResolvedExports;
-use state::peering::TrustBundles;
-use state::{Index, Query as _};
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
 use wire::duration::GoDuration;
-use wire::msgpack;
 
 use super::{TOKEN, with};
 use crate::call::Remote;
 use crate::endpoint::{Endpoint, TransferLeader};
-use crate::rpc::{Fields, RpcQuery};
+use crate::rpc::RpcQuery;
 use crate::streaming::message::{Event, SubscribeRequest};
 use crate::{Error, LocalServer, MethodSpec, streaming};
 
 const TRANSFER_LEADER: &str = "/hashicorp.consul.internal.operator.OperatorService/TransferLeader";
 const EXPORTED_SERVICES: &str = "/hashicorp.consul.internal.configentry.ConfigEntryService/GetResolvedExportedServices";
-const TRUST_BUNDLES: &str = "/hashicorp.consul.internal.peering.PeeringService/TrustBundleListByService";
 const SUBSCRIBE: MethodSpec = MethodSpec::read("/subscribe.StateChangeSubscription/Subscribe").on_any_server();
 
 pub(super) fn methods(server: &LocalServer, streaming: bool) -> Vec<Method> {
     let mut methods = vec![
         Method::unary(TRANSFER_LEADER, Port::Rpc, with(server, transfer_leader)),
         Method::unary(EXPORTED_SERVICES, Port::Rpc, with(server, exported_services)),
-        Method::unary(TRUST_BUNDLES, Port::Rpc, with(server, trust_bundles)),
     ];
     methods.extend(streaming.then(|| Method::server_streaming(SUBSCRIBE.name, Port::Rpc, with(server, subscribe))));
     methods
@@ -68,14 +62,8 @@ struct Consumers {
     peers: Vec<String>,
 }
 
-#[derive(Clone, PartialEq, Message)]
-struct TrustBundlesRequest {
-    #[prost(string, tag = "1")]
-    service_name: String,
-}
-
 /// The options of a read from the request's metadata.
-fn read_options<T>(request: &Request<T>) -> ReadOptions {
+pub(super) fn read_options<T>(request: &Request<T>) -> ReadOptions {
     let text = |name| request.metadata().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let mode = match (text("require-consistent"), text("allow-stale")) {
         ("true", _) => ReadMode::Consistent,
@@ -87,7 +75,7 @@ fn read_options<T>(request: &Request<T>) -> ReadOptions {
 }
 
 /// A response with the metadata of a read.
-fn with_meta<T>(message: T, meta: QueryMeta) -> Response<T> {
+pub(super) fn with_meta<T>(message: T, meta: QueryMeta) -> Response<T> {
     let (mut response, last_contact) = (Response::new(message), GoDuration::from(meta.last_contact).to_string());
     let metadata = response.metadata_mut();
     metadata.insert("index", meta.index.0.into());
@@ -122,26 +110,6 @@ async fn exported_services(server: LocalServer, request: Request<()>) -> Result<
     Ok(with_meta(ExportedServices { services: services.collect() }, found.meta))
 }
 
-async fn trust_bundles(server: LocalServer, request: Request<TrustBundlesRequest>) -> Result<Response<()>, Status> {
-    let (cluster, may) = server.on_grpc(&TrustBundles::SPEC, &request);
-    let options = ReadOptions { mode: ReadMode::Stale, ..read_options(&request) };
-    let found = cluster.read(&TrustBundles { service_name: request.into_inner().service_name }, &options, &may).await?;
-    Ok(with_meta((), found.meta))
-}
-
-/// Any server answers, because the list is the same on all of them: empty. So it is never forwarded.
-impl RpcQuery for TrustBundles {
-    const SPEC: MethodSpec = MethodSpec::query(Self::METHOD).on_any_server();
-
-    fn pack(&self, (): ()) -> Result<Fields, msgpack::Error> {
-        Ok(Fields::default())
-    }
-
-    fn unpack(&self, _fields: &Fields) -> Result<(), msgpack::Error> {
-        Ok(())
-    }
-}
-
 impl Remote {
     /// Asks the leader to transfer leadership to the server with this node id, or to the most up-to-date one.
     pub(crate) async fn transfer_leadership(&self, id: Option<&str>) -> Result<(), Error> {
@@ -168,10 +136,12 @@ mod tests {
     use state::{Command, Index};
     use tonic::{Code, Request, Response, Status};
 
-    use super::{EXPORTED_SERVICES, ExportedServices, SUBSCRIBE, TRANSFER_LEADER, TRUST_BUNDLES, read_options};
+    use super::{EXPORTED_SERVICES, ExportedServices, SUBSCRIBE, TRANSFER_LEADER, read_options};
     use crate::LocalServer;
     use crate::limits::RequestLimits;
     use crate::tests::{config, start};
+
+    const TRUST_BUNDLES: &str = "/hashicorp.consul.internal.peering.PeeringService/TrustBundleListByService";
 
     async fn ask(server: &LocalServer, streaming: bool, path: &'static str) -> Result<ExportedServices, Status> {
         let (ours, theirs) = tokio::io::duplex(64 << 10);

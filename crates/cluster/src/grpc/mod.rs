@@ -6,6 +6,7 @@
 mod agents;
 mod ca;
 mod login;
+mod peering;
 mod servers;
 
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use acl::{Authorizer, Secret};
 use net::grpc::Method;
 use tonic::{Request, Status};
 
+pub(crate) use self::peering::EXCHANGE_SECRET;
 use crate::{Cluster, LocalServer, MethodSpec};
 
 /// The metadata with the caller's token.
@@ -24,7 +26,7 @@ impl LocalServer {
     #[must_use]
     pub fn grpc_methods(&self, streaming: bool) -> Vec<Method> {
         let public = ca::methods(self).into_iter().chain(login::methods(self)).chain([servers::method(self)]);
-        agents::methods(self, streaming).into_iter().chain(public).collect()
+        agents::methods(self, streaming).into_iter().chain(public).chain(peering::methods(self)).collect()
     }
 
     /// Accepts any token but the anonymous one, as long as it exists.

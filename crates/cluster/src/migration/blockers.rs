@@ -2,7 +2,9 @@
 
 use acl::Secret;
 use bridge::Journal;
+use state::ReadSet;
 use state::consul::Version;
+use state::federation_state::server_gateways;
 
 use super::{ConsulServer, refused};
 use crate::endpoint::{Allowed, AuthorizationRequest, Authorize, Endpoint as _, Replication, ReplicationStatus};
@@ -46,8 +48,6 @@ impl LocalServer {
     fn obstacle_of(&self, server: &ConsulServer, version: Version) -> Option<String> {
         let obstacle = if server.is_enterprise {
             "runs Consul Enterprise. Curule replaces only the community edition".to_owned()
-        } else if server.federates_through_gateways {
-            "federates through mesh gateways, which is not supported yet".to_owned()
         } else if server.has_acls != self.acls_enabled() {
             "differs from this server in acl.enabled".to_owned()
         } else if server.version != version {
@@ -109,8 +109,7 @@ impl LocalServer {
             let (answers, hint) = (&self.migration().answers, "To go on, add -accept-differing-answers");
             let differing = answers.counts().differing;
             blockers.extend((differing > 0).then(|| format!("answers differ from Consul's: {differing}. {hint}")));
-            // Other datacenters send their federation state in any case. Only gateways need it.
-            let missed = answers.unknown_methods().into_iter().filter(|method| !method.starts_with("FederationState."));
+            let missed = answers.unknown_methods().into_iter();
             blockers.extend(missed.map(|method| format!("agents call {method}, which is not supported yet. {hint}")));
         }
         Ok(blockers)
@@ -124,6 +123,11 @@ impl LocalServer {
         list(
             "these nodes have proxies but no agent, and a live migration with Consul Dataplane is not supported yet",
             state.nodes_with_agentless_proxies().take(NAMES_MAX).collect(),
+        );
+        let exposing = server_gateways(&state.mesh_gateways(&mut ReadSet::default()), false);
+        list(
+            "this server lacks connect.enable_mesh_gateway_wan_federation, but these mesh gateways expose the servers",
+            exposing.iter().filter(|_| self.gateways().is_none()).map(String::as_str).take(NAMES_MAX).collect(),
         );
         list(
             "these live nodes are missing in this server's gossip pool",

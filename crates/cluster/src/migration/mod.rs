@@ -49,7 +49,6 @@ pub struct ConsulServer {
     pub is_alive: bool,
     pub has_acls: bool,
     pub is_enterprise: bool,
-    pub federates_through_gateways: bool,
 }
 
 /// What a migration needs to know about the LAN pool.

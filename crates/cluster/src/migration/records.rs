@@ -11,10 +11,9 @@ use bytes::Bytes;
 use replica::consul_log::Comparison;
 use replica::migration;
 use server::ReadMode;
-use state::State;
+use state::{Level, State};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
-use wire::log_entry::MessageType;
 
 use super::{ConsulServer, refused};
 use crate::{Error, LocalServer};
@@ -111,7 +110,8 @@ impl LocalServer {
         let mut fetching = std::pin::pin!(async {
             sleep(HEAD_START).await;
             let (archive, _) = self.remote(server.address, token).save_archive(ReadMode::Stale).await?;
-            let reading = spawn_blocking(move || migration::read_archive(&archive).map(|read| (read, archive)));
+            let reading =
+                spawn_blocking(move || migration::read_archive(&archive, Level::LATEST).map(|read| (read, archive)));
             reading.await.map_err(Error::other)?.map_err(refused)
         });
         let ((meta, replay), archive) = loop {
@@ -124,9 +124,7 @@ impl LocalServer {
             sleep(COLLECT_INTERVAL).await;
             trail.extend(self)?;
         }
-        // Consul's leader writes its federation state again, and only gateways need it.
-        let is_needed = |kind: &&String| **kind != MessageType::FEDERATION_STATE.to_string();
-        let unsupported = replay.passed_over().keys().filter(is_needed).cloned().collect();
+        let unsupported = replay.passed_over().keys().cloned().collect();
         let version = server.version;
         let compare = move || Some(Comparison::of(&trail.state_at(meta.index)?, &replay.into_unconverted().0, version));
         let comparison = spawn_blocking(compare).await.map_err(Error::other)?;

@@ -83,6 +83,9 @@ impl Remote {
         if let Err(error) = self.client.versions.require_support(self.address, spec.name, &args) {
             return Box::pin(std::future::ready(Err(error)));
         }
+        if self.needs_grpc(spec.name) {
+            return Box::pin(self.send_as_grpc(spec.name, args, timeout));
+        }
         Box::pin(self.client.pool.call(self.address, spec.name, args, timeout).map_err(Error::from))
     }
 

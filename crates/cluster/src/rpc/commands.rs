@@ -48,6 +48,8 @@ pub(crate) fn spec_of(command: &Command) -> Option<&'static MethodSpec> {
         | Command::Ca(_)
         | Command::SystemMetadata(_)
         | Command::FeatureGate(_)
+        | Command::Peering(_)
+        | Command::FederationState(_)
         | Command::FeatureLevel(_) => None,
     }
 }
@@ -78,6 +80,8 @@ pub(crate) fn pack(command: &Command) -> Result<Vec<u8>, msgpack::Error> {
         | Command::Ca(_)
         | Command::SystemMetadata(_)
         | Command::FeatureGate(_)
+        | Command::Peering(_)
+        | Command::FederationState(_)
         | Command::FeatureLevel(_) => msgpack::to_vec(&Empty {}),
     }
 }

@@ -9,8 +9,11 @@ use std::time::Duration;
 use acl::{Authorizer, ForwardedToken, Secret};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use net::gateways::Gateways;
 use net::grpc::{self, KeepAlive, Port};
 use net::rpc::{BoxedStream, Handler};
+use state::Query as _;
+use state::federation_state::FederationStateGet;
 use tokio::time::Instant;
 use wire::msgpack;
 use wire::rpc::Empty;
@@ -62,7 +65,10 @@ impl Dispatcher {
     }
 
     async fn answer_peer(&self, name: &str, args: Bytes, peer: Option<IpAddr>) -> CallResult {
-        let (method, options) = (self.methods.find(name), options_of(&args));
+        let (method, mut options) = (self.methods.find(name), options_of(&args));
+        if name == FederationStateGet::METHOD {
+            options.datacenter = msgpack::from_slice::<FederationStateGet>(&args).unwrap_or_default().target_datacenter;
+        }
         let is_relayed = self.server.relays() && method.as_ref().ok().is_none_or(|method| method.spec.is_relayed);
         let spec = match &method {
             Ok(method) => method.spec,
@@ -105,7 +111,7 @@ impl Dispatcher {
                     let timeout = blocks + blocks / 8 + remote.client.hold + FORWARD_TIMEOUT;
                     Box::pin(async move {
                         let args = args.map_err(|error| unreadable(&error))?;
-                        let body = if is_relayed {
+                        let body = if is_relayed && !remote.needs_grpc(name) {
                             remote.client.pool.call(remote.address, name, args, timeout).await?
                         } else {
                             remote.send(spec, args, timeout).await?
@@ -189,6 +195,10 @@ impl Handler for Dispatcher {
             view.configuration.peers.values().flat_map(|peer| self.server.address_of(peer).parse::<SocketAddr>());
         // Connections to any loopback address come from 127.0.0.1.
         known.any(|known| known.ip() == address || known.ip().is_loopback() && address == Ipv4Addr::LOCALHOST)
+    }
+
+    fn gateways(&self) -> Option<Arc<Gateways>> {
+        self.server.gateways().cloned()
     }
 
     fn raft(&self, stream: BoxedStream, peer: SocketAddr) -> BoxFuture<'static, ()> {

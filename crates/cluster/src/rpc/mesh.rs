@@ -1,12 +1,13 @@
-//! The answers of queries about intentions, discovery chains and virtual IPs on the wire.
+//! The answers of queries about intentions, discovery chains, virtual IPs, peers and federation states on the wire.
 
 use state::catalog::WanAddress;
 use state::discovery_chain::DiscoveryChainGet;
+use state::federation_state::{FederatedGateways, FederationStateGet, FederationStateList};
 use state::intention::{
     Dialect, Intention, IntentionCheck, IntentionDestinations, IntentionGet, IntentionList, IntentionMatch,
     IntentionUpstreams, NOT_FOUND, intention_shape,
 };
-use state::peering::{ExportsByPeer, ImportedServices};
+use state::peering::{ExportsByPeer, ImportedServices, PeeringList, PeeringRead, TrustBundleRead, TrustBundles};
 use state::virtual_ip::VirtualIpGet;
 use state::{Error, Query};
 use wire::msgpack;
@@ -18,8 +19,28 @@ use crate::MethodSpec;
 
 one_field!(ImportedServices, "Services");
 one_field!(ExportsByPeer, "Services");
+one_field!(FederationStateGet, "State");
+one_field!(FederationStateList, "States");
+one_field!(FederatedGateways, "DatacenterNodes");
 one_field!(IntentionUpstreams, "Services");
 one_field!(IntentionDestinations, "Services");
+
+/// Queries whose answer has the fields of the response.
+macro_rules! all_fields {
+    ($($query:ty),*) => {$(
+        impl RpcQuery for $query {
+            fn pack(&self, answer: Self::Answer) -> Result<Fields, msgpack::Error> {
+                Fields::all(&answer)
+            }
+
+            fn unpack(&self, fields: &Fields) -> Result<Self::Answer, msgpack::Error> {
+                fields.read()
+            }
+        }
+    )*};
+}
+
+all_fields!(PeeringRead, PeeringList, TrustBundleRead, TrustBundles);
 
 impl RpcQuery for DiscoveryChainGet {
     const SPEC: MethodSpec = MethodSpec::query(Self::METHOD).timed("consul.discovery_chain.get");

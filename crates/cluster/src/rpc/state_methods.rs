@@ -18,6 +18,7 @@ use super::envelope::{Meta, RpcQuery, pack_answer};
 use super::method::{Call, Method, decode_call, unreadable};
 use super::serve_query::query;
 use crate::endpoint::{self, Endpoint};
+use crate::peering::{self, PeeringQuery};
 use crate::{Error, MethodSpec, MirrorList, Owner, reuse};
 
 pub(crate) const PING: MethodSpec = status("Status.Ping").never_relayed();
@@ -129,6 +130,19 @@ pub(super) fn all() -> Vec<Method> {
         query::<state::virtual_ip::VirtualIpGet>(),
         query::<state::peering::ImportedServices>(),
         query::<state::peering::ExportsByPeer>(),
+        query::<state::peering::TrustBundleRead>(),
+        query::<state::peering::TrustBundles>(),
+        peerings::<state::peering::PeeringRead>(),
+        peerings::<state::peering::PeeringList>(),
+        run::<peering::GenerateToken>(),
+        run::<peering::Establish>(),
+        run::<peering::PeeringDelete>(),
+        run::<peering::ExchangeSecret>(),
+        run::<peering::SignForPeers>(),
+        run::<state::federation_state::FederationStateRequest>(),
+        query::<state::federation_state::FederationStateGet>(),
+        query::<state::federation_state::FederationStateList>(),
+        query::<state::federation_state::FederatedGateways>(),
         query::<state::kv::KvGet>(),
         query::<state::kv::KvList>(),
         query::<state::kv::KvKeys>(),
@@ -187,6 +201,14 @@ fn run<E: Endpoint>() -> Method {
 
 fn run_as<E: Endpoint>(spec: &'static MethodSpec) -> Method {
     Method::new(spec, |call| async move { call.server.run(call.read::<E>()?, &call.may).await })
+}
+
+fn peerings<Q: PeeringQuery>() -> Method {
+    Method::packed(&Q::SPEC, |call| async move {
+        let query: Q = call.read()?;
+        let answer = call.server.read_peerings(&query, &call.options.read_options(), &call.may).await?;
+        pack_answer(&query, answer, &call.datacenter).map_err(|error| unreadable(&error))
+    })
 }
 
 async fn ca_roots(call: Call) -> Result<Vec<u8>, Error> {

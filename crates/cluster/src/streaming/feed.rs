@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Weak};
 
-use acl::{AllowAll, Authorizer, Need, Resource};
+use acl::{AllowAll, Authorizer};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -62,9 +62,7 @@ impl Instance {
     }
 
     pub(super) fn may_be_seen(&self, may: &dyn Authorizer) -> bool {
-        may.allows_everything()
-            || (may.allows(Need::read(Resource::Node(&self.row.node.node)))
-                && may.allows(Need::read(Resource::Service(&self.row.service.service))))
+        may.allows_everything() || self.row.is_readable(may)
     }
 }
 

@@ -258,7 +258,10 @@ impl From<&catalog::NodeService> for NodeService {
                 .map(|weights| Weights { passing: narrow(weights.passing), warning: narrow(weights.warning) }),
             enable_tag_override: service.enable_tag_override,
             proxy: Some(Proxy::from(&service.proxy)),
-            connect: Some(ServiceConnect { native: service.connect.native }),
+            connect: Some(ServiceConnect {
+                native: service.connect.native,
+                peer_meta: service.connect.peer_meta.as_deref().cloned(),
+            }),
             raft_index: indexes(service.create_index, service.modify_index),
             tagged_addresses: addresses.collect(),
             socket_path: service.socket_path.clone(),
@@ -285,10 +288,12 @@ pub(crate) struct Weights {
 }
 
 /// Without the sidecar's definition, which agents remove when they register it.
-#[derive(Clone, Copy, PartialEq, Message)]
+#[derive(Clone, PartialEq, Message)]
 pub(crate) struct ServiceConnect {
     #[prost(bool, tag = "1")]
     pub native: bool,
+    #[prost(message, optional, tag = "4")]
+    pub peer_meta: Option<catalog::PeerMeta>,
 }
 
 #[derive(Clone, PartialEq, Message)]

@@ -100,6 +100,10 @@ impl ServerVersions {
         self.0.load().get(&address).is_some_and(|server| server.offers_reuse)
     }
 
+    pub(crate) fn runs_consul(&self, address: SocketAddr) -> bool {
+        self.0.load().get(&address).is_some_and(|server| server.level.is_none())
+    }
+
     /// Fails if this call uses something that the servers behind this address do not know.
     pub(crate) fn require_support(&self, address: SocketAddr, method: &str, args: &[u8]) -> Result<(), Error> {
         let known = self.0.load();
@@ -113,8 +117,16 @@ impl ServerVersions {
     }
 }
 
-/// Releases of Curule with different levels report the same version. Only config entries differ between them.
+/// Whether Curule has this method from [`Level::PEERING`] on.
+pub(crate) fn came_with_peering(method: &str) -> bool {
+    ["PeeringService.", "PeerStreamService.", "FederationState."].iter().any(|service| method.starts_with(service))
+}
+
+/// Releases of Curule with different levels report the same version.
 fn above_level(supported: Level, method: &str, args: &[u8]) -> Option<(String, Since)> {
+    if supported < Level::PEERING && came_with_peering(method) {
+        return Some((method.to_owned(), Since::Level { needed: Level::PEERING, supported }));
+    }
     if supported >= Level::CONFIG_ENTRIES || method != "ConfigEntry.Apply" {
         return None;
     }

@@ -415,7 +415,6 @@ impl Reader<'_> {
             "advertise_reconnect_timeout",
             "connect.test_ca_leaf_root_change_spread",
             "federation_state_anti_entropy_sync_interval",
-            "primary_gateways_interval",
             "raft_logstore.verification.interval",
         ] {
             self.duration(path);
@@ -424,7 +423,6 @@ impl Reader<'_> {
         if !matches!(mode.as_str(), "" | "disabled" | "permissive" | "enforcing") {
             self.faults.push(format!("limits.request_limits.mode: invalid mode: {mode:?}"));
         }
-        self.address_texts("primary_gateways");
         if self.bool("connect.enable_mesh_gateway_wan_federation") && !self.bool("connect.enabled") {
             return Err(Error::new(
                 "'connect.enable_mesh_gateway_wan_federation=true' requires 'connect.enabled=true'",

@@ -23,7 +23,7 @@ fn only_enabled_features_cause_warnings() {
     }
     for (text, key) in [
         ("raft_logstore { verification { enabled = true } }", "raft_logstore.verification.enabled"),
-        ("peering { enabled = true }", "peering"),
+        ("peering { test_allow_peer_registrations = true }", "peering.test_allow_peer_registrations"),
     ] {
         let warning = format!("config key {key:?} is not supported yet and has no effect");
         assert_eq!(accepted(text).warnings, [warning], "{text}");

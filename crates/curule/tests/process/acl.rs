@@ -176,6 +176,13 @@ fn sample_request(method: &str, pattern: &str, known: &CreatedIds) -> SampleRequ
         ("GET", "/debug/pprof/") => ask("/debug/pprof/heap", "", OtherData),
         ("GET", "/v1/event/list") => ask(pattern, "", ProtectedData),
         ("PUT", "/v1/event/fire/") => ask("/v1/event/fire/*", "x", Refused),
+        ("POST", "/v1/peering/token") => refused_only(pattern, r#"{"PeerName": "a"}"#),
+        ("POST", "/v1/peering/establish") => refused_only(pattern, r#"{"PeerName": "a", "PeeringToken": "b"}"#),
+        ("GET", "/v1/peering/" | "/v1/internal/federation-state/") => ask(&format!("{pattern}a"), "", OtherData),
+        ("DELETE", "/v1/peering/") => ask("/v1/peering/a", "", Refused),
+        ("GET", "/v1/peerings" | "/v1/internal/federation-states" | "/v1/internal/federation-states/mesh-gateways") => {
+            ask(pattern, "", OtherData)
+        }
         ("GET", "/v1/exported-services") => ask(pattern, "", OtherData),
         ("GET", "/v1/health/connect/" | "/v1/health/ingress/") => ask(&format!("{pattern}*"), "", OtherData),
         ("GET", "/v1/health/checks/" | "/v1/health/explain/" | "/v1/health/node/" | "/v1/health/service/") => {

@@ -29,7 +29,7 @@ pub(crate) fn lan(agent: &Agent) -> String {
 }
 
 /// A server that waits for others, and joins one if there is one.
-fn server(node: &str, config: &str, flags: &[&str], others: &[&Process]) -> (Home, Process) {
+pub(crate) fn server(node: &str, config: &str, flags: &[&str], others: &[&Process]) -> (Home, Process) {
     let mut home = Home::bare().config(QUICK).config(config).flag("-server").flag(format!("-node={node}"));
     let data = home.data_dir();
     home = home.flag(format!("-data-dir={}", data.display()));

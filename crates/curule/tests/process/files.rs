@@ -117,8 +117,8 @@ fn unsupported_features_are_not_reported_as_invalid() {
     let entry = json!({"Kind": "control-plane-request-limit", "Name": "edge"});
     let text = agent.put_json("/v1/config", &entry).send().text();
     assert!(text.contains("not supported yet") && !text.contains("nvalid"), "{text}");
-    let peering = run(&["peering", "list"]);
-    assert!(!peering.status.success() && said(&peering).contains("not supported yet"), "{peering:?}");
+    let resource = run(&["resource", "list"]);
+    assert!(!resource.status.success() && said(&resource).contains("not supported yet"), "{resource:?}");
 }
 
 #[test]

@@ -33,9 +33,9 @@ impl Authority {
         }
         for command in [
             &["ca", "create"][..],
-            &["cert", "create", "-server"],
+            &["cert", "create", "-server", "-node=n1"],
             &["cert", "create", "-client"],
-            &["cert", "create", "-server", "-dc=dc2"],
+            &["cert", "create", "-server", "-dc=dc2", "-node=n2"],
         ] {
             let mut make = Command::new(env!("CARGO_BIN_EXE_curule"));
             let made = make.arg("tls").args(command).current_dir(self.0.path()).output().expect("the command runs");
@@ -52,7 +52,7 @@ impl Authority {
         self.config_with(&format!("dc1-{kind}"), settings)
     }
 
-    fn config_with(&self, certificate: &str, settings: &str) -> String {
+    pub(crate) fn config_with(&self, certificate: &str, settings: &str) -> String {
         let file = |name: &str| self.0.path().join(name);
         format!(
             "tls {{ defaults {{ ca_file = {:?} cert_file = {:?} key_file = {:?} }} internal_rpc {{ {settings} }} }}",

@@ -176,13 +176,19 @@ impl<R: Rng> Answerer<'_, R> {
             if !given.insert((&node.node, &service.address, service.default_port())) {
                 continue;
             }
-            let node_name = name::below(&[&node.node, "node", &node.datacenter], zone);
+            let node_name = match &*node.peer_name {
+                "" => name::below(&[&node.node, "node", &node.datacenter], zone),
+                peer => name::below(&[&node.node, "node", peer, "peer"], zone),
+            };
             let is_asked = |text: &str| is_name(text, &asked.question.name);
             let (target, mut aside) = match address::of_instance(instance, Rtype::SRV, is_asked) {
                 None => continue,
                 Some(Address::Node(ip)) => (node_name.clone(), at(node_name.as_ref(), ttl_s, ip)),
                 Some(Address::Own(ip)) => {
-                    let name = name::below(&[&address_label(ip), "addr", &node.datacenter], zone);
+                    let name = match &*node.peer_name {
+                        "" => name::below(&[&address_label(ip), "addr", &node.datacenter], zone),
+                        _ => name::below(&[&address_label(ip), "addr"], zone),
+                    };
                     let aside = at(name.as_ref(), ttl_s, ip);
                     (name, aside)
                 }

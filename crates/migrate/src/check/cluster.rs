@@ -30,7 +30,10 @@ pub(super) fn judge(survey: &Survey, findings: &mut Findings) {
         }
     }
     for peering in &survey.peerings {
-        findings.blockers.insert(format!("Peering {}: cluster peering is not supported", peering["Name"]));
+        findings.warnings.insert(format!(
+            "Peering {}: set ports.grpc_tls on the new servers, and let the peer reach them there",
+            peering["Name"]
+        ));
     }
     for method in
         survey.auth_methods.iter().filter(|method| !["aws-iam", "jwt", "kubernetes"].contains(&text(&method["Type"])))
@@ -72,7 +75,6 @@ fn judge_member(member: &Value, findings: &mut Findings) {
         findings.warnings.insert(format!("Node {name} is not alive. Repair or remove it before the move"));
     }
     let obstacles = [
-        (tags["wanfed"] == "1", "WAN federation through mesh gateways is not supported"),
         (!text(&tags["segment"]).is_empty(), "network segments are not supported"),
         (!matches!(text(&tags["ap"]), "" | "default"), "admin partitions are not supported"),
         (tags["ft_ns"] == "1", "Consul Enterprise is not supported"),

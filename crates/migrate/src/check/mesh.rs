@@ -22,14 +22,8 @@ pub(super) enum Envoy {
 const COMMON_ENVOY: Release = Release(1, 18);
 const LAMBDA: &str = "builtin/aws/lambda";
 
-/// Fields of config entries and of proxy registrations that Curule stores but does not apply, by consequence.
-const UNSUPPORTED: [(&str, &[&str]); 2] = [
-    ("the peer would not be reachable", &["Redirect.Peer", "Failover.*.Targets.Peer", "Upstreams.DestinationPeer"]),
-    (
-        "`connect envoy` would fail",
-        &["Config.envoy_bootstrap_json_tpl", "Config.envoy_telemetry_collector_bind_socket_dir"],
-    ),
-];
+/// Fields of config entries and of proxy registrations that `connect envoy` refuses.
+const UNSUPPORTED: [&str; 2] = ["Config.envoy_bootstrap_json_tpl", "Config.envoy_telemetry_collector_bind_socket_dir"];
 
 pub(super) fn judge(survey: &Survey, envoy: Envoy, findings: &mut Findings) {
     for entry in &survey.config_entries {
@@ -63,17 +57,14 @@ fn judge_entry(entry: &Value, findings: &mut Findings) {
         let error = error.split_whitespace().collect::<Vec<_>>().join(" ");
         findings.blockers.insert(format!("{subject} cannot be stored: {error}"));
     }
-    if ["Services.Consumers.Peer", "Sources.Peer"].iter().any(|path| !values_at(entry, path).is_empty()) {
-        findings.warnings.insert(format!("{subject}: its peers have no effect without cluster peering"));
-    }
     judge_fields(&subject, entry, findings);
 }
 
 fn judge_fields(subject: &str, record: &Value, findings: &mut Findings) {
-    for (consequence, paths) in UNSUPPORTED {
-        let used = paths.iter().filter(|path| !values_at(record, path).is_empty());
-        findings.blockers.extend(used.map(|path| format!("{subject}: {path} is not supported; {consequence}")));
-    }
+    let used = UNSUPPORTED.iter().filter(|path| !values_at(record, path).is_empty());
+    findings
+        .blockers
+        .extend(used.map(|path| format!("{subject}: {path} is not supported; `connect envoy` would fail")));
     if values_at(record, "EnvoyExtensions.Name").iter().any(|name| *name == LAMBDA) {
         let blocker =
             format!("{subject}: the extension {LAMBDA:?} is not supported; the function would not be reachable");

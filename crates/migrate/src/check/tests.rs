@@ -25,7 +25,7 @@ fn unsupported_members_block() {
         (json!({"build": "1.6.10:abc"}), "only 1.7 to 2.1"),
         (json!({"build": "2.2.0"}), "only 1.7 to 2.1"),
         (json!({}), "cannot be read"),
-        (json!({"build": "1.16.3", "wanfed": "1"}), "mesh gateways"),
+        (json!({"build": "1.16.3", "segment": "a"}), "network segments"),
     ] {
         blocks(&Survey { members: server(tags), ..Survey::default() }, cause);
     }
@@ -37,7 +37,10 @@ fn unsupported_members_block() {
 fn unsupported_mesh_features_block() {
     for (entry, cause) in [
         (json!({"Kind": "service-defaults", "Name": "a", "FromTheFuture": 1}), "FromTheFuture"),
-        (json!({"Kind": "service-resolver", "Name": "a", "Failover": {"v1": {"Targets": [{"Peer": "p"}]}}}), "peer"),
+        (
+            json!({"Kind": "proxy-defaults", "Name": "global", "Config": {"envoy_bootstrap_json_tpl": "{}"}}),
+            "would fail",
+        ),
         (
             json!({"Kind": "service-defaults", "Name": "a", "EnvoyExtensions": [{"Name": "builtin/aws/lambda"}]}),
             "lambda",

@@ -70,6 +70,15 @@ impl<'s> Conversion<'s> {
             Record::AclPolicy(policy) => return self.policy(policy),
             Record::AclAuthMethod(method) => return self.auth_method(method),
             Record::AclBindingRule(rule) => return self.binding_rule(rule),
+            Record::Register(ref request) if self.release < PEERING && !request.peer_name.is_empty() => false,
+            Record::Peering(ref peering) => {
+                if self.release < PEERING {
+                    self.lose(format!("peering {:?}, and the services that it has imported", peering.name));
+                }
+                self.release >= PEERING
+            }
+            Record::TrustBundle(_) | Record::PeeringSecrets(_) => self.release >= PEERING,
+            Record::FederationState(_) => self.release >= Release(1, 8),
             Record::Register(ref request) => {
                 self.note_registration(request);
                 true

@@ -25,8 +25,11 @@ use super::complaints::Complaints;
 use super::nonce;
 use super::sockets::Sockets;
 use super::streams::{ReceiveError, Shared};
+use super::tunnel::Tunnel;
+use crate::gateways::Arrival;
 use crate::listen::canonical;
 use crate::meter::Timer;
+use crate::rpc::BoxedStream;
 
 /// Packets that are read in one go, before other events are handled.
 const PACKETS_AT_ONCE: usize = 64;
@@ -159,6 +162,7 @@ where
     let handle = Handle { commands, address: sockets.address() };
     let driver = Driver {
         shared: Shared::new(member.envelope, member.network),
+        tunnel: sockets.gateways.clone().and_then(Tunnel::new),
         sockets,
         machine: member.machine,
         outputs: member.outputs,
@@ -180,14 +184,14 @@ where
 
 /// A stream whose message the machine has not answered yet.
 struct Waiting {
-    stream: TcpStream,
+    stream: BoxedStream,
     until: Instant,
 }
 
 /// A stream with its message, or with the reason why there is none.
 struct Arrived {
     from: SocketAddr,
-    stream: TcpStream,
+    stream: BoxedStream,
     until: Instant,
     read: Result<Bytes, ReceiveError>,
 }
@@ -195,6 +199,7 @@ struct Arrived {
 struct Driver<M: Machine, A> {
     shared: Shared,
     sockets: Sockets,
+    tunnel: Option<Tunnel>,
     machine: M,
     outputs: Vec<M::Output>,
     clock: Clock,
@@ -218,6 +223,7 @@ enum Woken<M: Machine> {
     Readable,
     Accepted(std::io::Result<(TcpStream, SocketAddr)>),
     Arrived(Arrived),
+    Tunneled(Arrival),
     Exchanged(Input),
     Command(Command<M>),
     /// The failure of an exchange beyond [`EXCHANGES_MAX`] is to be reported.
@@ -240,7 +246,9 @@ where
             match self.wait(&mut commands, &stop).await {
                 Woken::Stop => break,
                 Woken::Readable => self.read_packets(&mut buffer).await,
-                Woken::Accepted(Ok((stream, from))) => self.admit(stream, canonical(from)),
+                Woken::Accepted(Ok((stream, from))) => self.admit(Box::new(stream), canonical(from)),
+                Woken::Tunneled(Arrival::Packet(packet, from)) => self.take_packet(&packet, from).await,
+                Woken::Tunneled(Arrival::Exchange(stream, from)) => self.admit(stream, from),
                 Woken::Accepted(Err(error)) => {
                     self.complaints.say("-", format_args!("Error accepting TCP connection: {error}"));
                     self.accept_after = Some(Instant::now() + ACCEPT_PAUSE);
@@ -274,6 +282,7 @@ where
             _ = self.sockets.udp.readable() => Woken::Readable,
             accepted = self.sockets.tcp.accept(), if self.accept_after.is_none() => Woken::Accepted(accepted),
             Some(arrived) = self.arriving.join_next() => arrived.map_or(Woken::Nothing, Woken::Arrived),
+            Some(arrival) = async { self.tunnel.as_mut()?.arrivals.recv().await } => Woken::Tunneled(arrival),
             Some(input) = self.exchanges.join_next() => input.map_or(Woken::Nothing, Woken::Exchanged),
             Some(_) = self.answering.join_next() => Woken::Nothing,
             Some(command) = commands.recv() => Woken::Command(command),
@@ -315,30 +324,31 @@ where
                 // An earlier packet of ours could not be delivered. That does not concern the next one.
                 Err(_) => continue,
             };
-            metrics::counter!("consul.memberlist.udp.received", "network" => self.shared.network).increment(len as u64);
-            let opened = self.shared.envelope.load().open_packet(&buffer[..len]);
-            let messages = match opened {
-                Ok(opened) => {
-                    if let Some(refusal) = opened.refused {
-                        metrics::counter!("curule.gossip.packet.refused").increment(1);
-                        self.complaints.say(from, refusal);
-                    }
-                    opened.messages
-                }
-                Err(refusal) => {
-                    metrics::counter!("curule.gossip.packet.refused").increment(1);
-                    self.complaints.say(from, refusal);
-                    continue;
-                }
-            };
-            self.handle(Input::Packet { from, messages }).await;
+            self.take_packet(&buffer[..len], from).await;
         }
         // Otherwise a flood of packets would block other tasks.
         tokio::task::yield_now().await;
     }
 
+    async fn take_packet(&mut self, packet: &[u8], from: SocketAddr) {
+        metrics::counter!("consul.memberlist.udp.received", "network" => self.shared.network)
+            .increment(packet.len() as u64);
+        let opened = self.shared.envelope.load().open_packet(packet);
+        let (messages, refusal) = match opened {
+            Ok(opened) => (Some(opened.messages), opened.refused),
+            Err(refusal) => (None, Some(refusal)),
+        };
+        if let Some(refusal) = refusal {
+            metrics::counter!("curule.gossip.packet.refused").increment(1);
+            self.complaints.say(from, refusal);
+        }
+        if let Some(messages) = messages {
+            self.handle(Input::Packet { from, messages }).await;
+        }
+    }
+
     /// Begins to read a stream that was opened to us.
-    fn admit(&mut self, mut stream: TcpStream, from: SocketAddr) {
+    fn admit(&mut self, mut stream: BoxedStream, from: SocketAddr) {
         metrics::counter!("consul.memberlist.tcp.accept", "network" => self.shared.network).increment(1);
         if self.arriving.len() + self.waiting.len() + self.answering.len() >= STREAMS_MAX {
             metrics::counter!("curule.gossip.stream.refused").increment(1);
@@ -390,7 +400,7 @@ where
 
     async fn perform_one(&mut self, output: Output) {
         match output {
-            Output::Packet { to, messages, checksum } => self.send_packet(to.address, &messages, checksum).await,
+            Output::Packet { to, messages, checksum } => self.send_packet(&to, &messages, checksum).await,
             Output::Exchange { exchange, to, message, reply, timeout } => {
                 self.begin_exchange(exchange, to, message, reply, timeout);
             }
@@ -408,7 +418,7 @@ where
         }
     }
 
-    async fn send_packet(&mut self, to: SocketAddr, messages: &[Bytes], checksum: bool) {
+    async fn send_packet(&mut self, to: &Peer, messages: &[Bytes], checksum: bool) {
         let sealed = self.shared.envelope.load().seal_packet(messages, checksum, nonce());
         let Ok(packet) = sealed else {
             tracing::error!("memberlist: {} messages do not fit into a packet", messages.len());
@@ -416,9 +426,12 @@ where
         };
         metrics::counter!("consul.memberlist.udp.sent", "network" => self.shared.network)
             .increment(packet.len() as u64);
-        if let Err(error) = self.sockets.send(to, &packet).await {
+        if self.tunnel.as_mut().is_some_and(|tunnel| tunnel.send(&to.name, &packet)) {
+            return;
+        }
+        if let Err(error) = self.sockets.send(to.address, &packet).await {
             // If the packet needs a response, the machine notices that none comes.
-            tracing::debug!("memberlist: failed to send a packet to {to}: {error}");
+            tracing::debug!("memberlist: failed to send a packet to {}: {error}", to.address);
         }
     }
 
@@ -428,9 +441,9 @@ where
             self.not_begun.push_back(Input::Exchanged { exchange, result });
             return;
         }
-        let shared = self.shared.clone();
+        let (shared, gateways) = (self.shared.clone(), self.sockets.gateways.clone());
         self.exchanges.spawn(async move {
-            let result = shared.exchange(&to, &message, reply, timeout).await;
+            let result = shared.exchange(&to, gateways.as_deref(), &message, reply, timeout).await;
             Input::Exchanged { exchange, result }
         });
     }

@@ -8,6 +8,7 @@ mod complaints;
 mod driver;
 mod sockets;
 mod streams;
+mod tunnel;
 
 pub use driver::{Clock, CommandError, EXCHANGES_MAX, Handle, Member, STREAM_TIMEOUT, STREAMS_MAX, Stopped, drive};
 pub use sockets::{Sockets, bind};

@@ -4,11 +4,13 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::time::timeout;
 
+use crate::gateways::Gateways;
 use crate::listen;
 
 /// Streams are short; this only ends those whose other side vanished.
@@ -27,6 +29,7 @@ pub struct Sockets {
     pub(super) udp: UdpSocket,
     pub(super) tcp: TcpListener,
     address: SocketAddr,
+    pub(super) gateways: Option<Arc<Gateways>>,
 }
 
 /// Listens on both; with port 0, on any port that is free for both.
@@ -42,7 +45,7 @@ pub async fn bind(address: SocketAddr) -> io::Result<Sockets> {
             Ok(())
         });
         match udp {
-            Ok(udp) => return Ok(Sockets { udp: UdpSocket::from_std(udp)?, tcp, address: bound }),
+            Ok(udp) => return Ok(Sockets { udp: UdpSocket::from_std(udp)?, tcp, address: bound, gateways: None }),
             Err(error) if tries > 0 && error.kind() == io::ErrorKind::AddrInUse => {}
             Err(error) => return Err(error),
         }
@@ -50,6 +53,12 @@ pub async fn bind(address: SocketAddr) -> io::Result<Sockets> {
 }
 
 impl Sockets {
+    /// Reaches the members of other datacenters through mesh gateways.
+    #[must_use]
+    pub fn through(self, gateways: Option<Arc<Gateways>>) -> Sockets {
+        Sockets { gateways, ..self }
+    }
+
     /// The bound address, with the actual port.
     pub fn address(&self) -> SocketAddr {
         self.address

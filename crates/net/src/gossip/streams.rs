@@ -15,12 +15,13 @@ use gossip::io::{ExchangeError, Peer};
 use gossip::stream::StreamReader;
 use serde::Serialize;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::nonce;
 use crate::dial;
+use crate::gateways::{Gateways, Protocol};
+use crate::rpc::BoxedStream;
 
 /// Maximum number of bytes of incomplete messages in all streams of a member: three of the largest messages.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -93,7 +94,7 @@ impl Shared {
     }
 
     /// Reads the message of a stream that was opened to us. Errors are sent back if Consul does so, too.
-    pub(super) async fn accept(&self, stream: &mut TcpStream, deadline: Instant) -> Result<Bytes, ReceiveError> {
+    pub(super) async fn accept(&self, stream: &mut BoxedStream, deadline: Instant) -> Result<Bytes, ReceiveError> {
         let reader = StreamReader::incoming(self.envelope.load().as_ref().clone());
         let read = self.read(stream, reader, deadline).await;
         if let Err(ReceiveError::Refused(refusal)) = &read
@@ -107,7 +108,7 @@ impl Shared {
     }
 
     /// Answers on a stream that was opened to us, and ends it.
-    pub(super) async fn answer(&self, stream: &mut TcpStream, message: &Bytes, deadline: Instant) -> io::Result<()> {
+    pub(super) async fn answer(&self, stream: &mut BoxedStream, message: &Bytes, deadline: Instant) -> io::Result<()> {
         let sealed = self.seal_reply(message).await;
         self.count_sent(message, &sealed);
         timeout_at(deadline, send(stream, &sealed)).await??;
@@ -142,14 +143,13 @@ impl Shared {
     pub(super) async fn exchange(
         &self,
         to: &Peer,
+        gateways: Option<&Gateways>,
         message: &[u8],
         reply: bool,
         span: Duration,
     ) -> Result<Option<Bytes>, ExchangeError> {
         let deadline = Instant::now() + span;
-        let mut stream = dial::tcp(&to.address.to_string(), Some(span))
-            .await
-            .map_err(|error| ExchangeError::Unreachable(error.to_string()))?;
+        let mut stream = connect(to, gateways, span).await.map_err(ExchangeError::Unreachable)?;
         // Compat: pings and user messages over TCP are not counted.
         if message.first() == Some(&kind::PUSH_PULL) {
             metrics::counter!("consul.memberlist.tcp.connect", "network" => self.network).increment(1);
@@ -214,6 +214,16 @@ impl Shared {
             }
             share.set(reader.buffered())?;
         }
+    }
+}
+
+async fn connect(to: &Peer, gateways: Option<&Gateways>, span: Duration) -> Result<BoxedStream, String> {
+    match gateways.and_then(|gateways| Some((gateways, gateways.elsewhere(&to.name)?))) {
+        Some((gateways, (node, datacenter))) => {
+            let opened = timeout(span, gateways.open(node, datacenter, Protocol::Exchange)).await;
+            opened.map_err(io::Error::from).flatten().map_err(|error| error.to_string())
+        }
+        None => Ok(Box::new(dial::tcp(&to.address.to_string(), Some(span)).await.map_err(|error| error.to_string())?)),
     }
 }
 

@@ -1,15 +1,74 @@
 //! gRPC calls on a connection that the caller has opened.
 
+use futures_util::Stream;
 use http::Uri;
 use http::uri::PathAndQuery;
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper::client::conn::http2::{Builder, SendRequest};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use prost::Message;
-use tonic::client::Grpc;
-use tonic::{Request, Response, Status};
+use tonic::body::Body;
+use tonic::client::{Grpc, GrpcService};
+use tonic::{Request, Response, Status, Streaming};
 use tonic_prost::ProstCodec;
 use tower::service_fn;
 
+use super::{KeepAlive, PEER_MESSAGE_BYTES_MAX};
 use crate::rpc::BoxedStream;
+
+/// A connection for any number of calls. It closes with its last clone and its last call.
+#[derive(Clone)]
+pub struct Channel(SendRequest<Body>);
+
+impl Channel {
+    pub async fn open(stream: BoxedStream) -> Result<Channel, Status> {
+        let KeepAlive { interval, timeout } = KeepAlive::DEFAULT;
+        let mut http = Builder::new(TokioExecutor::new());
+        http.timer(TokioTimer::new()).keep_alive_interval(interval).keep_alive_timeout(timeout);
+        let (sender, connection) =
+            http.handshake(TokioIo::new(stream)).await.map_err(|error| Status::unavailable(error.to_string()))?;
+        // The calls report its errors.
+        tokio::spawn(connection);
+        Ok(Channel(sender))
+    }
+
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        self.0.is_closed()
+    }
+
+    /// One request, one response.
+    pub async fn call<Q, A>(self, path: &'static str, request: Request<Q>) -> Result<Response<A>, Status>
+    where
+        Q: Message + 'static,
+        A: Message + Default + 'static,
+    {
+        self.client().unary(request, PathAndQuery::from_static(path), ProstCodec::default()).await
+    }
+
+    /// Messages in both directions.
+    pub async fn stream<Q, A>(
+        self,
+        path: &'static str,
+        requests: impl Stream<Item = Q> + Send + 'static,
+    ) -> Result<Streaming<A>, Status>
+    where
+        Q: Message + 'static,
+        A: Message + Default + 'static,
+    {
+        let (request, path) = (Request::new(requests), PathAndQuery::from_static(path));
+        self.client().streaming(request, path, ProstCodec::default()).await.map(Response::into_inner)
+    }
+
+    fn client(
+        mut self,
+    ) -> Grpc<impl GrpcService<Body, ResponseBody = hyper::body::Incoming, Error = Status, Future: Send> + Send> {
+        let send = service_fn(move |request| {
+            let sending = self.0.send_request(request);
+            async { sending.await.map_err(|error| Status::unavailable(error.to_string())) }
+        });
+        Grpc::with_origin(send, Uri::from_static("http://server")).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
+    }
+}
 
 /// Makes a unary call, and closes the connection.
 pub async fn call<Q, A>(stream: BoxedStream, path: &'static str, request: Request<Q>) -> Result<Response<A>, Status>
@@ -17,14 +76,5 @@ where
     Q: Message + 'static,
     A: Message + Default + 'static,
 {
-    let failed = |error: hyper::Error| Status::unavailable(error.to_string());
-    let connecting = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream));
-    let (mut sender, connection) = connecting.await.map_err(failed)?;
-    let send = service_fn(move |request| sender.send_request(request));
-    let mut client = Grpc::with_origin(send, Uri::from_static("http://server"));
-    tokio::select! {
-        biased;
-        answer = client.unary(request, PathAndQuery::from_static(path), ProstCodec::default()) => answer,
-        ended = connection => Err(ended.err().map_or_else(|| Status::unavailable("EOF"), failed)),
-    }
+    Channel::open(stream).await?.call(path, request).await
 }

@@ -28,9 +28,18 @@ pub enum Port {
     Rpc,
     /// `ports.grpc` and `ports.grpc_tls`, for proxies and other programs.
     Public,
+    /// Connections to `ports.grpc_tls` from the servers of peers, which show no certificate. They reach only these
+    /// methods, and the other ports serve them too.
+    Peering,
 }
 
-/// One row of the table. Its messages may have up to 4 MiB.
+impl Port {
+    fn serves(self, method: &Method) -> bool {
+        method.port == self || method.port == Port::Peering
+    }
+}
+
+/// One row of the table. Its messages may have up to 4 MiB, except in the streams of peers.
 pub struct Method {
     /// `/package.Service/Method`
     path: &'static str,
@@ -86,7 +95,9 @@ impl Method {
         Method::new(path, port, move |request| {
             let answer = answer.clone();
             let answer = service_fn(move |request| ready(Ok(Response::new(answer(request)))));
-            Box::pin(async { Grpc::new(ProstCodec::default()).streaming(answer, request).await })
+            let limit = (port == Port::Peering).then_some(super::PEER_MESSAGE_BYTES_MAX);
+            let mut grpc = Grpc::new(ProstCodec::default()).apply_max_message_size_config(limit, None);
+            Box::pin(async move { grpc.streaming(answer, request).await })
         })
     }
 
@@ -114,7 +125,7 @@ impl Methods {
     }
 
     pub(super) fn call(&self, port: Port, request: http::Request<Incoming>) -> Responding {
-        match self.0.get(request.uri().path()).filter(|method| method.port == port) {
+        match self.0.get(request.uri().path()).filter(|method| port.serves(method)) {
             Some(method) => (method.respond)(request),
             None => Box::pin(ready(self.unknown(port, request.uri().path()).into_http())),
         }
@@ -123,7 +134,7 @@ impl Methods {
     /// Compat: the text of Go's library, which tells an unknown service from an unknown method.
     fn unknown(&self, port: Port, path: &str) -> Status {
         let (service, method) = split(path);
-        Status::unimplemented(if self.0.values().any(|known| known.port == port && split(known.path).0 == service) {
+        Status::unimplemented(if self.0.values().any(|known| port.serves(known) && split(known.path).0 == service) {
             format!("unknown method {method} for service {service}")
         } else {
             format!("unknown service {service}")

@@ -28,12 +28,15 @@ use percent_encoding::{AsciiSet, CONTROLS, percent_decode, percent_encode};
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 
-pub use self::client::call;
+pub use self::client::{Channel, call};
 pub use self::methods::{Messages, Method, Methods, Port};
 use crate::meter::Active;
 use crate::rpc::BoxedStream;
 
-/// How a server detects clients that are gone.
+/// The size limit of messages between peered clusters. Consul has the same.
+pub const PEER_MESSAGE_BYTES_MAX: usize = 8 << 20;
+
+/// How one side detects that the other is gone.
 #[derive(Clone, Copy, Debug)]
 pub struct KeepAlive {
     /// A silent connection is sent a ping this often.

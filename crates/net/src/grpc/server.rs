@@ -12,6 +12,7 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::task::JoinSet;
+use tokio_rustls::LazyConfigAcceptor;
 
 use super::authority::PREFACE_BYTES;
 use super::{KeepAlive, Methods, Port};
@@ -45,6 +46,14 @@ impl Socket {
     }
 }
 
+/// The certificates of a TLS port. The name that a client asks for selects one.
+#[derive(Clone)]
+pub struct Acceptors {
+    pub configured: Option<Acceptor>,
+    /// Has a certificate of the mesh's authority.
+    pub for_peers: Option<Acceptor>,
+}
+
 /// The methods and limits that all sockets share.
 pub struct Server {
     methods: Methods,
@@ -66,7 +75,7 @@ impl Server {
     }
 
     /// Serves a socket. Dropping the future closes it and all its connections.
-    pub async fn serve(self: Arc<Self>, socket: Socket, tls: Option<Acceptor>) {
+    pub async fn serve(self: Arc<Self>, socket: Socket, tls: Option<Acceptors>) {
         let mut open = JoinSet::new();
         let mut is_refusing = false;
         loop {
@@ -100,20 +109,32 @@ impl Server {
         }
     }
 
-    async fn serve_connection(self: Arc<Self>, stream: BoxedStream, tls: Option<Acceptor>) -> Result<(), String> {
+    async fn serve_connection(self: Arc<Self>, stream: BoxedStream, tls: Option<Acceptors>) -> Result<(), String> {
         let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake(stream, tls)).await;
-        let stream = stream.map_err(|_| "handshake timed out")?.map_err(|error| error.to_string())?;
-        super::serve(stream, self.methods.clone(), Port::Public, self.keep_alive).await
+        let (stream, port) = stream.map_err(|_| "handshake timed out")?.map_err(|error| error.to_string())?;
+        super::serve(stream, self.methods.clone(), port, self.keep_alive).await
     }
 }
 
 /// Returns when the client has begun to speak HTTP/2. From then on, pings detect a silent client.
-async fn handshake(mut stream: BoxedStream, tls: Option<Acceptor>) -> io::Result<BoxedStream> {
+async fn handshake(mut stream: BoxedStream, tls: Option<Acceptors>) -> io::Result<(BoxedStream, Port)> {
+    let mut port = Port::Public;
     if let Some(tls) = tls {
-        stream = Box::new(tls.accept(stream).await?);
+        let hello = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
+        if tls.for_peers.is_some() && hello.client_hello().server_name().is_some_and(is_for_peers) {
+            port = Port::Peering;
+        }
+        let acceptor = if port == Port::Peering { tls.for_peers } else { tls.configured };
+        let acceptor = acceptor.ok_or_else(|| io::Error::other("no certificate is configured for gRPC"))?;
+        stream = Box::new(hello.into_stream(acceptor.config()).await?);
     }
     let mut preface = [0; PREFACE_BYTES];
     stream.read_exact(&mut preface).await?;
     let (reader, writer) = tokio::io::split(stream);
-    Ok(Box::new(tokio::io::join(io::Cursor::new(preface).chain(reader), writer)))
+    Ok((Box::new(tokio::io::join(io::Cursor::new(preface).chain(reader), writer)), port))
+}
+
+/// Peers ask for `server.<datacenter>.peering.<trust domain>`.
+fn is_for_peers(name: &str) -> bool {
+    matches!(name.split('.').collect::<Vec<_>>()[..], ["server", _, "peering", _, "consul"])
 }

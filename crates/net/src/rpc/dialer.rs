@@ -4,6 +4,7 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::io::AsyncWriteExt as _;
@@ -12,6 +13,7 @@ use tokio::net::{TcpSocket, TcpStream};
 use super::first_byte::{FirstByte, TLS};
 use super::serve::prepare;
 use super::stream::BoxedStream;
+use crate::gateways::Gateways;
 use crate::tls::rpc::Policy;
 
 /// A raft connection is closed if its data is not acknowledged within this time. Otherwise messages for a host that
@@ -24,12 +26,17 @@ pub struct Dialer {
     /// `bind_addr`, which is the address that firewalls admit. If it is missing or a wildcard, the system chooses.
     pub source: Option<IpAddr>,
     pub tls: Policy,
+    /// If set, they are the only way to the servers of other datacenters.
+    pub gateways: Option<Arc<Gateways>>,
 }
 
 impl Dialer {
     /// Connects, performs the TLS handshake if the policy asks for it, and sends the first byte. The caller sets the
     /// time limit.
     pub async fn dial(&self, address: SocketAddr, kind: FirstByte) -> io::Result<BoxedStream> {
+        if let Some((gateways, datacenter)) = self.gateways.as_ref().zip(self.tls.datacenter()) {
+            return gateways.dial(datacenter, address, kind).await;
+        }
         let mut socket = self.connect(address).await?;
         if kind == FirstByte::Raft {
             socket2::SockRef::from(&socket).set_tcp_user_timeout(Some(RAFT_UNACKNOWLEDGED))?;
@@ -46,7 +53,7 @@ impl Dialer {
         Ok(stream)
     }
 
-    pub(super) async fn connect(&self, address: SocketAddr) -> io::Result<TcpStream> {
+    pub(crate) async fn connect(&self, address: SocketAddr) -> io::Result<TcpStream> {
         let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
         if let Some(source) =
             self.source.filter(|source| !source.is_unspecified() && source.is_ipv4() == address.is_ipv4())
@@ -62,6 +69,6 @@ impl Dialer {
 /// A dialer that lets the system choose the source address.
 impl From<Policy> for Dialer {
     fn from(tls: Policy) -> Self {
-        Dialer { source: None, tls }
+        Dialer { tls, ..Dialer::default() }
     }
 }

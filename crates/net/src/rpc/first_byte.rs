@@ -1,6 +1,6 @@
 //! The first byte of an RPC connection, which selects its protocol. With TLS, a second such byte follows the handshake.
 //!
-//! Not here: TLS without the byte [`TLS`] before it. A ClientHello as the first message closes the connection.
+//! Not here: TLS without the byte [`TLS`] before it, which only mesh gateways bring (`gateways.rs`).
 
 /// TLS follows, and in it another first byte.
 pub(super) const TLS: u8 = 3;

@@ -36,6 +36,8 @@ use super::first_byte::FirstByte;
 use super::inbox::{Budget, Inbox, Message};
 use super::session::{Session, SessionEvent};
 use super::stream::{BoxedStream, MuxStream};
+use crate::gateways::Gateways;
+use crate::grpc::Channel;
 use crate::tls::TlsError;
 
 /// The initial backoff after a failed dial, doubled after each further failure.
@@ -170,8 +172,14 @@ impl Pool {
     /// Creates a separate pool for the servers of another datacenter.
     #[must_use]
     pub fn of_datacenter(&self, datacenter: &str) -> Pool {
-        let Dialer { source, tls } = &self.shared.dialer;
-        Pool::dialing(self.shared.limits, Dialer { source: *source, tls: tls.of_datacenter(datacenter) })
+        let own = &self.shared.dialer;
+        Pool::dialing(self.shared.limits, Dialer { tls: own.tls.of_datacenter(datacenter), ..own.clone() })
+    }
+
+    /// Set if other datacenters are reached through mesh gateways.
+    #[must_use]
+    pub fn gateways(&self) -> Option<&Arc<Gateways>> {
+        self.shared.dialer.gateways.as_ref()
     }
 
     /// Makes the next call to this address reconnect. Calls in flight continue.
@@ -243,6 +251,18 @@ impl Pool {
         self.shared.dial(address, FirstByte::Grpc).await
     }
 
+    /// The gRPC connection that all calls to this address share.
+    pub async fn channel(&self, address: SocketAddr) -> io::Result<Channel> {
+        let known = self.shared.address(address);
+        let mut channel = known.channel.lock().await;
+        match channel.as_ref().filter(|channel| !channel.is_closed()) {
+            Some(open) => Ok(open.clone()),
+            None => {
+                Ok(channel.insert(Channel::open(self.grpc(address).await?).await.map_err(io::Error::other)?).clone())
+            }
+        }
+    }
+
     /// Reserves a call slot in the session for this address, connecting if necessary.
     async fn lease(&self, address: SocketAddr, deadline: Instant) -> Result<Lease, CallError> {
         let limits = self.shared.limits;
@@ -298,7 +318,7 @@ impl Shared {
 
 /// Formats a dial error as Consul does. TLS handshake errors get no prefix.
 fn dial_text(address: SocketAddr, error: &io::Error) -> String {
-    if error.get_ref().is_some_and(|inner| inner.is::<TlsError>()) {
+    if error.get_ref().is_some_and(|inner| inner.is::<TlsError>() || inner.is::<crate::gateways::NoRoute>()) {
         return error.to_string();
     }
     match error.kind() {
@@ -315,6 +335,8 @@ struct Address {
     // Both mutexes are held only briefly.
     sessions: Mutex<Vec<Arc<Link>>>,
     trouble: Mutex<DialFailures>,
+    /// Held while it is opened.
+    channel: tokio::sync::Mutex<Option<Channel>>,
 }
 
 /// Recent dial failures for an address.

@@ -4,7 +4,8 @@
 //! limited, for each address and in total; a connection that fails, panics or stalls does not affect others; when
 //! cancelled, no task of the port is left running; where certificates are required, only enrollment works without
 //! one, and raft is spoken with servers only.
-//! Not here: other protocols. A connection is closed unless it starts with the TLS byte or a [`FirstByte`].
+//! Not here: other protocols. A connection is closed unless it starts with the TLS byte or a [`FirstByte`], or
+//! comes from a mesh gateway.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -30,6 +31,7 @@ use super::movable::Movable;
 use super::session;
 use super::stream::BoxedStream;
 use crate::connections::{Connections, Refusal};
+use crate::gateways::{CLIENT_HELLO, Gateways, Protocol};
 use crate::listen::{canonical, share_of_open_files};
 use crate::tls::io_error_text;
 use crate::tls::rpc::Policy;
@@ -56,6 +58,11 @@ pub trait Handler: Send + Sync {
     /// Whether a server of this cluster has this address.
     fn is_server(&self, _address: IpAddr) -> bool {
         false
+    }
+
+    /// Set if other datacenters connect through mesh gateways.
+    fn gateways(&self) -> Option<Arc<Gateways>> {
+        None
     }
 
     /// Exchanges raft messages on a connection until it is done with it. The stream may be used on another runtime.
@@ -199,6 +206,9 @@ async fn connection(mut stream: BoxedStream, peer: SocketAddr, common: &Common, 
     if first == ENROLLMENT {
         return Box::pin(enrollment::serve(stream, peer, common)).await;
     }
+    if let Some(gateways) = common.handler.gateways().filter(|_| first == CLIENT_HELLO) {
+        return Box::pin(from_gateway(&gateways, stream, peer, common)).await;
+    }
     if first != TLS {
         if common.tls.verifies_incoming() {
             return warn!(%peer, "Non-TLS connection attempted with VerifyIncoming set");
@@ -224,6 +234,18 @@ async fn connection(mut stream: BoxedStream, peer: SocketAddr, common: &Common, 
         return warn!(%peer, operation = "raft RPC", "{reason}");
     }
     answer(first, Box::new(stream), peer, common, is_raft).await;
+}
+
+async fn from_gateway(gateways: &Gateways, stream: BoxedStream, peer: SocketAddr, common: &Common) {
+    match within(common.limits.handshake_timeout, gateways.accept(stream)).await {
+        Some(Ok((stream, Protocol::Rpc(kind)))) => {
+            answer(kind.byte(), stream, peer, common, &AtomicBool::default()).await
+        }
+        Some(Ok((stream, Protocol::Packets))) => gateways.receive_packets(stream, peer).await,
+        Some(Ok((stream, Protocol::Exchange))) => gateways.receive_exchange(stream, peer),
+        Some(Err(error)) => warn!(%peer, error = io_error_text(&error), "TLS handshake with another datacenter failed"),
+        None => debug!(%peer, "RPC conn did not finish its handshake"),
+    }
 }
 
 /// Waits no longer than the limit, if there is one.

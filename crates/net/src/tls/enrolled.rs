@@ -30,7 +30,7 @@ pub enum Part {
     Client { identity: IssuedIdentity, authorities: String },
 }
 
-/// The current certificate of a client agent. Clones share it.
+/// The current certificate of a client agent, or the one that a server shows to peers. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct IssuedIdentity(Arc<ArcSwapOption<CertifiedKey>>);
 

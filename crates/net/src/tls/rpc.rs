@@ -44,6 +44,8 @@ pub struct Settings {
     pub cipher_suites: Vec<String>,
     /// Key exchange groups, by their names in `tls_ecdh_curves`; empty for the defaults.
     pub ecdh_curves: Vec<String>,
+    /// Also prepares for connections through mesh gateways, which need a certificate and a CA.
+    pub uses_gateways: bool,
 }
 
 /// The TLS mode for connections to servers.
@@ -86,9 +88,18 @@ impl Settings {
             acceptor: self.acceptor(self.verify_incoming, part)?,
             enrollment: if enrolls { self.acceptor(false, part)? } else { None },
             authorities: if enrolls && self.has_authorities() { self.authorities()? } else { Vec::new() },
+            gateways: if self.uses_gateways && self.has_authorities() { self.for_gateways()? } else { None },
             part: part.clone(),
             name,
         })
+    }
+
+    /// Both ends are verified, whatever the other settings say.
+    fn for_gateways(&self) -> Result<Option<(TlsConnector, TlsAcceptor)>, SettingsError> {
+        let Some(acceptor) = self.acceptor(true, &Part::None)? else { return Ok(None) };
+        let mut config = rustls::ServerConfig::clone(acceptor.config());
+        config.alpn_protocols = crate::gateways::PROTOCOLS.map(|(_, name)| name.to_vec()).into();
+        Ok(Some((self.connector(true, &Part::None)?, Arc::new(config).into())))
     }
 
     fn has_authorities(&self) -> bool {
@@ -165,6 +176,7 @@ struct Rules {
     part: Part,
     connector: Option<TlsConnector>,
     name: Option<ServerName<'static>>,
+    gateways: Option<(TlsConnector, TlsAcceptor)>,
 }
 
 impl fmt::Debug for Policy {
@@ -199,6 +211,39 @@ impl Policy {
     #[must_use]
     pub fn of_datacenter(&self, datacenter: &str) -> Policy {
         Policy { datacenter: Some(datacenter.into()), ..self.clone() }
+    }
+
+    pub(crate) fn datacenter(&self) -> Option<&str> {
+        self.datacenter.as_deref()
+    }
+
+    fn for_gateways(&self) -> io::Result<(TlsConnector, TlsAcceptor)> {
+        self.rules
+            .load()
+            .gateways
+            .clone()
+            .ok_or_else(|| io::Error::other("tls.internal_rpc has no certificate or no CA"))
+    }
+
+    /// Performs the handshake with the server of this name, behind a mesh gateway.
+    pub(crate) async fn connect_through_gateway(
+        &self,
+        socket: TcpStream,
+        server: &str,
+        protocol: &[u8],
+    ) -> io::Result<TlsStream<TcpStream>> {
+        let mut config = rustls::ClientConfig::clone(self.for_gateways()?.0.config());
+        config.alpn_protocols = vec![protocol.to_vec()];
+        let name =
+            ServerName::try_from(server.to_owned()).map_err(|_| io::Error::other(TlsError::Name(server.to_owned())))?;
+        Caller { connector: Arc::new(config).into(), name: Some(name) }.connect(socket).await
+    }
+
+    pub(crate) async fn accept_from_gateway<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        stream: S,
+    ) -> io::Result<tokio_rustls::server::TlsStream<S>> {
+        self.for_gateways()?.1.accept(stream).await
     }
 
     /// Whether inbound connections must use TLS.

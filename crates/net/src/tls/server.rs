@@ -83,6 +83,10 @@ impl Acceptor {
         self.config.store(other.config.load_full());
     }
 
+    pub(crate) fn config(&self) -> Arc<rustls::ServerConfig> {
+        self.config.load_full()
+    }
+
     /// Performs the TLS handshake on a new connection.
     pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> io::Result<TlsStream<S>> {
         TlsAcceptor::from(self.config.load_full()).accept(stream).await

@@ -77,10 +77,19 @@ impl Comparison {
 
 fn fields(one: Record, other: Record) -> Option<String> {
     let kind = if matches!(one, Record::ConfigEntry(_)) { MessageType::CONFIG_ENTRY } else { MessageType::KVS };
-    let [one, other] = [one, other].map(|record| unwrapped(kind, &codec::record_body(record).ok()?).ok());
+    let [one, other] = [one, other].map(|record| unwrapped(kind, &with_field_names(record)?).ok());
     let Some((one, other)) = one.zip(other) else { return Some("it cannot be encoded".to_owned()) };
     let fields = Vec::from_iter(differing_fields(one.as_bytes(), other.as_bytes()));
     (!fields.is_empty()).then(|| format!("differs in {}", fields.join(", ")))
+}
+
+fn with_field_names(record: Record) -> Option<Vec<u8>> {
+    match record {
+        Record::Peering(peering) => wire::msgpack::to_vec(&peering).ok(),
+        Record::TrustBundle(bundle) => wire::msgpack::to_vec(&bundle).ok(),
+        Record::PeeringSecrets(secrets) => wire::msgpack::to_vec(&secrets).ok(),
+        other => codec::record_body(other).ok(),
+    }
 }
 
 /// The name that is shown, and the secret part of the record's identity.
@@ -88,15 +97,22 @@ fn name(record: &Record) -> (String, String) {
     let with_secret = |kind: &str, id: &str| {
         (format!("{kind} {}…", id.chars().take(ID_CHARACTERS).collect::<String>()), id.to_owned())
     };
+    let of_peer = |peer: &str| if peer.is_empty() { String::new() } else { format!(" of the peer {peer:?}") };
     let shown = match record {
         Record::Session(session) => return with_secret("session", &session.id),
         Record::PreparedQuery(query) => return with_secret("prepared query", &query.id),
         Record::CaProviderState(key) => return with_secret("CA key", &key.id),
-        Record::Register(request) => match (&request.service, &request.check) {
-            (Some(service), _) => format!("service {:?} on node {:?}", service.id, request.node),
-            (_, Some(check)) => format!("check {:?} on node {:?}", check.check_id, request.node),
-            (None, None) => format!("node {:?}", request.node),
-        },
+        Record::Register(request) => {
+            let node = format!("node {:?}{}", request.node, of_peer(&request.peer_name));
+            match (&request.service, &request.check) {
+                (Some(service), _) => format!("service {:?} on {node}", service.id),
+                (_, Some(check)) => format!("check {:?} on {node}", check.check_id),
+                (None, None) => node,
+            }
+        }
+        Record::Peering(peering) => format!("peering {:?}", peering.name),
+        Record::TrustBundle(bundle) => format!("trust bundle{}", of_peer(&bundle.peer_name)),
+        Record::PeeringSecrets(secrets) => format!("secrets of the peering {}", secrets.peering_id),
         Record::Coordinates(batch) => format!("coordinate of {:?}", batch.first().map_or("", |one| &one.node)),
         Record::Kv(entry) => format!("key {:?}", entry.key),
         Record::Tombstone(tombstone) => format!("deleted key {:?}", tombstone.key),
@@ -109,7 +125,9 @@ fn name(record: &Record) -> (String, String) {
         Record::CaRoot(root) => format!("CA root {}", root.id),
         Record::CaConfig(_) => "CA configuration".to_owned(),
         Record::Autopilot(_) => "autopilot configuration".to_owned(),
-        Record::VirtualIp(assignment) => format!("virtual IP of {:?}", assignment.service_name()),
+        Record::VirtualIp(assignment) => {
+            format!("virtual IP of {:?}{}", assignment.service().service(), of_peer(assignment.service().peer()))
+        }
         Record::FreeVirtualIp(free) => format!("unused virtual IP {free:?}"),
         Record::SystemMetadata(entry) => format!("system metadata {:?}", entry.key),
         Record::FeatureGates(_) => "feature gates".to_owned(),
@@ -118,6 +136,7 @@ fn name(record: &Record) -> (String, String) {
         | Record::Restored(_)
         | Record::FeatureLevel(_)
         | Record::Migration(_)
+        | Record::FederationState(_)
         | Record::Index { .. }
         | Record::Foreign(_) => "internal record".to_owned(),
     };

@@ -8,6 +8,7 @@ use state::Command;
 use state::catalog::{NodeService, RegisterRequest};
 use state::consul::EmptyFields;
 use state::health::HealthCheck;
+use state::peering::PeeringCommand;
 use wire::log_entry::MessageType;
 use wire::msgpack::{self, RawValue};
 use wire::time::GoTime;
@@ -63,6 +64,7 @@ impl Fields {
     pub(super) fn mark_empty(&self, command: &mut Command) {
         match command {
             Command::Register(request) => self.mark_registration(request),
+            Command::Peering(PeeringCommand::Import(request)) => self.mark_registration(request),
             Command::Txn(request) => {
                 for (at, op) in request.ops.iter_mut().enumerate() {
                     op.service

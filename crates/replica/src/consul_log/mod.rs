@@ -17,13 +17,13 @@ use std::io::Read;
 
 use bridge::Entry;
 use serde::Deserialize;
-use state::catalog::RegisterRequest;
 use state::config_entry::KINDS;
 use state::consul::{ConsulState, UnknownOutcome, Version};
 use state::intention::{self, LegacyChange};
 use state::migration::Parts;
+use state::peering::PeeringCommand;
 use state::snapshot::{Record, Restore};
-use state::{Command, Index, Limits, Outcome, State, txn};
+use state::{Command, Index, Level, Limits, Outcome, State, txn};
 use wire::log_entry::{self, MessageType};
 use wire::{msgpack, state_bin};
 
@@ -71,6 +71,16 @@ impl Default for Replay {
 impl Replay {
     /// Begins with the `state.bin` of a snapshot, which was taken at this index and term.
     pub fn after_snapshot(state: impl Read, index: u64, term: u64) -> Result<Replay, codec::Error> {
+        Replay::after_snapshot_at(Level::LATEST, state, index, term)
+    }
+
+    /// The same for a cluster at this feature level.
+    pub(crate) fn after_snapshot_at(
+        level: Level,
+        state: impl Read,
+        index: u64,
+        term: u64,
+    ) -> Result<Replay, codec::Error> {
         let mut replay = Replay { term, next: index + 1, ..Replay::default() };
         let mut reader = state_bin::Reader::new(state)?;
         let mut restore = Restore::new(Limits::default(), Index(reader.header().last_index));
@@ -79,6 +89,9 @@ impl Replay {
                 if kind == MessageType::CHUNKING_STATE {
                     replay.parts = entry::parts_of_record(body)?;
                 } else {
+                    if let (Record::Foreign(foreign), true) = (&record, level >= Level::PEERING) {
+                        record = foreign.decoded().unwrap_or(record);
+                    }
                     replay.inspect_record(kind, body, &mut record)?;
                     restore.add(record);
                 }
@@ -91,6 +104,10 @@ impl Replay {
         match record {
             // There may be millions of these, and their fields have never changed.
             Record::Kv(_) | Record::Tombstone(_) => {}
+            // It holds copies of registrations, and each leader writes it again.
+            Record::FederationState(_) => {}
+            // These are protobuf.
+            Record::Peering(_) | Record::TrustBundle(_) | Record::PeeringSecrets(_) => {}
             Record::Foreign(_) => self.omissions.note_unsupported(kind, body),
             _ => {
                 let (written, kept) =
@@ -147,12 +164,6 @@ impl Replay {
         let Some(data) = entry::command(&mut self.parts, entry)? else { return Ok(()) };
         let command = match decode(&data, Some(&mut self.omissions)).map_err(|error| error.to_string())? {
             Decoded::Command(command) => command,
-            Decoded::Imported(request) => {
-                if let Some(service) = &request.service {
-                    self.state.skip_imported_service(index, &request.peer_name, service);
-                }
-                return Ok(());
-            }
             Decoded::Intentions(changes) => {
                 self.state.change_intentions(index, changes);
                 return Ok(());
@@ -199,10 +210,9 @@ impl Replay {
 }
 
 /// What an entry means for Curule.
+#[allow(clippy::large_enum_variant, reason = "nearly every entry is a command")]
 enum Decoded {
     Command(Command),
-    /// A node or a service of a peer.
-    Imported(RegisterRequest),
     /// Changes to the intentions of Consul 1.8 and older.
     Intentions(Vec<LegacyChange>),
     Nothing,
@@ -221,8 +231,6 @@ fn decode(data: &[u8], mut omissions: Option<&mut Omissions>) -> Result<Decoded,
         _ if kind == MessageType::RAFT_LOG_VERIFIER_CHECKPOINT => Decoded::Nothing,
         Ok(None) | Err(codec::Error::UnknownKind(_)) => leave_out(Decoded::Nothing),
         Err(error) => return Err(error),
-        Ok(Some(Command::Register(request))) if !request.peer_name.is_empty() => leave_out(Decoded::Imported(request)),
-        Ok(Some(Command::Deregister(request))) if !request.peer_name.is_empty() => leave_out(Decoded::Nothing),
         Ok(Some(Command::Intention(request))) if request.is_legacy() => {
             Decoded::Intentions(vec![msgpack::from_slice(body)?])
         }
@@ -230,7 +238,9 @@ fn decode(data: &[u8], mut omissions: Option<&mut Omissions>) -> Result<Decoded,
             let ops = msgpack::from_slice::<IntentionTxn>(body)?.ops;
             Decoded::Intentions(ops.into_iter().map(|op| op.intention).collect())
         }
-        Ok(Some(command @ Command::Kvs(_))) => Decoded::Command(command),
+        Ok(Some(command @ (Command::Kvs(_) | Command::FederationState(_)))) => Decoded::Command(command),
+        // These are protobuf.
+        Ok(Some(command @ Command::Peering(_))) if !has_catalog_objects(&command) => Decoded::Command(command),
         Ok(Some(command)) if omissions.is_none() && !has_catalog_objects(&command) => Decoded::Command(command),
         Ok(Some(mut command)) => {
             let written = Fields::of(kind, body)?;
@@ -245,7 +255,7 @@ fn decode(data: &[u8], mut omissions: Option<&mut Omissions>) -> Result<Decoded,
 
 fn has_catalog_objects(command: &Command) -> bool {
     let is_about_catalog = |op: &txn::Op| op.service.is_some() || op.check.is_some();
-    matches!(command, Command::Register(_))
+    matches!(command, Command::Register(_) | Command::Peering(PeeringCommand::Import(_)))
         || matches!(command, Command::Txn(txn) if txn.ops.iter().any(is_about_catalog))
 }
 
@@ -257,7 +267,7 @@ pub(crate) fn live_command(parts: &mut Parts, entry: Entry) -> Result<Option<Com
         Decoded::Intentions(changes) if changes.iter().any(|change| change.op == intention::Op::DeleteAll) => {
             Some(state::consul::intentions_moved())
         }
-        Decoded::Imported(_) | Decoded::Intentions(_) | Decoded::Nothing => None,
+        Decoded::Intentions(_) | Decoded::Nothing => None,
     })
 }
 

@@ -23,10 +23,7 @@ impl Omissions {
 
     /// Notes a whole entry or record.
     pub(super) fn note_unsupported(&mut self, kind: MessageType, body: &[u8]) {
-        self.note(match kind {
-            MessageType::REGISTER | MessageType::DEREGISTER => "Nodes and services imported from peers".to_owned(),
-            kind => name(kind, body),
-        });
+        self.note(name(kind, body));
     }
 
     /// Notes the fields of an entry or record that are lost when it is decoded and encoded again.

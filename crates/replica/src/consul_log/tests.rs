@@ -43,14 +43,14 @@ fn commands_are_applied_in_order_and_unknown_ones_counted() {
         entry(2, 0, &put("again"), b""),
         entry(3, 0, first, &[8, 9, 16, 0, 24, 2]),
         entry(4, 0, second, &[8, 9, 16, 1, 24, 2]),
-        entry(5, 0, &[30, 0xc0], b""),
+        entry(5, 0, &[42, 0xc0], b""),
     ] {
         replay.add(Coding::Binary, &bytes).unwrap();
     }
     assert_eq!(replay.add(Coding::Binary, &entry(9, 1, b"", b"")).unwrap_err(), "the entries 6 to 8 are missing");
     let replayed = replay.finish();
     assert_eq!((replayed.index, replayed.term, replayed.entries), (5, 2, 5));
-    assert_eq!(replayed.passed_over.into_iter().collect::<Vec<_>>(), [("FederationState".to_owned(), 1)]);
+    assert_eq!(replayed.passed_over.into_iter().collect::<Vec<_>>(), [("Resource".to_owned(), 1)]);
     let keys: Vec<_> = replayed
         .state
         .records()
@@ -104,16 +104,16 @@ fn a_large_command_may_begin_in_the_snapshot() {
 }
 
 #[test]
-fn peerings_and_unknown_fields_are_named() {
+fn peerings_are_kept_and_unknown_fields_are_named() {
     let imported = |node| message(0, &json!({"Node": node, "Address": "127.0.0.1", "PeerName": "far"}));
     let unknown = message(0, &json!({"Node": "local", "Service": {"ID": "a", "Service": "a", "New": 1, "Unset": 0}}));
-    let replayed =
-        replay(&[message(35, &json!({"Name": "far"})), imported("a")], &[(imported("b"), b""), (unknown, b"")])
-            .unwrap();
-    let named = json!({"Nodes and services imported from peers": 2, "Peering": 1, "Register, field Service.New": 1});
-    assert_eq!(json!(replayed.passed_over), named);
+    let peering = b"\x23\xa8\x0a\x011\x12\x03far".to_vec();
+    let replayed = replay(&[peering, imported("a")], &[(imported("b"), b""), (unknown, b"")]).unwrap();
+    assert_eq!(json!(replayed.passed_over), json!({"Register, field Service.New": 1}));
     assert_eq!(["a", "b", "local"].map(|node| replayed.state.node_by_name(node).is_some()), [false, false, true]);
-    assert_eq!(replayed.state.records().filter(|record| matches!(record, Record::Foreign(_))).count(), 2);
+    let is_imported = |record: &Record| matches!(record, Record::Register(request) if request.peer_name == "far");
+    assert_eq!(replayed.state.records().filter(is_imported).count(), 2);
+    assert!(replayed.state.peering("far").is_some());
 }
 
 #[test]

@@ -44,6 +44,7 @@ const LOCKS: u64 = 3;
 const LIMITS: Limits = Limits {
     session_ttl_min_ns: 1_000_000_000,
     mesh_enabled: true,
+    peering_enabled: true,
     default_intention: state::intention::DefaultIntention::ALLOW,
 };
 

@@ -1,7 +1,7 @@
 //! Which signing requests are granted.
 //!
 //! Invariants: a leaf has exactly one SPIFFE ID, for this datacenter, and the token may write what the ID names. No
-//! leaf is valid for the DNS name of this datacenter's servers.
+//! leaf is valid for the DNS name of this datacenter's servers, and only theirs have the name that peers expect.
 
 use ::ca::{Csr, SpiffeId, Subject};
 use acl::{Authorizer, Need, Resource};
@@ -56,6 +56,13 @@ pub fn leaf(csr: &Csr, scope: Scope<'_>, may: &dyn Authorizer) -> Result<SpiffeI
         return Err(Error::failed(format!("SPIFFE ID in CSR must be written as {id}")));
     }
     if let Some(name) = csr.names.dns.iter().chain(&csr.common_names).find(|name| names_servers(name, scope)) {
+        return Err(Error::failed(format!("the name {} in the CSR is reserved for servers", go::quote(name))));
+    }
+    let for_peers = format!(".peering.{}", scope.trust_domain);
+    let is_for_peers = |name: &&String| name.trim_end_matches('.').to_ascii_lowercase().ends_with(&for_peers);
+    if let Some(name) = csr.names.dns.iter().chain(&csr.common_names).find(is_for_peers)
+        && !matches!(id.subject, Subject::Server { .. })
+    {
         return Err(Error::failed(format!("the name {} in the CSR is reserved for servers", go::quote(name))));
     }
     Ok(SpiffeId::new(scope.trust_domain, id.subject))

@@ -7,10 +7,11 @@ use serde::{Deserialize, Serialize};
 
 use super::index;
 use super::node::{Node, StringMap, fold};
-use super::query::{NodeQuery, NodesQuery, may_read, no_peer};
+use super::query::{NodeQuery, NodesQuery, may_read};
 use super::row::CheckServiceNode;
 use super::service::NodeService;
 use crate::health::{HealthCheck, with_checks};
+use crate::peering::imports;
 use crate::{Error, Found, Index, Query, ReadSet, State, Topic};
 
 /// A node with everything on it (`structs.NodeInfo`).
@@ -82,15 +83,19 @@ impl Query for InternalNodeInfo {
     }
 
     fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
+        if let Some(found) = imports::run(state, &self.0.peer_name, seen, |state, seen| self.run(state, seen)) {
+            return found;
+        }
         let key = fold(&self.0.node);
         seen.note(Topic::Node(Arc::clone(&key)));
         seen.note(Topic::NodeChecks(Arc::clone(&key)));
-        let node = state.catalog.node(&key).filter(|_| no_peer(&self.0.peer_name).is_ok());
+        let node = state.catalog.node(&key);
         let answer = node.map(|node| NodeInfo::gather(state, &key, node)).into_iter().collect();
         Ok(Found::new(of_everything(state), answer))
     }
 
     fn redact(&self, answer: &mut Self::Answer, may: &dyn Authorizer) -> bool {
+        let may = &imports::rights(&self.0.peer_name, may);
         redact_nodes(answer, may)
     }
 }
@@ -109,7 +114,7 @@ impl Query for InternalNodeDump {
     }
 
     fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
-        if let Err(()) = no_peer(&self.0.peer_name) {
+        if !self.0.peer_name.is_empty() {
             let peer = &self.0.peer_name;
             return Err(Error::failed(format!("this endpoint does not support specifying a peer: {peer:?}")));
         }
@@ -148,12 +153,16 @@ impl Query for InternalServiceDump {
     }
 
     fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
+        if let Some(found) = imports::run(state, &self.0.peer_name, seen, |state, seen| self.run(state, seen)) {
+            return found;
+        }
         note_everything(seen);
         let query = &self.0;
         let kind = query.use_service_kind.then(|| fold(&query.service_kind));
-        let instances = state.catalog.instances().filter(|instance| {
-            query.peer_name.is_empty() && kind.as_ref().is_none_or(|kind| fold(&instance.service.kind) == *kind)
-        });
+        let instances = state
+            .catalog
+            .instances()
+            .filter(|instance| kind.as_ref().is_none_or(|kind| fold(&instance.service.kind) == *kind));
         let at = match &kind {
             Some(kind) => state.indexes.get(&index::of_kind(kind)),
             None => of_everything(state),
@@ -163,7 +172,7 @@ impl Query for InternalServiceDump {
 
     fn redact(&self, answer: &mut Self::Answer, may: &dyn Authorizer) -> bool {
         let before = answer.len();
-        answer.retain(|row| may_read(&row.node.node, &row.service.service, may));
+        answer.retain(|row| row.is_readable(may));
         answer.len() != before
     }
 }

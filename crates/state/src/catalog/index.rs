@@ -118,6 +118,9 @@ pub(crate) fn instances_changed(state: &mut State, apply: &mut Apply, node: &Arc
 fn touch_instance(apply: &mut Apply, instance: &Instance) {
     apply.journal.instances.push(instance.clone());
     apply.touch(Topic::Service(Arc::clone(&instance.name_key)));
+    if instance.is_mesh_gateway() {
+        apply.touch(Topic::MeshGateways);
+    }
     if let Some(destination) = &instance.mesh_key {
         apply.touch(Topic::Connect(Arc::clone(destination)));
     }

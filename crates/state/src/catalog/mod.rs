@@ -6,13 +6,13 @@
 //! - Registering unchanged data advances no index and wakes no watcher.
 //! - A write touches only the services whose query results it affects.
 //!
-//! Not here: virtual IPs (`virtual_ip`); services of peers; lists of datacenters; the `consul` service, which the
+//! Not here: virtual IPs (`virtual_ip`); where the catalogs of peers are kept (`peering`); lists of datacenters; the `consul` service, which the
 //! leader registers like any other.
 
 use std::sync::Arc;
 
-use crate::State;
 use crate::health::HealthCheck;
+use crate::{ReadSet, State, Topic};
 
 mod dump;
 mod filter;
@@ -48,19 +48,20 @@ pub use self::overview::{CatalogSummary, HealthSummary, InternalCatalogOverview}
 pub use self::permit::{Permit, Records};
 pub use self::port::ServicePort;
 pub use self::proxy::{
-    AccessLogs, Expose, ExposePath, MeshGateway, Proxy, ServiceConnect, TransparentProxy, Upstream, faults, faults_text,
+    AccessLogs, Expose, ExposePath, MeshGateway, PeerMeta, Proxy, ServiceConnect, TransparentProxy, Upstream, faults,
+    faults_text,
 };
+pub(crate) use self::query::may_read;
 pub use self::query::{
     CatalogListNodes, CatalogNodeServiceList, CatalogNodeServices, CatalogServiceList, CatalogServiceNodes, NodeQuery,
     NodesQuery, ServiceQuery,
 };
-pub(crate) use self::query::{may_read, no_peer};
 pub use self::register::{DeregisterRequest, RegisterRequest};
 pub(crate) use self::register::{deregister, effective_id, prepare_service, refuse_bad_node, register};
-pub use self::row::{CheckServiceNode, NodeServiceList, NodeServices, ServiceNode};
+pub use self::row::{CheckServiceNode, NodeServiceList, NodeServices, ServiceNode, join_host_port};
 pub use self::service::{CONNECT_PROXY, NodeService, ServiceAddress, Weights};
 pub use self::service_list::{CatalogListServices, ServiceTags};
-pub(crate) use self::snapshot::{records, restore};
+pub(crate) use self::snapshot::{describe, records, restore};
 pub use self::table::Instance;
 pub(crate) use self::table::{Table, key_of, under};
 pub use self::wan_address::WanAddress;
@@ -84,6 +85,12 @@ impl State {
     pub fn members_registered(&self) -> impl Iterator<Item = &str> {
         let watched = |name: &&Arc<str>| self.health.check(name, SERF_HEALTH).is_some();
         self.catalog.nodes().map(|(name, _)| name).filter(watched).map(|name| &**name)
+    }
+
+    /// The mesh gateways of this datacenter, with their nodes and checks.
+    pub fn mesh_gateways(&self, seen: &mut ReadSet) -> Vec<CheckServiceNode> {
+        seen.note(Topic::MeshGateways);
+        crate::health::with_checks(self, self.catalog.mesh_gateways())
     }
 
     /// Looks up a check on a node.

@@ -165,6 +165,25 @@ pub struct ServiceConnect {
     /// A nested definition that an agent registers beside the service; the catalog only carries it.
     #[serde(skip_serializing_if = "Option::is_none", alias = "sidecar_service")]
     pub sidecar_service: Option<serde_json::Value>,
+    /// Only proxies that are imported from a peer have it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub peer_meta: Option<Box<PeerMeta>>,
+}
+
+/// How to connect to a peer's service (`structs.PeeringServiceMeta`).
+#[derive(Clone, PartialEq, Eq, prost::Message, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct PeerMeta {
+    #[prost(string, repeated, tag = "1")]
+    #[serde(rename = "SNI", skip_serializing_if = "Vec::is_empty")]
+    pub sni: Vec<String>,
+    /// The identities that may answer.
+    #[prost(string, repeated, tag = "2")]
+    #[serde(rename = "SpiffeID", skip_serializing_if = "Vec::is_empty")]
+    pub spiffe_ids: Vec<String>,
+    #[prost(string, tag = "3")]
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub protocol: String,
 }
 
 /// Longest `envoy_hcp_metrics_bind_socket_dir`: with a file name it must fit a Unix socket address.

@@ -14,6 +14,7 @@ use super::{gateway, index};
 use crate::config_entry;
 use crate::coordinate::{self, Source};
 use crate::health::HealthFilter;
+use crate::peering::imports;
 use crate::{Error, Found, Index, Query, ReadSet, State, Topic};
 
 /// The fields of `structs.DCSpecificRequest`, without the common read options.
@@ -94,9 +95,6 @@ impl ServiceQuery {
 
     /// The instances that match the name, before any filter. Notes them as seen.
     pub(crate) fn instances<'a>(&self, state: &'a State, seen: &mut ReadSet) -> Vec<&'a Arc<Instance>> {
-        if no_peer(&self.peer_name).is_err() {
-            return Vec::new();
-        }
         let name = fold(&self.service_name);
         if self.connect {
             seen.note(Topic::Connect(Arc::clone(&name)));
@@ -109,11 +107,6 @@ impl ServiceQuery {
             state.catalog.instances_of(&name).collect()
         }
     }
-}
-
-/// Queries for a peer return nothing, because no services are imported.
-pub(crate) fn no_peer(peer: &str) -> Result<(), ()> {
-    if peer.is_empty() { Ok(()) } else { Err(()) }
 }
 
 /// Every node.
@@ -130,11 +123,13 @@ impl Query for CatalogListNodes {
     }
 
     fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
+        if let Some(found) = imports::run(state, &self.0.peer_name, seen, |state, seen| self.run(state, seen)) {
+            return found;
+        }
         seen.note(Topic::Nodes);
         let mut nodes: Vec<_> = state
             .catalog
             .nodes()
-            .filter(|_| self.0.peer_name.is_empty())
             .filter(|(_, node)| meta_matches(node.meta.as_ref(), &self.0.node_meta_filters))
             .map(|(_, node)| Arc::clone(node))
             .collect();
@@ -143,10 +138,11 @@ impl Query for CatalogListNodes {
     }
 
     fn drifting_index(&self, state: &State) -> Index {
-        state.indexes.get(index::NODES)
+        state.index_in(&self.0.peer_name, |state| state.indexes.get(index::NODES))
     }
 
     fn redact(&self, answer: &mut Self::Answer, may: &dyn Authorizer) -> bool {
+        let may = &imports::rights(&self.0.peer_name, may);
         keep(answer, |node| may.allows(Need::read(Resource::Node(&node.node))))
     }
 }
@@ -165,13 +161,16 @@ impl Query for CatalogServiceList {
     }
 
     fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
+        if let Some(found) = imports::run(state, &self.0.peer_name, seen, |state, seen| self.run(state, seen)) {
+            return found;
+        }
         seen.note(Topic::Services);
-        let names = state.catalog.instances().filter(|_| self.0.peer_name.is_empty());
-        let names = names.map(|instance| instance.service.service.clone()).collect();
+        let names = state.catalog.instances().map(|instance| instance.service.service.clone()).collect();
         Ok(Found::new(state.indexes.get(index::SERVICES), names))
     }
 
     fn redact(&self, answer: &mut Self::Answer, may: &dyn Authorizer) -> bool {
+        let may = &imports::rights(&self.0.peer_name, may);
         let before = answer.len();
         answer.retain(|name| may.allows(Need::read(Resource::Service(name))));
         answer.len() != before
@@ -192,6 +191,9 @@ impl Query for CatalogServiceNodes {
     }
 
     fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
+        if let Some(found) = imports::run(state, &self.0.peer_name, seen, |state, seen| self.run(state, seen)) {
+            return found;
+        }
         let query = &self.0;
         if query.service_name.is_empty() && query.service_address.is_empty() {
             return Err(Error::failed("Must provide service name"));
@@ -214,6 +216,7 @@ impl Query for CatalogServiceNodes {
     }
 
     fn redact(&self, answer: &mut Self::Answer, may: &dyn Authorizer) -> bool {
+        let may = &imports::rights(&self.0.peer_name, may);
         // Compat: without permission to read the service, the response is empty, but does not say that rows were left
         // out.
         if self.0.connect && !may.allows(Need::read(Resource::Service(&self.0.service_name))) {
@@ -252,9 +255,6 @@ fn merge_rows(state: &State, seen: &mut ReadSet, rows: &mut [ServiceNode]) -> In
 }
 
 fn at_address(state: &State, seen: &mut ReadSet, query: &ServiceQuery) -> Vec<ServiceNode> {
-    if no_peer(&query.peer_name).is_err() {
-        return Vec::new();
-    }
     seen.note(Topic::Services);
     seen.note(Topic::Nodes);
     let wanted = &query.service_address;
@@ -282,6 +282,9 @@ impl Query for CatalogNodeServices {
     }
 
     fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
+        if let Some(found) = imports::run(state, &self.0.peer_name, seen, |state, seen| self.run(state, seen)) {
+            return found;
+        }
         let (at, found) = node_with_services(state, seen, &self.0)?;
         let answer = found.map(|(node, instances)| NodeServices {
             node: Arc::clone(node),
@@ -291,6 +294,7 @@ impl Query for CatalogNodeServices {
     }
 
     fn redact(&self, answer: &mut Self::Answer, may: &dyn Authorizer) -> bool {
+        let may = &imports::rights(&self.0.peer_name, may);
         let Some(found) = answer else { return false };
         if !may.allows(Need::read(Resource::Node(&found.node.node))) {
             *answer = None;
@@ -316,6 +320,9 @@ impl Query for CatalogNodeServiceList {
     }
 
     fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
+        if let Some(found) = imports::run(state, &self.0.peer_name, seen, |state, seen| self.run(state, seen)) {
+            return found;
+        }
         let (mut at, found) = node_with_services(state, seen, &self.0)?;
         let mut answer = found.map(|(node, instances)| NodeServiceList {
             node: Some(Arc::clone(node)),
@@ -333,6 +340,7 @@ impl Query for CatalogNodeServiceList {
     }
 
     fn redact(&self, answer: &mut Self::Answer, may: &dyn Authorizer) -> bool {
+        let may = &imports::rights(&self.0.peer_name, may);
         let Some(node) = &answer.node else { return false };
         if !may.allows(Need::read(Resource::Node(&node.node))) {
             *answer = NodeServiceList::default();
@@ -357,9 +365,6 @@ fn node_with_services<'a>(
 ) -> Result<(Index, Option<NodeWithInstances<'a>>), Error> {
     if query.node.is_empty() {
         return Err(Error::failed("Must provide node"));
-    }
-    if no_peer(&query.peer_name).is_err() {
-        return Ok((Index::default(), None));
     }
     seen.note(Topic::Node(fold(&query.node)));
     let node = match state.catalog.node(&query.node) {

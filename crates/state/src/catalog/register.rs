@@ -11,6 +11,7 @@ use super::permit::{Permit, Records};
 use super::service::NodeService;
 use super::{proxy, write};
 use crate::health::{self, HealthCheck};
+use crate::peering::{PeeringCommand, imports};
 use crate::{Apply, Error, Index, Outcome, State};
 
 /// Log message type 0: upserts a node, optionally a service on it, optionally checks.
@@ -280,7 +281,7 @@ fn try_register(state: &mut State, apply: &mut Apply, mut request: RegisterReque
     let is_respelled =
         stored.is_some_and(|stored| !request.skip_node_update && !state.is_same_node(&stored.node, &request.node));
     if request.changes_node(stored) || is_respelled {
-        write::put_node(state, apply, request.described_node())
+        write::put_node(state, apply, Node { peer_name: state.peer.to_string(), ..request.described_node() })
             .map_err(|error| Error::failed(format!("failed inserting node: {error}")))?;
     }
     // Consul compares the service before it fills in defaults and virtual IPs, too.
@@ -311,6 +312,10 @@ impl DeregisterRequest {
 
     pub(crate) fn authorize(&self, state: &State, may: &dyn Authorizer) -> Result<(), Error> {
         names_node(&self.node)?;
+        // Rules for nodes name local ones.
+        if state.peering(&self.peer_name).is_some() {
+            return PeeringCommand::authorize(may);
+        }
         let permit = Permit { records: state, node: &self.node, may };
         // Write access to a node covers everything on it, because an agent may have lost a service's token.
         let Err(denied) = permit.change_node() else { return Ok(()) };
@@ -333,8 +338,7 @@ impl DeregisterRequest {
 
 /// Removes a service, a check or a whole node; a missing one is not an error. Returns [`Outcome::Done`].
 pub(crate) fn deregister(state: &mut State, apply: &mut Apply, request: &DeregisterRequest) -> Outcome {
-    // Imported services do not exist here, so there is nothing to remove.
-    if request.peer_name.is_empty() {
+    let remove = |state: &mut State, apply: &mut Apply| {
         if !request.service_id.is_empty() {
             write::remove_service(state, apply, &request.node, &request.service_id);
         } else if !request.check_id.is_empty() {
@@ -342,6 +346,11 @@ pub(crate) fn deregister(state: &mut State, apply: &mut Apply, request: &Deregis
         } else {
             write::remove_node(state, apply, &request.node);
         }
+    };
+    if request.peer_name.is_empty() {
+        remove(state, apply);
+    } else if state.has_peering() {
+        imports::change(state, apply, &request.peer_name, remove);
     }
     Outcome::Done
 }

@@ -3,15 +3,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use acl::Authorizer;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::node::{Locality, Node, StringMap};
 use super::port::{self, ServicePort};
 use super::proxy::{Proxy, ServiceConnect};
+use super::query::may_read;
 use super::service::{NodeService, ServiceAddress, Weights};
 use super::table::Instance;
-use crate::Index;
 use crate::health::{HealthCheck, HealthFilter};
+use crate::{Index, peering};
 
 /// A service instance with the fields of its node, flat (`structs.ServiceNode`).
 #[derive(Debug, Clone, PartialEq)]
@@ -205,6 +207,34 @@ impl CheckServiceNode {
     pub fn passes(&self, filter: HealthFilter, ignored: &[String]) -> bool {
         self.checks.iter().filter(|check| !ignored.contains(&check.check_id)).all(|check| filter.keeps(&check.status))
     }
+
+    #[must_use]
+    pub fn is_readable(&self, may: &dyn Authorizer) -> bool {
+        may_read(&self.node.node, &self.service.service, &peering::rights(&self.service.peer_name, may))
+    }
+
+    /// Where the instance is reached from its own network, or from another one.
+    #[must_use]
+    pub fn host_and_port(&self, over_wan: bool) -> (&str, i64) {
+        let (node, service) = (&self.node, &self.service);
+        let service_wan = service.tagged_addresses.as_ref().and_then(|tagged| tagged.get("wan")).filter(|_| over_wan);
+        let node_wan = node.tagged_addresses.as_ref().and_then(|tagged| tagged.get("wan")).filter(|_| over_wan);
+        let host = Some(service_wan.map_or(&service.address, |wan| &wan.address)).filter(|host| !host.is_empty());
+        let port = service_wan.map(|wan| wan.port).filter(|port| *port != 0).unwrap_or(service.port);
+        (host.or(node_wan).unwrap_or(&node.address), port)
+    }
+
+    /// The same as `host:port`.
+    #[must_use]
+    pub fn socket_address(&self, over_wan: bool) -> String {
+        let (host, port) = self.host_and_port(over_wan);
+        join_host_port(host, port)
+    }
+}
+
+#[must_use]
+pub fn join_host_port(host: &str, port: i64) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
 /// A node with its services by id (`structs.NodeServices`).

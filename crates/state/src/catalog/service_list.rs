@@ -11,10 +11,11 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::node::{StringMap, meta_matches};
-use super::query::{join, may_read, may_read_service, no_peer};
+use super::query::{join, may_read, may_read_service};
 use super::service::NodeService;
 use super::{index, service_node_shape};
 use crate::byte_map::{ByteMap, Value};
+use crate::peering::imports;
 use crate::{Error, Found, Query, ReadSet, State, Topic};
 
 /// The tags of each service name.
@@ -98,9 +99,10 @@ impl Query for CatalogListServices {
     }
 
     fn run_for(&self, state: &State, seen: &mut ReadSet, may: &dyn Authorizer) -> Result<Found<Self::Answer>, Error> {
-        if no_peer(&self.peer_name).is_err() {
-            return Err(Error::failed("listing service names imported from a peer is not supported"));
+        if let Some(found) = imports::run(state, &self.peer_name, seen, |state, seen| self.run_for(state, seen, may)) {
+            return found;
         }
+        let may = &imports::rights(&self.peer_name, may);
         seen.note(Topic::Services);
         // Filters can select on node fields.
         seen.note(Topic::Nodes);
@@ -128,7 +130,7 @@ impl Query for CatalogListServices {
     }
 
     fn redact(&self, answer: &mut Self::Answer, may: &dyn Authorizer) -> bool {
-        let before = answer.len();
+        let (before, may) = (answer.len(), &imports::rights(&self.peer_name, may));
         answer.retain(|name, _| may_read_service(name, may));
         answer.len() != before
     }

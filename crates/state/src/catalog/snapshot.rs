@@ -28,7 +28,7 @@ pub(crate) fn records(state: &State) -> impl Iterator<Item = RegisterRequest> + 
     })
 }
 
-fn describe(node: &Node) -> RegisterRequest {
+pub(crate) fn describe(node: &Node) -> RegisterRequest {
     RegisterRequest {
         datacenter: node.datacenter.clone(),
         id: node.id.clone(),
@@ -48,7 +48,7 @@ fn describe(node: &Node) -> RegisterRequest {
 /// tables and services are set later, from their own records.
 pub(crate) fn restore(state: &mut State, at: Index, record: RegisterRequest) {
     if record.changes_node(state.catalog.node(&record.node)) {
-        let mut node = record.described_node();
+        let mut node = Node { peer_name: record.peer_name.clone(), ..record.described_node() };
         if node.create_index.is_zero() {
             (node.create_index, node.modify_index) = (at, at);
         }

@@ -50,6 +50,10 @@ impl Instance {
         }
     }
 
+    pub(crate) fn is_mesh_gateway(&self) -> bool {
+        self.service.kind == "mesh-gateway"
+    }
+
     fn place(&self) -> Vec<u8> {
         key_of(&[&self.node_key, &self.id_key])
     }
@@ -71,6 +75,8 @@ pub(crate) struct Table {
     by_name: ByteMap<Arc<Instance>>,
     /// By mesh destination, node and id.
     by_destination: ByteMap<Arc<Instance>>,
+    /// By node and id.
+    mesh_gateways: ByteMap<Arc<Instance>>,
     name_counts: NameCounts,
 }
 
@@ -102,6 +108,14 @@ impl Table {
 
     pub(crate) fn node_count(&self) -> usize {
         self.nodes.len()
+    }
+
+    pub(crate) fn instance_count(&self) -> usize {
+        self.instances.len()
+    }
+
+    pub(crate) fn mesh_gateways(&self) -> impl Iterator<Item = &Arc<Instance>> {
+        self.mesh_gateways.values()
     }
 
     /// Looks up an instance by node name and service id, ignoring case.
@@ -165,12 +179,17 @@ impl Table {
         let previous = self.instances.insert(&instance.place(), Arc::clone(&instance));
         self.name_counts.replace(previous.as_ref().map(|previous| &*previous.service), Some(&instance.service));
         if let Some(previous) = previous
-            && (previous.name_key != instance.name_key || previous.mesh_key != instance.mesh_key)
+            && (previous.name_key != instance.name_key
+                || previous.mesh_key != instance.mesh_key
+                || previous.is_mesh_gateway())
         {
             self.unindex(&previous);
         }
         if let Some(destination) = &instance.mesh_key {
             self.by_destination.insert(&instance.place_under(destination), Arc::clone(&instance));
+        }
+        if instance.is_mesh_gateway() {
+            self.mesh_gateways.insert(&instance.place(), Arc::clone(&instance));
         }
         self.by_name.insert(&instance.place_under(&instance.name_key), instance);
     }
@@ -183,6 +202,9 @@ impl Table {
     }
 
     fn unindex(&mut self, instance: &Instance) {
+        if instance.is_mesh_gateway() {
+            self.mesh_gateways.remove(&instance.place());
+        }
         self.by_name.remove(&instance.place_under(&instance.name_key));
         if let Some(destination) = &instance.mesh_key {
             self.by_destination.remove(&instance.place_under(destination));

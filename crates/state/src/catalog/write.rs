@@ -145,7 +145,10 @@ pub(crate) fn put_service(
         return Err(missing_node());
     }
     let existing = state.catalog.instance(node, &service.id).cloned();
-    let mut service = NodeService { peer_name: String::new(), ..service.clone() };
+    let mut service = NodeService { peer_name: state.peer.to_string(), ..service.clone() };
+    if state.peer.is_empty() {
+        service.connect.peer_meta = None;
+    }
     // Compat: weights out of range are not refused here but replaced.
     if !service.weights.as_ref().is_some_and(Weights::valid) {
         service.weights = Some(Weights::default());
@@ -158,6 +161,9 @@ pub(crate) fn put_service(
         }
         service.create_index = existing.service.create_index;
         apply.journal.instances.push(Instance::clone(existing));
+        if existing.is_mesh_gateway() {
+            apply.touch(Topic::MeshGateways);
+        }
     }
     service.modify_index = apply.index;
     let instance = Arc::new(Instance::new(node, Arc::new(service)));

@@ -126,7 +126,7 @@ impl Query for ConfigEntryResolvedExports {
             for service in &entry.services {
                 let names = if service.name == "*" {
                     at = at.max(state.indexes.get(index::SERVICES));
-                    typical(state, seen)
+                    typical_services(state, seen)
                 } else {
                     BTreeSet::from([service.name.as_str()])
                 };
@@ -146,7 +146,7 @@ impl Query for ConfigEntryResolvedExports {
 }
 
 /// The names of services that are neither proxies nor gateways.
-fn typical<'a>(state: &'a State, seen: &mut ReadSet) -> BTreeSet<&'a str> {
+pub(crate) fn typical_services<'a>(state: &'a State, seen: &mut ReadSet) -> BTreeSet<&'a str> {
     seen.note(Topic::Services);
     let instances = state.catalog.instances_by_name().map(|(_, instance)| &instance.service);
     instances.filter(|service| service.kind.is_empty()).map(|service| service.service.as_str()).collect()

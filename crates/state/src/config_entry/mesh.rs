@@ -82,6 +82,13 @@ pub struct MeshPeering {
     pub peer_through_mesh_gateways: bool,
 }
 
+impl Mesh {
+    #[must_use]
+    pub fn peers_through_gateways(&self) -> bool {
+        self.peering.as_ref().is_some_and(|peering| peering.peer_through_mesh_gateways)
+    }
+}
+
 pub(crate) const MESH: &str = "mesh";
 const VERSIONS: [&str; 5] = ["TLS_AUTO", "TLSv1_0", "TLSv1_1", "TLSv1_2", "TLSv1_3"];
 const CIPHER_SUITES: [&str; 14] = [

@@ -49,6 +49,7 @@ pub(crate) use self::central::merged;
 pub use self::central::{ConfigEntryResolveServiceConfig, ServiceConfig, UpstreamName, is_completed};
 pub use self::envoy::EnvoyExtension;
 pub(crate) use self::envoy::code;
+pub(crate) use self::exported_services::typical_services;
 pub use self::exported_services::{ConfigEntryResolvedExports, Consumer, ExportedService, ExportedServices};
 pub use self::file_system_certificate::FileSystemCertificate;
 pub use self::filter::{Selectable, service_defaults_shape};

@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use super::{CRITICAL, HealthCheck, PASSING};
 use crate::catalog::{
     CheckServiceNode, Instance, NodeQuery, ServiceQuery, StringMap, fold, gateway, index, may_read, meta_matches,
-    no_peer,
 };
 use crate::config_entry;
 use crate::coordinate::{self, Source};
+use crate::peering::imports;
 use crate::{Error, Found, Index, Query, ReadSet, State, Topic};
 
 /// Which instances to leave out by their health (`structs.HealthFilterType`).
@@ -81,11 +81,12 @@ impl Query for ChecksInState {
     }
 
     fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
+        if let Some(found) = imports::run(state, &self.0.peer_name, seen, |state, seen| self.run(state, seen)) {
+            return found;
+        }
         let query = &self.0;
         seen.note(Topic::Checks);
-        let mut checks: Vec<_> = if no_peer(&query.peer_name).is_err() {
-            Vec::new()
-        } else if query.state == "any" {
+        let mut checks: Vec<_> = if query.state == "any" {
             state.health.all().cloned().collect()
         } else {
             state.health.in_state(&fold(&query.state)).cloned().collect()
@@ -96,10 +97,11 @@ impl Query for ChecksInState {
     }
 
     fn drifting_index(&self, state: &State) -> Index {
-        state.indexes.get(index::CHECKS)
+        state.index_in(&self.0.peer_name, |state| state.indexes.get(index::CHECKS))
     }
 
     fn redact(&self, answer: &mut Self::Answer, may: &dyn Authorizer) -> bool {
+        let may = &imports::rights(&self.0.peer_name, may);
         keep_readable(answer, may)
     }
 }
@@ -118,17 +120,21 @@ impl Query for HealthNodeChecks {
     }
 
     fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
+        if let Some(found) = imports::run(state, &self.0.peer_name, seen, |state, seen| self.run(state, seen)) {
+            return found;
+        }
         let node = fold(&self.0.node);
-        let checks = state.health.on_node(&node).filter(|_| self.0.peer_name.is_empty()).cloned().collect();
+        let checks = state.health.on_node(&node).cloned().collect();
         seen.note(Topic::NodeChecks(node));
         Ok(Found::new(self.drifting_index(state), checks))
     }
 
     fn drifting_index(&self, state: &State) -> Index {
-        state.indexes.get(index::CHECKS)
+        state.index_in(&self.0.peer_name, |state| state.indexes.get(index::CHECKS))
     }
 
     fn redact(&self, answer: &mut Self::Answer, may: &dyn Authorizer) -> bool {
+        let may = &imports::rights(&self.0.peer_name, may);
         keep_readable(answer, may)
     }
 }
@@ -147,13 +153,15 @@ impl Query for HealthServiceChecks {
     }
 
     fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
+        if let Some(found) = imports::run(state, &self.0.peer_name, seen, |state, seen| self.run(state, seen)) {
+            return found;
+        }
         let query = &self.0;
         if query.tag_filter {
             return Err(Error::failed("Tag filtering is not supported"));
         }
         let name = fold(&query.service_name);
-        let mut checks: Vec<_> =
-            state.health.of_service(&name).filter(|_| query.peer_name.is_empty()).cloned().collect();
+        let mut checks: Vec<_> = state.health.of_service(&name).cloned().collect();
         keep_by_node_meta(state, seen, &query.node_meta_filters, &mut checks);
         coordinate::sort_by_distance(state, seen, &query.source, &mut checks, |check| &check.node);
         seen.note(Topic::ServiceChecks(name));
@@ -161,14 +169,17 @@ impl Query for HealthServiceChecks {
     }
 
     fn drifting_index(&self, state: &State) -> Index {
-        if self.0.node_meta_filters.is_empty() {
-            state.indexes.get(index::CHECKS)
-        } else {
-            index::reported_for_service(&state.indexes, &fold(&self.0.service_name), true, true)
-        }
+        state.index_in(&self.0.peer_name, |state| {
+            if self.0.node_meta_filters.is_empty() {
+                state.indexes.get(index::CHECKS)
+            } else {
+                index::reported_for_service(&state.indexes, &fold(&self.0.service_name), true, true)
+            }
+        })
     }
 
     fn redact(&self, answer: &mut Self::Answer, may: &dyn Authorizer) -> bool {
+        let may = &imports::rights(&self.0.peer_name, may);
         keep_readable(answer, may)
     }
 }
@@ -184,6 +195,7 @@ impl Query for HealthServiceNodes {
 
     fn authorize(&self, _state: &State, may: &dyn Authorizer) -> Result<(), Error> {
         let asks_for_proxies = self.0.connect || self.0.ingress;
+        let may = imports::rights(&self.0.peer_name, may);
         if asks_for_proxies && !may.allows(Need::read(Resource::Service(&self.0.service_name))) {
             return Err(Denied::because("").into());
         }
@@ -191,6 +203,9 @@ impl Query for HealthServiceNodes {
     }
 
     fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
+        if let Some(found) = imports::run(state, &self.0.peer_name, seen, |state, seen| self.run(state, seen)) {
+            return found;
+        }
         let query = &self.0;
         if query.service_name.is_empty() {
             return Err(Error::failed("Must provide service name"));
@@ -222,7 +237,7 @@ impl Query for HealthServiceNodes {
 
     fn redact(&self, answer: &mut Self::Answer, may: &dyn Authorizer) -> bool {
         let before = answer.len();
-        answer.retain(|row| may_read(&row.node.node, &row.service.service, may));
+        answer.retain(|row| row.is_readable(may));
         answer.len() != before
     }
 }

@@ -31,7 +31,7 @@ pub(crate) fn put_check(state: &mut State, apply: &mut Apply, mut check: HealthC
         return Err(Error::failed("failed health check lookup: index error: object is missing a value for this index"));
     }
     let existing = state.health.check(&check.node, &check.check_id).cloned();
-    check.peer_name = String::new();
+    check.peer_name = state.peer.to_string();
     if check.status.is_empty() {
         check.status = CRITICAL.into();
     }

@@ -57,6 +57,8 @@ impl Command {
             | Command::ManualIps(_)
             | Command::Acl(_)
             | Command::Ca(CaCommand::Leaf(_))
+            | Command::Peering(_)
+            | Command::FederationState(_)
             | Command::SystemMetadata(_) => Ok(ForConsul::AsItIs),
         }
     }

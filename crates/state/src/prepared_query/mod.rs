@@ -543,10 +543,7 @@ fn select(
 
 fn keep_readable(executed: &mut Executed, may: &dyn Authorizer) -> bool {
     let before = executed.nodes.len();
-    executed.nodes.retain(|instance| {
-        may.allows(Need::read(Resource::Node(&instance.node.node)))
-            && may.allows(Need::read(Resource::Service(&instance.service.service)))
-    });
+    executed.nodes.retain(|instance| instance.is_readable(may));
     executed.nodes.len() != before
 }
 

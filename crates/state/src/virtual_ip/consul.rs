@@ -5,10 +5,7 @@
 
 use std::sync::Arc;
 
-use super::{
-    Assignment, ENABLED, GATEWAY_TAG_PREFIX, KINDS, PeeredName, TAG, address_of, is_enabled, release, retag,
-    services_of, tagged,
-};
+use super::{ENABLED, GATEWAY_TAG_PREFIX, KINDS, TAG, address_of, is_enabled, release, retag, services_of, tagged};
 use crate::catalog::gateway::TERMINATING;
 use crate::catalog::{Instance, NodeService, fold};
 use crate::config_entry::Entry;
@@ -21,6 +18,10 @@ const FOR_GATEWAYS: &str = "virtual-ips-term-gateway";
 
 fn is_on(state: &State, key: &str) -> bool {
     state.system_metadata(key).is_some_and(|value| !value.is_empty())
+}
+
+pub(super) fn assigns_to_proxies(state: &State) -> bool {
+    is_on(state, FOR_PROXIES)
 }
 
 pub(super) fn tag(state: &mut State, apply: &mut Apply, service: &mut NodeService) {
@@ -105,22 +106,14 @@ fn is_linked(state: &State, key: &str) -> bool {
     is_on(state, FOR_GATEWAYS) && super::is_linked(state, key)
 }
 
-fn release_if_unused(state: &mut State, apply: &mut Apply, key: &Arc<str>) {
-    let has_entry = state.follows(Rule::EntriesHaveVirtualIps) && super::has_entry(state, key);
-    let is_used = has_entry || state.catalog.instances_of(key).next().is_some() || is_linked(state, key);
-    if !is_used && state.virtual_ip.assigned.contains_key(key) {
-        release(state, apply, key);
-    }
+pub(super) fn is_kept_by_entry(state: &State, key: &str) -> bool {
+    (state.follows(Rule::EntriesHaveVirtualIps) && super::has_entry(state, key)) || is_linked(state, key)
 }
 
-pub(crate) fn reserve_for_peer(state: &mut State, apply: &Apply, peer: &str, service: &NodeService) {
-    let Some(name) = service.mesh_destination().filter(|_| is_on(state, FOR_PROXIES)) else { return };
-    let service = PeeredName { peer: peer.to_owned(), ..PeeredName::local(name) };
-    if state.virtual_ip.of_peers.iter().all(|known| known.service != service)
-        && let Some(offset) = state.virtual_ip.allocate()
-    {
-        let (create_index, modify_index) = (apply.index, apply.index);
-        state.virtual_ip.restore(Assignment { service, offset, manual_ips: Vec::new(), create_index, modify_index });
+fn release_if_unused(state: &mut State, apply: &mut Apply, key: &Arc<str>) {
+    let is_used = state.catalog.instances_of(key).next().is_some() || is_kept_by_entry(state, key);
+    if !is_used && state.virtual_ip.assigned.contains_key(key) {
+        release(state, apply, key);
     }
 }
 

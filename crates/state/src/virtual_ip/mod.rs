@@ -10,6 +10,7 @@
 //!   different snapshots reach the same addresses.
 
 pub(crate) mod consul;
+pub(crate) mod imported;
 mod manual;
 mod query;
 #[cfg(test)]
@@ -36,7 +37,7 @@ pub(crate) const INDEX: &str = "service-virtual-ips";
 /// The key in the system metadata that turns assignment on.
 pub(crate) const ENABLED: &str = "curule-virtual-ips";
 /// The tagged address of proxies and native instances.
-const TAG: &str = "consul-virtual";
+pub const TAG: &str = "consul-virtual";
 /// A terminating gateway has one tagged address for each linked service: this prefix and the service's name.
 pub const GATEWAY_TAG_PREFIX: &str = "consul-virtual:";
 const NETWORK: Ipv4Addr = Ipv4Addr::new(240, 0, 0, 0);
@@ -61,12 +62,12 @@ pub struct Assignment {
 
 impl Assignment {
     #[must_use]
-    pub fn service_name(&self) -> &str {
-        &self.service.service_name.name
+    pub fn service(&self) -> &PeeredName {
+        &self.service
     }
 }
 
-/// `structs.PeeredServiceName`. Only archives of Consul contain services of peers.
+/// `structs.PeeredServiceName`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct PeeredName {
@@ -114,6 +115,17 @@ impl Assignment {
 }
 
 impl PeeredName {
+    /// Empty for a local service.
+    #[must_use]
+    pub fn peer(&self) -> &str {
+        &self.peer
+    }
+
+    #[must_use]
+    pub fn service(&self) -> &str {
+        &self.service_name.name
+    }
+
     fn local(name: &str) -> Self {
         PeeredName { service_name: CompoundName { name: name.to_owned() }, ..PeeredName::default() }
     }
@@ -123,8 +135,8 @@ impl PeeredName {
 pub(crate) struct Table {
     /// By the folded name of the service.
     assigned: OrdMap<Arc<str>, Arc<Assignment>>,
-    /// Kept for the next archive, and otherwise unused.
-    of_peers: imbl::Vector<Arc<Assignment>>,
+    /// By the folded names of the peer and the service.
+    of_peers: OrdMap<(Arc<str>, Arc<str>), Arc<Assignment>>,
     highest: Option<Offset>,
     /// Compat: only the address that was released last is used again.
     released: Option<Offset>,
@@ -132,7 +144,7 @@ pub(crate) struct Table {
 
 impl Table {
     pub(crate) fn records(&self) -> impl Iterator<Item = Record> + '_ {
-        let assigned = self.assigned.values().chain(&self.of_peers);
+        let assigned = self.assigned.values().chain(self.of_peers.values());
         let free = [(self.released, false), (self.highest, true)].into_iter();
         let free = free.filter_map(|(offset, is_counter)| Some(FreeAddress { offset: offset?, is_counter }));
         assigned.map(|one| Record::VirtualIp(Assignment::clone(one))).chain(free.map(Record::FreeVirtualIp))
@@ -145,7 +157,7 @@ impl Table {
         if assignment.service.peer.is_empty() {
             self.assigned.insert(fold(assignment.name()), Arc::new(assignment));
         } else {
-            self.of_peers.push_back(Arc::new(assignment));
+            self.of_peers.insert((fold(&assignment.service.peer), fold(assignment.name())), Arc::new(assignment));
         }
     }
 
@@ -223,6 +235,13 @@ pub(crate) fn tag(state: &mut State, apply: &mut Apply, service: &mut NodeServic
         }
         service.tagged_addresses = Some(addresses).filter(|addresses| !addresses.is_empty());
     }
+}
+
+/// An instance without its virtual IP, which means nothing in another cluster.
+pub(crate) fn untagged(service: &NodeService) -> NodeService {
+    let mut addresses = service.tagged_addresses.clone().unwrap_or_default();
+    addresses.remove(TAG);
+    NodeService { tagged_addresses: Some(addresses).filter(|addresses| !addresses.is_empty()), ..service.clone() }
 }
 
 fn tagged(address: Ipv4Addr, port: i64) -> ServiceAddress {

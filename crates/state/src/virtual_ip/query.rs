@@ -5,8 +5,8 @@ use std::net::Ipv4Addr;
 use acl::{Authorizer, Need, Resource};
 use serde::{Deserialize, Serialize};
 
-use super::{Assignment, INDEX, look_up};
-use crate::{Error, Found, Query, ReadSet, State};
+use super::{Assignment, INDEX, imported, look_up};
+use crate::{Error, Found, Query, ReadSet, State, peering};
 
 /// The virtual IP of a service, if it has one.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -24,11 +24,14 @@ impl Query for VirtualIpGet {
         // Lookups ignore case, but ACL rules are case-sensitive.
         let name =
             look_up(state, &mut ReadSet::default(), &self.service_name).map_or(&*self.service_name, Assignment::name);
-        Ok(may.require(Need::read(Resource::Service(name)))?)
+        Ok(peering::rights(&self.peer_name, may).require(Need::read(Resource::Service(name)))?)
     }
 
     fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
-        let assignment = look_up(state, seen, &self.service_name).filter(|_| self.peer_name.is_empty());
+        let assignment = match self.peer_name.as_str() {
+            "" => look_up(state, seen, &self.service_name),
+            peer => imported::look_up(state, seen, peer, &self.service_name),
+        };
         Ok(Found::new(state.indexes.get(INDEX), assignment.map(Assignment::address)))
     }
 

@@ -146,6 +146,9 @@ fn wants_wan(req: &Request) -> bool {
 
 async fn join(api: &Api, req: &mut Request, _asker: &Caller) -> Result<Reply, Failure> {
     let address = req.rest("/v1/agent/join/").to_owned();
+    if wants_wan(req) && api.cluster.server().is_some_and(|server| server.gateways().is_some()) {
+        return Err(Failure::bad_request("WAN join is disabled when wan federation via mesh gateways is enabled"));
+    }
     api.agent.join(&[address], wants_wan(req)).await.map_err(Failure::internal)?;
     Ok(Reply::empty())
 }

@@ -55,7 +55,7 @@ fn errors_name_their_cause_and_register_nothing() {
         ("-bootstrap -sidecar-for db", "No sidecar proxy registered for db"),
         ("-bootstrap -proxy-id w1", "not a Connect proxy"),
         ("-bootstrap -sidecar-for w1 -grpc-addr https://127.0.0.1:1", "no CA is given"),
-        ("-bootstrap -gateway mesh -register -expose-servers", "not supported yet"),
+        ("-bootstrap -gateway mesh -expose-servers", "requires '-register'"),
         ("-bootstrap -gateway mesh -register -admin-bind 19000", "-admin-bind"),
         ("-sidecar-for w1 -envoy-binary /nowhere", "Couldn't find envoy binary"),
         (&format!("-gateway mesh -register -envoy-binary {}", old.display()), "Envoy version 1.20.x is not supported"),

@@ -193,7 +193,8 @@ fn the_bridge_speaks_with_consul_as_recorded() {
     run.phases.dedup();
     let take_over = [Phase::Following, Phase::TakingOver, Phase::Leading];
     assert_eq!(run.phases, [&take_over[..], &[Phase::RollingBack], &take_over].concat());
-    let (meta, consuls) = read_archive(&fs::read(home.path().join("consul.snap")).unwrap()).unwrap();
+    let (meta, consuls) =
+        read_archive(&fs::read(home.path().join("consul.snap")).unwrap(), state::Level::LATEST).unwrap();
     let comparison = Comparison::of(&run.state, &consuls.into_unconverted().0, Version::ASSUMED);
     assert_eq!((run.state.applied().0, comparison.differences), (meta.index, Vec::new()));
 }

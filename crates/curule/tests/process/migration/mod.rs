@@ -51,7 +51,8 @@ fn start(home: &Home) -> Process {
 #[test]
 fn the_log_of_a_migration_leads_to_the_state_of_consul() {
     let home = leading();
-    let (meta, consuls) = read_archive(&fs::read(home.data_dir().join("consul.snap")).unwrap()).unwrap();
+    let (meta, consuls) =
+        read_archive(&fs::read(home.data_dir().join("consul.snap")).unwrap(), state::Level::LATEST).unwrap();
     let state = exchanges::state_of_log(&home.data_dir(), meta.index);
     let comparison = Comparison::of(&state, &consuls.into_unconverted().0, Version::ASSUMED);
     assert_eq!(state.consul_version(), Some(Version::ASSUMED), "the bridge is in the catalog too");

@@ -1,0 +1,2 @@
+//! The mesh gateways of federated datacenters.
+pub mod http;

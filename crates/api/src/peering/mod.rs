@@ -1,0 +1,2 @@
+//! Cluster peering.
+pub mod http;
