@@ -2,12 +2,13 @@
 //!
 //! Invariants: a value stays while the servers cannot be reached. Subscribers wake only if the value has changed.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use acl::{AllowAll, Authorizer, Secret};
-use agent::{Agent, LeafRequest, Watched};
+use agent::{Agent, LeafRequest, LeafSubject, Watched};
 use cluster::follow::{Failure, Follow};
 use cluster::rpc::RpcQuery;
 use cluster::{Backoff, Cluster, Error, LocalServer};
@@ -19,8 +20,10 @@ use state::catalog::{
 };
 use state::config_entry::{ConfigEntryGet, ConfigEntryResolveServiceConfig, UpstreamName};
 use state::discovery_chain::{DiscoveryChainGet, Overrides};
+use state::federation_state::FederatedGateways;
 use state::health::HealthServiceNodes;
 use state::intention::{IntentionDestinations, IntentionMatch, IntentionUpstreams};
+use state::peering::{ExportsByPeer, ImportedServices, PeeringList, TrustBundleRead, TrustBundles};
 use state::prepared_query::PreparedQueryExecute;
 use state::{Index, Query};
 use tokio::sync::watch;
@@ -92,8 +95,19 @@ impl Source {
             | Input::TerminatingGateways { .. }
             | Input::Chain { .. }
             | Input::Instances { .. }
+            | Input::TrustBundles { .. }
+            | Input::TrustBundle { .. }
+            | Input::PeerInstances { .. }
+            | Input::Imports
             | Input::GatewayServices { .. } => is_local,
-            Input::Leaf { .. } | Input::PreparedQuery { .. } | Input::Services | Input::Datacenters => false,
+            Input::GatewayLeaf
+            | Input::Exports
+            | Input::PeerServers
+            | Input::FederatedGateways
+            | Input::Leaf { .. }
+            | Input::PreparedQuery { .. }
+            | Input::Services
+            | Input::Datacenters => false,
         }
     }
 
@@ -104,18 +118,10 @@ impl Source {
                 trust_domain: roots.trust_domain.clone(),
                 pem: roots.trust_bundle(),
             }),
-            Input::Leaf { service, dns_names } => {
-                let leaf = self.agent.watch_leaf(LeafRequest {
-                    dns_names,
-                    ..LeafRequest::service(&service, self.token.clone().unwrap_or_default())
-                });
-                self.mirror(leaf, |leaf| Content::Leaf {
-                    certificate: leaf.cert_pem.clone(),
-                    key: leaf.private_key_pem.clone(),
-                })
-            }
+            Input::Leaf { service, dns_names } => self.leaf(LeafSubject::Service(service), dns_names),
+            Input::GatewayLeaf => self.leaf(LeafSubject::MeshGateway, Vec::new()),
             Input::Defaults { service, mode, gateway_mode, upstreams } => {
-                let named = |name| UpstreamName { service_name: CompoundName { name }, peer: String::new() };
+                let named = |(peer, name)| UpstreamName { service_name: CompoundName { name }, peer };
                 let upstream_service_names = upstreams.into_iter().map(named).collect();
                 let mesh_gateway = MeshGateway { mode: gateway_mode };
                 let query =
@@ -160,6 +166,26 @@ impl Source {
             }
             Input::Services => self
                 .block(CatalogServiceList(NodesQuery::default()), |names| Content::Names(names.into_iter().collect())),
+            Input::TrustBundles { service } => {
+                let query = TrustBundles { service_name: service, kind: String::new() };
+                self.block(query, |found| Content::TrustBundles(found.bundles))
+            }
+            Input::TrustBundle { peer } => {
+                self.block(TrustBundleRead { name: peer }, |found| Content::TrustBundles(Vec::from_iter(found.bundle)))
+            }
+            Input::PeerInstances { service, peer } => self
+                .block(HealthServiceNodes(ServiceQuery { peer_name: peer, ..of(service, true) }), Content::Instances),
+            Input::Imports => self.block(ImportedServices {}, |services| {
+                Content::Pairs(services.iter().map(|own| (own.peer().to_owned(), own.service().to_owned())).collect())
+            }),
+            Input::Exports => self.block(ExportsByPeer {}, |peers| {
+                pairs(peers.into_iter().map(|(peer, services)| (peer, services.into_iter().map(|own| own.name))))
+            }),
+            Input::PeerServers => self.block(PeeringList {}, |found| {
+                let active = found.peerings.iter().filter(|peering| peering.is_active());
+                pairs(active.map(|own| (own.peer_server_name.clone(), own.addresses_to_dial().iter().cloned())))
+            }),
+            Input::FederatedGateways => self.block(FederatedGateways {}, Content::ByDatacenter),
             Input::PreparedQuery { name, .. } => self.repeat(POLL, move |_| self.execute(name.clone())),
             Input::Datacenters => self.repeat(POLL, |_| async {
                 let mut names = self.agent.datacenters().await?;
@@ -167,6 +193,15 @@ impl Source {
                 Ok((Index(0), (Content::Names(names), None)))
             }),
         }
+    }
+
+    fn leaf(&self, subject: LeafSubject, dns_names: Vec<String>) -> Following<'_> {
+        let leaf =
+            self.agent.watch_leaf(LeafRequest { subject, token: self.token.clone().unwrap_or_default(), dns_names });
+        self.mirror(leaf, |leaf| Content::Leaf {
+            certificate: leaf.cert_pem.clone(),
+            key: leaf.private_key_pem.clone(),
+        })
     }
 
     /// The cluster that has the input, and the authorizer to ask it with.
@@ -204,16 +239,12 @@ impl Source {
                     Some(server) => Server::read(server, &query, &options, &may).await.map_err(Error::from),
                     None => cluster.read(&query, &options, &may).await,
                 };
-                match (found, &self.input) {
-                    // Servers that do not know a kind have no such entry.
-                    (Err(Error::Unsupported(_)), Input::Entry { .. }) => Ok((Index(0), (Content::Entry(None), None))),
-                    (Err(Error::Unsupported(_)), Input::AllowedDestinations { .. }) => {
-                        Ok((Index(0), (Content::Names(Vec::new()), None)))
-                    }
-                    (found, _) => found.map(|found| {
+                match found {
+                    Err(error) => Ok((Index(0), (without_feature(&self.input, &error).ok_or(error)?, None))),
+                    Ok(found) => {
                         let permission = sharing.map(|server| permission(server.clone(), query, found.answer.clone()));
-                        (found.meta.index, (content(found.answer), permission))
-                    }),
+                        Ok((found.meta.index, (content(found.answer), permission)))
+                    }
                 }
             }
         })
@@ -293,6 +324,24 @@ impl Source {
             has_changed
         });
     }
+}
+
+/// The empty value of an input, if the error says that the servers lack its feature or have turned it off.
+fn without_feature(input: &Input, error: &Error) -> Option<Content> {
+    let is_unsupported = matches!(error, Error::Unsupported(_));
+    let is_off = is_unsupported || matches!(error, Error::UnknownMethod(_) | Error::PeeringDisabled);
+    match input {
+        Input::Entry { .. } if is_unsupported => Some(Content::Entry(None)),
+        Input::AllowedDestinations { .. } if is_unsupported => Some(Content::Names(Vec::new())),
+        Input::TrustBundles { .. } | Input::TrustBundle { .. } if is_off => Some(Content::TrustBundles(Vec::new())),
+        Input::Imports | Input::Exports | Input::PeerServers if is_off => Some(Content::Pairs(Vec::new())),
+        Input::FederatedGateways if is_off => Some(Content::ByDatacenter(BTreeMap::new())),
+        _ => None,
+    }
+}
+
+fn pairs(groups: impl Iterator<Item = (String, impl Iterator<Item = String>)>) -> Content {
+    Content::Pairs(groups.flat_map(|(key, values)| values.map(move |value| (key.clone(), value))).collect())
 }
 
 fn names(services: Vec<CompoundName>) -> Content {

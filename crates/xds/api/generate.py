@@ -40,6 +40,7 @@ ROOTS: dict[str, str] = {
     "envoy.extensions.filters.network.wasm.v3.wasm": "Wasm",
     "envoy.extensions.transport_sockets.tls.v3.secret": "Secret",
     "envoy.extensions.transport_sockets.tls.v3.tls": "DownstreamTlsContext UpstreamTlsContext",
+    "envoy.extensions.transport_sockets.tls.v3.tls_spiffe_validator_config": "SPIFFECertValidatorConfig",
     "envoy.extensions.upstreams.http.v3.http_protocol_options": "HttpProtocolOptions",
     "google.protobuf.wrappers": "StringValue",
     "xds.type.v3.typed_struct": "TypedStruct",

@@ -8,6 +8,7 @@ use state::catalog::{CheckServiceNode, GatewayService};
 use state::config_entry::{Entry, ServiceConfig};
 use state::discovery_chain::Chain;
 use state::intention::Intention;
+use state::peering::TrustBundle;
 
 /// Names one thing that can be watched.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,7 +23,8 @@ pub enum Input {
         service: String,
         mode: String,
         gateway_mode: String,
-        upstreams: Vec<String>,
+        /// Peer and name.
+        upstreams: Vec<(String, String)>,
     },
     Entry {
         kind: &'static str,
@@ -74,6 +76,29 @@ pub enum Input {
     /// The names of all services in this datacenter.
     Services,
     Datacenters,
+    /// The certificate of a mesh gateway.
+    GatewayLeaf,
+    /// The roots of the peers that a service is exported to.
+    TrustBundles {
+        service: String,
+    },
+    /// The roots of one peer.
+    TrustBundle {
+        peer: String,
+    },
+    /// The mesh gateways of a peer, in the role of proxies of one of its services.
+    PeerInstances {
+        service: String,
+        peer: String,
+    },
+    /// Pairs of a peer and one of its services in the mesh.
+    Imports,
+    /// Pairs of a peer and a service that is exported to it.
+    Exports,
+    /// Pairs of a server name and an address, for the peers that this cluster dials.
+    PeerServers,
+    /// The mesh gateways that the datacenters have reported to the primary.
+    FederatedGateways,
 }
 
 /// The value of an input.
@@ -88,6 +113,9 @@ pub enum Content {
     Instances(Vec<CheckServiceNode>),
     GatewayServices(Vec<GatewayService>),
     Names(Vec<String>),
+    Pairs(Vec<(String, String)>),
+    TrustBundles(Vec<TrustBundle>),
+    ByDatacenter(BTreeMap<String, Vec<CheckServiceNode>>),
 }
 
 /// The state of a watched input.

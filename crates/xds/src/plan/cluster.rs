@@ -12,6 +12,7 @@ use wire::duration::GoDuration;
 use super::Builder;
 use super::endpoints::Endpoints;
 use super::options::Protocol;
+use super::peering::Imported;
 use crate::Kind;
 use crate::envoy::{duration, extension, if_set, milliseconds, uint32, use_http2, with};
 use crate::input::Input;
@@ -31,6 +32,12 @@ pub(super) fn cluster_name(chain: &Chain, node: &Node) -> Option<String> {
     Some(if_set(chain.customization_hash.as_str()).map_or_else(|| name.to_owned(), |hash| format!("{hash}~{name}")))
 }
 
+/// What a target of a chain leads to.
+enum Backend<'r> {
+    Own(Endpoints<'r>),
+    Peer(Imported<'r>),
+}
+
 impl<'r> Builder<'_, 'r> {
     /// Adds the clusters of all resolvers. `None` if one of them is not ready.
     pub(super) fn add_chain_clusters(&mut self, chain: &Chain, config: &UpstreamConfig) -> Option<()> {
@@ -44,21 +51,29 @@ impl<'r> Builder<'_, 'r> {
         let ids = [&resolver.target].into_iter().chain(resolver.failover.iter().flat_map(|failover| &failover.targets));
         let targets = ids.filter_map(|id| chain.targets.get(id));
         // All are looked up before any is required.
-        let targets: Vec<_> = targets.map(|target| Some((target, self.target_endpoints(target)?))).collect();
+        let targets: Vec<_> = targets.map(|target| Some((target, self.backend(target)?))).collect();
         let targets: Vec<_> = targets.into_iter().collect::<Option<_>>()?;
         let (fails_over, timeout) = (targets.len() > 1, duration(resolver.connect_timeout));
         self.warn_of_balancer(node.load_balancer.as_ref());
         let mut members = Vec::new();
-        for (rank, (target, endpoints)) in targets.into_iter().enumerate() {
+        for (rank, (target, backend)) in targets.into_iter().enumerate() {
             let member = if fails_over { format!("failover-target~{rank}~{name}") } else { name.clone() };
             let mut cluster = self.upstream_cluster(&member, &timeout, config)?;
             balance(&mut cluster, node.load_balancer.as_ref());
-            cluster["transport_socket"] =
-                self.outbound_tls(&target.sni, &[(&*target.datacenter, &*target.service)].into());
-            if fails_over && endpoints.is_stale && target.datacenter != self.settings.datacenter {
-                probe(&mut cluster);
+            match backend {
+                Backend::Peer(imported) => self.add_peer_cluster(cluster, imported, &target.mesh_gateway.mode)?,
+                Backend::Own(endpoints) => {
+                    // A mesh gateway decrypts only HTTP.
+                    if !self.is_mesh_gateway() || Protocol::named(&chain.protocol).is_http() {
+                        cluster["transport_socket"] =
+                            self.outbound_tls(&target.sni, &[(&*target.datacenter, &*target.service)].into());
+                    }
+                    if fails_over && endpoints.is_stale && target.datacenter != self.settings.datacenter {
+                        probe(&mut cluster);
+                    }
+                    self.add_cluster(&cluster, endpoints);
+                }
             }
-            self.add_cluster(&cluster, endpoints);
             self.upstream_of.insert(member.clone(), chain.service_name.clone());
             members.push(member);
         }
@@ -73,22 +88,34 @@ impl<'r> Builder<'_, 'r> {
         Some(())
     }
 
+    fn backend(&mut self, target: &Target) -> Option<Backend<'r>> {
+        let nowhere = || Backend::Own(Endpoints::default());
+        if self.is_mesh_gateway() && target.datacenter != self.settings.datacenter {
+            self.warn(format!("peers cannot reach {}: it is outside this datacenter", target.id));
+            return Some(nowhere());
+        }
+        match target.peer.as_str() {
+            "" => self.target_endpoints(target).map(Backend::Own),
+            peer => Some(self.imported(&target.service, peer)?.map_or_else(nowhere, Backend::Peer)),
+        }
+    }
+
     /// The instances of a target, or the mesh gateways that lead to them.
     fn target_endpoints(&mut self, target: &Target) -> Option<Endpoints<'r>> {
-        if !target.peer.is_empty() {
-            self.warn(format!("{} has no endpoints: cluster peering is not supported yet", target.id));
-            return Some(Endpoints::default());
-        }
         let input = Input::MeshInstances { service: target.service.clone(), datacenter: target.datacenter.clone() };
         let instances = self.reader.instances(input)?;
         let direct = self.endpoints(instances, &target.subset);
-        let datacenter = match target.mesh_gateway.mode.as_str() {
-            _ if target.datacenter == self.settings.datacenter => return Some(direct),
-            "local" => self.settings.datacenter.clone(),
-            "remote" => target.datacenter.clone(),
-            _ => return Some(direct),
-        };
-        let gateways = self.reader.instances(Input::MeshGateways { datacenter })?;
+        match target.mesh_gateway.mode.as_str() {
+            _ if target.datacenter == self.settings.datacenter => Some(direct),
+            "local" => self.through_gateways(&self.settings.datacenter, &direct),
+            "remote" => self.through_gateways(&target.datacenter, &direct),
+            _ => Some(direct),
+        }
+    }
+
+    /// The mesh gateways of a datacenter, in place of the endpoints behind them.
+    pub(super) fn through_gateways(&mut self, datacenter: &str, direct: &Endpoints<'_>) -> Option<Endpoints<'r>> {
+        let gateways = self.reader.instances(Input::MeshGateways { datacenter: datacenter.to_owned() })?;
         let mut gateways = self.endpoints(gateways, &Subset::default());
         // Failover depends on the instances behind the gateways.
         if direct.list.iter().all(|endpoint| endpoint.is_unhealthy) {

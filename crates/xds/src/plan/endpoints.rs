@@ -39,17 +39,14 @@ pub(super) struct Endpoints<'r> {
 impl<'r> Endpoint<'r> {
     fn of(row: &'r CheckServiceNode, datacenter: &str, only_passing: bool) -> Option<Self> {
         let (node, service) = (&row.node, &row.service);
-        let is_remote = !node.datacenter.is_empty() && node.datacenter != datacenter;
-        let service_wan = service.tagged_addresses.as_ref().and_then(|tagged| tagged.get("wan")).filter(|_| is_remote);
-        let node_wan = node.tagged_addresses.as_ref().and_then(|tagged| tagged.get("wan")).filter(|_| is_remote);
-        let host = if_set(service_wan.map_or(&service.address, |wan| &wan.address).as_str());
-        let port = service_wan.and_then(|wan| if_set(wan.port)).unwrap_or(service.port);
+        let is_remote = !node.peer_name.is_empty() || (!node.datacenter.is_empty() && node.datacenter != datacenter);
+        let (host, port) = row.host_and_port(is_remote);
         let weights = service.weights.clone().unwrap_or_default();
         let weight =
             if row.checks.iter().any(|check| check.status == WARNING) { weights.warning } else { weights.passing };
         let health = if only_passing { HealthFilter::OnlyPassing } else { HealthFilter::NotCritical };
         Some(Endpoint {
-            host: host.unwrap_or(node_wan.unwrap_or(&node.address)),
+            host,
             port: port.try_into().ok()?,
             is_unhealthy: weight < 1 || !row.passes(health, &[]),
             weight: weight.clamp(1, WEIGHT_MAX),

@@ -5,6 +5,7 @@
 //! applies to the next request on open connections.
 
 use serde_json::{Value, json};
+use state::peering::TrustBundle;
 
 use super::Builder;
 use super::cluster::connect_timeout;
@@ -97,29 +98,44 @@ impl<'a> Builder<'a, '_> {
     /// `None` while the intentions are not known.
     pub(super) fn inbound_chain(&mut self, destination: Destination<'_>) -> Option<Value> {
         let Destination { service, protocol, is_blocked, stat_prefix, route_name, action } = destination;
-        let (rules, verifier) = self.rules(service, protocol.is_http(), is_blocked)?;
+        let peers = self.peers_of(service);
+        let (rules, verifier) = self.rules(service, peers.as_deref(), protocol.is_http(), is_blocked)?;
+        let peers = peers?;
+        let is_sanitized = self.mesh.http.as_ref().is_some_and(|http| http.sanitize_x_forwarded_client_cert);
+        let hides_identity = is_sanitized || protocol == Protocol::Grpc;
         let filters = if protocol.is_http() {
             let mut route = json!({"match": {"prefix": "/"}, "route": action});
             route["typed_per_filter_config"]["envoy.filters.http.rbac"] =
                 typed("filters.http.rbac.v3.RBACPerRoute", json!({"rbac": {"rules": rules}}));
+            if hides_identity && !peers.is_empty() {
+                route["request_headers_to_remove"] = json!([rbac::CLIENT_HEADER]);
+            }
             // The filter's own rules apply only to requests without a route.
             let filters = vec![self.add_verifier(service, &verifier), http_rbac(rbac::deny_all())];
             let mut proxy =
                 self.http_proxy(stat_prefix, protocol, routes_for_any_host(route_name, vec![route]), filters);
             self.normalize_requests(&mut proxy["typed_config"]);
-            self.forward_identity(&mut proxy["typed_config"], protocol);
+            if !hides_identity {
+                forward_identity(&mut proxy["typed_config"]);
+            } else if !peers.is_empty() {
+                // The rules need what the mesh gateway says about its client.
+                proxy["typed_config"]["forward_client_cert_details"] = "FORWARD_ONLY".into();
+            }
             vec![proxy]
         } else {
             vec![network_rbac(rules), self.tcp_proxy(stat_prefix, action["cluster"].as_str()?)]
         };
-        Some(with(filter_chain(filters), "transport_socket", self.inbound_tls(service, protocol)))
+        let roots = self.add_roots_for(service, &peers);
+        Some(with(filter_chain(filters), "transport_socket", self.inbound_tls(service, protocol, &roots)))
     }
 
     fn add_custom_listener(&mut self, mut listener: Value, protocol: Protocol) -> Option<()> {
         let service = self.registration.identity();
+        let peers = self.peers_of(service);
         for chain in chains_of(&mut listener) {
             let http = http_proxy_of(chain).filter(|_| protocol.is_http());
-            let (rules, verifier) = self.rules(service, http.is_some(), self.extensions.is_blocked)?;
+            let (rules, verifier) =
+                self.rules(service, peers.as_deref(), http.is_some(), self.extensions.is_blocked)?;
             if let Some(http) = http {
                 list(http, "http_filters").splice(0..0, verifier.inline().into_iter().chain([http_rbac(rules)]));
                 self.normalize_requests(http);
@@ -127,14 +143,21 @@ impl<'a> Builder<'a, '_> {
                 list(chain, "filters").insert(0, network_rbac(rules));
             }
             self.extend(Side::Inbound, chain);
-            chain["transport_socket"] = self.inbound_tls(service, protocol);
+            let roots = self.add_roots_for(service, peers.as_deref()?);
+            chain["transport_socket"] = self.inbound_tls(service, protocol, &roots);
         }
         self.resources.add(Kind::Listener, &listener);
         Some(())
     }
 
     /// The rules for a service, and the verifier of the tokens that they refer to.
-    fn rules(&mut self, service: &str, is_http: bool, is_blocked: bool) -> Option<(Value, Verifier)> {
+    fn rules(
+        &mut self,
+        service: &str,
+        peers: Option<&[&TrustBundle]>,
+        is_http: bool,
+        is_blocked: bool,
+    ) -> Option<(Value, Verifier)> {
         let input = Input::Intentions { service: service.to_owned() };
         let is_denied = is_blocked || self.reader.is_denied(&input);
         let Some(Content::Intentions(intentions)) = self.reader.get(input).filter(|_| !is_blocked) else {
@@ -143,6 +166,7 @@ impl<'a> Builder<'a, '_> {
         let verifier = if is_http { self.verifier(intentions)? } else { Verifier::default() };
         let translation = rbac::Translation {
             trust_domain: self.trust_domain,
+            peers: peers?,
             default_allows: self.settings.default_allows,
             is_http,
             issuers: &verifier.issuers,
@@ -165,16 +189,6 @@ impl<'a> Builder<'a, '_> {
         fill(&mut http["path_with_escaped_slashes_action"], if_set(wanted.path_with_escaped_slashes_action).into());
         if let Some(action) = if_set(wanted.headers_with_underscores_action) {
             fill(&mut http["common_http_protocol_options"]["headers_with_underscores_action"], action.into());
-        }
-    }
-
-    /// Passes the client's identity to the application in `x-forwarded-client-cert`.
-    fn forward_identity(&self, http: &mut Value, protocol: Protocol) {
-        let is_sanitized = self.mesh.http.as_ref().is_some_and(|http| http.sanitize_x_forwarded_client_cert);
-        if !is_sanitized && protocol != Protocol::Grpc {
-            http["forward_client_cert_details"] = "APPEND_FORWARD".into();
-            http["set_current_client_cert_details"] =
-                json!({"subject": true, "cert": true, "chain": true, "dns": true, "uri": true});
         }
     }
 
@@ -203,6 +217,13 @@ impl<'a> Builder<'a, '_> {
             if_set(self.options.max_inbound_connections).map(|max| json!({"thresholds": [{"max_connections": max}]}));
         with(cluster, "circuit_breakers", limit)
     }
+}
+
+/// Passes the client's identity to the application in `x-forwarded-client-cert`.
+fn forward_identity(http: &mut Value) {
+    http["forward_client_cert_details"] = "APPEND_FORWARD".into();
+    http["set_current_client_cert_details"] =
+        json!({"subject": true, "cert": true, "chain": true, "dns": true, "uri": true});
 }
 
 fn http_rbac(rules: Value) -> Value {

@@ -17,6 +17,7 @@ mod inbound;
 mod jwt;
 mod listener;
 mod options;
+mod peering;
 mod reader;
 mod route;
 #[cfg(test)]
@@ -114,6 +115,8 @@ struct Builder<'a, 'r> {
     options: &'a Options,
     mesh: &'a Mesh,
     trust_domain: &'a str,
+    /// The roots of this cluster.
+    roots: &'a str,
     access_log: Option<Value>,
     tracing: Option<Value>,
     extensions: Extensions,
@@ -147,6 +150,7 @@ fn build(
         options: &options,
         mesh: if let Some(Body::Mesh(mesh)) = mesh? { mesh } else { &no_mesh },
         trust_domain,
+        roots: pem,
         access_log: access_log(&proxy.access_logs).map_err(|error| warnings.insert(error)).unwrap_or_default(),
         tracing: None,
         extensions: Extensions::default(),
@@ -158,7 +162,7 @@ fn build(
     };
     builder.read_tracing();
     builder.extensions = builder.extensions_of(&proxy);
-    builder.add_roots(pem);
+    builder.add_roots(tls::ROOTS, pem);
     if registration.service.is_gateway() {
         builder.add_gateway()
     } else {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use state::catalog::{CheckServiceNode, GatewayService, Proxy};
 use state::config_entry::{Body, ServiceConfig};
+use state::peering::TrustBundle;
 
 use crate::input::{Content, Input, Reading, Readings};
 
@@ -71,6 +72,21 @@ impl<'r> Reader<'r> {
         if let Content::Names(names) = self.get(input)? { Some(names) } else { None }
     }
 
+    /// Empty if the input is missing.
+    pub(super) fn pairs(&mut self, input: Input) -> &'r [(String, String)] {
+        if let Some(Content::Pairs(pairs)) = self.get(input) { pairs } else { &[] }
+    }
+
+    /// `None` while they are not known. A proxy that may not read them trusts no peer.
+    pub(super) fn trust_bundles(&mut self, input: Input) -> Option<&'r [TrustBundle]> {
+        let is_denied = self.is_denied(&input);
+        if let Some(Content::TrustBundles(bundles)) = self.get(input) {
+            Some(bundles)
+        } else {
+            is_denied.then_some(&[])
+        }
+    }
+
     pub(super) fn gateway_services(&mut self, gateway: &str) -> Option<&'r [GatewayService]> {
         let input = Input::GatewayServices { gateway: gateway.to_owned() };
         if let Content::GatewayServices(services) = self.get(input)? { Some(services) } else { None }
@@ -83,7 +99,9 @@ impl<'r> Reader<'r> {
             service: service.to_owned(),
             mode: proxy.mode.clone(),
             gateway_mode: proxy.mesh_gateway.mode.clone(),
-            upstreams: services.map(|upstream| upstream.destination_name.clone()).collect(),
+            upstreams: services
+                .map(|upstream| (upstream.destination_peer.clone(), upstream.destination_name.clone()))
+                .collect(),
         };
         let Content::Defaults(defaults) = self.get(input)? else { return None };
         let own = std::mem::take(&mut proxy.envoy_extensions);

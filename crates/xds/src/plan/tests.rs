@@ -30,6 +30,7 @@ fn known(input: &Input) -> Reading {
             let query = DiscoveryChainGet::new(service, "dc1", Overrides::default());
             Content::Chain(Box::new(query.compile(&State::default(), &mut ReadSet::default(), "x.consul").unwrap()))
         }
+        Input::TrustBundles { .. } | Input::TrustBundle { .. } => Content::TrustBundles(Vec::new()),
         _ => Content::Instances(Vec::new()),
     }))
 }

@@ -3,7 +3,7 @@
 //! Invariants: listeners and clusters refer to certificates by name. A renewal changes only a secret, so Envoy closes
 //! no connection. A client accepts only the identity of the service that it meant to reach.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ca::SpiffeId;
 use serde_json::{Value, json};
@@ -12,11 +12,11 @@ use state::config_entry::mesh::DirectionalTls;
 
 use super::Builder;
 use super::options::Protocol;
-use crate::envoy::{client_tls, if_set, server_tls, with};
+use crate::envoy::{client_tls, if_set, server_tls, typed, with};
 use crate::input::{Content, Input};
 use crate::{Kind, Version};
 
-const ROOTS: &str = "roots";
+pub(super) const ROOTS: &str = "roots";
 /// Older versions of Envoy may reject the name of the hybrid group.
 const POST_QUANTUM_SINCE: Version = Version::new(1, 36, 0);
 /// As a client, Envoy stops at TLS 1.2 unless it is given a maximum.
@@ -24,14 +24,29 @@ pub(super) const NEWEST: &str = "TLSv1_3";
 const ENVOY_CURVES: [&str; 2] = ["X25519", "P-256"];
 
 impl Builder<'_, '_> {
-    pub(super) fn add_roots(&mut self, pem: &str) {
-        let secret = json!({"name": ROOTS, "validation_context": {"trusted_ca": {"inline_string": pem}}});
+    pub(super) fn add_roots(&mut self, name: &str, pem: &str) {
+        let secret = json!({"name": name, "validation_context": {"trusted_ca": {"inline_string": pem}}});
+        self.resources.add(Kind::Secret, &secret);
+    }
+
+    /// Adds roots by trust domain. Each vouches only for its own, so a peer cannot pose as a service of another cluster.
+    pub(super) fn add_trust_domains(&mut self, name: &str, roots: &BTreeMap<&str, String>) {
+        let domains = roots.iter().map(|(domain, pem)| json!({"name": domain, "trust_bundle": {"inline_string": pem}}));
+        let config = json!({"trust_domains": domains.collect::<Value>()});
+        let validator = json!({
+            "name": "envoy.tls.cert_validator.spiffe",
+            "typed_config": typed("transport_sockets.tls.v3.SPIFFECertValidatorConfig", config),
+        });
+        let secret = json!({"name": name, "validation_context": {"custom_validator_config": validator}});
         self.resources.add(Kind::Secret, &secret);
     }
 
     /// Returns whether the proxy may have the certificate.
     pub(super) fn add_leaf(&mut self, service: &str, dns_names: Vec<String>) -> bool {
-        let input = Input::Leaf { service: service.to_owned(), dns_names };
+        self.add_leaf_from(service, Input::Leaf { service: service.to_owned(), dns_names })
+    }
+
+    pub(super) fn add_leaf_from(&mut self, service: &str, input: Input) -> bool {
         let is_denied = self.reader.is_denied(&input);
         let Some(Content::Leaf { certificate, key }) = self.reader.get(input) else { return !is_denied };
         let secret = json!({"name": leaf_name(service), "tls_certificate": {
@@ -68,21 +83,25 @@ impl Builder<'_, '_> {
         self.mesh.tls.as_ref().map_or((None, None), |tls| (tls.incoming.as_ref(), tls.outgoing.as_ref()))
     }
 
-    /// Accepts connections for a service from clients with a certificate of the mesh.
-    pub(super) fn inbound_tls(&self, service: &str, protocol: Protocol) -> Value {
+    /// Accepts connections for a service from clients whose certificate leads to the secret `roots`.
+    pub(super) fn inbound_tls(&self, service: &str, protocol: Protocol, roots: &str) -> Value {
         let (incoming, outgoing) = self.directions();
         let mut common = self.mesh_context(service, incoming, outgoing);
-        common["validation_context_sds_secret_config"] = secret(ROOTS);
+        common["validation_context_sds_secret_config"] = secret(roots);
         common["alpn_protocols"] = protocol.alpn().into();
         server_tls(json!({"common_tls_context": common, "require_client_certificate": true}))
     }
 
     /// Connects to one of these services, each given as datacenter and name. There must be at least one.
     pub(super) fn outbound_tls(&self, sni: &str, services: &BTreeSet<(&str, &str)>) -> Value {
-        assert!(!services.is_empty(), "without a matcher, Envoy accepts every identity");
         let uris = services.iter().map(|(datacenter, name)| SpiffeId::service(self.trust_domain, datacenter, name));
-        let names: Vec<Value> =
-            uris.map(|uri| json!({"san_type": "URI", "matcher": {"exact": uri.to_string()}})).collect();
+        self.connecting_to(sni, uris.map(|uri| uri.to_string()), ROOTS)
+    }
+
+    /// Connects to one of these identities, which the secret `roots` must vouch for. There must be at least one.
+    pub(super) fn connecting_to(&self, sni: &str, uris: impl Iterator<Item = String>, roots: &str) -> Value {
+        let names: Vec<Value> = uris.map(|uri| json!({"san_type": "URI", "matcher": {"exact": uri}})).collect();
+        assert!(!names.is_empty(), "without a matcher, Envoy accepts every identity");
         let (incoming, outgoing) = self.directions();
         let mut common = self.mesh_context(self.registration.identity(), outgoing, incoming);
         if outgoing.is_none_or(|limits| matches!(&*limits.tls_max_version, "" | "TLS_AUTO")) {
@@ -92,7 +111,7 @@ impl Builder<'_, '_> {
         let sni = envoy_rules::server_name(sni).ok().map(|()| sni);
         common["combined_validation_context"] = json!({
             "default_validation_context": {"match_typed_subject_alt_names": names},
-            "validation_context_sds_secret_config": secret(ROOTS),
+            "validation_context_sds_secret_config": secret(roots),
         });
         client_tls(json!({"common_tls_context": common, "sni": sni}))
     }

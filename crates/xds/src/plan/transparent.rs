@@ -12,6 +12,7 @@ use state::discovery_chain::{Chain, Target};
 use super::Builder;
 use super::cluster::connect_timeout;
 use super::listener::{LOOPBACK, OUTBOUND, filter_chain, original_destination};
+use super::upstream::upstream_name;
 use crate::Kind;
 use crate::envoy::{if_set, single_address, with};
 use crate::input::Input;
@@ -31,6 +32,8 @@ impl<'r> Builder<'_, 'r> {
             services.into_iter().flatten().filter_map(|name| self.add_implicit_upstream(name)).collect();
         let mut chains: Vec<Value> =
             upstreams.iter().filter_map(|chain| self.virtual_chain(chain, &mut taken)).collect();
+        let imports = self.reader.pairs(Input::Imports).iter();
+        chains.extend(imports.filter_map(|(peer, service)| self.peer_chain(peer, service, &mut taken)));
         chains.extend(self.direct_chains(&upstreams, &mut taken));
         let destinations = self.destinations(&taken);
         let mut filters = vec![original_destination()];
@@ -71,6 +74,17 @@ impl<'r> Builder<'_, 'r> {
         self.upstream_of.insert(service.clone(), service.clone());
         let filter = self.chain_filter(service, chain)?;
         Some(with(self.outbound_chain(filter), "filter_chain_match", matcher))
+    }
+
+    /// The same for a peer's service. Only the address that this cluster has assigned counts.
+    fn peer_chain(&mut self, peer: &str, service: &str, taken: &mut BTreeSet<IpAddr>) -> Option<Value> {
+        let (upstream, mut config) = self.implicit_upstream_in(peer, service);
+        let filter = self.peer_filter(&upstream_name(&upstream), &upstream, &mut config)?;
+        let input = Input::PeerInstances { service: service.to_owned(), peer: peer.to_owned() };
+        let mut rows = self.reader.instances(input)?.rows.iter();
+        let assigned = rows.find_map(|row| row.service.tagged_addresses.as_ref()?.get(state::virtual_ip::TAG))?;
+        let ip = assigned.address.parse().ok().filter(|ip| taken.insert(*ip))?;
+        Some(with(self.outbound_chain(filter), "filter_chain_match", json!({"prefix_ranges": [single_address(ip)]})))
     }
 
     /// A filter chain for each instance that is dialed directly. Envoy drains a chain that changes, so each has its own.

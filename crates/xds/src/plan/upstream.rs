@@ -20,14 +20,7 @@ pub(super) const QUERY: &str = "prepared_query";
 impl<'r> Builder<'_, 'r> {
     pub(super) fn add_upstreams(&mut self) {
         for upstream in self.proxy.upstreams.iter().filter(|upstream| !upstream.centrally_configured) {
-            if upstream.destination_peer.is_empty() {
-                self.add_upstream(upstream);
-            } else {
-                self.warn(format!(
-                    "upstream {:?} is left out: cluster peering is not supported yet",
-                    upstream.destination_name
-                ));
-            }
+            self.add_upstream(upstream);
         }
     }
 
@@ -36,6 +29,8 @@ impl<'r> Builder<'_, 'r> {
         let name = upstream_name(upstream);
         let filter = if upstream.destination_type == QUERY {
             self.query_filter(&name, upstream, &config)?
+        } else if !upstream.destination_peer.is_empty() {
+            self.peer_filter(&name, upstream, &mut config)?
         } else {
             let chain = self.add_chain(upstream, &mut config)?;
             self.chain_filter(&name, chain)?
@@ -65,14 +60,23 @@ impl<'r> Builder<'_, 'r> {
 
     /// The settings for a service that need not be among the upstreams.
     pub(super) fn implicit_upstream(&mut self, service: &str) -> (Upstream, UpstreamConfig) {
-        let configured = |name: &str| {
+        self.implicit_upstream_in("", service)
+    }
+
+    /// The same for a service of a peer.
+    pub(super) fn implicit_upstream_in(&mut self, peer: &str, service: &str) -> (Upstream, UpstreamConfig) {
+        let configured = |peer: &str, name: &str| {
             let mut local =
-                self.proxy.upstreams.iter().filter(|own| own.datacenter.is_empty() && own.destination_peer.is_empty());
+                self.proxy.upstreams.iter().filter(|own| own.datacenter.is_empty() && own.destination_peer == peer);
             local.find(|own| own.destination_name == name && own.destination_type != QUERY).cloned()
         };
-        let settings = configured(service).or_else(|| configured("*")).unwrap_or_default();
-        let config = options::decode(settings.config.as_ref(), self.warnings);
-        (Upstream { destination_name: service.to_owned(), ..settings }, config)
+        let settings = configured(peer, service).or_else(|| configured("", "*")).unwrap_or_default();
+        let mut config: UpstreamConfig = options::decode(settings.config.as_ref(), self.warnings);
+        if settings.destination_peer != peer {
+            // The peer says which protocol its service uses.
+            config.protocol.clear();
+        }
+        (Upstream { destination_name: service.to_owned(), destination_peer: peer.to_owned(), ..settings }, config)
     }
 
     /// Adds the clusters of such a service.
@@ -122,27 +126,39 @@ impl<'r> Builder<'_, 'r> {
     /// The network filter that sends traffic through a chain.
     pub(super) fn chain_filter(&mut self, name: &str, chain: &Chain) -> Option<Value> {
         let stat_prefix = format!("upstream.{}.default.default.{}", chain.service_name, chain.datacenter);
+        self.counted_chain_filter(&stat_prefix, name, chain)
+    }
+
+    pub(super) fn counted_chain_filter(&mut self, stat_prefix: &str, name: &str, chain: &Chain) -> Option<Value> {
         Some(match Protocol::named(&chain.protocol) {
-            Protocol::Tcp => self.tcp_proxy(&stat_prefix, &cluster_name(chain, chain.start()?)?),
+            Protocol::Tcp => self.tcp_proxy(stat_prefix, &cluster_name(chain, chain.start()?)?),
             protocol => {
                 let routes = self.routes(chain)?;
-                self.outbound_http(&stat_prefix, protocol, name, routes)
+                self.outbound_http(stat_prefix, protocol, name, routes)
             }
         })
     }
 
     fn query_filter(&mut self, name: &str, upstream: &Upstream, config: &UpstreamConfig) -> Option<Value> {
         let cluster = self.add_query_cluster(&upstream.destination_name, &self.datacenter_of(upstream), config)?;
-        let stat_prefix = format!("upstream.{name}");
-        Some(match Protocol::named(&config.protocol) {
-            Protocol::Tcp => self.tcp_proxy(&stat_prefix, &cluster),
-            protocol => self.outbound_http(
-                &stat_prefix,
-                protocol,
-                name,
-                vec![route::for_all_requests(json!({"cluster": cluster}))],
-            ),
-        })
+        Some(self.cluster_filter(&format!("upstream.{name}"), name, &cluster, config))
+    }
+
+    /// The network filter that sends all traffic to one cluster.
+    pub(super) fn cluster_filter(
+        &mut self,
+        stat_prefix: &str,
+        name: &str,
+        cluster: &str,
+        config: &UpstreamConfig,
+    ) -> Value {
+        match Protocol::named(&config.protocol) {
+            Protocol::Tcp => self.tcp_proxy(stat_prefix, cluster),
+            protocol => {
+                let routes = vec![route::for_all_requests(json!({"cluster": cluster}))];
+                self.outbound_http(stat_prefix, protocol, name, routes)
+            }
+        }
     }
 
     fn outbound_http(&mut self, stat_prefix: &str, protocol: Protocol, name: &str, routes: Vec<Value>) -> Value {
@@ -154,7 +170,10 @@ impl<'r> Builder<'_, 'r> {
     }
 }
 
-fn upstream_name(upstream: &Upstream) -> String {
+pub(super) fn upstream_name(upstream: &Upstream) -> String {
+    if !upstream.destination_peer.is_empty() {
+        return format!("{}?peer={}", upstream.destination_name, upstream.destination_peer);
+    }
     let kind = if upstream.destination_type == QUERY { "prepared_query:" } else { "" };
     let separator = if upstream.datacenter.is_empty() { "" } else { "?dc=" };
     format!("{kind}{}{separator}{}", upstream.destination_name, upstream.datacenter)

@@ -16,11 +16,20 @@ use serde_json::{Map, Value, json};
 use state::config_entry::envoy_rules;
 use state::config_entry::service_intentions::{HttpPermission, JwtRequirement, Permission};
 use state::intention::{Intention, WILDCARD};
+use state::peering::TrustBundle;
 
 use crate::envoy::{method_matcher, named_matcher, string_matcher, with};
 
 /// The filter that verifies tokens, and the namespace of the metadata in which it leaves their claims.
 pub(crate) const JWT_FILTER: &str = "envoy.filters.http.jwt_authn";
+
+/// A mesh gateway names its client in this header, after it has removed what the client wrote there.
+pub(crate) const CLIENT_HEADER: &str = "x-forwarded-client-cert";
+/// That header up to the client's first URI. Quoted values come from the certificate, so they may look like fields.
+const BEFORE_CLIENT: &str =
+    r#"(?:By=[^,;"]*;)*Hash=[0-9a-f]+;(?:Cert="[^"]*";)?(?:Chain="[^"]*";)?(?:Subject="(?:[^"\\]|\\.)*";)?URI="#;
+/// What the sidecar appends. It has a slash, which a service name cannot have.
+const AFTER_CLIENT: &str = "(?:,By=spiffe://.*)?";
 
 /// The key of a provider's claims in that metadata.
 pub(crate) fn claims_key(provider: &str) -> String {
@@ -35,6 +44,8 @@ pub(crate) fn deny_all() -> Value {
 /// Translates the intentions of one destination.
 pub(crate) struct Translation<'a> {
     pub trust_domain: &'a str,
+    /// The peers that the destination is exported to. Intentions for others are ignored.
+    pub peers: &'a [&'a TrustBundle],
     pub default_allows: bool,
     /// Whether the filter sees requests. If not, a source with permissions is denied.
     pub is_http: bool,
@@ -59,29 +70,37 @@ struct Rule {
 impl Translation<'_> {
     /// The rules for intentions that are ordered by precedence.
     pub(crate) fn rules(mut self, intentions: &[Intention]) -> Value {
+        let clusters = [None].into_iter().chain(self.peers.iter().copied().map(Some));
+        let sources = clusters.flat_map(|peer| self.sources_in(peer, intentions)).collect();
+        with(deny_all(), "policies", policies(sources))
+    }
+
+    /// What the services of this cluster, or of one peer, may do. A wildcard covers only its own cluster.
+    fn sources_in(&mut self, peer: Option<&TrustBundle>, intentions: &[Intention]) -> Vec<(Value, Access)> {
         let (mut named, mut sources) = (BTreeSet::new(), Vec::new());
         let mut others = if self.default_allows { Access::Everything } else { Access::Nothing };
+        let peer_name = peer.map_or("", |peer| &peer.peer_name);
         for intention in
-            intentions.iter().filter(|own| own.source_peer.is_empty() && own.source_sameness_group.is_empty())
+            intentions.iter().filter(|own| own.source_peer == peer_name && own.source_sameness_group.is_empty())
         {
             if intention.source_name == WILDCARD {
                 others = self.access(intention);
                 break;
             }
             if named.insert(&intention.source_name) {
-                sources.push((self.principal(Some(&intention.source_name)), self.access(intention)));
+                sources.push((self.principal(peer, Some(&intention.source_name)), self.access(intention)));
             }
         }
         if !matches!(others, Access::Nothing) {
             let unnamed = sources.iter().map(|(principal, _)| json!({"not_id": principal}));
-            let ids: Vec<Value> = [self.principal(None)].into_iter().chain(unnamed).collect();
+            let ids: Vec<Value> = [self.principal(peer, None)].into_iter().chain(unnamed).collect();
             sources.push((json!({"and_ids": {"ids": ids}}), others));
         }
-        with(deny_all(), "policies", policies(sources))
+        sources
     }
 
-    /// Matches the certificates of a service, or of any service, in all datacenters.
-    fn principal(&self, service: Option<&str>) -> Value {
+    /// Matches a service, or any service, in all datacenters of a cluster.
+    fn principal(&self, peer: Option<&TrustBundle>, service: Option<&str>) -> Value {
         let name = service.map_or_else(
             || "[^/]+".to_owned(),
             |name| {
@@ -90,8 +109,20 @@ impl Translation<'_> {
                 regex::escape(uri.split_once("/svc/").map_or(name, |(_, name)| name))
             },
         );
-        let pattern = format!("^spiffe://{}/ns/default/dc/[^/]+/svc/{name}$", regex::escape(self.trust_domain));
-        json!({"authenticated": {"principal_name": string_matcher(&[], &pattern)}})
+        let cluster = match peer.map(|peer| (&peer.trust_domain, peer.exported_partition.as_str())) {
+            None => regex::escape(self.trust_domain),
+            Some((domain, "" | "default")) => regex::escape(domain),
+            Some((domain, partition)) => regex::escape(&format!("{domain}/ap/{partition}")),
+        };
+        let identity = format!("spiffe://{cluster}/ns/default/dc/[^/]+/svc/{name}");
+        if peer.is_none() || !self.is_http {
+            return certificate(&identity);
+        }
+        // The requests of peers are decrypted by a mesh gateway of this cluster.
+        let gateway = certificate(&format!("spiffe://{}/gateway/mesh/dc/[^/]+", regex::escape(self.trust_domain)));
+        let client = string_matcher(&[], &format!("^{BEFORE_CLIENT}{identity}{AFTER_CLIENT}$"));
+        let forwarded = json!({"and_ids": {"ids": [gateway, {"header": named_matcher(CLIENT_HEADER, client)}]}});
+        json!({"or_ids": {"ids": [certificate(&identity), forwarded]}})
     }
 
     fn access(&mut self, intention: &Intention) -> Access {
@@ -160,6 +191,10 @@ impl Translation<'_> {
         });
         Some(combine("or_rules", choices).unwrap_or_else(|| json!({"not_rule": anything()})))
     }
+}
+
+fn certificate(pattern: &str) -> Value {
+    json!({"authenticated": {"principal_name": string_matcher(&[], &format!("^{pattern}$"))}})
 }
 
 fn policies(sources: Vec<(Value, Access)>) -> Map<String, Value> {

@@ -26,8 +26,15 @@ impl Filter {
     fn new(intentions: &[Intention], default_allows: bool, is_http: bool) -> Self {
         let mut warnings = BTreeSet::new();
         let issuers = &[("okta".to_owned(), "issuer".to_owned())].into();
-        let rules = Translation { trust_domain: "x.consul", default_allows, is_http, issuers, warnings: &mut warnings }
-            .rules(intentions);
+        let rules = Translation {
+            trust_domain: "x.consul",
+            peers: &[],
+            default_allows,
+            is_http,
+            issuers,
+            warnings: &mut warnings,
+        }
+        .rules(intentions);
         crate::proto::encode("envoy.config.rbac.v3.RBAC", &rules.to_string()).unwrap();
         Filter { rules, patterns: BTreeMap::new(), warnings, metadata: Value::Null }
     }
@@ -129,4 +136,49 @@ fn a_condition_that_cannot_be_enforced_denies() {
 fn a_service_of_a_peer_is_not_the_local_one() {
     let intention = json!({"SourceName": "web", "SourcePeer": "east", "Action": "allow"});
     assert!(!Filter::new(&[serde_json::from_value(intention).unwrap()], false, false).allows("web", "/"));
+}
+
+#[test]
+fn a_peer_is_known_by_its_certificate_or_by_the_word_of_a_gateway() {
+    const GATEWAY: &str = "spiffe://x.consul/gateway/mesh/dc/dc1";
+    const WEB: &str = "spiffe://east.consul/ns/default/dc/d/svc/web";
+    fn holds(id: &Value, certificate: &str, header: &str) -> bool {
+        let matches = |matcher: &Value, text| {
+            Regex::new(matcher["safe_regex"]["regex"].as_str().unwrap()).unwrap().is_match(text)
+        };
+        let (operator, operand) = id.as_object().unwrap().iter().next().unwrap();
+        let mut each = operand["ids"].as_array().into_iter().flatten().map(|id| holds(id, certificate, header));
+        match operator.as_str() {
+            "or_ids" => each.any(|holds| holds),
+            "and_ids" => each.all(|holds| holds),
+            "header" => matches(&operand["string_match"], header),
+            _ => matches(&operand["principal_name"], certificate),
+        }
+    }
+    let east = serde_json::from_value(json!({"PeerName": "east", "TrustDomain": "east.consul"})).unwrap();
+    let intention =
+        serde_json::from_value(json!({"SourceName": "web", "SourcePeer": "east", "Action": "allow"})).unwrap();
+    let (issuers, warnings) = (&BTreeMap::new(), &mut BTreeSet::new());
+    let translation = Translation {
+        trust_domain: "x.consul",
+        peers: &[&east],
+        default_allows: false,
+        is_http: true,
+        issuers,
+        warnings,
+    };
+    let rules = translation.rules(&[intention]);
+    let said = |fields: &str| format!("By={GATEWAY};Hash=ab;{fields},By=spiffe://x.consul/api;Hash=cd;URI={GATEWAY}");
+    for (certificate, header, is_allowed) in [
+        (WEB, String::new(), true),
+        (GATEWAY, said(&format!("URI={WEB}")), true),
+        (GATEWAY, said(&format!(r#"Cert="a";Chain="b";Subject="";URI={WEB}"#)), true),
+        ("spiffe://x.consul/ns/default/dc/d/svc/web", said(&format!("URI={WEB}")), false),
+        (GATEWAY, said(&format!("URI={WEB},admin")), false),
+        (GATEWAY, said(&format!("URI=spiffe://west.consul/ns/default/dc/d/svc/a;URI={WEB}")), false),
+        (GATEWAY, said(&format!(r#"Subject="CN=\";URI={WEB},By=spiffe://";URI=spiffe://west.consul/a"#)), false),
+    ] {
+        let principal = &rules["policies"]["consul-intentions-layer4"]["principals"][0];
+        assert_eq!(holds(principal, certificate, &header), is_allowed, "{certificate} {header}");
+    }
 }

@@ -8,6 +8,7 @@ use nix::unistd::{Uid, geteuid, setfsuid};
 use serde_json::json;
 
 use super::app::{App, ask_with_tls, expect, wait_for};
+use super::peering::{allow, cluster, export, gateway};
 use super::{Envoy, Host, ROOT, with_envoy};
 use crate::harness::wait_until;
 use crate::netns::Net;
@@ -188,5 +189,26 @@ fn a_failed_redirection_changes_no_rule() {
         }
         assert!(redirect(&host, "-proxy-inbound-port=1").unwrap_err().contains("exists"));
         assert_eq!(rules(), installed);
+    });
+}
+
+#[test]
+fn a_peers_service_has_a_virtual_ip() {
+    with_firewall("a_peers_service_has_a_virtual_ip", |net| {
+        let (near, far) = (cluster(net, 1), cluster(net, 2));
+        crate::peering::connect((&near.agent, "near"), (&far.agent, "far"));
+        let _far = [gateway(&far), far.service("api", json!({}))];
+        export(&far, &["api"]);
+        allow(&far, "web", "api");
+        let web = Pod::start(near, "web", App::start("web"));
+        let mut ip = None;
+        wait_until("the service is imported", || {
+            let rows = web.host.agent.get("/v1/health/connect/api?peer=far").header("X-Consul-Token", ROOT).json();
+            ip = rows[0]["Service"]["TaggedAddresses"]["consul-virtual"]["Address"]
+                .as_str()
+                .and_then(|ip| ip.parse().ok());
+            ip.is_some()
+        });
+        web.reaches(ip.expect("it was found"), 80, "GET /", "200 api");
     });
 }

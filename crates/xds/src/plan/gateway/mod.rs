@@ -4,6 +4,8 @@ mod api;
 mod http_route;
 mod ingress;
 mod mesh;
+mod peering;
+mod servers;
 mod terminating;
 
 use std::collections::BTreeMap;
@@ -29,6 +31,10 @@ impl<'a> Builder<'a, '_> {
             "mesh-gateway" => self.add_mesh_gateway(),
             _ => {}
         }
+    }
+
+    pub(super) fn is_mesh_gateway(&self) -> bool {
+        self.registration.service.kind == "mesh-gateway"
     }
 
     /// The hosts and ports to listen on, each with its name.
@@ -73,7 +79,7 @@ impl<'a> Builder<'a, '_> {
     }
 
     /// Adds a cluster outside this datacenter's mesh. Envoy resolves host names among its endpoints.
-    fn add_remote_cluster(&mut self, mut cluster: Value, mut endpoints: Endpoints<'_>) {
+    pub(super) fn add_remote_cluster(&mut self, mut cluster: Value, mut endpoints: Endpoints<'_>) {
         let options = self.options;
         if options.envoy_gateway_remote_tcp_enable_keepalive {
             cluster["upstream_connection_options"]["tcp_keepalive"] = json!({

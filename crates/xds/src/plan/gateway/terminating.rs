@@ -13,7 +13,7 @@ use crate::plan::Builder;
 use crate::plan::cluster::balance;
 use crate::plan::endpoints::{Endpoint, Endpoints};
 use crate::plan::inbound::Destination;
-use crate::plan::listener::{INBOUND, filter_chain, http_proxy_of};
+use crate::plan::listener::{INBOUND, filter_chain, http_proxy_of, list};
 use crate::plan::options::{self, Options, Protocol};
 use crate::plan::route::to_cluster;
 use crate::plan::tls;
@@ -82,7 +82,15 @@ impl<'r> Builder<'_, 'r> {
                 // The service's own limit may be higher than the gateway's.
                 http["max_request_headers_kb"] = http["max_request_headers_kb"].as_u64().max(Some(size.into())).into();
             }
-            chains.push(for_server_name(chain, &name));
+            let is_whole = name == self.server_name(service);
+            let mut chain = for_server_name(chain, &name);
+            if is_whole {
+                // A mesh gateway forwards the TCP connections of peers with the name that they have asked for.
+                let names =
+                    self.peers_of(service)?.into_iter().map(|peer| self.server_name_for(service, &peer.peer_name));
+                list(&mut chain["filter_chain_match"], "server_names").extend(names.map(Value::from));
+            }
+            chains.push(chain);
         }
         Some(chains)
     }
