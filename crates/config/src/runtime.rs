@@ -410,3 +410,12 @@ pub struct Ui {
     /// Starts and ends with a slash.
     pub content_path: String,
 }
+
+impl Runtime {
+    /// Whether this server asks never to get a vote. One that bootstraps alone needs its vote.
+    #[must_use]
+    pub fn is_read_replica(&self) -> bool {
+        let bootstraps_alone = self.dev_mode || self.bootstrap || self.bootstrap_expect == 1;
+        self.server && !bootstraps_alone && self.merged.bool("read_replica") == Some(true)
+    }
+}

@@ -59,9 +59,6 @@ pub(crate) fn without_effect(written: &RawConfig) -> Vec<String> {
 pub(crate) fn enterprise(written: &mut RawConfig) -> Vec<String> {
     let has_text = |path: &str| written.text(path).is_some_and(|text| !text.is_empty());
     let mut keys = Vec::new();
-    if written.has("read_replica") {
-        keys.push("read_replica (or the deprecated non_voting_server)");
-    }
     if has_text("segment") {
         keys.push("segment");
     }

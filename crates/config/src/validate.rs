@@ -400,6 +400,9 @@ fn mesh(runtime: &Runtime) -> Result<(), Error> {
 
 fn warn(runtime: &Runtime, warnings: &mut Vec<String>) {
     let (bootstrap, expect) = (runtime.bootstrap, runtime.bootstrap_expect);
+    if runtime.merged.bool("read_replica") == Some(true) && !runtime.is_read_replica() {
+        warnings.push("read_replica has no effect: it needs a server that does not bootstrap alone".to_owned());
+    }
     let more = "See https://developer.hashicorp.com/docs/internals/consensus.html#deployment-table";
     if !runtime.server {
         if runtime.merged.bool("rpc.enable_streaming") == Some(true) {

@@ -91,7 +91,7 @@ impl Role {
         };
         let listening = listen(dispatcher, runtime, tls, stop.clone())?;
         agent.start_gossip(settings::gossip(runtime, node_id, server.gateways().cloned())).await?;
-        let expect = usize::try_from(runtime.bootstrap_expect).unwrap_or(0);
+        let expect = usize::try_from(runtime.bootstrap_expect).ok().filter(|_| !runtime.is_read_replica()).unwrap_or(0);
         tokio::spawn(agent.clone().maintain_server_membership(server.clone(), expect));
         Ok(Role::Server { agent, server, listening, stop })
     }

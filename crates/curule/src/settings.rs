@@ -325,7 +325,7 @@ pub(crate) fn gossip(runtime: &Runtime, node_id: &str, gateways: Option<Arc<Gate
             raft_protocol: RAFT_PROTOCOL,
             bootstrap: runtime.bootstrap,
             bootstrap_expect: u32::try_from(runtime.bootstrap_expect).unwrap_or(0),
-            read_replica: false,
+            read_replica: runtime.is_read_replica(),
             // Compat: an agent advertises TLS if it has a CA, even without a certificate.
             use_tls: runtime.tls.internal_rpc.ca_file.is_some() || runtime.tls.internal_rpc.ca_path.is_some(),
             acls_enabled: runtime.acl.enabled,

@@ -230,7 +230,10 @@ impl Replica {
         let alone = self.is_alone();
         let is_ready = raft.state == StateRole::Leader && raft.commit_to_current_term() && raft.apply_to_current_term();
         let leads = is_ready || (alone && self.full.is_some());
-        let known_leader = if leads { self.me } else { raft.leader_id };
+        // A server without a vote starts no election, so the library never forgets a leader that is gone.
+        let is_abandoned = !raft.promotable() && raft.election_elapsed > self.settings.timing.election_ticks_max();
+        let followed = if is_abandoned { INVALID_ID } else { raft.leader_id };
+        let known_leader = if leads { self.me } else { followed };
         if leads && alone {
             self.lease.extend(Moment(u64::MAX));
         } else if self.was_alone {

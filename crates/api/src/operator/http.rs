@@ -322,6 +322,8 @@ struct AutopilotState {
     servers: BTreeMap<String, StateServer>,
     leader: String,
     voters: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    read_replicas: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     feature_level: Option<state::Level>,
 }
@@ -347,7 +349,7 @@ async fn autopilot_state(api: &Api, req: &mut Request, caller: &Caller) -> Resul
             read_replica: server.read_replica,
             status: if server.leader { "leader" } else { kind },
             meta: server.meta.clone(),
-            node_type: kind,
+            node_type: if server.read_replica { "read-replica" } else { kind },
             curule: server.curule.clone(),
         };
         (server.id.clone(), shown)
@@ -359,6 +361,12 @@ async fn autopilot_state(api: &Api, req: &mut Request, caller: &Caller) -> Resul
         servers: servers.collect(),
         leader: leader.map(|server| server.id.clone()).unwrap_or_default(),
         voters,
+        read_replicas: report
+            .servers
+            .iter()
+            .filter(|server| server.read_replica)
+            .map(|server| server.id.clone())
+            .collect(),
         feature_level: report.level,
     }))
 }

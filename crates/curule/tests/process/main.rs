@@ -84,6 +84,7 @@ mod process_one;
 mod programs;
 mod rate_limits;
 mod read_history;
+mod read_replicas;
 mod refusals;
 mod reinstalled;
 mod rejoining;

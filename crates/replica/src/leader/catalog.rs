@@ -108,7 +108,7 @@ fn serf_health(node: &str, status: &str, output: &str) -> HealthCheck {
 /// The leader registers itself with everything that it knows of its node.
 fn own_node(look: &TaskContext<'_>, own: &OwnNode) -> Vec<(Command, String)> {
     let (state, node) = (look.state, &own.node);
-    let service = consul_service(own.port, own.grpc_ports, &own.version);
+    let service = consul_service(own.port, own.grpc_ports, &own.version, false);
     let check = serf_health(&node.node, "passing", ALIVE);
     let mut commands = Vec::new();
     let is_there = state.node_by_name(&node.node).is_some_and(|known| known.same_content(node))
@@ -142,8 +142,10 @@ fn own_node(look: &TaskContext<'_>, own: &OwnNode) -> Vec<(Command, String)> {
 fn register(look: &TaskContext<'_>, member: &Member, status: &str, output: &str) -> Vec<Command> {
     let state = look.state;
     let address = member.address.to_string();
-    let service =
-        member.server.as_ref().map(|server| consul_service(server.address.port(), server.grpc_ports, &member.version));
+    let service = member
+        .server
+        .as_ref()
+        .map(|server| consul_service(server.address.port(), server.grpc_ports, &member.version, server.read_replica));
     let check = serf_health(&member.name, status, output);
     let released = if member.status == Status::Alive { release_name(look, &member.name, &member.id) } else { None };
     let is_there = released.is_none()
@@ -188,13 +190,14 @@ fn release_name(look: &TaskContext<'_>, name: &str, id: &str) -> Option<Command>
 }
 
 /// The service that every server has.
-fn consul_service(port: u16, grpc: GrpcPorts, version: &str) -> NodeService {
+fn consul_service(port: u16, grpc: GrpcPorts, version: &str, is_replica: bool) -> NodeService {
+    let is_replica = if is_replica { "true" } else { "false" };
     let served =
         [("grpc_port", grpc.plaintext), ("grpc_tls_port", grpc.tls)].into_iter().filter(|(_, port)| *port != 0);
     let meta: BTreeMap<String, String> = [
-        ("non_voter", "false"),
+        ("non_voter", is_replica),
         ("raft_version", "3"),
-        ("read_replica", "false"),
+        ("read_replica", is_replica),
         ("serf_protocol_current", "2"),
         ("serf_protocol_max", "5"),
         ("serf_protocol_min", "1"),
