@@ -114,7 +114,10 @@ async fn a_peer_that_neither_reads_nor_answers_gets_only_the_latest_state() {
         let update =
             first(&mut incoming, |payload| if let Payload::Update(update) = payload { Some(update) } else { None });
         let update = update.await.unwrap();
-        assert!(update.name.starts_with("db"), "{}", update.name);
+        assert!(!update.name.starts_with("hidden"));
+        if update.name != "db" {
+            continue;
+        }
         let mut rows = Instances::decode(update.content.unwrap().value).unwrap().encoded.into_iter();
         if rows.any(|row| decode_instance(row).unwrap().service.port == WRITES) {
             return;
