@@ -6,6 +6,7 @@
 //! - Changes are synced to the catalog immediately; a periodic comparison catches any that were missed.
 //! - A deregistered check no longer runs.
 
+pub mod audit;
 mod ca;
 mod central;
 pub mod check;

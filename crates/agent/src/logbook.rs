@@ -8,7 +8,7 @@
 //! counted) and never delays the agent.
 //! Not here: fields of spans (call sites say what a line needs); HTTP (`api`).
 
-mod file;
+pub(crate) mod file;
 mod line;
 mod module;
 mod syslog;
@@ -108,6 +108,8 @@ pub struct FileConfig {
     pub rotate_bytes: u64,
     /// How many rotated files stay: 0 for all, negative for none.
     pub keep: i64,
+    /// The permissions of new files.
+    pub mode: u32,
 }
 
 /// The configuration of the log.

@@ -46,6 +46,8 @@ pub enum Error {
     GatesUninitialized,
     /// `peering.enabled` is false on the servers.
     PeeringDisabled,
+    /// The audit log is enforced, and cannot be written.
+    AuditFailed,
     /// A peering token was used already, or replaced.
     WrongPeeringSecret,
     /// The server does not have this RPC method.
@@ -69,7 +71,7 @@ const FORWARDED: &str = "rpc error making call: ";
 const UNKNOWN_TOKEN: &str = "ACL not found";
 
 /// The errors whose text is fixed. Compat: agents and clients recognize them by it.
-const FIXED: [(Error, &str); 17] = [
+const FIXED: [(Error, &str); 18] = [
     (Error::NoLeader, "No cluster leader"),
     (Error::NoPath, "No path to datacenter"),
     (Error::DatacenterDown, "Remote DC has no server currently reachable"),
@@ -89,6 +91,7 @@ const FIXED: [(Error, &str); 17] = [
     (Error::Stopping, "the agent is shutting down"),
     (Error::CaStateReadOnly, "CA Provider State is read-only"),
     (Error::GatesUninitialized, state::feature_gate::UNINITIALIZED),
+    (Error::AuditFailed, "the request is refused, because the audit log cannot be written"),
     (Error::PeeringDisabled, "peering must be enabled to use this endpoint"),
     (Error::WrongPeeringSecret, "invalid peering establishment secret"),
     (Error::TimedOut, "raft apply failed: timed out enqueuing operation"),
@@ -238,6 +241,7 @@ impl From<Error> for Status {
                 Code::PermissionDenied
             }
             Error::PeeringDisabled => Code::FailedPrecondition,
+            Error::AuditFailed => Code::Internal,
             Error::Refused(state::Error::Invalid(_)) | Error::CaStateReadOnly => Code::InvalidArgument,
             Error::Refused(state::Error::NotFound(_)) => Code::NotFound,
             Error::NoLeader

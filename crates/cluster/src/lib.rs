@@ -8,6 +8,7 @@
 //!
 //! Not here: raft and the local state (`server`), and gossip, which tells this crate about servers (`agent`).
 
+pub mod audit;
 pub mod auth_method;
 mod backoff;
 pub mod ca;

@@ -286,6 +286,7 @@ pub fn blames_server(error: &Error) -> bool {
             | Error::RateLimited(Exceeded::Server)
             | Error::Stopping
             | Error::TooManyStreams
+            | Error::AuditFailed
             | Error::UnknownMethod(_)
     )
 }

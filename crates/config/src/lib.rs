@@ -11,6 +11,7 @@
 //! file.
 
 mod address_template;
+pub mod audit;
 mod connect;
 pub mod debug_config;
 mod decode;

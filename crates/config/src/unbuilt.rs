@@ -82,9 +82,6 @@ pub(crate) fn enterprise(written: &mut RawConfig) -> Vec<String> {
     if !written.root.sections("acl.tokens.managed_service_provider").is_empty() {
         keys.push("acl.tokens.managed_service_provider");
     }
-    if written.bool("audit.enabled") == Some(true) || !written.root.section_map("audit.sink").is_empty() {
-        keys.push("audit");
-    }
     for path in [
         "license_path",
         "reporting.license.enabled",

@@ -188,6 +188,7 @@ fn addresses(runtime: &Runtime) -> Result<(), Error> {
 }
 
 fn servers(runtime: &Runtime) -> Result<(), Error> {
+    runtime.audit().map_err(Error::new)?;
     let expect = runtime.bootstrap_expect;
     refuse_if(runtime.bootstrap && !runtime.server, "'bootstrap = true' requires 'server = true'")?;
     refuse_if(expect < 0, format!("bootstrap_expect cannot be {expect}. Must be greater than or equal to zero"))?;

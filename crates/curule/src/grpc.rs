@@ -51,7 +51,8 @@ fn names_tls_port(runtime: &Runtime) -> bool {
 impl Grpc {
     pub(crate) fn open(runtime: &Runtime, tls: &Acceptors, agent: &Agent, dns: dns::Sources) -> Result<Self, String> {
         let of_proxies = ads::methods(agent, proxy_settings(runtime, agent));
-        let methods = Methods::new(server_methods(runtime, agent).chain(of_proxies).chain([dns::grpc_method(dns)]));
+        let methods = Methods::new(server_methods(runtime, agent).chain(of_proxies).chain([dns::grpc_method(dns)]))
+            .observed(agent.grpc_audit());
         let limits = &runtime.limits;
         let keep_alive = KeepAlive {
             interval: limits.grpc_keepalive_interval.to_std(),

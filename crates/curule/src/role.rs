@@ -4,7 +4,8 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use agent::Agent;
-use cluster::rpc::{Dispatcher, Methods};
+use cluster::audit::{self, Audit, Protocol};
+use cluster::rpc::{Dispatcher, Methods, RpcClient};
 use cluster::{Cluster, LocalServer, Servers};
 use config::runtime::{Listen, Runtime};
 use net::grpc;
@@ -44,6 +45,19 @@ fn warn_without_certificate(runtime: &Runtime) {
     }
 }
 
+fn audit_log(runtime: &Runtime) -> Result<Option<Audit>, String> {
+    let Some(written) = runtime.audit()? else { return Ok(None) };
+    let file = agent::logbook::FileConfig {
+        path: written.path,
+        rotate_after: written.rotate_duration,
+        rotate_bytes: written.rotate_bytes,
+        keep: written.rotate_max_files,
+        mode: written.mode,
+    };
+    let settings = audit::Settings { is_enforced: written.is_enforced, has_rpc: written.has_rpc };
+    agent::audit::start(file, settings).map(Some).map_err(|error| format!("audit log: {error}"))
+}
+
 impl Role {
     /// Starts the configured role. `tasks` configures the leader's tasks.
     pub(crate) async fn start(
@@ -52,10 +66,11 @@ impl Role {
         tasks: Settings,
         identities: &Identities,
     ) -> Result<Self, String> {
+        let client = settings::rpc_client(runtime, identities.internal_rpc.clone()).audited(audit_log(runtime)?);
         if runtime.server {
-            Self::server(&*as_imported(runtime)?, node_id, tasks, identities).await
+            Self::server(&*as_imported(runtime)?, node_id, tasks, identities, client).await
         } else {
-            Self::client(runtime, node_id, identities.internal_rpc.clone()).await
+            Self::client(runtime, node_id, client).await
         }
     }
 
@@ -65,6 +80,7 @@ impl Role {
         node_id: &str,
         tasks: Settings,
         identities: &Identities,
+        client: RpcClient,
     ) -> Result<Self, String> {
         last_seen::check(runtime)?;
         warn_without_certificate(runtime);
@@ -77,7 +93,7 @@ impl Role {
             .map_err(|error| error.to_string())?
             .map_err(|error| format!("Failed to start Consul server: {error}"))?;
         last_seen::keep_writing(runtime);
-        let server = LocalServer::new(server, settings::rpc_client(runtime, tls.clone()), cluster_settings);
+        let server = LocalServer::new(server, client, cluster_settings);
         let cluster = Cluster::local(&server);
         rate_limits::apply(runtime, &cluster);
         let agent = Agent::start(settings::agent(runtime, node_id), settings::reloadable(runtime), cluster);
@@ -87,7 +103,7 @@ impl Role {
         let dispatcher = Dispatcher {
             server: server.clone(),
             methods: Methods::new(agent.rpc_methods().into_iter().chain(enrollment).collect()),
-            grpc: grpc::Methods::new(crate::grpc::server_methods(runtime, &agent)),
+            grpc: grpc::Methods::new(crate::grpc::server_methods(runtime, &agent)).observed(agent.grpc_audit()),
         };
         let listening = listen(dispatcher, runtime, tls, stop.clone())?;
         agent.start_gossip(settings::gossip(runtime, node_id, server.gateways().cloned())).await?;
@@ -97,9 +113,9 @@ impl Role {
     }
 
     /// Starts a client: its pool, and the servers that it finds there.
-    async fn client(runtime: &Runtime, node_id: &str, tls: Policy) -> Result<Self, String> {
+    async fn client(runtime: &Runtime, node_id: &str, client: RpcClient) -> Result<Self, String> {
         let servers = Servers::default();
-        let cluster = Cluster::remote(settings::rpc_client(runtime, tls), servers.clone(), settings::lookups(runtime)?);
+        let cluster = Cluster::remote(client, servers.clone(), settings::lookups(runtime)?);
         rate_limits::apply(runtime, &cluster);
         let agent = Agent::start(settings::agent(runtime, node_id), settings::reloadable(runtime), cluster);
         agent.start_gossip(settings::gossip(runtime, node_id, None)).await?;
@@ -129,10 +145,14 @@ impl Role {
 
     /// Stops the role-specific parts. Call this after the agent has stopped.
     pub(crate) async fn end(self) {
+        let audit = self.agent().cluster().audit(Protocol::Http).cloned();
         if let Role::Server { server, listening, stop, .. } = self {
             stop.cancel();
             let _ = listening.await;
             server.shutdown().await;
+        }
+        if let Some(audit) = audit {
+            audit.flush().await;
         }
     }
 }

@@ -252,6 +252,8 @@ pub(crate) fn logbook(runtime: &Runtime) -> Result<logbook::Config, String> {
         rotate_after: written.rotate_duration.to_std(),
         rotate_bytes: u64::try_from(written.rotate_bytes).unwrap_or(0),
         keep: written.rotate_max_files,
+        // Readable by the group, for log collectors.
+        mode: 0o640,
     });
     files::log_file(&written.file)?;
     let syslog = written.enable_syslog.then(|| written.syslog_facility.clone());
@@ -316,6 +318,8 @@ pub(crate) fn gossip(runtime: &Runtime, node_id: &str, gateways: Option<Arc<Gate
     };
     let advertised = runtime.merged.text("advertise_reconnect_timeout");
     let key = runtime.encrypt.key.expose();
+    // The audit log needs each read as a call of its own.
+    let offers_reuse = runtime.server && !runtime.audit().is_ok_and(|audit| audit.is_some_and(|audit| audit.has_rpc));
     agent::GossipSettings {
         server: runtime.server.then(|| ServerTags {
             rpc_port: runtime.ports.server,
@@ -344,7 +348,7 @@ pub(crate) fn gossip(runtime: &Runtime, node_id: &str, gateways: Option<Arc<Gate
                 (consul::CURULE_LEVEL_TAG.to_owned(), state::Level::LATEST.to_string()),
             ]
             .into_iter()
-            .chain(runtime.server.then(|| (consul::CURULE_REUSE_TAG.to_owned(), "1".to_owned())))
+            .chain(offers_reuse.then(|| (consul::CURULE_REUSE_TAG.to_owned(), "1".to_owned())))
             .collect(),
         },
         advertise_reconnect_timeout: advertised.and_then(|text| GoDuration::parse(text).ok()).map(GoDuration::to_std),

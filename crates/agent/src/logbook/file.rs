@@ -17,16 +17,15 @@ use super::FileConfig;
 const DEFAULT_NAME: &str = "consul.log";
 const DEFAULT_EXTENSION: &str = ".log";
 const DEFAULT_ROTATE_AFTER: Duration = Duration::from_secs(24 * 60 * 60);
-/// Readable by the group, for log collectors.
-const MODE: u32 = 0o640;
 
 #[derive(Debug)]
-pub(super) struct LogFile {
+pub(crate) struct LogFile {
     directory: PathBuf,
     name: String,
     rotate_after: Duration,
     rotate_bytes: u64,
     keep: i64,
+    mode: u32,
     file: File,
     /// Bytes written since this process opened it: like Consul, earlier content is not counted.
     written: u64,
@@ -34,7 +33,7 @@ pub(super) struct LogFile {
 }
 
 impl LogFile {
-    pub(super) fn open(config: FileConfig) -> io::Result<LogFile> {
+    pub(crate) fn open(config: FileConfig) -> io::Result<LogFile> {
         let text = config.path.to_string_lossy().into_owned();
         let (directory, name) = text.rsplit_once('/').map_or(("", text.as_str()), |(directory, name)| {
             (if directory.is_empty() { "/" } else { directory }, name)
@@ -46,7 +45,7 @@ impl LogFile {
         let fault = |what: &str, path: &Path, error: &io::Error| {
             io::Error::new(error.kind(), format!("{what} {}: {}", path.display(), go::reason(error)))
         };
-        let (file, created) = open(&path).map_err(|error| fault("open", &path, &error))?;
+        let (file, created) = open(&path, config.mode).map_err(|error| fault("open", &path, &error))?;
         prune(&directory, &name, config.keep).map_err(|error| fault("prune log files in", &directory, &error))?;
         let rotate_after = if config.rotate_after.is_zero() { DEFAULT_ROTATE_AFTER } else { config.rotate_after };
         Ok(LogFile {
@@ -55,17 +54,20 @@ impl LogFile {
             rotate_after,
             rotate_bytes: config.rotate_bytes,
             keep: config.keep,
+            mode: config.mode,
             file,
             written: 0,
             created,
         })
     }
 
-    pub(super) fn write(&mut self, line: &[u8], now: SystemTime) -> io::Result<()> {
+    pub(crate) fn write(&mut self, line: &[u8], now: SystemTime) -> io::Result<()> {
         let is_full = self.rotate_bytes > 0 && self.written >= self.rotate_bytes;
         let is_old = now.duration_since(self.created).is_ok_and(|age| age >= self.rotate_after);
+        // Names such as /dev/stdout belong to the system.
+        let is_own = self.directory != Path::new("/dev") && !self.directory.starts_with("/proc");
         // A file that cannot be rotated is still written to.
-        let rotated = if is_full || is_old { self.rotate(now) } else { Ok(()) };
+        let rotated = if is_own && (is_full || is_old) { self.rotate(now) } else { Ok(()) };
         self.written += line.len() as u64;
         self.file.write_all(line).and(rotated)
     }
@@ -75,14 +77,14 @@ impl LogFile {
         let (stem, extension) = parts(&self.name);
         let current = self.directory.join(&self.name);
         fs::rename(&current, self.directory.join(format!("{stem}-{nanos}{extension}")))?;
-        (self.file, self.created) = open(&current)?;
+        (self.file, self.created) = open(&current, self.mode)?;
         self.written = 0;
         prune(&self.directory, &self.name, self.keep)
     }
 }
 
-fn open(path: &Path) -> io::Result<(File, SystemTime)> {
-    let file = OpenOptions::new().create(true).append(true).mode(MODE).open(path)?;
+fn open(path: &Path, mode: u32) -> io::Result<(File, SystemTime)> {
+    let file = OpenOptions::new().create(true).append(true).mode(mode).open(path)?;
     let metadata = file.metadata()?;
     // Compat: the inode's change time is used as the creation time, also when an existing file is appended to.
     let seconds = u64::try_from(metadata.ctime()).unwrap_or(0);
@@ -137,7 +139,7 @@ mod tests {
 
     fn config(directory: &Path, name: &str) -> FileConfig {
         let path = format!("{}/{name}", directory.display()).into();
-        FileConfig { path, rotate_after: Duration::ZERO, rotate_bytes: 0, keep: 0 }
+        FileConfig { path, rotate_after: Duration::ZERO, rotate_bytes: 0, keep: 0, mode: 0o600 }
     }
 
     #[test]

@@ -13,7 +13,7 @@ use wire::duration::GoDuration;
 use super::{Request, encode, token};
 
 /// Replaces a secret.
-const HIDDEN: &str = "<hidden>";
+pub(super) const HIDDEN: &str = "<hidden>";
 /// Operations of the legacy ACL API whose paths end with the secret of a token.
 const WITH_SECRET: [&str; 6] = ["clone", "create", "destroy", "info", "list", "update"];
 /// Shorter texts are not hidden: no token is that short, and the line would become unreadable.
@@ -51,7 +51,7 @@ impl<'a> Logged<'a> {
     }
 
     /// Path and query without secrets.
-    fn url(self) -> String {
+    pub(super) fn url(self) -> String {
         let mut url = utf8_percent_encode(self.path_without_secret(), PATH).to_string();
         if self.path_without_secret().len() < self.path.len() {
             url.push_str(HIDDEN);
@@ -83,7 +83,7 @@ impl<'a> Logged<'a> {
         self.path.strip_suffix(secret).unwrap_or(self.path)
     }
 
-    fn without_token(self, text: String) -> String {
+    pub(super) fn without_token(self, text: String) -> String {
         if self.token.len() >= SECRET_BYTES_MIN { text.replace(self.token, HIDDEN) } else { text }
     }
 }

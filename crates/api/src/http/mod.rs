@@ -4,6 +4,7 @@
 //! prefixes, OPTIONS, method, write access, tenancy, body limit, token, guard, handler, encoding. What a handler returns
 //! is either a [`Reply`] or a [`Failure`]; it never touches the connection.
 
+mod audit;
 mod body_limit;
 mod cost;
 pub mod decode;
@@ -33,6 +34,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::ControlFlow;
 use std::time::Instant;
 
+use cluster::audit::Protocol;
 use futures_util::future::BoxFuture;
 use http::header::{self, HeaderName, HeaderValue};
 use http::{Method, StatusCode};
@@ -91,10 +93,15 @@ fn answer<'a>(api: &'a Api, head: &Head<'_>, body: Incoming, remote: Option<Sock
         return Box::pin(std::future::ready(conclude(&head.method, Err(Failure::internal("")), false)));
     };
     let (cost, address) = (cost::Cost::of(&req, body_bytes), remote.map(|remote| remote.ip()));
+    let audited = api.cluster.audit(Protocol::Http).map(|log| audit::Audited::new(log, head, &req));
     cost.run(
         address,
         Box::pin(async move {
-            let result = dispatch(api, &measured.route, &mut req).await;
+            let result = match audited {
+                // Boxed, so that parked queries do not keep room for it.
+                Some(audited) => Box::pin(audited.dispatch(api, &measured.route, &mut req)).await,
+                None => dispatch(api, &measured.route, &mut req).await,
+            };
             if let Err(failure) = &result {
                 Logged::new(&req).failed(&failure.text);
             }

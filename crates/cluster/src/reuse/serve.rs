@@ -75,6 +75,8 @@ impl<'a> Batch<'a> {
         let query = queries::decoder_of(&read.method).map(|decode| decode(&read.args.0)).transpose()?;
         // Other reads must not wait while the primary datacenter is asked for a token.
         let is_accepted = self.work_bytes <= WORK_BYTES_MAX && !server.must_fetch(&read.token);
+        // The audit log needs each read as a call of its own.
+        let is_accepted = is_accepted && !server.audits_calls();
         let Some(query) = query.filter(|query| is_accepted && queries::is_cacheable(&**query)) else {
             return Ok(ReadResult::default());
         };

@@ -1,5 +1,6 @@
 //! Saves and restores snapshot archives over a dedicated RPC connection.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use acl::{Authorizer, Need, Resource, Secret};
@@ -12,7 +13,7 @@ use wire::msgpack::{self, ValueScanner};
 
 use super::envelope::Meta;
 use crate::call::{self, Attempt, Remote};
-use crate::{Error, LocalServer, MethodSpec};
+use crate::{Error, LocalServer, MethodSpec, audit};
 
 pub(crate) const SAVE_ARCHIVE: MethodSpec = MethodSpec::query("Snapshot.Save").exempt();
 pub(crate) const RESTORE_ARCHIVE: MethodSpec = MethodSpec::write("Snapshot.Restore").exempt();
@@ -82,7 +83,7 @@ enum Served {
 }
 
 /// Serves a connection whose first byte has been read.
-pub(super) async fn answer(server: &LocalServer, mut stream: BoxedStream) -> Result<(), Error> {
+pub(super) async fn answer(server: &LocalServer, mut stream: BoxedStream, peer: IpAddr) -> Result<(), Error> {
     let (head, rest) = read_head(&mut stream).await?;
     let request: &Request = &msgpack::from_slice(&head).map_err(Error::other)?;
     let spec = if request.op == SAVE { &SAVE_ARCHIVE } else { &RESTORE_ARCHIVE };
@@ -94,9 +95,16 @@ pub(super) async fn answer(server: &LocalServer, mut stream: BoxedStream) -> Res
             Attempt::There(remote) => remote.open(request.op, request.allow_stale).await.map(Served::There),
         }
     };
-    let done = match (cluster.call(call::Request { mode, ..call::Request::new(spec, &may) }, attempt).await, request.op)
-    {
+    let (recording, served) = match server.audit_call(spec.name, &request.token, &[], Some(peer)).await {
+        Ok(recording) => {
+            (recording, cluster.call(call::Request { mode, ..call::Request::new(spec, &may) }, attempt).await)
+        }
+        Err(error) => (None, Err(error)),
+    };
+    let end = |status| recording.into_iter().for_each(|recording| recording.end(status));
+    let done = match (served, request.op) {
         (Ok(Served::There(mut next)), _) => {
+            end("forwarded");
             next.write_all(&rest).await.map_err(broken)?;
             return tokio::io::copy_bidirectional(&mut stream, &mut next).await.map(drop).map_err(broken);
         }
@@ -109,6 +117,7 @@ pub(super) async fn answer(server: &LocalServer, mut stream: BoxedStream) -> Res
         (Ok(Served::Here(_)), unknown) => Err(Error::Other(format!("unrecognized snapshot op: {unknown}"))),
         (Err(error), _) => Err(error),
     };
+    end(audit::rpc::status(&done));
     let (response, archive) = match done {
         Ok((meta, archive)) => (Response { meta, ..Response::default() }, archive),
         Err(error) => (Response { error: error.to_string(), ..Response::default() }, Bytes::new()),

@@ -34,13 +34,21 @@ pub struct RpcClient {
     pub(crate) hold: Duration,
     pub(crate) limiter: Arc<CallLimiter>,
     pub(crate) versions: Arc<ServerVersions>,
+    pub(crate) audit: Option<crate::audit::Audit>,
 }
 
 impl RpcClient {
     /// `hold` is `rpc_hold_timeout`.
     #[must_use]
     pub fn new(pool: Pool, datacenter: &str, hold: Duration) -> Self {
-        RpcClient { pool, datacenter: datacenter.into(), hold, limiter: Arc::default(), versions: Arc::default() }
+        RpcClient {
+            pool,
+            datacenter: datacenter.into(),
+            hold,
+            limiter: Arc::default(),
+            versions: Arc::default(),
+            audit: None,
+        }
     }
 
     /// A client with its own connections to the servers of another datacenter.

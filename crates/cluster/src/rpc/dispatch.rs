@@ -25,7 +25,7 @@ use super::method::{Call, Methods, decode_call, unreadable};
 use crate::call::{Attempt, Remote, Request};
 use crate::error::shortened;
 use crate::handle::Caller;
-use crate::{Cluster, Error, LocalServer, MethodSpec};
+use crate::{Cluster, Error, LocalServer, MethodSpec, audit};
 
 /// How long the next server may work on a forwarded call, beyond its wait for a leader and for changes.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -65,6 +65,23 @@ impl Dispatcher {
     }
 
     async fn answer_peer(&self, name: &str, args: Bytes, peer: Option<IpAddr>) -> CallResult {
+        let result = if self.server.audits_calls() {
+            // Boxed, so that parked queries do not keep room for it.
+            Box::pin(self.answer_audited(name, args, peer)).await
+        } else {
+            self.route(name, args, peer).await
+        };
+        result.map_err(|error| shortened(error.to_string().into()).into_owned())
+    }
+
+    async fn answer_audited(&self, name: &str, args: Bytes, peer: Option<IpAddr>) -> Result<Vec<u8>, Error> {
+        let recording = self.server.audit_call(name, &options_of(&args).token, &args, peer).await?;
+        let result = self.route(name, args, peer).await;
+        recording.into_iter().for_each(|recording| recording.end(audit::rpc::status(&result)));
+        result
+    }
+
+    async fn route(&self, name: &str, args: Bytes, peer: Option<IpAddr>) -> Result<Vec<u8>, Error> {
         let (method, mut options) = (self.methods.find(name), options_of(&args));
         if name == FederationStateGet::METHOD {
             options.datacenter = msgpack::from_slice::<FederationStateGet>(&args).unwrap_or_default().target_datacenter;
@@ -73,13 +90,13 @@ impl Dispatcher {
         let spec = match &method {
             Ok(method) => method.spec,
             Err(_) if is_relayed => &LocalServer::UNKNOWN_METHOD,
-            Err(error) => return Err(error.to_string()),
+            Err(error) => return Err(error.clone()),
         };
         let (cluster, may) = self.server.on_arrival(spec, &options.datacenter, &options.token);
         if let Some(server) = cluster.answering_server().filter(|server| server.owner_of(spec).is_some())
             && let Some((kind, _)) = unwrapped(&args)
         {
-            server.require_replicated(&kind).map_err(|error| error.to_string())?;
+            server.require_replicated(&kind)?;
         }
         let args = match cluster.answering_server() {
             Some(_) => without_foreign_source(args, &options, cluster.datacenter()),
@@ -125,7 +142,7 @@ impl Dispatcher {
         if is_relayed && self.server.relays() {
             self.shadow(name, args, options, &result);
         }
-        result.map_err(|error| shortened(error.to_string().into()).into_owned())
+        result
     }
 
     /// The caller's arguments, with the values that must differ for the next server.
@@ -221,14 +238,14 @@ impl Handler for Dispatcher {
     fn snapshot(&self, stream: BoxedStream, peer: SocketAddr) -> BoxFuture<'static, ()> {
         let server = self.server.clone();
         Box::pin(async move {
-            if let Err(error) = super::archive_stream::answer(&server, stream).await {
+            if let Err(error) = super::archive_stream::answer(&server, stream, peer.ip()).await {
                 tracing::debug!(target: "agent.server", %peer, %error, "a snapshot stream ended");
             }
         })
     }
 
     fn grpc(&self, stream: BoxedStream, peer: SocketAddr) -> BoxFuture<'static, ()> {
-        let (server, methods) = (self.server.clone(), self.grpc.clone());
+        let (server, methods) = (self.server.clone(), self.grpc.for_client(Some(peer.ip())));
         Box::pin(async move {
             let ended = if server.relays() {
                 server.relay_grpc(stream).await.map_err(|error| error.to_string())

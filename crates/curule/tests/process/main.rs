@@ -7,6 +7,7 @@
 mod acl;
 mod addresses;
 mod anti_entropy;
+mod audit;
 mod auto_join;
 mod aws_login;
 mod builtin_proxy;

@@ -2,9 +2,12 @@
 //!
 //! Invariants: paths are unique ([`Methods::new`] checks this). A method is unknown on the other kind of port.
 
+use http::HeaderMap;
 use std::collections::BTreeMap;
 use std::future::ready;
+use std::net::IpAddr;
 use std::sync::Arc;
+use tonic::Code;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
@@ -112,7 +115,24 @@ impl Method {
 
 /// All gRPC methods of an agent, by path.
 #[derive(Clone, Default)]
-pub struct Methods(Arc<BTreeMap<&'static str, Method>>);
+pub struct Methods {
+    by_path: Arc<BTreeMap<&'static str, Method>>,
+    observer: Option<Arc<dyn Observer>>,
+    client: Option<IpAddr>,
+}
+
+/// Gets the status of a call. It is dropped without one if the call is canceled.
+pub type Report = Box<dyn FnOnce(Code) + Send>;
+
+/// Sees each call before it runs, and may refuse it.
+pub trait Observer: Send + Sync {
+    fn begin(
+        &self,
+        path: &str,
+        headers: &HeaderMap,
+        client: Option<IpAddr>,
+    ) -> BoxFuture<'static, Result<Report, Status>>;
+}
 
 impl Methods {
     pub fn new(methods: impl IntoIterator<Item = Method>) -> Self {
@@ -121,11 +141,34 @@ impl Methods {
             let path = method.path;
             assert!(by_path.insert(path, method).is_none(), "two gRPC methods have the path {path}");
         }
-        Methods(Arc::new(by_path))
+        Methods { by_path: Arc::new(by_path), ..Methods::default() }
     }
 
-    pub(super) fn call(&self, port: Port, request: http::Request<Incoming>) -> Responding {
-        match self.0.get(request.uri().path()).filter(|method| port.serves(method)) {
+    #[must_use]
+    pub fn observed(self, observer: Option<Arc<dyn Observer>>) -> Self {
+        Methods { observer, ..self }
+    }
+
+    /// The methods for one connection.
+    #[must_use]
+    pub fn for_client(&self, client: Option<IpAddr>) -> Self {
+        Methods { client, ..self.clone() }
+    }
+
+    pub(super) async fn call(
+        self,
+        port: Port,
+        request: http::Request<Incoming>,
+    ) -> (http::Response<Body>, Option<Report>) {
+        let Some(observer) = &self.observer else { return (self.respond(port, request).await, None) };
+        match observer.begin(request.uri().path(), request.headers(), self.client).await {
+            Ok(report) => (self.respond(port, request).await, Some(report)),
+            Err(status) => (status.into_http(), None),
+        }
+    }
+
+    fn respond(&self, port: Port, request: http::Request<Incoming>) -> Responding {
+        match self.by_path.get(request.uri().path()).filter(|method| port.serves(method)) {
             Some(method) => (method.respond)(request),
             None => Box::pin(ready(self.unknown(port, request.uri().path()).into_http())),
         }
@@ -134,11 +177,13 @@ impl Methods {
     /// Compat: the text of Go's library, which tells an unknown service from an unknown method.
     fn unknown(&self, port: Port, path: &str) -> Status {
         let (service, method) = split(path);
-        Status::unimplemented(if self.0.values().any(|known| port.serves(known) && split(known.path).0 == service) {
-            format!("unknown method {method} for service {service}")
-        } else {
-            format!("unknown service {service}")
-        })
+        Status::unimplemented(
+            if self.by_path.values().any(|known| port.serves(known) && split(known.path).0 == service) {
+                format!("unknown method {method} for service {service}")
+            } else {
+                format!("unknown service {service}")
+            },
+        )
     }
 }
 

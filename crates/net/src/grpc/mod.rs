@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 
 pub use self::client::{Channel, call};
-pub use self::methods::{Messages, Method, Methods, Port};
+pub use self::methods::{Messages, Method, Methods, Observer, Port, Report};
 use crate::meter::Active;
 use crate::rpc::BoxedStream;
 
@@ -62,7 +62,7 @@ pub async fn serve(stream: BoxedStream, methods: Methods, port: Port, keep_alive
         counter!("consul.grpc.server.request.count", &labels).increment(1);
         counter!("consul.grpc.server.stream.count", &labels).increment(1);
         let open = Active::new(gauge!("consul.grpc.server.streams", &labels));
-        let responding = methods.call(port, request);
+        let responding = methods.clone().call(port, request);
         async move { Ok::<_, Infallible>(finish(responding.await, open)) }
     });
     let mut http = hyper::server::conn::http2::Builder::new(Spawned(running));
@@ -75,11 +75,20 @@ pub async fn serve(stream: BoxedStream, methods: Methods, port: Port, keep_alive
 }
 
 /// The call counts as `open` until the body is dropped.
-fn finish(mut response: Response<Body>, open: Active) -> Response<Body> {
-    unescape_message(response.headers_mut());
+fn finish((mut response, mut report): (Response<Body>, Option<Report>), open: Active) -> Response<Body> {
+    // The status is in the trailers, or in the head of a response without messages.
+    let mut conclude = move |headers: &mut HeaderMap| {
+        unescape_message(headers);
+        if let Some(status) = headers.get("grpc-status")
+            && let Some(report) = report.take()
+        {
+            report(tonic::Code::from_bytes(status.as_bytes()));
+        }
+    };
+    conclude(response.headers_mut());
     let on_frame = move |mut frame: Frame<Bytes>| {
         let _ = &open;
-        frame.trailers_mut().into_iter().for_each(unescape_message);
+        frame.trailers_mut().into_iter().for_each(&mut conclude);
         frame
     };
     response.map(|body| Body::new(body.map_frame(on_frame)))

@@ -92,6 +92,7 @@ impl Server {
                 }
             };
             let admitted = self.connections.admit(client, self.per_client_max.load(Ordering::Relaxed));
+            let methods = self.methods.for_client(client);
             let client = client.map(tracing::field::display);
             // Only the first of a series of refusals is logged.
             if let (Err(limit), false) = (&admitted, is_refusing) {
@@ -99,7 +100,7 @@ impl Server {
             }
             is_refusing = admitted.is_err();
             let Ok(permit) = admitted else { continue };
-            let serving = Arc::clone(&self).serve_connection(stream, tls.clone());
+            let serving = Arc::clone(&self).serve_connection(stream, methods, tls.clone());
             open.spawn(async move {
                 if let Err(error) = serving.await {
                     tracing::debug!(target: "agent.grpc", client, error, "connection failed");
@@ -109,10 +110,15 @@ impl Server {
         }
     }
 
-    async fn serve_connection(self: Arc<Self>, stream: BoxedStream, tls: Option<Acceptors>) -> Result<(), String> {
+    async fn serve_connection(
+        self: Arc<Self>,
+        stream: BoxedStream,
+        methods: Methods,
+        tls: Option<Acceptors>,
+    ) -> Result<(), String> {
         let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake(stream, tls)).await;
         let (stream, port) = stream.map_err(|_| "handshake timed out")?.map_err(|error| error.to_string())?;
-        super::serve(stream, self.methods.clone(), port, self.keep_alive).await
+        super::serve(stream, methods, port, self.keep_alive).await
     }
 }
 

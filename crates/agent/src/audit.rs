@@ -1,0 +1,93 @@
+//! Writes the audit log to its file, and records gRPC calls. The events are in `cluster::audit`.
+
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use acl::Secret;
+use cluster::audit::{Audit, Line, Operation, Protocol, Settings};
+use futures_util::future::BoxFuture;
+use http::HeaderMap;
+use metrics::counter;
+use net::grpc::{Observer, Report};
+use tokio::sync::mpsc;
+use tonic::Status;
+
+use crate::Agent;
+use crate::logbook::FileConfig;
+use crate::logbook::file::LogFile;
+
+/// The events that one write takes.
+const BATCH_MAX: usize = 256;
+
+/// Opens the file, and starts the thread that writes it.
+pub fn start(file: FileConfig, settings: Settings) -> io::Result<Audit> {
+    let (file, (audit, queue)) = (LogFile::open(file)?, Audit::new(settings));
+    std::thread::Builder::new().name("audit".to_owned()).spawn(move || write(file, queue))?;
+    Ok(audit)
+}
+
+fn write(mut file: LogFile, mut queue: mpsc::Receiver<Line>) {
+    let (mut lines, mut text, mut has_failed) = (Vec::new(), Vec::new(), false);
+    while queue.blocking_recv_many(&mut lines, BATCH_MAX) > 0 {
+        text.clear();
+        // A write that has failed may have left a part of a line.
+        text.extend(has_failed.then_some(b'\n'));
+        lines.iter().for_each(|line| text.extend_from_slice(&line.text));
+        let result = file.write(&text, SystemTime::now());
+        match &result {
+            Err(error) if !has_failed => {
+                tracing::error!(target: "agent.audit", %error, "failed to write the audit log")
+            }
+            Ok(()) if has_failed => tracing::info!(target: "agent.audit", "the audit log is written again"),
+            _ => {}
+        }
+        has_failed = result.is_err();
+        counter!(if has_failed { "curule.audit.dropped" } else { "curule.audit.written" })
+            .increment(lines.len() as u64);
+        for written in lines.drain(..).filter_map(|line| line.written).filter(|_| !has_failed) {
+            // The request may have given up.
+            let _ = written.send(());
+        }
+    }
+}
+
+struct GrpcAudit {
+    agent: Agent,
+    audit: Audit,
+}
+
+impl Agent {
+    /// Records gRPC calls, if the audit log is to have them.
+    #[must_use]
+    pub fn grpc_audit(&self) -> Option<Arc<dyn Observer>> {
+        let audit = self.cluster().audit(Protocol::Grpc)?.clone();
+        Some(Arc::new(GrpcAudit { agent: self.clone(), audit }))
+    }
+}
+
+impl Observer for GrpcAudit {
+    fn begin(
+        &self,
+        path: &str,
+        headers: &HeaderMap,
+        client: Option<IpAddr>,
+    ) -> BoxFuture<'static, Result<Report, Status>> {
+        let header = |name| headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
+        let operation = Operation {
+            protocol: Protocol::Grpc,
+            operation: "call".to_owned(),
+            endpoint: path.to_owned(),
+            remote_addr: client.map_or_else(|| "@".to_owned(), |client| client.to_string()),
+            user_agent: header("user-agent").unwrap_or_default(),
+            ..Operation::default()
+        };
+        let token = Secret::new(header("x-consul-token").unwrap_or_default());
+        let (agent, audit) = (self.agent.clone(), self.audit.clone());
+        Box::pin(async move {
+            let recording = audit.begin(operation, agent.authorizer(&token).await).await?;
+            Ok(Box::new(move |code| recording.end(&format!("{code:?}"))) as Report)
+        })
+    }
+}

@@ -1,0 +1,76 @@
+//! Records requests in the audit log.
+
+use cluster::audit::{Audit, Operation, Protocol};
+
+use super::head::ascii;
+use super::log::{HIDDEN, Logged, Origin};
+use super::{Failure, Head, Reply, Request, Route, token};
+use crate::Api;
+
+/// The parameters that are recorded. Others, such as a filter or a note, may have secrets or values.
+const PARAMS: [&str; 15] = [
+    "address",
+    "cas",
+    "dc",
+    "destination",
+    "enable",
+    "id",
+    "index",
+    "keys",
+    "peer",
+    "prune",
+    "raw",
+    "recurse",
+    "source",
+    "stale",
+    "wan",
+];
+const QUERIES: &str = "/v1/query/";
+/// Enough to tell prepared queries apart.
+const ID_BYTES_SHOWN: usize = 8;
+
+pub(super) struct Audited<'a> {
+    log: &'a Audit,
+    operation: Operation,
+}
+
+impl<'a> Audited<'a> {
+    pub(super) fn new(log: &'a Audit, head: &Head<'_>, req: &Request) -> Box<Self> {
+        let logged = Logged::new(req);
+        let plain = |text: &str| logged.without_token(text.to_owned());
+        let header = |name| plain(head.values(name).find_map(ascii).unwrap_or_default());
+        let operation = Operation {
+            protocol: Protocol::Http,
+            operation: req.method.to_string(),
+            endpoint: without_query_id(Logged { query: "", ..logged }.url()),
+            remote_addr: Origin(req.remote).to_string(),
+            user_agent: header("user-agent"),
+            host: header("host"),
+            query_params: PARAMS.into_iter().filter_map(|name| Some((name, plain(req.param(name)?)))).collect(),
+        };
+        Box::new(Audited { log, operation })
+    }
+
+    pub(super) async fn dispatch(
+        self: Box<Self>,
+        api: &Api,
+        route: &Route,
+        req: &mut Request,
+    ) -> Result<Reply, Failure> {
+        let caller = api.agent.authorizer(&api.secret(token(req))).await;
+        let recording = self.log.begin(self.operation, caller).await?;
+        let result = super::dispatch(api, route, req).await;
+        recording.end(result.as_ref().map_or_else(|failure| failure.status, |reply| reply.status).as_str());
+        result
+    }
+}
+
+/// Whoever knows the ID of a prepared query can run it with its token.
+fn without_query_id(path: String) -> String {
+    match path.strip_prefix(QUERIES).and_then(|rest| rest.split('/').next()) {
+        Some(id) if uuid::Uuid::try_parse(id).is_ok() => {
+            path.replacen(id, &[&id[..ID_BYTES_SHOWN], HIDDEN].concat(), 1)
+        }
+        _ => path,
+    }
+}

@@ -1,0 +1,131 @@
+//! The audit log.
+
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use nix::sys::signal::Signal;
+use serde_json::{Value, json};
+
+use crate::cluster::{RECOVERY, client};
+use crate::harness::{Home, files_in, wait_until};
+
+const ROOT: &str = "11111111-2222-3333-4444-555555555555";
+
+fn acls() -> String {
+    format!(
+        r#"acl {{ enabled = true default_policy = "deny" tokens {{ initial_management = "{ROOT}" agent = "{ROOT}" agent_recovery = "{RECOVERY}" }} }}"#
+    )
+}
+
+fn block(path: &Path, more: &str) -> String {
+    format!(r#"audit {{ enabled = true sink "a" {{ type = "file" format = "json" path = {path:?} {more} }} }}"#)
+}
+
+/// Waits for the end of a request with this endpoint and status.
+#[track_caller]
+fn ended(path: &Path, endpoint: &str, status: &str) -> Value {
+    let mut found = None;
+    wait_until(&format!("{endpoint} has ended with {status}"), || {
+        let text = std::fs::read_to_string(path).expect("the agent has created it");
+        let mut events = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        found = events.find(|event| {
+            event["payload"]["request"]["endpoint"].as_str().is_some_and(|own| own.ends_with(endpoint))
+                && event["payload"]["response"]["status"] == status
+        });
+        found.is_some()
+    });
+    found.unwrap_or_default()["payload"].take()
+}
+
+#[test]
+fn it_has_names_and_results_but_no_secrets() {
+    let logs = tempfile::tempdir().unwrap();
+    let (at_server, at_client) = (logs.path().join("server.json"), logs.path().join("client.json"));
+    let home = Home::durable().config(&acls()).config(&block(&at_server, r#"delivery_guarantee = "enforced""#));
+    let server = home.start_alone();
+    let servers = [(home, server)];
+    let (_home, client) = client("c", &format!("{} {}", acls(), block(&at_client, "")), &servers);
+    let read = |path: &str| client.get(path).header("X-Consul-Token", ROOT).send();
+    wait_until("ACLs are ready", || read("/v1/acl/token/self").code == 200);
+    let accessor = &read("/v1/acl/token/self").json()["AccessorID"];
+
+    client.put(format!("/v1/kv/app/key?token={ROOT}&cas=0&note=private"), "private").expect(200, "true");
+    client.put("/v1/kv/app/other", "private").status(403);
+    client.get("/v1/kv/app/key").header("X-Consul-Token", "private-unknown").status(403);
+    let write = ended(&at_client, "/v1/kv/app/key", "200");
+    assert_eq!((&write["auth"]["accessor_id"], &write["request"]["query_params"]), (accessor, &json!({"cas": "0"})));
+    assert_eq!(ended(&at_client, "/v1/kv/app/other", "403")["auth"]["accessor_id"], state::acl::ANONYMOUS_ID);
+    assert_eq!(ended(&at_client, "/v1/kv/app/key", "403")["auth"]["accessor_id"], "");
+
+    let call = ended(&at_server, "KVS.Apply", "ok");
+    assert_eq!((&call["auth"]["accessor_id"], &call["request"]["remote_addr"]), (accessor, &json!("127.0.0.1")));
+    assert_eq!(call["request"]["query_params"], json!({"dc": "dc1", "key": "app/key", "op": "cas"}));
+    assert_eq!(ended(&at_server, "KVS.Apply", "denied")["request"]["query_params"]["key"], "app/other");
+    // These have shorter ways without the log.
+    read("/v1/kv/app/key").status(200);
+    ended(&at_server, "KVS.Get", "ok");
+    servers[0].1.get("/v1/kv/app/key").header("X-Consul-Token", ROOT).status(200);
+    ended(&at_server, "/v1/kv/app/key", "200");
+    read("/v1/snapshot").status(200);
+    ended(&at_server, "Snapshot.Save", "ok");
+
+    let query = json!({"Name": "q", "Service": {"Service": "web"}}).to_string();
+    let id = client.post("/v1/query", query).header("X-Consul-Token", ROOT).json()["ID"].as_str().unwrap().to_owned();
+    read(&format!("/v1/query/{id}/execute")).status(200);
+    assert_eq!(client.end(Signal::SIGINT), 0);
+    ended(&at_client, &format!("/v1/query/{}<hidden>/execute", &id[..8]), "200");
+    for path in [at_server, at_client] {
+        let text = std::fs::read_to_string(&path).unwrap();
+        assert!(![ROOT, "private", &id].iter().any(|secret| text.contains(secret)), "{text}");
+        assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    }
+}
+
+#[test]
+fn it_has_the_calls_of_peers() {
+    let logs = tempfile::tempdir().unwrap();
+    let path = logs.path().join("audit.json");
+    let homes = [String::new(), block(&path, "")]
+        .map(|config| Home::durable().flag(format!("-grpc-tls-port={}", conformance::free_port())).config(&config));
+    let [near, far] = homes.each_ref().map(Home::start);
+    crate::peering::connect((&near, "near"), (&far, "far"));
+    let call = ended(&path, "PeerStreamService/ExchangeSecret", "Ok");
+    assert_eq!((&call["type"], &call["request"]["remote_addr"]), (&json!("GRPCEvent"), &json!("127.0.0.1")));
+}
+
+#[test]
+fn the_operator_chooses_what_a_full_disk_does() {
+    for (guarantee, status) in [("best-effort", 200), ("enforced", 500)] {
+        let home = Home::dev().config(&block(Path::new("/dev/full"), &format!("delivery_guarantee = {guarantee:?}")));
+        let agent = home.launch();
+        wait_until("the agent listens", || std::net::TcpStream::connect(agent.http).is_ok());
+        let answer = agent.get("/v1/agent/self").status(status);
+        assert_eq!(answer.text().contains("audit log cannot be written"), status == 500);
+        wait_until("the cause is logged", || home.log().contains("No space left"));
+    }
+}
+
+#[test]
+fn old_files_are_removed() {
+    let logs = tempfile::tempdir().unwrap();
+    let settings = r#"delivery_guarantee = "enforced" rotate_bytes = 1 rotate_max_files = 2"#;
+    let home = Home::dev().config(&block(&logs.path().join("audit.json"), settings));
+    let agent = home.start();
+    (0..5).for_each(|_| drop(agent.get("/v1/status/leader").status(200)));
+    agent.end(Signal::SIGINT);
+    assert_eq!(files_in(logs.path()).len(), 3);
+}
+
+#[test]
+fn a_wrong_setting_stops_the_agent() {
+    let missing = Path::new("/nowhere/audit.json");
+    for (config, cause) in [
+        (block(missing, ""), "audit log: open /nowhere/audit.json"),
+        (block(missing, r#"delivery_guarantee = "enforce""#), "must be best-effort or enforced"),
+        (block(missing, r#"mode = "rw""#), "must be a file mode"),
+        ("audit { enabled = true }".to_owned(), "exactly one sink"),
+    ] {
+        let error = Home::dev().config(&config).refused();
+        assert!(error.contains(cause), "{error}");
+    }
+}
