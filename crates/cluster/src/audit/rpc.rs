@@ -39,10 +39,12 @@ struct Verb {
     datacenter: String,
 }
 
-fn names(args: &[u8]) -> impl Iterator<Item = (&'static str, String)> {
+pub(super) fn names(method: &str, args: &[u8]) -> impl Iterator<Item = (&'static str, String)> {
     let (names, verb): (Names, Verb) =
         (msgpack::from_slice(args).unwrap_or_default(), msgpack::from_slice(args).unwrap_or_default());
     let key = [names.dir_ent.key, names.key, names.prefix].into_iter().find(|key| !key.0.is_empty());
+    // In other methods, the field may have a gossip key.
+    let key = key.filter(|_| method.starts_with("KVS."));
     let found = [
         ("op", verb.op),
         ("dc", verb.datacenter),
@@ -84,7 +86,7 @@ impl LocalServer {
             operation: "call".to_owned(),
             endpoint: method.to_owned(),
             remote_addr: peer.map(|peer| peer.to_string()).unwrap_or_default(),
-            query_params: names(args).collect(),
+            query_params: names(method, args).collect(),
             ..Operation::default()
         };
         audit.begin(operation, self.resolve(token).await).await.map(Some)

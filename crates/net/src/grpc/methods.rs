@@ -2,12 +2,10 @@
 //!
 //! Invariants: paths are unique ([`Methods::new`] checks this). A method is unknown on the other kind of port.
 
-use http::HeaderMap;
 use std::collections::BTreeMap;
 use std::future::ready;
 use std::net::IpAddr;
 use std::sync::Arc;
-use tonic::Code;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
@@ -122,14 +120,14 @@ pub struct Methods {
 }
 
 /// Gets the status of a call. It is dropped without one if the call is canceled.
-pub type Report = Box<dyn FnOnce(Code) + Send>;
+pub type Report = Box<dyn FnOnce(tonic::Code) + Send>;
 
 /// Sees each call before it runs, and may refuse it.
 pub trait Observer: Send + Sync {
     fn begin(
         &self,
         path: &str,
-        headers: &HeaderMap,
+        headers: &http::HeaderMap,
         client: Option<IpAddr>,
     ) -> BoxFuture<'static, Result<Report, Status>>;
 }
