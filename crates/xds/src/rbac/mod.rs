@@ -118,11 +118,10 @@ impl Translation<'_> {
         if peer.is_none() || !self.is_http {
             return certificate(&identity);
         }
-        // The requests of peers are decrypted by a mesh gateway of this cluster.
+        // Requests must pass a mesh gateway of this cluster, or a peer could get around the routes that are exported.
         let gateway = certificate(&format!("spiffe://{}/gateway/mesh/dc/[^/]+", regex::escape(self.trust_domain)));
         let client = string_matcher(&[], &format!("^{BEFORE_CLIENT}{identity}{AFTER_CLIENT}$"));
-        let forwarded = json!({"and_ids": {"ids": [gateway, {"header": named_matcher(CLIENT_HEADER, client)}]}});
-        json!({"or_ids": {"ids": [certificate(&identity), forwarded]}})
+        json!({"and_ids": {"ids": [gateway, {"header": named_matcher(CLIENT_HEADER, client)}]}})
     }
 
     fn access(&mut self, intention: &Intention) -> Access {

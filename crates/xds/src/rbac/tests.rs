@@ -139,7 +139,7 @@ fn a_service_of_a_peer_is_not_the_local_one() {
 }
 
 #[test]
-fn a_peer_is_known_by_its_certificate_or_by_the_word_of_a_gateway() {
+fn only_a_gateway_can_name_the_peer_of_a_request() {
     const GATEWAY: &str = "spiffe://x.consul/gateway/mesh/dc/dc1";
     const WEB: &str = "spiffe://east.consul/ns/default/dc/d/svc/web";
     fn holds(id: &Value, certificate: &str, header: &str) -> bool {
@@ -149,7 +149,6 @@ fn a_peer_is_known_by_its_certificate_or_by_the_word_of_a_gateway() {
         let (operator, operand) = id.as_object().unwrap().iter().next().unwrap();
         let mut each = operand["ids"].as_array().into_iter().flatten().map(|id| holds(id, certificate, header));
         match operator.as_str() {
-            "or_ids" => each.any(|holds| holds),
             "and_ids" => each.all(|holds| holds),
             "header" => matches(&operand["string_match"], header),
             _ => matches(&operand["principal_name"], certificate),
@@ -170,7 +169,7 @@ fn a_peer_is_known_by_its_certificate_or_by_the_word_of_a_gateway() {
     let rules = translation.rules(&[intention]);
     let said = |fields: &str| format!("By={GATEWAY};Hash=ab;{fields},By=spiffe://x.consul/api;Hash=cd;URI={GATEWAY}");
     for (certificate, header, is_allowed) in [
-        (WEB, String::new(), true),
+        (WEB, String::new(), false),
         (GATEWAY, said(&format!("URI={WEB}")), true),
         (GATEWAY, said(&format!(r#"Cert="a";Chain="b";Subject="";URI={WEB}"#)), true),
         ("spiffe://x.consul/ns/default/dc/d/svc/web", said(&format!("URI={WEB}")), false),

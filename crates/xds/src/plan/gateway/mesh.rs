@@ -1,6 +1,7 @@
-//! Mesh gateways forward connections between datacenters by their server name, without decrypting them.
+//! Mesh gateways forward connections between datacenters and peers by their server name.
 //!
-//! Invariants: only names in a known trust domain and names of servers are forwarded, so a client cannot reach Envoy's static clusters.
+//! Invariants: only the names of servers, and those in a known trust domain, are forwarded. So a client cannot reach
+//! Envoy's static clusters.
 
 use std::collections::{BTreeMap, BTreeSet};
 
