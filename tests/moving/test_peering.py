@@ -65,8 +65,7 @@ class Peering(ClusterTest):
         clients = [self.agent(binary, retry_join=[server.address]).ready() for binary, server in zip((CURULE, CONSUL), servers)]
         self.connect(*clients)
         for server, client in zip(servers, clients):
-            shown = [agent.get("peerings")[0] for agent in (server, client)]
-            self.assertEqual(*[{**one, "StreamStatus": one["StreamStatus"]["ImportedServices"]} for one in shown])
+            wait_until("both show the same", lambda: server.get("peerings") == client.get("peerings"))
             client.ask("DELETE", "peering/peer")
         self.connect_again(servers, reversed(clients))
 
@@ -100,13 +99,22 @@ class Peering(ClusterTest):
         self.connect(*((first.ready(), peer) if dials else (peer, first.ready())))
         new = self.agent(CURULE, server=True, bootstrap_expect=1, migrate_from_consul=True)
         wait_until("it waits", lambda: new.get("operator/migration")["Phase"] == "waiting")
+
+        def exchange():
+            if not dials:
+                # Consul doubles its pause after each lost stream, up to a minute. A restart resets it.
+                peer.kill()
+                peer.start(CONSUL).ready()
+            self.exchange(new, peer)
+
         for command in (["follow"], ["take-over"], ["roll-back"], ["take-over"], ["finish"]):
             curule("migrate", *command, f"-http-addr={new.address}:8500", f"-token={ROOT}")
-            self.exchange(new, peer)
+            exchange()
         for server in old:
             server.kill()
         new.kill()
-        self.exchange(new.start(CURULE).ready(), peer)
+        new.start(CURULE).ready()
+        exchange()
 
     def test_live_migration_of_the_dialer(self):
         self.live(dials=True)
