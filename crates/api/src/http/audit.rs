@@ -65,7 +65,7 @@ impl<'a> Audited<'a> {
     }
 }
 
-/// Whoever knows the ID of a prepared query can run it with its token.
+/// Hides most of a prepared query's ID. A client that has the ID can run the query with the query's stored token.
 fn without_query_id(path: String) -> String {
     match path.strip_prefix(QUERIES).and_then(|rest| rest.split('/').next()) {
         Some(id) if uuid::Uuid::try_parse(id).is_ok() => {

@@ -1,4 +1,4 @@
-//! The audit log: who asked for what, from where, and with which result.
+//! The audit log. It records the token's accessor, the client's address, the operation and the status of each request.
 //!
 //! Invariants:
 //! - A request has one event before it runs and one after, with the same `request_id`.

@@ -70,7 +70,7 @@ impl<'r> Builder<'_, 'r> {
         let bundle = imported.bundle;
         let roots = format!("{ROOTS}:peer:{}", bundle.peer_name);
         self.add_roots(&roots, &bundle.roots().collect::<String>());
-        // Endpoints may reach Envoy before the cluster that fits them, so this one must accept nobody.
+        // Envoy may get new endpoints before the updated cluster. Until then, it expects an ID that no service has.
         let nobody = || vec![SpiffeId::service(&bundle.trust_domain, "unknown", "unknown").to_string()];
         let identities = imported.meta.map_or_else(nobody, |meta| meta.spiffe_ids.clone());
         let tls = self.connecting_to(imported.server_name().unwrap_or_default(), identities.into_iter(), &roots);

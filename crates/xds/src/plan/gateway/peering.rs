@@ -1,7 +1,8 @@
 //! The traffic of peered services at a mesh gateway, in both directions.
 //!
 //! Invariants: a peer reaches only the services that are exported to it. The gateway decrypts HTTP, to apply routers and
-//! splitters, and tells the service who the client is. It forwards TCP as it is, and the sidecar checks the client.
+//! splitters. It passes the client's SPIFFE ID to the sidecar in a header. It does not decrypt TCP, so the sidecar checks
+//! the client's certificate itself.
 
 use std::collections::BTreeMap;
 
