@@ -26,6 +26,17 @@ groups:
         for: 1m
         annotations:
           summary: The certificate of {{ $labels.node }} expires within six hours.
+      - alert: BackupOverdue
+        expr: consul_curule_backup_age > 2 * consul_curule_backup_interval and on (job, instance) consul_server_isLeader == 1
+        for: 5m
+        annotations:
+          summary: The last good backup in {{ $labels.target }} is too old. See snapshot status.
+      # For the -metrics-file of snapshot agent, which node_exporter's textfile collector reads.
+      - alert: SnapshotAgentOverdue
+        expr: time() - max by (job, target) (curule_backup_last_success_timestamp_seconds) > 2 * max by (job, target) (curule_backup_interval)
+        for: 5m
+        annotations:
+          summary: The last good backup in {{ $labels.target }} is too old. See the log of snapshot agent.
       - alert: FewFileDescriptors
         expr: process_open_fds / process_max_fds > 0.8 and on (job, instance) consul_version
         for: 5m

@@ -41,7 +41,7 @@ class Workload:
             self.key: 24, self.session: 5, self.register: 18, self.deregister: 5, self.transaction: 14,
             self.config_entry: 16, self.intention: 6, self.acl: 9, self.legacy_token: 2, self.query: 3,
             self.autopilot: 1, self.coordinate: 1, self.manual_ips: 1, self.authority: 1, self.feature_gate: 0.3,
-            self.peering: 20 if self.peer else 0,
+            self.peering: 20 if self.peer else 0, self.key_with_ttl: 5, self.key_history: 5,
         }
         self.dice.choices(list(weights), list(weights.values()))[0]()
 
@@ -73,6 +73,21 @@ class Workload:
         else:
             acquire, release = f"{path}&acquire={self.session_id()}", f"{path}&release={stored.get('Session')}"
             self.agent.put(self.pick(path, cas, cas, acquire, release), self.pick(b"0", b"0", b"0", b"1", b""))
+
+    def key_with_ttl(self) -> None:
+        """The leader deletes keys with a short TTL, so they have names that nothing else uses."""
+        key, ttl = self.pick((self.pick(*KEYS), "24h"), (f"dir/short/{self.pick(1, 2)}", self.pick("1s", "2s")))
+        operation = {"KV": {"Verb": "set", "Key": key, "Value": "MA==", "TTL": ttl}}
+        self.agent.put(*self.pick((f"kv/{key}?ttl={ttl}", self.pick(b"0", b"1")), ("txn", [operation])))
+
+    def key_history(self) -> None:
+        prefix, key = self.mostly("dir/", "a", "dir/sub/"), self.pick(*KEYS)
+        limits = self.pick({}, {"MaxVersions": 3}, {"MaxBytes": 4096}, {"MaxAge": "1m"})
+        to = self.dice.choice(self.agent.get(f"kv-history/{prefix}?recurse") or [{"Index": 2}])["Index"] - 1
+        rollback = self.pick(f"{key}?to={to}", f"{prefix}?to={to}&recurse", f"{prefix}?to={to}&recurse&skip-unknown")
+        self.agent.send(*self.mostly(
+            self.pick(("PUT", f"kv-retention/{prefix}", limits), *[("PUT", f"kv-rollback/{rollback}")] * 2),
+            ("DELETE", f"kv-retention/{prefix}"), ("DELETE", f"kv-history/{key}"), ("DELETE", f"kv-history/{prefix}?recurse")))
 
     def session(self) -> None:
         if self.dice.random() < 0.25:

@@ -85,6 +85,9 @@ impl Agent {
                 }
                 return;
             }
+            ConsulEvent::Foreign if told.name == crate::deregistration::EVENT => {
+                return self.take_ticket(&told.payload);
+            }
             ConsulEvent::Unknown | ConsulEvent::Foreign => return,
         }
         match EventPayload::decode(&told.payload) {

@@ -20,6 +20,7 @@ impl Agent {
             never = server.clone().renew_peering_certificate() => match never {},
             never = server.clone().follow_gateways() => match never {},
             () = self.keep_own_tokens_known(&server), if server.remote_primary().is_some() => {}
+            () = self.announce_orders(&server) => {}
             () = self.stopped() => {}
         }
     }

@@ -13,6 +13,7 @@ pub mod check;
 mod client;
 mod coordinates;
 mod datacenters;
+mod deregistration;
 pub mod enrollment;
 mod events;
 pub mod exec;

@@ -261,7 +261,7 @@ fn unless_changed(request: &RegisterRequest, index: Index) -> TxnRequest {
         let check = CheckOp { verb: Verb::Set, check: check.clone() };
         Op { check: Some(check), ..Op::default() }
     });
-    TxnRequest { datacenter: request.datacenter.clone(), ops: service.into_iter().chain(checks).collect() }
+    TxnRequest { datacenter: request.datacenter.clone(), ops: service.into_iter().chain(checks).collect(), stamp: None }
 }
 
 /// Each step is written with the token of its service or check.

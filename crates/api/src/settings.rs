@@ -40,6 +40,8 @@ pub struct Settings {
     pub printable_paths_only: bool,
     pub translate_wan_addrs: bool,
     pub block_endpoints: Vec<String>,
+    /// The file of the audit log, if it is on.
+    pub audit_path: Option<PathBuf>,
     pub response_headers: Vec<(HeaderName, HeaderValue)>,
     pub allow_write_http_from: Vec<Network>,
     pub use_cache: bool,

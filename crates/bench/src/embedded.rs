@@ -122,6 +122,7 @@ fn api_settings(acls: bool) -> api::Settings {
         printable_paths_only: true,
         translate_wan_addrs: false,
         block_endpoints: Vec::new(),
+        audit_path: None,
         response_headers: Vec::new(),
         allow_write_http_from: Vec::new(),
         use_cache: true,

@@ -345,6 +345,10 @@ impl Request {
         Request::new(Method::POST, path)
     }
 
+    pub fn options(path: impl Into<Path>) -> Request {
+        Request::new(Method::OPTIONS, path)
+    }
+
     pub fn delete(path: impl Into<Path>) -> Request {
         Request::new(Method::DELETE, path)
     }
@@ -494,6 +498,12 @@ impl Client {
         let proxy = settings.proxy()?;
         let tls = tls.filter(|_| settings.encrypted);
         Ok(Client { tls, proxy, settings: Arc::new(settings), idle: Arc::default() })
+    }
+
+    /// A client for the same agent with another token, or with none if it is empty.
+    pub(crate) fn with_token(&self, token: &str) -> Client {
+        let token = (!token.is_empty()).then(|| Secret(token.to_owned()));
+        Client { settings: Arc::new(Settings { token, ..Settings::clone(&self.settings) }), ..self.clone() }
     }
 
     /// The token that requests are sent with; empty if there is none.

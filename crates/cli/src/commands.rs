@@ -26,6 +26,8 @@ const TABLE: Table = &[
     crate::intention::COMMANDS,
     crate::intention::expose::COMMANDS,
     crate::kv::COMMANDS,
+    crate::kv::history::COMMANDS,
+    crate::kv::retention::COMMANDS,
     crate::lock::command::COMMANDS,
     crate::operator::COMMANDS,
     crate::peering::COMMANDS,

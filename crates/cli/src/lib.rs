@@ -45,6 +45,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::time::UNIX_EPOCH;
 
 use go::flags::{self, Flag, Parsed};
+use serde::de::DeserializeOwned;
 use wire::duration::GoDuration;
 use wire::time::GoTime;
 
@@ -301,6 +302,22 @@ impl Invocation<'_> {
     /// Sends a request to the agent. Error messages start with `words`.
     pub fn ask(&mut self, request: Request, words: &str) -> Result<Answer, CommandError> {
         self.attempt(request)?.map_err(|failure| format!("{words}: {failure}").into())
+    }
+
+    /// Like [`Invocation::ask`], for a response in JSON.
+    pub fn ask_json<T: DeserializeOwned>(&mut self, request: Request, words: &str) -> Result<T, CommandError> {
+        self.ask(request, words)?.json().map_err(|failure| format!("{words}: {failure}").into())
+    }
+
+    /// Fails if the agent is too old for `what`. Such an agent would ignore the parameter, and do something else.
+    pub fn require_extensions(&mut self, what: &str) -> Result<(), CommandError> {
+        match self.attempt(Request::options("/v1/kv-retention/"))? {
+            Err(Failure::Status { code: 404, .. }) => {
+                Err(format!("Error! {what} needs a newer agent: this one runs Consul or an older Curule").into())
+            }
+            // The request itself reports other failures.
+            _ => Ok(()),
+        }
     }
 
     /// Sends a request to the agent, and leaves error handling to the command.

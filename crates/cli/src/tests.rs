@@ -33,8 +33,8 @@ fn a_group_alone_prints_its_help_and_exits_1() {
         let outcome = offline(line);
         assert_eq!((outcome.code, outcome.out.as_str()), (1, ""), "{line:?}");
         assert!(outcome.err.starts_with("Usage: consul kv <subcommand> [options] [args]\n\n  "));
-        assert!(outcome.err.contains("\n\nSubcommands:\n    delete    Removes data from the KV store\n"));
-        assert!(outcome.err.ends_with("    put       Sets or updates data in the KV store\n"), "{}", outcome.err);
+        assert!(outcome.err.contains("\n\nSubcommands:\n    delete       Removes data from the KV store\n"));
+        assert!(outcome.err.contains("    put          Sets or updates data in the KV store\n"), "{}", outcome.err);
     }
     let outcome = offline(&["operator"]);
     assert!(outcome.err.contains("    autopilot    ") && !outcome.err.contains("list-peers"), "{}", outcome.err);
@@ -49,7 +49,7 @@ fn help_is_found_anywhere_before_two_dashes() {
         assert!(outcome.out.contains("\nHTTP API Options\n\n  -ca-file=<value>\n     "), "{}", outcome.out);
         assert!(outcome.out.contains("\n  -http-addr=<address>\n"), "{}", outcome.out);
         assert!(
-            outcome.out.contains("\nCommand Options\n\n  -base64\n     Print values as base64.\n"),
+            outcome.out.contains("\nCommand Options\n\n  -at=<value>\n     Read the keys as they were"),
             "{}",
             outcome.out
         );
@@ -81,7 +81,7 @@ fn flag_errors_list_the_flags() {
 fn version_output_matches_consul() {
     let text = "Consul v1.22.0-dev\nBuild Date 1970-01-01T00:00:01Z\nProtocol 2 spoken by default, understands 2 to 3 \
                 (agent will automatically use protocol >2 when speaking to compatible agents)\n\
-                Curule 0.1.0, commit 0a1b2c3d, feature level 6\n\n";
+                Curule 0.1.0, commit 0a1b2c3d, feature level 7\n\n";
     for line in [&["version"][..], &["--version"], &["-v"], &["-v", "kv"]] {
         assert_eq!(offline(line), Outcome { code: 0, out: text.to_owned(), err: String::new() });
     }
@@ -89,7 +89,7 @@ fn version_output_matches_consul() {
         offline(&["version", "-format=json"]).out,
         "{\n   \"Version\": \"1.22.0\",\n   \"Revision\": \"\",\n   \"Prerelease\": \"dev\",\n   \"BuildDate\": \
          \"1970-01-01T00:00:01Z\",\n   \"RPC\": {\n      \"Default\": 2,\n      \"Min\": 2,\n      \"Max\": 3\n   },\n   \
-         \"Curule\": {\n      \"Version\": \"0.1.0\",\n      \"Commit\": \"0a1b2c3d\",\n      \"MaxFeatureLevel\": 6\n   }\n}\n"
+         \"Curule\": {\n      \"Version\": \"0.1.0\",\n      \"Commit\": \"0a1b2c3d\",\n      \"MaxFeatureLevel\": 7\n   }\n}\n"
     );
     assert_eq!(offline(&["version", "-format=x"]).err, "Unknown format: x\n");
 }

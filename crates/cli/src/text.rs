@@ -5,6 +5,26 @@
 
 use std::fmt::Write as _;
 
+/// A name or value of a user as one line. It is quoted if it could otherwise be misread, or control the terminal.
+pub fn printable(bytes: &[u8]) -> String {
+    match str::from_utf8(bytes) {
+        Ok(text) if !text.is_empty() && text.trim() == text && !text.contains(char::is_control) => text.to_owned(),
+        _ => go::quote_bytes(bytes),
+    }
+}
+
+/// A time to the second, or `-`.
+pub fn seconds(time: Option<wire::time::GoTime>) -> String {
+    time.map_or_else(|| "-".to_owned(), |time| wire::time::GoTime::from_unix(time.unix_seconds(), 0).to_string())
+}
+
+/// Like [`columns`], below a row of titles.
+pub fn table<const N: usize>(titles: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
+    let or_dash = |cell: String| if cell.is_empty() { "-".to_owned() } else { cell };
+    let rows = std::iter::once(titles.map(str::to_owned)).chain(rows);
+    columns(&rows.map(|row| row.map(or_dash).into()).collect::<Vec<_>>())
+}
+
 /// Rows of cells in columns two spaces apart, without a line break at the end.
 pub fn columns(rows: &[Vec<String>]) -> String {
     let mut widths: Vec<usize> = Vec::new();

@@ -342,7 +342,11 @@ impl Cluster {
     }
 
     /// The whole state as an archive.
-    pub async fn save_snapshot(&self, mode: ReadMode, may: &Arc<dyn Authorizer>) -> Result<(Bytes, QueryMeta), Error> {
+    pub async fn save_snapshot(
+        &self,
+        mode: ReadMode,
+        may: &Arc<dyn Authorizer>,
+    ) -> Result<(backup::Pieces, QueryMeta), Error> {
         let attempt = |attempt| async move {
             match attempt {
                 Attempt::Here(server, may) => server.save_archive(mode, &*may).await,

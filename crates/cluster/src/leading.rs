@@ -24,6 +24,7 @@ impl LocalServer {
             tasks.spawn(self.clone().replicate());
             tasks.spawn(self.clone().mirror_keys());
             tasks.spawn(self.clone().compare_states());
+            tasks.spawn(self.clone().take_backups());
             tasks.spawn(self.clone().maintain_peerings());
             tasks.spawn(self.clone().maintain_federation_states());
         };

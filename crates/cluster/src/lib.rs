@@ -11,11 +11,13 @@
 pub mod audit;
 pub mod auth_method;
 mod backoff;
+pub mod backups;
 pub mod ca;
 mod cache;
 mod call;
 mod catch_up;
 mod coordinates;
+pub mod deregistration;
 mod digest;
 pub mod endpoint;
 mod error;

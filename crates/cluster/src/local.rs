@@ -12,8 +12,10 @@ use futures_util::{FutureExt as _, TryFutureExt as _};
 use server::{CacheableResult, QueryResult, ReadOptions, Registration, Server};
 use state::{Command, Outcome, ReadSet, State};
 
+use crate::backups::{BackupSettings, Backups};
 use crate::ca::{Ca, CaSettings};
 use crate::coordinates::{CoordinateBatches, Coordinates};
+use crate::deregistration::Orders;
 use crate::endpoint::Endpoint;
 use crate::federation::{Federation, FederationSettings};
 use crate::migration::Migration;
@@ -32,6 +34,7 @@ pub struct Settings {
     pub ca: CaSettings,
     pub coordinates: CoordinateBatches,
     pub peering: PeeringSettings,
+    pub backups: BackupSettings,
 }
 
 /// The server in this process. Clones are handles to the same one.
@@ -58,6 +61,8 @@ pub(crate) struct Parts {
     pub coordinates: Coordinates,
     pub migration: Migration,
     pub peerings: Peerings,
+    pub orders: Orders,
+    pub backups: Backups,
 }
 
 impl Deref for LocalServer {
@@ -84,6 +89,8 @@ impl LocalServer {
             ca: Ca::new(settings.ca),
             coordinates: Coordinates::new(server.clone(), settings.coordinates),
             peerings: Peerings::new(settings.peering),
+            orders: Orders::default(),
+            backups: Backups::new(settings.backups, &server.config().node_name),
             server,
             client,
         };

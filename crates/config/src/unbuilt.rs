@@ -22,7 +22,6 @@ const NO_EFFECT: &[&str] = &[
     "ports.proxy_min_port",
     "raft_logstore.verification.enabled",
     "raft_prevote_disabled",
-    "snapshot_agent",
     "telemetry.circonus_api_app",
     "telemetry.circonus_api_token",
     "telemetry.circonus_api_url",
@@ -45,12 +44,16 @@ const NO_EFFECT: &[&str] = &[
     "xds",
 ];
 
+/// Compat: the agent and `snapshot agent` may share a directory of configuration files.
+const SNAPSHOT_AGENT: &str = "config key \"snapshot_agent\" is read only by `snapshot agent`; a server makes backups if it has the key \"backups\"";
+
 /// One warning per key without effect that this source writes.
 pub(crate) fn without_effect(written: &RawConfig) -> Vec<String> {
     NO_EFFECT
         .iter()
         .filter(|path| written.root.get(path).is_some_and(|setting| enables_feature(path, setting)))
         .map(|path| format!("config key {path:?} is not supported yet and has no effect"))
+        .chain(written.has("snapshot_agent").then(|| SNAPSHOT_AGENT.to_owned()))
         .collect()
 }
 

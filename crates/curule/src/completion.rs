@@ -47,7 +47,7 @@ mod tests {
         for (line, expected) in [
             ("consul key", "keygen keyring"),
             ("consul a", "acl agent"),
-            ("consul  kv ", "delete export get import put"),
+            ("consul  kv ", "delete diff export get history import purge put retention rollback"),
             ("consul kv get -token x -rec", "-recurse"),
             ("consul agent -bootstrap", "-bootstrap -bootstrap-expect"),
             ("consul kv get ", ""),

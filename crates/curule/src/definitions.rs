@@ -82,6 +82,9 @@ pub(crate) fn checked(mut loaded: Loaded) -> Result<Loaded, String> {
     warnings.extend(check_providers("retry_join_wan", &runtime.joining.wan.addresses)?);
     crate::authority::initial(runtime)?;
     crate::enrollment::check(runtime)?;
+    if !crate::backups::settings(runtime)?.targets.is_empty() && !runtime.server {
+        warnings.push("config key \"backups\" has no effect on a client agent".to_owned());
+    }
     let Definitions { services, checks } = Definitions::of(runtime)?;
     for (mut definition, written) in services.into_iter().zip(&runtime.service_definitions) {
         let name = definition.name.clone();

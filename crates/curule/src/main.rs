@@ -4,6 +4,7 @@
 mod agent_command;
 mod authority;
 mod auto_reload;
+mod backups;
 mod banner;
 mod commands;
 mod completion;

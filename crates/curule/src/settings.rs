@@ -151,6 +151,7 @@ pub(crate) fn cluster(runtime: &Runtime, for_peers: Option<IssuedIdentity>) -> R
         mirrors: runtime.kv_mirrors.iter().map(mirror).collect(),
         ca: crate::authority::settings(runtime)?,
         coordinates: coordinates(runtime),
+        backups: crate::backups::settings(runtime)?,
         peering: cluster::peering::PeeringSettings {
             identity: for_peers,
             locality: locality(runtime).map(|Locality { region, zone }| RemoteLocality { region, zone }),
@@ -425,6 +426,7 @@ pub(crate) fn api(runtime: &Runtime, node_id: &str, started: SystemTime, grpc_po
         printable_paths_only: !runtime.disable_http_unprintable_char_filter,
         translate_wan_addrs: runtime.translate_wan_addrs,
         // Without its slash an entry would block nothing.
+        audit_path: runtime.audit().ok().flatten().map(|audit| audit.path),
         block_endpoints: http.block_endpoints.iter().map(|path| format!("/{}", path.trim_start_matches('/'))).collect(),
         response_headers: http
             .response_headers

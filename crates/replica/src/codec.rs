@@ -12,6 +12,7 @@ use state::ca::CaCommand;
 use state::catalog::RegisterRequest;
 use state::config_entry::{ConfigEntryRequest, Entry, KINDS, Op};
 use state::federation_state::FederationStateRequest;
+use state::kv::extension::Extension;
 use state::kv::{EntryRecord, Key};
 use state::peering::PeeringCommand;
 use state::snapshot::{Foreign, Record, Restore};
@@ -41,6 +42,12 @@ const FEATURE_LEVEL: MessageType = MessageType::new(123).expect("the highest bit
 const CONFIG_ENTRY_BATCH: MessageType = MessageType::new(125).expect("the highest bit is not set");
 /// Curule's entry and record for a live migration.
 pub(crate) const MIGRATION: MessageType = MessageType::new(126).expect("the highest bit is not set");
+/// Curule's entry that deletes expired keys.
+const KEY_EXPIRY: MessageType = MessageType::new(119).expect("the highest bit is not set");
+/// Curule's entry about the history of keys.
+const KEY_HISTORY: MessageType = MessageType::new(118).expect("the highest bit is not set");
+/// The row of the index table that carries TTLs and history. Consul stores the row, with the index zero.
+const EXTENSION_ROW: &str = "curule-extension";
 /// Flags entries that older versions may skip.
 pub(crate) const IGNORABLE: u8 = 128;
 
@@ -90,6 +97,8 @@ pub fn encode(command: &Command) -> Result<Vec<u8>, Error> {
         Command::Register(request) => log_entry::encode(MessageType::REGISTER, request),
         Command::Deregister(request) => log_entry::encode(MessageType::DEREGISTER, request),
         Command::Kvs(request) => log_entry::encode(MessageType::KVS, request),
+        Command::KeyExpiry(request) => log_entry::encode(KEY_EXPIRY, request),
+        Command::KeyHistory(request) => log_entry::encode(KEY_HISTORY, request),
         Command::Session(request) => log_entry::encode(MessageType::SESSION, request),
         Command::Tombstone(request) => log_entry::encode(MessageType::TOMBSTONE, request),
         Command::CoordinateBatchUpdate(batch) => {
@@ -175,6 +184,8 @@ pub fn word(command: &Command) -> &'static str {
         Command::Register(_) => "register",
         Command::Deregister(_) => "deregister",
         Command::Kvs(_) => "kvs",
+        Command::KeyExpiry(_) => "kvs.expiry",
+        Command::KeyHistory(_) => "kvs.history",
         Command::Session(_) => "session",
         Command::Tombstone(_) => "tombstone",
         Command::CoordinateBatchUpdate(_) => "coordinate.batch-update",
@@ -212,6 +223,8 @@ pub fn decode(entry: &[u8]) -> Result<Option<Command>, Error> {
         },
         MessageType::DEREGISTER => Command::Deregister(msgpack::from_slice(body)?),
         MessageType::KVS => Command::Kvs(msgpack::from_slice(body)?),
+        KEY_EXPIRY => Command::KeyExpiry(msgpack::from_slice(body)?),
+        KEY_HISTORY => Command::KeyHistory(msgpack::from_slice(body)?),
         MessageType::SESSION => Command::Session(msgpack::from_slice(body)?),
         MessageType::TOMBSTONE => Command::Tombstone(msgpack::from_slice(body)?),
         MessageType::COORDINATE_BATCH_UPDATE => Command::CoordinateBatchUpdate(msgpack::from_slice(body)?),
@@ -262,6 +275,8 @@ fn known_level(body: &[u8]) -> Result<Level, Error> {
 struct IndexRow {
     key: String,
     value: Index,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    extension: Option<Box<Extension>>,
 }
 
 /// Consul reads and writes `ModifyIndex`. The releases of levels 1 and 2 use `Index`.
@@ -342,7 +357,13 @@ fn write_record(writer: &mut state_bin::Writer<&mut dyn Write>, record: Record) 
         Record::Restored(index) => writer.write(RESTORED, &index),
         Record::FeatureLevel(level) => writer.write(FEATURE_LEVEL, &level),
         Record::Migration(record) => writer.write(MIGRATION, &record),
-        Record::Index { name, value } => writer.write(MessageType::INDEX, &IndexRow { key: name, value }),
+        Record::Index { name, value } => {
+            writer.write(MessageType::INDEX, &IndexRow { key: name, value, extension: None })
+        }
+        Record::KvExtension(record) => {
+            let row = IndexRow { key: EXTENSION_ROW.to_owned(), value: Index(0), extension: Some(record) };
+            writer.write(MessageType::INDEX, &row)
+        }
         Record::Foreign(foreign) => {
             let kind = MessageType::new(foreign.kind).ok_or(Error::UnknownKind(foreign.kind))?;
             writer.write(kind, &RawValue::new(foreign.body)?)
@@ -414,10 +435,10 @@ fn read_record(kind: MessageType, body: &[u8], no_session: &Arc<str>) -> Result<
         RESTORED => Record::Restored(value(body)?),
         FEATURE_LEVEL => Record::FeatureLevel(known_level(body)?),
         MIGRATION => Record::Migration(value(body)?),
-        MessageType::INDEX => {
-            let IndexRow { key, value } = value(body)?;
-            Record::Index { name: key, value }
-        }
+        MessageType::INDEX => match value(body)? {
+            IndexRow { extension: Some(record), .. } => Record::KvExtension(record),
+            IndexRow { key, value, extension: None } => Record::Index { name: key, value },
+        },
         known if known.number() <= LAST_KNOWN => foreign(),
         unknown => return Err(Error::UnknownKind(unknown.number())),
     })

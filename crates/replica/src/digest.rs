@@ -77,7 +77,7 @@ fn table(record: &Record) -> Option<&'static str> {
         Record::Register(_) => "catalog",
         Record::Coordinates(_) => "coordinates",
         Record::Session(_) => "sessions",
-        Record::Kv(_) => "kv",
+        Record::Kv(_) | Record::KvExtension(_) => "kv",
         Record::PreparedQuery(_) => "prepared-queries",
         Record::Autopilot(_) | Record::SystemMetadata(_) | Record::FeatureGates(_) => "settings",
         Record::CaRoot(_) | Record::CaProviderState(_) | Record::CaConfig(_) => "ca",

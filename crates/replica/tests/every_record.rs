@@ -25,6 +25,7 @@ fn kind(record: &Record) -> &'static str {
         Record::Coordinates(_) => "coordinates",
         Record::Session(_) => "session",
         Record::Kv(_) => "kv",
+        Record::KvExtension(_) => "TTL or history",
         Record::Tombstone(_) => "tombstone",
         Record::PreparedQuery(_) => "prepared query",
         Record::Autopilot(_) => "autopilot",
@@ -54,7 +55,7 @@ fn kind(record: &Record) -> &'static str {
     }
 }
 
-const KINDS: usize = 29;
+const KINDS: usize = 30;
 
 fn decode<T: DeserializeOwned>(text: &str) -> T {
     json::from_slice(text.as_bytes(), Options::STRICT).unwrap()
@@ -80,7 +81,10 @@ fn full() -> State {
             r#"{"Op": "lock", "DirEnt": {"Key": "held", "Session": "one", "Flags": 7, "Value": "dg=="}}"#,
         )),
         Command::Kvs(decode(r#"{"Op": "lock", "DirEnt": {"Key": "lost", "Session": "two"}}"#)),
-        Command::Kvs(decode(r#"{"Op": "set", "DirEnt": {"Key": "gone/1"}}"#)),
+        Command::KeyHistory(decode(r#"{"Op": "set-retention", "Key": "gone/"}"#)),
+        Command::Kvs(decode(r#"{"Op": "set", "DirEnt": {"Key": "expiring", "TTL": "1h"}}"#)),
+        Command::KeyExpiry(decode(r#"{"Ticks": true}"#)),
+        Command::Kvs(decode(r#"{"Op": "set", "DirEnt": {"Key": "gone/1", "TTL": "1h"}}"#)),
         Command::Kvs(decode(r#"{"Op": "delete-tree", "DirEnt": {"Key": "gone/"}}"#)),
         Command::Session(decode(r#"{"Op": "destroy", "Session": {"ID": "two"}}"#)),
         Command::PreparedQuery(decode(

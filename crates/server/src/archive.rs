@@ -2,12 +2,13 @@
 //! server.
 
 use std::collections::BTreeMap;
-use std::io::Write;
+use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use replica::{Configuration, Stats, codec};
-use state::State;
+use replica::{Configuration, codec};
+use state::{Index, State};
 use wire::archive;
 
 use crate::Error;
@@ -44,23 +45,61 @@ pub fn extract_consul_archive(data_dir: &Path, out: &mut dyn Write) -> Result<Ex
     Ok(Extracted { index, snapshot, entries, passed_over, warning })
 }
 
-/// Encodes a state as an archive.
-pub(crate) fn write(state: &State, configuration: &Configuration, stats: &Stats) -> Result<Bytes, Error> {
-    let failed = |error: &dyn std::fmt::Display| Error::BadArchive(format!("failed to save snapshot: {error}"));
-    let mut body = Vec::new();
-    codec::write_state(state, &mut body).map_err(|error| failed(&error))?;
-    let servers = configuration.peers.values().map(|peer| archive::Server {
-        suffrage: u8::from(!peer.voter).into(),
-        id: peer.id.clone(),
-        address: peer.address.clone(),
-    });
-    let servers = archive::Configuration { servers: servers.collect() };
-    let taken_ms = now_millis();
-    let meta = archive::SnapshotMeta::new(state.applied().0, stats.term, taken_ms, servers, configuration.index.max(1));
-    let meta = meta.with_size(body.len() as u64);
-    let mut out = Vec::new();
-    archive::write(&mut out, &meta, &body[..], taken_ms / 1000).map_err(|error| failed(&error))?;
-    Ok(out.into())
+/// A state that is ready to be written as an archive.
+pub struct Archive {
+    pub(crate) state: Arc<State>,
+    pub(crate) configuration: Configuration,
+    pub(crate) term: u64,
+}
+
+/// Counts what is written to it.
+struct Length(u64);
+
+impl Write for Length {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0 += bytes.len() as u64;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Archive {
+    #[must_use]
+    pub fn index(&self) -> Index {
+        self.state.applied()
+    }
+
+    /// Writes the archive without holding it in memory. It blocks.
+    ///
+    /// The state is encoded twice, because an archive has its size first.
+    pub fn write(&self, out: &mut dyn Write) -> Result<(), Error> {
+        let failed = |error: &dyn std::fmt::Display| Error::BadArchive(format!("failed to save snapshot: {error}"));
+        let mut length = Length(0);
+        codec::write_state(&self.state, &mut length).map_err(|error| failed(&error))?;
+        let servers = self.configuration.peers.values().map(|peer| archive::Server {
+            suffrage: u8::from(!peer.voter).into(),
+            id: peer.id.clone(),
+            address: peer.address.clone(),
+        });
+        let (servers, taken_ms) = (archive::Configuration { servers: servers.collect() }, now_millis());
+        let meta =
+            archive::SnapshotMeta::new(self.index().0, self.term, taken_ms, servers, self.configuration.index.max(1));
+        let (body, writer) = io::pipe().map_err(|error| failed(&error))?;
+        std::thread::scope(|scope| {
+            // If this fails, the body is too short, which is the error of the other side.
+            scope.spawn(|| codec::write_state(&self.state, &mut BufWriter::with_capacity(64 << 10, writer)));
+            archive::write(out, &meta.with_size(length.0), body, taken_ms / 1000).map_err(|error| failed(&error))
+        })
+    }
+
+    /// The whole archive in memory.
+    pub fn to_bytes(&self) -> Result<Bytes, Error> {
+        let mut bytes = Vec::new();
+        self.write(&mut bytes).map(|()| bytes.into())
+    }
 }
 
 /// The wall-clock time in milliseconds since 1970.

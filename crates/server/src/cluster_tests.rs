@@ -202,7 +202,7 @@ async fn a_server_that_comes_late_is_sent_a_snapshot_and_stays_after_a_restart()
         put(&servers[0].server, &format!("k/{at}"), &large).await.unwrap();
     }
     // A restart does not compact the log, so use a restore to drop its beginning.
-    let archive = servers[0].server.save_snapshot(ReadMode::Default).await.unwrap().0;
+    let archive = servers[0].server.save_snapshot(ReadMode::Default).await.unwrap().to_bytes().unwrap();
     servers[0].server.restore_snapshot(archive).await.unwrap();
     servers.push(Running::start("two", "127.0.0.1:0", Some(dirs[1].path())).await);
     let two = Peer { id: "two".to_owned(), address: servers[1].address.clone(), voter: false };

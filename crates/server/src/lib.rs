@@ -52,6 +52,7 @@ use replica::founding::{BootstrapRequest, BootstrapStatus};
 use replica::leader::{Member, Report};
 use replica::{Change, Configuration, Lease, LogStore, MemoryLog, Moment, RaftMessage, Replica, Timing, codec};
 use state::kv::Key;
+use state::kv::history::Stamp;
 use state::session::Session;
 use state::txn::{TxnRead, TxnResponse};
 use state::{Command, Index, Limits, Outcome, ReadSet, State};
@@ -61,7 +62,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 pub use crate::answers::{Basis, Encoded, ResponseCache};
 pub use crate::any_query::{AnyAnswer, AnyQuery};
-pub use crate::archive::{Extracted, extract_consul_archive, now_millis};
+pub use crate::archive::{Archive, Extracted, extract_consul_archive, now_millis};
 pub use crate::error::Error;
 pub use crate::leadership::RaftServer;
 pub use crate::monitoring::TOKENS;
@@ -628,6 +629,10 @@ impl Server {
                 return Ok(Box::pin(std::future::ready(Ok(Outcome::Txn(TxnResponse::failed(refusals))))));
             }
         }
+        command.stamp(&state, || {
+            let anonymous = may.secret().map(|_| state::acl::ANONYMOUS_ID);
+            Stamp { time: wall_clock(), accessor: may.accessor().or(anonymous).map(Arc::from) }
+        });
         let level = state.level();
         drop(state);
         if let Command::Txn(request) = &command
@@ -704,18 +709,14 @@ impl Server {
         self.await_answer(confirmed).await?
     }
 
-    /// Returns an archive of the whole state and its index, with the consistency of a read in this mode.
-    pub async fn save_snapshot(&self, mode: ReadMode) -> Result<(Bytes, Index), Error> {
+    /// Returns an archive of the whole state, with the consistency of a read in this mode.
+    pub async fn save_snapshot(&self, mode: ReadMode) -> Result<Archive, Error> {
         let is_proven = self.prove(mode).await?;
         let (state, stats) = (self.state(), self.stats());
         if !is_proven && !self.holds_lease() {
             self.confirm().await?;
         }
-        let position = self.shared.position.borrow().clone();
-        let index = state.applied();
-        let saved = tokio::task::spawn_blocking(move || archive::write(&state, &position.configuration, &stats)).await;
-        let bytes = saved.map_err(|error| Error::StorageBroken(error.to_string()))??;
-        Ok((bytes, index))
+        Ok(Archive { state, configuration: self.shared.position.borrow().configuration.clone(), term: stats.term })
     }
 
     /// Replaces the current state with an archive. The new state is durable when this returns.

@@ -60,7 +60,10 @@ impl Server {
         gauge!("consul.server.isLeader").set(u8::from(self.is_leader()));
         gauge!("consul.raft.applied_index").set(stats.applied_index as f64);
         gauge!("consul.raft.last_index").set(stats.last_log_index as f64);
-        gauge!("consul.raft.peers").set(self.raft_configuration().len() as f64);
+        let peers = self.raft_configuration();
+        gauge!("consul.raft.peers").set(peers.len() as f64);
+        gauge!("curule.raft.non_voters").set(peers.iter().filter(|peer| !peer.voter).count() as f64);
+        gauge!("curule.raft.last_contact").set(millis(self.last_contact()));
         gauge!("consul.session_ttl.active").set(if self.is_leader() { stats.timed_sessions as f64 } else { 0.0 });
         gauge!("consul.rpc.queries_blocking").set(self.registry().parked() as f64);
         gauge!("curule.state.diverged").set(self.shared.digests.diverged() as f64);

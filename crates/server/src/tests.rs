@@ -109,7 +109,7 @@ async fn an_archive_restores_into_another_server_and_stays() {
     for at in 0..20 {
         put(&source, &format!("k/{at}"), b"from the archive").await.unwrap();
     }
-    let (archive, _) = source.save_snapshot(ReadMode::Default).await.unwrap();
+    let archive = source.save_snapshot(ReadMode::Default).await.unwrap().to_bytes().unwrap();
     let target = Server::start(config(Some(dir.path()))).unwrap();
     put(&target, "gone", b"x").await.unwrap();
     target.restore_snapshot(archive.clone()).await.unwrap();
@@ -148,7 +148,8 @@ async fn a_restore_wakes_every_blocked_read_and_sets_no_index_back() {
     for at in 0..200 {
         put(&source, &format!("k/{at}"), b"from the archive").await.unwrap();
     }
-    let (archive, archived) = source.save_snapshot(ReadMode::Default).await.unwrap();
+    let archive = source.save_snapshot(ReadMode::Default).await.unwrap();
+    let (archived, archive) = (archive.index(), archive.to_bytes().unwrap());
     let dir = tempfile::tempdir().unwrap();
     let target = Server::start(config(Some(dir.path()))).unwrap();
     put(&target, "k/7", b"mine").await.unwrap();

@@ -5,6 +5,8 @@
 
 use ::acl::Authorizer;
 
+use crate::kv::expiry::ExpiryRequest;
+use crate::kv::history::{Cause, HistoryRequest, RolledBack, Stamp};
 use crate::watch::Journal;
 use crate::{
     Error, Index, Level, State, Topic, Touched, acl, autopilot, ca, catalog, config_entry, coordinate, feature_gate,
@@ -19,6 +21,10 @@ pub enum Command {
     Register(catalog::RegisterRequest),
     Deregister(catalog::DeregisterRequest),
     Kvs(kv::KvsRequest),
+    /// Consul has no such command.
+    KeyExpiry(ExpiryRequest),
+    /// Consul has no such command.
+    KeyHistory(HistoryRequest),
     Session(session::SessionRequest),
     Tombstone(tombstone::TombstoneRequest),
     CoordinateBatchUpdate(Vec<coordinate::Coordinate>),
@@ -51,6 +57,8 @@ pub enum Outcome {
     Created(String),
     /// Results or errors of a transaction.
     Txn(txn::TxnResponse),
+    /// The keys that a rollback has changed.
+    RolledBack(RolledBack),
     /// It could not be applied and changed nothing.
     Failed(Error),
 }
@@ -66,6 +74,14 @@ pub enum Effect {
     LockDelayed { key: kv::Key, delay_ns: i64 },
     /// Tombstones were made at the applied index: they may be reaped after the tombstone TTL.
     TombstonesMade,
+    /// A key was written with a TTL at the applied index: its timer starts again.
+    KeyRenewed { key: kv::Key, ttl_ns: i64 },
+    /// A key with a TTL is gone, or was written without one: its timer stops.
+    KeyTtlEnded { key: kv::Key },
+    /// The clock of the TTLs has advanced.
+    ExpiryTicked,
+    /// A change in the history has no time yet, or the limits may have changed.
+    HistoryNeedsUpkeep,
 }
 
 /// The full result of applying a command.
@@ -86,11 +102,19 @@ pub struct Apply {
     touched: Touched,
     effects: Vec<Effect>,
     pub(crate) journal: Journal,
+    /// What the history records about the keys that change.
+    pub(crate) author: (Cause, Option<Stamp>),
 }
 
 impl Apply {
     pub(crate) fn new(index: Index) -> Self {
-        Apply { index, touched: Touched::default(), effects: Vec::new(), journal: Journal::default() }
+        Apply {
+            index,
+            touched: Touched::default(),
+            effects: Vec::new(),
+            journal: Journal::default(),
+            author: Default::default(),
+        }
     }
 
     pub(crate) fn touch(&mut self, topic: Topic) {
@@ -131,6 +155,8 @@ impl Command {
             Command::Register(request) => request.authorize(state, may),
             Command::Deregister(request) => request.authorize(state, may),
             Command::Kvs(request) => request.authorize(may),
+            Command::KeyExpiry(_) => ExpiryRequest::authorize(may),
+            Command::KeyHistory(request) => request.authorize(may),
             Command::Session(request) => request.authorize(state, may),
             Command::Tombstone(request) => request.authorize(state, may),
             Command::CoordinateBatchUpdate(batch) => coordinate::authorize(batch, state, may),
@@ -158,8 +184,11 @@ impl Command {
             Command::Register(request) => request.prepare(state),
             Command::Deregister(request) => request.prepare(state),
             Command::Kvs(request) => request.prepare(state),
+            Command::KeyHistory(request) => request.prepare(state),
             Command::Session(request) => request.prepare(state),
-            Command::Tombstone(_) | Command::FeatureGate(_) | Command::FeatureLevel(_) => Ok(()),
+            Command::Tombstone(_) | Command::KeyExpiry(_) | Command::FeatureGate(_) | Command::FeatureLevel(_) => {
+                Ok(())
+            }
             Command::CoordinateBatchUpdate(batch) => coordinate::prepare(batch),
             Command::PreparedQuery(request) => request.prepare(state),
             Command::Txn(request) => request.prepare(state),
@@ -174,6 +203,30 @@ impl Command {
             | Command::Intention(_)
             | Command::Ca(_)
             | Command::SystemMetadata(_) => Ok(()),
+        }
+    }
+
+    /// Sets the stamp if the history may record this command, and removes one that the client has sent.
+    pub fn stamp(&mut self, state: &State, stamp: impl FnOnce() -> Stamp) {
+        let concerns = |op, entry: &kv::Entry| state.history.concerns(&entry.key, op == kv::Op::DeleteTree);
+        match self {
+            Command::Kvs(request) => request.stamp = concerns(request.op, &request.dir_ent).then(stamp),
+            Command::Txn(request) => {
+                let mut keys = request.ops.iter().filter_map(|op| op.kv.as_ref());
+                request.stamp = keys.any(|op| concerns(op.verb, &op.dir_ent)).then(stamp);
+            }
+            Command::KeyHistory(request) => request.stamp = stamp(),
+            _ => {}
+        }
+    }
+
+    /// Whether it gives a key a TTL.
+    #[must_use]
+    pub fn has_ttl(&self) -> bool {
+        match self {
+            Command::Kvs(request) => !request.dir_ent.ttl.is_zero(),
+            Command::Txn(request) => request.ops.iter().flat_map(|op| &op.kv).any(|op| !op.dir_ent.ttl.is_zero()),
+            _ => false,
         }
     }
 
@@ -193,6 +246,8 @@ pub(crate) fn dispatch(state: &mut State, apply: &mut Apply, command: Command) -
         Command::Register(request) => catalog::register(state, apply, request),
         Command::Deregister(request) => catalog::deregister(state, apply, &request),
         Command::Kvs(request) => kv::apply(state, apply, request),
+        Command::KeyExpiry(request) => kv::expiry::apply(state, apply, &request),
+        Command::KeyHistory(request) => kv::history::apply(state, apply, &request),
         Command::Session(request) => session::apply(state, apply, request),
         Command::Tombstone(request) => tombstone::apply(state, apply, &request),
         Command::CoordinateBatchUpdate(batch) => coordinate::apply(state, apply, batch),

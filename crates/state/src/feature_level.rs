@@ -12,7 +12,7 @@ use std::fmt;
 use acl::{Authorizer, Need, Resource};
 use serde::{Deserialize, Serialize};
 
-use crate::acl::{AclCommand, AuthMethod, Token};
+use crate::acl::{AclCommand, AuthMethod, OIDC_KEY, Token};
 use crate::catalog::NodeService;
 use crate::config_entry::{Body, Entry};
 use crate::snapshot::Record;
@@ -39,8 +39,10 @@ impl Level {
     pub const MIGRATION: Level = Level(5);
     /// Adds cluster peering and federation states. Below it, their records from Consul's archives are kept unread.
     pub const PEERING: Level = Level(6);
+    /// Adds the history and the TTLs of keys, OIDC logins, and deregistration through any agent.
+    pub const HISTORY: Level = Level(7);
     /// The highest level that this version supports.
-    pub const LATEST: Level = Level::PEERING;
+    pub const LATEST: Level = Level::HISTORY;
 
     /// The command that raises a cluster to this level.
     #[must_use]
@@ -84,7 +86,9 @@ impl State {
     pub fn archive_records(&self) -> impl Iterator<Item = Record> + '_ {
         let mut needed = Level::FIRST;
         // The marker comes after the records that decide this.
-        self.records().filter(move |record| {
+        let records =
+            self.records().filter(|record| !matches!(record, Record::SystemMetadata(entry) if entry.key == OIDC_KEY));
+        records.filter(move |record| {
             needed = needed.max(of_record(record));
             needed > Level::FIRST
                 || !matches!(record, Record::SystemMetadata(entry) if matches!(&*entry.key, virtual_ip::ENABLED | epoch::KEY))
@@ -93,6 +97,9 @@ impl State {
 
     /// The level that the records prove, if none of them names one.
     pub(crate) fn implied_level(&self) -> Level {
+        if !self.history.is_empty() || self.expiring_key_count() > 0 {
+            return Level::HISTORY;
+        }
         let has_gates = self.feature_gate_policy().is_some();
         Level::MESH.required_if(virtual_ip::is_enabled(self) || has_gates || !self.restored.is_zero())
     }
@@ -118,6 +125,11 @@ impl Command {
     #[must_use]
     pub fn level(&self) -> Level {
         match self {
+            _ if self.has_ttl() => Level::HISTORY,
+            Command::KeyExpiry(_)
+            | Command::KeyHistory(_)
+            | Command::Kvs(kv::KvsRequest { stamp: Some(_), .. })
+            | Command::Txn(txn::TxnRequest { stamp: Some(_), .. }) => Level::HISTORY,
             Command::Deregister(_)
             | Command::Session(_)
             | Command::Tombstone(_)

@@ -78,6 +78,8 @@ pub struct State {
     pub(crate) coordinate: coordinate::Table,
     pub(crate) session: session::Table,
     pub(crate) kv: kv::Table,
+    pub(crate) expiry: kv::expiry::Table,
+    pub(crate) history: kv::history::Table,
     pub(crate) tombstone: tombstone::Table,
     pub(crate) prepared_query: prepared_query::Table,
     pub(crate) autopilot: autopilot::Table,

@@ -30,6 +30,8 @@ pub enum Record {
     Session(Box<session::Session>),
     /// Type 2.
     Kv(Arc<kv::Entry>),
+    /// A TTL, or a part of the history of keys. Consul drops it.
+    KvExtension(Box<kv::extension::Extension>),
     /// Type 5.
     Tombstone(tombstone::Tombstone),
     /// Type 7.
@@ -149,6 +151,7 @@ impl State {
         let coordinates = self.coordinate.records().map(|coordinate| Record::Coordinates(vec![coordinate.clone()]));
         let sessions = self.session.iter().map(|session| Record::Session(Box::new(session::Session::clone(session))));
         let kv = self.kv.records().map(Record::Kv);
+        let kv = kv.chain(kv::extension::records(self).map(|record| Record::KvExtension(Box::new(record))));
         let tombstones = self.tombstone.records().map(Record::Tombstone);
         let queries = self.prepared_query.iter();
         let queries = queries.map(|query| Record::PreparedQuery(Box::new(prepared_query::PreparedQuery::clone(query))));
@@ -223,6 +226,7 @@ impl Restore {
                 }
                 self.keys.add(entry, &mut state.indexes);
             }
+            Record::KvExtension(record) => kv::extension::restore(state, *record),
             Record::Tombstone(stone) => state.tombstone.restore(stone, &mut state.indexes),
             Record::PreparedQuery(query) => state.prepared_query.restore(*query, &mut state.indexes),
             Record::Autopilot(config) => state.autopilot.restore(config, &mut state.indexes),
@@ -262,6 +266,7 @@ impl Restore {
         intention::restore_legacy(&mut self.state, self.legacy_intentions);
         imports::take_indexes(&mut self.state);
         self.state.kv = self.keys.finish();
+        kv::expiry::complete_entries(&mut self.state);
         self.state.applied = self.at;
         self.state.raise_level(self.state.implied_level());
         self.state

@@ -20,6 +20,8 @@ pub enum Topic {
     Key(Key),
     /// Every key that starts with this. Only watched, never touched: commands name each key.
     KeyPrefix(Key),
+    /// The retentions, and what commands other than writes of keys do to the history.
+    KeyHistory,
     /// The set of nodes and everything about them.
     Nodes,
     /// One node, its services and their fields. Lower-cased name.

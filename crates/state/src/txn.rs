@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::{Node, NodeService, Permit};
 use crate::health::HealthCheck;
+use crate::kv::history::{Cause, Stamp};
 use crate::peering::imports;
 use crate::session::Session;
 use crate::{Apply, Error, Found, Outcome, Query, ReadSet, Rule, State, Topic, catalog, health, kv, session};
@@ -91,6 +92,9 @@ pub struct Op {
 pub struct TxnRequest {
     pub datacenter: String,
     pub ops: Vec<Op>,
+    /// Set if one of the keys has a history (see [`crate::Command::stamp`]).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stamp: Option<Stamp>,
 }
 
 /// The result of one operation: exactly one field is set.
@@ -267,6 +271,7 @@ impl Op {
                 if op.dir_ent.key.is_empty() && op.verb != kv::Op::DeleteTree {
                     return Err(Error::failed("Must provide key"));
                 }
+                kv::check_ttl(op.verb, &op.dir_ent)?;
                 kv::authorize_op(op.verb, &op.dir_ent.key, may)
             }
             Op { node: Some(op), .. } => {
@@ -329,6 +334,7 @@ pub(crate) fn apply(state: &mut State, apply: &mut Apply, request: TxnRequest) -
     let mut results = Vec::new();
     let mut errors = Vec::new();
     for (op_index, op) in request.ops.into_iter().enumerate() {
+        inner.author = (if op.kv.is_some() { Cause::Write } else { Cause::Session }, request.stamp.clone());
         match run(state, &mut inner, op) {
             Ok(result) => results.extend(result),
             Err(error) => errors.push(TxnError { op_index, what: error.to_string() }),

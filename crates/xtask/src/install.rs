@@ -1,11 +1,11 @@
-//! Programs that tests need: found, or installed from Debian's packages.
+//! Programs that tests need: found, or installed from Debian's or conda-forge's packages.
 //!
 //! Invariants: no package that the machine already has is upgraded or removed.
 
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail};
 
 use crate::step::{output, run, succeeds};
 
@@ -24,6 +24,9 @@ pub(crate) fn programs_for_tests() {
     if let Err(error) = unpack("prometheus", &["prometheus"]) {
         eprintln!("==> {error:#}");
     }
+    if let Err(error) = seaweedfs() {
+        eprintln!("==> {error:#}");
+    }
     for (probe, package) in PROGRAMS {
         if succeeds(Command::new(probe[0]).args(&probe[1..])) {
             continue;
@@ -32,6 +35,18 @@ pub(crate) fn programs_for_tests() {
             eprintln!("==> {error:#}");
         }
     }
+}
+
+/// Installs an S3 server into `target/seaweedfs`. Debian has none.
+fn seaweedfs() -> Result<()> {
+    let dir = std::path::absolute("target/seaweedfs")?;
+    if [dir.join("bin/weed"), "weed".into()].iter().any(|program| succeeds(Command::new(program).arg("version"))) {
+        return Ok(());
+    }
+    eprintln!("==> SeaweedFS is missing; installing it into {}", dir.display());
+    let mut conda = Command::new("micromamba");
+    conda.args(["create", "--quiet", "--yes", "--override-channels", "--channel=conda-forge", "--prefix"]);
+    run(conda.arg(dir).arg("seaweedfs=4.18")).context("SeaweedFS cannot be installed without micromamba")
 }
 
 /// Unpacks these packages into `target/<program>`, unless the program is installed or already there.

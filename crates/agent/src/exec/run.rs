@@ -129,7 +129,8 @@ impl Run {
         let key = self.notice.directory() + &progress.key(&settings.node_name);
         let session = self.notice.session.as_str().into();
         let dir_ent = Entry { key: key.as_str().into(), value: Octets(value), session, ..Entry::default() };
-        let command = Command::Kvs(KvsRequest { datacenter: settings.datacenter.clone(), op: Op::Lock, dir_ent });
+        let command =
+            Command::Kvs(KvsRequest { datacenter: settings.datacenter.clone(), op: Op::Lock, dir_ent, stamp: None });
         let written = async { self.agent.cluster().write(command, &self.agent.acting()?).await };
         let reason = match written.await {
             Ok(Outcome::Decided(true)) => return Ok(()),

@@ -20,6 +20,7 @@ impl Agent {
             let alive: Vec<String> =
                 alive(&members, "consul").filter_map(|server| server.tags.get("id").cloned()).collect();
             server.report(&alive).await;
+            server.report_backups();
         }
     }
 
@@ -50,6 +51,8 @@ fn record_state(datacenter: &str, state: &State) {
         ("consul.state.billable_service_instances", services.billable_service_instances),
         ("consul.state.kv_entries", state::usage::keys(state)),
         ("consul.state.peerings", state.peerings(&mut state::ReadSet::default()).count() as _),
+        ("curule.kv.expiring", state.expiring_key_count() as _),
+        ("curule.kv.history.bytes", state.retentions().map(|retention| retention.bytes).sum::<u64>() as _),
     ];
     for (name, count) in counts {
         gauge!(name, "datacenter" => datacenter.to_owned()).set(count as f64);

@@ -8,21 +8,27 @@ use super::{Failure, Head, Reply, Request, Route, token};
 use crate::Api;
 
 /// The parameters that are recorded. Others, such as a filter or a note, may have secrets or values.
-const PARAMS: [&str; 15] = [
+const PARAMS: [&str; 21] = [
     "address",
+    "anywhere",
+    "at",
     "cas",
     "dc",
     "destination",
+    "dry-run",
     "enable",
     "id",
     "index",
     "keys",
+    "node",
     "peer",
     "prune",
     "raw",
     "recurse",
     "source",
     "stale",
+    "to",
+    "ttl",
     "wan",
 ];
 const QUERIES: &str = "/v1/query/";

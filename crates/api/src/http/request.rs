@@ -107,6 +107,16 @@ impl Request {
         self.param(name).is_some()
     }
 
+    /// A parameter that turns something on, alone or with a value such as `true`. Consul's own ones ignore the value.
+    pub fn switch(&self, name: &str) -> Result<bool, Failure> {
+        match self.param(name) {
+            None => Ok(false),
+            Some("") => Ok(true),
+            Some(text) => go::parse_bool(text)
+                .map_err(|_| Failure::bad_request(format!("?{name} must be true or false, not {text:?}"))),
+        }
+    }
+
     /// Every value of a repeatable parameter, in order.
     pub fn params<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         self.query.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())

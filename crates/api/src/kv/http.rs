@@ -6,11 +6,13 @@ use bytes::Bytes;
 use http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderName, Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
+use state::kv::history::KvAt;
 use state::kv::{Entry, Key, KeyList, KeyQuery, KvGet, KvKeys, KvList, KvsRequest, Octets, Op};
 use state::{Command, Index, Outcome};
+use wire::duration::GoDuration;
 
-use super::key_name;
 use super::search::Search;
+use super::{history, key_name};
 use crate::Api;
 use crate::http::{
     Answer, Body, Caller, Failure, Guard, Options, Rendered, Reply, Request, Route, read_options, serve_query,
@@ -25,7 +27,8 @@ const NEXT: HeaderName = HeaderName::from_static("x-curule-next");
 /// The routes of this module.
 #[must_use]
 pub fn routes() -> Vec<Route> {
-    vec![Route { pattern: "/v1/kv/", methods: &["GET", "PUT", "DELETE"], guard: Guard::Executed, handler: serve }]
+    let keys = Route { pattern: "/v1/kv/", methods: &["GET", "PUT", "DELETE"], guard: Guard::Executed, handler: serve };
+    [keys].into_iter().chain(history::routes()).collect()
 }
 
 fn serve<'a>(api: &'a Api, req: &'a mut Request, caller: &'a Caller) -> Answer<'a> {
@@ -42,6 +45,7 @@ fn serve_key<'a>(api: &'a Api, req: &'a mut Request, caller: &'a Caller, key: Ke
     match req.method {
         Method::PUT => Box::pin(put(api, req, caller, key)),
         Method::DELETE => Box::pin(delete(api, req, caller, key)),
+        _ if req.has("at") => Box::pin(earlier(api, req, caller, key)),
         _ if req.filled("search").is_some() => Box::pin(search(api, req, caller, key)),
         _ if req.has("keys") => Box::pin(keys(api, req, caller, key)),
         _ if req.has("recurse") => Box::pin(list(api, req, caller, key)),
@@ -102,6 +106,26 @@ async fn list(api: &Api, req: &Request, caller: &Caller, key: Key) -> Result<Rep
     .await
 }
 
+/// `?at=<index>`: reads from the history. A Curule extension.
+async fn earlier(api: &Api, req: &Request, caller: &Caller, key: Key) -> Result<Reply, Failure> {
+    let (options, recurse) = (read_options(api, req)?, req.has("recurse"));
+    if let Some(name) = ["keys", "search", "locked"].into_iter().find(|name| req.has(name)) {
+        return Err(Failure::bad_request(format!("?at with ?{name} is not supported yet")));
+    }
+    if key.is_empty() && !recurse {
+        return Err(Failure::bad_request("Missing key name"));
+    }
+    let (query, raw) = (KvAt { key, recurse, at: history::index(req, "at")?.unwrap_or_default() }, req.has("raw"));
+    serve_query(api, req, caller, &options, &query, None, |entries| {
+        Ok(match entries.first() {
+            None => Rendered::Missing,
+            Some(entry) if raw && !recurse => Rendered::Reply(Box::new(raw_value(entry))),
+            Some(_) => Rendered::json(&entries),
+        })
+    })
+    .await
+}
+
 async fn keys(api: &Api, req: &Request, caller: &Caller, prefix: Key) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
     // Compat: the first releases misspelt the parameter and clients still do.
@@ -149,7 +173,7 @@ fn escaped(key: &Key) -> String {
 }
 
 /// `?limit=<n>`, at least one.
-fn limit(req: &Request) -> Result<Option<usize>, Failure> {
+pub(crate) fn limit(req: &Request) -> Result<Option<usize>, Failure> {
     let Some(text) = req.filled("limit") else { return Ok(None) };
     match go::parse_decimal(text) {
         Ok(limit @ 1..) => Ok(Some(usize::try_from(limit).unwrap_or(usize::MAX))),
@@ -166,6 +190,9 @@ async fn put(api: &Api, req: &mut Request, caller: &Caller, key: Key) -> Result<
     let mut op = Op::Set;
     if let Some(text) = req.param("flags") {
         entry.flags = number(text)?;
+    }
+    if let Some(text) = req.param("ttl") {
+        entry.ttl = ttl(text)?;
     }
     if let Some(text) = req.param("cas") {
         entry.modify_index = Index(number(text)?);
@@ -202,12 +229,18 @@ async fn delete(api: &Api, req: &Request, caller: &Caller, key: Key) -> Result<R
 }
 
 async fn write(api: &Api, caller: &Caller, op: Op, dir_ent: Entry) -> Result<Reply, Failure> {
-    let request = KvsRequest { datacenter: api.settings.datacenter.clone(), op, dir_ent };
+    let request = KvsRequest { datacenter: api.settings.datacenter.clone(), op, dir_ent, stamp: None };
     let done = match caller.cluster(api).write(Command::Kvs(request), &caller.may).await? {
         Outcome::Decided(done) => done,
         _ => true,
     };
     Ok(Reply::encoded(Bytes::from_static(if done { b"true" } else { b"false" })))
+}
+
+/// A Curule extension. Zero is refused, because a client may mean either "now" or "never".
+pub(crate) fn ttl(text: &str) -> Result<GoDuration, Failure> {
+    let ttl = GoDuration::parse(text).ok().filter(|ttl| ttl.0 > 0);
+    ttl.ok_or_else(|| Failure::bad_request(format!("Invalid TTL: {text:?} is not a positive duration such as 30s")))
 }
 
 fn number(text: &str) -> Result<u64, Failure> {

@@ -65,6 +65,12 @@ pub fn routes() -> Vec<Route> {
             handler: |api, req, caller| Box::pin(autopilot_state(api, req, caller)),
         },
         Route {
+            pattern: "/v1/operator/backups",
+            methods: &["GET"],
+            guard: Guard::Executed,
+            handler: |api, _req, caller| Box::pin(backups(api, caller)),
+        },
+        Route {
             pattern: "/v1/operator/kv-mirrors",
             methods: &["GET"],
             guard: Guard::Executed,
@@ -369,6 +375,11 @@ async fn autopilot_state(api: &Api, req: &mut Request, caller: &Caller) -> Resul
             .collect(),
         feature_level: report.level,
     }))
+}
+
+/// The status of the leader's scheduled backups. A Curule extension.
+async fn backups(api: &Api, caller: &Caller) -> Result<Reply, Failure> {
+    Ok(Reply::json(&caller.cluster(api).run(&cluster::backups::BackupList {}, &caller.may).await?))
 }
 
 /// The status of key replication from other datacenters. A Curule extension.

@@ -30,7 +30,7 @@ async fn save(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Fa
     // Compat: all other read options are ignored.
     let mode = if req.has("stale") { ReadMode::Stale } else { ReadMode::Default };
     let (archive, meta) = caller.cluster(api).save_snapshot(mode, &caller.may).await?;
-    let mut reply = Reply { body: Body::Full(archive), ..Reply::empty() };
+    let mut reply = Reply { body: Body::Stream(archive), ..Reply::empty() };
     reply.headers.insert(http::header::CONTENT_TYPE, http::HeaderValue::from_static("application/x-gzip"));
     set_meta(&mut reply.headers, &meta, false);
     Ok(reply)

@@ -57,7 +57,7 @@ async fn serve(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, F
             }
         }
     }
-    let request = TxnRequest { datacenter: api.settings.datacenter.clone(), ops };
+    let request = TxnRequest { datacenter: api.settings.datacenter.clone(), ops, stamp: None };
     let unknown: Vec<usize> = refusals.iter().map(|refusal| refusal.op_index).collect();
     // Only the leader checks permissions here; other agents forward the request.
     let leader = caller.cluster(api).server().filter(|server| server.is_leader() && !caller.may.is_undecided());
@@ -92,7 +92,11 @@ fn operation(api: &Api, sent: ApiTxnOp) -> Result<Result<Op, String>, Failure> {
             }
             return Ok(Err(format!("unknown KV operation: {}", kv.verb.0)));
         }
+        if kv.ttl.is_some() && !verb.stores() {
+            return Err(Failure::bad_request(format!("Invalid TTL: the verb {:?} writes no value", kv.verb.0)));
+        }
         let dir_ent = Entry {
+            ttl: kv.ttl.as_deref().map(crate::kv::http::ttl).transpose()?.unwrap_or_default(),
             key: kv.key.into(),
             value: kv.value,
             flags: kv.flags,

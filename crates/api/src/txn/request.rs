@@ -44,6 +44,9 @@ pub(super) struct ApiKvOp {
     pub flags: u64,
     pub index: u64,
     pub session: String,
+    /// A Curule extension.
+    #[serde(rename = "TTL")]
+    pub ttl: Option<String>,
     #[allow(dead_code, reason = "accepted but ignored")]
     namespace: String,
     #[allow(dead_code, reason = "accepted but ignored")]

@@ -61,6 +61,7 @@ const FIELDS: &[(&str, &[(&str, &str)])] = &[
     ]),
     ("/v1/txn", &[
         ("[@]", r#"{"KV":{"Verb":"get","Key":"k#"}}"#),
+        (r#"[{"KV":{"Verb":"set","Key":"k","TTL":"@"}}]"#, "1ns"),
         (r#"[{"Service":{"Verb":"set","Node":"n","Service":{"Service":"t","Tags":[@]}}}]"#, r#""""#),
     ]),
     ("/v1/session/create", &[
@@ -146,6 +147,15 @@ const FIELDS: &[(&str, &[(&str, &str)])] = &[
         (r#"{"AuthMethod":"iam","BearerToken":"{\"a\":[@ 0]}"}"#, "0,"),
         (r#"{"AuthMethod":"iam","Meta":{@}}"#, r#""k#":"""#),
     ]),
+    ("/v1/acl/oidc/auth-url", &[
+        (r#"{"AuthMethod":"iam","Meta":{@}}"#, r#""k#":"""#),
+    ]),
+    ("/v1/acl/oidc/callback", &[
+        (r#"{"AuthMethod":"iam","State":"@"}"#, "a."),
+    ]),
+    ("/v1/kv-retention/", &[
+        (r#"{"MaxAge":"@"}"#, "1ns"),
+    ]),
     ("/v1/acl/create", &[
         (r#"{"Rules":"@"}"#, "a b c d e f g h{} "),
         (r#"{"Rules":"@"}"#, r#"key \"k#\" { policy = \"read\" } "#),
@@ -181,6 +191,7 @@ pub(super) fn request(route: &str, body: &[u8]) -> Vec<u8> {
     let (method, rest) = match route {
         "/v1/query" | "/v1/watch" | "/v1/connect/intentions" | "/v1/agent/connect/authorize" => ("POST", ""),
         "/v1/acl/login" | "/v1/acl/rules/translate" | "/v1/internal/acl/authorize" => ("POST", ""),
+        "/v1/acl/oidc/auth-url" | "/v1/acl/oidc/callback" => ("POST", ""),
         "/v1/discovery-chain/" | "/v1/acl/templated-policy/preview/" => ("POST", "x"),
         "/v1/connect/intentions/exact" => ("PUT", "?source=a&destination=k"),
         "/v1/acl/explain" => ("PUT", "?resource=key&segment=a&access=read"),

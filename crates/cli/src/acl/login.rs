@@ -12,10 +12,10 @@ use go::reason;
 use serde::Serialize;
 
 use crate::acl::token::Token;
-use crate::acl::{aws_login, fetch};
+use crate::acl::{aws_login, fetch, oidc_login};
 use crate::client::{CLIENT, NAMESPACE, PARTITION, Request, SERVER};
 use crate::file::{PRIVATE, replace};
-use crate::{Command, Exit, Invocation};
+use crate::{Command, CommandError, Exit, Invocation};
 
 pub(super) const COMMANDS: &[Command] = &[LOGIN, LOGOUT];
 
@@ -29,12 +29,17 @@ const LOGIN: Command = Command {
     flags: &[
         &[
             Flag::new("method", Kind::Text, "Name of the auth method."),
-            Flag::new("type", Kind::Text, "Type of the auth method; may be left out."),
+            Flag::new(
+                "type",
+                Kind::Text,
+                "Type of the auth method. Only oidc has to be given: it logs in with a browser.",
+            ),
             Flag::new("bearer-token-file", Kind::Text, "The file with the bearer token to log in with."),
             Flag::new("token-sink-file", Kind::Text, "The file that the secret of the new token is written to."),
             Flag::new("meta", Kind::Map, "Metadata of the token, written key=value. May be given several times."),
         ],
         aws_login::FLAGS,
+        oidc_login::FLAGS,
         CLIENT,
         SERVER,
         NAMESPACE,
@@ -50,7 +55,7 @@ const LOGOUT: Command = Command {
     about: "Destroys the token that comes with the request, if a login made it.\n\n    $ {name} logout -token-file \
             consul.token",
     flags: &[
-        &[Flag::new("open-browser", Kind::Bool, "No effect: it is for OIDC logins, which need Consul Enterprise.")],
+        &[Flag::new("open-browser", Kind::Bool, "No effect: logging out at an OIDC provider is not supported yet.")],
         CLIENT,
         SERVER,
     ],
@@ -78,26 +83,29 @@ fn login(invocation: &mut Invocation<'_>) -> Exit {
         }
     }
     invocation.ask_as("");
+    let is_oidc = invocation.parsed.text("type") == "oidc";
+    let request = if is_oidc { oidc_login::callback(invocation)? } else { with_bearer_token(invocation)? };
+    let token: Token = fetch(invocation, request, "Error logging in")?;
+    replace(Path::new(invocation.parsed.text("token-sink-file")), token.secret_id.expose().as_bytes(), PRIVATE)
+        .map_err(|error| format!("Error writing token to file sink: {error}"))?;
+    Ok(0)
+}
+
+fn with_bearer_token(invocation: &mut Invocation<'_>) -> Result<Request, CommandError> {
     let bearer = match aws_login::bearer_token(invocation)? {
         Some(bearer) => bearer,
         None => read_bearer_token(invocation.parsed.text("bearer-token-file"))?,
     };
     let parsed = &invocation.parsed;
-    let sink = parsed.text("token-sink-file").to_owned();
     let sent = LoginBody {
         auth_method: parsed.text("method").to_owned(),
         bearer_token: Secret::new(bearer),
         meta: parsed.map("meta"),
     };
-    let request =
-        Request::post("/v1/acl/login").json(&sent).map_err(|failure| format!("Error logging in: {failure}"))?;
-    let token: Token = fetch(invocation, request, "Error logging in")?;
-    replace(Path::new(&sink), token.secret_id.expose().as_bytes(), PRIVATE)
-        .map_err(|error| format!("Error writing token to file sink: {error}"))?;
-    Ok(0)
+    Request::post("/v1/acl/login").json(&sent).map_err(|failure| format!("Error logging in: {failure}").into())
 }
 
-fn read_bearer_token(source: &str) -> Result<String, String> {
+pub(crate) fn read_bearer_token(source: &str) -> Result<String, String> {
     if source.is_empty() {
         return Err("Missing required '-bearer-token-file' flag".to_owned());
     }

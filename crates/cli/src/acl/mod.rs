@@ -13,7 +13,8 @@ mod expanded;
 mod explain;
 mod grants;
 mod ids;
-mod login;
+pub(crate) mod login;
+mod oidc_login;
 mod policy;
 mod role;
 mod templated_policy;
@@ -96,7 +97,7 @@ fn fetch<T: DeserializeOwned>(
     request: Request,
     words: &str,
 ) -> Result<T, CommandError> {
-    invocation.ask(request, words)?.json().map_err(|failure| format!("{words}: {failure}").into())
+    invocation.ask_json(request, words)
 }
 
 /// Like [`fetch`], but `None` if the object does not exist.

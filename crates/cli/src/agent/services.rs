@@ -8,7 +8,11 @@ use serde_json::{Map, Value, json};
 use crate::client::{CLIENT, NAMESPACE, PARTITION, Path, Request, SERVER};
 use crate::{Command, CommandError, Exit, Invocation};
 
-const DEREGISTER_FLAGS: &[Flag] = &[Flag::new("id", Kind::Text, "ID of the service to deregister; instead of files.")];
+const DEREGISTER_FLAGS: &[Flag] = &[
+    Flag::new("id", Kind::Text, "ID of the service to deregister; instead of files."),
+    Flag::new("anywhere", Kind::Bool, "If another agent has the service, remove it there."),
+    Flag::new("node", Kind::Text, "With -anywhere, the node of the service. It is needed if several nodes use the ID."),
+];
 
 const REGISTER_FLAGS: &[Flag] = &[
     Flag::new("id", Kind::Text, "ID of the service; otherwise its name."),
@@ -77,7 +81,14 @@ fn deregister(invocation: &mut Invocation<'_>) -> Exit {
         (true, false) => vec![json!({ "ID": id })],
         (false, true) => from_files(invocation)?,
     };
+    let (anywhere, node) = (invocation.parsed.bool("anywhere"), invocation.parsed.text("node").to_owned());
+    if !anywhere && !node.is_empty() {
+        return Err("-node needs -anywhere".into());
+    }
     invocation.connect()?;
+    if anywhere {
+        invocation.require_extensions("-anywhere")?;
+    }
     for body in bodies {
         let name = text_of(&body, "Name");
         let id = Some(text_of(&body, "ID")).filter(|id| !id.is_empty()).unwrap_or(name);
@@ -85,7 +96,8 @@ fn deregister(invocation: &mut Invocation<'_>) -> Exit {
             continue;
         }
         let words = format!("Error deregistering service {}", go::quote(name));
-        invocation.ask(Request::put(Path::to("/v1/agent/service/deregister/", id)), &words)?;
+        let request = Request::put(Path::to("/v1/agent/service/deregister/", id));
+        invocation.ask(request.with_if(anywhere, "anywhere").with_some("node", &node), &words)?;
         invocation.io.say(format_args!("Deregistered service: {id}"));
     }
     Ok(0)

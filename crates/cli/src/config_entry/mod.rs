@@ -157,7 +157,7 @@ fn parse(text: &str) -> Result<Loaded, String> {
 }
 
 /// Converts HCL to an untyped tree. A repeated block becomes a list.
-fn tree(object: &hcl::Object) -> Value {
+pub(crate) fn tree(object: &hcl::Object) -> Value {
     let mut members = serde_json::Map::new();
     for entry in &object.entries {
         let value = value(&entry.value);

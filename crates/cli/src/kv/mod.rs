@@ -4,6 +4,9 @@
 //! Consul drops it. JSON cannot hold such a name: lists and exports replace invalid UTF-8 with U+FFFD.
 //! Not here: what the operations mean (`state::kv`).
 
+pub(crate) mod history;
+pub(crate) mod retention;
+
 use bytes::Bytes;
 use go::flags::{Flag, Kind};
 use serde::{Deserialize, Serialize};
@@ -23,6 +26,7 @@ const DELETE: &[Flag] =
 
 const GET: &[Flag] = &[
     BASE64,
+    Flag::new("at", Kind::MaybeUint, "Read the keys as they were at this index of their history."),
     Flag::new("detailed", Kind::Bool, "Print indexes, flags and the lock session beside the value."),
     Flag::new("keys", Kind::Bool, "Print only the names of the keys that start with the given prefix."),
     Flag::new("recurse", Kind::Bool, "Print every entry whose key starts with the given prefix."),
@@ -37,6 +41,7 @@ const PUT: &[Flag] = &[
     MODIFY_INDEX,
     Flag::new("flags", Kind::Uint, "A number to keep with the entry; it means nothing to the store."),
     Flag::new("base64", Kind::Bool, "The data is base64-encoded."),
+    Flag::new("ttl", Kind::MaybeDuration, "Delete the key after this time, unless it is written again."),
     Flag::new("session", Kind::Text, "The session that -acquire and -release act for."),
     Flag::new("acquire", Kind::Bool, "Lock the key for -session, creating it if need be."),
     Flag::new("release", Kind::Bool, "Give up the lock that -session holds on the key."),
@@ -107,6 +112,8 @@ pub(crate) struct Entry {
     /// Base64, absent when empty.
     pub value: Option<String>,
     pub session: String,
+    #[serde(rename = "TTL", skip_serializing_if = "String::is_empty")]
+    pub ttl: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub namespace: String,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -127,6 +134,8 @@ struct Exported {
     key: String,
     flags: u64,
     value: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    ttl: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     namespace: String,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -238,9 +247,13 @@ fn delete(invocation: &mut Invocation<'_>) -> Exit {
 
 const QUERYING: &str = "Error querying Consul agent";
 
+fn with_read_options(invocation: &Invocation<'_>, request: Request) -> Request {
+    let at = invocation.parsed.given("at").map(|_| invocation.parsed.uint("at").to_string());
+    request.with_if(invocation.stale(), "stale").with_some("at", &at.unwrap_or_default())
+}
+
 fn listed(invocation: &mut Invocation<'_>, prefix: &Key) -> Result<Vec<Entry>, crate::CommandError> {
-    let request = list(prefix).with_if(invocation.stale(), "stale");
-    let answer = invocation.ask(request, QUERYING)?;
+    let answer = invocation.ask(with_read_options(invocation, list(prefix)), QUERYING)?;
     entries(&answer).map_err(|failure| format!("{QUERYING}: {failure}").into())
 }
 
@@ -259,6 +272,7 @@ fn export(invocation: &mut Invocation<'_>) -> Exit {
         key: entry.key,
         flags: entry.flags,
         value: entry.value.unwrap_or_default(),
+        ttl: entry.ttl,
         namespace: entry.namespace,
         partition: entry.partition,
     });
@@ -275,10 +289,13 @@ fn get(invocation: &mut Invocation<'_>) -> Exit {
     if key.is_empty() && !recurse && !keys {
         return Err("Error! Missing KEY argument".into());
     }
+    if invocation.parsed.given("at").is_some() {
+        invocation.require_extensions("-at")?;
+    }
     if keys && !recurse {
         let separator = invocation.parsed.text("separator").to_owned();
         let request = read(&key).with("keys", "").with_some("separator", &separator);
-        let answer = invocation.ask(request.with_if(invocation.stale(), "stale"), QUERYING)?;
+        let answer = invocation.ask(with_read_options(invocation, request), QUERYING)?;
         let names: Vec<String> = if answer.missing {
             Vec::new()
         } else {
@@ -292,7 +309,7 @@ fn get(invocation: &mut Invocation<'_>) -> Exit {
     let found = if recurse {
         listed(invocation, &key)?
     } else {
-        let answer = invocation.ask(read(&key).with_if(invocation.stale(), "stale"), QUERYING)?;
+        let answer = invocation.ask(with_read_options(invocation, read(&key)), QUERYING)?;
         let mut found = entries(&answer).map_err(|failure| format!("{QUERYING}: {failure}"))?;
         if found.is_empty() {
             return Err(format!("Error! No key exists at: {key}").into());
@@ -328,7 +345,7 @@ fn detail(entry: &Entry, value: Option<&[u8]>) -> Vec<u8> {
         "CreateIndex\t{}\nFlags\t{}\nKey\t{}\nLockIndex\t{}\nModifyIndex\t{}\nSession\t{session}\n",
         entry.create_index, entry.flags, entry.key, entry.lock_index, entry.modify_index
     );
-    for (name, text) in [("Partition", &entry.partition), ("Namespace", &entry.namespace)] {
+    for (name, text) in [("TTL", &entry.ttl), ("Partition", &entry.partition), ("Namespace", &entry.namespace)] {
         if !text.is_empty() {
             rows.push_str(&format!("{name}\t{text}\n"));
         }
@@ -365,7 +382,10 @@ fn import(invocation: &mut Invocation<'_>) -> Exit {
         let key = imported_name(&prefix, &entry.key);
         let words = format!("Error! Failed writing data for key {key}");
         let request = write(&key, value, entry.flags).map_err(|failure| format!("{words}: {failure}"))?;
-        invocation.ask(request.with_some("ns", &entry.namespace), &words)?;
+        if !entry.ttl.is_empty() {
+            invocation.require_extensions("A key with a TTL")?;
+        }
+        invocation.ask(request.with_some("ns", &entry.namespace).with_some("ttl", &entry.ttl), &words)?;
         invocation.io.say(format_args!("Imported: {key}"));
     }
     Ok(0)
@@ -409,7 +429,11 @@ fn put(invocation: &mut Invocation<'_>) -> Exit {
     let modify_index = invocation.parsed.uint("modify-index");
     let did_not = format!("Error! Did not write to {key}");
     let failed = "Error! Failed writing data".to_owned();
-    let request = write(&key, value, invocation.parsed.uint("flags"));
+    let ttl = invocation.parsed.given("ttl").unwrap_or_default().to_owned();
+    if !ttl.is_empty() {
+        invocation.require_extensions("-ttl")?;
+    }
+    let request = write(&key, value, invocation.parsed.uint("flags")).map(|request| request.with_some("ttl", &ttl));
     let (request, words, success) = if cas {
         (request.map(|request| request.with("cas", modify_index.to_string())), did_not.clone(), "Data written to")
     } else if acquire {

@@ -1,5 +1,6 @@
 //! `operator` and `keyring`: commands for running the cluster.
 
+mod audit;
 mod autopilot;
 mod keyring;
 mod raft;
@@ -20,6 +21,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         "Provides tools for modifying Autopilot configuration",
         autopilot::ABOUT,
     ),
+    audit::AUDIT,
     autopilot::GET_CONFIG,
     autopilot::SET_CONFIG,
     autopilot::STATE,

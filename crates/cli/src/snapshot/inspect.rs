@@ -3,7 +3,6 @@
 //! Invariants: no statistics are printed for an archive that fails verification.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::io::{self, BufReader, Read};
 
 use go::flags::{Flag, Kind};
@@ -18,6 +17,7 @@ use crate::text::{Tabs, indented};
 use crate::{Command, Exit, Invocation};
 
 const FLAGS: &[Flag] = &[
+    super::IDENTITY,
     Flag::new("kvdetails", Kind::Bool, "Add how the key-value store's share is spread over prefixes."),
     Flag::new("kvdepth", Kind::Int, "With -kvdetails: how many parts of a key, split at slashes, make a prefix.")
         .or("2"),
@@ -173,7 +173,7 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
         depth: usize::try_from(parsed.int("kvdepth")).unwrap_or(0),
         filter: parsed.text("kvfilter").to_owned(),
     });
-    let (meta, tally) = read(&path, detail.as_ref())?;
+    let (meta, tally) = read(&path, super::open_archive(invocation, &path)?, detail.as_ref())?;
     let keys = sorted(tally.keys.into_values());
     let shown = InspectOutput {
         meta: Meta { id: &meta.id, size: meta.size, index: meta.index, term: meta.term, version: meta.version },
@@ -195,8 +195,7 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
     Ok(0)
 }
 
-fn read(path: &str, detail: Option<&KeyDetail>) -> Result<(SnapshotMeta, Tally), String> {
-    let file = File::open(path).map_err(|error| format!("Error opening snapshot file: {}", opening(path, &error)))?;
+fn read(path: &str, file: impl Read, detail: Option<&KeyDetail>) -> Result<(SnapshotMeta, Tally), String> {
     let extracting = |error: String| format!("Error extracting snapshot data: {error}");
     let name = path.rsplit('/').next().unwrap_or_default();
     if name.eq_ignore_ascii_case("state.bin") {

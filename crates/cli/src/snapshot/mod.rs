@@ -3,13 +3,20 @@
 //! Invariants: a saved file is read back and verified before it is renamed; states are streamed, never fully buffered.
 //! Not here: the formats (`wire::archive`, `wire::state_bin`).
 
+mod agent;
+mod diff;
 mod inspect;
+mod keys;
+mod presence;
+mod settings;
+mod stored;
 
 use std::fs::File;
-use std::io::{self, Write as _};
+use std::io::{self, Read, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
+use backup::encryption::Identities;
 use bytes::Bytes;
 use futures_util::stream;
 use go::flags::{Flag, Kind};
@@ -17,7 +24,6 @@ use go::reason;
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::{Frame, Incoming};
 use serde::Deserialize;
-use tokio::io::AsyncReadExt as _;
 
 use crate::client::{CLIENT, Request, RequestBody, SERVER, index};
 use crate::{Command, CommandError, Exit, Invocation};
@@ -27,6 +33,19 @@ const STATE_BYTES_MAX: u64 = 1 << 40;
 
 /// How much of a file is sent at a time.
 const PIECE_BYTES: usize = 64 << 10;
+
+const IDENTITY: Flag = Flag::new("age-identity", Kind::Text, "The file with the private key of an encrypted snapshot.");
+
+const RESTORE: &[Flag] = &[
+    IDENTITY,
+    Flag::new("kv-prefix", Kind::MaybeText, "Restore only the keys that start with this, and leave all else as it is."),
+    Flag::new(
+        "delete-newer",
+        Kind::Bool,
+        "With -kv-prefix, also delete the keys there that the snapshot does not have.",
+    ),
+    Flag::new("dry-run", Kind::Bool, "With -kv-prefix, only print what would change."),
+];
 
 const SAVE: &[Flag] = &[Flag::new(
     "append-filename",
@@ -41,14 +60,20 @@ pub const COMMANDS: &[Command] = &[
         "Saves, restores and inspects the state of the servers, for disaster recovery.\n\n    $ {name} snapshot save \
          backup.snap\n    $ {name} snapshot inspect backup.snap\n    $ {name} snapshot restore backup.snap",
     ),
+    agent::COMMAND,
+    diff::COMMAND,
     inspect::INSPECT,
+    stored::FETCH,
+    stored::KEYGEN,
+    stored::LIST,
+    stored::STATUS,
     Command {
         path: "snapshot restore",
         synopsis: "Restores snapshot of server state",
         shape: "[options] FILE",
         about: "Replaces the state of the servers of a datacenter by the one in a file. What was written\nsince it was \
                 saved is lost.",
-        flags: &[CLIENT, SERVER],
+        flags: &[RESTORE, CLIENT, SERVER],
         run: Some(restore),
     },
     Command {
@@ -71,28 +96,47 @@ pub fn opening(path: &str, error: &io::Error) -> String {
     format!("open {path}: {}", reason(error))
 }
 
+/// Opens an archive, and decrypts it if it is encrypted.
+fn open_archive(invocation: &Invocation<'_>, path: &str) -> Result<Box<dyn Read + Send>, String> {
+    let identities = match invocation.parsed.text("age-identity") {
+        "" => Identities::default(),
+        file => {
+            let bytes =
+                std::fs::read(file).map_err(|error| format!("Error reading the key: {}", opening(file, &error)))?;
+            let text = hcl::decode(&bytes).map_err(|error| error.to_string());
+            text.and_then(|text| Identities::parse(&text))
+                .map_err(|error| format!("Error reading the key in {file}: {error}"))?
+        }
+    };
+    let archive = File::open(path).and_then(|file| identities.open(file));
+    archive.map_err(|error| format!("Error opening snapshot file: {}", opening(path, &error)))
+}
+
 fn restore(invocation: &mut Invocation<'_>) -> Exit {
     let path = file_argument(invocation)?;
     invocation.connect()?;
-    let file = File::open(&path).map_err(|error| format!("Error opening snapshot file: {}", opening(&path, &error)))?;
-    let request = Request::put("/v1/snapshot").stream(pieces(file));
-    invocation.ask(request, "Error restoring snapshot")?;
+    let archive = open_archive(invocation, &path)?;
+    if let Some(prefix) = invocation.parsed.given("kv-prefix").map(str::to_owned) {
+        return keys::restore(invocation, archive, &prefix);
+    }
+    if let Some(flag) = ["dry-run", "delete-newer"].into_iter().find(|flag| invocation.parsed.bool(flag)) {
+        return Err(format!("-{flag} needs -kv-prefix. `snapshot diff` shows what a whole restore would undo").into());
+    }
+    invocation.ask(Request::put("/v1/snapshot").stream(pieces(archive)), "Error restoring snapshot")?;
     invocation.io.say("Restored snapshot");
     Ok(0)
 }
 
-/// A file as the body of a request.
-fn pieces(file: File) -> RequestBody {
-    let file = tokio::fs::File::from_std(file);
-    let pieces = stream::unfold(file, |mut file| async {
+/// An archive as the body of a request. Reading blocks, but the command has nothing else to do meanwhile.
+fn pieces(mut archive: Box<dyn Read + Send>) -> RequestBody {
+    let pieces = std::iter::from_fn(move || {
         let mut piece = Vec::with_capacity(PIECE_BYTES);
-        match file.read_buf(&mut piece).await {
+        match archive.by_ref().take(PIECE_BYTES as u64).read_to_end(&mut piece) {
             Ok(0) => None,
-            Ok(_) => Some((Ok(Frame::data(Bytes::from(piece))), file)),
-            Err(error) => Some((Err(error), file)),
+            read => Some(read.map(|_| Frame::data(Bytes::from(piece)))),
         }
     });
-    StreamBody::new(pieces).boxed_unsync()
+    StreamBody::new(stream::iter(pieces)).boxed_unsync()
 }
 
 fn save(invocation: &mut Invocation<'_>) -> Exit {
@@ -120,16 +164,21 @@ fn save(invocation: &mut Invocation<'_>) -> Exit {
 /// A snapshot holds secrets: only its owner may read it.
 pub const FILE_MODE: u32 = 0o600;
 
-async fn write_file(mut body: Incoming, path: &str) -> Result<(), String> {
+async fn write_file(body: Incoming, path: &str) -> Result<(), String> {
     let create = std::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(FILE_MODE).open(path);
     let mut file = create.map_err(|error| opening(path, &error))?;
+    copy_body(body, &mut file, path).await?;
+    file.sync_all().map_err(|error| format!("sync {path}: {}", reason(&error)))
+}
+
+async fn copy_body(mut body: Incoming, file: &mut File, path: &str) -> Result<(), String> {
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|_| "unexpected EOF")?;
         if let Ok(piece) = frame.into_data() {
             file.write_all(&piece).map_err(|error| format!("write {path}: {}", reason(&error)))?;
         }
     }
-    file.sync_all().map_err(|error| format!("sync {path}: {}", reason(&error)))
+    Ok(())
 }
 
 /// Verifies the file and renames it.

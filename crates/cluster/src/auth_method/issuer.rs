@@ -65,7 +65,7 @@ pub(super) struct RefreshIntervals {
 pub(super) struct Issuer {
     /// The provider's name and algorithms; `None` if only a key set is configured.
     pub provider: Option<Provider>,
-    peer: Peer,
+    pub peer: Peer,
     keys_url: String,
     patience: RefreshIntervals,
     keys: Mutex<Keys>,
@@ -76,6 +76,10 @@ pub(super) struct Issuer {
 pub(super) struct Provider {
     pub name: String,
     pub algorithms: Vec<String>,
+    /// Like the next two, empty if the provider has none.
+    pub authorization_url: String,
+    pub token_url: String,
+    pub user_info_url: String,
 }
 
 #[derive(Clone, Default)]
@@ -224,7 +228,9 @@ async fn discover(peer: &Peer, issuer: &str) -> Result<(Provider, String), Strin
     let announced = document.get("id_token_signing_alg_values_supported").and_then(Value::as_array);
     let announced = announced.into_iter().flatten().filter_map(Value::as_str);
     let algorithms = announced.filter(|name| ALGORITHMS.contains(name)).map(str::to_owned).collect();
-    Ok((Provider { name: issuer.to_owned(), algorithms }, text("jwks_uri").to_owned()))
+    let [authorization_url, token_url, user_info_url, keys_url] =
+        ["authorization_endpoint", "token_endpoint", "userinfo_endpoint", "jwks_uri"].map(|name| text(name).to_owned());
+    Ok((Provider { name: issuer.to_owned(), algorithms, authorization_url, token_url, user_info_url }, keys_url))
 }
 
 fn document(answer: &HttpResponse, go_type: &str) -> Result<Map<String, Value>, String> {

@@ -1,6 +1,7 @@
 //! Auth methods of type `jwt`: JSON web tokens verified with configured keys or an issuer's published keys.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use go::quote;
@@ -135,9 +136,21 @@ impl Method {
                 }
             }
         };
-        let values = claims::values(&claims, &self.claim_mappings)?;
-        let lists = claims::lists(&claims, &self.list_claim_mappings)?;
+        self.identity_of(&claims)
+    }
+
+    /// The identity that verified claims describe.
+    pub(super) fn identity_of(&self, claims: &Map<String, Value>) -> Result<Identity, String> {
+        let values = claims::values(claims, &self.claim_mappings)?;
+        let lists = claims::lists(claims, &self.list_claim_mappings)?;
         Ok(self.identity(values, lists))
+    }
+
+    pub(super) async fn issuer(&self, outside: &OutboundRequests, issuers: &Issuers) -> Result<Arc<Issuer>, String> {
+        match &self.trust {
+            TrustedKeys::Issuer(place) => issuers.at(place, outside).await,
+            TrustedKeys::Keys(_) => Err("the method names no issuer".to_owned()),
+        }
     }
 
     fn signed_by_key(&self, keys: &[Key], bearer: &str, now: Duration) -> Result<Map<String, Value>, String> {
@@ -170,7 +183,7 @@ impl Method {
         Ok(claims)
     }
 
-    async fn signed_by_provider(
+    pub(super) async fn signed_by_provider(
         &self,
         issuer: &Issuer,
         bearer: &str,

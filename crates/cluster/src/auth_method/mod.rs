@@ -19,6 +19,7 @@ mod issuer;
 mod jwt;
 mod key;
 mod kubernetes;
+mod oidc;
 mod outside;
 mod signed;
 #[cfg(test)]
@@ -37,7 +38,13 @@ use state::{Error, State};
 pub use self::identity::Identity;
 pub use self::introduction::Introductions;
 use self::issuer::Issuers;
+pub use self::oidc::OIDC_KEYS;
+pub(crate) use self::oidc::flow::Binding;
+use self::oidc::flow::Flow;
 use self::outside::OutboundRequests;
+
+/// The type of the methods whose logins need a browser.
+pub(crate) const OIDC: &str = "oidc";
 
 /// Verifies logins. Clones share the cached keys of issuers.
 #[derive(Clone, Default)]
@@ -51,6 +58,7 @@ enum Method {
     AwsIam(aws_iam::Method),
     Jwt(jwt::Method),
     Kubernetes(kubernetes::Method),
+    Oidc(oidc::Method),
 }
 
 impl Verifier {
@@ -59,6 +67,7 @@ impl Verifier {
     pub async fn check(&self, method: &AuthMethod) -> Result<(), Error> {
         let checked = match Method::read(method) {
             Ok(Method::Jwt(method)) => method.check(&self.outside, &self.issuers).await,
+            Ok(Method::Oidc(method)) => method.check(&self.outside, &self.issuers).await,
             Ok(Method::AwsIam(_) | Method::Kubernetes(_)) => Ok(()),
             Err(reason) => Err(reason),
         };
@@ -72,8 +81,26 @@ impl Verifier {
             Method::AwsIam(method) => method.verify(&self.outside, bearer.expose()).await,
             Method::Jwt(method) => method.verify(&self.outside, &self.issuers, bearer.expose(), now).await,
             Method::Kubernetes(method) => method.verify(&self.outside, bearer.expose()).await,
+            // An ID token alone does not show that this login has asked for it.
+            Method::Oidc(_) => Err("an oidc auth method takes no bearer token; use `login -type=oidc`".to_owned()),
         };
         verified.map_err(Error::failed)
+    }
+
+    /// The URL at which the user logs in.
+    pub(crate) async fn begin_oidc(&self, method: &AuthMethod, flow: &Flow) -> Result<String, String> {
+        oidc::Method::read(method)?.begin(&self.outside, &self.issuers, flow).await
+    }
+
+    /// Returns the identity of the user who has got this code from the provider.
+    pub(crate) async fn finish_oidc(
+        &self,
+        method: &AuthMethod,
+        flow: &Flow,
+        code: &Secret,
+    ) -> Result<Identity, String> {
+        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        oidc::Method::read(method)?.finish(&self.outside, &self.issuers, (flow, code), now).await
     }
 }
 
@@ -105,6 +132,7 @@ impl Method {
             "aws-iam" => aws_iam::Method::read(method).map(Method::AwsIam),
             "jwt" => jwt::Method::read(method).map(Method::Jwt),
             "kubernetes" => kubernetes::Method::read(method).map(Method::Kubernetes),
+            OIDC => oidc::Method::read(method).map(Method::Oidc),
             other => Err(format!("auth methods of type {} are not supported yet", quote(other))),
         }
     }
@@ -122,6 +150,7 @@ impl Method {
         match self {
             Method::AwsIam(method) => method.identity(aws_iam::Entity::default()),
             Method::Jwt(method) => method.identity(BTreeMap::new(), BTreeMap::new()),
+            Method::Oidc(method) => method.tokens.identity(BTreeMap::new(), BTreeMap::new()),
             Method::Kubernetes(_) => kubernetes::identity("", "", ""),
         }
     }

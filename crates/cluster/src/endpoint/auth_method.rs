@@ -12,7 +12,7 @@ use state::acl::{
 use state::{Level, ReadSet, execute};
 
 use super::{Endpoint, fresh_id};
-use crate::auth_method::{binding_rule, token_name_format};
+use crate::auth_method::{OIDC, binding_rule, token_name_format};
 use crate::{Error, LocalServer, MethodSpec};
 
 fn missing(what: &str) -> Error {
@@ -41,6 +41,9 @@ impl Endpoint for AuthMethodSet {
         }
         let mut method = admit::auth_method(&state, self.auth_method, Lifetimes::default(), true)?;
         drop(state);
+        if method.r#type == OIDC {
+            server.permit_oidc().await?;
+        }
         server.parts.verifier.check(&method).await?;
         // The default format must not make the request need a higher level.
         if server.state().level() >= Level::MESH || !method.token_name_format.is_empty() {

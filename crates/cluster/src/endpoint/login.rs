@@ -7,10 +7,11 @@ use acl::{Authorizer, Secret};
 use serde::{Deserialize, Serialize};
 use server::wall_clock;
 use state::acl::admit::{self, Lifetimes, Origin};
-use state::acl::{AclCommand, Token, TokenBatchDelete};
+use state::acl::{AclCommand, AuthMethod, Token, TokenBatchDelete};
 
 use super::Endpoint;
 use super::token::{fresh, store};
+use crate::auth_method::Identity;
 use crate::{Error, LocalServer, MethodSpec};
 
 /// Anybody can send a bearer token, and it is parsed before it is verified.
@@ -50,11 +51,7 @@ impl Endpoint for Login {
         if may.secret().is_some_and(|secret| !secret.is_empty()) {
             return Err(state::Error::failed("do not provide a token when logging in").into());
         }
-        let Some(method) = server.state().acl_auth_method(&asked.auth_method) else {
-            let name = go::quote(&asked.auth_method);
-            let text = format!("ACL not found: auth method {name} not found");
-            return Err(state::Error::from(acl::Denied::quoted(text)).into());
-        };
+        let method = method_named(server, &asked.auth_method)?;
         if asked.bearer_token.expose().len() > BEARER_TOKEN_BYTES_MAX {
             return Err(state::Error::failed(format!(
                 "the bearer token is longer than {BEARER_TOKEN_BYTES_MAX} bytes"
@@ -62,19 +59,35 @@ impl Endpoint for Login {
             .into());
         }
         let identity = server.parts.verifier.verify(&method, &asked.bearer_token).await?;
-        let (state, description) = (server.state(), admit::description(&asked.meta));
-        // The method may have changed during verification. Do not apply its new rules to an identity verified by the
-        // old one.
-        if state.acl_auth_method(&asked.auth_method).is_none_or(|now| *now != *method) {
-            return Err(state::Error::failed("the auth method was changed during the login").into());
-        }
-        let selected = |selector: &str| identity.selected(selector);
-        let datacenter = &server.config().datacenter;
-        let mut token = admit::login(&state, &method, &identity.values, selected, datacenter, &description)?;
-        token.name = admit::token_name(&method, &identity.values, rand::random())?;
-        let token = admit::new_token(&state, token, fresh(), wall_clock(), Lifetimes::default(), Origin::Login)?;
-        store(server, token, Origin::Login).await
+        grant(server, &method, &identity, &asked.meta).await
     }
+}
+
+pub(super) fn method_named(server: &LocalServer, name: &str) -> Result<Arc<AuthMethod>, Error> {
+    server.state().acl_auth_method(name).ok_or_else(|| {
+        let text = format!("ACL not found: auth method {} not found", go::quote(name));
+        state::Error::from(acl::Denied::quoted(text)).into()
+    })
+}
+
+/// Creates the token for an identity that this method has verified.
+pub(super) async fn grant(
+    server: &LocalServer,
+    method: &AuthMethod,
+    identity: &Identity,
+    meta: &BTreeMap<String, String>,
+) -> Result<Token, Error> {
+    let (state, description) = (server.state(), admit::description(meta));
+    // The method may have changed during verification. Do not apply its new rules to an identity verified by the old one.
+    if state.acl_auth_method(&method.name).is_none_or(|now| *now != *method) {
+        return Err(state::Error::failed("the auth method was changed during the login").into());
+    }
+    let selected = |selector: &str| identity.selected(selector);
+    let datacenter = &server.config().datacenter;
+    let mut token = admit::login(&state, method, &identity.values, selected, datacenter, &description)?;
+    token.name = admit::token_name(method, &identity.values, rand::random())?;
+    let token = admit::new_token(&state, token, fresh(), wall_clock(), Lifetimes::default(), Origin::Login)?;
+    store(server, token, Origin::Login).await
 }
 
 /// Deletes the caller's own token (`structs.ACLLogoutRequest`).

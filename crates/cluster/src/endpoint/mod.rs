@@ -12,10 +12,12 @@ mod auth_method;
 mod autopilot;
 mod bootstrap;
 mod feature_gate;
+mod history;
 mod index;
 mod intention;
 mod legacy;
 mod login;
+mod oidc;
 mod policy;
 mod question;
 mod raft;
@@ -41,6 +43,7 @@ pub use self::feature_gate::{FeatureGateChange, FeatureGateSet};
 pub use self::index::{ChangeTimesOf, LeaderIndex};
 pub use self::legacy::LegacyApply;
 pub use self::login::{Login, LoginParams, Logout};
+pub use self::oidc::{OidcBegin, OidcLogin, OidcMethods};
 pub use self::policy::{PolicyDelete, PolicySet};
 pub use self::question::{
     Allowed, AuthorizationRequest, Authorize, Explain, Explained, PolicyResolve, Replication, ReplicationStatus,

@@ -10,7 +10,6 @@ use bridge::Entry;
 use bytes::Bytes;
 use replica::consul_log::Comparison;
 use replica::migration;
-use server::ReadMode;
 use state::{Level, State};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
@@ -109,7 +108,7 @@ impl LocalServer {
         let mut trail = Trail { start: self.state(), entries: Vec::new(), bytes: 0 };
         let mut fetching = std::pin::pin!(async {
             sleep(HEAD_START).await;
-            let (archive, _) = self.remote(server.address, token).save_archive(ReadMode::Stale).await?;
+            let archive = self.remote(server.address, token).whole_archive().await?;
             let reading =
                 spawn_blocking(move || migration::read_archive(&archive, Level::LATEST).map(|read| (read, archive)));
             reading.await.map_err(Error::other)?.map_err(refused)

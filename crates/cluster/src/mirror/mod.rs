@@ -14,7 +14,7 @@ use acl::{Authorizer, Secret};
 use metrics::gauge;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
-use state::kv::{Key, Op as Verb};
+use state::kv::{Key, Op as Verb, history};
 use state::{Command, Index, State};
 use tokio::time::Instant;
 use wire::duration::GoDuration;
@@ -114,6 +114,9 @@ impl Mirrors {
             Command::Txn(request) => {
                 let kv = request.ops.iter().filter_map(|op| op.kv.as_ref()).filter(|kv| writes(kv.verb));
                 kv.into_iter().try_for_each(|kv| self.refuse_key(kv.verb, &kv.dir_ent.key))
+            }
+            Command::KeyHistory(request) if request.op == history::Verb::Rollback => {
+                self.refuse_key(if request.recurse { Verb::DeleteTree } else { Verb::Set }, &request.key)
             }
             _ => Ok(()),
         }

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use acl::{Authorizer, Need, Resource, Secret};
+use backup::Pieces;
 use bytes::Bytes;
 use net::rpc::BoxedStream;
 use serde::{Deserialize, Serialize};
@@ -11,6 +12,7 @@ use server::{QueryMeta, ReadMode};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use wire::msgpack::{self, ValueScanner};
 
+use super::archive_pieces;
 use super::envelope::Meta;
 use crate::call::{self, Attempt, Remote};
 use crate::{Error, LocalServer, MethodSpec, audit};
@@ -109,7 +111,7 @@ pub(super) async fn answer(server: &LocalServer, mut stream: BoxedStream, peer: 
             return tokio::io::copy_bidirectional(&mut stream, &mut next).await.map(drop).map_err(broken);
         }
         (Ok(Served::Here(may)), SAVE) => {
-            server.save_archive(mode, &*may).await.map(|(archive, meta)| (meta.into(), archive))
+            server.save_archive(mode, &*may).await.map(|(archive, meta)| (meta.into(), Some(archive)))
         }
         (Ok(Served::Here(may)), RESTORE) => {
             server.restore_archive(read_archive(&mut stream, rest), &*may).await.map(|()| Default::default())
@@ -120,10 +122,14 @@ pub(super) async fn answer(server: &LocalServer, mut stream: BoxedStream, peer: 
     end(audit::rpc::status(&done));
     let (response, archive) = match done {
         Ok((meta, archive)) => (Response { meta, ..Response::default() }, archive),
-        Err(error) => (Response { error: error.to_string(), ..Response::default() }, Bytes::new()),
+        Err(error) => (Response { error: error.to_string(), ..Response::default() }, None),
     };
     stream.write_all(&msgpack::to_vec(&response).map_err(Error::other)?).await.map_err(broken)?;
-    stream.write_all(&archive).await.map_err(broken)?;
+    if let Some(mut archive) = archive {
+        while let Some(piece) = archive.recv().await {
+            stream.write_all(&piece.map_err(broken)?).await.map_err(broken)?;
+        }
+    }
     stream.shutdown().await.map_err(broken)
 }
 
@@ -133,10 +139,15 @@ fn permit(may: &dyn Authorizer) -> Result<(), state::Error> {
 }
 
 impl LocalServer {
-    pub(crate) async fn save_archive(&self, mode: ReadMode, may: &dyn Authorizer) -> Result<(Bytes, QueryMeta), Error> {
+    pub(crate) async fn save_archive(
+        &self,
+        mode: ReadMode,
+        may: &dyn Authorizer,
+    ) -> Result<(Pieces, QueryMeta), Error> {
         permit(may)?;
-        let (archive, index) = self.save_snapshot(mode).await?;
-        Ok((archive, self.meta(index, mode)))
+        let archive = self.save_snapshot(mode).await?;
+        let meta = self.meta(archive.index(), mode);
+        Ok((archive_pieces::of_archive(archive), meta))
     }
 
     /// `archive` is awaited only if the caller has the permission.
@@ -161,22 +172,29 @@ impl Remote {
         self.client.pool.snapshot(self.address, head).await.map_err(|error| Error::Unreachable(error.to_string()))
     }
 
-    async fn exchange(&self, op: u8, allow_stale: bool, archive: &[u8]) -> Result<(Meta, Bytes), Error> {
+    /// Returns the header of the response, the bytes that were read past it, and the connection.
+    async fn exchange(&self, op: u8, allow_stale: bool, archive: &[u8]) -> Result<(Meta, Vec<u8>, BoxedStream), Error> {
         let mut stream = self.open(op, allow_stale).await?;
         stream.write_all(archive).await.map_err(broken)?;
         stream.shutdown().await.map_err(broken)?;
         let (head, rest) = read_head(&mut stream).await?;
         let response: Response = msgpack::from_slice(&head).map_err(Error::other)?;
         match response.error.as_str() {
-            "" => Ok((response.meta, read_archive(&mut stream, rest).await?)),
+            "" => Ok((response.meta, rest, stream)),
             text => Err(Error::from_text(text)),
         }
     }
 
-    /// Downloads an archive of the whole state.
-    pub(crate) async fn save_archive(&self, mode: ReadMode) -> Result<(Bytes, QueryMeta), Error> {
-        let (meta, archive) = self.exchange(SAVE, mode == ReadMode::Stale, &[]).await?;
-        Ok((archive, meta.facts(mode)))
+    /// Begins to download an archive of the whole state.
+    pub(crate) async fn save_archive(&self, mode: ReadMode) -> Result<(Pieces, QueryMeta), Error> {
+        let (meta, first, stream) = self.exchange(SAVE, mode == ReadMode::Stale, &[]).await?;
+        Ok((archive_pieces::of_connection(first, stream), meta.facts(mode)))
+    }
+
+    /// Downloads an archive of this server's state into memory.
+    pub(crate) async fn whole_archive(&self) -> Result<Bytes, Error> {
+        let (_, first, mut stream) = self.exchange(SAVE, true, &[]).await?;
+        read_archive(&mut stream, first).await
     }
 
     /// Replaces the cluster's state with an archive.

@@ -17,6 +17,9 @@ use crate::{MethodSpec, Owner};
 const REGISTER: MethodSpec = MethodSpec::write("Catalog.Register");
 const DEREGISTER: MethodSpec = MethodSpec::write("Catalog.Deregister");
 const KV_APPLY: MethodSpec = MethodSpec::write("KVS.Apply");
+/// Writes with a TTL have methods of their own. An older server would ignore the field, and keep the key forever.
+const KV_EXPIRING_APPLY: MethodSpec = MethodSpec::write("KVS.ExpiringApply");
+const TXN_EXPIRING_APPLY: MethodSpec = MethodSpec::write("Txn.ExpiringApply");
 const SESSION_APPLY: MethodSpec = MethodSpec::write("Session.Apply");
 const PREPARED_QUERY_APPLY: MethodSpec = MethodSpec::write("PreparedQuery.Apply").timed("consul.prepared-query.apply");
 const TXN_APPLY: MethodSpec = MethodSpec::write("Txn.Apply");
@@ -31,15 +34,19 @@ pub(crate) fn spec_of(command: &Command) -> Option<&'static MethodSpec> {
     match command {
         Command::Register(_) => Some(&REGISTER),
         Command::Deregister(_) => Some(&DEREGISTER),
+        Command::Kvs(_) if command.has_ttl() => Some(&KV_EXPIRING_APPLY),
         Command::Kvs(_) => Some(&KV_APPLY),
         Command::Session(_) => Some(&SESSION_APPLY),
         Command::PreparedQuery(_) => Some(&PREPARED_QUERY_APPLY),
+        Command::Txn(_) if command.has_ttl() => Some(&TXN_EXPIRING_APPLY),
         Command::Txn(_) => Some(&TXN_APPLY),
         Command::Autopilot(_) => Some(&AUTOPILOT_SET),
         Command::ConfigEntry(request) if request.op.deletes() => Some(&CONFIG_ENTRY_DELETE),
         Command::ConfigEntry(_) => Some(&CONFIG_ENTRY_APPLY),
         // Only the leader issues these commands.
         Command::Tombstone(_)
+        | Command::KeyExpiry(_)
+        | Command::KeyHistory(_)
         | Command::CoordinateBatchUpdate(_)
         | Command::ConfigEntryBatch(_)
         | Command::Acl(_)
@@ -72,6 +79,8 @@ pub(crate) fn pack(command: &Command) -> Result<Vec<u8>, msgpack::Error> {
         Command::Autopilot(request) => msgpack::to_vec(request),
         Command::ConfigEntry(request) => msgpack::to_vec(request),
         Command::Tombstone(_)
+        | Command::KeyExpiry(_)
+        | Command::KeyHistory(_)
         | Command::CoordinateBatchUpdate(_)
         | Command::ConfigEntryBatch(_)
         | Command::Acl(_)
@@ -94,9 +103,11 @@ pub(crate) const METHODS: &[(&MethodSpec, Decode)] = &[
     (&REGISTER, |args| msgpack::from_slice(args).map(Command::Register)),
     (&DEREGISTER, |args| msgpack::from_slice(args).map(Command::Deregister)),
     (&KV_APPLY, |args| msgpack::from_slice(args).map(Command::Kvs)),
+    (&KV_EXPIRING_APPLY, |args| msgpack::from_slice(args).map(Command::Kvs)),
     (&SESSION_APPLY, |args| msgpack::from_slice(args).map(Command::Session)),
     (&PREPARED_QUERY_APPLY, |args| msgpack::from_slice(args).map(Command::PreparedQuery)),
     (&TXN_APPLY, |args| msgpack::from_slice(args).map(Command::Txn)),
+    (&TXN_EXPIRING_APPLY, |args| msgpack::from_slice(args).map(Command::Txn)),
     (&AUTOPILOT_SET, |args| msgpack::from_slice(args).map(Command::Autopilot)),
     (&CONFIG_ENTRY_APPLY, |args| config_entry(args, ConfigOp::Upsert, ConfigOp::UpsertCas)),
     (&CONFIG_ENTRY_DELETE, |args| config_entry(args, ConfigOp::Delete, ConfigOp::DeleteCas)),
@@ -133,10 +144,10 @@ struct Deleted {
 /// Encodes a command's outcome as the method's response.
 pub(crate) fn pack_outcome(command_id: &str, method: &str, outcome: Outcome) -> Result<Vec<u8>, msgpack::Error> {
     match (method, outcome) {
-        ("Txn.Apply", Outcome::Txn(response)) => msgpack::to_vec(&response),
+        (_, Outcome::Txn(response)) => msgpack::to_vec(&response),
         ("Session.Apply", Outcome::Created(id)) => msgpack::to_vec(&id),
         // Compat: conditional operations return their result; a plain set returns `false`.
-        ("KVS.Apply", outcome) => msgpack::to_vec(&(outcome == Outcome::Decided(true))),
+        ("KVS.Apply" | "KVS.ExpiringApply", outcome) => msgpack::to_vec(&(outcome == Outcome::Decided(true))),
         ("Session.Apply", _) => msgpack::to_vec(""),
         ("PreparedQuery.Apply", _) => msgpack::to_vec(command_id),
         ("Operator.AutopilotSetConfiguration", outcome) => msgpack::to_vec(&matches!(outcome, Outcome::Decided(true))),

@@ -5,6 +5,7 @@
 //!
 //! Not here: connections (`net::rpc`) and the agent's methods, which are passed to [`Methods::new`].
 
+pub(crate) mod archive_pieces;
 mod archive_stream;
 mod client;
 mod commands;

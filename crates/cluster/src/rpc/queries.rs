@@ -20,6 +20,7 @@ use state::catalog::{
 use state::config_entry::ConfigEntryResolvedExports;
 use state::coordinate::{CoordinateListNodes, CoordinateNode};
 use state::health::{ChecksInState, HealthNodeChecks, HealthServiceChecks, HealthServiceNodes, check_shape};
+use state::kv::history::{KvAt, KvRetentions, KvTimeline, KvVersions};
 use state::kv::{Entry, KvGet, KvKeys, KvList};
 use state::prepared_query::{
     DnsOptions, Executed, PreparedQuery, PreparedQueryExecute, PreparedQueryExecuteRemote, PreparedQueryExplain,
@@ -104,6 +105,11 @@ one_field!(NodeSessions, "Sessions");
 one_field!(PreparedQueryGet, "Queries");
 one_field!(PreparedQueryList, "Queries");
 one_field!(KvList, "Entries");
+one_field!(KvAt, "Entries");
+one_field!(KvVersions, "Versions");
+one_field!(KvTimeline, "Changes");
+one_field!(KvRetentions, "Retentions");
+one_field!(state::catalog::CatalogServiceOwners, "Nodes");
 one_field!(ConfigEntryResolvedExports, "Services");
 one_field!(PolicyRead, "Policy");
 one_field!(PolicyBatchRead, "Policies");

@@ -253,7 +253,7 @@ async fn events_are_filtered_by_token_and_reset_on_acl_change() {
 async fn restore_ends_subscriptions() {
     let server = server(None);
     put(&server, "a", "web-1", "passing").await;
-    let (archive, _) = server.save_snapshot(ReadMode::Default).await.unwrap();
+    let archive = server.save_snapshot(ReadMode::Default).await.unwrap().to_bytes().unwrap();
     let mut view = View::open(&server, &request(0, "")).await;
     server.restore_snapshot(archive).await.unwrap();
     assert_eq!(view.event().await.unwrap_err().code(), Code::Aborted);

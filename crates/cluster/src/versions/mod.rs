@@ -110,22 +110,45 @@ impl ServerVersions {
         let Some(server) = known.get(&address) else { return Ok(()) };
         unknown_to(server.version, method, args)
             .map(|(feature, since)| (feature, Since::Version(since)))
-            .or_else(|| above_level(server.level?, method, args))
+            .or_else(|| match server.level {
+                Some(level) => above_level(level, method, args),
+                None => own_feature(method).map(|feature| (feature.to_owned(), Since::Curule)),
+            })
             .map_or(Ok(()), |(feature, since)| {
                 Err(Error::Unsupported(Box::new(Unsupported { feature, since, server: server.clone() })))
             })
     }
 }
 
-/// Whether Curule has this method from [`Level::PEERING`] on.
-pub(crate) fn came_with_peering(method: &str) -> bool {
-    ["PeeringService.", "PeerStreamService.", "FederationState."].iter().any(|service| method.starts_with(service))
+/// The feature that a method of [`Level::HISTORY`] is for. Consul has none of these methods.
+fn own_feature(method: &str) -> Option<&'static str> {
+    Some(match method {
+        "KVS.ExpiringApply" | "Txn.ExpiringApply" => "a key with a TTL",
+        "KVS.GetAt" | "KVS.HistoryApply" | "KVS.Retentions" | "KVS.Timeline" | "KVS.Versions" => "the history of keys",
+        "Catalog.AnywhereDeregister" | "Catalog.ServiceOwners" => "deregistration through any agent",
+        "ACL.OIDCBegin" | "ACL.OIDCLogin" | "ACL.OIDCMethods" => "an OIDC login",
+        "Operator.Backups" => "the status of backups",
+        _ => return None,
+    })
+}
+
+/// The level from which on Curule has this method.
+pub(crate) fn level_of(method: &str) -> Level {
+    if own_feature(method).is_some() {
+        Level::HISTORY
+    } else if ["PeeringService.", "PeerStreamService.", "FederationState."].iter().any(|name| method.starts_with(name))
+    {
+        Level::PEERING
+    } else {
+        Level::FIRST
+    }
 }
 
 /// Releases of Curule with different levels report the same version.
 fn above_level(supported: Level, method: &str, args: &[u8]) -> Option<(String, Since)> {
-    if supported < Level::PEERING && came_with_peering(method) {
-        return Some((method.to_owned(), Since::Level { needed: Level::PEERING, supported }));
+    let needed = level_of(method);
+    if needed > supported {
+        return Some((own_feature(method).unwrap_or(method).to_owned(), Since::Level { needed, supported }));
     }
     if supported >= Level::CONFIG_ENTRIES || method != "ConfigEntry.Apply" {
         return None;
@@ -152,7 +175,12 @@ pub struct Unsupported {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Since {
     Version(Version),
-    Level { needed: Level, supported: Level },
+    Level {
+        needed: Level,
+        supported: Level,
+    },
+    /// No version of Consul has it.
+    Curule,
 }
 
 impl fmt::Display for Unsupported {
@@ -162,6 +190,7 @@ impl fmt::Display for Unsupported {
             Since::Version(since) => {
                 write!(f, "{feature} needs servers of Consul {since} or later, but server {name:?} runs {version}")
             }
+            Since::Curule => write!(f, "{feature} needs Curule servers, but server {name:?} runs Consul {version}"),
             Since::Level { needed, supported } => {
                 write!(f, "{feature} needs feature level {needed}, but server {name:?} supports only level {supported}")
             }

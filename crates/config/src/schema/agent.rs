@@ -137,6 +137,7 @@ pub static AGENT: Schema = Schema {
         section("raft_logstore", &RAFT_LOGSTORE),
         boolean("use_streaming_backend"),
         Key::of("snapshot_agent", Shape::Free),
+        Key::of("backups", Shape::Free),
         // Not for users, yet accepted in files: later sources overwrite them.
         text("ae_interval"),
         text("check_deregister_interval_min"),

@@ -104,6 +104,8 @@ fn sample_request(method: &str, pattern: &str, known: &CreatedIds) -> SampleRequ
         ("DELETE", "/v1/acl/role/") => ask("/v1/acl/role/99999999-0000-0000-0000-000000000000", "", Refused),
         ("DELETE", "/v1/acl/token/") => ask(id, "", Refused),
         ("POST", "/v1/acl/login") => refused_only(pattern, r#"{"AuthMethod": "*", "BearerToken": "x"}"#),
+        ("POST", "/v1/acl/oidc/auth-url" | "/v1/acl/oidc/callback") => refused_only(pattern, r#"{"AuthMethod": "*"}"#),
+        ("GET", "/v1/internal/ui/oidc-auth-methods") => ask(pattern, "", OtherData),
         ("POST", "/v1/acl/logout") => refused_only(pattern, ""),
         ("POST", "/v1/acl/rules/translate") => ask(pattern, r#"key "a" { policy = "read" }"#, OtherData),
         ("POST", "/v1/acl/templated-policy/preview/") => {
@@ -116,7 +118,9 @@ fn sample_request(method: &str, pattern: &str, known: &CreatedIds) -> SampleRequ
         ("GET", "/v1/agent/health/service/name/") => ask("/v1/agent/health/service/name/*", "", ProtectedData),
         ("GET", "/v1/agent/service/") => ask("/v1/agent/service/*", "", ProtectedData),
         ("GET", "/v1/agent/members" | "/v1/agent/self") => ask(pattern, "", ProtectedData),
-        ("GET", "/v1/agent/host" | "/v1/agent/metrics" | "/v1/agent/version") => ask(pattern, "", OtherData),
+        ("GET", "/v1/agent/audit" | "/v1/agent/host" | "/v1/agent/metrics" | "/v1/agent/version") => {
+            ask(pattern, "", OtherData)
+        }
         ("GET", "/v1/agent/metrics/stream" | "/v1/agent/monitor") => {
             SampleRequest { reader: Endless, ..refused_only(pattern, "") }
         }
@@ -192,6 +196,11 @@ fn sample_request(method: &str, pattern: &str, known: &CreatedIds) -> SampleRequ
         ("GET", "/v1/health/state/") => ask("/v1/health/state/any", "", ProtectedData),
         ("GET", "/v1/kv/") => ask("/v1/kv/?recurse", "", ProtectedData),
         ("PUT" | "DELETE", "/v1/kv/") => ask("/v1/kv/*/new", "x", Refused),
+        // Old values need write permission.
+        ("GET" | "DELETE", "/v1/kv-history/") => ask("/v1/kv-history/*", "", Refused),
+        ("PUT", "/v1/kv-rollback/") => ask("/v1/kv-rollback/*?to=1", "", Refused),
+        ("GET", "/v1/kv-retention/") => ask(pattern, "", ProtectedData),
+        ("PUT" | "DELETE", "/v1/kv-retention/") => ask("/v1/kv-retention/*", "{}", Refused),
         ("GET", "/v1/internal/rpc/methods") => ask("/v1/internal/rpc/methods?dc=other", "", OtherData),
         ("GET", "/v1/operator/feature/") => ask("/v1/operator/feature/consul-ai", "", OtherData),
         ("PUT", "/v1/operator/feature/") => ask("/v1/operator/feature/consul-ai", r#"{"Enabled": true}"#, Refused),
@@ -255,6 +264,7 @@ fn fill(agent: &Process) -> CreatedIds {
         "Check": {"Name": MARK, "Status": "passing", "ServiceID": MARK}}),
     );
     put("/v1/agent/service/register", json!({"Name": MARK, "Check": {"TTL": "1h", "Status": "passing"}}));
+    put(&format!("/v1/kv-retention/{MARK}"), json!({}));
     put(&format!("/v1/kv/{MARK}"), json!(MARK));
     put("/v1/config", json!({"Kind": "service-defaults", "Name": MARK}));
     put(&format!("/v1/event/fire/{MARK}"), json!(MARK));

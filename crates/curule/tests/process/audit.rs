@@ -7,6 +7,7 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use crate::cluster::{RECOVERY, client};
+use crate::commands::run;
 use crate::harness::{Home, files_in, wait_until};
 
 const ROOT: &str = "11111111-2222-3333-4444-555555555555";
@@ -128,4 +129,19 @@ fn a_wrong_setting_stops_the_agent() {
         let error = Home::dev().config(&config).refused();
         assert!(error.contains(cause), "{error}");
     }
+}
+
+#[test]
+fn the_command_lists_the_newest_requests() {
+    let logs = tempfile::tempdir().unwrap();
+    let path = logs.path().join("audit.json");
+    let home = Home::dev().config(&acls()).config(&block(&path, ""));
+    let agent = home.start_alone();
+    wait_until("the token works", || run(&agent, ROOT, &["kv", "put", "a", "1"]).0 == 0);
+    agent.delete("/v1/kv/refused").status(403);
+    ended(&path, "/v1/kv/refused", "403");
+    let (code, said) = run(&agent, ROOT, &["operator", "audit", "-search=refused"]);
+    assert!(code == 0 && said.lines().count() == 2 && said.contains("403"), "{said}");
+    let (code, said) = run(&agent, RECOVERY, &["operator", "audit"]);
+    assert!(code == 1 && said.contains("acl:read"), "{said}");
 }

@@ -13,10 +13,10 @@ use crate::harness::{Home, Process, wait_until};
 const SIZE: &str = "size=12m";
 
 /// The agent gets a mount namespace of its own with a small disk at `$1`; nothing is mounted outside.
-const SMALL_DISK: &str = r#"dir=$1; size=$2; shift 2; mount -t tmpfs -o "$size" tmpfs "$dir" && exec "$@""#;
+pub(crate) const SMALL_DISK: &str = r#"dir=$1; size=$2; shift 2; mount -t tmpfs -o "$size" tmpfs "$dir" && exec "$@""#;
 
 /// Whether this machine lets us mount; unprivileged containers may not.
-fn can_mount() -> bool {
+pub(crate) fn can_mount() -> bool {
     let probe = ["unshare", "-rm", "sh", "-c", "mount -t tmpfs -o size=1m tmpfs /mnt"];
     Command::new(probe[0]).args(&probe[1..]).output().is_ok_and(|output| output.status.success())
 }
@@ -27,7 +27,7 @@ fn inside(agent: &Process, home: &Home, name: &str) -> PathBuf {
 }
 
 /// Writes zeros until there is no room.
-fn fill(path: PathBuf) {
+pub(crate) fn fill(path: PathBuf) {
     let mut ballast = File::create(path).expect("the disk takes a file");
     for size in [1 << 16, 1 << 9, 1] {
         while ballast.write_all(&vec![0; size]).is_ok() {}

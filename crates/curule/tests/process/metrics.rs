@@ -163,7 +163,9 @@ fn every_panel_has_data_and_failures_raise_alerts() {
         return skipped("there is no `prometheus` program");
     };
     let home = Home::bare();
-    let mut servers = three_with(&format!("{TELEMETRY}\n{}", certificate(&home, 2200)));
+    let store = home.path().join("backups");
+    let backups = format!(r#"backups {{ snapshot {{ interval = "5s" }} local_storage {{ path = {store:?} }} }}"#);
+    let mut servers = three_with(&format!("{TELEMETRY}\n{backups}\n{}", certificate(&home, 2200)));
     let targets: Vec<String> = servers.iter().map(|(_, server)| server.http.to_string()).collect();
     let prometheus = Prometheus::start(program, &home, &targets);
     let dashboard: Value = serde_json::from_str(&example("dashboard.json")).unwrap();
@@ -182,6 +184,13 @@ fn every_panel_has_data_and_failures_raise_alerts() {
     wait_until("all servers report a healthy cluster", || {
         prometheus.has_data("sum(consul_autopilot_healthy) == 3 and sum(consul_autopilot_failure_tolerance) == 3")
             && !prometheus.has_data("ALERTS")
+    });
+
+    // A file in place of the directory makes the backups fail.
+    wait_until("backups are overdue", || {
+        let _ = fs::remove_dir_all(&store);
+        let _ = fs::write(&store, "");
+        prometheus.has_data(r#"ALERTS{alertname="BackupOverdue"}"#)
     });
 
     // Only a follower is left, and it must raise the alarm.

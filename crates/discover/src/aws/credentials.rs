@@ -125,7 +125,7 @@ impl Chain<'_> {
         found.map(Some)
     }
 
-    async fn assume_role(&self, profile: &Section, credentials: Credentials) -> Result<Credentials, String> {
+    pub(super) async fn assume_role(&self, profile: &Section, credentials: Credentials) -> Result<Credentials, String> {
         let value = |key| profile.get(key).map_or("", String::as_str);
         let body = form(&[
             ("Action", "AssumeRole"),
@@ -140,7 +140,12 @@ impl Chain<'_> {
     }
 
     /// Credentials of a role, for the token that a Kubernetes cluster has written into a file.
-    async fn of_web_identity(&self, file: &str, role: &str, session: Option<&String>) -> Result<Credentials, String> {
+    pub(super) async fn of_web_identity(
+        &self,
+        file: &str,
+        role: &str,
+        session: Option<&String>,
+    ) -> Result<Credentials, String> {
         let body = form(&[
             ("Action", "AssumeRoleWithWebIdentity"),
             STS_VERSION,

@@ -1,5 +1,6 @@
 //! Amazon Web Services: signed requests for auto-join with EC2 and ECS, and for logins with IAM.
 
+mod access;
 mod credentials;
 mod ec2;
 mod ecs;
@@ -15,6 +16,7 @@ use std::time::SystemTime;
 use net::http_client::Url;
 use roxmltree::Document;
 
+pub use self::access::Access;
 use self::credentials::Chain;
 use self::profile::Profiles;
 pub use self::signature::Credentials;

@@ -100,7 +100,9 @@ impl Conversion<'_> {
             "kubernetes" if method.token_locality != "global" => Release::OLDEST,
             _ => Release(1, 8),
         };
-        if self.release < since {
+        if method.r#type == "oidc" {
+            self.lose(format!("auth method {:?}: its logins need Consul Enterprise", method.name));
+        } else if self.release < since {
             self.lose(format!("auth method {:?}: its logins need Consul {since}", method.name));
         }
         self.note_later_fields("auth method", &method.name, &method);

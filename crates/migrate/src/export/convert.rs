@@ -98,6 +98,15 @@ impl<'s> Conversion<'s> {
                 }
                 self.release >= PEERING
             }
+            Record::KvExtension(ref record) => {
+                if record.renewal.is_some() {
+                    self.lose(format!("the TTLs of {} keys: they stay forever", self.state.expiring_key_count()));
+                }
+                if let Some(log) = &record.log {
+                    self.lose(format!("the history of the keys below {:?}", log.retention.prefix));
+                }
+                false
+            }
             Record::FeatureGates(_) => self.release >= Release(2, 1),
             Record::LockDelay(_) | Record::Restored(_) | Record::FeatureLevel(_) | Record::Migration(_) => false,
             Record::Coordinates(_)

@@ -133,6 +133,7 @@ fn name(record: &Record) -> (String, String) {
         Record::FeatureGates(_) => "feature gates".to_owned(),
         Record::LegacyIntention(_)
         | Record::LockDelay(_)
+        | Record::KvExtension(_)
         | Record::Restored(_)
         | Record::FeatureLevel(_)
         | Record::Migration(_)

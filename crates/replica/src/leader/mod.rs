@@ -22,6 +22,8 @@ mod config_entries;
 mod epoch;
 mod feature_gates;
 mod feature_level;
+mod key_expiry;
+mod key_history;
 mod lock_delay;
 mod member;
 mod raft_membership;
@@ -143,10 +145,12 @@ enum Task {
     Epoch,
     FeatureGates,
     FeatureLevel,
+    KeyExpiry,
+    KeyHistory,
     RaftMembership,
 }
 
-const TASKS: [Task; 8] = [
+const TASKS: [Task; 10] = [
     Task::FeatureLevel,
     Task::Epoch,
     Task::Acl,
@@ -154,6 +158,8 @@ const TASKS: [Task; 8] = [
     Task::Catalog,
     Task::ConfigEntries,
     Task::FeatureGates,
+    Task::KeyExpiry,
+    Task::KeyHistory,
     Task::RaftMembership,
 ];
 
@@ -173,7 +179,12 @@ impl Scope {
         match task {
             Task::FeatureLevel | Task::RaftMembership => true,
             Task::Acl | Task::Catalog => self != Scope::OwnServers,
-            Task::ApiGateways | Task::ConfigEntries | Task::Epoch | Task::FeatureGates => self == Scope::All,
+            Task::ApiGateways
+            | Task::ConfigEntries
+            | Task::Epoch
+            | Task::FeatureGates
+            | Task::KeyExpiry
+            | Task::KeyHistory => self == Scope::All,
         }
     }
 }
@@ -220,11 +231,12 @@ struct Proposed {
     about: String,
 }
 
-/// The leader's tasks. Followers keep the timers of lock-delays and tombstones as well, since they may lead next.
+/// The leader's tasks. Followers keep the timers of keys, lock-delays and tombstones as well, since they may lead next.
 #[derive(Debug, Default)]
 pub(crate) struct Tasks {
     scope: Scope,
     sessions: session_expiry::SessionExpiry,
+    keys: key_expiry::KeyExpiry,
     tombstones: tombstones::Tombstones,
     lock_delays: lock_delay::LockDelays,
     catalog: catalog::Catalog,
@@ -250,6 +262,7 @@ impl Tasks {
     /// Called when a snapshot or an archive replaces the state.
     pub(crate) fn replace_state(&mut self, state: &State, now: Moment) {
         self.lock_delays.restart(state, now);
+        self.keys = key_expiry::KeyExpiry::new(now);
         self.tombstones = Default::default();
         self.lead(state, now);
     }
@@ -257,6 +270,7 @@ impl Tasks {
     /// Called when leadership begins. Restarts the session timers and schedules every task.
     pub(crate) fn lead(&mut self, state: &State, now: Moment) {
         self.sessions.restart(state, now);
+        self.keys.follow(state, now);
         self.tombstones.made(state.applied(), now);
         self.catalog.lead(now);
         self.membership.lead();
@@ -316,6 +330,13 @@ impl Tasks {
                     self.tombstones.made(index, now);
                 }
                 Effect::TombstonesMade => self.tombstones.made(index, now),
+                Effect::KeyRenewed { key, ttl_ns } => {
+                    let due = self.keys.start(key, index, *ttl_ns, now);
+                    self.look_soon(Task::KeyExpiry, due);
+                }
+                Effect::KeyTtlEnded { key } => self.keys.stop(key),
+                Effect::ExpiryTicked => self.keys.ticked(now),
+                Effect::HistoryNeedsUpkeep => self.look_soon(Task::KeyHistory, now.after_ns(key_history::CONTINUE_NS)),
             }
         }
     }
@@ -449,6 +470,18 @@ impl Tasks {
                 (written(commands.map(|(command, name)| (command, about(name))).collect()), pause_ns)
             }
             Task::ConfigEntries => (written(config_entries::missing(look)), i64::MAX),
+            Task::KeyExpiry => {
+                let (command, pause_ns) = self.keys.due(look);
+                (
+                    written(Vec::from_iter(command.map(|command| (command, "failed to expire keys".to_owned())))),
+                    pause_ns,
+                )
+            }
+            Task::KeyHistory => {
+                let (command, pause_ns) = key_history::due(look);
+                let step = command.map(|command| (command, "failed to trim the history of keys".to_owned()));
+                (written(step.into_iter().collect()), pause_ns)
+            }
             Task::Epoch => {
                 let step = epoch::missing(look).map(|command| (command, "failed to begin an epoch".to_owned()));
                 (written(step.into_iter().collect()), i64::MAX)

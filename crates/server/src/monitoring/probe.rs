@@ -175,6 +175,7 @@ impl Probe for ReplicaMeter {
             Command::Register(_) | Command::Deregister(_) => "consul.leader.reconcileMember",
             Command::Session(_) => "consul.session_ttl.invalidate",
             Command::Tombstone(_) => "consul.leader.reapTombstones",
+            Command::KeyExpiry(request) => return counter!("curule.kv.expired").increment(request.keys.len() as u64),
             _ => return,
         };
         self.tasks.insert(id, (name, Instant::now()));

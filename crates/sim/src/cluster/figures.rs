@@ -39,6 +39,12 @@ pub enum Counter {
     HandOvers,
     Changes,
     SessionsExpired,
+    KeysExpired,
+    /// Expired keys whose TTL was longer than a tick.
+    LongTtlsExpired,
+    KeysRolledBack,
+    /// Reads of the history that gave a result.
+    PastRead,
     LocksGiven,
     LocksDelayed,
     Woken,

@@ -212,6 +212,8 @@ pub struct Plan {
     /// The maximum downtime of a server, in milliseconds.
     pub down_ms: u64,
     pub planted: Planted,
+    /// Whether clients also use the history and TTLs of keys.
+    pub keeps_keys: bool,
 }
 
 impl Plan {
@@ -221,7 +223,16 @@ impl Plan {
         // Whether an old server may be added is decided from gossip, which these runs do not have.
         let upgrading = Rates { version_changes: 0.7, changes: 0.0, hand_overs: 0.3, ..Rates::USUAL };
         let (rates, down_ms) = if seed.is_multiple_of(5) { (upgrading, 500) } else { (Rates::USUAL, 3000) };
-        Plan { seed, servers, clients: 8, seconds: 40, rates, down_ms, planted: Planted::Nothing }
+        Plan {
+            seed,
+            servers,
+            clients: 8,
+            seconds: 40,
+            rates,
+            down_ms,
+            planted: Planted::Nothing,
+            keeps_keys: seed.is_multiple_of(2),
+        }
     }
 
     /// A plan with a planted bug and the faults that expose it.
@@ -244,6 +255,15 @@ impl Plan {
         };
         // More clients make a stale read more likely to be observed.
         let clients = if rates.pauses > 0.0 { 20 } else { 8 };
-        Plan { planted, rates, servers: 3, clients, seconds: 15, down_ms: 3000, ..Plan::of_seed(seed) }
+        Plan {
+            planted,
+            rates,
+            servers: 3,
+            clients,
+            seconds: 15,
+            down_ms: 3000,
+            keeps_keys: false,
+            ..Plan::of_seed(seed)
+        }
     }
 }

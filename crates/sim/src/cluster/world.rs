@@ -7,6 +7,7 @@
 mod clients;
 mod ending;
 mod faults;
+mod kept_keys;
 mod servers;
 mod versions;
 
@@ -19,11 +20,13 @@ use rand::{Rng, SeedableRng};
 use replica::{Lease, Moment, Outgoing, Peer, RaftMessage, Replica, SnapshotMeta, Turn};
 use state::kv::Octets;
 use state::{Command, Level, Limits, State};
+use wire::time::GoTime;
 
 use crate::cluster::chronicle::Chronicle;
 use crate::cluster::disk::Disk;
 use crate::cluster::figures::{Counter, Figures, Outcome};
 use crate::cluster::invariants::acknowledged::Acknowledged;
+use crate::cluster::invariants::kept_keys::KeptKeys;
 use crate::cluster::invariants::linearizable::{Action, Linearizable, Operation};
 use crate::cluster::invariants::locks::Locks;
 use crate::cluster::invariants::sessions::Sessions;
@@ -260,6 +263,7 @@ struct World {
     acknowledged: Acknowledged,
     sessions: Sessions,
     locks: Locks,
+    kept_keys: KeptKeys,
     stale: Stale,
     breaches: Vec<String>,
     figures: Figures,
@@ -311,6 +315,7 @@ impl World {
             acknowledged: Acknowledged::default(),
             sessions: Sessions::new(TTL_NS),
             locks: Locks::default(),
+            kept_keys: KeptKeys::default(),
             stale: Stale::default(),
             breaches: Vec::new(),
             figures: Figures::default(),
@@ -346,6 +351,10 @@ impl World {
     fn local(&self, at: usize) -> Moment {
         let server = &self.servers[at];
         Moment((self.now as f64 * server.rate + server.leapt).max(1.0) as u64)
+    }
+
+    fn wall_clock(&self) -> GoTime {
+        GoTime::from_unix_nanos(self.now.cast_signed())
     }
 
     fn is_up(&self, at: usize) -> bool {

@@ -33,6 +33,19 @@ fn servers_are_upgraded_and_downgraded_at_any_moment() {
 }
 
 #[test]
+fn history_is_exact_and_no_key_expires_early() {
+    // Long enough for TTLs that outlast restarts.
+    let plan = |seed| Plan { clients: 2, seconds: 200, keeps_keys: true, ..Plan::of_seed(seed) };
+    let (wrong, figures) = run_seeds(1, 2, |seed| world::run(plan(seed)));
+    assert_eq!(wrong, [], "{figures}");
+    for what in
+        [Counter::KeysExpired, Counter::LongTtlsExpired, Counter::KeysRolledBack, Counter::PastRead, Counter::Crashes]
+    {
+        assert!(figures.of(what) > 0, "{what:?}\n{figures}");
+    }
+}
+
+#[test]
 fn there_is_one_cluster_however_it_begins() {
     let (wrong, figures) = run_seeds(1, 10, |seed| founding::run(seed, Planted::Nothing));
     assert_eq!(wrong, [], "{figures}");

@@ -77,8 +77,10 @@ pub struct AuthMethodBatchDelete {
     pub auth_method_names: Vec<String>,
 }
 
-/// The settings that are secrets, by their names in all types of auth methods. `oidc` methods come only from
-/// Consul's archives.
+/// The system metadata with the key that protects OIDC logins in progress. Archives leave it out.
+pub const OIDC_KEY: &str = "curule-oidc-key";
+
+/// The settings that are secrets, by their names in all types of auth methods.
 const SECRETS: [&str; 3] = ["ServiceAccountJWT", "OIDCClientSecret", "OIDCClientAssertion"];
 
 fn is_secret(setting: &str) -> bool {

@@ -35,7 +35,7 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Deserializer};
 use wire::time::GoTime;
 
-pub use self::auth_method::{AuthMethod, AuthMethodBatchDelete, AuthMethodBatchSet, AuthMethodStub};
+pub use self::auth_method::{AuthMethod, AuthMethodBatchDelete, AuthMethodBatchSet, AuthMethodStub, OIDC_KEY};
 pub use self::binding_rule::{BindingRule, BindingRuleBatchDelete, BindingRuleBatchSet};
 pub use self::identity::{
     Link, NODE_TEMPLATE, NodeIdentity, SERVICE_TEMPLATE, ServiceIdentity, TEMPLATES, Template, TemplatedPolicy,

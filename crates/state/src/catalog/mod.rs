@@ -22,6 +22,7 @@ pub(crate) mod index;
 mod instance;
 mod node;
 mod overview;
+mod owners;
 mod permit;
 mod port;
 mod proxy;
@@ -45,6 +46,7 @@ pub use self::instance::InstanceLookup;
 pub(crate) use self::node::fold;
 pub use self::node::{Locality, Node, StringMap, meta_matches};
 pub use self::overview::{CatalogSummary, HealthSummary, InternalCatalogOverview};
+pub use self::owners::CatalogServiceOwners;
 pub use self::permit::{Permit, Records};
 pub use self::port::ServicePort;
 pub use self::proxy::{

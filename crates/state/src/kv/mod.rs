@@ -9,6 +9,9 @@
 //! Not here: timing lock-delays, which the leader does (see [`crate::Effect::LockDelayed`] and
 //! [`crate::Command::locks`]).
 
+pub mod expiry;
+pub mod extension;
+pub mod history;
 mod key;
 mod keys;
 #[cfg(test)]
@@ -24,7 +27,9 @@ use std::sync::Arc;
 
 use acl::{Authorizer, Need, Resource};
 use serde::{Deserialize, Serialize};
+use wire::duration::GoDuration;
 
+use self::history::{Cause, Stamp};
 pub use self::key::Key;
 pub use self::keys::{KeyList, KvKeys};
 pub use self::query::{KeyQuery, KvGet, KvList};
@@ -48,6 +53,9 @@ pub struct Entry {
     /// The session that holds the lock; empty when free.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub session: Arc<str>,
+    /// The key is deleted this long after its last write. Zero means never. Consul has no such field.
+    #[serde(rename = "TTL", with = "wire::duration::as_string", skip_serializing_if = "GoDuration::is_zero")]
+    pub ttl: GoDuration,
     pub create_index: Index,
     pub modify_index: Index,
 }
@@ -59,6 +67,7 @@ impl Entry {
             && self.flags == other.flags
             && self.value == other.value
             && self.session == other.session
+            && self.ttl == other.ttl
     }
 }
 
@@ -86,6 +95,12 @@ pub enum Op {
 }
 
 impl Op {
+    /// Whether it writes a value.
+    #[must_use]
+    pub fn stores(self) -> bool {
+        matches!(self, Op::Set | Op::Cas | Op::Lock | Op::Unlock)
+    }
+
     /// Parses an operation name. Returns `Unknown` if it is not recognized.
     #[must_use]
     pub fn parse(word: &str) -> Self {
@@ -117,6 +132,9 @@ pub struct KvsRequest {
     /// For `Cas` and `DeleteCas`, its `modify_index` is the expected one. For `Lock`, it is the index at which the lock
     /// was requested (see [`record_request_index`]).
     pub dir_ent: Entry,
+    /// Set if the key has a history (see [`crate::Command::stamp`]).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stamp: Option<Stamp>,
 }
 
 impl KvsRequest {
@@ -130,7 +148,7 @@ impl KvsRequest {
             return Err(Error::failed("Invalid KVS operation"));
         }
         record_request_index(self.op, &mut self.dir_ent, state);
-        Ok(())
+        check_ttl(self.op, &self.dir_ent)
     }
 
     pub(crate) fn authorize(&self, may: &dyn Authorizer) -> Result<(), Error> {
@@ -140,6 +158,13 @@ impl KvsRequest {
     pub(crate) fn locks(&self) -> Option<&Key> {
         (self.op == Op::Lock).then_some(&self.dir_ent.key)
     }
+}
+
+pub(crate) fn check_ttl(op: Op, entry: &Entry) -> Result<(), Error> {
+    if entry.ttl.is_zero() || (entry.ttl.0 > 0 && op.stores()) {
+        return Ok(());
+    }
+    Err(Error::invalid("Invalid TTL: it must be positive, and belong to a write of a value"))
 }
 
 /// Stores the index at which a lock is requested, so that the lock is refused if a lock-delay for its key begins before
@@ -276,6 +301,7 @@ impl Restore {
 /// Returns [`Outcome::Done`] for `Set`, `Delete` and `DeleteTree`, else [`Outcome::Decided`].
 pub(crate) fn apply(state: &mut State, apply: &mut Apply, request: KvsRequest) -> Outcome {
     let entry = request.dir_ent;
+    apply.author = (Cause::Write, request.stamp);
     match request.op {
         Op::Set => {
             set(state, apply, entry, Holder::Keep);
@@ -326,7 +352,13 @@ pub(crate) enum Holder {
 /// Writes an entry, and returns it as stored.
 ///
 /// A plain write keeps the lock's holder.
-pub(crate) fn set(state: &mut State, apply: &mut Apply, mut entry: Entry, holder: Holder) -> Arc<Entry> {
+pub(crate) fn set(state: &mut State, apply: &mut Apply, entry: Entry, holder: Holder) -> Arc<Entry> {
+    expiry::renew(state, apply, &entry);
+    store(state, apply, entry, holder)
+}
+
+/// Like `set`, but a TTL goes on running.
+fn store(state: &mut State, apply: &mut Apply, mut entry: Entry, holder: Holder) -> Arc<Entry> {
     let existing = state.kv.get(&entry.key);
     entry.create_index = existing.map_or(apply.index, |existing| existing.create_index);
     if holder == Holder::Keep {
@@ -347,7 +379,10 @@ pub(crate) fn set(state: &mut State, apply: &mut Apply, mut entry: Entry, holder
     if previous_holder != entry.session {
         state.session.lock_moved(&entry.key, &previous_holder, &entry.session);
     }
-    state.kv.by_key.insert(&entry.key, Arc::clone(&entry));
+    let before = state.kv.by_key.insert(&entry.key, Arc::clone(&entry));
+    if !state.history.is_empty() && history::differs(before.as_deref(), Some(&entry)) {
+        history::record(state, apply, &entry.key, before);
+    }
     state.indexes.raise("kvs", apply.index);
     apply.touch(Topic::Key(entry.key.clone()));
     entry
@@ -435,8 +470,10 @@ pub(crate) fn delete_tree(state: &mut State, apply: &mut Apply, prefix: &Key) {
     }
 }
 
-fn forget(state: &mut State, apply: &mut Apply, entry: &Entry) {
+fn forget(state: &mut State, apply: &mut Apply, entry: &Arc<Entry>) {
     state.session.lock_moved(&entry.key, &entry.session, "");
+    expiry::end(state, apply, &entry.key);
+    history::record(state, apply, &entry.key, Some(Arc::clone(entry)));
     state.indexes.raise("kvs", apply.index);
     apply.touch(Topic::Key(entry.key.clone()));
 }
@@ -445,5 +482,5 @@ fn forget(state: &mut State, apply: &mut Apply, entry: &Entry) {
 pub(crate) fn release_lock(state: &mut State, apply: &mut Apply, key: &Key) {
     let Some(existing) = state.kv.get(key) else { return };
     let entry = Entry { session: Arc::default(), ..Entry::clone(existing) };
-    set(state, apply, entry, Holder::Replace);
+    store(state, apply, entry, Holder::Replace);
 }

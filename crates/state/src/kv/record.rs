@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize, Serializer};
+use wire::duration::GoDuration;
 
 use super::{Entry, Octets};
 use crate::Index;
 
-/// Has the same msgpack bytes as [`Entry`]. Its fields are already in alphabetical order, and their defaults cost
-/// nothing.
+/// Has the same msgpack bytes as an [`Entry`] without a TTL, which is in a record of its own. The fields are already in
+/// alphabetical order, and their defaults cost nothing.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct EntryRecord<'a> {
@@ -26,7 +27,7 @@ pub struct EntryRecord<'a> {
 
 impl<'a> From<&'a Entry> for EntryRecord<'a> {
     fn from(entry: &'a Entry) -> Self {
-        let Entry { lock_index, ref key, flags, ref value, ref session, create_index, modify_index } = *entry;
+        let Entry { lock_index, ref key, flags, ref value, ref session, ttl: _, create_index, modify_index } = *entry;
         EntryRecord { create_index, flags, key, lock_index, modify_index, session: session.as_bytes(), value: &value.0 }
     }
 }
@@ -37,7 +38,8 @@ impl EntryRecord<'_> {
     pub fn into_entry(self, no_session: &Arc<str>) -> Entry {
         let EntryRecord { create_index, flags, key, lock_index, modify_index, session, value } = self;
         let session = if session.is_empty() { Arc::clone(no_session) } else { String::from_utf8_lossy(session).into() };
-        Entry { lock_index, key: key.into(), flags, value: Octets::copied(value), session, create_index, modify_index }
+        let (key, value, ttl) = (key.into(), Octets::copied(value), GoDuration::ZERO);
+        Entry { lock_index, key, flags, value, session, ttl, create_index, modify_index }
     }
 }
 
@@ -58,7 +60,16 @@ mod tests {
     #[test]
     fn a_record_has_the_bytes_of_its_entry() {
         let (key, value, create_index, modify_index) = (b"k\xff"[..].into(), Octets::copied(b"v"), Index(3), Index(4));
-        let full = Entry { lock_index: 1, key, flags: 2, value, session: "s".into(), create_index, modify_index };
+        let full = Entry {
+            lock_index: 1,
+            key,
+            flags: 2,
+            value,
+            session: "s".into(),
+            create_index,
+            modify_index,
+            ..Entry::default()
+        };
         for entry in [Entry::default(), full] {
             let bytes = to_vec(&entry).unwrap();
             assert_eq!(to_vec(&EntryRecord::from(&entry)).unwrap(), bytes);

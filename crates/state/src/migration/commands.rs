@@ -24,6 +24,8 @@ impl Command {
         let refuse =
             |what: &str| Err(Error::failed(format!("{what} cannot be written before the migration is finished")));
         match self {
+            _ if self.has_ttl() => refuse("a key with a TTL"),
+            Command::KeyExpiry(_) | Command::KeyHistory(_) => refuse("the history of keys"),
             Command::ConfigEntry(request) if request.is_unchanged(state) => {
                 Ok(ForConsul::Dropped(Outcome::Decided(true)))
             }

@@ -22,17 +22,21 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("disk", &["replica", "state", "wire"]),
     ("net", &["go", "gossip", "wire"]),
     ("discover", &["net", "wire"]),
+    ("backup", &["go", "discover", "net", "replica", "state", "wire"]),
     ("server", &["go", "acl", "bridge", "disk", "net", "replica", "state", "wire"]),
     (
         "cluster",
-        &["go", "acl", "bridge", "ca", "discover", "disk", "filter", "net", "replica", "server", "state", "wire"],
+        &[
+            "go", "acl", "backup", "bridge", "ca", "discover", "disk", "filter", "net", "replica", "server", "state",
+            "wire",
+        ],
     ),
     ("agent", &["go", "acl", "ca", "cluster", "discover", "filter", "gossip", "net", "server", "state", "wire"]),
     // Interfaces.
     ("ui", &[]),
     ("api", &["go", "acl", "ca", "agent", "cluster", "filter", "net", "server", "state", "ui", "wire", "xds"]),
     // A client of the HTTP API. It compiles beside `server` and `agent`.
-    ("cli", &["go", "acl", "discover", "filter", "hcl", "net", "replica", "state", "wire", "xds"]),
+    ("cli", &["go", "acl", "backup", "discover", "filter", "hcl", "net", "replica", "state", "wire", "xds"]),
     ("migrate", &["go", "acl", "ca", "agent", "cli", "cluster", "disk", "replica", "server", "state", "wire", "xds"]),
     ("proxy", &["go", "acl", "agent", "ca", "cli", "net", "state"]),
     ("dns", &["acl", "agent", "cluster", "net", "server", "state", "wire"]),
@@ -42,8 +46,8 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "curule",
         &[
-            "go", "acl", "ads", "ca", "agent", "api", "cli", "cluster", "config", "discover", "dns", "gossip",
-            "migrate", "net", "proxy", "server", "state", "wire", "xds",
+            "go", "acl", "ads", "ca", "agent", "api", "backup", "cli", "cluster", "config", "discover", "dns",
+            "gossip", "migrate", "net", "proxy", "server", "state", "wire", "xds",
         ],
     ),
 ];

@@ -1,5 +1,6 @@
 //! `/v1/acl/auth-method` and `/v1/acl/binding-rule`, with their lists.
 
+use cluster::auth_method::OIDC_KEYS;
 use cluster::endpoint::{AuthMethodDelete, AuthMethodSet, BindingRuleDelete, BindingRuleSet};
 use http::Method;
 use state::acl::{AuthMethod, AuthMethodList, AuthMethodRead, BindingRule, BindingRuleList, BindingRuleRead};
@@ -49,20 +50,6 @@ pub(super) async fn write(api: &Api, req: &mut Request, caller: &Caller, name: S
     }
     Ok(Reply::json(&run(api, caller, &AuthMethodSet { auth_method }).await?))
 }
-
-/// The Go client has one configuration for the types `oidc` and `jwt`, and sends these keys without a value for `jwt`.
-const OIDC_KEYS: [&str; 10] = [
-    "AllowedRedirectURIs",
-    "OIDCACRValues",
-    "OIDCClientAssertion",
-    "OIDCClientID",
-    "OIDCClientSecret",
-    "OIDCClientUsePKCE",
-    "OIDCLogoutURL",
-    "OIDCPostLogoutRedirectURIs",
-    "OIDCScopes",
-    "VerboseOIDCLogging",
-];
 
 pub(super) async fn list_rules(api: &Api, req: &Request, caller: &Caller) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;

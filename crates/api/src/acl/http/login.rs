@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use acl::{Authorizer, ForwardedToken, Secret};
-use cluster::endpoint::{BootstrapTokens, Login, LoginParams, Logout};
+use cluster::endpoint::{BootstrapTokens, Login, LoginParams, Logout, OidcBegin, OidcLogin, OidcMethods};
 use http::StatusCode;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use state::acl::Token;
 
@@ -40,12 +41,31 @@ pub(super) async fn bootstrap(api: &Api, req: &mut Request, caller: &Caller) -> 
 }
 
 pub(super) async fn login(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
+    let params: LoginParams = params(req).await?;
+    Ok(Reply::json(&caller.cluster(api).run(&Login { auth: Some(params) }, &nobody()).await?))
+}
+
+pub(super) async fn oidc_url(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
+    let url = caller.cluster(api).run(&params::<OidcBegin>(req).await?, &nobody()).await?;
+    Ok(Reply::json(&serde_json::json!({ "AuthURL": url })))
+}
+
+pub(super) async fn oidc_callback(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
+    Ok(Reply::json(&caller.cluster(api).run(&params::<OidcLogin>(req).await?, &nobody()).await?))
+}
+
+pub(super) async fn oidc_methods(api: &Api, caller: &Caller) -> Result<Reply, Failure> {
+    Ok(Reply::json(&caller.cluster(api).run(&OidcMethods {}, &nobody()).await?))
+}
+
+async fn params<T: DeserializeOwned>(req: &mut Request) -> Result<T, Failure> {
     let body = decode::whole(req).await?;
-    let params: LoginParams = decode::strict(&body)
-        .map_err(|error| Failure::bad_request(format!("Failed to decode request body: {error}")))?;
-    // Compat: a token in the request is ignored.
-    let nobody: Arc<dyn Authorizer> = Arc::new(ForwardedToken::refusing(Secret::default()));
-    Ok(Reply::json(&caller.cluster(api).run(&Login { auth: Some(params) }, &nobody).await?))
+    decode::strict(&body).map_err(|error| Failure::bad_request(format!("Failed to decode request body: {error}")))
+}
+
+/// Compat: a token in a login request is ignored.
+fn nobody() -> Arc<dyn Authorizer> {
+    Arc::new(ForwardedToken::refusing(Secret::default()))
 }
 
 pub(super) async fn logout(api: &Api, caller: &Caller) -> Result<Reply, Failure> {

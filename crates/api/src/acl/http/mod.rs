@@ -37,10 +37,15 @@ const READER: Guard = Guard::Handler("acl:read");
 #[must_use]
 pub fn routes() -> Vec<Route> {
     // Pattern, methods, guard and handler.
-    let routes: [(&'static str, &'static [&'static str], Guard, Handler); 36] = [
+    let routes: [(&'static str, &'static [&'static str], Guard, Handler); 39] = [
         ("/v1/acl/bootstrap", PUT, BEARER, |api, req, caller| Box::pin(login::bootstrap(api, req, caller))),
         ("/v1/acl/login", POST, BEARER, |api, req, caller| Box::pin(login::login(api, req, caller))),
         ("/v1/acl/logout", POST, BEARER, |api, _req, caller| Box::pin(login::logout(api, caller))),
+        ("/v1/acl/oidc/auth-url", POST, BEARER, |api, req, caller| Box::pin(login::oidc_url(api, req, caller))),
+        ("/v1/acl/oidc/callback", POST, BEARER, |api, req, caller| Box::pin(login::oidc_callback(api, req, caller))),
+        ("/v1/internal/ui/oidc-auth-methods", GET, Guard::Open("a user needs them to log in"), |api, _req, caller| {
+            Box::pin(login::oidc_methods(api, caller))
+        }),
         ("/v1/acl/replication", GET, BEARER, |api, req, caller| Box::pin(question::replication(api, req, caller))),
         ("/v1/acl/policies", GET, EXECUTED, |api, req, caller| Box::pin(policy::list(api, req, caller))),
         ("/v1/acl/policy", PUT, EXECUTED, |api, req, caller| Box::pin(policy::create(api, req, caller))),
@@ -98,7 +103,8 @@ pub fn routes() -> Vec<Route> {
 /// Whether this is an ACL route, which always fails while ACLs are disabled.
 #[must_use]
 pub fn is_about_acls(pattern: &str) -> bool {
-    pattern.starts_with("/v1/acl/") || matches!(pattern, "/v1/agent/token/" | "/v1/internal/acl/authorize")
+    pattern.starts_with("/v1/acl/")
+        || matches!(pattern, "/v1/agent/token/" | "/v1/internal/acl/authorize" | "/v1/internal/ui/oidc-auth-methods")
 }
 
 /// The error for ACL routes while ACLs are disabled.

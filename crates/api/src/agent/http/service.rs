@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use ::agent::local::Source;
 use ::agent::service::ServiceDefinition;
 use acl::{Need, Resource};
+use cluster::deregistration::DeregisterAnywhere;
 use http::header::HeaderName;
 use wire::duration::GoDuration;
 
@@ -120,10 +121,34 @@ async fn register(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply
 
 async fn deregister(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let id = req.rest("/v1/agent/service/deregister/").to_owned();
+    let is_here = api.agent.with_local(|local| local.service(&id).is_some());
+    // A Curule extension: `?anywhere` removes the service at its own agent.
+    if req.switch("anywhere")? {
+        let node = req.param("node").unwrap_or_default().to_owned();
+        if !(is_here && (node.is_empty() || node.eq_ignore_ascii_case(&api.agent.settings().node_name))) {
+            api.cluster.run(&DeregisterAnywhere { service_id: id, node }, &caller.may).await?;
+            return Ok(Reply::empty());
+        }
+    }
     api.agent.may_change_service(&id, &*caller.may)?;
-    api.agent.deregister_service(&id)?;
+    match api.agent.deregister_service(&id) {
+        Err(state::Error::NotFound(text)) => {
+            return Err(not_here(&text, &api.agent.other_owners(&id, &caller.may).await));
+        }
+        result => result?,
+    }
     api.agent.synced().await;
     Ok(Reply::empty())
+}
+
+/// Compat: the text begins like Consul's, because clients match it.
+fn not_here(text: &str, owners: &[String]) -> Failure {
+    let advice = "Deregister it there, or add ?anywhere (-anywhere on the command line).";
+    Failure::not_found(match owners {
+        [] => text.to_owned(),
+        [node] => format!("{text} The node {node:?} has this ID. {advice}"),
+        nodes => format!("{text} Several nodes have this ID, among them {nodes:?}. {advice}"),
+    })
 }
 
 async fn maintenance(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {

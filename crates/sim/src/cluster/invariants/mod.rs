@@ -2,6 +2,7 @@
 
 pub mod acknowledged;
 pub mod equal_states;
+pub mod kept_keys;
 pub mod leases;
 pub mod levels;
 pub mod linearizable;

@@ -98,7 +98,7 @@ impl World {
             Ok(Outcome::Decided(done)) => done,
             Ok(Outcome::Failed(_)) => false,
             Ok(Outcome::Txn(response)) => response.errors.is_none(),
-            Ok(Outcome::Done | Outcome::Created(_)) => true,
+            Ok(Outcome::Done | Outcome::Created(_) | Outcome::RolledBack(_)) => true,
             Err(Error::Lost | Error::Fatal(_)) => return self.lost(ticket),
             Err(_) => return self.refused(ticket),
         };
@@ -167,7 +167,13 @@ impl World {
         } else {
             leading[self.dice.random_range(0..leading.len())]
         };
-        let asked = if self.dice.random_bool(0.35) { self.with_session(client) } else { Some(self.with_key(client)) };
+        let asked = if self.plan.keeps_keys && self.dice.random_bool(0.3) {
+            self.with_kept_keys().map(|command| (write(command), RequestKind::Other))
+        } else if self.dice.random_bool(0.35) {
+            self.with_session(client)
+        } else {
+            Some(self.with_key(client))
+        };
         let Some((request, what)) = asked else { return };
         self.next_request += 1;
         let number = self.next_request;

@@ -2,6 +2,7 @@
 
 use super::{QUIET, SECOND, TTL_NS, Ticket, World};
 use crate::cluster::disk::DiskFault;
+use crate::cluster::invariants::kept_keys::KeptKeys;
 use crate::cluster::invariants::linearizable::Action;
 use crate::cluster::invariants::{equal_states, levels, recovery};
 use crate::cluster::plan::Planted;
@@ -46,6 +47,7 @@ impl World {
         }
         if !self.is_planted(Planted::WildClocks) {
             self.judge(self.sessions.settled(&self.chronicle.state));
+            self.judge(KeptKeys::settled(&self.chronicle.state, TTL_NS));
         }
         let Some(leader) = leader else { return };
         let keys: Vec<String> = self.linearizable.keys().cloned().collect();

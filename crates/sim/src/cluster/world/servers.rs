@@ -9,6 +9,7 @@ use replica::{
     Configuration, Error, Lease, LogStore, Moment, NoProbe, Outbox, Outgoing, ProposalId, RaftMessage, Replica,
     Settings, SnapshotMeta, Timing, codec, message, number_of,
 };
+use state::kv::history::Stamp;
 use state::{Level, State, Topic, Touched};
 
 use super::{Delivery, LIMITS, MILLISECOND, Request, SentMessage, SimOutbox, Unpublished, Waiting, World};
@@ -156,6 +157,7 @@ impl World {
                         self.refused(ticket);
                         continue;
                     }
+                    command.stamp(&server.published, || Stamp { time: self.wall_clock(), accessor: None });
                 }
                 _ => {}
             }
@@ -184,8 +186,9 @@ impl World {
         for asked in asked {
             self.take(at, asked, local);
         }
-        let server = &mut self.servers[at];
+        let (wall, server) = (self.wall_clock(), &mut self.servers[at]);
         let Some(replica) = &mut server.replica else { return };
+        replica.set_wall_clock(wall);
         let turned = replica.turn(local);
         let said = std::mem::take(&mut *server.said.lock().unwrap_or_else(PoisonError::into_inner));
         let has_caught_up = replica.has_caught_up();
@@ -264,6 +267,8 @@ impl World {
             if self.chronicle.state.level() > event.before.level() && !self.quiet {
                 self.figures.count(Counter::LevelsRaised);
             }
+            let kept = self.kept_keys.applied(&event, &self.chronicle.state, &mut self.figures);
+            self.judge(kept);
             let expired = self.sessions.applied(&event, &self.chronicle.state);
             let given = self.locks.applied(&event, &self.chronicle.state);
             for (what, count) in [(Counter::SessionsExpired, expired), (Counter::LocksGiven, given)] {

@@ -5,7 +5,7 @@ use crate::acl::auth_method::AuthMethod;
 use crate::{Error, State};
 
 /// The auth method types, in the order used in error messages.
-pub const AUTH_METHOD_TYPES: [&str; 3] = ["aws-iam", "jwt", "kubernetes"];
+pub const AUTH_METHOD_TYPES: [&str; 4] = ["aws-iam", "jwt", "kubernetes", "oidc"];
 
 /// An auth method as it will be stored, its configuration unchecked. `primary`: this is the primary datacenter.
 pub fn auth_method(

@@ -300,8 +300,8 @@ fn auth_methods() {
         json!({"Name": "a b"}),
         "Invalid Auth Method: invalid Name. Only alphanumeric characters, '-' and '_' are allowed",
     );
-    let types = "Invalid Auth Method: Type should be one of: [aws-iam jwt kubernetes]";
-    refuses(json!({"Name": "a", "Type": "oidc"}), types);
+    let types = "Invalid Auth Method: Type should be one of: [aws-iam jwt kubernetes oidc]";
+    refuses(json!({"Name": "a", "Type": "saml"}), types);
     refuses(json!({"Name": "a"}), types);
     refuses(json!({"Name": "a", "Type": "jwt", "MaxTokenTTL": "1s"}), "MaxTokenTTL 1s cannot be less than 1m0s");
     refuses(

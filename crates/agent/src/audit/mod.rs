@@ -1,9 +1,11 @@
 //! Writes the audit log to its file, and records gRPC calls. The events are in `cluster::audit`.
 
+mod recent;
+
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use acl::Secret;
 use cluster::audit::{Audit, Line, Operation, Protocol, Settings};
@@ -14,21 +16,24 @@ use net::grpc::{Observer, Report};
 use tokio::sync::mpsc;
 use tonic::Status;
 
+pub use self::recent::recent;
 use crate::Agent;
 use crate::logbook::FileConfig;
 use crate::logbook::file::LogFile;
 
 /// The events that one write takes.
-const BATCH_MAX: usize = 256;
+const BATCH_MAX: usize = 1024;
+/// If no request waits for the file, the writer lets events collect for this long. Otherwise each event would wake it.
+const PAUSE: Duration = Duration::from_millis(2);
 
 /// Opens the file, and starts the thread that writes it.
 pub fn start(file: FileConfig, settings: Settings) -> io::Result<Audit> {
     let (file, (audit, queue)) = (LogFile::open(file)?, Audit::new(settings));
-    std::thread::Builder::new().name("audit".to_owned()).spawn(move || write(file, queue))?;
+    std::thread::Builder::new().name("audit".to_owned()).spawn(move || write(file, queue, settings))?;
     Ok(audit)
 }
 
-fn write(mut file: LogFile, mut queue: mpsc::Receiver<Line>) {
+fn write(mut file: LogFile, mut queue: mpsc::Receiver<Line>, settings: Settings) {
     let (mut lines, mut text, mut has_failed) = (Vec::new(), Vec::new(), false);
     while queue.blocking_recv_many(&mut lines, BATCH_MAX) > 0 {
         text.clear();
@@ -49,6 +54,9 @@ fn write(mut file: LogFile, mut queue: mpsc::Receiver<Line>) {
         for written in lines.drain(..).filter_map(|line| line.written).filter(|_| !has_failed) {
             // The request may have given up.
             let _ = written.send(());
+        }
+        if !settings.is_enforced && queue.len() < BATCH_MAX {
+            std::thread::sleep(PAUSE);
         }
     }
 }

@@ -1,0 +1,93 @@
+//! The agents' part in removing a service through another agent: the leader gossips a ticket, and the owner acts on it.
+//!
+//! Not here: the orders and their permissions (`cluster::deregistration`).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use acl::{AllowAll, Authorizer};
+use cluster::LocalServer;
+use cluster::deregistration::{Announcement, TakeOrder};
+use gossip::serf::consul::CURULE_LEVEL_TAG;
+use gossip::serf::member::MemberStatus;
+use server::{ReadMode, ReadOptions};
+use state::Level;
+use state::catalog::CatalogServiceOwners;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use crate::Agent;
+
+/// The name of the gossip event. Its payload is the ticket, a space and the node. Consul's agents ignore it.
+pub(crate) const EVENT: &str = "curule:deregister";
+/// Each ticket costs a call to the leader, and any member can send one.
+static TICKETS_AT_ONCE: Semaphore = Semaphore::const_new(64);
+/// A request for an unknown service waits this long for the names of other nodes.
+const OWNERS_WAIT: Duration = Duration::from_secs(1);
+
+impl Agent {
+    /// The first few other nodes that have a service with this ID. Empty if the servers cannot tell in time.
+    pub async fn other_owners(&self, id: &str, may: &Arc<dyn Authorizer>) -> Vec<String> {
+        let query = CatalogServiceOwners { service_id: id.to_owned() };
+        let options = ReadOptions { mode: ReadMode::Stale, ..ReadOptions::default() };
+        if self.cluster().known_servers() == 0 {
+            return Vec::new();
+        }
+        let Ok(Ok(found)) = timeout(OWNERS_WAIT, self.cluster().read(&query, &options, may)).await else {
+            return Vec::new();
+        };
+        found.answer.into_iter().filter(|node| !node.eq_ignore_ascii_case(&self.settings().node_name)).collect()
+    }
+
+    /// Gossips the tickets of this server's orders.
+    pub(crate) async fn announce_orders(&self, server: &LocalServer) {
+        while let Some(Announcement { node, ticket, sent }) = server.next_announcement().await {
+            // The caller may have given up.
+            let _ = sent.send(self.announce(&node, &ticket).await);
+        }
+    }
+
+    async fn announce(&self, node: &str, ticket: &str) -> Result<(), String> {
+        let members = self.lan_view().unwrap_or_default();
+        let member = members.iter().find(|member| member.name.eq_ignore_ascii_case(node));
+        let Some(member) = member.filter(|member| member.status == MemberStatus::Alive) else {
+            return Err("the service's agent is not alive. If it is gone for good, use `force-leave`".to_owned());
+        };
+        if member.tag(CURULE_LEVEL_TAG).parse().map_or(Level::FIRST, Level) < Level::HISTORY {
+            return Err("the service's agent runs Consul or an older Curule; deregister the service there".to_owned());
+        }
+        self.gossip_event(EVENT.to_owned(), format!("{ticket} {}", member.name).into()).await
+    }
+
+    /// Handles the gossip event.
+    pub(crate) fn take_ticket(&self, payload: &[u8]) {
+        let parts = str::from_utf8(payload).ok().and_then(|text| text.split_once(' '));
+        let Some((ticket, _)) = parts.filter(|(_, node)| *node == self.settings().node_name) else { return };
+        let Ok(turn) = TICKETS_AT_ONCE.try_acquire() else { return };
+        let (agent, request) = (self.clone(), TakeOrder { ticket: ticket.to_owned() });
+        tokio::spawn(async move {
+            if let Err(error) = agent.carry_out(&request).await {
+                tracing::error!(target: "agent", %error, "failed to deregister a service for another agent");
+            }
+            drop(turn);
+        });
+    }
+
+    async fn carry_out(&self, request: &TakeOrder) -> Result<(), cluster::Error> {
+        let order = self.cluster().run(request, &(Arc::new(AllowAll) as Arc<dyn Authorizer>)).await?;
+        let Some(order) = order.filter(|order| order.node.eq_ignore_ascii_case(&self.settings().node_name)) else {
+            return Ok(());
+        };
+        let id = &order.service_id;
+        match self.with_local(|local| local.service(id).map(|local| order.covers(&local.service))) {
+            Some(true) => {
+                self.deregister_service(id)?;
+                tracing::info!(target: "agent", service = %id, "deregistered a service for another agent");
+            }
+            Some(false) => return Err(cluster::Error::other(format!("the service {id:?} has been replaced"))),
+            // Only the catalog has it, and anti-entropy removes it there.
+            None => self.compare_soon(),
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,33 @@
+//! `/v1/agent/audit`: the newest events of this agent's audit log. A Curule extension.
+
+use acl::{Need, Resource};
+
+use crate::Api;
+use crate::http::{Caller, Failure, Guard, Reply, Request, Route};
+
+const EVENTS_DEFAULT: usize = 100;
+const EVENTS_MAX: usize = 10_000;
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![Route {
+        pattern: "/v1/agent/audit",
+        methods: &["GET"],
+        guard: Guard::Handler("agent:read and acl:read"),
+        handler: |api, req, caller| Box::pin(recent(api, req, caller)),
+    }]
+}
+
+async fn recent(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
+    caller.may.require(Need::read(Resource::Agent(&api.agent.settings().node_name)))?;
+    // Events tell what each token has done.
+    caller.may.require(Need::read(Resource::Acl))?;
+    let path =
+        api.settings.audit_path.clone().ok_or_else(|| Failure::not_found("the audit log is off on this agent"))?;
+    let limit = crate::kv::http::limit(req)?.unwrap_or(EVENTS_DEFAULT).min(EVENTS_MAX);
+    let search = req.param("search").unwrap_or_default().to_owned();
+    let events = tokio::task::spawn_blocking(move || ::agent::audit::recent(&path, &search, limit)).await;
+    let events = events.unwrap_or_else(|error| Err(std::io::Error::other(error)));
+    Ok(Reply::json(
+        &events.map_err(|error| Failure::internal(format!("failed to read the audit log: {}", go::reason(&error))))?,
+    ))
+}

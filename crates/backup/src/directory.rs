@@ -1,0 +1,58 @@
+//! Backups in a directory. These functions block.
+//!
+//! A backup is written under a hidden name and renamed, so a crash leaves no half backup. Its writer locks the hidden
+//! file. So a later run can tell that a crash has left it there, also if several processes share the directory.
+
+use std::fs::{self, DirBuilder, File};
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::Path;
+
+use age::x25519::Recipient;
+
+use crate::archive::{Pieces, write_verified};
+use crate::name::Backup;
+
+const PARTIAL: &str = ".consul-partial-";
+
+pub(crate) fn failed(what: &str, path: &Path) -> impl FnOnce(io::Error) -> String {
+    let context = format!("{what} {}", path.display());
+    move |error| format!("{context}: {}", go::reason(&error))
+}
+
+/// Returns the size of the file.
+pub(crate) fn save(directory: &Path, name: &str, pieces: Pieces, recipients: &[Recipient]) -> Result<u64, String> {
+    DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(failed("mkdir", directory))?;
+    remove_abandoned(directory);
+    // Only the owner can read the file, and it is removed if it is dropped.
+    let partial =
+        tempfile::Builder::new().prefix(PARTIAL).tempfile_in(directory).map_err(failed("write to", directory))?;
+    // Without locks, abandoned files stay. That is no reason to make no backup.
+    let _ = partial.as_file().try_lock();
+    let bytes = write_verified(pieces, partial.as_file(), recipients)?;
+    partial.persist(directory.join(name)).map_err(|error| failed("rename in", directory)(error.error))?;
+    File::open(directory).and_then(|directory| directory.sync_all()).map_err(failed("sync", directory))?;
+    Ok(bytes)
+}
+
+fn remove_abandoned(directory: &Path) {
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+        let is_partial = entry.file_name().to_string_lossy().starts_with(PARTIAL);
+        if is_partial && File::options().write(true).open(entry.path()).is_ok_and(|file| file.try_lock().is_ok()) {
+            // If that fails, the next run tries again.
+            let _ = fs::remove_file(entry.path());
+        }
+    }
+}
+
+pub(crate) fn list(directory: &Path) -> Result<Vec<Backup>, String> {
+    let entries = match fs::read_dir(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.map_err(failed("list", directory))?,
+    };
+    let backups = entries.flatten().filter_map(|entry| {
+        let file = entry.metadata().ok().filter(fs::Metadata::is_file)?;
+        Backup::named(entry.file_name().to_str()?, file.len())
+    });
+    Ok(backups.collect())
+}

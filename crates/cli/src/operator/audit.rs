@@ -1,0 +1,44 @@
+//! `operator audit`: the newest events of an agent's audit log.
+
+use go::flags::{Flag, Kind};
+use serde_json::Value;
+use wire::time::GoTime;
+
+use crate::client::{CLIENT, Request};
+use crate::text::{printable, seconds, table};
+use crate::{Command, Exit, Invocation};
+
+pub(super) const AUDIT: Command = Command {
+    path: "operator audit",
+    synopsis: "Shows the newest requests in the audit log",
+    shape: "[options]",
+    about: "Lists the last requests that this agent has recorded, newest first.\n\n    $ {name} operator audit -search=DELETE",
+    flags: &[
+        &[
+            Flag::new("search", Kind::Text, "List only the events that have this text, such as an accessor or a path."),
+            Flag::new("limit", Kind::Uint, "How many requests to list.").or("100"),
+        ],
+        CLIENT,
+    ],
+    run: Some(run),
+};
+
+fn run(invocation: &mut Invocation<'_>) -> Exit {
+    invocation.at_most(0)?;
+    let request = Request::get("/v1/agent/audit").with_some("search", invocation.parsed.text("search"));
+    let request = request.with("limit", invocation.parsed.uint("limit").to_string());
+    let events: Vec<Value> = invocation.ask_json(request, "Error reading the audit log")?;
+    invocation.io.say(table(["Time", "Accessor", "From", "Status", "Request"], events.iter().map(row)));
+    Ok(0)
+}
+
+fn row(event: &Value) -> [String; 5] {
+    let text = |path| event.pointer(path).and_then(Value::as_str).unwrap_or_default();
+    let params = event["request"]["query_params"].as_object().into_iter().flatten();
+    let params: String =
+        params.map(|(name, value)| format!(" {name}={}", value.as_str().unwrap_or_default())).collect();
+    let request = format!("{} {}{params}", text("/request/operation"), text("/request/endpoint"));
+    let [accessor, from, status] =
+        ["/auth/accessor_id", "/request/remote_addr", "/response/status"].map(|path| text(path).to_owned());
+    [seconds(GoTime::parse(text("/timestamp")).ok()), accessor, from, status, printable(request.trim().as_bytes())]
+}

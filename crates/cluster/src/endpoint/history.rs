@@ -1,0 +1,28 @@
+//! Retentions, purges and rollbacks of the history of keys.
+
+use std::sync::Arc;
+
+use acl::Authorizer;
+use state::kv::history::{HistoryRequest, RolledBack};
+use state::{Command, Outcome};
+
+use super::Endpoint;
+use crate::{Error, LocalServer, MethodSpec};
+
+impl Endpoint for HistoryRequest {
+    const SPEC: MethodSpec = MethodSpec::write("KVS.HistoryApply");
+    /// Only a rollback names keys.
+    type Answer = RolledBack;
+
+    async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<RolledBack, Error> {
+        if self.is_dry_run {
+            let state = server.state();
+            Command::KeyHistory(self.clone()).authorize(&state, &**may)?;
+            return Ok(self.dry_run(&state)?);
+        }
+        Ok(match server.write(Command::KeyHistory(self), &**may).await? {
+            Outcome::RolledBack(keys) => keys,
+            _ => RolledBack { applied: true, ..RolledBack::default() },
+        })
+    }
+}

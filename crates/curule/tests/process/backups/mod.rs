@@ -1,0 +1,187 @@
+//! Scheduled backups, by the leader and by `snapshot agent`. The last good backup survives every failure.
+
+mod bucket;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use conformance::{Agent, Value, skipped};
+use nix::sys::signal::Signal;
+
+use crate::cluster::{client, leading, three_with};
+use crate::cluster_acl::{ACL, ROOT};
+use crate::commands::run;
+use crate::full_disk::{SMALL_DISK, can_mount, fill};
+use crate::harness::{Home, Process, SeededRng, files_in, wait_until};
+
+const PARTIAL: &str = ".consul-partial-";
+
+fn every_second(retain: u32, destination: &str) -> String {
+    format!(r#"backups {{ snapshot {{ interval = "1s" retain = {retain} }} {destination} }}"#)
+}
+
+fn directory(path: &Path) -> String {
+    format!("local_storage {{ path = {path:?} }}")
+}
+
+fn named(dir: &Path, prefix: &str) -> Vec<PathBuf> {
+    let has_prefix = |path: &PathBuf| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(prefix));
+    files_in(dir).into_iter().filter(has_prefix).collect()
+}
+
+fn backups(dir: &Path) -> Vec<PathBuf> {
+    named(dir, "consul-")
+}
+
+/// The state of the only destination; null without a leader.
+fn status(agent: &Agent) -> Value {
+    let answer = agent.get("/v1/operator/backups").send();
+    if answer.code == 200 { answer.json()[0].take() } else { Value::Null }
+}
+
+fn last_error(agent: &Agent) -> String {
+    status(agent)["LastError"].as_str().unwrap_or_default().to_owned()
+}
+
+/// Waits for a good backup that began after this call.
+#[track_caller]
+fn await_new_backup(agent: &Agent) {
+    for _ in 0..2 {
+        let before = status(agent)["Last"].take();
+        wait_until("there is a new backup", || {
+            let now = status(agent);
+            now["Last"].is_object() && now["Last"] != before && now["LastError"] == ""
+        });
+    }
+}
+
+/// Writes values that do not compress, so that a backup takes a while.
+fn write_megabytes(agent: &Agent, megabytes: usize) {
+    let mut random = SeededRng::new(1);
+    for key in 0..megabytes * 4 {
+        let value: Vec<u8> = (0..1 << 16).flat_map(|_| (random.below(1 << 32) as u32).to_le_bytes()).collect();
+        agent.put(format!("/v1/kv/ballast/{key}"), value).status(200);
+    }
+}
+
+#[track_caller]
+fn assert_restores(archive: &Path, key: &str) {
+    let home = Home::dev();
+    let agent = home.start();
+    agent.put("/v1/snapshot", fs::read(archive).expect("the backup is there")).status(200);
+    agent.get(format!("/v1/kv/{key}")).status(200);
+}
+
+#[test]
+fn a_crash_during_a_backup_keeps_the_last_one() {
+    let store = tempfile::tempdir().unwrap();
+    let home = Home::durable().config(&every_second(1, &directory(store.path())));
+    let mut agent = home.start();
+    write_megabytes(&agent, 8);
+    await_new_backup(&agent);
+    let mut interrupted = 0;
+    // A backup can end between the look and the signal.
+    for _ in 0..10 {
+        wait_until("a backup is being written", || !named(store.path(), PARTIAL).is_empty());
+        agent.crash();
+        interrupted += named(store.path(), PARTIAL).len();
+        let kept = backups(store.path());
+        assert!(!kept.is_empty());
+        kept.iter().for_each(|backup| assert_restores(backup, "ballast/31"));
+        agent = home.start();
+        await_new_backup(&agent);
+        if interrupted >= 2 {
+            break;
+        }
+    }
+    assert!(interrupted >= 2);
+    wait_until("only one file is left", || files_in(store.path()).len() == 1);
+}
+
+#[test]
+fn a_full_disk_keeps_the_last_backup() {
+    if !can_mount() {
+        return skipped("`unshare -rm` cannot mount a tmpfs");
+    }
+    let store = tempfile::tempdir().unwrap();
+    let small_disk =
+        ["unshare", "-rm", "sh", "-c", SMALL_DISK, "small-disk", store.path().to_str().unwrap(), "size=2m"];
+    let home = Home::dev().config(&every_second(1, &directory(store.path()))).under(&small_disk);
+    let agent = home.start();
+    let inside = PathBuf::from(format!("/proc/{}/root{}", agent.pid, store.path().display()));
+    agent.put("/v1/kv/before", "").status(200);
+    await_new_backup(&agent);
+
+    // A backup that ends meanwhile frees the space of the old one.
+    let mut names = 0..;
+    wait_until("a backup fails", || {
+        fill(inside.join(format!("ballast-{:?}", names.next())));
+        last_error(&agent).contains("no space left")
+    });
+    agent.put("/v1/kv/after", "").expect(200, "true");
+    assert_restores(&backups(&inside)[0], "before");
+
+    named(&inside, "ballast").iter().for_each(|ballast| fs::remove_file(ballast).unwrap());
+    await_new_backup(&agent);
+}
+
+#[test]
+fn the_next_leader_continues() {
+    let store = tempfile::tempdir().unwrap();
+    let mut servers = three_with(&every_second(0, &directory(store.path())));
+    await_new_backup(&servers[0].1);
+    let first = status(&servers[0].1)["Server"].take();
+    servers.remove(leading(&servers)).1.crash();
+    wait_until("a write succeeds", || servers[0].1.put("/v1/kv/after", "").send().code == 200);
+    await_new_backup(&servers[0].1);
+    assert_ne!(status(&servers[0].1)["Server"], first);
+    assert_restores(backups(store.path()).last().unwrap(), "after");
+}
+
+/// Starts `snapshot agent` with its own directory.
+fn snapshot_agent(agent: &Process) -> (Home, Process) {
+    let home = Home::bare();
+    let config = format!(
+        r#"snapshot_agent {{ http_addr = "{}" token = "{ROOT}" snapshot {{ interval = "1s" }} {} }}"#,
+        agent.http,
+        directory(&home.data_dir())
+    );
+    let mut command = Command::new(env!("CARGO_BIN_EXE_curule"));
+    command.args(["snapshot", "agent", "-config-file"]).arg(home.write("snapshot.hcl", &config));
+    let process = home.spawn(Agent::at(agent.http, None), &command);
+    (home, process)
+}
+
+#[test]
+fn one_of_two_snapshot_agents_makes_backups() {
+    let home = Home::durable().config(ACL);
+    let server = home.start_alone();
+    let servers = [(home, server)];
+    let (_home, agent) = client("c1", ACL, &servers);
+    wait_until("the client knows servers", || run(&agent, ROOT, &["kv", "put", "a", "1"]).0 == 0);
+    let (first_home, first) = snapshot_agent(&agent);
+    wait_until("the first one leads", || !backups(&first_home.data_dir()).is_empty());
+    let (second_home, _second) = snapshot_agent(&agent);
+    wait_until("the second one waits", || second_home.log().contains("Waiting to obtain leadership"));
+    let count = backups(&first_home.data_dir()).len();
+    wait_until("the first one goes on", || backups(&first_home.data_dir()).len() > count + 1);
+    assert_eq!(backups(&second_home.data_dir()).len(), 0);
+
+    assert_eq!(first.end(Signal::SIGTERM), 0);
+    wait_until("the second one takes over", || !backups(&second_home.data_dir()).is_empty());
+    wait_until("only its service is left, and passes", || {
+        let found = agent.get("/v1/health/service/consul-snapshot").header("X-Consul-Token", ROOT).json();
+        found[1].is_null() && found[0]["Checks"].as_array().is_some_and(|checks| checks.len() == 3)
+    });
+    let newest = backups(&second_home.data_dir()).pop().unwrap();
+    assert_eq!(run(&agent, ROOT, &["kv", "put", "a", "2"]).0, 0);
+    let difference = run(&agent, ROOT, &["snapshot", "diff", "-exit-code", "-kv-prefix=a", newest.to_str().unwrap()]);
+    assert_eq!(difference, (2, "~ key a\n".to_owned()));
+}
+
+#[test]
+fn a_wrong_setting_stops_the_server() {
+    let config = every_second(1, r#"local_storage { path = "." } encryption { age_recipients = ["nobody"] }"#);
+    assert!(Home::dev().config(&config).refused().contains("age_recipients[0] is not a public key"));
+}

@@ -1,0 +1,87 @@
+//! The history of keys, through a client agent and with ACLs.
+
+use conformance::{Call, Value, json};
+
+use crate::cluster::{client, leading, three_with};
+use crate::cluster_acl::{ACL, ROOT, token};
+use crate::commands::run;
+use crate::harness::{Home, wait_until};
+
+fn by(token: &str, call: Call) -> Call {
+    call.header("X-Consul-Token", token)
+}
+
+#[test]
+fn a_new_leader_undoes_a_delete_for_those_who_may_write() {
+    let mut servers = three_with(ACL);
+    let (_home, agent) = client("c1", ACL, &servers);
+    wait_until("the client knows servers", || by(ROOT, agent.put("/v1/kv-retention/app/", "")).send().code == 200);
+    let writer = token(&agent, "writer", r#"key_prefix "app/" { policy = "write" }"#);
+    let reader = token(&agent, "reader", r#"key_prefix "" { policy = "read" }"#);
+    let partly = token(&agent, "partly", r#"key_prefix "" { policy = "write" } key "app/secret" { policy = "read" }"#);
+    for (key, value) in [("secret", "old"), ("secret", "new"), ("plain", "text")] {
+        by(&writer, agent.put(format!("/v1/kv/app/{key}"), value)).status(200);
+    }
+    let before = by(ROOT, agent.get("/v1/kv/app/?keys")).send().index();
+    by(ROOT, agent.delete("/v1/kv/app/?recurse")).status(200);
+    servers.remove(leading(&servers)).1.crash();
+    wait_until("there is a new leader", || by(ROOT, agent.get("/v1/kv-retention/?consistent")).send().code == 200);
+
+    let accessor = |token| by(token, agent.get("/v1/acl/token/self")).json()["AccessorID"].take();
+    let versions = by(&writer, agent.get("/v1/kv-history/app/secret")).json();
+    let authors: Vec<&Value> = versions.as_array().unwrap().iter().map(|version| &version["AccessorID"]).collect();
+    assert_eq!(authors, [&accessor(ROOT), &accessor(&writer), &accessor(&writer)]);
+    by(&writer, agent.get(format!("/v1/kv/app/secret?raw&at={before}"))).expect(200, "new");
+
+    let rollback = format!("/v1/kv-rollback/app/?recurse&to={before}");
+    for token in [&reader, &partly] {
+        by(token, agent.get("/v1/kv-history/app/secret")).status(403);
+        by(token, agent.get(format!("/v1/kv/app/secret?at={before}"))).status(403);
+        by(token, agent.put(format!("{rollback}&dry-run"), "")).status(403);
+        by(token, agent.put(&rollback, "")).status(403);
+        by(token, agent.delete("/v1/kv-history/app/?recurse")).status(403);
+        let past = by(token, agent.get(format!("/v1/kv/app/?recurse&at={before}"))).send().text();
+        assert!(!past.contains(&conformance::base64("new")), "{past}");
+    }
+    by(&writer, agent.delete("/v1/kv-retention/app/")).status(403);
+
+    assert_eq!(run(&agent, &writer, &["kv", "rollback", "-recurse", "app/"]).0, 0);
+    let keys = by(&reader, agent.get("/v1/kv/app/?recurse")).json();
+    assert_eq!((&keys[0]["Key"], &keys[1]["Value"]), (&json!("app/plain"), &json!(conformance::base64("new"))));
+    assert_eq!(keys[0]["ModifyIndex"], keys[1]["ModifyIndex"], "it is one step");
+}
+
+#[test]
+fn it_survives_a_crash_and_an_archive_until_it_is_purged() {
+    let home = Home::durable();
+    let agent = home.start();
+    agent.put("/v1/kv-retention/", "").status(200);
+    for value in ["first", "second"] {
+        agent.put("/v1/kv/a", value).status(200);
+    }
+    let versions = agent.get("/v1/kv-history/a").json();
+    let first = format!("/v1/kv/a?raw&at={}", versions[1]["Index"]);
+    let archive = agent.get("/v1/snapshot").status(200).body;
+    agent.crash();
+
+    let other = Home::dev();
+    let (restarted, restored) = (home.start(), other.start());
+    restored.put("/v1/snapshot", archive).status(200);
+    for agent in [restarted, restored] {
+        assert_eq!(agent.get("/v1/kv-history/a").json(), versions);
+        agent.get(&first).expect(200, "first");
+        agent.delete("/v1/kv-history/a").status(200);
+        agent.get(&first).status(400).contains("key history: ");
+        agent.get("/v1/kv/a?raw").expect(200, "second");
+    }
+}
+
+#[test]
+fn old_changes_are_dropped_without_a_write() {
+    let home = Home::dev();
+    let agent = home.start();
+    agent.put("/v1/kv-retention/a", r#"{"MaxAge": "1s"}"#).status(200);
+    agent.put("/v1/kv/a", "v").status(200);
+    wait_until("the history is empty", || agent.get("/v1/kv-retention/").json()[0]["Bytes"] == 0);
+    agent.get("/v1/kv/a?raw").expect(200, "v");
+}

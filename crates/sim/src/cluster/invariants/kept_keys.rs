@@ -1,0 +1,95 @@
+//! A read of the history is exact or fails. A rollback gives exactly the keys of its index. No key expires before its TTL.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use state::kv::history::KvAt;
+use state::kv::{Entry, Key, KeyQuery, KvList, Octets};
+use state::{Command, Effect, Index, Outcome, Query, ReadSet, State};
+
+use super::{Verdict, at_least};
+use crate::cluster::chronicle::Event;
+use crate::cluster::figures::{Counter, Figures};
+
+/// The prefix that clients turn the history on for.
+pub const PREFIX: &str = "kept/";
+/// After each change, the history is read at the indexes of this many earlier ones.
+const READS: usize = 12;
+
+type Values = BTreeMap<Key, Octets>;
+
+#[derive(Debug, Default)]
+pub struct KeptKeys {
+    /// The keys below the prefix from each index on, since the last restore.
+    past: BTreeMap<Index, Values>,
+    /// When each write with a TTL was first applied.
+    renewed: BTreeMap<Index, u64>,
+}
+
+fn values(query: &impl Query<Answer = Vec<Arc<Entry>>>, state: &State) -> Option<Values> {
+    let entries = query.run(state, &mut ReadSet::default()).ok()?.answer;
+    Some(entries.iter().map(|entry| (entry.key.clone(), entry.value.clone())).collect())
+}
+
+impl KeptKeys {
+    pub fn applied(&mut self, event: &Event, after: &State, figures: &mut Figures) -> Verdict {
+        if event.effects.iter().any(|effect| matches!(effect, Effect::KeyRenewed { .. })) {
+            self.renewed.insert(after.applied(), event.at);
+        }
+        if matches!(event.command, Some(Command::KeyExpiry(_))) {
+            self.expired(event, after, figures)?;
+        }
+        if event.is_restored {
+            self.past.clear();
+        }
+        let now = values(&KvList(KeyQuery { key: PREFIX.into() }), after).unwrap_or_default();
+        if let (Some(Command::KeyHistory(request)), Some(Outcome::RolledBack(done))) = (&event.command, &event.outcome)
+            && let Some((_, then)) = self.past.range(..=request.to).next_back()
+        {
+            figures.count(Counter::KeysRolledBack);
+            if now.keys().chain(then.keys()).any(|key| !done.skipped.contains(key) && now.get(key) != then.get(key)) {
+                return Err(format!("the rollback to index {} has given {now:?} instead of {then:?}", request.to));
+            }
+        }
+        if self.past.last_key_value().is_some_and(|(_, last)| *last == now) {
+            return Ok(());
+        }
+        self.past.insert(after.applied(), now);
+        for (at, then) in self.past.iter().rev().take(READS) {
+            let Some(read) = values(&KvAt { key: PREFIX.into(), recurse: true, at: *at }, after) else { continue };
+            figures.count(Counter::PastRead);
+            if read != *then {
+                return Err(format!("the history has {read:?} at index {at}, not {then:?}"));
+            }
+        }
+        Ok(())
+    }
+
+    fn expired(&self, event: &Event, after: &State, figures: &mut Figures) -> Verdict {
+        for (renewal, _) in event.before.expiring_keys() {
+            if after.expiring_keys().any(|(left, _)| left.key == renewal.key) {
+                continue;
+            }
+            let lived = event.at - self.renewed.get(&renewal.index).copied().unwrap_or(event.at);
+            if lived < at_least(renewal.ttl.0.unsigned_abs()) {
+                return Err(format!(
+                    "{:?} with a TTL of {} expired after {} ms",
+                    renewal.key,
+                    renewal.ttl,
+                    lived / 1_000_000
+                ));
+            }
+            let has_ticks = renewal.ttl.0 > state::kv::expiry::TICK_NS;
+            figures.count(if has_ticks { Counter::LongTtlsExpired } else { Counter::KeysExpired });
+        }
+        Ok(())
+    }
+
+    /// The faults and the writes have been over for longer than `waited_ns`.
+    pub fn settled(state: &State, waited_ns: u64) -> Verdict {
+        match state.expiring_keys().find(|(renewal, _)| renewal.ttl.0.unsigned_abs() <= waited_ns) {
+            Some((renewal, _)) => Err(format!("{:?} has outlived its TTL", renewal.key)),
+            None => Ok(()),
+        }
+    }
+}
