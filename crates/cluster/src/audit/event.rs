@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use acl::Authorizer;
 use serde::Serialize;
 use state::acl::ANONYMOUS_ID;
+use uuid::fmt::Hyphenated;
 use wire::time::GoTime;
 
 /// Longer texts are cut, because clients choose them.
@@ -41,45 +42,34 @@ pub struct Operation {
 }
 
 #[derive(Serialize)]
-struct Auth {
+struct Auth<'a> {
     /// Empty if the token is not known.
-    accessor_id: String,
+    accessor_id: &'a str,
 }
 
-pub(super) struct Event {
-    request_id: String,
-    auth: Auth,
-    request: Operation,
-}
-
+/// The fields of the payload that both events of a request have.
 #[derive(Serialize)]
-struct Envelope<'a> {
-    created_at: GoTime,
-    event_type: &'static str,
-    payload: Payload<'a>,
-}
-
-#[derive(Serialize)]
-struct Payload<'a> {
-    id: &'a str,
+struct Shared<'a> {
     request_id: &'a str,
     version: &'static str,
     r#type: Protocol,
-    timestamp: GoTime,
-    auth: &'a Auth,
+    auth: Auth<'a>,
     request: &'a Operation,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    response: Option<Response<'a>>,
-    stage: &'static str,
 }
 
-#[derive(Serialize)]
-struct Response<'a> {
-    status: &'a str,
+pub(super) struct Event {
+    /// [`Shared`] as JSON. Encoding it is most of the work, so that is done once.
+    shared: Vec<u8>,
 }
 
-fn random_id() -> String {
-    uuid::Builder::from_random_bytes(rand::random()).into_uuid().to_string()
+fn random_id(buffer: &mut [u8; Hyphenated::LENGTH]) -> &str {
+    uuid::Builder::from_random_bytes(rand::random()).into_uuid().hyphenated().encode_lower(buffer)
+}
+
+fn encode(value: &impl Serialize, capacity: usize) -> Vec<u8> {
+    let mut json = Vec::with_capacity(capacity);
+    serde_json::to_writer(&mut json, value).expect("texts and the current time can be encoded");
+    json
 }
 
 impl Event {
@@ -88,27 +78,38 @@ impl Event {
         for text in [operation, endpoint, user_agent, host].into_iter().chain(query_params.values_mut()) {
             text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
         }
-        let accessor = caller.map(|may| may.accessor().unwrap_or(ANONYMOUS_ID));
-        Event { request_id: random_id(), auth: Auth { accessor_id: accessor.unwrap_or_default().to_owned() }, request }
+        let (mut id, accessor) = ([0; _], caller.map(|may| may.accessor().unwrap_or(ANONYMOUS_ID)));
+        let shared = Shared {
+            request_id: random_id(&mut id),
+            version: "1",
+            r#type: request.protocol,
+            auth: Auth { accessor_id: accessor.unwrap_or_default() },
+            request: &request,
+        };
+        Event { shared: encode(&shared, 512) }
     }
 
     /// The event for the start of the request, or with a status for its end.
     pub(super) fn line(&self, status: Option<&str>, now: GoTime) -> Vec<u8> {
-        let payload = Payload {
-            id: &random_id(),
-            request_id: &self.request_id,
-            version: "1",
-            r#type: self.request.protocol,
-            timestamp: now,
-            auth: &self.auth,
-            request: &self.request,
-            response: status.map(|status| Response { status }),
-            stage: if status.is_some() { "OperationComplete" } else { "OperationStart" },
+        let (time, mut id, status) = (encode(&now, 40), [0; _], status.map(|status| encode(&status, 24)));
+        let stage: [&[u8]; 3] = match &status {
+            Some(status) => [br#","stage":"OperationComplete","response":{"status":"#, status, b"},"],
+            None => [br#","stage":"OperationStart","#, b"", b""],
         };
-        let mut line = Vec::with_capacity(512);
-        serde_json::to_writer(&mut line, &Envelope { created_at: now, event_type: "audit", payload })
-            .expect("texts and the current time can be encoded");
-        line.push(b'\n');
-        line
+        let parts: [&[u8]; 11] = [
+            br#"{"created_at":"#,
+            &time,
+            br#","event_type":"audit","payload":{"id":""#,
+            random_id(&mut id).as_bytes(),
+            br#"","timestamp":"#,
+            &time,
+            stage[0],
+            stage[1],
+            stage[2],
+            // Its closing brace ends the payload.
+            &self.shared[1..],
+            b"}\n",
+        ];
+        parts.concat()
     }
 }
