@@ -3,7 +3,7 @@
 const BROWSER = [
   "AbortController", "Blob", "Comment", "CustomElementConstructor", "Element", "Event", "FormData", "HTMLElement",
   "HTMLInputElement", "Headers", "Node", "Text", "TextDecoder", "TextDecoderStream", "URL", "URLSearchParams",
-  "addEventListener", "atob", "btoa", "clearTimeout", "customElements", "dispatchEvent", "document", "fetch", "history",
+  "addEventListener", "atob", "btoa", "clearTimeout", "crypto", "customElements", "dispatchEvent", "document", "fetch", "history",
   "innerHeight", "localStorage", "location", "matchMedia", "navigator", "queueMicrotask",
   "removeEventListener", "reportError", "scrollBy", "scrollTo", "scrollY",
   "sessionStorage", "setTimeout", "structuredClone",

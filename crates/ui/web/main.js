@@ -6,9 +6,12 @@ import { html, render } from "./lib/html.js";
 import { glyphs } from "./lib/icons.js";
 import { Live } from "./lib/live.js";
 import { go, here, start, to } from "./lib/router.js";
+import { beginSignOn, endSignOn, finishSignOn, isSignOnCallback, signOnMethods } from "./lib/sign_on.js";
 import "./views/acl.js";
 import "./views/acls.js";
+import "./views/audit.js";
 import "./views/events.js";
+import "./views/history.js";
 import "./views/key.js";
 import "./views/keys.js";
 import "./views/logs.js";
@@ -16,6 +19,7 @@ import "./views/migration.js";
 import "./views/node.js";
 import "./views/nodes.js";
 import "./views/queries.js";
+import "./views/retentions.js";
 import "./views/servers.js";
 import "./views/service.js";
 import "./views/services.js";
@@ -44,6 +48,7 @@ const GROUPS = [
     "State",
     [
       { address: "kv", title: "Keys", key: "k" },
+      { address: "history", title: "Key history", key: "h" },
       { address: "sessions", title: "Sessions and locks", key: "l" },
       { address: "events", title: "Events", key: "e" },
     ],
@@ -54,6 +59,7 @@ const GROUPS = [
       { address: "servers", title: "Servers", key: "r" },
       ...MIGRATION,
       { address: "logs", title: "Agent log", key: "o" },
+      { address: "audit", title: "Audit log", key: "u" },
       { address: "snapshots", title: "Snapshots", key: "b" },
       { address: "acls", title: "Access control", key: "a" },
     ],
@@ -71,6 +77,8 @@ function viewOf(place) {
       return one ? "node-view" : "nodes-view";
     case "kv":
       return keyOf(place) && !keyOf(place).endsWith("/") ? "key-view" : "keys-view";
+    case "history":
+      return place.query.has("key") || place.query.has("prefix") ? "history-view" : "retentions-view";
     case "acls":
       return place.parts[1] ? "acl-view" : "acls-view";
     default:
@@ -85,6 +93,7 @@ let datacenters = [ownDatacenter];
 let isMenuOpen = false;
 /** The logged-in user's name; `null` if logged out, "off" if ACLs are disabled. @type {string | null | "off"} */
 let user = hasAcls ? null : "off";
+let accessor = "";
 
 /** @param {{ isFirst?: boolean }} [how] */
 function show({ isFirst = false } = {}) {
@@ -159,6 +168,7 @@ async function identify() {
   try {
     const { data } = await call(path("acl", "token", "self"), { params: { dc: null } });
     user = data.Description || data.AccessorID;
+    accessor = data.AccessorID;
   } catch {
     // Views say what is wrong with the token.
     user = null;
@@ -168,9 +178,14 @@ async function identify() {
 
 /** Asks for a token, or exchanges the token of an auth method for one. */
 async function login() {
+  /** @param {import("./lib/sign_on.js").Method} method */
+  const offer = ({ Name, DisplayName }) =>
+    html`<button type="button" @click=${(/** @type {Event} */ event) => leaveFor(Name, event)}>Continue with ${DisplayName || Name}</button>`;
+  const offered = await signOnMethods();
   const form = await ask({
     title: "Log in",
     body: html`
+      ${offered.length ? html`<div class="bar">${offered.map(offer)}</div>` : null}
       <label>Token <input name="token" type="password" autocomplete="off" autofocus placeholder="The token's secret id" /></label>
       <details>
         <summary>Log in with an auth method</summary>
@@ -204,7 +219,16 @@ async function login() {
   show();
 }
 
-function logout() {
+/** Goes to the provider of an auth method. @param {string} method @param {Event} event a click in the login dialog */
+async function leaveFor(method, event) {
+  const form = /** @type {HTMLFormElement} */ (/** @type {HTMLButtonElement} */ (event.currentTarget).form);
+  form.closest("dialog")?.close();
+  const remember = new FormData(form).has("remember");
+  await attempt("Opening the provider's page…", () => beginSignOn(method, here().datacenter, remember));
+}
+
+async function logout() {
+  await endSignOn(accessor).catch((error) => report(`The token could not be deleted: ${error.message}`, true));
   token.clear();
   user = null;
   report("You are logged out.");
@@ -294,8 +318,14 @@ async function copy(text) {
   }
 }
 
-start(show);
-void identify();
+/** A login that returns from its provider is finished before the first view asks for data. */
+async function open() {
+  if (isSignOnCallback()) await attempt("You are logged in.", finishSignOn);
+  start(show);
+  await identify();
+}
+
+void open();
 // Poll for other datacenters, which may be added later.
 new Live(
   path("catalog", "datacenters"),

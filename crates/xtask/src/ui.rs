@@ -15,8 +15,8 @@ use crate::tally::Tally;
 pub(crate) const STEPS: usize = 3;
 
 const WEB: &str = "crates/ui/web";
-/// The tools that check the scripts. Building the UI does not need them.
-const TOOLS: [&str; 2] = ["typescript@5.9.3", "eslint@9.39.1"];
+/// The tools that check the scripts, and an OpenID provider for the tests. Building the UI does not need them.
+const TOOLS: [&str; 4] = ["typescript@5.9.3", "eslint@9.39.1", "oidc-provider@9.16.1", "@types/node@22.18.0"];
 const BROWSER: &str = "/usr/bin/chromium";
 const PACKAGES: [&str; 5] =
     ["playwright==1.66.0", "axe-playwright-python==0.1.7", "mypy==1.18.2", "pillow==13.0.0", "pyjwt[crypto]==2.10.1"];
@@ -29,6 +29,9 @@ pub(crate) fn check(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
     match tools() {
         Ok(tools) => {
             run(Command::new(tools.join("tsc")).args(["--project", WEB]))?;
+            run(Command::new(tools.join("tsc"))
+                .args(["--noEmit", "--strict", "--allowJs", "--checkJs", "--module", "nodenext", "--target", "es2023"])
+                .args(["--typeRoots", ".venv/web/node_modules/@types", "tests/ui/provider.mjs"]))?;
             run(Command::new(tools.join("eslint"))
                 .args(["--max-warnings=0", "--config"])
                 .arg(format!("{WEB}/eslint.config.js"))

@@ -23,6 +23,8 @@ export const glyphs = {
   events: html`<svg class="icon line" viewBox="0 0 16 16" aria-hidden="true"><path d="M9 1.8L3.6 9H8l-1 5.2L12.4 7H8z" /></svg>`,
   servers: html`<svg class="icon line" viewBox="0 0 16 16" aria-hidden="true"><circle cx="8" cy="3.6" r="1.8" /><circle cx="3.6" cy="11.8" r="1.8" /><circle cx="12.4" cy="11.8" r="1.8" /><path d="M7.1 5.2L4.5 10.2M8.9 5.2l2.6 5M5.4 11.8h5.2" /></svg>`,
   logs: html`<svg class="icon line" viewBox="0 0 16 16" aria-hidden="true"><path d="M2.5 3.5h11M2.5 6.5h11M2.5 9.5h11M2.5 12.5h6" /></svg>`,
+  history: html`<svg class="icon line" viewBox="0 0 16 16" aria-hidden="true"><path d="M2.4 8a5.6 5.6 0 101.7-4M2.4 2.2v3h3M8 5v3.2l2.2 1.3" /></svg>`,
+  audit: html`<svg class="icon line" viewBox="0 0 16 16" aria-hidden="true"><path d="M1.5 8S4 3.6 8 3.6 14.5 8 14.5 8 12 12.4 8 12.4 1.5 8 1.5 8z" /><circle cx="8" cy="8" r="1.9" /></svg>`,
   migration: html`<svg class="icon line" viewBox="0 0 16 16" aria-hidden="true"><path d="M2.5 5h11M10.5 2l3 3-3 3M13.5 11h-11M5.5 8l-3 3 3 3" /></svg>`,
   snapshots: html`<svg class="icon line" viewBox="0 0 16 16" aria-hidden="true"><rect x="2" y="2.5" width="12" height="3.5" rx="0.8" /><path d="M3 6v7.5h10V6M6.4 9h3.2" /></svg>`,
   acls: html`<svg class="icon line" viewBox="0 0 16 16" aria-hidden="true"><path d="M8 1.7l5.3 2v4.1c0 3.2-2.2 5.5-5.3 6.6-3.1-1.1-5.3-3.4-5.3-6.6V3.7z" /></svg>`,

@@ -95,6 +95,22 @@ export function facts(map) {
 export const when = (time) =>
   html`<time datetime=${new Date(time).toISOString()} title=${new Date(time).toLocaleString()}>${ago(time)}</time>`;
 
+/** A table. @param {string[]} titles @param {unknown[][]} lines the cells of each row */
+export const table = (titles, lines) => html`
+  <div class="panel scroll">
+    <table>
+      <thead>
+        <tr>
+          ${titles.map((title) => html`<th>${title}</th>`)}
+        </tr>
+      </thead>
+      <tbody>
+        ${lines.map((cells) => html`<tr>${cells.map((cell) => html`<td>${cell}</td>`)}</tr>`)}
+      </tbody>
+    </table>
+  </div>
+`;
+
 /** A text that is copied with one click. @param {string} text @param {string} [shown] */
 export const copyable = (text, shown = text) =>
   html`<button type="button" class="copy" data-copy=${text} title="Copy"><code>${shown}</code></button>`;

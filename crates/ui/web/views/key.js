@@ -10,8 +10,9 @@ import { go, to } from "../lib/router.js";
 import { changed, date } from "../lib/times.js";
 import { View, nothing } from "../lib/view.js";
 import { keyOf, toKey, trail } from "./keys.js";
+import { isKept, toHistory } from "./retentions.js";
 
-/** @typedef {{ Key: string, Value: string | null, Flags: number, Session?: string, LockIndex: number, CreateIndex: number, ModifyIndex: number }} Entry */
+/** @typedef {{ Key: string, Value: string | null, Flags: number, Session?: string, TTL?: string, LockIndex: number, CreateIndex: number, ModifyIndex: number }} Entry */
 /** @typedef {"text" | "json" | "yaml"} Format */
 /** @typedef {{ text: string, before: string, format: Format, fault: string, index: number }} Draft */
 
@@ -87,6 +88,8 @@ class Key extends View {
   start() {
     this.watch("entry", path("kv", this.key), { optional: true });
     void this.load("beside", path("kv", this.folder), { params: { keys: true, separator: "/", limit: BESIDE_MAX } }).catch(() => {});
+    // Older servers have no history.
+    void this.load("retentions", path("kv-retention", "")).catch(() => {});
   }
 
   /** @returns {Entry | null} */
@@ -139,7 +142,8 @@ class Key extends View {
     const done = await attempt("Saved.", async () => {
       const { data } = await call(path("kv", this.key), {
         method: "PUT",
-        params: { cas: draft.index, flags: this.entry?.Flags ?? 0 },
+        // A write without a TTL would remove the key's TTL.
+        params: { cas: draft.index, flags: this.entry?.Flags ?? 0, ttl: this.entry?.TTL },
         body: draft.text,
       });
       if (data !== true) {
@@ -192,9 +196,10 @@ class Key extends View {
 
   reader() {
     const { entry, draft } = this;
+    const history = isKept(this.data["retentions"], this.key) ? html`<a class="button" href=${toHistory("key", this.key)}>History</a>` : null;
     if (!entry) {
       return this.page(
-        html`<button type="button" class="main" @click=${() => this.edit()}>Create</button>`,
+        html`${history} <button type="button" class="main" @click=${() => this.edit()}>Create</button>`,
         nothing({
           what: "such key",
           hint: this.key.includes("\ufffd")
@@ -207,6 +212,7 @@ class Key extends View {
     const text = textOf(bytes);
     const actions = html`
       <button type="button" class="danger" @click=${() => this.discard()}>Delete…</button>
+      ${history}
       <button type="button" @click=${() => save(new Blob([bytes]), this.heading)}>Download</button>
       ${text === null ? null : html`<button type="button" class="main" @click=${() => this.edit()}>Edit</button>`}
     `;
@@ -215,6 +221,7 @@ class Key extends View {
         ${changed(entry.ModifyIndex)}
         <span>${size(bytes.length)}</span>
         ${entry.Flags ? html`<span>flags ${number(entry.Flags)}</span>` : null}
+        ${entry.TTL ? html`<span>expires ${entry.TTL} after its last write</span>` : null}
         <span title="ModifyIndex">index ${entry.ModifyIndex}</span>
       </p>
       ${entry.Session ? this.holder(entry.Session) : null}

@@ -8,6 +8,7 @@ import { header, icon, search } from "../lib/parts.js";
 import { go, remember, to } from "../lib/router.js";
 import { rows } from "../lib/rows.js";
 import { View, nothing, partly, problem } from "../lib/view.js";
+import { isKept, toHistory } from "./retentions.js";
 
 /** The page size; a folder may contain far more keys. */
 const PAGE = 2000;
@@ -68,6 +69,8 @@ class Keys extends View {
   start() {
     this.text = this.place.query.get("filter") ?? "";
     this.list();
+    // Older servers have no history.
+    void this.load("retentions", path("kv-retention", "")).catch(() => {});
     if (this.text) void this.search();
   }
 
@@ -135,7 +138,9 @@ class Keys extends View {
     const done = await confirmed(
       {
         title: `Delete everything below ${this.folder}?`,
-        body: html`<p>This can't be undone. Consider to save a snapshot first.</p>`,
+        body: isKept(this.data["retentions"], this.folder)
+          ? html`<p>The folder's history can restore the keys, within its limits.</p>`
+          : html`<p>This can't be undone. Consider saving a snapshot first.</p>`,
         action: "Delete",
         isDangerous: true,
         done: `${this.folder} is deleted.`,
@@ -154,6 +159,7 @@ class Keys extends View {
     const actions = html`${this.folder
         ? html`<button type="button" class="danger" @click=${() => this.discard()}>Delete folder…</button>`
         : null}
+      ${isKept(this.data["retentions"], this.folder) ? html`<a class="button" href=${toHistory("prefix", this.folder)}>History</a>` : null}
       <button type="button" class="main" @click=${() => this.create()}>New key…</button>`;
     const bar = html`<div class="bar">
       ${search(this.text, (text) => this.typed(text), "Search in keys and values below this folder")}

@@ -76,7 +76,7 @@ class Servers extends View {
               const facts = /** @type {any} */ (own ?? {});
               return html`<tr>
                 <td><a class="name" href=${to("nodes", server.Node)}>${server.Node}</a></td>
-                <td>${server.Leader ? html`${icon("leader")} leader` : server.Voter ? "voter" : "not voting yet"}</td>
+                <td>${server.Leader ? html`${icon("leader")} leader` : server.Voter ? "voter" : facts.NodeType === "read-replica" ? "read replica" : "not voting yet"}</td>
                 <td>${own ? badge(facts.Healthy ? "passing" : "critical", facts.NodeStatus ?? "") : badge("unknown")}</td>
                 <td>${copyable(server.Address)}</td>
                 <td class="right">${server.Leader ? "–" : number(Math.max(0, newest - server.LastIndex))}</td>

@@ -1,6 +1,6 @@
 /** One service: its instances, their checks, and why each instance is returned to clients or left out. */
 
-import { call, isOwnNode, path } from "../lib/api.js";
+import { call, isOwnNode, ownDatacenter, path } from "../lib/api.js";
 import { attempt, confirmed } from "../lib/ask.js";
 import { Filtered, pairs } from "../lib/filtered.js";
 import { counted, number } from "../lib/format.js";
@@ -61,22 +61,23 @@ class Service extends Filtered {
 
   /** @param {Instance} instance */
   async deregister(instance) {
-    const { Node, Service } = instance;
-    const isHere = this.isHere(instance);
+    const { Node, Service, Checks } = instance;
+    const isAlive = Checks.some((check) => check.CheckID === "serfHealth" && check.Status === "passing");
+    const reachesAgent = this.isHere(instance) || (isAlive && this.place.datacenter === ownDatacenter);
     const done = await confirmed(
       {
         title: `Deregister ${Service.ID}?`,
         body: html`<p>
           Clients no longer find this instance on <b>${Node.Node}</b>.
-          ${isHere ? null : "If its agent still has the service, the agent registers it again."}
+          ${reachesAgent ? null : "If its agent still has the service, the agent registers it again."}
         </p>`,
         action: "Deregister",
         isDangerous: true,
         done: `${Service.ID} is deregistered.`,
       },
       () =>
-        isHere
-          ? call(path("agent", "service", "deregister", Service.ID), { method: "PUT", params: { dc: null } })
+        reachesAgent
+          ? call(path("agent", "service", "deregister", Service.ID), { method: "PUT", params: { anywhere: true, node: Node.Node } })
           : call(path("catalog", "deregister"), { method: "PUT", body: { Node: Node.Node, ServiceID: Service.ID } }),
     );
     if (done) this.refresh();

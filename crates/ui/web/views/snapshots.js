@@ -1,16 +1,51 @@
-/** Saves the state of the datacenter to a file, and restores it. */
+/** Saves the state of the datacenter to a file, restores it, and shows the scheduled backups. */
 
 import { call, path } from "../lib/api.js";
 import { attempt, confirmed } from "../lib/ask.js";
 import { size } from "../lib/format.js";
 import { html } from "../lib/html.js";
-import { header } from "../lib/parts.js";
+import { badge, header, table, when } from "../lib/parts.js";
+import { Live } from "../lib/live.js";
 import { View } from "../lib/view.js";
 import { save } from "./key.js";
+
+/** @typedef {{ Target: string, Interval: string, Last: { Time: string, Bytes: number } | null, LastError: string }} Destination */
+
+const EVERY_MS = 10_000;
 
 class Snapshots extends View {
   get heading() {
     return "Snapshots";
+  }
+
+  /** The page also works if the backups can't be read, so they are not among its `lives`. */
+  start() {
+    const show = (/** @type {{ data: Destination[] }} */ { data }) => {
+      this.data["backups"] = data;
+      this.update();
+    };
+    this.backups = new Live(path("operator", "backups"), show, { everyMs: EVERY_MS, onState: () => this.update() });
+  }
+
+  disconnectedCallback() {
+    super.disconnectedCallback();
+    this.backups?.stop();
+  }
+
+  scheduled() {
+    const destinations = /** @type {Destination[] | undefined} */ (this.data["backups"]);
+    if (this.backups?.error) return html`<p class="quiet">They can't be shown: ${this.backups.error.message}</p>`;
+    if (!destinations) return null;
+    if (!destinations.length) {
+      return html`<p class="quiet">The leader has no <code>backups</code> setting. A separate snapshot agent appears among the services.</p>`;
+    }
+    const cells = (/** @type {Destination} */ { Target, Interval, Last, LastError }) => [
+      html`<code>${Target}</code>`,
+      Interval,
+      Last ? html`${when(Date.parse(Last.Time))}, ${size(Last.Bytes)}` : "none",
+      LastError ? badge("critical", LastError) : Last ? badge("passing", "good") : badge("unknown", "waiting"),
+    ];
+    return table(["Destination", "Every", "Last backup", "State"], destinations.map(cells));
   }
 
   async take() {
@@ -60,6 +95,8 @@ class Snapshots extends View {
           </form>
         </section>
       </div>
+      <h2>Scheduled backups</h2>
+      ${this.scheduled()}
     `;
   }
 }

@@ -1,0 +1,71 @@
+/** The newest requests in the audit log of the agent that serves this page. */
+
+import { path } from "../lib/api.js";
+import { html } from "../lib/html.js";
+import { header, search, shortId, table, when } from "../lib/parts.js";
+import { remember } from "../lib/router.js";
+import { View, nothing } from "../lib/view.js";
+
+/**
+ * @typedef {{ timestamp: string, auth: { accessor_id: string }, response: { status: string },
+ *   request: { operation: string, endpoint: string, remote_addr: string, query_params?: Record<string, string> } }} AuditEvent
+ */
+
+const EVENTS_MAX = 200;
+
+class Audit extends View {
+  get heading() {
+    return "Audit log";
+  }
+
+  get text() {
+    return this.place.query.get("filter") ?? "";
+  }
+
+  /** It does not poll, because each of its requests would be an event too. */
+  start() {
+    const params = { dc: null, search: this.text || null, limit: EVENTS_MAX };
+    this.watch("events", path("agent", "audit"), { params, optional: true, everyMs: Infinity });
+  }
+
+  /** @param {SubmitEvent} event */
+  submitted(event) {
+    event.preventDefault();
+    remember("filter", this.text);
+    this.lives.pop()?.stop();
+    this.start();
+  }
+
+  content() {
+    const events = /** @type {AuditEvent[] | null} */ (this.data["events"]);
+    if (!events) {
+      const hint = html`To record the requests to this agent, add an <code>audit</code> block to its configuration.`;
+      return html`${header(this.heading)} ${nothing({ what: "audit log", hint })}`;
+    }
+    return html`
+      ${header(this.heading)}
+      <form class="bar" @submit=${(/** @type {SubmitEvent} */ event) => this.submitted(event)}>
+        ${search(this.text, (text) => this.place.query.set("filter", text), "Accessor, address, method or path")}
+        <button type="submit">Search</button>
+        <span class="quiet">The newest requests to this agent.</span>
+      </form>
+      ${events.length
+        ? table(["When", "Token", "From", "Request", "Result"], events.map(cells))
+        : nothing({ what: "requests", isSearch: this.text !== "" })}
+    `;
+  }
+}
+
+/** @param {AuditEvent} event */
+function cells({ timestamp, auth, request, response }) {
+  const query = String(new URLSearchParams(request.query_params));
+  return [
+    when(Date.parse(timestamp)),
+    auth.accessor_id ? shortId(auth.accessor_id) : "unknown",
+    request.remote_addr,
+    html`<code>${request.operation} ${request.endpoint}${query ? `?${query}` : ""}</code>`,
+    response.status,
+  ];
+}
+
+customElements.define("audit-view", Audit);
