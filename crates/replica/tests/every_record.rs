@@ -138,9 +138,9 @@ fn nothing_is_lost_on_the_way_through_a_snapshot() {
     write_snapshot(&restored, &mut again).unwrap();
     assert!(again == snapshot);
 
-    // Archives must be readable by Consul, so they omit Curule's own records.
+    // Archives must be readable by Consul, so they omit Curule's own records. The level follows from the data.
     let mut restored = read_state(&archive[..], Limits::default()).unwrap();
-    assert_eq!(restored.own_records().count(), 0);
+    assert_eq!(restored.own_records().map(|record| kind(&record)).collect::<Vec<_>>(), ["feature level"]);
     restored.raise_level(state::Level::LATEST);
     assert!(state.records().eq(restored.records()));
 }

@@ -246,9 +246,9 @@ fn rollback(invocation: &mut Invocation<'_>) -> Exit {
     }
     let (name, count) = (printable(&subject.key), done.set.len() + done.deleted.len());
     invocation.io.say(if is_dry_run {
-        format!("Dry run: {count} keys would change to return {name} to index {to}")
+        format!("Dry run of returning {name} to index {to}. Keys that would change: {count}")
     } else {
-        format!("Success! Rolled {name} back to index {to}; {count} keys have changed")
+        format!("Success! Rolled {name} back to index {to}. Keys changed: {count}")
     });
     Ok(0)
 }

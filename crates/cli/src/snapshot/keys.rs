@@ -67,7 +67,7 @@ pub(super) fn restore(invocation: &mut Invocation<'_>, archive: impl Read, prefi
     let deletes = if deletes_newer { &newer[..] } else { &[] };
     let count = writes.len() + deletes.len();
     if is_dry_run {
-        invocation.io.say(format_args!("Dry run: {count} keys would change"));
+        invocation.io.say(format_args!("Dry run. Keys that would change: {count}"));
         return Ok(0);
     }
     if writes.iter().any(|entry| !entry.ttl.is_zero()) {
@@ -80,7 +80,7 @@ pub(super) fn restore(invocation: &mut Invocation<'_>, archive: impl Read, prefi
             keys.iter().map(|key| json!({ "KV": { "Verb": "delete", "Key": key.to_string() } })).collect(),
         )?;
     }
-    invocation.io.say(format_args!("Restored the prefix {}; {count} keys have changed", printable(prefix.as_bytes())));
+    invocation.io.say(format_args!("Restored the prefix {}. Keys changed: {count}", printable(prefix.as_bytes())));
     Ok(0)
 }
 

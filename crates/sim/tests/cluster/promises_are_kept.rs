@@ -2,7 +2,7 @@
 //! configuration changes and restores.
 
 use sim::cluster::figures::{Counter, run_seeds};
-use sim::cluster::plan::{Plan, Planted};
+use sim::cluster::plan::{Plan, Planted, Rates};
 use sim::cluster::{founding, upkeep, world};
 
 #[test]
@@ -34,9 +34,14 @@ fn servers_are_upgraded_and_downgraded_at_any_moment() {
 
 #[test]
 fn history_is_exact_and_no_key_expires_early() {
-    // Long enough for TTLs that outlast restarts.
-    let plan = |seed| Plan { clients: 2, seconds: 200, keeps_keys: true, ..Plan::of_seed(seed) };
-    let (wrong, figures) = run_seeds(1, 2, |seed| world::run(plan(seed)));
+    let plan = |seed: u64| {
+        let usual = Plan { clients: 2, keeps_keys: true, ..Plan::of_seed(seed) };
+        // The clock of long TTLs ticks only on a leader that has been up for a minute.
+        let rates =
+            Rates { crashes: 0.02, torn_appends: 0.0, power_cuts: 0.0, lease_traps: 0.0, restores: 0.0, ..usual.rates };
+        if seed.is_multiple_of(3) { Plan { seconds: 240, rates, ..usual } } else { usual }
+    };
+    let (wrong, figures) = run_seeds(1, 3, |seed| world::run(plan(seed)));
     assert_eq!(wrong, [], "{figures}");
     for what in
         [Counter::KeysExpired, Counter::LongTtlsExpired, Counter::KeysRolledBack, Counter::PastRead, Counter::Crashes]

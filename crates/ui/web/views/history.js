@@ -21,7 +21,7 @@ const PAGE = 100;
 const NAMED_MAX = 10;
 const CHARACTERS_MAX = 20_000;
 /** @type {Record<string, string>} */
-const CAUSES = { rollback: "by a rollback", expiry: "by its TTL", session: "by the end of a session" };
+const CAUSES = { rollback: "in a rollback", expiry: "by its TTL", session: "by the end of a session" };
 
 class KeyHistory extends View {
   get isPrefix() {
@@ -106,7 +106,7 @@ class KeyHistory extends View {
       time(row),
       author(row),
       [row.Set ? `${row.Set} set` : "", row.Deleted ? `${row.Deleted} deleted` : ""].filter(Boolean).join(", "),
-      html`${row.Keys.map((key) => html`<a href=${toHistory("key", key)}>${key}</a> `)}${row.Set + row.Deleted > row.Keys.length ? "…" : ""}`,
+      html`${row.Keys.map((key, at) => html`${at ? ", " : ""}<a href=${toHistory("key", key)}>${key}</a>`)}${row.Set + row.Deleted > row.Keys.length ? " …" : ""}`,
       html`<button type="button" aria-label="Return to before ${row.Index}" @click=${() => this.rollBack(row.Index - 1)}>Return to before…</button>`,
     ];
     const older = `${toHistory("prefix", this.key)}&before=${rows.at(-1)?.Index}`;
@@ -134,7 +134,7 @@ class KeyHistory extends View {
 const time = ({ Time }) => (Time && Date.parse(Time) > 0 ? when(Date.parse(Time)) : null);
 
 /** @param {Change} change */
-const author = ({ AccessorID, Cause }) => html`${CAUSES[Cause] ?? ""} ${AccessorID ? html`token ${shortId(AccessorID)}` : null}`;
+const author = ({ AccessorID, Cause }) => html`${CAUSES[Cause] ?? ""} ${AccessorID ? html`by token ${shortId(AccessorID)}` : null}`;
 
 /** @param {Version} version */
 function value({ Index, Value }) {
