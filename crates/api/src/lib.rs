@@ -99,6 +99,7 @@ pub fn routes() -> Vec<Route> {
         snapshot::http::routes(),
         status::http::routes(),
         txn::http::routes(),
+        ui::internal::routes(),
         virtual_ip::http::routes(),
         watch::http::routes(),
     ];

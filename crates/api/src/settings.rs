@@ -39,6 +39,8 @@ pub struct Settings {
     pub validates_kv_keys: bool,
     pub printable_paths_only: bool,
     pub translate_wan_addrs: bool,
+    /// The DNS domain, and the alternative one, which may be empty.
+    pub dns_domains: [String; 2],
     pub block_endpoints: Vec<String>,
     /// The file of the audit log, if it is on.
     pub audit_path: Option<PathBuf>,

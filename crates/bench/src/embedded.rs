@@ -123,6 +123,7 @@ fn api_settings(acls: bool) -> api::Settings {
         translate_wan_addrs: false,
         block_endpoints: Vec::new(),
         audit_path: None,
+        dns_domains: Default::default(),
         response_headers: Vec::new(),
         allow_write_http_from: Vec::new(),
         use_cache: true,

@@ -413,6 +413,7 @@ pub(crate) fn api(runtime: &Runtime, node_id: &str, started: SystemTime, grpc_po
         version: COMPATIBLE_VERSION.to_owned(),
         build_date: BUILD_DATE.to_owned(),
         curule: BUILD,
+        dns_domains: [runtime.dns.domain.clone(), runtime.dns.alt_domain.clone()],
         started,
         grpc_ports,
         is_dev: runtime.dev_mode,

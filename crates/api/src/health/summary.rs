@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serde::Serialize;
 use state::catalog::{
-    CheckServiceNode, DumpQuery, InternalNodeDump, InternalServiceDump, NodeInfo, NodesQuery, StringMap,
+    CONNECT_PROXY, CheckServiceNode, DumpQuery, InternalNodeDump, InternalServiceDump, NodeInfo, NodesQuery, StringMap,
 };
 use state::health::{CRITICAL, HealthCheck, WARNING, is_maintenance};
 
@@ -71,10 +71,17 @@ fn has_maintenance(checks: &[Arc<HealthCheck>]) -> bool {
     checks.iter().any(|check| is_maintenance(&check.check_id))
 }
 
-/// One row for each service, by name.
+/// One row for each service, by name. An instance is no healthier than its sidecar.
 fn summarize(rows: &[CheckServiceNode]) -> Vec<ServiceSummary> {
     let mut all: BTreeMap<&str, ServiceSummary> = BTreeMap::new();
-    for CheckServiceNode { service, checks, .. } in rows {
+    let mut of_sidecars = BTreeMap::<(&str, &str), Vec<Arc<HealthCheck>>>::new();
+    for CheckServiceNode { node, service, checks } in rows.iter().filter(|row| row.service.kind == CONNECT_PROXY) {
+        of_sidecars.entry((&node.node, &service.proxy.destination_service_id)).or_default().extend_from_slice(checks);
+    }
+    for CheckServiceNode { node, service, checks } in rows {
+        let sidecar = of_sidecars.get(&(&*node.node, &*service.id));
+        let with_sidecar = sidecar.map(|more| [&checks[..], more].concat());
+        let checks = with_sidecar.as_ref().unwrap_or(checks);
         let name = service.service.as_str();
         let summary = all.entry(name).or_insert_with(|| ServiceSummary {
             name: name.to_owned(),
@@ -120,7 +127,7 @@ pub(super) async fn services(api: &Api, req: &mut Request, caller: &Caller) -> R
     let options = read_options(api, req)?;
     let filter = Filtering::of(req, state::catalog::check_service_node_shape())?;
     let key = answer_key(req, "service summary");
-    let query = InternalServiceDump(DumpQuery::default());
+    let query = InternalServiceDump(DumpQuery { nodes_only: true, ..DumpQuery::default() });
     serve_query(api, req, caller, &options, &query, key.as_deref(), |mut rows| {
         filter.retain(&mut rows);
         Ok(Rendered::json(&summarize(&rows)))

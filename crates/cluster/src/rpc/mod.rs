@@ -10,6 +10,7 @@ mod archive_stream;
 mod client;
 mod commands;
 mod config_entries;
+mod consoles;
 mod dispatch;
 mod enrollment;
 mod envelope;

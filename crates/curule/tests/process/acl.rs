@@ -201,6 +201,13 @@ fn sample_request(method: &str, pattern: &str, known: &CreatedIds) -> SampleRequ
         ("PUT", "/v1/kv-rollback/") => ask("/v1/kv-rollback/*?to=1", "", Refused),
         ("GET", "/v1/kv-retention/") => ask(pattern, "", ProtectedData),
         ("PUT" | "DELETE", "/v1/kv-retention/") => ask("/v1/kv-retention/*", "{}", Refused),
+        ("GET", "/v1/internal/ui/services" | "/v1/internal/ui/nodes" | "/v1/internal/ui/catalog-overview") => {
+            ask(pattern, "", ProtectedData)
+        }
+        ("GET", "/v1/internal/ui/node/") => ask("/v1/internal/ui/node/*", "", ProtectedData),
+        ("GET", _) if pattern.starts_with("/v1/internal/ui/") => {
+            ask(&format!("{pattern}{}?kind=&peer=a", if pattern.ends_with('/') { "*" } else { "" }), "", OtherData)
+        }
         ("GET", "/v1/internal/rpc/methods") => ask("/v1/internal/rpc/methods?dc=other", "", OtherData),
         ("GET", "/v1/operator/feature/") => ask("/v1/operator/feature/consul-ai", "", OtherData),
         ("PUT", "/v1/operator/feature/") => ask("/v1/operator/feature/consul-ai", r#"{"Enabled": true}"#, Refused),

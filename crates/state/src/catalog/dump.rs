@@ -55,7 +55,7 @@ impl NodeInfo {
     }
 }
 
-fn redact_nodes(nodes: &mut Vec<NodeInfo>, may: &dyn Authorizer) -> bool {
+pub(super) fn redact_nodes(nodes: &mut Vec<NodeInfo>, may: &dyn Authorizer) -> bool {
     let mut dropped = false;
     nodes.retain_mut(|info| {
         let all = (info.services.len(), info.checks.len());
@@ -135,7 +135,7 @@ pub struct DumpQuery {
     pub service_kind: String,
     pub use_service_kind: bool,
     pub peer_name: String,
-    /// Accepted but unused: the result has no gateways to omit.
+    /// A [`super::ServiceListing`] leaves out gateways and imports.
     pub nodes_only: bool,
 }
 

@@ -114,6 +114,22 @@ impl Query for CatalogGatewayServices {
     }
 }
 
+/// The services behind all gateways.
+pub(crate) fn all(state: &State, seen: &mut ReadSet) -> Result<Vec<GatewayService>, Error> {
+    let mut names = BTreeSet::new();
+    for kind in [INGRESS, TERMINATING] {
+        seen.note(Topic::ConfigKind(kind));
+        names.extend(state.config_entry.of_kind(kind).map(|entry| entry.name().to_owned()));
+    }
+    let mut rows = Vec::new();
+    for service_name in names {
+        rows.extend(
+            CatalogGatewayServices(ServiceQuery { service_name, ..ServiceQuery::default() }).run(state, seen)?.answer,
+        );
+    }
+    Ok(rows)
+}
+
 /// The services that an entry lists, including `*`.
 fn said(body: &Body) -> Vec<GatewayService> {
     match body {

@@ -20,6 +20,7 @@ pub(crate) mod gateway;
 mod gateway_dump;
 pub(crate) mod index;
 mod instance;
+mod listing;
 mod node;
 mod overview;
 mod owners;
@@ -43,6 +44,7 @@ pub use self::filter::{check_service_node_shape, node_service_shape, node_shape,
 pub use self::gateway::{CatalogGatewayServices, CompoundName, GatewayService};
 pub use self::gateway_dump::{InternalGatewayServiceDump, InternalServiceGateways, ServiceInfo};
 pub use self::instance::InstanceLookup;
+pub use self::listing::{ListedNodes, ListedServices, NodeListing, ServiceListing};
 pub(crate) use self::node::fold;
 pub use self::node::{Locality, Node, StringMap, meta_matches};
 pub use self::overview::{CatalogSummary, HealthSummary, InternalCatalogOverview};

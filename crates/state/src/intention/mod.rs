@@ -13,6 +13,7 @@ mod query;
 mod request;
 #[cfg(test)]
 mod tests;
+mod topology;
 mod upstreams;
 mod write;
 
@@ -33,6 +34,7 @@ pub use self::query::{
     Connection, Decision, IntentionCheck, IntentionGet, IntentionList, IntentionMatch, MatchEntry, MatchSide, NOT_FOUND,
 };
 pub use self::request::IntentionApply;
+pub use self::topology::{DecisionSummary, GatewayIntentions, ROUTING_CONFIG, ServiceTopology, Topology};
 pub use self::upstreams::{IntentionDestinations, IntentionUpstreams};
 pub use self::write::{IntentionRequest, Op};
 pub(crate) use self::write::{apply, restore_legacy};

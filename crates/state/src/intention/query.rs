@@ -177,6 +177,10 @@ impl IntentionMatch {
         IntentionMatch { r#match: Match { r#type: side, entries } }
     }
 
+    pub(super) fn entries(&self) -> &[MatchEntry] {
+        &self.r#match.entries
+    }
+
     /// Names the default namespace. Consul 1.7 finds no intention in the empty one.
     #[must_use]
     pub fn with_namespaces(mut self) -> Self {

@@ -32,8 +32,8 @@ use wire::time::GoTime;
 pub use self::exports::{PROXY_SUFFIX, server_name};
 pub use self::imports::rights;
 pub use self::query::{
-    ExportsByPeer, ImportedServices, PeeringAnswer, PeeringList, PeeringRead, PeeringsAnswer, TrustBundleAnswer,
-    TrustBundleRead, TrustBundles, TrustBundlesAnswer,
+    ExportsByPeer, ExportsToPeer, ImportedServices, PeeringAnswer, PeeringList, PeeringRead, PeeringsAnswer,
+    TrustBundleAnswer, TrustBundleRead, TrustBundles, TrustBundlesAnswer,
 };
 pub use self::secrets::{SecretChange, SecretPair, Secrets, SecretsWrite};
 pub use self::shown::{ShownPeering, ShownStatus};
@@ -44,7 +44,7 @@ use crate::catalog::{StringMap, fold};
 use crate::snapshot::Record;
 use crate::{Index, Level, ReadSet, State, Topic};
 
-const INDEX: &str = "peering";
+pub(crate) const INDEX: &str = "peering";
 const BUNDLES_INDEX: &str = "peering-trust-bundles";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Enumeration, Serialize, Deserialize)]

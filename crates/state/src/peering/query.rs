@@ -205,6 +205,33 @@ impl Query for ImportedServices {
     }
 }
 
+/// The services that are exported to one peer.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ExportsToPeer {
+    pub peer_name: String,
+}
+
+impl Query for ExportsToPeer {
+    const METHOD: &'static str = "Internal.ExportedServicesForPeer";
+    type Answer = Vec<CompoundName>;
+
+    fn authorize(&self, _state: &State, _may: &dyn Authorizer) -> Result<(), Error> {
+        if self.peer_name.is_empty() { Err(Error::failed("must provide PeerName")) } else { Ok(()) }
+    }
+
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
+        let Found { index, answer: mut all, .. } = ExportsByPeer {}.run(state, seen)?;
+        Ok(Found::new(index, all.remove(&self.peer_name).unwrap_or_default()))
+    }
+
+    fn redact(&self, answer: &mut Self::Answer, may: &dyn Authorizer) -> bool {
+        let (before, sees_all) = (answer.len(), may.allows(Need::write(Resource::Mesh)));
+        answer.retain(|service| sees_all || may.allows(Need::read(Resource::Service(&service.name))));
+        answer.len() != before
+    }
+}
+
 /// For each peer, the services that mesh gateways expose to it.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct ExportsByPeer {}
