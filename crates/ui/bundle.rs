@@ -9,11 +9,14 @@ use std::path::{Component, Path, PathBuf};
 /// The declaration keywords that may follow `export`.
 const EXPORTS: [&str; 4] = ["const ", "function ", "async function ", "class "];
 
+/// Libraries stay files of their own. The names that are imported from them must be unique in the whole bundle.
+const VENDOR: &str = "vendor";
+
 /// The text of `entry`, a module below `root`, and of everything that it imports.
 pub(crate) fn bundle(root: &Path, entry: &str) -> String {
-    let mut bundle = Bundle { root, done: Vec::new(), open: Vec::new(), text: String::new() };
+    let mut bundle = Bundle { root, done: Vec::new(), open: Vec::new(), libraries: String::new(), text: String::new() };
     bundle.add(Path::new(entry));
-    bundle.text
+    bundle.libraries + &bundle.text
 }
 
 struct Bundle<'a> {
@@ -21,6 +24,8 @@ struct Bundle<'a> {
     done: Vec<PathBuf>,
     /// The modules whose imports are being added.
     open: Vec<PathBuf>,
+    /// The statements that import libraries.
+    libraries: String,
     text: String,
 }
 
@@ -63,7 +68,12 @@ impl Bundle<'_> {
     fn import(&mut self, from: &Path, statement: &str) -> String {
         let parts: Vec<&str> = statement.split('"').collect();
         let [names, target, ";"] = parts[..] else { panic!("{}: {statement}", from.display()) };
-        let number = self.add(&beside(from, target));
+        let module = beside(from, target);
+        if module.starts_with(VENDOR) {
+            self.libraries += &format!("{names}\"./{}\";\n", module.display());
+            return String::new();
+        }
+        let number = self.add(&module);
         match names.trim_start_matches("import").trim().trim_end_matches("from").trim() {
             "" => String::new(),
             names => format!("const {} = m{number};", names.replace(" as ", ": ")),

@@ -38,8 +38,8 @@ class Agent:
         self.data = tempfile.TemporaryDirectory()
         ports = {"http-port": self.port, "dns-port": -1, "grpc-port": -1, "serf-lan-port": self.serf}
         ports |= {name: free_port() for name in ("server-port", "serf-wan-port")}
-        self.flags = [*mode, f"-node={node}", f"-data-dir={self.data.name}", *flags]
-        self.flags += [f"-{name}={port}" for name, port in ports.items()]
+        self.flags = [*mode, f"-node={node}", f"-data-dir={self.data.name}"]
+        self.flags += [*(f"-{name}={port}" for name, port in ports.items()), *flags]
         # Changes of the pages can be tested without building the program.
         if os.environ.get("UI_DIR"):
             self.flags.append(f"-ui-dir={os.environ['UI_DIR']}")

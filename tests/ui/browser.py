@@ -16,7 +16,7 @@ from agent import ROOT, Agent
 from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import Browser, ConsoleMessage, Locator, Page, Playwright, Request, expect, sync_playwright
 
-SECTIONS = ["services", "nodes", "queries", "kv", "history", "sessions", "events", "servers", "logs", "audit", "snapshots", "acls"]
+SECTIONS = ["overview", "intentions", "config", "gateways", "peers", "certificates", "services", "nodes", "queries", "kv", "history", "sessions", "events", "servers", "logs", "audit", "snapshots", "acls"]
 # Slow machines draw slowly; a condition that never becomes true fails all the same.
 PATIENCE_MS = 30_000
 ACLS = f'-hcl=acl {{ enabled = true default_policy = "deny" tokens {{ initial_management = "{ROOT}" }} }}'

@@ -92,7 +92,7 @@ class On(Tests):
         self.agent.call("DELETE", f"/v1/acl/token/{made['AccessorID']}")
         expect(self.view.get_by_text("Your token has ended")).to_be_visible()
 
-    def test_a_login_lasts_for_the_tab_unless_it_is_remembered(self) -> None:
+    def test_a_login_lasts_for_the_open_tabs_unless_it_is_remembered(self) -> None:
         self.go("services")
         self.log_in("00000000-dead-dead-dead-000000000000")
         self.reported("This token does not exist")
@@ -103,9 +103,11 @@ class On(Tests):
         expect(self.link("consul")).to_be_visible()
         other = self.open()
         other.goto(self.agent.ui + "services")
-        expect(other.locator("#view").get_by_text("You are not logged in")).to_be_visible()
+        expect(other.get_by_role("link", name="consul", exact=True)).to_be_visible()
+        self.assertEqual(other.evaluate("localStorage.length"), 0)
         self.page.get_by_role("button", name="Log out").click()
-        expect(self.view.get_by_text("You are not logged in")).to_be_visible()
+        for page in (self.page, other):
+            expect(page.locator("#view").get_by_text("You are not logged in")).to_be_visible()
 
         self.page.get_by_role("button", name="Log in").first.click()
         self.page.get_by_label("Token", exact=True).fill(ROOT)
@@ -215,7 +217,7 @@ class On(Tests):
         rules.fill('acl = "read"')
         self.agent.call("PUT", f"/v1/acl/policy/{policy}", {"Name": "retyped", "Rules": 'acl = "write"'})
         self.come_back()
-        expect(self.view.get_by_role("heading", name="retyped")).to_be_visible()
+        expect(self.view.get_by_text("Somebody else has changed this")).to_be_visible()
         expect(rules).to_have_value('acl = "read"')
 
     def test_auth_methods_and_binding_rules_are_made_from_json(self) -> None:

@@ -15,7 +15,7 @@ HOSTILE = [
     "${1+1} {{1+1}}",
 ]
 # The whole first visit, answers of the API included.
-FIRST_VISIT_MAX = 300 * 1024
+FIRST_VISIT_MAX = 150_000
 
 
 class Views(Tests):

@@ -26,6 +26,8 @@ pub fn asset(path: &str) -> Option<File> {
 pub struct PageSettings<'a> {
     /// The UI's base path, such as `/ui/`. Validated to need no escaping.
     pub base: &'a str,
+    /// How many slashes the page's own path has below `base`.
+    pub depth: usize,
     /// Whether ACLs are enabled.
     pub acls: bool,
     /// Whether the agent is a server in a live migration.
@@ -45,10 +47,12 @@ pub fn page(place: PageSettings<'_>) -> String {
 /// Fills in the placeholders of a page.
 #[must_use]
 pub fn filled(page: &str, settings: PageSettings<'_>, assets: &str) -> String {
-    let PageSettings { base, acls, migrates, datacenter, node } = settings;
+    let PageSettings { base, depth, acls, migrates, datacenter, node } = settings;
     let [acls, migration] = [acls, migrates].map(|is_on| if is_on { "on" } else { "off" });
     let page = page
         .replace("{base}", base)
+        // A relative address still works if a proxy puts a prefix in front of the path.
+        .replace("{up}", &format!("./{}", "../".repeat(depth)))
         .replace("{acls}", acls)
         .replace("{migration}", migration)
         .replace("{datacenter}", datacenter);
@@ -65,17 +69,17 @@ mod tests {
     use super::{FILES, PageSettings, asset, page};
 
     const PLACE: PageSettings<'_> =
-        PageSettings { base: "/ui/", acls: true, migrates: false, datacenter: "dc1", node: "a\"<b>" };
+        PageSettings { base: "/ui/", depth: 2, acls: true, migrates: false, datacenter: "dc1", node: "a\"<b>" };
 
-    /// The size limit for the page and the files that it loads initially.
-    const FIRST_VISIT_MAX: usize = 300 * 1024;
+    /// The size limit for the page and the files that it loads initially. With the API's responses, they stay under 150 KB.
+    const FIRST_VISIT_MAX: usize = 140_000;
 
     #[test]
     fn all_referenced_assets_exist() {
         let page = page(PLACE);
-        assert!(page.contains("<base href=\"/ui/\" />"), "{page}");
+        assert!(page.contains("<base href=\"./../../\" />"), "{page}");
         let named: Vec<&str> = page.split('"').filter(|text| text.starts_with("assets/")).collect();
-        assert_eq!(named.len(), 3, "the icon, the style and one script: {named:?}");
+        assert_eq!(named.len(), 4, "the icon, the style, the library and one script: {named:?}");
         for address in named {
             assert!(asset(address).is_some(), "{address}");
         }
@@ -92,8 +96,7 @@ mod tests {
 
     #[test]
     fn a_first_visit_is_small() {
-        let size: usize =
-            FILES.iter().filter(|file| !file.name.starts_with("vendor/")).map(|file| file.gzip.len()).sum();
+        let size: usize = FILES.iter().filter(|file| !file.name.contains("yaml")).map(|file| file.gzip.len()).sum();
         assert!(size + page(PLACE).len() < FIRST_VISIT_MAX, "{size} bytes");
     }
 }

@@ -1,7 +1,7 @@
 /** Lints for the UI's own scripts. Types are checked by `tsc`. */
 
 const BROWSER = [
-  "AbortController", "Blob", "Comment", "CustomElementConstructor", "Element", "Event", "FormData", "HTMLElement",
+  "AbortController", "Blob", "BroadcastChannel", "CustomElementConstructor", "Element", "Event", "FormData", "HTMLElement",
   "HTMLInputElement", "Headers", "Node", "Text", "TextDecoder", "TextDecoderStream", "URL", "URLSearchParams",
   "addEventListener", "atob", "btoa", "clearTimeout", "crypto", "customElements", "dispatchEvent", "document", "fetch", "history",
   "innerHeight", "localStorage", "location", "matchMedia", "navigator", "queueMicrotask",

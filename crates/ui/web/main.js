@@ -1,30 +1,43 @@
 /** The application shell: navigation, login, keyboard shortcuts and routing. */
 
-import { ApiError, base, call, hasAcls, isMigrating, ownDatacenter, path, token, useDatacenter } from "./lib/api.js";
+import { ApiError, base, borrowToken, call, dropToken, hasAcls, isMigrating, ownDatacenter, path, token, useDatacenter } from "./lib/api.js";
 import { ask, attempt, report } from "./lib/ask.js";
-import { html, render } from "./lib/html.js";
+import { redirectOf } from "./lib/bookmarks.js";
 import { glyphs } from "./lib/icons.js";
+import { current, html, live, render, repeat } from "./lib/lit.js";
 import { Live } from "./lib/live.js";
 import { go, here, start, to } from "./lib/router.js";
 import { beginSignOn, endSignOn, finishSignOn, isSignOnCallback, signOnMethods } from "./lib/sign_on.js";
 import "./views/acl.js";
 import "./views/acls.js";
 import "./views/audit.js";
+import "./views/certificates.js";
+import "./views/config_entries.js";
+import "./views/config_entry.js";
 import "./views/events.js";
+import "./views/gateways.js";
 import "./views/history.js";
+import "./views/intention.js";
+import "./views/intentions.js";
 import "./views/key.js";
 import "./views/keys.js";
 import "./views/logs.js";
 import "./views/migration.js";
 import "./views/node.js";
 import "./views/nodes.js";
+import "./views/overview.js";
+import "./views/peers.js";
 import "./views/queries.js";
 import "./views/retentions.js";
+import "./views/routing.js";
 import "./views/servers.js";
 import "./views/service.js";
 import "./views/services.js";
 import "./views/sessions.js";
 import "./views/snapshots.js";
+import "./views/topology.js";
+import "./views/unknown.js";
+import { KINDS } from "./views/acls.js";
 import { keyOf, toKey } from "./views/keys.js";
 
 /** @typedef {import("./lib/router.js").Place} Place */
@@ -39,9 +52,20 @@ const GROUPS = [
   [
     "Catalog",
     [
+      { address: "overview", title: "Overview", key: "v" },
       { address: "services", title: "Services", key: "s" },
       { address: "nodes", title: "Nodes", key: "n" },
       { address: "queries", title: "Prepared queries", key: "q" },
+    ],
+  ],
+  [
+    "Mesh",
+    [
+      { address: "intentions", title: "Intentions", key: "i" },
+      { address: "config", title: "Config entries", key: "c" },
+      { address: "gateways", title: "Gateways", key: "w" },
+      { address: "peers", title: "Peers", key: "p" },
+      { address: "certificates", title: "Certificates", key: "t" },
     ],
   ],
   [
@@ -69,10 +93,17 @@ const SECTIONS = GROUPS.flatMap(([, sections]) => sections);
 
 /** The view element for a route. @param {Place} place */
 function viewOf(place) {
-  const one = place.parts[0];
+  const [one = "", page = ""] = place.parts;
   switch (place.section) {
     case "services":
+      if (["topology", "intentions", "routing"].includes(page)) return `${page}-view`;
+      // The others are pages of Consul's UI.
+      if (!["", "instances", "tags", "upstreams", "services"].includes(page)) return "unknown-view";
       return one ? "service-view" : "services-view";
+    case "intentions":
+      return ["new", "edit"].includes(one) ? "intention-view" : one ? "unknown-view" : "intentions-view";
+    case "config":
+      return page ? "config-entry-view" : "config-view";
     case "nodes":
       return one ? "node-view" : "nodes-view";
     case "kv":
@@ -80,9 +111,10 @@ function viewOf(place) {
     case "history":
       return place.query.has("key") || place.query.has("prefix") ? "history-view" : "retentions-view";
     case "acls":
-      return place.parts[1] ? "acl-view" : "acls-view";
+      if (one && !Object.hasOwn(KINDS, one)) return "unknown-view";
+      return page ? "acl-view" : "acls-view";
     default:
-      return SECTIONS.some(({ address }) => address === place.section) ? `${place.section}-view` : "services-view";
+      return SECTIONS.some(({ address }) => address === place.section) ? `${place.section}-view` : "unknown-view";
   }
 }
 
@@ -99,7 +131,14 @@ let accessor = "";
 function show({ isFirst = false } = {}) {
   const place = here();
   if (!place.section) {
-    go(`${base.pathname}${encodeURIComponent(place.datacenter || ownDatacenter)}/services`, { replace: true });
+    // Consul's UI has its settings outside of the datacenters. This one has none.
+    const datacenter = ["", "settings"].includes(place.datacenter) ? ownDatacenter : place.datacenter;
+    go(`${base.pathname}${encodeURIComponent(datacenter)}/services`, { replace: true });
+    return;
+  }
+  const other = redirectOf(place);
+  if (other) {
+    go(other, { replace: true });
     return;
   }
   useDatacenter(place.datacenter === ownDatacenter ? "" : place.datacenter);
@@ -115,7 +154,7 @@ function show({ isFirst = false } = {}) {
 function frame() {
   const { section, datacenter } = here();
   const link = (/** @type {Section} */ { address, title }) =>
-    html`<a href=${to(address)} aria-current=${address === section ? "page" : null}>${glyphs[address]} ${title}</a>`;
+    html`<a href=${to(address)} aria-current=${current(address === section)}>${glyphs[address]} ${title}</a>`;
   render(
     html`<aside class=${isMenuOpen ? "open" : ""}>
       <div class="brand">
@@ -126,7 +165,7 @@ function frame() {
         ? html`<label class="datacenter">
             <span class="unseen">Datacenter</span>
             <select @change=${changeDatacenter}>
-              ${datacenters.map((name) => html`<option value=${name} .selected=${name === datacenter}>${name}</option>`)}
+              ${repeat(new Set([...datacenters, datacenter]), String, (name) => html`<option .selected=${live(name === datacenter)}>${name}</option>`)}
             </select>
           </label>`
         : html`<p class="datacenter" title="Datacenter">${datacenter}</p>`}
@@ -158,8 +197,8 @@ function toggleMenu() {
 /** @param {Event} event */
 function changeDatacenter(event) {
   const name = /** @type {HTMLSelectElement} */ (event.target).value;
-  const { section, datacenter } = here();
-  go(to(section).replace(`/${encodeURIComponent(datacenter)}/`, `/${encodeURIComponent(name)}/`));
+  const { section } = here();
+  go(`${base.pathname}${encodeURIComponent(name)}/${encodeURIComponent(section)}`);
 }
 
 /** Finds out who is logged in. */
@@ -229,7 +268,11 @@ async function leaveFor(method, event) {
 
 async function logout() {
   await endSignOn(accessor).catch((error) => report(`The token could not be deleted: ${error.message}`, true));
-  token.clear();
+  dropToken();
+  loggedOut();
+}
+
+function loggedOut() {
   user = null;
   report("You are logged out.");
   show();
@@ -299,6 +342,7 @@ function focusFirst() {
   /** @type {HTMLElement | null} */ (main.querySelector(".row a, .panel a, .panel button"))?.focus();
 }
 
+addEventListener("logout", loggedOut);
 document.addEventListener("keydown", pressed);
 document.addEventListener("click", (event) => {
   const target = event.target instanceof Element ? event.target : null;
@@ -321,6 +365,7 @@ async function copy(text) {
 /** A login that returns from its provider is finished before the first view asks for data. */
 async function open() {
   if (isSignOnCallback()) await attempt("You are logged in.", finishSignOn);
+  else await borrowToken();
   start(show);
   await identify();
 }
@@ -331,7 +376,7 @@ new Live(
   path("catalog", "datacenters"),
   ({ data }) => {
     datacenters = data;
-    frame();
+    if (here().section) frame();
   },
   { params: { dc: null }, everyMs: DATACENTERS_EVERY_MS },
 );

@@ -52,7 +52,7 @@ fn seaweedfs() -> Result<()> {
 /// Unpacks these packages into `target/<program>`, unless the program is installed or already there.
 pub(crate) fn unpack(program: &str, packages: &[&str]) -> Result<()> {
     let dir = Path::new("target").join(program);
-    if dir.join("usr/bin").join(program).exists() || succeeds(Command::new(program).arg("--version")) {
+    if dir.join("usr").exists() || succeeds(Command::new(program).arg("--version")) {
         return Ok(());
     }
     eprintln!("==> {program} is missing; unpacking it into {}", dir.display());

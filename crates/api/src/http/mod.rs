@@ -70,8 +70,9 @@ fn answer<'a>(api: &'a Api, head: &Head<'_>, body: Incoming, remote: Option<Sock
     let is_gzip = encode::accepts_gzip(head.values("accept-encoding").filter_map(head::ascii));
     let Some(measured) = found else {
         let (method, query) = (head.method.clone(), head.query.unwrap_or_default().to_owned());
+        let slashes = head.path.matches('/').count();
         return Box::pin(async move {
-            let wire = page(api, &method, &path, is_gzip).await;
+            let wire = page(api, &method, &path, slashes, is_gzip).await;
             let wire = wire.unwrap_or_else(|| encode::unrouted(api, &method, &path));
             if wire.status().is_client_error() {
                 Logged { method: &method, path: &path, query: &query, remote, token: "" }.failed("Invalid URL path");
@@ -156,8 +157,8 @@ fn encoded(api: &Api, result: Result<Reply, Failure>, pretty: bool, is_gzip: boo
     }
 }
 
-/// The web UI, if the path belongs to it.
-async fn page(api: &Api, method: &Method, path: &str, is_gzip: bool) -> Option<Wire> {
+/// The web UI, if the path belongs to it. `slashes` are those of the path before it was decoded, as a browser counts them.
+async fn page(api: &Api, method: &Method, path: &str, slashes: usize, is_gzip: bool) -> Option<Wire> {
     let base = api.settings.ui_path.as_deref()?;
     if base.strip_suffix('/') == Some(path) {
         return Some(encode::redirect(StatusCode::MOVED_PERMANENTLY, method, base, None));
@@ -165,6 +166,7 @@ async fn page(api: &Api, method: &Method, path: &str, is_gzip: bool) -> Option<W
     let below = path.strip_prefix(base)?;
     let place = ui::PageSettings {
         base,
+        depth: slashes.saturating_sub(base.matches('/').count()),
         acls: api.settings.acls,
         migrates: api.cluster.server().is_some_and(|server| server.stage().is_some()),
         datacenter: &api.settings.datacenter,

@@ -63,7 +63,7 @@ mod tests {
     use crate::http::Body;
 
     const PLACE: PageSettings<'_> =
-        PageSettings { base: "/ui/", acls: false, migrates: false, datacenter: "dc1", node: "here" };
+        PageSettings { base: "/ui/", depth: 0, acls: false, migrates: false, datacenter: "dc1", node: "here" };
 
     #[test]
     fn views_get_the_page_and_files_are_kept_for_ever() {
@@ -79,7 +79,7 @@ mod tests {
         let plain = serve(PLACE, &path, false);
         assert!(!plain.headers.contains_key(CONTENT_ENCODING));
         let Body::Full(text) = plain.body else { panic!("a file is known as a whole") };
-        assert!(text.starts_with(b"const m0"));
+        assert!(text.ends_with(b"})();\n"));
     }
 
     #[test]

@@ -24,7 +24,8 @@ fn the_page_is_at_its_path_and_the_root_leads_there() {
         // View URLs are routed by the page's script.
         for view in ["", "dc1/services", "dc1/kv/app/config.js"] {
             let page = get(&agent, &format!("{base}{view}")).status(200);
-            assert!(page.text().contains(&format!("<base href=\"{base}\" />")), "{}", page.text());
+            let up = "../".repeat(view.matches('/').count());
+            assert!(page.text().contains(&format!("<base href=\"./{up}\" />")), "{}", page.text());
             let policy = page.header("Content-Security-Policy");
             assert!(policy.starts_with("default-src 'none'; script-src 'self';"), "{policy}");
             assert!(!policy.contains("unsafe") && !policy.contains('*'), "{policy}");

@@ -2,6 +2,8 @@
 
 /** The base URL of the UI. */
 export const base = new URL(document.baseURI);
+// It is relative in the page, and must not move with the page's address.
+document.querySelector("base")?.setAttribute("href", base.href);
 
 /** Reads a setting that the agent embedded in the page. @param {string} name */
 const told = (name) => document.querySelector(`meta[name="${name}"]`)?.getAttribute("content") ?? "";
@@ -9,7 +11,9 @@ const told = (name) => document.querySelector(`meta[name="${name}"]`)?.getAttrib
 /** Whether ACLs are enabled. */
 export const hasAcls = told("acls") !== "off";
 export const isMigrating = told("migration") === "on";
-const ownNode = told("node");
+export const ownNode = told("node");
+/** What a proxy has put in front of the agent's paths. */
+const prefix = base.pathname.endsWith(told("path")) ? base.pathname.slice(0, -told("path").length) : "";
 export const ownDatacenter = told("datacenter");
 
 /**
@@ -56,7 +60,7 @@ export function permissionIn(message) {
 
 const STORED = "curule-token";
 
-/** The token for all requests. It is kept for this tab, or in this browser if the user chose so. */
+/** The token for all requests. It is kept for the open tabs, or in this browser if the user chose so. */
 export const token = {
   get value() {
     return sessionStorage.getItem(STORED) ?? localStorage.getItem(STORED) ?? "";
@@ -78,6 +82,38 @@ export const token = {
   },
 };
 
+/** Another tab answers within this time, if there is one. */
+const TABS_MS = 200;
+const tabs = new BroadcastChannel(STORED);
+
+/** Takes the token of another open tab, if this one has none. */
+export function borrowToken() {
+  if (!hasAcls || token.value) return Promise.resolve();
+  return new Promise((/** @type {(value?: unknown) => void} */ resolve) => {
+    const answered = (/** @type {MessageEvent} */ { data }) => {
+      if (data.offers) token.set(data.offers, false);
+      if (data.offers) resolve();
+    };
+    tabs.addEventListener("message", answered);
+    tabs.postMessage({ asks: true });
+    setTimeout(resolve, TABS_MS);
+    setTimeout(() => tabs.removeEventListener("message", answered), TABS_MS);
+  });
+}
+
+/** Logs out in all tabs that use this token. */
+export function dropToken() {
+  tabs.postMessage({ drops: token.value });
+  token.clear();
+}
+
+tabs.addEventListener("message", ({ data }) => {
+  if (data.asks && token.value) tabs.postMessage({ offers: token.value });
+  if (!data.drops || data.drops !== token.value) return;
+  token.clear();
+  dispatchEvent(new Event("logout"));
+});
+
 /** The datacenter that requests are about; empty for the agent's own. */
 let datacenter = "";
 
@@ -86,14 +122,28 @@ export function useDatacenter(name) {
   datacenter = name;
 }
 
+export const currentDatacenter = () => datacenter || ownDatacenter;
+
 /** A cache key for the current datacenter and token. */
 export const asker = () => `${datacenter}\n${token.value}`;
 
-/**
- * Builds an API URL. Each path segment is fully escaped, including slashes.
- * @param {string[]} parts
- */
-export const path = (...parts) => "/v1/" + parts.map(encodeURIComponent).join("/");
+/** Whether browsers and proxies leave this path as it is. They drop empty parts and dots. @param {string} name */
+export const isPlain = (name) => name.split("/").every((part, at, all) => (part !== "" || at === all.length - 1) && part !== "." && part !== "..");
+
+/** Apache refuses escaped slashes by default, so they are escaped only if the name needs it. @param {string} name */
+const escaped = (name) => (isPlain(name) ? name.split("/").map(encodeURIComponent).join("/") : encodeURIComponent(name));
+
+/** Builds an API URL. @param {string[]} parts */
+export const path = (...parts) => `${prefix}/v1/${parts.map(escaped).join("/")}`;
+
+/** Parses JSON. Flags that a number cannot hold become strings. @param {string} text */
+export const parsed = (text) => JSON.parse(text.replace(/("[Ff]lags"\s*:\s*)(\d{16,})/g, '$1"$2"'));
+
+/** The reverse of `parsed`. @param {unknown} value @param {number} [indent] */
+export const encoded = (value, indent) => JSON.stringify(value, null, indent).replace(/("[Ff]lags":\s*)"(\d{16,})"/g, "$1$2");
+
+/** The agent's errors are never HTML. @param {Headers} headers */
+const isFromProxy = (headers) => (headers.get("Content-Type") ?? "").startsWith("text/html");
 
 /**
  * @param {string} address
@@ -120,19 +170,21 @@ export async function call(address, { method = "GET", params = {}, body, signal,
       headers,
       signal: signal ?? null,
       cache: "no-store",
-      ...(body === undefined ? {} : { body: isRaw ? /** @type {BodyInit} */ (body) : JSON.stringify(body) }),
+      ...(body === undefined ? {} : { body: isRaw ? /** @type {BodyInit} */ (body) : encoded(body) }),
     });
   } catch (error) {
     if (signal?.aborted) throw error;
     throw new ApiError("The agent does not answer.", 0);
   }
   if (!response.ok) {
-    const text = (await response.text()).trim();
+    const text = isFromProxy(response.headers)
+      ? `A proxy in front of the agent answered ${url.pathname} with status ${response.status}.`
+      : (await response.text()).trim();
     throw new ApiError(text || statusText(response.status), response.status, response.headers);
   }
   if (as === "blob") return replied(await response.blob(), response.headers);
   const text = await response.text();
-  return replied(as === "text" ? text : text === "" ? null : JSON.parse(text), response.headers, text.length);
+  return replied(as === "text" ? text : text === "" ? null : parsed(text), response.headers, text.length);
 }
 
 /** @param {any} data @param {Headers} headers @param {number} [size] @returns {Reply} */
@@ -173,7 +225,7 @@ export async function find(address, options) {
   try {
     return await call(address, options);
   } catch (error) {
-    if (error instanceof ApiError && error.status === 404) return replied(null, error.headers);
+    if (error instanceof ApiError && error.status === 404 && !isFromProxy(error.headers)) return replied(null, error.headers);
     throw error;
   }
 }

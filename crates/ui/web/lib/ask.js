@@ -1,7 +1,7 @@
 /** Dialogs and notifications. */
 
-import { ApiError } from "./api.js";
-import { html, render } from "./html.js";
+import { ApiError, currentDatacenter } from "./api.js";
+import { html, render } from "./lit.js";
 import { forget } from "./live.js";
 
 /** How long a success notification is shown. */
@@ -22,7 +22,7 @@ export function ask({ title, body = null, action, isDangerous = false, isNotice 
   render(
     html`<form method="dialog">
       <h2 id="dialog-title">${title}</h2>
-      ${body}
+      ${isDangerous ? html`<p>In the datacenter <b>${currentDatacenter()}</b>.</p>` : null} ${body}
       <div class="actions">
         ${isNotice ? null : html`<button type="button" data-cancel>Cancel</button>`}
         <button type="submit" class=${isDangerous ? "danger" : "main"}>${action}</button>
@@ -40,9 +40,11 @@ export function ask({ title, body = null, action, isDangerous = false, isNotice 
       dialog.remove();
       resolve(answer);
     });
+    // Requests go to the datacenter of the address, so a dialog must not outlive its page.
+    addEventListener("popstate", () => dialog.close(), { once: true });
     dialog.showModal();
     /** @type {HTMLElement | null} */ (
-      dialog.querySelector("[autofocus], input, textarea, select") ?? dialog.querySelector("[type=submit]")
+      dialog.querySelector("[autofocus], input, textarea, select") ?? dialog.querySelector(isDangerous ? "[data-cancel]" : "[type=submit]")
     )?.focus();
   });
 }
@@ -67,13 +69,20 @@ export async function attempt(done, act) {
   try {
     await act();
     forget();
+    // Earlier errors are out of date now.
+    place("reports").querySelectorAll(".critical").forEach((item) => item.remove());
     report(done);
     return true;
   } catch (error) {
-    const refused = error instanceof ApiError && error.permission;
-    report(refused ? `Not allowed: this requires ${refused}.` : String(error instanceof Error ? error.message : error), true);
+    reportFailure(error);
     return false;
   }
+}
+
+/** @param {unknown} error */
+export function reportFailure(error) {
+  const refused = error instanceof ApiError && error.permission;
+  report(refused ? `Not allowed: this requires ${refused}.` : String(error instanceof Error ? error.message : error), true);
 }
 
 /** Shows a message below the page. @param {string} text @param {boolean} [isError] */

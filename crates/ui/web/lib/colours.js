@@ -1,6 +1,6 @@
 /** Syntax highlighting for JSON and YAML. Unrecognized text is shown unchanged, never dropped. */
 
-import { html } from "./html.js";
+import { html } from "./lit.js";
 
 /** Longer texts are not highlighted, to keep the page fast. */
 const COLOURED_MAX = 30_000;

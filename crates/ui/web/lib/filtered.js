@@ -1,7 +1,7 @@
 /** A view whose rows can be filtered by text and health. The filter is stored in the URL. */
 
 import { counted } from "./format.js";
-import { html } from "./html.js";
+import { html } from "./lit.js";
 import { choice, search } from "./parts.js";
 import { remember } from "./router.js";
 import { View } from "./view.js";
@@ -54,7 +54,8 @@ export class Filtered extends View {
   matching(rows, texts, status = () => "") {
     const words = this.text.toLowerCase().split(/\s+/).filter(Boolean);
     const found = rows.filter((row) => {
-      if (this.status && status(row) !== this.status) return false;
+      // Consul's addresses may have several statuses.
+      if (this.status && !this.status.split(",").includes(status(row))) return false;
       if (!words.length) return true;
       let text = this.texts.get(row);
       if (text === undefined) this.texts.set(row, (text = texts(row).join("\n").toLowerCase()));

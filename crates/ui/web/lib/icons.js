@@ -1,6 +1,6 @@
 /** Icons. Each status has a shape of its own, so that colour is not needed to tell them apart. */
 
-import { html } from "./html.js";
+import { html } from "./lit.js";
 
 export const glyphs = {
   passing: html`<svg class="icon" viewBox="0 0 16 16" aria-hidden="true"><circle cx="8" cy="8" r="7" fill="currentColor" /><path d="M4.8 8.3l2.2 2.2 4.2-4.6" fill="none" stroke="var(--surface)" stroke-width="1.8" /></svg>`,
@@ -23,6 +23,12 @@ export const glyphs = {
   events: html`<svg class="icon line" viewBox="0 0 16 16" aria-hidden="true"><path d="M9 1.8L3.6 9H8l-1 5.2L12.4 7H8z" /></svg>`,
   servers: html`<svg class="icon line" viewBox="0 0 16 16" aria-hidden="true"><circle cx="8" cy="3.6" r="1.8" /><circle cx="3.6" cy="11.8" r="1.8" /><circle cx="12.4" cy="11.8" r="1.8" /><path d="M7.1 5.2L4.5 10.2M8.9 5.2l2.6 5M5.4 11.8h5.2" /></svg>`,
   logs: html`<svg class="icon line" viewBox="0 0 16 16" aria-hidden="true"><path d="M2.5 3.5h11M2.5 6.5h11M2.5 9.5h11M2.5 12.5h6" /></svg>`,
+  overview: html`<svg class="icon line" viewBox="0 0 16 16" aria-hidden="true"><path d="M1.5 8.5h3l2-5 3 9 2-4h3" /></svg>`,
+  intentions: html`<svg class="icon line" viewBox="0 0 16 16" aria-hidden="true"><path d="M2 8h11M9.5 4.5L13 8l-3.5 3.5" /></svg>`,
+  gateways: html`<svg class="icon line" viewBox="0 0 16 16" aria-hidden="true"><path d="M3 14V7a5 5 0 0110 0v7M1.5 14h13" /></svg>`,
+  config: html`<svg class="icon line" viewBox="0 0 16 16" aria-hidden="true"><path d="M2 4.5h12M2 11.5h12M5.5 2.5v4M10.5 9.5v4" /></svg>`,
+  peers: html`<svg class="icon line" viewBox="0 0 16 16" aria-hidden="true"><circle cx="5.5" cy="8" r="3.8" /><circle cx="10.5" cy="8" r="3.8" /></svg>`,
+  certificates: html`<svg class="icon line" viewBox="0 0 16 16" aria-hidden="true"><circle cx="8" cy="6" r="3.8" /><path d="M5.6 9.2L5 14.2l3-1.6 3 1.6-.6-5" /></svg>`,
   history: html`<svg class="icon line" viewBox="0 0 16 16" aria-hidden="true"><path d="M2.4 8a5.6 5.6 0 101.7-4M2.4 2.2v3h3M8 5v3.2l2.2 1.3" /></svg>`,
   audit: html`<svg class="icon line" viewBox="0 0 16 16" aria-hidden="true"><path d="M1.5 8S4 3.6 8 3.6 14.5 8 14.5 8 12 12.4 8 12.4 1.5 8 1.5 8z" /><circle cx="8" cy="8" r="1.9" /></svg>`,
   migration: html`<svg class="icon line" viewBox="0 0 16 16" aria-hidden="true"><path d="M2.5 5h11M10.5 2l3 3-3 3M13.5 11h-11M5.5 8l-3 3 3 3" /></svg>`,

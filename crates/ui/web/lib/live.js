@@ -21,6 +21,7 @@ const KEPT_MAX = 24;
 
 /**
  * @typedef {import("./api.js").Params} Params
+ * @typedef {{ params?: Params, optional?: boolean, everyMs?: number, as?: "json" | "text" }} Options
  * @typedef {{ data: any, filtered: boolean, headers: Headers }} Fresh
  */
 
@@ -38,14 +39,15 @@ export class Live {
   /**
    * @param {string} address
    * @param {(fresh: Fresh) => void} onData
-   * @param {{ params?: Params, optional?: boolean, everyMs?: number, onState?: (live: Live) => void }} [options]
+   * @param {Options & { onState?: (live: Live) => void }} [options]
    *   `optional`: a 404 gives `null`; `everyMs`: for routes that can't block
    */
-  constructor(address, onData, { params = {}, optional = false, everyMs = 0, onState = () => {} } = {}) {
+  constructor(address, onData, { params = {}, optional = false, everyMs = 0, as = "json", onState = () => {} } = {}) {
     this.address = address;
     this.params = params;
     this.ask = optional ? find : call;
     this.everyMs = everyMs;
+    this.as = as;
     this.onData = onData;
     this.onState = onState;
     this.index = 0;
@@ -61,7 +63,7 @@ export class Live {
     this.stopped = new AbortController();
     /** @type {AbortController | null} */
     this.request = null;
-    this.name = JSON.stringify([asker(), address, params]);
+    this.name = JSON.stringify([asker(), address, params, as]);
     const before = kept.get(this.name);
     if (before) {
       this.updated = before.at;
@@ -139,6 +141,7 @@ export class Live {
       const { data, index, filtered, headers, size } = await this.ask(this.address, {
         params: { ...this.params, ...blocking },
         signal: request.signal,
+        as: this.as,
       });
       if (this.stopped.signal.aborted) return false;
       const isNews = !this.isAnswered || this.error !== null || index !== this.index || this.everyMs > 0;

@@ -1,7 +1,7 @@
 /** Small pieces that many views use. */
 
 import { ago, number } from "./format.js";
-import { html } from "./html.js";
+import { current, html, live, repeat } from "./lit.js";
 import { glyphs } from "./icons.js";
 
 /** @typedef {"passing" | "warning" | "critical" | "maintenance" | "unknown"} Status */
@@ -77,6 +77,24 @@ export function tags(list, most = 6) {
   >`;
 }
 
+/** Every tag in full. @param {string[] | null | undefined} list */
+export const allTags = (list) => (list?.length ? html`<p class="tags all">${list.map((tag) => html`<span class="tag">${tag}</span>`)}</p>` : null);
+
+/** Links to the pages of one subject. @param {string} label @param {[string, string, boolean][]} links address, title, and whether it is open */
+export const tabs = (label, links) =>
+  html`<nav class="tabs" aria-label=${label}>
+    ${links.map(([address, title, isOpen]) => html`<a href=${address} aria-current=${current(isOpen)}>${title}</a>`)}
+  </nav>`;
+
+/** Lets the browser save a file. @param {Blob} blob @param {string} name */
+export function download(blob, name) {
+  const link = document.createElement("a");
+  link.href = URL.createObjectURL(blob);
+  link.download = name;
+  link.click();
+  setTimeout(() => URL.revokeObjectURL(link.href), 10_000);
+}
+
 /** Metadata and other maps as a list of names and values. @param {Record<string, unknown> | null | undefined} map */
 export function facts(map) {
   const rows = Object.entries(map ?? {}).filter(([, value]) => value !== "" && value !== null && value !== undefined);
@@ -95,9 +113,15 @@ export function facts(map) {
 export const when = (time) =>
   html`<time datetime=${new Date(time).toISOString()} title=${new Date(time).toLocaleString()}>${ago(time)}</time>`;
 
-/** A table. @param {string[]} titles @param {unknown[][]} lines the cells of each row */
-export const table = (titles, lines) => html`
-  <div class="panel scroll">
+/**
+ * @template T
+ * @param {string[]} titles
+ * @param {T[]} items
+ * @param {(item: T) => unknown} key
+ * @param {(item: T) => unknown[]} cells
+ */
+export const table = (titles, items, key, cells) => html`
+  <div class="panel scroll" tabindex="0">
     <table>
       <thead>
         <tr>
@@ -105,7 +129,7 @@ export const table = (titles, lines) => html`
         </tr>
       </thead>
       <tbody>
-        ${lines.map((cells) => html`<tr>${cells.map((cell) => html`<td>${cell}</td>`)}</tr>`)}
+        ${repeat(items, key, (item) => html`<tr>${cells(item).map((cell) => html`<td>${cell}</td>`)}</tr>`)}
       </tbody>
     </table>
   </div>
@@ -143,7 +167,7 @@ export const search = (value, onInput, label) => html`
       placeholder=${label}
       aria-label=${label}
       data-search
-      .value=${value}
+      .value=${live(value)}
       @input=${(/** @type {InputEvent} */ event) => onInput(/** @type {HTMLInputElement} */ (event.target).value)}
     />
     <kbd aria-hidden="true">/</kbd>

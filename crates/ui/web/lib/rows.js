@@ -4,7 +4,7 @@
  * All rows are equally tall. The arrow keys move between them; Home and End go to the first and the last.
  */
 
-import { html, keyOfItem, keyed, render } from "./html.js";
+import { html, render, repeat } from "./lit.js";
 
 /** Rows that are drawn beyond both edges of the window. */
 const SPARE = 12;
@@ -20,6 +20,8 @@ export class Rows extends HTMLElement {
     this.rows = [];
     /** @type {(item: T) => unknown} */
     this.drawn = () => null;
+    /** @type {(item: T) => unknown} */
+    this.keyOf = (item) => item;
     this.first = 0;
     this.last = 0;
     this.height = 0;
@@ -38,15 +40,16 @@ export class Rows extends HTMLElement {
     removeEventListener("resize", this.moved);
   }
 
-  /** @param {{ items: T[], draw: (item: T) => unknown }} given */
-  set list({ items, draw }) {
+  /** @param {{ items: T[], draw: (item: T) => unknown, key: (item: T) => unknown }} given */
+  set list({ items, draw, key }) {
+    this.keyOf = key;
     this.rows = items;
     this.drawn = draw;
     if (this.isConnected) this.show(true);
   }
 
   get list() {
-    return { items: this.rows, draw: this.drawn };
+    return { items: this.rows, draw: this.drawn, key: this.keyOf };
   }
 
   moved = () => this.show(false);
@@ -62,23 +65,11 @@ export class Rows extends HTMLElement {
     this.first = Math.max(0, from - SPARE);
     this.last = Math.min(this.rows.length, Math.max(from, to) + SPARE);
     this.style.height = `${this.rows.length * each}px`;
-    render(
-      this.rows.slice(this.first, this.last).map((item, at) => {
-        const columns = this.drawn(item);
-        const row = html`<div
-          class="row"
-          role="listitem"
-          data-at=${this.first + at}
-          aria-posinset=${this.first + at + 1}
-          aria-setsize=${this.rows.length}
-        >
-          ${columns}
-        </div>`;
-        const key = keyOfItem(columns);
-        return key === undefined ? row : keyed(key, row);
-      }),
-      this,
-    );
+    const row = (/** @type {T} */ item, /** @type {number} */ at) =>
+      html`<div class="row" role="listitem" data-at=${this.first + at} aria-posinset=${this.first + at + 1} aria-setsize=${this.rows.length}>
+        ${this.drawn(item)}
+      </div>`;
+    render(repeat(this.rows.slice(this.first, this.last), this.keyOf, row), this);
     this.querySelectorAll(".row").forEach((row) => {
       const at = Number(/** @type {HTMLElement} */ (row).dataset["at"]);
       /** @type {HTMLElement} */ (row).style.top = `${at * each}px`;
@@ -111,14 +102,15 @@ customElements.define("long-list", Rows);
 /**
  * @template T
  * @param {T[]} items
+ * @param {(item: T) => unknown} key tells the items apart, so that the focus stays with its item
  * @param {(item: T) => unknown} draw gives one element for each column
  * @param {string} label
  * @param {string} [kind] names the widths of the columns in the style sheet
  * @param {string[]} [titles] of the columns
  */
-export const rows = (items, draw, label, kind = "names", titles = []) => html`
+export const rows = (items, key, draw, label, kind = "names", titles = []) => html`
   ${titles.length
     ? html`<div class="titles ${kind}" aria-hidden="true">${titles.map((title) => html`<span>${title}</span>`)}</div>`
     : null}
-  <long-list class=${kind} aria-label=${label} .list=${{ items, draw }}></long-list>
+  <long-list class=${kind} aria-label=${label} .list=${{ items, draw, key }}></long-list>
 `;

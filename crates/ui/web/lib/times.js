@@ -1,7 +1,7 @@
 /** When things changed last. Objects carry the index of their last change; the agent knows the times of recent ones. */
 
 import { call, path } from "./api.js";
-import { html } from "./html.js";
+import { html } from "./lit.js";
 import { when } from "./parts.js";
 
 /** Maximum number of indexes per request. */

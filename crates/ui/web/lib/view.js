@@ -3,12 +3,11 @@
  */
 
 import { call, token } from "./api.js";
-import { html, render } from "./html.js";
+import { html, render } from "./lit.js";
 import { Live } from "./live.js";
 import { header, icon } from "./parts.js";
 
 /** @typedef {import("./api.js").ApiError} ApiError */
-/** @typedef {import("./html.js").Template} Template */
 
 /** A view is an element. It watches data while it is in the page. */
 export class View extends HTMLElement {
@@ -16,6 +15,8 @@ export class View extends HTMLElement {
     super();
     /** @type {Live[]} */
     this.lives = [];
+    /** @type {Map<string, Live>} the queries of parts, which may fail without failing the view */
+    this.parts = new Map();
     /** @type {Record<string, any>} what was loaded, by name */
     this.data = {};
     /** @type {Set<string>} names whose responses were filtered by ACLs */
@@ -32,8 +33,9 @@ export class View extends HTMLElement {
   }
 
   disconnectedCallback() {
-    for (const live of this.lives) live.stop();
+    for (const live of [...this.lives, ...this.parts.values()]) live.stop();
     this.lives = [];
+    this.parts.clear();
   }
 
   /** Begins to watch; views override it. */
@@ -58,10 +60,27 @@ export class View extends HTMLElement {
    * Watches an address; its data appears under `this.data[name]`.
    * @param {string} name
    * @param {string} address
-   * @param {{ params?: import("./api.js").Params, optional?: boolean, everyMs?: number }} [options]
+   * @param {import("./live.js").Options} [options]
    */
   watch(name, address, options) {
-    const live = new Live(
+    this.lives.push(this.query(name, address, options));
+  }
+
+  /** Watches the data of one part of the view. @param {string} name @param {string} address @param {import("./live.js").Options} [options] */
+  watchPart(name, address, options) {
+    this.parts.set(name, this.query(name, address, options));
+  }
+
+  /** Draws a part, or says why it can't be shown. @param {string} name @param {(data: any) => unknown} draw */
+  shownPart(name, draw) {
+    const error = this.parts.get(name)?.error;
+    if (error) return html`<p class="quiet">${error.permission ? html`This requires ${needed(error.permission)}.` : `This can't be shown: ${error.message}`}</p>`;
+    return name in this.data ? draw(this.data[name]) : null;
+  }
+
+  /** @param {string} name @param {string} address @param {import("./live.js").Options} [options] */
+  query(name, address, options) {
+    return new Live(
       address,
       ({ data, filtered }) => {
         this.data[name] = data;
@@ -72,8 +91,6 @@ export class View extends HTMLElement {
       },
       { ...options, onState: () => this.update() },
     );
-    this.lives.push(live);
-    return live;
   }
 
   /** Called with each new response, before it is shown. @param {string} _name */
@@ -114,7 +131,7 @@ export class View extends HTMLElement {
 
   /** Refetches all data of this view. */
   refresh() {
-    for (const live of this.lives) live.refresh();
+    for (const live of [...this.lives, ...this.parts.values()]) live.refresh();
   }
 }
 

@@ -6,123 +6,137 @@
  */
 
 import { call, path } from "../lib/api.js";
-import { attempt, confirmed } from "../lib/ask.js";
-import { html, keyed } from "../lib/html.js";
-import { badge, copyable, header, tags } from "../lib/parts.js";
+import { confirmed } from "../lib/ask.js";
+import { Form } from "../lib/form.js";
+import { html, live, repeat } from "../lib/lit.js";
+import { badge, copyable, header } from "../lib/parts.js";
 import { go, to } from "../lib/router.js";
-import { View } from "../lib/view.js";
-import { KINDS, identities, nameOf } from "./acls.js";
+import { editable } from "../lib/text.js";
+import { nothing } from "../lib/view.js";
+import { KINDS, nameOf } from "./acls.js";
 
 /** @typedef {Record<string, any>} Row */
 
 /** Fields that the server sets. */
 const SERVERS = ["CreateIndex", "ModifyIndex", "CreateTime", "Hash"];
 const RESOURCES = ["key", "service", "node", "agent", "session", "event", "query", "acl", "operator", "keyring", "intention", "mesh"];
+const LISTS_EVERY_MS = 10_000;
 /** Initial values for a new auth method or binding rule. @type {Record<string, Row>} */
 const STARTS = {
   "auth-methods": { Name: "", Type: "jwt", Description: "", Config: { JWTValidationPubKeys: [], BoundAudiences: [] } },
   "binding-rules": { AuthMethod: "", BindType: "service", BindName: "", Selector: "", Description: "" },
 };
 
-class Acl extends View {
-  constructor() {
-    super();
-    /** @type {Row} what is being edited */
-    this.row = {};
-    /** @type {unknown} the result of testing the rules */
-    this.tried = null;
-    this.isReady = false;
-    this.isRevealed = false;
-    /** @type {Record<string, string>} texts as typed, by field */
-    this.typed = {};
-  }
+/** @param {string} text */
+const names = (text = "") => text.split(/[\s,]+/).filter(Boolean);
+
+/**
+ * Lists that are edited as one line for each item, with colons between its parts.
+ * @type {Record<string, { label: string, hint: string, parts: (item: Row) => unknown[], item: (parts: string[]) => Row }>}
+ */
+const LINES = {
+  ServiceIdentities: {
+    label: "Service identities",
+    hint: "One on each line: web, or web:dc1,dc2",
+    parts: (item) => [item["ServiceName"], item["Datacenters"]],
+    item: ([ServiceName, datacenters]) => ({ ServiceName, Datacenters: names(datacenters) }),
+  },
+  NodeIdentities: {
+    label: "Node identities",
+    hint: "One on each line: app-1:dc1",
+    parts: (item) => [item["NodeName"], item["Datacenter"]],
+    item: ([NodeName, Datacenter]) => ({ NodeName, Datacenter }),
+  },
+  TemplatedPolicies: {
+    label: "Templates",
+    hint: "One on each line: builtin/dns, or builtin/service:web:dc1,dc2",
+    parts: (item) => [item["TemplateName"], item["TemplateVariables"]?.Name ?? item["TemplateVariables"]?.name, item["Datacenters"]],
+    item: ([TemplateName, Name, datacenters]) => ({ TemplateName, TemplateVariables: Name ? { Name } : null, Datacenters: names(datacenters) }),
+  },
+};
+
+/** Turns the text of a field into its value. @param {string} field @param {any} typed */
+function valueOf(field, typed) {
+  const lines = LINES[field];
+  if (lines) return String(typed).split("\n").filter((line) => line.trim()).map((line) => lines.item(line.split(":").map((part) => part.trim())));
+  return field === "Datacenters" ? names(typed) : typed;
+}
+
+class Acl extends Form {
+  /** @type {unknown} the result of testing the rules */
+  tried = null;
+  isRevealed = false;
 
   get kind() {
-    return /** @type {typeof KINDS[string]} */ (KINDS[this.name] ?? KINDS["tokens"]);
+    return /** @type {typeof KINDS[string]} */ (KINDS[this.name]);
   }
 
   get name() {
-    return this.place.parts[0] ?? "tokens";
+    return this.place.parts[0] ?? "";
+  }
+
+  get objectId() {
+    return this.place.parts[1] ?? "";
   }
 
   get isNew() {
-    return this.place.parts[1] === "new";
+    return this.objectId === "new";
   }
 
   get heading() {
-    return this.isNew ? `New ${this.kind.one}` : nameOf(this.row);
+    return this.isNew ? `New ${this.kind.one}` : nameOf(this.base) || this.objectId;
   }
 
   get above() {
     return html`<a href=${to("acls")}>Access control</a> / <a href=${to("acls", this.name)}>${this.kind.title}</a>`;
   }
 
+  get json() {
+    return editable(this.draft.base || JSON.stringify(STARTS[this.name]));
+  }
+
   start() {
-    if (this.isNew) {
-      this.row = structuredClone(STARTS[this.name] ?? {});
-      this.isReady = true;
-    } else {
-      // Not watched: a form must not change while somebody fills it in.
-      this.watch("row", path("acl", this.kind.item, this.place.parts[1] ?? ""), { everyMs: 1e9 });
-    }
-    if (this.name === "tokens" || this.name === "roles") {
-      this.watch("policies", path("acl", "policies"), { everyMs: 1e9 });
-      if (this.name === "tokens") this.watch("roles", path("acl", "roles"), { everyMs: 1e9 });
-    }
+    if (!this.isNew) this.follow(path("acl", this.kind.item, this.objectId));
+    if (this.name === "tokens" || this.name === "roles") this.watch("Policies", path("acl", "policies"), { everyMs: LISTS_EVERY_MS });
+    if (this.name === "tokens") this.watch("Roles", path("acl", "roles"), { everyMs: LISTS_EVERY_MS });
   }
 
-  loaded(/** @type {string} */ name) {
-    if (name !== "row") return;
-    this.row = structuredClone(this.data["row"]);
-    this.isReady = true;
-  }
-
-  /** @param {SubmitEvent} event */
-  async save(event) {
-    event.preventDefault();
-    const form = new FormData(/** @type {HTMLFormElement} */ (event.target));
-    const id = this.isNew ? [] : [this.row[this.kind.id]];
-    let saved = /** @type {Row} */ ({});
-    const done = await attempt(`The ${this.kind.one} is saved.`, async () => {
-      saved = (await call(path("acl", this.kind.item, ...id), { method: "PUT", body: this.filled(form) })).data;
-    });
-    if (!done) return;
-    this.row = saved;
-    this.typed = {};
-    if (this.isNew) go(to("acls", this.name, saved[this.kind.id]), { replace: true });
-    else this.refresh();
-  }
-
-  /** Builds the object from the form. @param {FormData} form @returns {Row} */
-  filled(form) {
-    const text = (/** @type {string} */ name) => String(form.get(name) ?? "");
-    const json = form.get("json");
-    if (json !== null) return JSON.parse(String(json));
-    const row = Object.fromEntries(Object.entries(this.row).filter(([name]) => !SERVERS.includes(name)));
-    row["Description"] = text("description");
-    if (this.name !== "tokens") row["Name"] = text("name");
-    if (this.name === "policies") row["Rules"] = text("rules");
-    else row["Policies"] = form.getAll("policy").map((id) => ({ ID: id }));
-    if (this.name === "tokens") {
-      row["Roles"] = form.getAll("role").map((id) => ({ ID: id }));
-      if (this.isNew && form.has("local")) row["Local"] = true;
-      if (this.isNew && text("ttl")) row["ExpirationTTL"] = text("ttl");
+  /** The object as the user has seen and changed it. */
+  body() {
+    const { changes } = this.draft;
+    if (this.name in STARTS) return changes["json"] ?? this.json;
+    const row = Object.fromEntries(Object.entries(this.base).filter(([field]) => !SERVERS.includes(field)));
+    for (const [field, typed] of Object.entries(changes)) {
+      const isLinks = field === "Policies" || field === "Roles";
+      row[field] = isLinks ? [...this.chosen(field)].map((ID) => ({ ID })) : valueOf(field, typed);
     }
+    if (!row["ExpirationTTL"]) delete row["ExpirationTTL"];
     return row;
+  }
+
+  async save() {
+    let id = "";
+    const isDone = await this.submit(`The ${this.kind.one} is saved.`, async () => {
+      const address = path("acl", this.kind.item, ...(this.isNew ? [] : [this.objectId]));
+      id = (await call(address, { method: "PUT", body: this.body() })).data[this.kind.id];
+    });
+    if (isDone && this.isNew) go(to("acls", this.name, id), { replace: true });
   }
 
   async discard() {
     const done = await confirmed(
       {
         title: `Delete ${this.heading}?`,
-        body: html`<p>Whatever it allowed is refused at once.</p>`,
+        body: html`<p>Whatever it allowed is refused at once${this.base["Local"] ? "" : ", in all datacenters"}.</p>`,
         action: "Delete",
         isDangerous: true,
         done: `The ${this.kind.one} is deleted.`,
       },
-      () => call(path("acl", this.kind.item, this.row[this.kind.id]), { method: "DELETE" }),
+      () => call(path("acl", this.kind.item, this.objectId), { method: "DELETE" }),
     );
-    if (done) go(to("acls", this.name), { replace: true });
+    if (!done) return;
+    this.discardDraft();
+    go(to("acls", this.name), { replace: true });
   }
 
   /** Asks what the rules in the editor would allow. */
@@ -131,7 +145,7 @@ class Acl extends View {
       /** @type {HTMLInputElement | null} */ (this.querySelector(`[name="${name}"]`))?.value ?? "";
     const params = { resource: field("resource"), segment: field("segment"), access: field("access") };
     try {
-      const { data } = await call(path("acl", "explain"), { method: "PUT", params, body: field("rules") });
+      const { data } = await call(path("acl", "explain"), { method: "PUT", params, body: this.body()["Rules"] ?? "" });
       this.tried = html`${badge(data.Allowed ? "passing" : "critical", data.Allowed ? "allowed" : "denied")}
       ${data.Rule ? html`by <code>${data.Rule}</code>` : "no rule speaks of it, so the default policy decides"}
       ${data.Needed ? html`<br />This rule would allow it: <code>${data.Needed}</code>` : null}`;
@@ -142,13 +156,10 @@ class Acl extends View {
   }
 
   content() {
-    if (!this.isReady) return null;
-    const { row, name } = this;
-    const isBuiltIn = name === "policies" && row["ID"]?.startsWith("00000000-0000-0000-0000-0000000000");
-    const remove =
-      this.isNew || isBuiltIn
-        ? null
-        : html`<button type="button" class="danger" @click=${() => this.discard()}>Delete…</button>`;
+    if (this.isMissing) return html`${header(this.heading, null, this.above)} ${nothing({ what: `such ${this.kind.one}` })}`;
+    const row = this.base;
+    const isBuiltIn = this.name === "policies" && this.objectId.startsWith("00000000-0000-0000-0000-0000000000");
+    const remove = this.isNew || isBuiltIn ? null : html`<button type="button" class="danger" @click=${() => this.discard()}>Delete…</button>`;
     return html`
       ${header(this.heading, remove, this.above)}
       ${this.isNew
@@ -161,54 +172,63 @@ class Acl extends View {
                     ${this.isRevealed ? "Hide" : "Show"}
                   </button></dd></div>`
               : null}
+            ${row["ExpirationTime"] ? html`<div><dt>ends</dt><dd>${new Date(row["ExpirationTime"]).toLocaleString()}</dd></div>` : null}
+            ${row["Local"] ? html`<div><dt>valid</dt><dd>only in this datacenter</dd></div>` : null}
           </dl>`}
-      <form class="form" @submit=${(/** @type {SubmitEvent} */ event) => this.save(event)}>
-        ${name === "auth-methods" || name === "binding-rules" ? this.json() : this.fields()}
-        <div class="actions"><button type="submit" class="main">Save</button></div>
-      </form>
+      ${this.form(this.name in STARTS ? this.area("json", "Definition", { start: this.json }) : this.fields(), () => this.save())}
     `;
   }
 
-  json() {
-    const shown = Object.fromEntries(Object.entries(this.row).filter(([name]) => !SERVERS.includes(name)));
-    return html`<label>
-      Definition
-      ${this.area("json", JSON.stringify(shown, null, 2))}
-    </label>`;
-  }
-
   fields() {
-    const { row, name } = this;
-    const chosen = (/** @type {string} */ list) =>
-      new Set((row[list] ?? []).map((/** @type {Row} */ link) => link["ID"]));
+    const { name } = this;
+    const local = (/** @type {Event} */ event) => this.change("Local", /** @type {HTMLInputElement} */ (event.target).checked);
     return html`
-      ${name === "tokens"
-        ? null
-        : html`<label>Name <input name="name" required autocomplete="off" value=${row["Name"] ?? ""} /></label>`}
-      <label>Description <input name="description" autocomplete="off" value=${row["Description"] ?? ""} /></label>
-      ${name === "policies" ? this.rules() : boxes("Policies", "policy", this.data["policies"], chosen("Policies"))}
-      ${name === "tokens" ? boxes("Roles", "role", this.data["roles"], chosen("Roles")) : null}
-      ${identities(row).length ? html`<p>It also has what these need: ${tags(identities(row))}</p>` : null}
+      ${name === "tokens" ? null : this.input("Name", "Name", { isRequired: true })} ${this.input("Description", "Description")}
+      ${name === "policies" ? this.rules() : this.links()}
       ${name === "tokens" && this.isNew
-        ? html`<label>Ends after <input name="ttl" placeholder="never, or a time such as 24h" autocomplete="off" /></label>
-            <label class="line"><input type="checkbox" name="local" /> Only in this datacenter</label>`
+        ? html`${this.input("ExpirationTTL", "Ends after", { hint: "never, or a time such as 24h" })}
+            <label class="line">
+              <input type="checkbox" .checked=${live(this.draft.changes["Local"] === true)} @change=${local} /> Only in this datacenter
+            </label>`
         : null}
     `;
   }
 
-  /** A text area that keeps the user's input across renders. @param {string} name @param {string} start */
-  area(name, start) {
-    const typed = (/** @type {Event} */ event) =>
-      (this.typed[name] = /** @type {HTMLTextAreaElement} */ (event.target).value);
-    return html`<textarea name=${name} class="value" spellcheck="false" .value=${this.typed[name] ?? start} @input=${typed}></textarea>`;
+  links() {
+    const lines = Object.entries(LINES).map(([field, { label, hint, parts }]) => {
+      const items = /** @type {Row[]} */ (this.base[field] ?? []);
+      const start = items.map((item) => parts(item).join(":").replace(/:+$/, "")).join("\n");
+      return this.area(field, label, { start, hint, isShort: true });
+    });
+    return html`${this.boxes("Policies")} ${this.name === "tokens" ? this.boxes("Roles") : null} ${lines}`;
+  }
+
+  /** The IDs that are ticked. The draft has only the boxes that the user has clicked. @param {string} field */
+  chosen(field) {
+    const ids = new Set(/** @type {Row[]} */ (this.base[field] ?? []).map((link) => String(link["ID"])));
+    for (const [id, isTicked] of Object.entries(this.draft.changes[field] ?? {})) ids[isTicked ? "add" : "delete"](id);
+    // A policy that was deleted meanwhile is no longer shown, so it is not saved.
+    return new Set(/** @type {Row[]} */ (this.data[field] ?? []).map((row) => String(row["ID"])).filter((id) => ids.has(id)));
+  }
+
+  /** @param {string} field */
+  boxes(field) {
+    const [all, chosen] = [/** @type {Row[]} */ (this.data[field] ?? []), this.chosen(field)];
+    const box = (/** @type {Row} */ { ID, Name }) => {
+      const ticked = (/** @type {Event} */ event) =>
+        this.change(field, { ...this.draft.changes[field], [ID]: /** @type {HTMLInputElement} */ (event.target).checked });
+      return html`<label class="line"><input type="checkbox" .checked=${live(chosen.has(ID))} @change=${ticked} /> ${Name}</label>`;
+    };
+    return html`<fieldset class="boxes">
+      <legend>${field}</legend>
+      ${all.length ? repeat(all, (row) => row["ID"], box) : html`<span class="quiet">There are none yet.</span>`}
+    </fieldset>`;
   }
 
   rules() {
     return html`
-      <label>
-        Rules
-        ${this.area("rules", this.row["Rules"] ?? "")}
-      </label>
+      ${this.input("Datacenters", "Datacenters", { start: (this.base["Datacenters"] ?? []).join(", "), hint: "all" })}
+      ${this.area("Rules", "Rules")}
       <fieldset>
         <legend>Try these rules before saving</legend>
         <div class="bar">
@@ -227,21 +247,5 @@ class Acl extends View {
     `;
   }
 }
-
-/** @param {string} title @param {string} name @param {Row[]} all @param {Set<string>} chosen */
-const boxes = (title, name, all, chosen) => html`
-  <fieldset class="boxes">
-    <legend>${title}</legend>
-    ${(all ?? []).map((row) =>
-      keyed(
-        row["ID"],
-        html`<label class="line">
-          <input type="checkbox" name=${name} value=${row["ID"]} checked=${chosen.has(row["ID"])} /> ${row["Name"]}
-        </label>`,
-      ),
-    )}
-    ${all?.length ? null : html`<span class="quiet">There are none yet.</span>`}
-  </fieldset>
-`;
 
 customElements.define("acl-view", Acl);

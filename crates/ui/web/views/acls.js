@@ -2,8 +2,8 @@
 
 import { path } from "../lib/api.js";
 import { Filtered } from "../lib/filtered.js";
-import { html } from "../lib/html.js";
-import { header, shortId, tags } from "../lib/parts.js";
+import { html } from "../lib/lit.js";
+import { header, shortId, tabs, tags } from "../lib/parts.js";
 import { to } from "../lib/router.js";
 import { rows } from "../lib/rows.js";
 import { nothing, partly } from "../lib/view.js";
@@ -72,7 +72,7 @@ const links = (row) => [
 ];
 
 /** The permissions of a token or role that do not come from a linked policy. @param {Row} row @returns {string[]} */
-export const identities = (row) => [
+const identities = (row) => [
   ...(row["ServiceIdentities"] ?? []).map((/** @type {Row} */ link) => `service ${link["ServiceName"]}`),
   ...(row["NodeIdentities"] ?? []).map((/** @type {Row} */ link) => `node ${link["NodeName"]}`),
   ...(row["TemplatedPolicies"] ?? []).map((/** @type {Row} */ link) => link["TemplateName"]),
@@ -81,18 +81,10 @@ export const identities = (row) => [
 /** An object's display name. @param {Row} row */
 export const nameOf = (row) => row["Name"] || row["Description"] || row["ID"] || row["AccessorID"] || "";
 
-/** Links to the other lists. @param {string} now */
-export const tabs = (now) =>
-  html`<nav class="tabs" aria-label="Access control">
-    ${Object.entries(KINDS).map(
-      ([kind, { title }]) => html`<a href=${to("acls", kind)} aria-current=${kind === now ? "page" : null}>${title}</a>`,
-    )}
-  </nav>`;
-
 class Acls extends Filtered {
   get kind() {
     const asked = this.place.parts[0] ?? "";
-    return asked in KINDS ? asked : "tokens";
+    return Object.hasOwn(KINDS, asked) ? asked : "tokens";
   }
 
   get heading() {
@@ -109,10 +101,11 @@ class Acls extends Filtered {
     const found = this.matching(all, (row) => [nameOf(row), row["Description"], row[kind.id], ...links(row)]);
     return html`
       ${header("Access control", html`<a class="button main" href=${to("acls", this.kind, "new")}>New ${kind.one}</a>`)}
-      ${tabs(this.kind)} ${all.length ? this.bar("Name, description or id") : null}
+      ${tabs("Access control", Object.entries(KINDS).map(([name, { title }]) => [to("acls", name), title, name === this.kind]))}
+      ${all.length ? this.bar("Name, description or id") : null}
       ${this.filtered.has("rows") && all.length ? partly("acl:read") : null}
       ${found.length
-        ? rows(found, (row) => this.row(kind, row), kind.title, "acls")
+        ? rows(found, (row) => row[kind.id], (row) => this.row(kind, row), kind.title, "acls")
         : nothing({ what: kind.title.toLowerCase(), isSearch: this.isNarrowed && all.length > 0, hint: kind.hint })}
     `;
   }

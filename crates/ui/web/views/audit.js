@@ -1,13 +1,13 @@
 /** The newest requests in the audit log of the agent that serves this page. */
 
 import { path } from "../lib/api.js";
-import { html } from "../lib/html.js";
+import { html } from "../lib/lit.js";
 import { header, search, shortId, table, when } from "../lib/parts.js";
 import { remember } from "../lib/router.js";
 import { View, nothing } from "../lib/view.js";
 
 /**
- * @typedef {{ timestamp: string, auth: { accessor_id: string }, response: { status: string },
+ * @typedef {{ id: string, timestamp: string, auth: { accessor_id: string }, response: { status: string },
  *   request: { operation: string, endpoint: string, remote_addr: string, query_params?: Record<string, string> } }} AuditEvent
  */
 
@@ -50,7 +50,7 @@ class Audit extends View {
         <span class="quiet">The newest requests to this agent.</span>
       </form>
       ${events.length
-        ? table(["When", "Token", "From", "Request", "Result"], events.map(cells))
+        ? table(["When", "Token", "From", "Request", "Result"], events, (event) => event.id, cells)
         : nothing({ what: "requests", isSearch: this.text !== "" })}
     `;
   }

@@ -1,6 +1,6 @@
 /** Health checks with their output. */
 
-import { html } from "../lib/html.js";
+import { html } from "../lib/lit.js";
 import { badge, urgency } from "../lib/parts.js";
 import { changed, date } from "../lib/times.js";
 

@@ -1,9 +1,9 @@
 /** User events that reached this agent. */
 
-import { call, path } from "../lib/api.js";
+import { call, ownDatacenter, ownNode, path } from "../lib/api.js";
 import { confirmed } from "../lib/ask.js";
 import { fromBase64, textOf } from "../lib/format.js";
-import { html } from "../lib/html.js";
+import { html } from "../lib/lit.js";
 import { header } from "../lib/parts.js";
 import { rows } from "../lib/rows.js";
 import { View, nothing } from "../lib/view.js";
@@ -44,8 +44,9 @@ class Events extends View {
     const events = /** @type {Event[]} */ (this.data["events"]).toReversed();
     return html`
       ${header("Events", html`<button type="button" class="main" @click=${() => this.fire()}>Fire an event…</button>`)}
+      <p class="quiet">These have reached the agent <b>${ownNode}</b> in <b>${ownDatacenter}</b>. New events go to ${this.place.datacenter}.</p>
       ${events.length
-        ? rows(events, row, "Events", "events", ["Event", "Payload", "Only for"])
+        ? rows(events, (event) => event.ID, row, "Events", "events", ["Event", "Payload", "Only for"])
         : nothing({
             what: "events",
             permission: "event:read",

@@ -1,9 +1,9 @@
 /** The versions of a key, or the changes below a prefix. A rollback shows what it would do before it does it. */
 
 import { call, path } from "../lib/api.js";
-import { confirmed, report } from "../lib/ask.js";
+import { confirmed, report, reportFailure } from "../lib/ask.js";
 import { counted, fromBase64, size, textOf } from "../lib/format.js";
-import { html, keyed } from "../lib/html.js";
+import { html, repeat } from "../lib/lit.js";
 import { header, shortId, table, when } from "../lib/parts.js";
 import { to } from "../lib/router.js";
 import { View, nothing } from "../lib/view.js";
@@ -54,7 +54,7 @@ class KeyHistory extends View {
       newest = (await call(path("kv-history", this.key), { params: { recurse: this.isPrefix, limit: 1 } })).data[0]?.Index;
       plan = (await call(address, { method: "PUT", params: { ...params, "dry-run": true } })).data;
     } catch (error) {
-      report(error instanceof Error ? error.message : String(error), true);
+      reportFailure(error);
       return;
     }
     if (!plan.Set.length && !plan.Deleted.length) {
@@ -63,7 +63,7 @@ class KeyHistory extends View {
     }
     await confirmed(
       {
-        title: `Roll back ${this.key || "all keys"} in ${this.place.datacenter}?`,
+        title: `Roll back ${this.key || "all keys"}?`,
         body: html`${named("Restores", plan.Set)} ${named("Deletes", plan.Deleted)}`,
         action: "Roll back",
         isDangerous: true,
@@ -79,7 +79,7 @@ class KeyHistory extends View {
   async purge() {
     await confirmed(
       {
-        title: `Purge the old values of ${this.key || "all keys"} in ${this.place.datacenter}?`,
+        title: `Purge the old values of ${this.key || "all keys"}?`,
         body: html`<p>They can no longer be read or restored. The current values stay, and backups keep what they have.</p>`,
         action: "Purge",
         isDangerous: true,
@@ -110,7 +110,7 @@ class KeyHistory extends View {
       html`<button type="button" aria-label="Return to before ${row.Index}" @click=${() => this.rollBack(row.Index - 1)}>Return to before…</button>`,
     ];
     const older = `${toHistory("prefix", this.key)}&before=${rows.at(-1)?.Index}`;
-    return html`${table(["Index", "When", "Who", "Change", "Keys", "Rollback"], rows.map(cells))}
+    return html`${table(["Index", "When", "Who", "Change", "Keys", "Rollback"], rows, (row) => row.Index, cells)}
     ${rows.length === PAGE ? html`<p class="center"><a href=${older}>Older changes</a></p>` : null}`;
   }
 
@@ -126,7 +126,7 @@ class KeyHistory extends View {
       </div>
       ${version.Deleted ? null : value(version)}
     </section>`;
-    return html`<div class="panel">${versions.map((version, at) => keyed(String(version.Index), section(version, at)))}</div>`;
+    return html`<div class="panel">${repeat(versions, (version) => version.Index, section)}</div>`;
   }
 }
 

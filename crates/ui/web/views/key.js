@@ -1,18 +1,19 @@
 /** One key: read first, then edited. Saving never overwrites a change by somebody else. */
 
-import { call, path } from "../lib/api.js";
+import { call, find, path } from "../lib/api.js";
 import { attempt, confirmed, report } from "../lib/ask.js";
 import { coloured } from "../lib/colours.js";
-import { fromBase64, hexdump, number, size, textOf } from "../lib/format.js";
-import { html } from "../lib/html.js";
-import { choice, copyable, header, icon } from "../lib/parts.js";
+import { fromBase64, hexdump, size, textOf } from "../lib/format.js";
+import { current, html, live } from "../lib/lit.js";
+import { choice, copyable, download, header, icon } from "../lib/parts.js";
 import { go, to } from "../lib/router.js";
+import { edited, indented, normalized } from "../lib/text.js";
 import { changed, date } from "../lib/times.js";
 import { View, nothing } from "../lib/view.js";
-import { keyOf, toKey, trail } from "./keys.js";
+import { exactly, keyOf, toKey, trail } from "./keys.js";
 import { isKept, toHistory } from "./retentions.js";
 
-/** @typedef {{ Key: string, Value: string | null, Flags: number, Session?: string, TTL?: string, LockIndex: number, CreateIndex: number, ModifyIndex: number }} Entry */
+/** @typedef {{ Key: string, Value: string | null, Flags: number | string, Session?: string, TTL?: string, LockIndex: number, CreateIndex: number, ModifyIndex: number }} Entry */
 /** @typedef {"text" | "json" | "yaml"} Format */
 /** @typedef {{ text: string, before: string, format: Format, fault: string, index: number }} Draft */
 
@@ -32,10 +33,16 @@ addEventListener("beforeunload", (event) => {
 export function guessed(key, text) {
   if (/\.ya?ml$/i.test(key)) return "yaml";
   if (/\.json$/i.test(key)) return "json";
+  return /^\s*[[{]/.test(text) && isJson(text) ? "json" : "text";
+}
+
+/** @param {string} text */
+function isJson(text) {
   try {
-    return /^\s*[[{]/.test(text) && JSON.parse(text) ? "json" : "text";
+    JSON.parse(text);
+    return true;
   } catch {
-    return "text";
+    return false;
   }
 }
 
@@ -57,6 +64,8 @@ const parser = () =>
   });
 
 class Key extends View {
+  isReinterpreted = false;
+
   get key() {
     return keyOf(this.place);
   }
@@ -99,19 +108,35 @@ class Key extends View {
 
   loaded() {
     const { entry } = this;
-    if (!entry && this.key.endsWith("/edit") && !this.isEditing) {
-      // Consul's UI ends the addresses of keys in "/edit".
-      go(toKey(this.key.slice(0, -"/edit".length)), { replace: true });
-      return;
-    }
+    if (!entry && !this.isEditing) void this.reinterpret();
     if (this.isEditing && !this.draft) this.begin();
     if (entry) void date([entry.ModifyIndex], () => this.update());
     if (entry?.Session) void this.load("holder", path("session", "info", entry.Session)).catch(() => {});
   }
 
+  shown() {
+    if (this.lives[0]?.error?.isForbidden) void this.reinterpret();
+    return super.shown();
+  }
+
+  /** There is no such key, or it may not be read. The address may be one of Consul's UI. */
+  async reinterpret() {
+    if (this.isReinterpreted || this.place.query.has("key")) return;
+    this.isReinterpreted = true;
+    const { key, folder } = this;
+    const hasKeys = () => find(path("kv", `${key}/`), { params: { keys: true, limit: 1 } }).then(({ data }) => data?.length > 0, () => false);
+    const other = key.endsWith("/edit") ? toKey(folder.slice(0, -1)) : this.heading === "create" ? `${exactly(folder)}&new=1` : (await hasKeys()) ? toKey(`${key}/`) : "";
+    if (other && this.isConnected) go(other, { replace: true });
+  }
+
   /** Starts editing the current value. */
   begin() {
-    const text = textOf(fromBase64(this.entry?.Value)) ?? "";
+    const text = textOf(fromBase64(this.entry?.Value));
+    if (text === null) {
+      report("This key has a binary value, which can't be edited here.", true);
+      this.leave();
+      return;
+    }
     drafts.set(this.draftName, { text, before: text, format: guessed(this.key, text), fault: "", index: this.entry?.ModifyIndex ?? 0 });
   }
 
@@ -186,7 +211,7 @@ class Key extends View {
     keys.sort((one, other) => Number(other.endsWith("/")) - Number(one.endsWith("/")));
     return html`<nav class="beside" aria-label="Keys in the same folder">
       ${keys.map(
-        (key) => html`<a href=${toKey(key)} aria-current=${key === this.key ? "page" : null}>
+        (key) => html`<a href=${toKey(key)} aria-current=${current(key === this.key)}>
           ${icon(key.endsWith("/") ? "folder" : "file")} <span class="cut">${key.slice(this.folder.length)}</span>
         </a>`,
       )}
@@ -213,14 +238,14 @@ class Key extends View {
     const actions = html`
       <button type="button" class="danger" @click=${() => this.discard()}>Delete…</button>
       ${history}
-      <button type="button" @click=${() => save(new Blob([bytes]), this.heading)}>Download</button>
+      <button type="button" @click=${() => download(new Blob([bytes]), this.heading)}>Download</button>
       ${text === null ? null : html`<button type="button" class="main" @click=${() => this.edit()}>Edit</button>`}
     `;
     return this.page(actions, html`
       <p class="quiet">
         ${changed(entry.ModifyIndex)}
         <span>${size(bytes.length)}</span>
-        ${entry.Flags ? html`<span>flags ${number(entry.Flags)}</span>` : null}
+        ${entry.Flags ? html`<span>flags ${entry.Flags}</span>` : null}
         ${entry.TTL ? html`<span>expires ${entry.TTL} after its last write</span>` : null}
         <span title="ModifyIndex">index ${entry.ModifyIndex}</span>
       </p>
@@ -259,7 +284,7 @@ class Key extends View {
     const isOutdated = (this.entry?.ModifyIndex ?? 0) !== draft.index;
     /** @param {Event} event */
     const typed = (event) => {
-      draft.text = /** @type {HTMLTextAreaElement} */ (event.target).value;
+      draft.text = edited(draft.text, /** @type {HTMLTextAreaElement} */ (event.target));
       void this.check(draft);
     };
     /** @param {KeyboardEvent} event */
@@ -304,8 +329,8 @@ class Key extends View {
             void this.check(draft);
           },
         )}
-        ${draft.format === "json" && !draft.fault && isExact(draft.text)
-          ? html`<button type="button" @click=${() => ((draft.text = JSON.stringify(JSON.parse(draft.text), null, 2)), this.update())}>Indent</button>`
+        ${draft.format === "json" && isJson(draft.text)
+          ? html`<button type="button" @click=${() => ((draft.text = indented(draft.text)), this.update())}>Indent</button>`
           : null}
         <span class=${draft.fault ? "fault critical" : "fault quiet"} role="status">${draft.fault || state}</span>
       </div>
@@ -314,7 +339,7 @@ class Key extends View {
         aria-label="Value"
         spellcheck="false"
         autofocus
-        .value=${draft.text}
+        .value=${live(normalized(draft.text))}
         @input=${typed}
         @keydown=${pressed}
       ></textarea>
@@ -322,28 +347,11 @@ class Key extends View {
   }
 }
 
-/** Whether JavaScript can write this JSON again without changing a number. @param {string} text */
-const isExact = (text) => text.trim() !== "" && !/\d{16}/.test(text);
-
 /** Formats a value for reading. @param {string} key @param {string} text */
 function pretty(key, text) {
   if (text.length > SHOWN_MAX) return `${text.slice(0, SHOWN_MAX)}\n… (download the value to see all of it)`;
   const format = guessed(key, text);
-  if (format !== "json" || !isExact(text)) return coloured(format, text);
-  try {
-    return coloured(format, JSON.stringify(JSON.parse(text), null, 2));
-  } catch {
-    return text;
-  }
-}
-
-/** Lets the browser save a file. @param {Blob} blob @param {string} name */
-export function save(blob, name) {
-  const link = document.createElement("a");
-  link.href = URL.createObjectURL(blob);
-  link.download = name;
-  link.click();
-  setTimeout(() => URL.revokeObjectURL(link.href), 10_000);
+  return coloured(format, format === "json" && isJson(text) ? indented(text) : text);
 }
 
 customElements.define("key-view", Key);

@@ -1,13 +1,14 @@
 /** The tree of keys: one folder at a time, and a search below it. */
 
-import { call, path } from "../lib/api.js";
-import { ask, confirmed } from "../lib/ask.js";
+import { call, find, isPlain, path } from "../lib/api.js";
+import { ask, attempt, confirmed, report } from "../lib/ask.js";
 import { counted } from "../lib/format.js";
-import { html } from "../lib/html.js";
+import { html } from "../lib/lit.js";
 import { header, icon, search } from "../lib/parts.js";
 import { go, remember, to } from "../lib/router.js";
 import { rows } from "../lib/rows.js";
 import { View, nothing, partly, problem } from "../lib/view.js";
+import { exportFolder, importFolder, moveFolder } from "./folders.js";
 import { isKept, toHistory } from "./retentions.js";
 
 /** The page size; a folder may contain far more keys. */
@@ -19,16 +20,14 @@ const TYPING_MS = 250;
 /** The key or folder that an address names. @param {import("../lib/router.js").Place} place */
 export const keyOf = (place) => place.query.get("key") ?? place.parts.join("/");
 
+/** The address of a key or folder, with its name in the query. @param {string} key */
+export const exactly = (key) => `${to("kv")}?key=${encodeURIComponent(key)}`;
+
 /**
- * The address of a key, or of a folder if it ends in a slash. Browsers drop empty parts and dots from paths, so keys with
- * such parts go in the query.
+ * The address of a key, or of a folder if it ends in a slash. Consul's UI gives "edit" and "create" a meaning of their own.
  * @param {string} key
  */
-export function toKey(key) {
-  const parts = key.split("/");
-  const isPlain = parts.every((part, at) => (part !== "" || at === parts.length - 1) && part !== "." && part !== "..");
-  return isPlain ? to("kv", ...parts) : `${to("kv")}?key=${encodeURIComponent(key)}`;
-}
+export const toKey = (key) => (isPlain(key) && !/(\/edit|(^|\/)create)$/.test(key) ? to("kv", ...key.split("/")) : exactly(key));
 
 /** The folders above a key, as links. @param {string} key */
 export function trail(key) {
@@ -72,6 +71,13 @@ class Keys extends View {
     // Older servers have no history.
     void this.load("retentions", path("kv-retention", "")).catch(() => {});
     if (this.text) void this.search();
+    if (this.place.query.has("new")) void this.create();
+  }
+
+  /** @param {boolean} keepsOriginals */
+  async move(keepsOriginals) {
+    const target = await moveFolder(this.folder, keepsOriginals);
+    if (target) go(toKey(target));
   }
 
   list() {
@@ -125,13 +131,16 @@ class Keys extends View {
     });
     const key = String(form?.get("key") ?? "");
     if (!key) return;
-    if (!key.endsWith("/")) {
-      const address = toKey(key);
+    const address = toKey(key);
+    if (key.endsWith("/")) {
+      // With this index, a folder that exists stays as it is.
+      if (await attempt(`${key} is there.`, () => call(path("kv", key), { method: "PUT", params: { cas: 0 }, body: "" }))) go(address);
+    } else if (await find(path("kv", key)).then(({ data }) => data, () => null)) {
+      report("This key exists already.", true);
+      go(address);
+    } else {
       go(`${address}${address.includes("?") ? "&" : "?"}edit=1`);
-      return;
     }
-    await call(path("kv", key), { method: "PUT", params: { cas: 0 }, body: "" });
-    go(toKey(key));
   }
 
   async discard() {
@@ -157,8 +166,12 @@ class Keys extends View {
     const folders = shown.filter((key) => key.endsWith("/"));
     const name = this.folder.split("/").at(-2) ?? "Keys";
     const actions = html`${this.folder
-        ? html`<button type="button" class="danger" @click=${() => this.discard()}>Delete folder…</button>`
+        ? html`<button type="button" class="danger" @click=${() => this.discard()}>Delete folder…</button>
+            <button type="button" @click=${() => this.move(false)}>Rename…</button>
+            <button type="button" @click=${() => this.move(true)}>Copy…</button>`
         : null}
+      <button type="button" @click=${() => exportFolder(this.folder)}>Export</button>
+      <button type="button" @click=${() => importFolder()}>Import…</button>
       ${isKept(this.data["retentions"], this.folder) ? html`<a class="button" href=${toHistory("prefix", this.folder)}>History</a>` : null}
       <button type="button" class="main" @click=${() => this.create()}>New key…</button>`;
     const bar = html`<div class="bar">
@@ -178,7 +191,7 @@ class Keys extends View {
     }
     return html`
       ${header(name, actions, this.above)} ${bar} ${this.filtered.has("keys") ? partly("key:read") : null}
-      ${rows([...folders, ...shown.filter((key) => !key.endsWith("/"))], (key) => this.row(key), "Keys")}
+      ${rows([...folders, ...shown.filter((key) => !key.endsWith("/"))], (key) => key, (key) => this.row(key), "Keys")}
       ${isCut
         ? html`<p class="center">
             ${counted(shown.length, "name")} are shown, and there are more.
@@ -197,7 +210,7 @@ class Keys extends View {
     const row = (/** @type {Match} */ { Key, Line }) =>
       html`${icon("file")} <span class="main"><a class="name" href=${toKey(Key)}>${Key}</a></span>
         <code class="quiet cut">${Line}</code>`;
-    return html`${rows(Matches, row, "Matches", "matches")} ${on}`;
+    return html`${rows(Matches, (match) => match.Key, row, "Matches", "matches")} ${on}`;
   }
 
   /** @param {string} key */

@@ -1,7 +1,7 @@
 /** The live log of the serving agent. Scrolls to the end unless the user has scrolled up. */
 
-import { ApiError, base, token } from "../lib/api.js";
-import { html } from "../lib/html.js";
+import { ApiError, base, path, token } from "../lib/api.js";
+import { html } from "../lib/lit.js";
 import { choice, header, search } from "../lib/parts.js";
 import { remember } from "../lib/router.js";
 import { View, problem } from "../lib/view.js";
@@ -61,7 +61,7 @@ class Logs extends View {
 
   /** @param {AbortSignal} signal */
   async stream(signal) {
-    const url = new URL("/v1/agent/monitor", base.origin);
+    const url = new URL(path("agent", "monitor"), base.origin);
     url.searchParams.set("loglevel", this.level);
     const headers = /** @type {Record<string, string>} */ (token.value ? { "X-Consul-Token": token.value } : {});
     const response = await fetch(url, { headers, signal });
@@ -113,6 +113,6 @@ class Logs extends View {
 }
 
 /** @param {string} line */
-const levelOf = (line) => (line.includes("[ERROR]") ? "critical" : line.includes("[WARN]") ? "warning" : null);
+const levelOf = (line) => (line.includes("[ERROR]") ? "critical" : line.includes("[WARN]") ? "warning" : "");
 
 customElements.define("logs-view", Logs);

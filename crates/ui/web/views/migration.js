@@ -2,7 +2,7 @@
 
 import { path } from "../lib/api.js";
 import { counted, number } from "../lib/format.js";
-import { html } from "../lib/html.js";
+import { html } from "../lib/lit.js";
 import { badge, copyable, header, icon } from "../lib/parts.js";
 import { View } from "../lib/view.js";
 

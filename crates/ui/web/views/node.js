@@ -2,7 +2,7 @@
 
 import { assertOwnNode, call, isOwnNode, path } from "../lib/api.js";
 import { attempt, confirmed } from "../lib/ask.js";
-import { html } from "../lib/html.js";
+import { html } from "../lib/lit.js";
 import { copyable, facts, header, mark, shortId, tags, urgency, worst } from "../lib/parts.js";
 import { address } from "./service.js";
 import { go, to } from "../lib/router.js";
@@ -97,11 +97,11 @@ class Node extends View {
     `;
     const services = /** @type {any[]} */ (this.data["node"].Services ?? []).map((service) => ({
       service,
-      status: worst(all.filter((check) => check.ServiceID === service.ID)),
+      status: worst(all.filter((check) => !check.ServiceID || check.ServiceID === service.ID)),
     }));
     services.sort((one, other) => urgency(one.status, other.status));
     return html`
-      ${header(html`${mark(worst(own))} ${this.heading}`, actions, this.above)}
+      ${header(html`${mark(isMaintained ? "maintenance" : worst(all.map((check) => ({ ...check, CheckID: "" }))))} ${this.heading}`, actions, this.above)}
       <dl class="facts">
         <div><dt>address</dt><dd>${copyable(node.Address)}</dd></div>
         ${node.ID ? html`<div><dt>id</dt><dd>${shortId(node.ID)}</dd></div>` : null}

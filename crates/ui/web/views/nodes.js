@@ -3,7 +3,7 @@
 import { path } from "../lib/api.js";
 import { Filtered, pairs } from "../lib/filtered.js";
 import { number } from "../lib/format.js";
-import { html } from "../lib/html.js";
+import { html } from "../lib/lit.js";
 import { header, health, mark, urgency } from "../lib/parts.js";
 import { to } from "../lib/router.js";
 import { rows } from "../lib/rows.js";
@@ -17,8 +17,8 @@ import { nothing, partly } from "../lib/view.js";
 /** Metadata that agents set by themselves: it is the same nearly everywhere. */
 const COMMON = ["consul-network-segment", "consul-version"];
 
-/** @param {Summary} node */
-const status = (node) =>
+/** A node's own checks count, and those of its services. @param {Summary} node */
+export const status = (node) =>
   node.Maintenance ? "maintenance" : node.Critical ? "critical" : node.Warning ? "warning" : "passing";
 
 class Nodes extends Filtered {
@@ -42,7 +42,7 @@ class Nodes extends Filtered {
       ${header("Nodes")} ${all.length ? this.bar("Name, address or metadata (key=value)", all.map(status)) : null}
       ${this.filtered.has("nodes") && all.length ? partly("node:read") : null}
       ${found.length
-        ? rows(found, row, "Nodes", "nodes", ["", "Node", "Address", "Metadata", "Services", "Checks"])
+        ? rows(found, (node) => node.Node, row, "Nodes", "nodes", ["", "Node", "Address", "Metadata", "Services", "Checks"])
         : nothing({
             what: "nodes",
             permission: "node:read",
@@ -57,7 +57,7 @@ class Nodes extends Filtered {
 /** @param {Summary} node */
 const row = (node) => html`
   ${mark(status(node))}
-  <span class="main"><a class="name" href=${to("nodes", node.Node)}>${node.Node}</a></span>
+  <span class="main"><a class="name" title=${node.Node} href=${to("nodes", node.Node)}>${node.Node}</a></span>
   <code class="quiet cut">${node.Address}</code>
   <span class="quiet cut">
     ${Object.entries(node.Meta ?? {})

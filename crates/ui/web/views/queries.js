@@ -3,7 +3,7 @@
 import { call, path } from "../lib/api.js";
 import { attempt, confirmed } from "../lib/ask.js";
 import { Filtered } from "../lib/filtered.js";
-import { html, keyed } from "../lib/html.js";
+import { html, repeat } from "../lib/lit.js";
 import { copyable, header, shortId, tags } from "../lib/parts.js";
 import { to } from "../lib/router.js";
 import { nothing, partly } from "../lib/view.js";
@@ -60,7 +60,7 @@ class Queries extends Filtered {
       ${header("Prepared queries")} ${all.length ? this.bar("Name, id or service") : null}
       ${this.filtered.has("queries") && all.length ? partly("query:read") : null}
       ${found.length
-        ? html`<div class="panel">${found.map((query) => keyed(query.ID, this.item(query)))}</div>`
+        ? html`<div class="panel">${repeat(found, (query) => query.ID, (query) => this.item(query))}</div>`
         : nothing({
             what: "prepared queries",
             permission: "query:read",

@@ -3,7 +3,7 @@
 import { call, path } from "../lib/api.js";
 import { confirmed } from "../lib/ask.js";
 import { number, size } from "../lib/format.js";
-import { html } from "../lib/html.js";
+import { html } from "../lib/lit.js";
 import { header, table } from "../lib/parts.js";
 import { to } from "../lib/router.js";
 import { View, nothing } from "../lib/view.js";
@@ -18,6 +18,9 @@ export const toHistory = (kind, name) => `${to("history")}?${kind}=${encodeURICo
 
 /** Whether this key or folder has a history. @param {Retention[] | undefined} retentions @param {string} key */
 export const isKept = (retentions, key) => (retentions ?? []).some(({ Prefix }) => key.startsWith(Prefix));
+
+/** @param {Retention | undefined} one */
+const limits = (one) => String([one?.MaxVersions, one?.MaxAge, one?.MaxBytes]);
 
 class Retentions extends View {
   get heading() {
@@ -42,11 +45,15 @@ class Retentions extends View {
         action: "Save",
         done: "The history is kept.",
       },
-      (form) =>
-        call(path("kv-retention", stored ? Prefix : String(form.get("prefix"))), {
-          method: "PUT",
-          body: { MaxVersions: Number(form.get("versions")), MaxAge: form.get("age"), MaxBytes: Number(form.get("bytes")) },
-        }),
+      async (form) => {
+        const prefix = stored ? Prefix : String(form.get("prefix"));
+        const all = /** @type {Retention[]} */ ((await call(path("kv-retention", ""))).data);
+        if (limits(all.find((one) => one.Prefix === prefix)) !== limits(stored)) {
+          throw new Error(stored ? "Not saved: somebody else has changed these limits." : "This prefix has a history already.");
+        }
+        const body = { MaxVersions: Number(form.get("versions")), MaxAge: form.get("age"), MaxBytes: Number(form.get("bytes")) };
+        await call(path("kv-retention", prefix), { method: "PUT", body });
+      },
     );
   }
 
@@ -54,7 +61,7 @@ class Retentions extends View {
   async discard({ Prefix }) {
     await confirmed(
       {
-        title: `Turn off the history of ${Prefix || "all keys"} in ${this.place.datacenter}?`,
+        title: `Turn off the history of ${Prefix || "all keys"}?`,
         body: html`<p>The old values are dropped. The keys stay as they are.</p>`,
         action: "Turn off",
         isDangerous: true,
@@ -79,7 +86,7 @@ class Retentions extends View {
     return html`
       ${header(this.heading, html`<button type="button" class="main" @click=${() => this.edit()}>Keep a history…</button>`)}
       ${all.length
-        ? table(["Prefix", "Versions of each key", "Kept for", "Size", "Actions"], all.map(cells))
+        ? table(["Prefix", "Versions of each key", "Kept for", "Size", "Actions"], all, (one) => one.Prefix, cells)
         : nothing({
             what: "history",
             permission: "key:read",

@@ -3,7 +3,7 @@
 import { call, path } from "../lib/api.js";
 import { confirmed } from "../lib/ask.js";
 import { brief, number } from "../lib/format.js";
-import { html } from "../lib/html.js";
+import { html } from "../lib/lit.js";
 import { badge, copyable, header, icon } from "../lib/parts.js";
 import { to } from "../lib/router.js";
 import { View } from "../lib/view.js";
@@ -98,7 +98,7 @@ class Servers extends View {
 }
 
 /** @param {{ Version?: string, Curule?: { Build: string, MaxFeatureLevel: number | null } }} server */
-function version({ Version, Curule }) {
+export function version({ Version, Curule }) {
   const name = Curule?.Build ? `Curule ${Curule.Build}` : (Version ?? "");
   return Curule?.MaxFeatureLevel ? `${name}, level ${Curule.MaxFeatureLevel}` : name;
 }

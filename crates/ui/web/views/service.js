@@ -4,19 +4,20 @@ import { call, isOwnNode, ownDatacenter, path } from "../lib/api.js";
 import { attempt, confirmed } from "../lib/ask.js";
 import { Filtered, pairs } from "../lib/filtered.js";
 import { counted, number } from "../lib/format.js";
-import { html, keyed } from "../lib/html.js";
+import { html, repeat } from "../lib/lit.js";
 import { glyphs } from "../lib/icons.js";
-import { copyable, facts, header, mark, tags, urgency, worst } from "../lib/parts.js";
+import { allTags, copyable, facts, header, mark, tags, urgency, worst } from "../lib/parts.js";
 import { to } from "../lib/router.js";
 import { nothing, partly } from "../lib/view.js";
 import { checks, dated } from "./checks.js";
+import { serviceTabs } from "./service_tabs.js";
 
 /**
  * @typedef {import("./checks.js").Check} Check
  * @typedef {{ Node: { Node: string, Address: string, Datacenter: string, Meta: Record<string, string> | null },
  *   Service: { ID: string, Service: string, Kind?: string, Tags: string[] | null, Address: string, Port: number,
  *     SocketPath?: string, Meta: Record<string, string> | null, Weights?: { Passing: number, Warning: number },
- *     EnableTagOverride?: boolean, Ports?: { Name: string, Port: number, Default: boolean }[] },
+ *     Proxy?: { DestinationServiceID?: string }, EnableTagOverride?: boolean, Ports?: { Name: string, Port: number, Default: boolean }[] },
  *   Checks: Check[], Returned: boolean, Reasons: string[] }} Instance
  */
 
@@ -34,6 +35,8 @@ class Service extends Filtered {
     this.most = SHOWN;
     /** @type {Map<string, boolean>} which instances the user has opened or closed */
     this.open = new Map();
+    /** @type {Map<string, Instance>} by the instance that each serves */
+    this.sidecars = new Map();
   }
 
   get heading() {
@@ -46,11 +49,22 @@ class Service extends Filtered {
 
   start() {
     this.watch("instances", path("health", "explain", this.heading), { params: { passing: true } });
+    this.watchPart("mesh", path("health", "connect", this.heading));
+    // Consul's address of one instance.
+    const [, , node, id] = this.place.parts;
+    if (id) this.open.set(`${node}/${id}`, true);
+  }
+
+  /** An instance is no healthier than its sidecar. @param {Instance} instance */
+  statusOf(instance) {
+    return worst([...instance.Checks, ...(this.sidecars.get(idOf(instance))?.Checks ?? [])]);
   }
 
   loaded() {
-    const instances = /** @type {Instance[]} */ (this.data["instances"]);
-    instances.sort((one, other) => urgency(worst(one.Checks), worst(other.Checks)));
+    const proxies = /** @type {Instance[]} */ (this.data["mesh"] ?? []);
+    this.sidecars = new Map(proxies.map((proxy) => [`${proxy.Node.Node}/${proxy.Service.Proxy?.DestinationServiceID}`, proxy]));
+    const instances = /** @type {Instance[]} */ (this.data["instances"] ?? []);
+    instances.sort((one, other) => urgency(this.statusOf(one), this.statusOf(other)));
     void dated(instances.slice(0, SHOWN).flatMap((instance) => instance.Checks), () => this.update());
   }
 
@@ -112,29 +126,34 @@ class Service extends Filtered {
       const { Node, Service } = instance;
       return [Service.ID, Node.Node, address(instance), ...(Service.Tags ?? []), ...pairs(Service.Meta)];
     };
-    const status = (/** @type {Instance} */ instance) => worst(instance.Checks);
+    const status = (/** @type {Instance} */ instance) => this.statusOf(instance);
     const found = this.matching(all, texts, status);
     const returned = all.filter((instance) => instance.Returned).length;
     if (!all.length) {
-      return html`${header(this.heading, null, this.above)}
+      return html`${header(this.heading, null, this.above)} ${serviceTabs(this.heading, "instances")}
       ${nothing({
         what: "instances",
-        permission: `service:read on ${this.heading}`,
+        permission: `node:read and service:read on ${this.heading}`,
         isFiltered: this.filtered.has("instances"),
         hint: "No agent has registered this service.",
       })}`;
     }
     const shown = found.slice(0, this.most);
+    const proxies = /** @type {Instance[]} */ (this.data["mesh"] ?? []);
+    const reachable = proxies.filter(({ Checks }) => Checks.every((check) => check.Status !== "critical")).length;
     return html`
-      ${header(this.heading, null, this.above)}
+      ${header(this.heading, null, this.above)} ${serviceTabs(this.heading, "instances")}
       <p class="lead">
         Clients that ask for healthy instances get <b class=${returned ? "" : "critical"}>${number(returned)}</b> of
         ${counted(all.length, "instance")}.
+        ${proxies.length
+          ? html`Through the mesh, they reach <b class=${reachable ? "" : "critical"}>${number(reachable)}</b> of ${counted(proxies.length, "proxy", "proxies")}.`
+          : null}
       </p>
       ${this.bar("Instance, node, address, tag or metadata", all.map(status))}
       ${this.filtered.has("instances") ? partly("node:read") : null}
       ${shown.length
-        ? html`<div class="panel instances">${shown.map((instance, at) => keyed(idOf(instance), this.item(instance, at)))}</div>`
+        ? html`<div class="panel instances">${repeat(shown, idOf, (instance, at) => this.item(instance, at))}</div>`
         : nothing({ what: "instances", isSearch: true })}
       ${found.length > shown.length
         ? html`<p class="center">
@@ -148,9 +167,9 @@ class Service extends Filtered {
 
   /** @param {Instance} instance @param {number} at */
   item(instance, at) {
-    const { Node, Service, Checks } = instance;
+    const { Node, Service } = instance;
     const id = idOf(instance);
-    const isOpen = this.open.get(id) ?? (!instance.Returned && at < OPEN_MAX);
+    const isOpen = this.open.get(id) ?? ((!instance.Returned || this.statusOf(instance) === "critical") && at < OPEN_MAX);
     const toggle = () => {
       this.open.set(id, !isOpen);
       this.update();
@@ -161,10 +180,10 @@ class Service extends Filtered {
           <button type="button" class="opener" aria-expanded=${String(isOpen)} aria-label="Details of ${Service.ID}" @click=${toggle}>
             ${glyphs.more}
           </button>
-          ${mark(worst(Checks))}
+          ${mark(this.statusOf(instance))}
           <h2 title=${Service.ID}>${Service.ID}</h2>
-          <a href=${to("nodes", Node.Node)} class="cut">${Node.Node}</a>
-          ${copyable(address(instance))} ${tags(Service.Tags, 3)}
+          <a href=${to("nodes", Node.Node)} class="cut" title=${Node.Node}>${Node.Node}</a>
+          ${copyable(address(instance))} ${tags(Service.Tags, 1)}
           <span class=${instance.Returned ? "why" : "why out"}>
             ${instance.Returned ? "Returned: " : "Left out: "}${instance.Reasons.join("; ")}
           </span>
@@ -178,8 +197,11 @@ class Service extends Filtered {
   details(instance) {
     const { Service, Checks } = instance;
     const isMaintained = Checks.some((check) => check.CheckID.startsWith("_service_maintenance"));
+    const sidecar = this.sidecars.get(idOf(instance));
     return html`<div class="details">
-      ${checks(Checks)} ${facts(Service.Meta)}
+      ${allTags(Service.Tags)} ${checks(Checks)}
+      ${sidecar ? html`<h3>Sidecar ${sidecar.Service.ID}</h3> ${checks(sidecar.Checks.filter((check) => check.ServiceID))}` : null}
+      ${facts(Service.Meta)}
       <div class="actions">
         ${this.isHere(instance)
           ? html`<button type="button" @click=${() => this.maintain(instance, !isMaintained)}>

@@ -3,7 +3,7 @@
 import { path } from "../lib/api.js";
 import { Filtered } from "../lib/filtered.js";
 import { number } from "../lib/format.js";
-import { html } from "../lib/html.js";
+import { html } from "../lib/lit.js";
 import { header, health, mark, tags, urgency } from "../lib/parts.js";
 import { to } from "../lib/router.js";
 import { rows } from "../lib/rows.js";
@@ -14,8 +14,11 @@ import { nothing, partly } from "../lib/view.js";
  *   Passing: number, Warning: number, Critical: number, Maintenance: number }} Summary
  */
 
+/** An instance is hidden if its service or its node is. */
+const PERMISSIONS = "service:read and node:read";
+
 /** @param {Summary} service */
-const status = (service) =>
+export const status = (service) =>
   service.Critical ? "critical" : service.Warning ? "warning" : service.Maintenance ? "maintenance" : "passing";
 
 /** @param {Summary} service */
@@ -44,12 +47,12 @@ class Services extends Filtered {
     const found = this.matching(all, texts, status);
     return html`
       ${header("Services")} ${all.length ? this.bar("Name, tag or metadata (key=value)", all.map(status)) : null}
-      ${this.filtered.has("services") && all.length ? partly("service:read") : null}
+      ${this.filtered.has("services") && all.length ? partly(PERMISSIONS) : null}
       ${found.length
-        ? rows(found, row, "Services", "services", ["", "Service", "Tags", "Instances", "Health"])
+        ? rows(found, (service) => service.Name, row, "Services", "services", ["", "Service", "Tags", "Instances", "Health"])
         : nothing({
             what: "services",
-            permission: "service:read",
+            permission: PERMISSIONS,
             isFiltered: this.filtered.has("services"),
             isSearch: this.isNarrowed && all.length > 0,
             hint: "Services appear here as soon as an agent registers them.",

@@ -4,7 +4,7 @@ import { call, path } from "../lib/api.js";
 import { confirmed } from "../lib/ask.js";
 import { Filtered } from "../lib/filtered.js";
 import { duration } from "../lib/format.js";
-import { html, keyed } from "../lib/html.js";
+import { html } from "../lib/lit.js";
 import { header, shortId } from "../lib/parts.js";
 import { to } from "../lib/router.js";
 import { rows } from "../lib/rows.js";
@@ -72,7 +72,7 @@ class Sessions extends Filtered {
       ${header(this.heading)} ${all.length ? this.bar("Name, node, key or id") : null}
       ${this.filtered.has("sessions") && all.length ? partly("session:read") : null}
       ${found.length
-        ? rows(found, (session) => keyed(session.ID, this.row(session)), "Sessions", "sessions", ["Session", "Id", "Node", "Locks", "Ends", ""])
+        ? rows(found, (session) => session.ID, (session) => this.row(session), "Sessions", "sessions", ["Session", "Id", "Node", "Locks", "Ends", ""])
         : nothing({
             what: "sessions",
             permission: "session:read",

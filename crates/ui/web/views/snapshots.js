@@ -3,11 +3,9 @@
 import { call, path } from "../lib/api.js";
 import { attempt, confirmed } from "../lib/ask.js";
 import { size } from "../lib/format.js";
-import { html } from "../lib/html.js";
-import { badge, header, table, when } from "../lib/parts.js";
-import { Live } from "../lib/live.js";
+import { html } from "../lib/lit.js";
+import { badge, download, header, table, when } from "../lib/parts.js";
 import { View } from "../lib/view.js";
-import { save } from "./key.js";
 
 /** @typedef {{ Target: string, Interval: string, Last: { Time: string, Bytes: number } | null, LastError: string }} Destination */
 
@@ -18,41 +16,15 @@ class Snapshots extends View {
     return "Snapshots";
   }
 
-  /** The page also works if the backups can't be read, so they are not among its `lives`. */
   start() {
-    const show = (/** @type {{ data: Destination[] }} */ { data }) => {
-      this.data["backups"] = data;
-      this.update();
-    };
-    this.backups = new Live(path("operator", "backups"), show, { everyMs: EVERY_MS, onState: () => this.update() });
-  }
-
-  disconnectedCallback() {
-    super.disconnectedCallback();
-    this.backups?.stop();
-  }
-
-  scheduled() {
-    const destinations = /** @type {Destination[] | undefined} */ (this.data["backups"]);
-    if (this.backups?.error) return html`<p class="quiet">They can't be shown: ${this.backups.error.message}</p>`;
-    if (!destinations) return null;
-    if (!destinations.length) {
-      return html`<p class="quiet">The leader has no <code>backups</code> setting. A separate snapshot agent appears among the services.</p>`;
-    }
-    const cells = (/** @type {Destination} */ { Target, Interval, Last, LastError }) => [
-      html`<code>${Target}</code>`,
-      Interval,
-      Last ? html`${when(Date.parse(Last.Time))}, ${size(Last.Bytes)}` : "none",
-      LastError ? badge("critical", LastError) : Last ? badge("passing", "good") : badge("unknown", "waiting"),
-    ];
-    return table(["Destination", "Every", "Last backup", "State"], destinations.map(cells));
+    this.watchPart("backups", path("operator", "backups"), { everyMs: EVERY_MS });
   }
 
   async take() {
     await attempt("The snapshot is saved.", async () => {
       const { data } = await call(path("snapshot"), { as: "blob" });
       const time = new Date().toISOString().slice(0, 19).replaceAll(":", "-");
-      save(data, `${this.place.datacenter}-${time}.snap`);
+      download(data, `${this.place.datacenter}-${time}.snap`);
     });
   }
 
@@ -96,9 +68,23 @@ class Snapshots extends View {
         </section>
       </div>
       <h2>Scheduled backups</h2>
-      ${this.scheduled()}
+      ${this.shownPart("backups", backups)}
     `;
   }
+}
+
+/** @param {Destination[]} destinations */
+function backups(destinations) {
+  if (!destinations.length) {
+    return html`<p class="quiet">The leader has no <code>backups</code> setting. A separate snapshot agent appears among the services.</p>`;
+  }
+  const cells = (/** @type {Destination} */ { Target, Interval, Last, LastError }) => [
+    html`<code>${Target}</code>`,
+    Interval,
+    Last ? html`${when(Date.parse(Last.Time))}, ${size(Last.Bytes)}` : "none",
+    LastError ? badge("critical", LastError) : Last ? badge("passing", "good") : badge("unknown", "waiting"),
+  ];
+  return table(["Destination", "Every", "Last backup", "State"], destinations, (one) => one.Target, cells);
 }
 
 customElements.define("snapshots-view", Snapshots);

@@ -1,0 +1,84 @@
+/** One intention in a form. It need not exist yet. */
+
+import { call, find, path } from "../lib/api.js";
+import { confirmed } from "../lib/ask.js";
+import { toIntention } from "../lib/bookmarks.js";
+import { Form } from "../lib/form.js";
+import { html } from "../lib/lit.js";
+import { choice, header } from "../lib/parts.js";
+import { go, to } from "../lib/router.js";
+
+const EXACT = path("connect", "intentions", "exact");
+const EXAMPLE = [{ Action: "allow", HTTP: { PathPrefix: "/", Methods: ["GET"] } }];
+
+class Intention extends Form {
+  get isNew() {
+    return this.place.parts[0] === "new";
+  }
+
+  get names() {
+    const name = (/** @type {string} */ side) => String(this.draft.changes[side] ?? this.place.query.get(side) ?? "");
+    return { source: name("source"), destination: name("destination") };
+  }
+
+  get heading() {
+    return this.isNew ? "New intention" : `${this.names.source} → ${this.names.destination}`;
+  }
+
+  get above() {
+    return html`<a href=${to("intentions")}>Intentions</a>`;
+  }
+
+  /** `allow`, `deny` or `rules`. @returns {string} */
+  get action() {
+    return this.draft.changes["action"] ?? this.base["Action"] ?? (this.draft.base ? "rules" : "allow");
+  }
+
+  get rules() {
+    return this.draft.changes["rules"] ?? JSON.stringify(this.base["Permissions"] ?? EXAMPLE, null, 2);
+  }
+
+  start() {
+    if (!this.isNew) this.follow(EXACT, this.names);
+  }
+
+  async save() {
+    const { names, action } = this;
+    const isDone = await this.submit("The intention is saved.", async () => {
+      if (this.isNew && (await find(EXACT, { params: names })).data) throw new Error("Not saved: this intention exists already.");
+      const access = action === "rules" ? { Permissions: JSON.parse(this.rules) } : { Action: action };
+      const body = { SourceType: "consul", Description: this.draft.changes["Description"] ?? this.base["Description"], ...access };
+      // An intention with an ID has metadata, which only that route keeps.
+      const { ID, Meta } = this.base;
+      const withId = { ...body, Meta, SourceName: names.source, DestinationName: names.destination };
+      await (ID && action !== "rules"
+        ? call(path("connect", "intentions", ID), { method: "PUT", body: withId })
+        : call(EXACT, { method: "PUT", params: names, body }));
+    });
+    if (isDone && this.isNew) go(toIntention(names.source, names.destination), { replace: true });
+  }
+
+  async discard() {
+    const body = html`<p>A wildcard or the default policy then decides. Intentions are the same in all datacenters.</p>`;
+    const question = { title: `Delete ${this.heading}?`, body, action: "Delete", isDangerous: true, done: "The intention is deleted." };
+    if (!(await confirmed(question, () => call(EXACT, { method: "DELETE", params: this.names })))) return;
+    this.discardDraft();
+    go(to("intentions"), { replace: true });
+  }
+
+  content() {
+    const remove = this.draft.base ? html`<button type="button" class="danger" @click=${() => this.discard()}>Delete…</button>` : null;
+    const name = (/** @type {"source" | "destination"} */ side, /** @type {string} */ label) =>
+      this.input(side, label, { start: this.names[side], hint: "a service, or * for all", isRequired: true });
+    const fields = html`
+      ${this.isNew ? [name("source", "Source"), name("destination", "Destination")] : null}
+      ${this.isMissing ? html`<p class="note">These two have no intention of their own yet. Saving creates it.</p>` : null}
+      ${choice("Action", this.action, [["allow", "Allow"], ["deny", "Deny"], ["rules", "By HTTP request"]], (action) => this.change("action", action))}
+      ${this.action === "rules" ? this.area("rules", "Permissions, first match", { start: this.rules }) : null}
+      ${this.input("Description", "Description")}
+    `;
+    return html`${header(this.heading, remove, this.above)} ${this.form(fields, () => this.save())}`;
+  }
+}
+
+customElements.define("intention-view", Intention);
