@@ -9,7 +9,7 @@ const KEY_BYTES: usize = 32;
 
 pub(super) const COMMANDS: &[Command] = &[Command {
     path: "keygen",
-    synopsis: "Generates a new encryption key",
+    synopsis: "Prints a new key for gossip",
     shape: "",
     about: "Prints a new 32-byte key for encrypting gossip, in the form that the agent's `encrypt`\nsetting takes.",
     flags: &[],

@@ -23,7 +23,11 @@ fn an_unknown_command_prints_the_usage_and_exits_127() {
                 .starts_with("Usage: consul [--version] [--help] <command> [<args>]\n\nAvailable commands are:\n")
         );
         assert!(outcome.err.contains("\n    agent           Runs an agent\n"), "{}", outcome.err);
-        assert!(outcome.err.ends_with("    watch           Watch for changes\n\n"), "{}", outcome.err);
+        assert!(
+            outcome.err.ends_with("    watch           Prints data, or runs a program whenever it changes\n\n"),
+            "{}",
+            outcome.err
+        );
     }
 }
 
@@ -33,8 +37,8 @@ fn a_group_alone_prints_its_help_and_exits_1() {
         let outcome = offline(line);
         assert_eq!((outcome.code, outcome.out.as_str()), (1, ""), "{line:?}");
         assert!(outcome.err.starts_with("Usage: consul kv <subcommand> [options] [args]\n\n  "));
-        assert!(outcome.err.contains("\n\nSubcommands:\n    delete       Removes data from the KV store\n"));
-        assert!(outcome.err.contains("    put          Sets or updates data in the KV store\n"), "{}", outcome.err);
+        assert!(outcome.err.contains("\n\nSubcommands:\n    delete       Deletes a key or a prefix\n"));
+        assert!(outcome.err.contains("    put          Writes a key\n"), "{}", outcome.err);
     }
     let outcome = offline(&["operator"]);
     assert!(outcome.err.contains("    autopilot    ") && !outcome.err.contains("list-peers"), "{}", outcome.err);

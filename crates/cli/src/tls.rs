@@ -23,20 +23,24 @@ pub(super) const COMMANDS: &[Command] = &[
         shape: "<subcommand> <subcommand> [options]",
         ..Command::group(
             "tls",
-            "Builtin helpers for creating CAs and certificates",
+            "Makes the files that TLS needs",
             "Makes what agents need to speak TLS with each other.\n\n    $ {name} tls ca create\n    $ {name} tls cert \
              create -server\n    $ {name} tls cert create -client",
         )
     },
-    Command::group_of_options("tls ca", "Helpers for CAs", "Makes certificate authorities."),
+    Command::group_of_options("tls ca", "Makes a certificate authority", "Makes certificate authorities."),
     CREATE_AUTHORITY,
-    Command::group_of_options("tls cert", "Helpers for certificates", "Makes certificates for agents and clients."),
+    Command::group_of_options(
+        "tls cert",
+        "Makes certificates for agents and clients",
+        "Makes certificates for agents and clients.",
+    ),
     CREATE_CERTIFICATE,
 ];
 
 const CREATE_AUTHORITY: Command = Command {
     path: "tls ca create",
-    synopsis: "Create a new consul CA",
+    synopsis: "Writes the certificate and key of a new authority",
     shape: "[options]",
     about: "Makes an authority: its certificate, which all agents are given, and its key, which is to be kept\nsafe.\n\n    \
             $ {name} tls ca create\n    ==> Saved consul-agent-ca.pem\n    ==> Saved consul-agent-ca-key.pem",
@@ -61,7 +65,7 @@ const CREATE_AUTHORITY: Command = Command {
 
 const CREATE_CERTIFICATE: Command = Command {
     path: "tls cert create",
-    synopsis: "Create a new certificate",
+    synopsis: "Writes a signed certificate and its key",
     shape: "[options]",
     about: "Makes a certificate and its key: for a server, for a client agent, or for the command line.\n\n    $ {name} tls \
             cert create -server\n    ==> Using consul-agent-ca.pem and consul-agent-ca-key.pem\n    ==> Saved \

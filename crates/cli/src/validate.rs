@@ -13,7 +13,7 @@ const FLAGS: &[Flag] = &[
 
 pub(super) const COMMANDS: &[Command] = &[Command {
     path: "validate",
-    synopsis: "Validate config files/directories",
+    synopsis: "Checks a configuration without starting an agent",
     shape: "[options] FILE_OR_DIRECTORY...",
     about: "Reads configuration files and directories as the agent would and says whether it would\nstart with them. \
             Give everything the agent would be given: a fragment alone may not be\nvalid.\n\nExits with 0 if the \

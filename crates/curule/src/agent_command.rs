@@ -31,11 +31,11 @@ use crate::{
 };
 
 /// Runs an agent until it is told to stop; returns the exit code.
-pub(crate) fn run(arguments: &[String]) -> u8 {
+pub(crate) fn run(name: &str, arguments: &[String]) -> u8 {
     let flags = match Flags::parse(arguments) {
         Ok(flags) => flags,
         Err(FlagError::Fault(Fault::Help)) => {
-            print!("{}", usage::help());
+            print!("{}", usage::help(name));
             return 0;
         }
         Err(FlagError::Fault(error)) => {

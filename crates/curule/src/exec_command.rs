@@ -28,7 +28,7 @@ const FLAGS: &[Flag] = &[
 
 pub(crate) const COMMANDS: &[Command] = &[Command {
     path: "exec",
-    synopsis: "Executes a command on Consul nodes",
+    synopsis: "Runs a shell command on many nodes",
     shape: "[options] [-|command...]",
     about: "Runs a command on the nodes whose agents have disable_remote_exec = false. Regular expressions on\nnode, \
             service and tag narrow down the nodes. With '-', a script is read from stdin.\n\nThe exit code is 2 if the \

@@ -58,6 +58,7 @@ fn main() -> ExitCode {
     let mut arguments: Vec<String> =
         std::env::args_os().map(|argument| argument.to_string_lossy().into_owned()).collect();
     let invoked = if arguments.is_empty() { String::new() } else { arguments.remove(0) };
+    let name = invoked.rsplit('/').next().filter(|name| !name.is_empty()).unwrap_or("curule").to_owned();
     match arguments.first().map(String::as_str) {
         Some("agent") if std::process::id() == 1 => {
             return ExitCode::from(init::supervise_agent().unwrap_or_else(|error| {
@@ -67,13 +68,12 @@ fn main() -> ExitCode {
         }
         Some("agent") => {
             agent::program::prepare_process();
-            return ExitCode::from(agent_command::run(&arguments[1..]));
+            return ExitCode::from(agent_command::run(&name, &arguments[1..]));
         }
         // The configuration is checked against the limit of open files, so raise it as an agent does.
         Some("validate") => drop(agent::program::raise_open_files()),
         _ => {}
     }
-    let name = invoked.rsplit('/').next().filter(|name| !name.is_empty()).unwrap_or("curule").to_owned();
     let program = Program {
         name,
         version: Version {
@@ -90,7 +90,7 @@ fn main() -> ExitCode {
         read_services: Box::new(definitions::read_services),
         expand_address: |text| config::host::Host::of_this_process().expand(text),
         itself: Some("/proc/self/exe"),
-        elsewhere: vec![("agent", "Runs a Consul agent")],
+        elsewhere: vec![("agent", "Starts a server or a client agent")],
         added: commands::ADDED,
     };
     // Byte for byte: names and values of keys need not be UTF-8.

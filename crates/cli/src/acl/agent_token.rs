@@ -9,7 +9,7 @@ use crate::{Command, Exit, Invocation};
 
 pub(super) const SET: Command = Command {
     path: "acl set-agent-token",
-    synopsis: "Assign tokens for the Consul Agent's usage",
+    synopsis: "Gives an agent one of its own tokens",
     shape: "[options] TYPE TOKEN",
     about: "Gives the agent a token for one of its purposes. It is forgotten when the agent ends, unless\nthe agent \
             persists its tokens.\n\n    default                           for what nothing else is set for\n    \

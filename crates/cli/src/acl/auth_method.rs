@@ -35,7 +35,7 @@ const CONTENT: &[Flag] = &[
 
 const GROUP: Command = Command::group(
     "acl auth-method",
-    "Manage Consul's ACL auth methods",
+    "Sets up ways to log in",
     "An auth method says who else vouches for identities, and how that is verified. Binding rules then\nsay what a login \
      gives.\n\n    $ {name} acl auth-method create -type jwt -name ci -config @ci.json\n    $ {name} acl auth-method \
      list\n    $ {name} acl auth-method delete -name ci",
@@ -43,7 +43,7 @@ const GROUP: Command = Command::group(
 
 const CREATE: Command = Command {
     path: "acl auth-method create",
-    synopsis: "Create an ACL auth method",
+    synopsis: "Adds an auth method",
     shape: "-name NAME -type TYPE [options]",
     about: "Creates an auth method and prints it.\n\n    $ {name} acl auth-method create -type jwt -name ci -config \
             @ci.json",
@@ -60,7 +60,7 @@ const CREATE: Command = Command {
 
 const READ: Command = Command {
     path: "acl auth-method read",
-    synopsis: "Read an ACL auth method",
+    synopsis: "Prints one auth method",
     shape: "-name NAME [options]",
     about: "Prints an auth method with its configuration.\n\n    $ {name} acl auth-method read -name ci",
     flags: &[&[NAME, META, FORMAT], CLIENT, SERVER, NAMESPACE, PARTITION],
@@ -69,7 +69,7 @@ const READ: Command = Command {
 
 const UPDATE: Command = Command {
     path: "acl auth-method update",
-    synopsis: "Update an ACL auth method",
+    synopsis: "Changes an auth method",
     shape: "-name NAME [options]",
     about: "Changes what the flags name, and with -no-merge clears everything else but the type. The\nconfiguration is one \
             piece.\n\n    $ {name} acl auth-method update -name ci -max-token-ttl 10m",
@@ -86,7 +86,7 @@ const UPDATE: Command = Command {
 
 const DELETE: Command = Command {
     path: "acl auth-method delete",
-    synopsis: "Delete an ACL auth method",
+    synopsis: "Removes an auth method",
     shape: "-name NAME [options]",
     about: "Deletes an auth method, its binding rules, and the tokens that logins made with it.",
     flags: &[&[NAME], CLIENT, SERVER, NAMESPACE, PARTITION],
@@ -95,7 +95,7 @@ const DELETE: Command = Command {
 
 const LIST: Command = Command {
     path: "acl auth-method list",
-    synopsis: "Lists ACL auth methods",
+    synopsis: "Prints all auth methods",
     shape: "[options]",
     about: "Prints all auth methods, without their configuration.",
     flags: &[&[META, FORMAT], CLIENT, SERVER, NAMESPACE, PARTITION],

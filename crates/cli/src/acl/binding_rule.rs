@@ -31,7 +31,7 @@ const CONTENT: &[Flag] = &[
 
 const GROUP: Command = Command::group(
     "acl binding-rule",
-    "Manage Consul's ACL binding rules",
+    "Says what a login may do",
     "A binding rule says which of those who log in with an auth method are given what.\n\n    $ {name} acl binding-rule \
      create -method ci -bind-name 'ci-${value.project}' -selector 'value.ref == main'\n    $ {name} acl binding-rule \
      list -method ci\n    $ {name} acl binding-rule delete -id 43cb72df",
@@ -39,7 +39,7 @@ const GROUP: Command = Command::group(
 
 const CREATE: Command = Command {
     path: "acl binding-rule create",
-    synopsis: "Create an ACL binding rule",
+    synopsis: "Adds a binding rule",
     shape: "[options]",
     about: "Creates a binding rule and prints it.\n\n    $ {name} acl binding-rule create -method ci -bind-type role \
             -bind-name deployer",
@@ -56,7 +56,7 @@ const CREATE: Command = Command {
 
 const READ: Command = Command {
     path: "acl binding-rule read",
-    synopsis: "Read an ACL binding rule",
+    synopsis: "Prints one binding rule",
     shape: "-id ID [options]",
     about: "Prints a binding rule.\n\n    $ {name} acl binding-rule read -id 43cb72df",
     flags: &[&[ID, META, FORMAT], CLIENT, SERVER, NAMESPACE, PARTITION],
@@ -65,7 +65,7 @@ const READ: Command = Command {
 
 const UPDATE: Command = Command {
     path: "acl binding-rule update",
-    synopsis: "Update an ACL binding rule",
+    synopsis: "Changes a binding rule",
     shape: "-id ID [options]",
     about: "Changes what the flags name, and always the type; with -no-merge clears everything else but the\nauth \
             method.\n\n    $ {name} acl binding-rule update -id 43cb72df -bind-type role -bind-name deployer",
@@ -82,7 +82,7 @@ const UPDATE: Command = Command {
 
 const DELETE: Command = Command {
     path: "acl binding-rule delete",
-    synopsis: "Delete an ACL binding rule",
+    synopsis: "Removes a binding rule",
     shape: "-id ID [options]",
     about: "Deletes a binding rule. Tokens that logins have made stay as they are.",
     flags: &[&[ID], CLIENT, SERVER, NAMESPACE, PARTITION],
@@ -91,7 +91,7 @@ const DELETE: Command = Command {
 
 const LIST: Command = Command {
     path: "acl binding-rule list",
-    synopsis: "Lists ACL binding rules",
+    synopsis: "Prints all binding rules",
     shape: "[options]",
     about: "Prints all binding rules, or those of one auth method.",
     flags: &[

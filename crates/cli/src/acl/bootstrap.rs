@@ -10,7 +10,7 @@ use crate::{Command, Exit, Invocation};
 
 pub(super) const BOOTSTRAP: Command = Command {
     path: "acl bootstrap",
-    synopsis: "Bootstrap Consul's ACL system",
+    synopsis: "Creates the first management token",
     shape: "[options]",
     about: "Creates the first token, which may do everything, and prints it. This works once in a\ncluster's life, unless \
             an operator resets it. A file, or `-` for standard input, may hold the\nsecret that the token is to have.",

@@ -21,7 +21,7 @@ pub(super) const COMMANDS: &[Command] = &[LOGIN, LOGOUT];
 
 const LOGIN: Command = Command {
     path: "login",
-    synopsis: "Login to Consul using an auth method",
+    synopsis: "Gets a token from an auth method",
     shape: "[options]",
     about: "Shows an auth method the token of somebody that it trusts, and writes the secret of the new ACL\ntoken to a \
             file. `{name} logout` destroys it.\n\n    $ {name} login -method ci -bearer-token-file jwt \
@@ -50,7 +50,7 @@ const LOGIN: Command = Command {
 
 const LOGOUT: Command = Command {
     path: "logout",
-    synopsis: "Destroy a Consul token created with login",
+    synopsis: "Deletes the token of a login",
     shape: "[options]",
     about: "Destroys the token that comes with the request, if a login made it.\n\n    $ {name} logout -token-file \
             consul.token",

@@ -45,7 +45,7 @@ pub(crate) const COMMANDS: &[&[Command]] = &[
 
 const GROUP: Command = Command::group(
     "acl",
-    "Interact with Consul's ACLs",
+    "Manages tokens, policies and logins",
     "Says who may do what: policies hold rules, roles and tokens hold policies, requests carry tokens.\n\n    $ {name} \
      acl bootstrap\n    $ {name} acl policy create -name web -rules @web.hcl\n    $ {name} acl token create -policy-name \
      web\n    $ {name} acl explain key:write app/config",

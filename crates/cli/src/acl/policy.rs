@@ -28,7 +28,7 @@ const CONTENT: &[Flag] = &[
 
 const GROUP: Command = Command::group(
     "acl policy",
-    "Manage Consul's ACL policies",
+    "Edits named sets of rules",
     "A policy is a text of rules under a name. It does nothing until a token or a role has it.\n\n    $ {name} acl policy \
      create -name web -rules @web.hcl\n    $ {name} acl policy list\n    $ {name} acl policy update -name web -rules \
      @web.hcl\n    $ {name} acl policy delete -name web",
@@ -36,7 +36,7 @@ const GROUP: Command = Command::group(
 
 const CREATE: Command = Command {
     path: "acl policy create",
-    synopsis: "Create an ACL policy",
+    synopsis: "Adds a policy",
     shape: "-name NAME [options]",
     about: "Creates a policy and prints it.\n\n    $ {name} acl policy create -name reader -rules 'key_prefix \"\" { \
             policy = \"read\" }'",
@@ -46,7 +46,7 @@ const CREATE: Command = Command {
 
 const READ: Command = Command {
     path: "acl policy read",
-    synopsis: "Read an ACL policy",
+    synopsis: "Prints one policy",
     shape: "[options] POLICY",
     about: "Prints a policy with its rules.\n\n    $ {name} acl policy read -name reader",
     flags: &[&[ID, NAME, META, FORMAT], CLIENT, SERVER, NAMESPACE, PARTITION],
@@ -55,7 +55,7 @@ const READ: Command = Command {
 
 const UPDATE: Command = Command {
     path: "acl policy update",
-    synopsis: "Update an ACL policy",
+    synopsis: "Changes a policy",
     shape: "[options]",
     about: "Changes what the flags name, and with -no-merge clears everything else. With an -id, -name is\nthe new \
             name.\n\n    $ {name} acl policy update -id 5a3c -name better-name",
@@ -72,7 +72,7 @@ const UPDATE: Command = Command {
 
 const DELETE: Command = Command {
     path: "acl policy delete",
-    synopsis: "Delete an ACL policy",
+    synopsis: "Removes a policy",
     shape: "[options] -id POLICY",
     about: "Deletes a policy. Linked tokens lose its permissions.\n\n    $ {name} acl policy delete -name reader",
     flags: &[&[ID, NAME], CLIENT, SERVER, NAMESPACE, PARTITION],
@@ -81,7 +81,7 @@ const DELETE: Command = Command {
 
 const LIST: Command = Command {
     path: "acl policy list",
-    synopsis: "Lists ACL policies",
+    synopsis: "Prints all policies",
     shape: "[options]",
     about: "Prints all policies, without their rules.",
     flags: &[&[META, FORMAT], CLIENT, SERVER, NAMESPACE, PARTITION],

@@ -28,7 +28,7 @@ const CONTENT: &[Flag] = &[
 
 const GROUP: Command = Command::group(
     "acl role",
-    "Manage Consul's ACL roles",
+    "Edits groups of policies",
     "A role is a set of policies and identities under a name, for tokens that should stay alike.\n\n    $ {name} acl role \
      create -name web -policy-name reader -service-identity web\n    $ {name} acl role list\n    $ {name} acl role \
      delete -name web",
@@ -36,7 +36,7 @@ const GROUP: Command = Command::group(
 
 const CREATE: Command = Command {
     path: "acl role create",
-    synopsis: "Create an ACL role",
+    synopsis: "Adds a role",
     shape: "-name NAME [options]",
     about: "Creates a role that has at least one policy or identity, and prints it.\n\n    $ {name} acl role create \
             -name web -policy-name reader -service-identity web:east,west",
@@ -46,7 +46,7 @@ const CREATE: Command = Command {
 
 const READ: Command = Command {
     path: "acl role read",
-    synopsis: "Read an ACL role",
+    synopsis: "Prints one role",
     shape: "[options] ROLE",
     about: "Prints a role.\n\n    $ {name} acl role read -name web",
     flags: &[&[ID, NAME, META, FORMAT], CLIENT, SERVER, NAMESPACE, PARTITION],
@@ -55,7 +55,7 @@ const READ: Command = Command {
 
 const UPDATE: Command = Command {
     path: "acl role update",
-    synopsis: "Update an ACL role",
+    synopsis: "Changes a role",
     shape: "[options]",
     about: "Adds to a role what the flags name, and changes its texts; with -no-merge it keeps nothing else.\n\n    $ \
             {name} acl role update -id 5a3c -name better-name",
@@ -73,7 +73,7 @@ const UPDATE: Command = Command {
 
 const DELETE: Command = Command {
     path: "acl role delete",
-    synopsis: "Delete an ACL role",
+    synopsis: "Removes a role",
     shape: "[options] -id ROLE",
     about: "Deletes a role. Linked tokens lose its permissions.\n\n    $ {name} acl role delete -name web",
     flags: &[&[ID, NAME], CLIENT, SERVER, NAMESPACE, PARTITION],
@@ -82,7 +82,7 @@ const DELETE: Command = Command {
 
 const LIST: Command = Command {
     path: "acl role list",
-    synopsis: "Lists ACL roles",
+    synopsis: "Prints all roles",
     shape: "[options]",
     about: "Prints all roles.",
     flags: &[&[META, FORMAT], CLIENT, SERVER, NAMESPACE, PARTITION],

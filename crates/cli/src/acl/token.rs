@@ -26,7 +26,7 @@ const ROLE_NAME: Flag = Flag::new("role-name", Kind::List, "Name of a role to li
 
 const GROUP: Command = Command::group(
     "acl token",
-    "Manage Consul's ACL tokens",
+    "Issues and revokes tokens",
     "Tokens come with requests and say who asks. Each has a secret, and an accessor ID by which one\nspeaks of it.\n\n    \
      $ {name} acl token create -description web -service-identity web\n    $ {name} acl token list\n    $ {name} acl \
      token read -accessor-id 986193\n    $ {name} acl token delete -accessor-id 986193",
@@ -34,7 +34,7 @@ const GROUP: Command = Command::group(
 
 const CREATE: Command = Command {
     path: "acl token create",
-    synopsis: "Create an ACL token",
+    synopsis: "Adds a token",
     shape: "[options]",
     about: "Creates a token that has at least one policy, role or identity, and prints it with its secret.\n\n    $ \
             {name} acl token create -description web -policy-name reader -service-identity web\n    $ {name} acl token \
@@ -66,7 +66,7 @@ const CREATE: Command = Command {
 
 const READ: Command = Command {
     path: "acl token read",
-    synopsis: "Read an ACL token",
+    synopsis: "Prints one token",
     shape: "[options] -accessor-id TOKENID",
     about: "Prints a token: the one with this accessor ID, or with -self the one that asks.\n\n    $ {name} acl token \
             read -accessor-id 4be56c77-82",
@@ -89,7 +89,7 @@ const READ: Command = Command {
 
 const UPDATE: Command = Command {
     path: "acl token update",
-    synopsis: "Update an ACL token",
+    synopsis: "Changes a token",
     shape: "[options]",
     about: "Changes a token. Its policies, roles, identities and templated policies stay unless others are given.\nThe \
             -append- flags add to what is there. An empty -service-identity or -node-identity removes\nall identities \
@@ -129,7 +129,7 @@ const UPDATE: Command = Command {
 
 const CLONE: Command = Command {
     path: "acl token clone",
-    synopsis: "Clone an ACL token",
+    synopsis: "Issues a token with the rights of another",
     shape: "[options]",
     about: "Creates a token that has what another one has.\n\n    $ {name} acl token clone -accessor-id 986193 \
             -description replication",
@@ -139,7 +139,7 @@ const CLONE: Command = Command {
 
 const DELETE: Command = Command {
     path: "acl token delete",
-    synopsis: "Delete an ACL token",
+    synopsis: "Removes a token",
     shape: "[options] -accessor-id TOKEN",
     about: "Deletes a token. Who still uses it is nobody from then on.\n\n    $ {name} acl token delete -accessor-id \
             b6b85",
@@ -149,7 +149,7 @@ const DELETE: Command = Command {
 
 const LIST: Command = Command {
     path: "acl token list",
-    synopsis: "List ACL tokens",
+    synopsis: "Prints all tokens",
     shape: "[options]",
     about: "Prints all tokens.",
     flags: &[&[META, FORMAT], CLIENT, SERVER, NAMESPACE, PARTITION],

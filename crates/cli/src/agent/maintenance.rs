@@ -17,7 +17,7 @@ const FLAGS: &[Flag] = &[
 
 pub(super) const MAINT: Command = Command {
     path: "maint",
-    synopsis: "Controls node or service maintenance mode",
+    synopsis: "Turns maintenance mode on or off",
     shape: "[options]",
     about: "Puts the agent's node, or one of its services, into maintenance: a critical check keeps it\nout of health \
             and DNS answers. Without flags, prints what is in maintenance.\n\n    $ {name} maint -enable -reason \

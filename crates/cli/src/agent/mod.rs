@@ -16,7 +16,7 @@ use crate::{Command, Exit, Invocation};
 pub(crate) const COMMANDS: &[Command] = &[
     Command {
         path: "info",
-        synopsis: "Provides debugging information for operators.",
+        synopsis: "Prints an agent's counters",
         shape: "[options]",
         about: "Prints the agent's internal statistics.",
         flags: &[CLIENT],
@@ -32,7 +32,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
     Command {
         path: "reload",
-        synopsis: "Triggers the agent to reload configuration files",
+        synopsis: "Makes an agent read its configuration again",
         shape: "",
         about: "Makes the agent read its configuration again. Prints any errors in it.",
         flags: &[CLIENT],

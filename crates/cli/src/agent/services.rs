@@ -32,7 +32,7 @@ const REGISTER_FLAGS: &[Flag] = &[
 
 pub(super) const GROUP: Command = Command {
     path: "services",
-    synopsis: "Interact with services",
+    synopsis: "Registers, removes and exports services",
     shape: "<subcommand> [options] [args]",
     about: "Registers and deregisters services with the agent, as the HTTP API does.\n\n    $ {name} services register \
             web.json\n    $ {name} services deregister -id web",
@@ -42,7 +42,7 @@ pub(super) const GROUP: Command = Command {
 
 pub(super) const DEREGISTER: Command = Command {
     path: "services deregister",
-    synopsis: "Deregister services with the local agent",
+    synopsis: "Removes services from their agent",
     shape: "[options] [FILE...]",
     about: "Takes back services that were registered with this agent: those defined in the files, or the\none with the \
             given -id.",
@@ -52,7 +52,7 @@ pub(super) const DEREGISTER: Command = Command {
 
 pub(super) const REGISTER: Command = Command {
     path: "services register",
-    synopsis: "Register services with the local agent",
+    synopsis: "Adds services to an agent",
     shape: "[options] [FILE...]",
     about: "Registers services with the agent: those defined in files as the agent's configuration\nwould define them \
             (HCL or JSON), or the one that the flags describe. They stay until\nderegistered.",

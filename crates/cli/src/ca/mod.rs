@@ -19,7 +19,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     ),
     Command {
         path: "connect ca get-config",
-        synopsis: "Display the current Connect Certificate Authority (CA) configuration",
+        synopsis: "Prints the settings of the mesh's CA",
         shape: "[options]",
         about: "Prints the configuration as JSON, including any private key or Vault token in it.",
         flags: &[CLIENT, SERVER],
@@ -27,7 +27,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
     Command {
         path: "connect ca set-config",
-        synopsis: "Modify the current Connect CA configuration",
+        synopsis: "Changes the settings of the mesh's CA",
         shape: "[options]",
         about: "Replaces the configuration. A new provider, key, key type or root certificate rotates the root.",
         flags: &[

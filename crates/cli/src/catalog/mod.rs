@@ -36,13 +36,13 @@ const SERVICES: &[Flag] = &[
 pub(crate) const COMMANDS: &[Command] = &[
     Command::group(
         "catalog",
-        "Interact with the catalog",
+        "Lists what is registered",
         "Lists what is registered. For example:\n\n    $ {name} catalog datacenters\n    $ {name} catalog nodes \
          -service=web\n    $ {name} catalog services -tags",
     ),
     Command {
         path: "catalog datacenters",
-        synopsis: "Lists all known datacenters",
+        synopsis: "Prints the datacenters, nearest first",
         shape: "[options]",
         about: "Prints the datacenters that the agent knows, one per line.",
         flags: &[CLIENT, SERVER],
@@ -50,7 +50,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
     Command {
         path: "catalog nodes",
-        synopsis: "Lists all nodes in the given datacenter",
+        synopsis: "Prints the nodes of a datacenter",
         shape: "[options]",
         about: "Prints the nodes of a datacenter, otherwise the agent's own.\n\n    $ {name} catalog nodes -node-meta \
                 rack=b7",
@@ -59,7 +59,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
     Command {
         path: "catalog services",
-        synopsis: "Lists all registered services in a datacenter",
+        synopsis: "Prints the names of the services",
         shape: "[options]",
         about: "Prints the services of a datacenter, otherwise the agent's own.\n\n    $ {name} catalog services -node=web-3",
         flags: &[SERVICES, CLIENT, SERVER, NAMESPACE, PARTITION],

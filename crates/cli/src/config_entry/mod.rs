@@ -28,7 +28,7 @@ const CAS: &[Flag] = &[
 
 const GROUP: Command = Command::group(
     "config",
-    "Interact with Consul's Centralized Configurations",
+    "Manages the config entries of the mesh",
     "Reads and writes config entries, which say centrally how services, proxies and gateways behave.\n\n    $ {name} \
      config write web.hcl\n    $ {name} config read -kind service-defaults -name web\n    $ {name} config list -kind \
      service-defaults\n    $ {name} config delete -kind service-defaults -name web",
@@ -36,7 +36,7 @@ const GROUP: Command = Command::group(
 
 const DELETE: Command = Command {
     path: "config delete",
-    synopsis: "Delete a centralized config entry",
+    synopsis: "Removes an entry",
     shape: "[options] ([-kind <config kind> -name <config name>] | [-f FILENAME])",
     about: "Deletes a config entry: the one of this kind and name, or the one that a file defines.",
     flags: &[
@@ -52,7 +52,7 @@ const DELETE: Command = Command {
 
 const LIST: Command = Command {
     path: "config list",
-    synopsis: "List centralized config entries of a given kind",
+    synopsis: "Prints the names of one kind of entries",
     shape: "[options] -kind <config kind>",
     about: "Prints the names of the config entries of a kind.\n\n    $ {name} config list -kind service-defaults",
     flags: &[
@@ -67,7 +67,7 @@ const LIST: Command = Command {
 
 const READ: Command = Command {
     path: "config read",
-    synopsis: "Read a centralized config entry",
+    synopsis: "Prints an entry as JSON",
     shape: "[options] -kind <config kind> -name <config name>",
     about: "Prints a config entry as JSON.\n\n    $ {name} config read -kind proxy-defaults -name global",
     flags: &[&[KIND, NAME], CLIENT, SERVER, NAMESPACE, PARTITION],
@@ -76,7 +76,7 @@ const READ: Command = Command {
 
 const WRITE: Command = Command {
     path: "config write",
-    synopsis: "Create or update a centralized config entry",
+    synopsis: "Stores an entry from a file",
     shape: "[options] <configuration>",
     about: "Writes the config entry that a file defines, in HCL or JSON; `-` is standard input.\n\n    $ {name} config \
             write web.hcl",
@@ -86,7 +86,7 @@ const WRITE: Command = Command {
 
 const EXPORT: Command = Command {
     path: "services export",
-    synopsis: "Export a service from one peer or admin partition to another",
+    synopsis: "Shares a service with peers",
     shape: "[options] -name <service name> -consumer-peers <other cluster name>",
     about: "Opens a service to other clusters.\n\n    $ {name} services export -name=web -consumer-peers=other-cluster",
     flags: &[

@@ -48,7 +48,7 @@ const FLAGS: &[Flag] = &[
 
 pub(super) const ENVOY: Command = Command {
     path: "connect envoy",
-    synopsis: "Runs or Configures Envoy as a Connect proxy",
+    synopsis: "Starts Envoy as a sidecar or gateway",
     shape: "[options] [-- pass-through options]",
     about: "Runs Envoy as the sidecar of a service, or as a gateway. The token needs service:write on\nthat service. \
             Arguments after -- go to Envoy.\n\n    $ {name} connect envoy -sidecar-for web -- --log-level debug\n    \

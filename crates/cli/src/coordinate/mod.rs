@@ -13,7 +13,7 @@ use crate::{Command, CommandError, Exit, Invocation};
 
 pub(crate) const COMMANDS: &[Command] = &[Command {
     path: "rtt",
-    synopsis: "Estimates the round trip time between two nodes",
+    synopsis: "Prints the estimated latency between nodes",
     shape: "[options] node1 [node2]",
     about: "Estimates how long a message between two nodes takes there and back, from the network\ncoordinates that the \
             nodes find out by themselves. Without a second node, the agent's own is\nmeant.\n\nWith -wan the nodes are \

@@ -39,7 +39,7 @@ const FLAGS: &[Flag] = &[
 
 pub(crate) const COMMANDS: &[Command] = &[Command {
     path: "debug",
-    synopsis: "Records a debugging archive for operators",
+    synopsis: "Collects logs, metrics and profiles into a file",
     shape: "[options]",
     about: "Records an agent's configuration, members, logs, metrics and profiles. With ACLs, the token \
             needs\nagent:read and operator:read. An interrupt ends the recording and saves it.\n\n    $ {name} debug \

@@ -27,7 +27,7 @@ pub const FILTERS: &[Flag] = &[
 
 pub const COMMANDS: &[Command] = &[Command {
     path: "event",
-    synopsis: "Fire a new event",
+    synopsis: "Sends a user event to the agents",
     shape: "[options] [payload]",
     about: "Sends a named event, with a payload if one is given, to the nodes of a datacenter. Regular\nexpressions on \
             node, service and tag narrow down who receives it.",

@@ -13,7 +13,7 @@ use crate::{Command, CommandError, Exit, Invocation};
 
 pub(crate) const COMMANDS: &[Command] = &[Command {
     path: "connect expose",
-    synopsis: "Expose a Connect-enabled service through an Ingress gateway",
+    synopsis: "Puts a service behind an ingress gateway",
     shape: "[options]",
     about: "Adds a service to a listener of an ingress gateway, and writes an intention that allows the gateway to \
             connect to it.\n\n    $ {name} connect expose -service web -ingress-gateway edge -port 8080",

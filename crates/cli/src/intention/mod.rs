@@ -25,13 +25,13 @@ const CHECK: &str = "/v1/connect/intentions/check";
 pub(crate) const COMMANDS: &[Command] = &[
     Command::group(
         "intention",
-        "Interact with Connect service intentions",
+        "Decides which services may call each other",
         "Intentions say which services may connect to each other in the mesh.\n\n    $ {name} intention create web db\n    \
          $ {name} intention check web db\n    $ {name} intention list",
     ),
     Command {
         path: "intention check",
-        synopsis: "Check whether a connection between two services is allowed.",
+        synopsis: "Says whether one service may call another",
         shape: "[options] SRC DST",
         about: "Prints Allowed or Denied, and on standard error the intention that decided. The exit code is 0 if the \
                 connection is allowed, 1 if it is denied, and 2 after an error.",
@@ -40,7 +40,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
     Command {
         path: "intention create",
-        synopsis: "Create intentions for service connections.",
+        synopsis: "Allows or denies calls between services",
         shape: "[options] (SRC DST | -file FILE...)",
         about: "Creates an intention that allows or denies connections from SRC to DST. Either may be `*`. For rules \
                 about HTTP requests, write a service-intentions config entry.\n\n    $ {name} intention create -deny web db",
@@ -65,7 +65,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
     Command {
         path: "intention delete",
-        synopsis: "Delete an intention.",
+        synopsis: "Removes an intention",
         shape: "[options] (SRC DST | ID)",
         about: "Deletes the intention with exactly this source and destination, or with this ID.",
         flags: FLAGS,
@@ -73,7 +73,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
     Command {
         path: "intention get",
-        synopsis: "Show information about an intention.",
+        synopsis: "Prints one intention",
         shape: "[options] (SRC DST | ID)",
         about: "Prints the intention with exactly this source and destination, or with this ID.",
         flags: FLAGS,
@@ -81,7 +81,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
     Command {
         path: "intention list",
-        synopsis: "List intentions.",
+        synopsis: "Prints all intentions",
         shape: "[options]",
         about: "Prints all intentions, highest precedence first. The exit code is 2 if there are none.",
         flags: FLAGS,
@@ -89,7 +89,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
     Command {
         path: "intention match",
-        synopsis: "Show intentions that match a source or destination.",
+        synopsis: "Prints the intentions that apply to a service",
         shape: "[options] SRC|DST",
         about: "Prints the intentions that apply to a service, highest precedence first.",
         flags: &[

@@ -50,13 +50,13 @@ const PUT: &[Flag] = &[
 pub(crate) const COMMANDS: &[Command] = &[
     Command::group(
         "kv",
-        "Interact with the key-value store",
+        "Reads and writes keys",
         "Reads and writes the key-value store. For example:\n\n    $ {name} kv put app/limit 5\n    $ {name} kv get \
          app/limit\n    $ {name} kv get -detailed app/limit\n    $ {name} kv delete app/limit",
     ),
     Command {
         path: "kv delete",
-        synopsis: "Removes data from the KV store",
+        synopsis: "Deletes a key or a prefix",
         shape: "[options] KEY_OR_PREFIX",
         about: "Removes a key, or with -recurse all keys that start with the given text. It is no error if\nthere is \
                 nothing to remove.\n\n    $ {name} kv delete -recurse app/",
@@ -65,7 +65,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
     Command {
         path: "kv export",
-        synopsis: "Exports a tree from the KV store as JSON",
+        synopsis: "Prints the keys below a prefix as JSON",
         shape: "[KEY_OR_PREFIX]",
         about: "Prints the entries under a prefix as JSON that `{name} kv import` takes.\n\n    $ {name} kv export app/",
         flags: &[CLIENT, SERVER, NAMESPACE, PARTITION],
@@ -73,7 +73,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
     Command {
         path: "kv get",
-        synopsis: "Retrieves or lists data from the KV store",
+        synopsis: "Prints a key, or the keys below a prefix",
         shape: "[options] [KEY_OR_PREFIX]",
         about: "Prints the value of a key, or with -recurse or -keys what lies under a prefix. A key that\ndoes not \
                 exist is an error.\n\n    $ {name} kv get app/limit\n    $ {name} kv get -recurse app/",
@@ -82,7 +82,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
     Command {
         path: "kv import",
-        synopsis: "Imports a tree stored as JSON to the KV store",
+        synopsis: "Writes the keys of an export",
         shape: "[DATA]",
         about: "Writes the entries that `{name} kv export` printed. DATA is the JSON itself, @ and a file\nname, or - for \
                 stdin.\n\n    $ {name} kv import @app.json",
@@ -91,7 +91,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
     Command {
         path: "kv put",
-        synopsis: "Sets or updates data in the KV store",
+        synopsis: "Writes a key",
         shape: "[options] KEY [DATA]",
         about: "Writes a value. DATA is the value itself, @ and a file name, or - for stdin; without it the\nvalue is \
                 empty.\n\n    $ {name} kv put app/limit 5\n    $ {name} kv put app/config @config.json",

@@ -46,7 +46,7 @@ const GRACE: Duration = Duration::from_secs(5);
 
 pub(crate) const COMMANDS: &[Command] = &[Command {
     path: "lock",
-    synopsis: "Execute a command holding a lock",
+    synopsis: "Runs a program while it has a lock",
     shape: "[options] prefix child...",
     about: "Acquires a lock, or with -n above 1 a place in a semaphore, under a key prefix and runs a\nprogram while \
             holding it. If the lock is lost, the program is told to terminate and killed\nfive seconds later. Writing \

@@ -48,7 +48,7 @@ const STATE_FLAGS: &[Flag] = &[Flag::new("format", Kind::Text, "Output format {p
 
 pub(super) const GET_CONFIG: Command = Command {
     path: "operator autopilot get-config",
-    synopsis: "Display the current Autopilot configuration",
+    synopsis: "Prints the settings of autopilot",
     shape: "[options]",
     about: "Prints the settings of autopilot.",
     flags: &[CLIENT, SERVER],
@@ -57,7 +57,7 @@ pub(super) const GET_CONFIG: Command = Command {
 
 pub(super) const SET_CONFIG: Command = Command {
     path: "operator autopilot set-config",
-    synopsis: "Modify the current Autopilot configuration",
+    synopsis: "Changes the settings of autopilot",
     shape: "[options]",
     about: "Changes the settings that are given and leaves the others.",
     flags: &[SET, CLIENT, SERVER],

@@ -18,7 +18,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     ),
     Command::group_of_options(
         "operator autopilot",
-        "Provides tools for modifying Autopilot configuration",
+        "Shows the servers' health, and sets how they are replaced",
         autopilot::ABOUT,
     ),
     audit::AUDIT,
@@ -33,7 +33,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     raft::LIST_PEERS,
     raft::REMOVE_PEER,
     raft::TRANSFER_LEADER,
-    Command::group("operator usage", "Provides cluster-level usage information", "Counts what is registered."),
+    Command::group("operator usage", "Counts what the cluster holds", "Counts what is registered."),
     usage::INSTANCES,
     utilization::UTILIZATION,
 ];

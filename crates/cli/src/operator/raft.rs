@@ -10,7 +10,7 @@ use crate::{Command, Exit, Invocation};
 
 pub(super) const LIST_PEERS: Command = Command {
     path: "operator raft list-peers",
-    synopsis: "Display the current Raft peer configuration",
+    synopsis: "Lists the servers and their votes",
     shape: "[options]",
     about: "Prints the servers that take part in consensus, and how far behind the leader they are.",
     flags: &[CLIENT, SERVER],

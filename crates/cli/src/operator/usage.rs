@@ -17,7 +17,7 @@ const FLAGS: &[Flag] = &[
 
 pub(super) const INSTANCES: Command = Command {
     path: "operator usage instances",
-    synopsis: "Display service instance usage information",
+    synopsis: "Counts the instances of services",
     shape: "[options]",
     about: "Prints how many nodes, services and instances a datacenter has, otherwise the agent's own.",
     flags: &[FLAGS, CLIENT, SERVER],

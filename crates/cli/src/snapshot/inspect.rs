@@ -27,7 +27,7 @@ const FLAGS: &[Flag] = &[
 
 pub(super) const INSPECT: Command = Command {
     path: "snapshot inspect",
-    synopsis: "Displays information about a snapshot file",
+    synopsis: "Summarizes what an archive holds",
     shape: "[options] FILE",
     about: "Prints where a snapshot file came from and how much of it each kind of record takes. FILE\nis an archive \
             that was saved, or the state.bin of a server's own snapshot.",

@@ -42,7 +42,7 @@ const FLAGS: &[Flag] = &[
 
 pub(crate) const COMMANDS: &[Command] = &[Command {
     path: "watch",
-    synopsis: "Watch for changes",
+    synopsis: "Prints data, or runs a program whenever it changes",
     shape: "[options] [child...]",
     about: "Watches a part of what the servers know. With a program, runs it now and after every\nchange, with the \
             data as JSON on its stdin and the index in CONSUL_INDEX. Without one,\nprints the data once.\n\nA type must \
