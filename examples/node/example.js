@@ -3,7 +3,8 @@ import Consul from "consul";
 
 /** @typedef {{ Node: { Address: string }, Service: { Port: number } }} Instance */
 
-const address = new URL(`http://${process.env.CONSUL_HTTP_ADDR ?? "127.0.0.1:8500"}`);
+const given = process.env.CONSUL_HTTP_ADDR ?? "127.0.0.1:8500";
+const address = new URL(given.includes("://") ? given : `http://${given}`);
 const client = new Consul({ host: address.hostname, port: Number(address.port) });
 await client.agent.service.register({ name: "node-web", port: 8080 });
 

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Starts a container. docs/installation.md describes the variables.
+# Starts a container. docs/start/installation.md describes the variables.
 set -eu
 
 data_dir=${CONSUL_DATA_DIR:-/consul/data}

@@ -1,4 +1,4 @@
-"""Agents that run real Consul or Curule, and the steps of docs/moving-from-consul.md. Needs its own network."""
+"""Agents that run real Consul or Curule, and the steps of docs/consul/moving-from-consul.md. Needs its own network."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""Moves a Consul cluster to Curule's servers and back under load, as docs/moving-from-consul.md describes it."""
+"""Moves a Consul cluster to Curule's servers and back under load, as docs/consul/moving-from-consul.md describes it."""
 
 import argparse
 import json

@@ -5,7 +5,7 @@
 use crate::written::{RawConfig, Setting};
 
 /// Keys that were only renamed: older name, current name. In the order of Consul's warnings.
-const MOVED: &[(&str, &str)] = &[
+pub(crate) const MOVED: &[(&str, &str)] = &[
     ("acl.tokens.agent_master", "acl.tokens.agent_recovery"),
     ("acl_agent_master_token", "acl.tokens.agent_recovery"),
     ("acl_agent_token", "acl.tokens.agent"),

@@ -21,6 +21,7 @@ mod deprecated;
 mod error;
 pub mod flags;
 pub mod host;
+pub mod reference;
 pub mod reload;
 pub mod resolve;
 pub mod runtime;

@@ -10,7 +10,7 @@ use crate::written::{RawConfig, Setting};
 ///
 /// Not here: keys that make no difference, because the behaviour is the same either way, such as `disable_update_check`
 /// (nothing is ever checked) or `use_streaming_backend` (reads wake at once in any case).
-const NO_EFFECT: &[&str] = &[
+pub(crate) const NO_EFFECT: &[&str] = &[
     "cloud",
     "connect.virtual_ip_cidr_v4",
     "connect.virtual_ip_cidr_v6",

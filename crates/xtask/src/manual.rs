@@ -41,8 +41,9 @@ struct Page {
 pub(crate) fn check(filter: &str, steps: &mut Steps, tally: &mut Tally) -> Result<()> {
     steps.announce("the commands of the manual, and the packages");
     lint(tally)?;
-    let mut paths: Vec<PathBuf> = fs::read_dir("docs")?.map(|entry| Ok(entry?.path())).collect::<Result<_>>()?;
-    paths.retain(|path| path.is_file() && path.to_string_lossy().contains(filter));
+    let pages = output(Command::new("find").args(["README.md", "docs", "-name", "*.md"]))?;
+    let mut paths: Vec<PathBuf> = pages.lines().map(PathBuf::from).collect();
+    paths.retain(|path| path.to_string_lossy().contains(filter));
     paths.sort();
     let mut has_packages = false;
     for path in paths {

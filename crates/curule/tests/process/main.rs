@@ -91,6 +91,7 @@ mod programs;
 mod rate_limits;
 mod read_history;
 mod read_replicas;
+mod reference;
 mod refusals;
 mod reinstalled;
 mod rejoining;

@@ -1,4 +1,4 @@
-//! Every guarantee in `docs/guarantees.md` holds under crashes, partitions, pauses, clock drift, disk faults,
+//! Every guarantee in `docs/reference/guarantees.md` holds under crashes, partitions, pauses, clock drift, disk faults,
 //! configuration changes and restores.
 
 use sim::cluster::figures::{Counter, run_seeds};

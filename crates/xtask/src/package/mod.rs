@@ -63,11 +63,14 @@ fn installed_files(binary: &Path) -> Result<Tree> {
         ("packaging/completions/curule.zsh", "usr/share/zsh/vendor-completions/_curule"),
         ("packaging/completions/curule.fish", "usr/share/fish/vendor_completions.d/curule.fish"),
         ("LICENSE", "usr/share/doc/curule/copyright"),
-        ("README.md", "usr/share/doc/curule/README.md"),
     ] {
         root.copy(source, target, FILE)?;
     }
-    for page in output(Command::new("find").args(["docs", "-type", "f"]))?.lines() {
+    // The manual links to all of these.
+    let pages = ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "SECURITY.md", "LICENSE", "docs", "examples"];
+    for page in
+        output(Command::new("find").args(pages).args(["-type", "f", "-not", "-path", "*/__pycache__/*"]))?.lines()
+    {
         root.copy(page, &format!("usr/share/doc/curule/{page}"), FILE)?;
     }
     for (name, text) in man::pages(&root.path("usr/bin/curule"))? {

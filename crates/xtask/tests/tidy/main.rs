@@ -6,6 +6,7 @@
 mod arrows;
 mod dependencies;
 mod grid;
+mod links;
 mod purity;
 mod sources;
 mod tree;

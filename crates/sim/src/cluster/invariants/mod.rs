@@ -1,4 +1,4 @@
-//! The guarantees of `docs/guarantees.md`, one per file. Each is told about events and reports violations.
+//! The guarantees of `docs/reference/guarantees.md`, one per file. Each is told about events and reports violations.
 
 pub mod acknowledged;
 pub mod equal_states;
