@@ -44,8 +44,8 @@ class On(Tests):
         self.agent.call("POST", "/v1/query", {"Name": "one", "Service": {"Service": "web"}})
         self.agent.call("PUT", "/v1/event/fire/one", "x")
         expected = {
-            "services": "service:read",
-            "services/web": "service:read on web",
+            "services": "service:read and node:read",
+            "services/web": "node:read and service:read on web",
             "nodes": "node:read",
             "nodes/here": "node:read on here",
             "kv": "key:read",

@@ -3,16 +3,14 @@
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 use conformance::{Agent, free_port, json, skipped};
 use nix::sys::signal::Signal;
 
-use super::{await_new_backup, every_second, last_error, write_megabytes};
+use super::{PATIENCE, await_new_backup, every_second, last_error, write_megabytes};
 use crate::commands::run;
 use crate::harness::{Home, Process, wait_within};
 
-const PATIENCE: Duration = Duration::from_secs(180);
 const PARTS: [&str; 4] = ["master", "volume", "filer", "s3"];
 
 /// It keeps its data and its ports when it is started again.

@@ -5,6 +5,7 @@ mod bucket;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use conformance::{Agent, Value, skipped};
 use nix::sys::signal::Signal;
@@ -13,8 +14,10 @@ use crate::cluster::{client, leading, three_with};
 use crate::cluster_acl::{ACL, ROOT};
 use crate::commands::run;
 use crate::full_disk::{SMALL_DISK, can_mount, fill};
-use crate::harness::{Home, Process, SeededRng, files_in, wait_until};
+use crate::harness::{Home, Process, SeededRng, files_in, wait_until, wait_within};
 
+/// An unoptimized build encrypts about a megabyte in a second.
+const PATIENCE: Duration = Duration::from_secs(180);
 const PARTIAL: &str = ".consul-partial-";
 
 fn every_second(retain: u32, destination: &str) -> String {
@@ -49,7 +52,7 @@ fn last_error(agent: &Agent) -> String {
 fn await_new_backup(agent: &Agent) {
     for _ in 0..2 {
         let before = status(agent)["Last"].take();
-        wait_until("there is a new backup", || {
+        wait_within(PATIENCE, "there is a new backup", || {
             let now = status(agent);
             now["Last"].is_object() && now["Last"] != before && now["LastError"] == ""
         });
