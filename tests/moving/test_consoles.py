@@ -1,6 +1,8 @@
 """The routes of Consul's UI answer as Consul's do, whichever program the server and the client agent run."""
 
-from cluster import CONSUL, CURULE, ClusterTest, wait_until
+import unittest
+
+from cluster import CONSUL, CURULE, IS_OLD, ClusterTest, wait_until
 
 ROUTES = ["services", "services?filter=Service.Service==web", "node/far", "exported-services?peer=none"]
 ROUTES += [f"service-topology/{name}?kind=" for name in ("web", "api", "db", "free", "new")]
@@ -43,6 +45,7 @@ def fill(server):
     register("exit", Kind="terminating-gateway")
 
 
+@unittest.skipIf(IS_OLD, "this Consul lacks most of these routes")
 class Consoles(ClusterTest):
     maxDiff = None
 

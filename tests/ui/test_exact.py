@@ -11,7 +11,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from deployment import TwoDatacenters
+from deployment import TwoDatacenters, wait_until
 from playwright.sync_api import expect
 
 LOCK_FLAGS = 3304740253564472344
@@ -117,6 +117,23 @@ class Exact(TwoDatacenters):
             expect(self.page.get_by_label("Definition")).to_have_value(re.compile("theirs"))
             self.button("Save").click()
             self.reported("is saved.")
+
+    def test_a_config_entry_is_edited_in_a_secondary_datacenter(self) -> None:
+        route = "/v1/config/service-defaults/copied"
+        self.second.put_keys(["moves/the/index"])
+        self.go_to_second("config")
+        self.button("New entry…").click()
+        self.page.get_by_role("textbox", name="Name", exact=True).fill("copied")
+        self.confirm("Continue")
+        for protocol in ("http", "grpc"):
+            self.page.get_by_label("Definition").fill(json.dumps({"Kind": "service-defaults", "Name": "copied", "Protocol": protocol}))
+            self.button("Save").click()
+            wait_until("dc2 has it", lambda: self.second.call("GET", route)["Protocol"] == protocol)
+            self.page.reload()
+        self.button("Delete…").click()
+        self.confirm("Delete")
+        self.reported("The entry is deleted.")
+        self.assertNotIn("copied", str(self.agent.call("GET", "/v1/config/service-defaults")))
 
     def test_a_token_gets_identities(self) -> None:
         self.go("acls/tokens/create")

@@ -34,6 +34,8 @@ pub struct PageSettings<'a> {
     pub migrates: bool,
     /// The agent's datacenter. Needs no escaping.
     pub datacenter: &'a str,
+    /// The datacenter in which config entries are written. Needs no escaping.
+    pub primary: &'a str,
     /// The agent's node name. Services on this node can be changed through this agent.
     pub node: &'a str,
 }
@@ -47,7 +49,7 @@ pub fn page(place: PageSettings<'_>) -> String {
 /// Fills in the placeholders of a page.
 #[must_use]
 pub fn filled(page: &str, settings: PageSettings<'_>, assets: &str) -> String {
-    let PageSettings { base, depth, acls, migrates, datacenter, node } = settings;
+    let PageSettings { base, depth, acls, migrates, datacenter, primary, node } = settings;
     let [acls, migration] = [acls, migrates].map(|is_on| if is_on { "on" } else { "off" });
     let page = page
         .replace("{base}", base)
@@ -55,6 +57,7 @@ pub fn filled(page: &str, settings: PageSettings<'_>, assets: &str) -> String {
         .replace("{up}", &format!("./{}", "../".repeat(depth)))
         .replace("{acls}", acls)
         .replace("{migration}", migration)
+        .replace("{primary}", primary)
         .replace("{datacenter}", datacenter);
     // Last, so that placeholders in the node name are not expanded.
     page.replace("{assets}", assets).replace("{node}", &escaped(node))
@@ -68,8 +71,15 @@ fn escaped(text: &str) -> String {
 mod tests {
     use super::{FILES, PageSettings, asset, page};
 
-    const PLACE: PageSettings<'_> =
-        PageSettings { base: "/ui/", depth: 2, acls: true, migrates: false, datacenter: "dc1", node: "a\"<b>" };
+    const PLACE: PageSettings<'_> = PageSettings {
+        base: "/ui/",
+        depth: 2,
+        acls: true,
+        migrates: false,
+        datacenter: "dc1",
+        primary: "dc1",
+        node: "a\"<b>",
+    };
 
     /// The size limit for the page and the files that it loads initially. With the API's responses, they stay under 150 KB.
     const FIRST_VISIT_MAX: usize = 140_000;

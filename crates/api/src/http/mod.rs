@@ -170,6 +170,7 @@ async fn page(api: &Api, method: &Method, path: &str, slashes: usize, is_gzip: b
         acls: api.settings.acls,
         migrates: api.cluster.server().is_some_and(|server| server.stage().is_some()),
         datacenter: &api.settings.datacenter,
+        primary: &api.settings.primary_datacenter,
         node: &api.settings.node_name,
     };
     let is_read = matches!(*method, Method::GET | Method::HEAD);

@@ -62,8 +62,15 @@ mod tests {
     use super::{PageSettings, serve};
     use crate::http::Body;
 
-    const PLACE: PageSettings<'_> =
-        PageSettings { base: "/ui/", depth: 0, acls: false, migrates: false, datacenter: "dc1", node: "here" };
+    const PLACE: PageSettings<'_> = PageSettings {
+        base: "/ui/",
+        depth: 0,
+        acls: false,
+        migrates: false,
+        datacenter: "dc1",
+        primary: "dc1",
+        node: "here",
+    };
 
     #[test]
     fn views_get_the_page_and_files_are_kept_for_ever() {

@@ -15,6 +15,7 @@ export const ownNode = told("node");
 /** What a proxy has put in front of the agent's paths. */
 const prefix = base.pathname.endsWith(told("path")) ? base.pathname.slice(0, -told("path").length) : "";
 export const ownDatacenter = told("datacenter");
+export const primaryDatacenter = told("primary") || ownDatacenter;
 
 /**
  * @typedef {Record<string, string | number | boolean | null | undefined>} Params

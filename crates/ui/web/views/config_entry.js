@@ -1,6 +1,6 @@
 /** One config entry as JSON. It need not exist yet. */
 
-import { call, path } from "../lib/api.js";
+import { call, find, path, primaryDatacenter } from "../lib/api.js";
 import { confirmed } from "../lib/ask.js";
 import { Form } from "../lib/form.js";
 import { html } from "../lib/lit.js";
@@ -31,21 +31,28 @@ class ConfigEntry extends Form {
     this.follow(path("config", this.kind, this.heading));
   }
 
+  /** The index for a check-and-set. Entries are written in the primary datacenter, where they have other indexes. */
+  async index() {
+    const seen = editable(this.draft.base);
+    const { data } = await find(path("config", this.kind, this.heading), { params: { dc: primaryDatacenter }, as: "text" });
+    if (editable(data ?? "") !== seen) throw new Error(`Nothing is changed: ${primaryDatacenter} has another version of this entry.`);
+    return data ? Number(JSON.parse(data).ModifyIndex) : 0;
+  }
+
   save() {
     return this.submit("The entry is saved.", async () => {
       const { Kind, Name = "mesh" } = JSON.parse(this.json);
       if (Kind !== this.kind || Name !== this.heading) throw new Error("Not saved: Kind and Name must stay as they are.");
-      const { data } = await call(path("config"), { method: "PUT", params: { cas: this.base["ModifyIndex"] ?? 0 }, body: this.json });
+      const { data } = await call(path("config"), { method: "PUT", params: { cas: await this.index() }, body: this.json });
       if (data !== true) throw new Error("Not saved: the entry has just changed.");
     });
   }
 
   async discard() {
-    const params = { cas: this.base["ModifyIndex"] };
     const body = html`<p>Config entries are the same in all datacenters.</p>`;
     const question = { title: `Delete ${this.kind} ${this.heading}?`, body, action: "Delete", isDangerous: true, done: "The entry is deleted." };
     const isDone = await confirmed(question, async () => {
-      const { data } = await call(path("config", this.kind, this.heading), { method: "DELETE", params });
+      const { data } = await call(path("config", this.kind, this.heading), { method: "DELETE", params: { cas: await this.index() } });
       if (data !== true) throw new Error("Not deleted: the entry has just changed.");
     });
     if (!isDone) return;

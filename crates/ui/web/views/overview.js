@@ -81,8 +81,8 @@ class Overview extends View {
   /** @param {string} name of a part @param {(data: any) => Finding} judge @returns {Finding} */
   finding(name, judge) {
     const error = this.parts.get(name)?.error;
-    // A missing permission is not a fault of the cluster.
-    if (error) return [error.isForbidden ? "unknown" : "critical", this.shownPart(name, () => null)];
+    // A missing permission is not a fault of the cluster, and older servers cannot report backups.
+    if (error) return [error.isForbidden || name === "backups" ? "unknown" : "critical", this.shownPart(name, () => null)];
     return name in this.data ? judge(this.data[name]) : ["unknown", "Loading…"];
   }
 

@@ -1,6 +1,6 @@
 /** The clusters that this one is peered with. */
 
-import { call, ownDatacenter, path } from "../lib/api.js";
+import { call, path } from "../lib/api.js";
 import { ask, confirmed } from "../lib/ask.js";
 import { html } from "../lib/lit.js";
 import { allTags, badge, copyable, header, table, when } from "../lib/parts.js";
@@ -20,13 +20,8 @@ class Peers extends View {
     return "Peers";
   }
 
-  /** The routes of peering always answer for the agent's own datacenter. */
-  get isElsewhere() {
-    return this.place.datacenter !== ownDatacenter;
-  }
-
   start() {
-    if (!this.isElsewhere) this.watch("peers", path("peerings"), { everyMs: EVERY_MS });
+    this.watch("peers", path("peerings"), { everyMs: EVERY_MS });
   }
 
   async add() {
@@ -52,10 +47,6 @@ class Peers extends View {
   }
 
   content() {
-    if (this.isElsewhere) {
-      const hint = `This agent can only show the peers of ${ownDatacenter}. Open the UI of an agent in ${this.place.datacenter}.`;
-      return html`${header(this.heading)} ${nothing({ what: "view of other datacenters", hint })}`;
-    }
     const peers = /** @type {Peering[]} */ (this.data["peers"] ?? []);
     const cells = (/** @type {Peering} */ peering) => {
       const { Name, State, StreamStatus } = peering;
