@@ -171,7 +171,12 @@ impl Exports<'_> {
             Resource::Roots => state.own_trust_bundle(seen)?.encode_to_vec(),
             // Without any address, the peer could never dial again.
             Resource::Addresses => {
-                Texts { texts: Some(state.addresses_for_peers(seen)).filter(|all| !all.is_empty())? }.encode_to_vec()
+                let texts = Some(state.addresses_for_peers(seen)).filter(|all| !all.is_empty())?;
+                // During a migration, the list may lack Consul's servers. The peer needs them after a roll-back.
+                if state.migration().is_some() && !state.peers_through_gateways(seen) {
+                    return None;
+                }
+                Texts { texts }.encode_to_vec()
             }
         })
     }
