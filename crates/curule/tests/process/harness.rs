@@ -343,3 +343,14 @@ impl SeededRng {
         (self.0.wrapping_mul(0x2545_f491_4f6c_dd1d) >> 16) % bound
     }
 }
+
+/// Kills a durable agent. Then checks it after a restart, and checks a new agent that has restored its archive.
+pub(crate) fn after_crash_and_restore(home: &Home, agent: Process, check: impl Fn(&Agent)) {
+    let archive = agent.get("/v1/snapshot").status(200).body;
+    agent.crash();
+    let other = Home::dev();
+    let (restarted, restored) = (home.start(), other.start());
+    restored.put("/v1/snapshot", archive).status(200);
+    check(&restarted);
+    check(&restored);
+}

@@ -5,7 +5,7 @@ use conformance::{Call, Value, json};
 use crate::cluster::{client, leading, three_with};
 use crate::cluster_acl::{ACL, ROOT, token};
 use crate::commands::run;
-use crate::harness::{Home, wait_until};
+use crate::harness::{Home, after_crash_and_restore, wait_until};
 
 fn by(token: &str, call: Call) -> Call {
     call.header("X-Consul-Token", token)
@@ -61,19 +61,13 @@ fn it_survives_a_crash_and_an_archive_until_it_is_purged() {
     }
     let versions = agent.get("/v1/kv-history/a").json();
     let first = format!("/v1/kv/a?raw&at={}", versions[1]["Index"]);
-    let archive = agent.get("/v1/snapshot").status(200).body;
-    agent.crash();
-
-    let other = Home::dev();
-    let (restarted, restored) = (home.start(), other.start());
-    restored.put("/v1/snapshot", archive).status(200);
-    for agent in [restarted, restored] {
+    after_crash_and_restore(&home, agent, |agent| {
         assert_eq!(agent.get("/v1/kv-history/a").json(), versions);
         agent.get(&first).expect(200, "first");
         agent.delete("/v1/kv-history/a").status(200);
         agent.get(&first).status(400).contains("key history: ");
         agent.get("/v1/kv/a?raw").expect(200, "second");
-    }
+    });
 }
 
 #[test]

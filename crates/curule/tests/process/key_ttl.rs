@@ -6,7 +6,7 @@ use conformance::json;
 
 use crate::cluster::{client, leading, three};
 use crate::commands::run;
-use crate::harness::{Home, wait_until};
+use crate::harness::{Home, after_crash_and_restore, wait_until};
 
 #[test]
 fn a_key_outlives_its_leader_and_watchers_see_a_delete() {
@@ -34,16 +34,10 @@ fn ttls_survive_a_crash_and_an_archive() {
     let agent = home.start();
     agent.put_json("/v1/txn", &json!([{"KV": {"Verb": "set", "Key": "short", "TTL": "3s"}}])).status(200);
     assert_eq!(run(&agent, "", &["kv", "put", "-ttl=1h", "long", "v"]).0, 0);
-    let archive = agent.get("/v1/snapshot").status(200).body;
-    agent.crash();
-
-    let other = Home::dev();
-    let (restarted, restored) = (home.start(), other.start());
-    restored.put("/v1/snapshot", archive).status(200);
-    for agent in [restarted, restored] {
+    after_crash_and_restore(&home, agent, |agent| {
         wait_until("the key has expired", || agent.get("/v1/kv/short").send().code == 404);
         assert_eq!(agent.get("/v1/kv/long").json()[0]["TTL"], "1h0m0s");
-    }
+    });
 }
 
 #[test]
