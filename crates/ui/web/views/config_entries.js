@@ -11,7 +11,7 @@ import { nothing } from "../lib/view.js";
 
 /** @typedef {{ kind: string, name: string }} Entry */
 
-export const ENTRY_KINDS = [
+const ENTRY_KINDS = [
   "service-defaults", "service-router", "service-splitter", "service-resolver", "service-intentions", "proxy-defaults", "mesh",
   "ingress-gateway", "terminating-gateway", "api-gateway", "http-route", "tcp-route", "inline-certificate", "file-system-certificate",
   "exported-services", "jwt-provider",

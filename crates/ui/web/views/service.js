@@ -6,11 +6,11 @@ import { Filtered, pairs } from "../lib/filtered.js";
 import { counted, number } from "../lib/format.js";
 import { html, repeat } from "../lib/lit.js";
 import { glyphs } from "../lib/icons.js";
-import { allTags, copyable, facts, header, mark, tags, urgency, worst } from "../lib/parts.js";
+import { allTags, copyable, facts, mark, tags, urgency, worst } from "../lib/parts.js";
 import { to } from "../lib/router.js";
 import { nothing, partly } from "../lib/view.js";
 import { checks, dated } from "./checks.js";
-import { serviceTabs } from "./service_tabs.js";
+import { serviceHeader, toServices } from "./service_tabs.js";
 
 /**
  * @typedef {import("./checks.js").Check} Check
@@ -44,7 +44,7 @@ class Service extends Filtered {
   }
 
   get above() {
-    return html`<a href=${to("services")}>Services</a>`;
+    return toServices();
   }
 
   start() {
@@ -130,7 +130,7 @@ class Service extends Filtered {
     const found = this.matching(all, texts, status);
     const returned = all.filter((instance) => instance.Returned).length;
     if (!all.length) {
-      return html`${header(this.heading, null, this.above)} ${serviceTabs(this.heading, "instances")}
+      return html`${serviceHeader(this.heading, "instances")}
       ${nothing({
         what: "instances",
         permission: `node:read and service:read on ${this.heading}`,
@@ -142,7 +142,7 @@ class Service extends Filtered {
     const proxies = /** @type {Instance[]} */ (this.data["mesh"] ?? []);
     const reachable = proxies.filter(({ Checks }) => Checks.every((check) => check.Status !== "critical")).length;
     return html`
-      ${header(this.heading, null, this.above)} ${serviceTabs(this.heading, "instances")}
+      ${serviceHeader(this.heading, "instances")}
       <p class="lead">
         Clients that ask for healthy instances get <b class=${returned ? "" : "critical"}>${number(returned)}</b> of
         ${counted(all.length, "instance")}.

@@ -8,7 +8,7 @@ import { to } from "../lib/router.js";
 const PAGES = [["instances", "Instances"], ["topology", "Topology"], ["intentions", "Intentions"], ["routing", "Routing"]];
 
 /** @param {string} service @param {string} open */
-export const serviceTabs = (service, open) => tabs("Service", PAGES.map(([page, title]) => [to("services", service, page), title, page === open]));
+const serviceTabs = (service, open) => tabs("Service", PAGES.map(([page, title]) => [to("services", service, page), title, page === open]));
 
 export const toServices = () => html`<a href=${to("services")}>Services</a>`;
 
