@@ -92,7 +92,7 @@ impl Verifier {
         oidc::Method::read(method)?.begin(&self.outside, &self.issuers, flow).await
     }
 
-    /// Returns the identity of the user who has got this code from the provider.
+    /// Exchanges an authorization code for the user's identity.
     pub(crate) async fn finish_oidc(
         &self,
         method: &AuthMethod,

@@ -112,7 +112,7 @@ impl Endpoint for OidcLogin {
     }
 }
 
-/// Lists the `oidc` methods. A user who has not logged in yet needs their names.
+/// Lists the `oidc` methods. It needs no token, because the login dialog shows their names.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct OidcMethods {}
 

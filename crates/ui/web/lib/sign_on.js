@@ -6,7 +6,7 @@ import { base, call, path, token } from "./api.js";
 /** @typedef {{ method: string, nonce: string, datacenter: string, address: string, remember: boolean }} Pending */
 
 const CALLBACK = new URL("oidc/callback", base);
-/** The login that this tab has begun. A callback without it is refused, so a link cannot log somebody in. */
+/** The storage key of the login that this tab has started. A callback without one is refused, which stops forged login links. */
 const PENDING = "curule-sign-on";
 /** The accessor of the token that the last login made. */
 const MADE = "curule-sign-on-token";
@@ -45,7 +45,7 @@ export async function finishSignOn() {
   localStorage.setItem(MADE, data.AccessorID);
 }
 
-/** Deletes the current token if a login here has made it. Nobody else has its secret. @param {string} accessor */
+/** Deletes the current token if single sign-on in this browser has created it. A pasted token may be in use elsewhere. @param {string} accessor */
 export async function endSignOn(accessor) {
   if (localStorage.getItem(MADE) !== accessor) return;
   await call(path("acl", "logout"), { method: "POST", params: { dc: null } });

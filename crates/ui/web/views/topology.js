@@ -1,4 +1,4 @@
-/** Who calls a service and whom it calls, and whether intentions allow each of these calls. */
+/** The callers and the upstreams of a service. Each line shows whether intentions allow the call. */
 
 import { path } from "../lib/api.js";
 import { toIntention } from "../lib/bookmarks.js";

@@ -42,20 +42,20 @@ pub(super) async fn bootstrap(api: &Api, req: &mut Request, caller: &Caller) -> 
 
 pub(super) async fn login(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let params: LoginParams = params(req).await?;
-    Ok(Reply::json(&caller.cluster(api).run(&Login { auth: Some(params) }, &nobody()).await?))
+    Ok(Reply::json(&caller.cluster(api).run(&Login { auth: Some(params) }, &without_token()).await?))
 }
 
 pub(super) async fn oidc_url(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
-    let url = caller.cluster(api).run(&params::<OidcBegin>(req).await?, &nobody()).await?;
+    let url = caller.cluster(api).run(&params::<OidcBegin>(req).await?, &without_token()).await?;
     Ok(Reply::json(&serde_json::json!({ "AuthURL": url })))
 }
 
 pub(super) async fn oidc_callback(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
-    Ok(Reply::json(&caller.cluster(api).run(&params::<OidcLogin>(req).await?, &nobody()).await?))
+    Ok(Reply::json(&caller.cluster(api).run(&params::<OidcLogin>(req).await?, &without_token()).await?))
 }
 
 pub(super) async fn oidc_methods(api: &Api, caller: &Caller) -> Result<Reply, Failure> {
-    Ok(Reply::json(&caller.cluster(api).run(&OidcMethods {}, &nobody()).await?))
+    Ok(Reply::json(&caller.cluster(api).run(&OidcMethods {}, &without_token()).await?))
 }
 
 async fn params<T: DeserializeOwned>(req: &mut Request) -> Result<T, Failure> {
@@ -64,7 +64,7 @@ async fn params<T: DeserializeOwned>(req: &mut Request) -> Result<T, Failure> {
 }
 
 /// Compat: a token in a login request is ignored.
-fn nobody() -> Arc<dyn Authorizer> {
+fn without_token() -> Arc<dyn Authorizer> {
     Arc::new(ForwardedToken::refusing(Secret::default()))
 }
 

@@ -156,7 +156,7 @@ impl Method {
         Ok(url.into())
     }
 
-    /// Exchanges the code that the browser has brought back, and returns who has logged in.
+    /// Sends the authorization code to the provider, and returns the user's identity from its ID token.
     pub(super) async fn finish(
         &self,
         outside: &OutboundRequests,
