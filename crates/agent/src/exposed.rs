@@ -15,8 +15,8 @@ use tokio::time::Instant;
 use url::Url;
 
 use crate::Agent;
-use crate::check::definition::{CheckType, Kind};
 use crate::local::Local;
+use ::local::check::definition::{CheckType, Kind};
 
 /// By check ID: the ID of the proxy, and what it forwards.
 pub(crate) type ExposedChecks = BTreeMap<String, (String, ExposePath)>;

@@ -62,12 +62,12 @@ pub use crate::settings::{Reloadable, Settings};
 pub use crate::tokens::{OwnToken, OwnTokens};
 
 use crate::check::Report;
-use crate::check::definition::CheckType;
 use crate::check::running::Runners;
 use crate::events::Events;
 use crate::local::{Identity, Local};
 use crate::persist::Persist;
 use crate::pool::Pools;
+use ::local::check::definition::CheckType;
 
 /// How often to look for services that have been critical for too long.
 const REAP_INTERVAL: Duration = Duration::from_secs(30);

@@ -12,11 +12,11 @@ use state::catalog::{NodeService, Permit, Records, RegisterRequest};
 use state::health::HealthCheck;
 
 use crate::Agent;
-use crate::check::definition::{CheckDefinition, CheckType};
 use crate::local::Local;
 use crate::registration::with_ids;
 use crate::service::ServiceDefinition;
 use crate::sidecar::default_checks;
+use ::local::check::definition::{CheckDefinition, CheckType};
 
 /// Each check gets a copy of the ID, name and tags of its service. This bounds the copies of one registration.
 const COPIED_BYTES_MAX: usize = 32 << 20;

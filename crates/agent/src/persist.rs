@@ -20,9 +20,9 @@ use serde::{Deserialize, Serialize};
 use state::catalog::NodeService;
 use state::health::HealthCheck;
 
-use crate::check::definition::CheckType;
 use crate::check::ttl::PersistedState;
 use crate::file_names::FileNames;
+use ::local::check::definition::CheckType;
 
 /// A service as stored on disk.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

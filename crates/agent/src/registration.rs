@@ -11,15 +11,16 @@ use tokio::time::Instant;
 use wire::duration::GoDuration;
 
 use crate::Agent;
-use crate::check::definition::{CheckDefinition, CheckType, Kind};
+use crate::check::Report;
 use crate::check::running::Counts;
 use crate::check::script::{Allowed, Origin, permission};
 use crate::check::ttl::{PersistedState, no_ttl_text};
-use crate::check::{Report, Status};
 use crate::local::Source;
 use crate::persist::{PersistedCheck, PersistedService};
 use crate::service::ServiceDefinition;
 use crate::sidecar::{self, Sidecar};
+use ::local::check::Status;
+use ::local::check::definition::{CheckDefinition, CheckType, Kind};
 
 /// How long a registration request waits until the catalog has the change.
 const SYNC_WAIT: Duration = Duration::from_millis(500);

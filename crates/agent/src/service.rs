@@ -9,8 +9,8 @@ use state::catalog::{
     refuse_bad_meta,
 };
 
-use crate::check::Status;
-use crate::check::definition::CheckType;
+use ::local::check::Status;
+use ::local::check::definition::CheckType;
 
 /// A service definition (`structs.ServiceDefinition`).
 #[derive(Debug, Clone, Default, Deserialize)]

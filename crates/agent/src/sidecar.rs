@@ -10,9 +10,9 @@ use state::Error;
 use state::catalog::{CONNECT_PROXY, NodeService, faults, faults_text};
 use wire::duration::GoDuration;
 
-use crate::check::definition::CheckType;
 use crate::local::Local;
 use crate::service::ServiceDefinition;
+use ::local::check::definition::CheckType;
 
 /// Appended to the id and the name of the service.
 const SUFFIX: &str = "-sidecar-proxy";

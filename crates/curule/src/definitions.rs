@@ -1,11 +1,11 @@
 //! Services and checks of configuration files, as the agent and the command line need them.
 
-use agent::check::definition::CheckDefinition;
 use agent::service::ServiceDefinition;
 use cli::{ServiceDefinitions, ToValidate};
 use config::definition::Definition;
 use config::runtime::Runtime;
 use config::{Flags, Loaded, Sources};
+use local::check::definition::CheckDefinition;
 use serde_json::Value;
 
 use crate::{files, initial_config};

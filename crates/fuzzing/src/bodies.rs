@@ -1,7 +1,7 @@
 //! Bodies of HTTP requests, as the handlers read them.
 
-use agent::check::definition::CheckDefinition;
 use agent::service::ServiceDefinition;
+use local::check::definition::CheckDefinition;
 use serde::de::DeserializeOwned;
 use state::Command;
 use state::catalog::{DeregisterRequest, RegisterRequest};

@@ -8,11 +8,11 @@ use std::future::Future;
 use std::process::Stdio;
 use std::sync::Arc;
 
-use agent::check::output::Tail;
 use bytes::Bytes;
 use cli::client::{Client, Settings};
 use cli::watch::{Configured, Cursor, Handler, HttpHandler, WatchUpdate};
 use cli::{Environment, child};
+use local::check::output::Tail;
 use net::http_client::{self, Redirects};
 use net::tls;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};

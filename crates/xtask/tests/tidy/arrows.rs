@@ -15,6 +15,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("ca", &["go", "acl", "wire"]),
     ("bridge", &["wire"]),
     ("state", &["go", "acl", "bridge", "ca", "filter", "wire"]),
+    ("local", &["go", "acl", "state", "wire"]),
     ("gossip", &["wire"]),
     ("replica", &["acl", "bridge", "state", "wire"]),
     ("xds", &["go", "acl", "ca", "filter", "state", "wire"]),
@@ -31,10 +32,13 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "wire",
         ],
     ),
-    ("agent", &["go", "acl", "ca", "cluster", "discover", "filter", "gossip", "net", "server", "state", "wire"]),
+    (
+        "agent",
+        &["go", "acl", "ca", "cluster", "discover", "filter", "gossip", "local", "net", "server", "state", "wire"],
+    ),
     // Interfaces.
     ("ui", &[]),
-    ("api", &["go", "acl", "ca", "agent", "cluster", "filter", "net", "server", "state", "ui", "wire", "xds"]),
+    ("api", &["go", "acl", "ca", "agent", "cluster", "filter", "local", "net", "server", "state", "ui", "wire", "xds"]),
     // A client of the HTTP API. It compiles beside `server` and `agent`.
     ("cli", &["go", "acl", "backup", "discover", "filter", "hcl", "net", "replica", "state", "wire", "xds"]),
     ("migrate", &["go", "acl", "ca", "agent", "cli", "cluster", "disk", "replica", "server", "state", "wire", "xds"]),
@@ -47,7 +51,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
         "curule",
         &[
             "go", "acl", "ads", "ca", "agent", "api", "backup", "cli", "cluster", "config", "discover", "dns",
-            "gossip", "migrate", "net", "proxy", "server", "state", "wire", "xds",
+            "gossip", "local", "migrate", "net", "proxy", "server", "state", "wire", "xds",
         ],
     ),
 ];
@@ -60,8 +64,8 @@ const TEST_CRATES: &[(&str, &[&str])] = &[
     (
         "fuzzing",
         &[
-            "acl", "agent", "api", "bridge", "config", "dns", "filter", "gossip", "hcl", "net", "replica", "state",
-            "wire",
+            "acl", "agent", "api", "bridge", "config", "dns", "filter", "gossip", "hcl", "local", "net", "replica",
+            "state", "wire",
         ],
     ),
     ("sim", &["acl", "bridge", "cluster", "disk", "gossip", "replica", "server", "state", "wire"]),

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ::agent::check::Status;
-use ::agent::check::definition::CheckDefinition;
 use ::agent::local::Source;
 use acl::{Need, Resource};
+use local::check::Status;
+use local::check::definition::CheckDefinition;
 use serde::Deserialize;
 use state::health::HealthCheck;
 

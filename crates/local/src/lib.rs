@@ -1,0 +1,3 @@
+//! The services and checks of one agent.
+
+pub mod check;
