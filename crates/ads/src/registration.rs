@@ -28,9 +28,9 @@ pub(crate) fn at_agent(agent: Agent, id: String, envoy_version: Option<Version>)
     changes.mark_changed();
     let changes = stream::unfold(changes, async |mut changes| changes.changed().await.ok().map(|()| ((), changes)));
     let look_up = move |()| {
-        let (service, token) = agent
-            .with_local(|local| local.service(&id).map(|own| (Arc::clone(&own.written), Secret::new(&own.token))))?;
-        let exposed_checks = agent.exposed_checks(&id);
+        let local = agent.local();
+        let (service, token) = local.service(&id).map(|own| (Arc::clone(&own.written), Secret::new(&own.token)))?;
+        let exposed_checks = local.exposed_paths(&id);
         Some((Registration { service, exposed_checks, envoy_version, is_agentless: false }, Some(token)))
     };
     changes.map(look_up).boxed()

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use cluster::follow::Follow;
 use cluster::{Backoff, Error};
+use local::owner::Input;
 use server::{ReadMode, ReadOptions};
 use state::Index;
 use state::catalog::NodeService;
@@ -67,10 +68,9 @@ async fn complete_until(agent: &Agent, change: impl Future<Output = ()>) {
 
 /// Completes the proxies that are not in `before`, or whose retry is due. Returns all proxies by ID.
 async fn complete_new(agent: &Agent, mut before: HashMap<String, Asked>) -> HashMap<String, Asked> {
-    let proxies: Vec<(Arc<NodeService>, String)> = agent.with_local(|local| {
-        let proxies = local.services().filter(|local| is_completed(&local.written));
-        proxies.map(|local| (Arc::clone(&local.written), local.token.clone())).collect()
-    });
+    let local = agent.local();
+    let proxies = local.services().filter(|own| is_completed(&own.written));
+    let proxies: Vec<_> = proxies.map(|own| (Arc::clone(&own.written), own.token.clone())).collect();
     let mut all = HashMap::new();
     for (service, token) in proxies {
         let current = before.remove(&service.id).filter(|asked| {
@@ -99,9 +99,7 @@ async fn complete(agent: &Agent, service: &Arc<NodeService>, token: &str) -> Res
     };
     let mut proxy = service.proxy.clone();
     defaults.answer.complete(&mut proxy);
-    if agent.with_local(|local| local.complete_service(service, proxy)) {
-        agent.note_change();
-    }
+    agent.tell_owner(Input::Defaults { written: Arc::clone(service), proxy: Box::new(proxy) }).await;
     Ok(())
 }
 

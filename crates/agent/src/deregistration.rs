@@ -10,6 +10,7 @@ use cluster::LocalServer;
 use cluster::deregistration::{Announcement, TakeOrder};
 use gossip::serf::consul::CURULE_LEVEL_TAG;
 use gossip::serf::member::MemberStatus;
+use local::change::Change;
 use server::{ReadMode, ReadOptions};
 use state::Level;
 use state::catalog::CatalogServiceOwners;
@@ -79,12 +80,13 @@ impl Agent {
             return Ok(());
         };
         let id = &order.service_id;
-        match self.with_local(|local| local.service(id).map(|local| order.covers(&local.service))) {
-            Some(true) => {
-                self.deregister_service(id)?;
+        match self.local().service(id) {
+            Some(own) if order.covers(&own.service) => {
+                let expected = Some(Arc::clone(&own.written));
+                self.change_itself(Change::DeregisterService { id: id.clone(), expected }).await?;
                 tracing::info!(target: "agent", service = %id, "deregistered a service for another agent");
             }
-            Some(false) => return Err(cluster::Error::other(format!("the service {id:?} has been replaced"))),
+            Some(_) => return Err(cluster::Error::other(format!("the service {id:?} has been replaced"))),
             // Only the catalog has it, and anti-entropy removes it there.
             None => self.compare_soon(),
         }

@@ -107,14 +107,12 @@ impl Agent {
 
     /// Keeps an event, or starts its remote execution job, if it concerns this node.
     fn remember(&self, event: UserEvent) {
-        let concerns = self.with_local(|local| {
-            // Compat: Consul documents the service filter for names, but applies it to IDs. Both match here.
-            let services = local.services().map(|local| &local.service);
-            let services = services
-                .flat_map(|service| [&service.service, &service.id].map(|name| (name.as_str(), &service.tags[..])));
-            event.concerns(&self.settings().node_name, services)
-        });
-        if !concerns {
+        let local = self.local();
+        // Compat: Consul documents the service filter for names, but applies it to IDs. Both match here.
+        let services = local.services().map(|own| &own.service);
+        let services =
+            services.flat_map(|service| [&service.service, &service.id].map(|name| (name.as_str(), &service.tags[..])));
+        if !event.concerns(&self.settings().node_name, services) {
             return;
         }
         if event.name == exec::EVENT {

@@ -31,10 +31,9 @@ impl Agent {
                 [&own.default, &own.agent, &own.config_file_registration, &own.dns]
                     .map(|token| token.expose().to_owned())
             });
-            let registered: BTreeSet<String> = self.with_local(|local| {
-                let services = local.services().map(|local| local.token.clone());
-                services.chain(local.checks().map(|local| local.token.clone())).collect()
-            });
+            let local = self.local();
+            let registered = local.services().map(|own| &own.token).chain(local.checks().map(|own| &own.token));
+            let registered: BTreeSet<String> = registered.cloned().collect();
             // The empty string is the anonymous token.
             for token in registered.into_iter().chain(own).chain([String::new()]).collect::<BTreeSet<_>>() {
                 // The server keeps the result. An unknown token is reported where it is used.

@@ -5,9 +5,17 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use cluster::Cluster;
 use state::catalog::{Locality, Node};
 
 use crate::OwnTokens;
+
+/// How long the answer to a change waits for the catalog at most, even if `rpc_hold_timeout` is longer.
+const CATALOG_PATIENCE_MAX: Duration = Duration::from_secs(10);
+/// And at least, even if it is shorter.
+const CATALOG_PATIENCE_MIN: Duration = Duration::from_secs(3);
+/// Services that stay critical are looked for at least this often.
+const REAP_INTERVAL_MAX: Duration = Duration::from_secs(30);
 
 /// Settings of an agent. Names follow the configuration keys.
 #[derive(Debug, Clone)]
@@ -54,6 +62,32 @@ pub struct Reloadable {
 }
 
 impl Settings {
+    /// The settings of the rules for services and checks.
+    pub(crate) fn of_local(
+        &self,
+        reloadable: &Reloadable,
+        cluster: &Cluster,
+        docker_fault: Option<String>,
+    ) -> local::Settings {
+        local::Settings {
+            node: self.node(reloadable.node_meta.clone()),
+            has_acls: cluster.acls_enabled(),
+            is_durable: self.data_dir.is_some(),
+            sync_interval: self.sync_interval,
+            check_update_interval: self.check_update_interval,
+            catalog_patience: cluster.hold().clamp(CATALOG_PATIENCE_MIN, CATALOG_PATIENCE_MAX),
+            check_output_max: self.check_output_max,
+            discard_check_output: reloadable.discard_check_output,
+            check_deregister_interval_min: self.check_deregister_interval_min,
+            check_reap_interval: self.check_reap_interval.min(REAP_INTERVAL_MAX),
+            enable_local_script_checks: self.enable_local_script_checks,
+            enable_remote_script_checks: self.enable_remote_script_checks,
+            docker_fault,
+            sidecar_ports: self.sidecar_ports.clone(),
+            expose_ports: self.expose_ports.clone(),
+        }
+    }
+
     /// This node as it is registered.
     #[must_use]
     pub fn node(&self, meta: BTreeMap<String, String>) -> Node {

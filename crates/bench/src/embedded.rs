@@ -35,7 +35,7 @@ pub(crate) fn start(management: Option<&str>) -> Result<Api> {
     let unused = || -> api::Ordered { Box::pin(async { Err("this route does not exist here".to_owned()) }) };
     Ok(Api {
         settings: api_settings(management.is_some()),
-        agent: Agent::start(agent_settings(), reloadable, cluster.clone()),
+        agent: Agent::start(agent_settings(), reloadable, cluster.clone()).map_err(anyhow::Error::msg)?,
         cluster,
         telemetry: Telemetry::install(Default::default()),
         logbook: Logbook::new(Default::default(), Box::new(std::io::stderr()))?,

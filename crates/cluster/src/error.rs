@@ -171,6 +171,13 @@ impl Error {
         matches!(self, Error::Refused(state::Error::Denied(denied)) if !denied.is_unknown_token())
     }
 
+    /// Whether the catalog lacks the service or the check that a write refers to.
+    #[must_use]
+    pub fn is_unknown_record(&self) -> bool {
+        let text = self.to_string();
+        text.starts_with("Unknown service ") || text.starts_with("Unknown check ")
+    }
+
     /// Whether the stored config entries do not make a discovery chain. Only a write can change that.
     #[must_use]
     pub fn is_broken_chain(&self) -> bool {

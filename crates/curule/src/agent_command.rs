@@ -173,7 +173,7 @@ impl Running {
         let tasks = initial_config::compile(&runtime, &node_id)?;
         check_protocol_version(runtime.merged.integer("protocol"))?;
         let role = Role::start(&runtime, &node_id, tasks, &identities).await?;
-        register_configured(role.agent(), &runtime)?;
+        register_configured(role.agent(), &runtime).await?;
         role.agent().start_sync();
         if let Some(enrollment) = identities.enrollment.clone() {
             let (agent, orders) = (role.agent().clone(), orders.clone());
@@ -239,11 +239,11 @@ impl Running {
                     tracing::info!(target: "agent", %signal, "Caught");
                     match self.is_graceful(signal) {
                         Some(graceful) => break (graceful, None),
-                        None => drop(self.reload(Trigger::Operator)),
+                        None => drop(self.reload(Trigger::Operator).await),
                     }
                 }
-                Some(ControlCommand::Reload(answer)) => drop(answer.send(self.reload(Trigger::Operator))),
-                Some(ControlCommand::FilesChanged) => drop(self.reload(Trigger::FileChange)),
+                Some(ControlCommand::Reload(answer)) => drop(answer.send(self.reload(Trigger::Operator).await)),
+                Some(ControlCommand::FilesChanged) => drop(self.reload(Trigger::FileChange).await),
                 Some(ControlCommand::Leave(left)) => break (true, Some(left)),
                 None => break (true, None),
             }
@@ -299,19 +299,19 @@ impl Running {
             agent.stop_gossip();
         }
         drop(self.grpc);
-        agent.stop();
+        agent.stop().await;
         self.role.end().await;
         drop(self.pid_file);
         tracing::info!(target: "agent", "shutdown complete");
     }
 
     /// Reloads the configuration, and reports the result to the log and to systemd.
-    fn reload(&mut self, trigger: Trigger) -> Result<(), String> {
+    async fn reload(&mut self, trigger: Trigger) -> Result<(), String> {
         let is_ready = self.systemd.is_ready();
         if is_ready {
             self.systemd.reloading();
         }
-        let reloaded = self.apply_configuration(trigger);
+        let reloaded = self.apply_configuration(trigger).await;
         if let Err(error) = &reloaded {
             tracing::error!(target: "agent", error, "Reload config failed");
         }
@@ -322,7 +322,7 @@ impl Running {
     }
 
     /// Reads the configuration again and applies what may change while running.
-    fn apply_configuration(&mut self, trigger: Trigger) -> Result<(), String> {
+    async fn apply_configuration(&mut self, trigger: Trigger) -> Result<(), String> {
         let flags = Flags::parse(&self.arguments).map_err(|error| error.to_string())?;
         let files = auto_reload::Files::of_configuration(&flags);
         let loaded = load_again(&self.arguments, &self.identities)?;
@@ -340,8 +340,8 @@ impl Running {
         self.identities.reload(&runtime).map_err(|error| format!("Failed reloading tls configuration: {error}"))?;
         let agent = self.role.agent();
         agent.reconfigure_own_tokens(settings::own_tokens(&runtime));
-        register_configured(agent, &runtime)?;
-        agent.reconfigure(settings::reloadable(&runtime));
+        register_configured(agent, &runtime).await?;
+        agent.reconfigure(settings::reloadable(&runtime)).await.map_err(|error| error.to_string())?;
         self.api.settings.max_conns_per_client.store(settings::max_conns(&runtime), Ordering::Relaxed);
         self.grpc.reload(&runtime);
         self.listeners.dns_settings.store(Arc::new(dns));
@@ -395,12 +395,12 @@ fn hooks(runtime: &Arc<Mutex<Runtime>>, node_id: &str, orders: &mpsc::Sender<Con
 }
 
 /// Registers the services and checks of configuration files, and removes those that the files no longer contain.
-fn register_configured(agent: &Agent, runtime: &Runtime) -> Result<(), String> {
+async fn register_configured(agent: &Agent, runtime: &Runtime) -> Result<(), String> {
     if runtime.service_definitions.iter().any(|service| service.text("Name").is_empty()) {
         return Err("Failed to register service \"\": Service name missing".to_owned());
     }
     let Definitions { services, checks } = Definitions::of(runtime)?;
-    agent.reload_configured(&services, &checks).map_err(|error| error.to_string())
+    agent.reload_configured(services, checks).await.map_err(|error| error.to_string())
 }
 
 /// Refuses a `protocol` that the compatible version of Consul does not support.

@@ -1,11 +1,11 @@
 //! Services and checks of configuration files, as the agent and the command line need them.
 
-use agent::service::ServiceDefinition;
 use cli::{ServiceDefinitions, ToValidate};
 use config::definition::Definition;
 use config::runtime::Runtime;
 use config::{Flags, Loaded, Sources};
 use local::check::definition::CheckDefinition;
+use local::service::ServiceDefinition;
 use serde_json::Value;
 
 use crate::{files, initial_config};
@@ -95,6 +95,7 @@ pub(crate) fn checked(mut loaded: Loaded) -> Result<Loaded, String> {
         let statuses = body["Checks"].as_array().into_iter().flatten().filter_map(|check| check["Status"].as_str());
         warnings.extend(statuses.filter_map(status_fault).map(|fault| format!("service {name:?}: {fault}")));
         warnings.extend(definition.port_warnings());
+        warnings.extend(definition.refuse_bad_addresses().err().map(|fault| format!("service {name:?}: {fault}")));
         // Compat: the API rejects these addresses, but files may use them.
         if matches!(definition.address.as_str(), "0.0.0.0" | "::" | "[::]") {
             warnings.push(format!(

@@ -96,7 +96,7 @@ impl Role {
         let server = LocalServer::new(server, client, cluster_settings);
         let cluster = Cluster::local(&server);
         rate_limits::apply(runtime, &cluster);
-        let agent = Agent::start(settings::agent(runtime, node_id), settings::reloadable(runtime), cluster);
+        let agent = Agent::start(settings::agent(runtime, node_id), settings::reloadable(runtime), cluster)?;
         tokio::spawn(agent.clone().run_server_tasks(server.clone()));
         let enrollment = crate::enrollment::registrar(runtime, agent.clone(), tls.clone())?.start();
         let stop = CancellationToken::new();
@@ -117,7 +117,7 @@ impl Role {
         let servers = Servers::default();
         let cluster = Cluster::remote(client, servers.clone(), settings::lookups(runtime)?);
         rate_limits::apply(runtime, &cluster);
-        let agent = Agent::start(settings::agent(runtime, node_id), settings::reloadable(runtime), cluster);
+        let agent = Agent::start(settings::agent(runtime, node_id), settings::reloadable(runtime), cluster)?;
         agent.start_gossip(settings::gossip(runtime, node_id, None)).await?;
         tokio::spawn(agent.clone().keep_servers_known(servers));
         Ok(Role::Client { agent })

@@ -1,7 +1,7 @@
 //! Bodies of HTTP requests, as the handlers read them.
 
-use agent::service::ServiceDefinition;
 use local::check::definition::CheckDefinition;
+use local::service::ServiceDefinition;
 use serde::de::DeserializeOwned;
 use state::Command;
 use state::catalog::{DeregisterRequest, RegisterRequest};

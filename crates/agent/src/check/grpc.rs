@@ -10,6 +10,8 @@ use http::{HeaderMap, Request, StatusCode};
 use prost::Message;
 use tokio::time::Instant;
 
+use local::check::GRPC_HEALTH_PATH;
+
 use super::h2_link::{Link, ReceivedPrefix};
 use super::{Verdict, tcp};
 
@@ -17,7 +19,6 @@ pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 /// A health status is a few bytes; its frame adds five.
 const ANSWER_BYTES_MAX: usize = 4096;
 const FRAME_HEAD_BYTES: usize = 5;
-pub(crate) const PATH: &str = "/grpc.health.v1.Health/Check";
 const SERVING: i32 = 1;
 
 #[derive(Clone, Debug)]
@@ -115,7 +116,7 @@ async fn call(
     let scheme = if encrypted { "https" } else { "http" };
     let request = Request::builder()
         .method("POST")
-        .uri(format!("{scheme}://{authority}{PATH}"))
+        .uri(format!("{scheme}://{authority}{GRPC_HEALTH_PATH}"))
         .header("content-type", "application/grpc")
         .header("te", "trailers")
         .body(())

@@ -8,16 +8,14 @@
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use tokio::sync::{Notify, Semaphore, mpsc};
+use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 
 use super::probe::Probe;
-use super::thresholds::Thresholds;
-use super::ttl::Ttl;
-use super::{INTERVAL_MIN, Report, Verdict};
+use super::{INTERVAL_MIN, Reporter};
 
 /// How many checks of one agent run at the same moment; the others wait for their turn.
-pub const RUNS_AT_ONCE_MAX: usize = 256;
+pub(crate) const RUNS_AT_ONCE_MAX: usize = 256;
 
 /// Checks without a result start this far apart. The first one starts at once, and a restarted agent with hundreds of
 /// checks does not query one backend with all of them at the same moment.
@@ -28,7 +26,7 @@ const TICK: Duration = Duration::from_millis(20);
 
 /// When a check runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Schedule {
+pub(crate) struct Schedule {
     interval: Duration,
     first_delay: Duration,
     /// From the end of the first run to the second.
@@ -37,13 +35,13 @@ pub struct Schedule {
 
 impl Schedule {
     /// For a check whose status is known: `random` spreads the runs of many over the interval.
-    pub fn spread(interval: Duration, random: u64) -> Schedule {
+    pub(crate) fn spread(interval: Duration, random: u64) -> Schedule {
         let interval = interval.max(INTERVAL_MIN);
         Schedule { interval, first_delay: share(interval, random), second_delay: interval }
     }
 
     /// For a check without a result: it runs after `wait` at the latest, and is spread from the second run on.
-    pub fn soon(interval: Duration, random: u64, wait: Duration) -> Schedule {
+    pub(crate) fn soon(interval: Duration, random: u64, wait: Duration) -> Schedule {
         let interval = interval.max(INTERVAL_MIN);
         let random_share = share(interval, random);
         Schedule { interval, first_delay: wait.min(random_share), second_delay: random_share }
@@ -63,13 +61,13 @@ fn share(interval: Duration, random: u64) -> Duration {
 
 /// Assigns start times to checks without a result.
 #[derive(Debug, Default)]
-pub struct StartQueue {
+pub(crate) struct StartQueue {
     next: Mutex<Option<Instant>>,
 }
 
 impl StartQueue {
     /// How long the next check waits.
-    pub fn wait(&self, now: Instant) -> Duration {
+    pub(crate) fn wait(&self, now: Instant) -> Duration {
         let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
         let start = next.map_or(now, |next| next.max(now));
         *next = Some(start + START_SPACING);
@@ -79,7 +77,7 @@ impl StartQueue {
 
 /// A running check; dropping it stops the check.
 #[derive(Debug)]
-pub struct Runner {
+pub(crate) struct Runner {
     task: JoinHandle<()>,
 }
 
@@ -90,16 +88,7 @@ impl Drop for Runner {
 }
 
 impl Runner {
-    /// `is_critical` says whether the check shows critical at present.
-    pub fn start(
-        check_id: String,
-        probe: Probe,
-        schedule: Schedule,
-        mut thresholds: Thresholds,
-        is_critical: impl Fn() -> bool + Send + 'static,
-        turns: Arc<Semaphore>,
-        reports: mpsc::Sender<Report>,
-    ) -> Runner {
+    pub(crate) fn start(probe: Probe, schedule: Schedule, turns: Arc<Semaphore>, reporter: Reporter) -> Runner {
         static FIRST_START: LazyLock<Instant> = LazyLock::new(Instant::now);
         let task = tokio::spawn(async move {
             tokio::time::sleep(schedule.first_delay).await;
@@ -110,11 +99,9 @@ impl Runner {
                 };
                 let (verdict, lingering) = probe.run().await;
                 drop(turn);
-                if let Some(verdict) = thresholds.pass(verdict, is_critical()) {
-                    tracing::debug!(check = %check_id, status = %verdict.status, "check ran");
-                    if reports.send(report(&check_id, verdict)).await.is_err() {
-                        return;
-                    }
+                tracing::debug!(check = %reporter.check_id, status = %verdict.status, "check ran");
+                if !reporter.report(verdict).await {
+                    return;
                 }
                 if let Some(lingering) = lingering {
                     lingering.end().await;
@@ -127,93 +114,23 @@ impl Runner {
     }
 
     /// Runs `work`, the watch loop of an alias check, until dropped.
-    pub fn follow(work: impl Future<Output = ()> + Send + 'static) -> Runner {
+    pub(crate) fn follow(work: impl Future<Output = ()> + Send + 'static) -> Runner {
         Runner { task: tokio::spawn(work) }
     }
-
-    /// Stops the check and waits until it has ended, so that a check started afterwards never reports at the same time.
-    pub async fn stop(mut self) {
-        self.task.abort();
-        let _ = (&mut self.task).await;
-    }
-}
-
-fn report(check_id: &str, verdict: Verdict) -> Report {
-    Report { check_id: check_id.to_owned(), status: verdict.status, output: verdict.output }
-}
-
-/// A running TTL check; dropping it stops it.
-#[derive(Debug)]
-pub struct TtlRunner {
-    shared: Arc<(Mutex<Ttl>, Notify)>,
-    task: JoinHandle<()>,
-}
-
-impl Drop for TtlRunner {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
-}
-
-impl TtlRunner {
-    pub fn start(check_id: String, ttl: Ttl, reports: mpsc::Sender<Report>) -> TtlRunner {
-        let shared = Arc::new((Mutex::new(ttl), Notify::new()));
-        let watched = Arc::clone(&shared);
-        let task = tokio::spawn(async move {
-            let (ttl, updated) = &*watched;
-            loop {
-                let deadline = lock(ttl).deadline();
-                let missed = async {
-                    match deadline {
-                        Some(deadline) => tokio::time::sleep_until(deadline.into()).await,
-                        None => std::future::pending().await,
-                    }
-                };
-                tokio::select! {
-                    () = updated.notified() => continue,
-                    () = missed => {}
-                }
-                let expired = lock(ttl).expire(Instant::now());
-                if let Some(verdict) = expired {
-                    tracing::warn!(check = %check_id, "check missed its TTL and is now critical");
-                    if reports.send(report(&check_id, verdict)).await.is_err() {
-                        return;
-                    }
-                }
-            }
-        });
-        TtlRunner { shared, task }
-    }
-
-    /// Restarts the TTL. Returns the output as it is to be stored. The caller stores it with the new status, so that an
-    /// API call sees its own update.
-    pub fn update(&self, output: &str) -> String {
-        let (ttl, updated) = &*self.shared;
-        let stored = lock(ttl).update(Instant::now(), output);
-        updated.notify_one();
-        stored
-    }
-
-    pub fn span(&self) -> Duration {
-        lock(&self.shared.0).span()
-    }
-}
-
-fn lock(ttl: &Mutex<Ttl>) -> std::sync::MutexGuard<'_, Ttl> {
-    ttl.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Runner, START_SPACING, Schedule, StartQueue, TtlRunner, until_tick};
-    use crate::check::probe::Probe;
-    use crate::check::script::Script;
-    use crate::check::thresholds::Thresholds;
-    use crate::check::ttl::Ttl;
-    use crate::check::{Report, Status};
     use std::sync::Arc;
     use std::time::{Duration, Instant};
-    use tokio::sync::{Semaphore, mpsc};
+
+    use futures_util::{Stream, StreamExt};
+    use tokio::sync::Semaphore;
+
+    use super::{Runner, START_SPACING, Schedule, StartQueue, until_tick};
+    use crate::check::probe::Probe;
+    use crate::check::script::Script;
+    use crate::check::{Reporter, Status, Verdict};
 
     const BOUND: Duration = Duration::from_secs(20);
 
@@ -230,12 +147,13 @@ mod tests {
         Schedule { interval, first_delay: Duration::ZERO, second_delay: interval }
     }
 
-    fn start(line: &str, thresholds: Thresholds, turns: Arc<Semaphore>, reports: mpsc::Sender<Report>) -> Runner {
-        Runner::start("c".to_owned(), script(line, BOUND), soon(), thresholds, || false, turns, reports)
+    fn start(line: &str, turns: Arc<Semaphore>) -> (Runner, impl Stream<Item = Verdict> + Unpin + use<>) {
+        let (reporter, reports) = Reporter::for_test();
+        (Runner::start(script(line, BOUND), soon(), turns, reporter), reports)
     }
 
-    async fn next(reports: &mut mpsc::Receiver<Report>) -> Report {
-        tokio::time::timeout(BOUND, reports.recv()).await.unwrap().unwrap()
+    async fn next(reports: &mut (impl Stream<Item = Verdict> + Unpin)) -> Verdict {
+        tokio::time::timeout(BOUND, reports.next()).await.unwrap().unwrap()
     }
 
     #[test]
@@ -272,31 +190,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn results_pass_the_thresholds() {
-        let directory = tempfile::tempdir().unwrap();
-        let count = directory.path().join("count").display().to_string();
-        // Passes once, then fails.
-        let line = format!("echo x >> {count}; test $(wc -l < {count}) = 1 || exit 2");
-        let (sender, mut reports) = mpsc::channel(8);
-        let thresholds = Thresholds::new(0, 2, 3);
-        let _runner = start(&line, thresholds, Arc::new(Semaphore::new(1)), sender);
-        let mut seen = Vec::new();
-        for _ in 0..3 {
-            seen.push(next(&mut reports).await.status);
-        }
-        assert_eq!(seen, [Status::Passing, Status::Warning, Status::Critical]);
-        let runs = std::fs::read_to_string(&count).unwrap().lines().count();
-        assert!(runs >= 4, "{runs}");
-    }
-
-    #[tokio::test]
     async fn a_check_never_runs_twice_at_once() {
         let directory = tempfile::tempdir().unwrap();
         let held = directory.path().join("held").display().to_string();
         let line = format!("mkdir {held} || {{ echo overlap; exit 2; }}; sleep 0.05; rmdir {held}");
-        let (sender, mut reports) = mpsc::channel(8);
-        let thresholds = Thresholds::new(0, 0, 0);
-        let _runner = start(&line, thresholds, Arc::new(Semaphore::new(1)), sender);
+        let (_runner, mut reports) = start(&line, Arc::new(Semaphore::new(1)));
         for _ in 0..5 {
             let report = next(&mut reports).await;
             assert_eq!((report.status, report.output.as_str()), (Status::Passing, ""));
@@ -306,29 +204,12 @@ mod tests {
     #[tokio::test]
     async fn checks_wait_for_their_turn() {
         let turns = Arc::new(Semaphore::new(0));
-        let (sender, mut reports) = mpsc::channel(8);
-        let runner = start("exit 0", Thresholds::new(0, 0, 0), Arc::clone(&turns), sender);
-        let early = tokio::time::timeout(Duration::from_millis(100), reports.recv()).await;
+        let (runner, mut reports) = start("exit 0", Arc::clone(&turns));
+        let early = tokio::time::timeout(Duration::from_millis(100), reports.next()).await;
         assert!(early.is_err());
         turns.add_permits(1);
-        assert_eq!(next(&mut reports).await.check_id, "c");
-        runner.stop().await;
-        // No reports arrive after the runner has stopped.
-        while let Some(report) = reports.recv().await {
-            assert_eq!(report.status, Status::Passing);
-        }
-    }
-
-    #[tokio::test]
-    async fn a_missed_ttl_is_reported_once_and_an_update_restarts_it() {
-        let (sender, mut reports) = mpsc::channel(8);
-        let span = Duration::from_millis(50);
-        let ttl = Ttl::new(span, 100, Instant::now());
-        let runner = TtlRunner::start("c".to_owned(), ttl, sender);
-        assert_eq!(next(&mut reports).await.output, "TTL expired");
-        assert_eq!(runner.update("fine"), "fine");
-        assert_eq!(next(&mut reports).await.output, "TTL expired (last output before timeout follows): fine");
-        let again = tokio::time::timeout(span * 4, reports.recv()).await;
-        assert!(again.is_err());
+        assert_eq!(next(&mut reports).await.status, Status::Passing);
+        drop(runner);
+        assert!(tokio::time::timeout(BOUND, reports.count()).await.is_ok(), "the reports end with the runner");
     }
 }

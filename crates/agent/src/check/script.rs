@@ -20,35 +20,6 @@ use crate::program;
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 const READ_BYTES: usize = 8192;
 
-/// Where a check definition came from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Origin {
-    /// Configuration files, and definitions that were stored from them.
-    Local,
-    /// The HTTP API.
-    Remote,
-}
-
-/// What the configuration allows: `enable_script_checks` sets both.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Allowed {
-    pub local: bool,
-    pub remote: bool,
-}
-
-/// Checks that a script may be registered. The API returns the error text with status 500.
-pub fn permission(origin: Origin, allowed: Allowed) -> Result<(), &'static str> {
-    match origin {
-        Origin::Local if !allowed.local => Err(
-            "Scripts are disabled on this agent; to enable, configure 'enable_script_checks' or 'enable_local_script_checks' to true",
-        ),
-        Origin::Remote if !allowed.remote => Err(
-            "Scripts are disabled on this agent from remote calls; to enable, configure 'enable_script_checks' to true",
-        ),
-        _ => Ok(()),
-    }
-}
-
 #[derive(Clone, Debug)]
 pub struct Script {
     pub args: Vec<String>,
@@ -161,7 +132,7 @@ impl Drop for GroupGuard {
 
 #[cfg(test)]
 mod tests {
-    use super::{Allowed, Origin, Script, permission};
+    use super::Script;
     use std::time::{Duration, Instant};
 
     fn script(args: &[&str]) -> Script {
@@ -267,16 +238,5 @@ mod tests {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         panic!("process {pid} still runs");
-    }
-
-    #[test]
-    fn permission_depends_on_the_origin() {
-        let allow = |local, remote| Allowed { local, remote };
-        assert!(permission(Origin::Local, allow(true, false)).is_ok());
-        assert!(permission(Origin::Remote, allow(true, true)).is_ok());
-        let remote = permission(Origin::Remote, allow(true, false)).unwrap_err();
-        assert!(remote.contains("from remote calls"));
-        let local = permission(Origin::Local, allow(false, true)).unwrap_err();
-        assert!(local.contains("enable_local_script_checks"));
     }
 }

@@ -9,7 +9,7 @@ use super::{Request, Wire};
 
 /// The work for each row of a response can grow with the length of the path and the query.
 const CHEAP_URL_BYTES_MAX: usize = 4 << 10;
-/// A longer registration may have many checks. Each of them is synced to disk.
+/// A longer registration may have many checks. Each of them is validated.
 const CHEAP_REGISTRATION_BYTES_MAX: u64 = 2 << 10;
 
 #[derive(Clone, Copy)]

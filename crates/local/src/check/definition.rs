@@ -2,7 +2,7 @@
 //!
 //! Invariants: decoding keeps every field, so that a definition written to disk and read back is the same; `validate`
 //! returns Consul's error texts.
-//! Not here: whether the check's service exists, and permission to run scripts (`script::permission`).
+//! Not here: whether the check's service exists, and permission to run scripts (`Settings::admit`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

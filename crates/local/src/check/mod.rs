@@ -2,9 +2,11 @@
 //!
 //! Not here: running them (`agent`).
 
+pub mod alias;
 pub mod definition;
 pub mod output;
-pub mod thresholds;
+pub(crate) mod thresholds;
+pub(crate) mod ttl;
 
 use std::fmt;
 use std::time::Duration;
@@ -13,6 +15,9 @@ use serde::{Deserialize, Serialize};
 
 /// Shorter intervals are raised to this, to limit the load on the machine.
 pub const INTERVAL_MIN: Duration = Duration::from_secs(1);
+
+/// The method of the standard gRPC health service.
+pub const GRPC_HEALTH_PATH: &str = "/grpc.health.v1.Health/Check";
 
 /// The result of a check, as it is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

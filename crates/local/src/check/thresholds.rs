@@ -6,7 +6,7 @@
 use super::{Status, Verdict};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Thresholds {
+pub(crate) struct Thresholds {
     success_before_passing: i64,
     failures_before_warning: i64,
     failures_before_critical: i64,
@@ -16,7 +16,11 @@ pub struct Thresholds {
 
 impl Thresholds {
     /// `failures_before_warning` of 0 means the same as `failures_before_critical`.
-    pub fn new(success_before_passing: i64, failures_before_warning: i64, failures_before_critical: i64) -> Thresholds {
+    pub(crate) fn new(
+        success_before_passing: i64,
+        failures_before_warning: i64,
+        failures_before_critical: i64,
+    ) -> Thresholds {
         let failures_before_warning = match failures_before_warning {
             0 => failures_before_critical,
             given => given,
@@ -32,7 +36,7 @@ impl Thresholds {
 
     /// Returns the verdict if it is to be published, or `None` while there were too few results of its kind in a row.
     /// `is_critical` is whether the published status is critical.
-    pub fn pass(&mut self, verdict: Verdict, is_critical: bool) -> Option<Verdict> {
+    pub(crate) fn pass(&mut self, verdict: Verdict, is_critical: bool) -> Option<Verdict> {
         if verdict.is_final {
             return Some(verdict);
         }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use agent::file_names::FileNames;
-use agent::persist::write_private;
+use agent::persist::{remove_journal, require_current_files, write_private};
 use serde_json::Value;
 
 use super::{Release, values_at};
@@ -41,6 +41,7 @@ pub(crate) struct Registrations {
 
 impl Registrations {
     pub(crate) fn read(data_dir: &Path, release: Release) -> io::Result<Self> {
+        require_current_files(data_dir)?;
         let (mut lost, mut changed) = (BTreeSet::new(), Vec::new());
         for folder in ["services", "checks"] {
             if !data_dir.join(folder).try_exists()? {
@@ -65,6 +66,7 @@ impl Registrations {
 
     /// Replaces the files in the directory that was read, or in a copy of it. They keep their owner.
     pub(crate) fn write(&self, data_dir: &Path) -> io::Result<()> {
+        remove_journal(data_dir)?;
         for (path, content) in &self.changed {
             let path = data_dir.join(path);
             let before = path.metadata()?;

@@ -28,6 +28,11 @@ pub trait Records {
     /// The checks of a node that have this id, ignoring case. An agent can have several.
     fn checks(&self, node: &str, id: &str) -> Vec<Arc<HealthCheck>>;
 
+    /// `false` for the records of an agent.
+    fn is_catalog(&self) -> bool {
+        true
+    }
+
     /// The node of this name, ignoring case.
     fn node(&self, _name: &str) -> Option<Arc<Node>> {
         None
@@ -140,10 +145,13 @@ impl Permit<'_> {
         self.check_reserved_id(&fold(check_id(check)))
     }
 
-    /// Removing a stored check, or replacing it by another one. Permission to change the node is enough for all of its
-    /// checks.
+    /// Removing a stored check, or replacing it by another one. In the catalog, permission to change the node is enough
+    /// for all of its checks, because the agent writes them again.
     pub fn remove_check(&self, stored: &HealthCheck) -> Result<(), Denied> {
-        self.change_check(stored).or_else(|denied| self.change_node().map_err(|_| denied))
+        match self.change_check(stored) {
+            Err(_) if self.records.is_catalog() && self.change_node().is_ok() => Ok(()),
+            result => result,
+        }
     }
 
     /// Updating a stored check.

@@ -108,7 +108,7 @@ impl NodeService {
     /// Adds the tagged addresses that an IP address implies, as agents do before they register a service.
     pub fn imply_addresses(&mut self) {
         let Ok(ip) = self.address.parse::<std::net::IpAddr>() else { return };
-        let family = if ip.is_ipv4() { "ipv4" } else { "ipv6" };
+        let family = if ip.to_canonical().is_ipv4() { "ipv4" } else { "ipv6" };
         let port = self.default_port();
         let addresses = self.tagged_addresses.get_or_insert_default();
         for network in ["lan", "wan"] {

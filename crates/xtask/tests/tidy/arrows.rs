@@ -64,11 +64,11 @@ const TEST_CRATES: &[(&str, &[&str])] = &[
     (
         "fuzzing",
         &[
-            "acl", "agent", "api", "bridge", "config", "dns", "filter", "gossip", "hcl", "local", "net", "replica",
-            "state", "wire",
+            "acl", "api", "bridge", "config", "dns", "filter", "gossip", "hcl", "local", "net", "replica", "state",
+            "wire",
         ],
     ),
-    ("sim", &["acl", "bridge", "cluster", "disk", "gossip", "replica", "server", "state", "wire"]),
+    ("sim", &["acl", "bridge", "cluster", "disk", "gossip", "local", "replica", "server", "state", "wire"]),
     ("xtask", &["conformance"]),
 ];
 

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ::agent::local::Source;
 use acl::{Need, Resource};
+use local::change::Change;
 use local::check::Status;
 use local::check::definition::CheckDefinition;
 use serde::Deserialize;
 use state::health::HealthCheck;
 
+use super::apply;
 use crate::Api;
 use crate::http::{Caller, Failure, Filtering, Guard, Reply, Request, Route, decode};
 
@@ -73,8 +74,7 @@ fn subject<'a>(api: &'a Api, check: &'a HealthCheck) -> Resource<'a> {
 }
 
 async fn list(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
-    let mut checks: Vec<Arc<HealthCheck>> =
-        api.agent.with_local(|local| local.checks().map(|local| local.check.clone()).collect());
+    let mut checks: Vec<Arc<HealthCheck>> = api.agent.local().checks().map(|own| Arc::clone(&own.check)).collect();
     let known = checks.len();
     checks.retain(|check| caller.may.allows(Need::read(subject(api, check))));
     let filter = Filtering::of_rows(req, state::health::check_shape(), !checks.is_empty())?;
@@ -90,19 +90,13 @@ async fn register(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply
     let body = decode::whole(req).await?;
     let definition: CheckDefinition =
         decode::strict(&body).map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))?;
-    api.agent.may_register_check(&definition, &*caller.may)?;
     // Compat: a token in the definition is only used in configuration files.
-    api.agent.register_check(&definition, &caller.token, Source::Api)?;
-    api.agent.synced().await;
-    Ok(Reply::empty())
+    apply(api, caller, Change::RegisterCheck { definition: Box::new(definition), token: caller.token.clone() }).await
 }
 
 async fn deregister(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let id = req.rest("/v1/agent/check/deregister/").to_owned();
-    api.agent.may_change_check(&id, &*caller.may)?;
-    api.agent.deregister_check(&id)?;
-    api.agent.synced().await;
-    Ok(Reply::empty())
+    apply(api, caller, Change::DeregisterCheck { id }).await
 }
 
 async fn heartbeat(
@@ -113,9 +107,7 @@ async fn heartbeat(
     status: Status,
 ) -> Result<Reply, Failure> {
     let id = req.rest(prefix).to_owned();
-    api.agent.may_change_check(&id, &*caller.may)?;
-    api.agent.heartbeat(&id, status, req.param("note").unwrap_or(""))?;
-    Ok(Reply::empty())
+    apply(api, caller, Change::Heartbeat { id, status, output: req.param("note").unwrap_or("").to_owned() }).await
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -132,7 +124,5 @@ async fn update(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, 
         decode::strict(&body).map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))?;
     let status = Status::parse(&update.status)
         .ok_or_else(|| Failure::bad_request(format!("Invalid check status: '{}'", update.status)))?;
-    api.agent.may_change_check(&id, &*caller.may)?;
-    api.agent.heartbeat(&id, status, &update.output)?;
-    Ok(Reply::empty())
+    apply(api, caller, Change::Heartbeat { id, status, output: update.output }).await
 }

@@ -1,8 +1,8 @@
 //! The health of this agent's own services, for local load balancers.
 
-use ::agent::Health;
 use acl::{Need, Resource};
 use http::StatusCode;
+use local::Health;
 use serde::Serialize;
 
 use super::shown::{AgentCheck, AgentService};
@@ -68,7 +68,7 @@ async fn by_id(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, F
         // Compat: a bug in Consul makes this a 500.
         return Err(Failure::internal("Missing serviceID"));
     }
-    let Some(health) = api.agent.health(&id) else {
+    let Some(health) = api.agent.local().health(&id) else {
         let reason = format!("ServiceId {id} not found");
         let nothing = ServiceHealthResponse { aggregated_status: "critical", service: None, checks: None };
         return Ok(answer(req, StatusCode::NOT_FOUND, &reason, &reason, &nothing));
@@ -83,10 +83,9 @@ async fn by_name(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply,
         return Err(Failure::internal("Missing service Name"));
     }
     caller.may.require(Need::read(Resource::Service(&name)))?;
-    let ids: Vec<String> = api.agent.with_local(|local| {
-        local.services().filter(|local| local.service.service == name).map(|local| local.service.id.clone()).collect()
-    });
-    let all: Vec<Health> = ids.iter().filter_map(|id| api.agent.health(id)).collect();
+    let local = api.agent.local();
+    let instances = local.services().filter(|own| own.service.service == name);
+    let all: Vec<Health> = instances.filter_map(|own| local.health(&own.service.id)).collect();
     if all.is_empty() {
         let reason = format!("ServiceName {name} Not Found");
         return Ok(answer(req, StatusCode::NOT_FOUND, &reason, &reason, &[(); 0]));

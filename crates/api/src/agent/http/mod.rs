@@ -10,7 +10,10 @@ mod process;
 mod service;
 mod shown;
 
-use crate::http::Route;
+use local::change::Change;
+
+use crate::Api;
+use crate::http::{Caller, Failure, Reply, Route};
 
 /// The routes of this module.
 #[must_use]
@@ -25,4 +28,10 @@ pub fn routes() -> Vec<Route> {
         service::routes(),
     ];
     parts.into_iter().flatten().collect()
+}
+
+/// Answers a change of services or checks, once it is stored and the catalog has it.
+async fn apply(api: &Api, caller: &Caller, change: Change) -> Result<Reply, Failure> {
+    api.agent.change(change, &caller.may).await?;
+    Ok(Reply::empty())
 }

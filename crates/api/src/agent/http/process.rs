@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use acl::Access;
+use local::change::Change;
+use local::check::definition::Kind;
 use serde::Serialize;
 use state::coordinate::Coord;
 use wire::duration::GoDuration;
@@ -198,15 +200,17 @@ fn server_stats(api: &Api) -> Vec<(&'static str, BTreeMap<&'static str, String>)
 /// All statistics except those of gossip.
 fn process_stats(api: &Api) -> BTreeMap<&'static str, BTreeMap<&'static str, String>> {
     let settings = &api.settings;
-    let (services, checks) = api.agent.with_local(|local| (local.services().count(), local.checks().count()));
-    let counts = api.agent.check_counts();
+    let local = api.agent.local();
+    let (services, checks) = (local.services().count(), local.checks().count());
+    let ttls = local.checks().filter(|own| own.kind() == Some(Kind::Ttl)).count();
+    let scripts = local.checks().filter(|own| matches!(own.kind(), Some(Kind::Script | Kind::Docker))).count();
     let version = settings.version.clone();
     let mut stats = BTreeMap::from([
         (
             "agent",
             BTreeMap::from([
-                ("check_monitors", counts.scripts.to_string()),
-                ("check_ttls", counts.ttls.to_string()),
+                ("check_monitors", scripts.to_string()),
+                ("check_ttls", ttls.to_string()),
                 ("checks", checks.to_string()),
                 ("services", services.to_string()),
             ]),
@@ -278,20 +282,22 @@ async fn version(api: &Api, _req: &mut Request, _asker: &Caller) -> Result<Reply
     Ok(Reply::json(&Version { sha: "", build_date: &settings.build_date, human_version: &settings.version, fips: "" }))
 }
 
-/// The value of `?enable`, which maintenance routes require.
-pub(super) fn enable(req: &Request) -> Result<bool, Failure> {
+/// The change that `?enable` asks for, of a service or of the node.
+pub(super) fn maintenance_change(
+    req: &Request,
+    caller: &Caller,
+    service_id: Option<String>,
+) -> Result<Change, Failure> {
     let text = req.param("enable").ok_or_else(|| Failure::bad_request("Missing value for enable"))?;
-    go::parse_bool(text).map_err(|_| Failure::bad_request(format!("Invalid value for enable: {text:?}")))
+    if !go::parse_bool(text).map_err(|_| Failure::bad_request(format!("Invalid value for enable: {text:?}")))? {
+        return Ok(Change::LeaveMaintenance { service_id });
+    }
+    let reason = req.param("reason").unwrap_or("").to_owned();
+    Ok(Change::EnterMaintenance { service_id, reason, token: caller.token.clone() })
 }
 
 async fn maintenance(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
-    if enable(req)? {
-        api.agent.enter_node_maintenance(req.param("reason").unwrap_or(""), &caller.token);
-    } else {
-        api.agent.leave_node_maintenance();
-    }
-    api.agent.synced().await;
-    Ok(Reply::empty())
+    super::apply(api, caller, maintenance_change(req, caller, None)?).await
 }
 
 async fn reload(api: &Api, _req: &mut Request, _asker: &Caller) -> Result<Reply, Failure> {

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use ::agent::local::Source;
-use ::agent::service::ServiceDefinition;
 use acl::{Need, Resource};
 use cluster::deregistration::DeregisterAnywhere;
 use http::header::HeaderName;
+use local::change::Change;
+use local::service::ServiceDefinition;
 use wire::duration::GoDuration;
 
+use super::apply;
 use super::shown::AgentService;
 use crate::Api;
 use crate::http::{Caller, Failure, Filtering, Guard, Reply, Request, Route, decode};
@@ -54,8 +55,7 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn list(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let filter = Filtering::of(req, state::catalog::node_service_shape())?;
-    let mut services: Vec<_> =
-        api.agent.with_local(|local| local.services().map(|local| local.service.clone()).collect());
+    let mut services: Vec<_> = api.agent.local().services().map(|own| own.service.clone()).collect();
     let known = services.len();
     services.retain(|service| caller.may.allows(Need::read(Resource::Service(&service.service))));
     let shown: BTreeMap<&str, AgentService<'_>> = services
@@ -79,7 +79,7 @@ async fn show(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Fa
     let mut versions = api.agent.versions();
     loop {
         versions.borrow_and_update();
-        let service = api.agent.with_local(|local| local.service(&id).map(|local| local.service.clone()));
+        let service = api.agent.local().service(&id).map(|own| own.service.clone());
         let Some(service) = service else {
             return Err(Failure::not_found(format!("unknown service ID: {id}")));
         };
@@ -102,26 +102,31 @@ fn content_hash(shown: &AgentService<'_>) -> String {
 }
 
 async fn register(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
-    let replace = matches!(req.param("replace-existing-checks"), Some("" | "true"));
+    let replace_checks = matches!(req.param("replace-existing-checks"), Some("" | "true"));
     let body = decode::whole(req).await?;
     let definition: ServiceDefinition =
         decode::strict(&body).map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))?;
     definition.validate()?;
-    api.agent.may_register_service(&definition, &*caller.may)?;
-    api.agent.cluster().require_support_for(definition.node_service())?;
-    // Compat: a token in the definition is only used in configuration files.
-    api.agent.register_service(&definition, &caller.token, Source::Api, replace)?;
+    let supported = api.agent.cluster().require_support_for(definition.node_service());
     // One warning is enough: a single request must not fill the log.
-    if let Some(warning) = definition.port_warnings().next() {
+    let warning = definition.port_warnings().next();
+    // Compat: a token in the definition is only used in configuration files.
+    let token = caller.token.clone();
+    let change = Change::RegisterService { definition: Box::new(definition), token, replace_checks };
+    if let Err(error) = supported {
+        change.authorize(&api.agent.local(), &*caller.may)?;
+        return Err(error.into());
+    }
+    let reply = apply(api, caller, change).await?;
+    if let Some(warning) = warning {
         tracing::warn!(target: "agent", "{warning}");
     }
-    api.agent.synced().await;
-    Ok(Reply::empty())
+    Ok(reply)
 }
 
 async fn deregister(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let id = req.rest("/v1/agent/service/deregister/").to_owned();
-    let is_here = api.agent.with_local(|local| local.service(&id).is_some());
+    let is_here = api.agent.local().service(&id).is_some();
     // A Curule extension: `?anywhere` removes the service at its own agent.
     if req.switch("anywhere")? {
         let node = req.param("node").unwrap_or_default().to_owned();
@@ -130,15 +135,12 @@ async fn deregister(api: &Api, req: &mut Request, caller: &Caller) -> Result<Rep
             return Ok(Reply::empty());
         }
     }
-    api.agent.may_change_service(&id, &*caller.may)?;
-    match api.agent.deregister_service(&id) {
-        Err(state::Error::NotFound(text)) => {
-            return Err(not_here(&text, &api.agent.other_owners(&id, &caller.may).await));
+    match api.agent.change(Change::DeregisterService { id: id.clone(), expected: None }, &caller.may).await {
+        Err(cluster::Error::Refused(state::Error::NotFound(text))) => {
+            Err(not_here(&text, &api.agent.other_owners(&id, &caller.may).await))
         }
-        result => result?,
+        result => Ok(result.map(|()| Reply::empty())?),
     }
-    api.agent.synced().await;
-    Ok(Reply::empty())
 }
 
 /// Compat: the text begins like Consul's, because clients match it.
@@ -156,13 +158,5 @@ async fn maintenance(api: &Api, req: &mut Request, caller: &Caller) -> Result<Re
     if id.is_empty() {
         return Err(Failure::bad_request("Missing service ID"));
     }
-    let enable = super::process::enable(req)?;
-    api.agent.may_change_service(&id, &*caller.may)?;
-    if enable {
-        api.agent.enter_service_maintenance(&id, req.param("reason").unwrap_or(""), &caller.token)?;
-    } else {
-        api.agent.leave_service_maintenance(&id)?;
-    }
-    api.agent.synced().await;
-    Ok(Reply::empty())
+    apply(api, caller, super::process::maintenance_change(req, caller, Some(id))?).await
 }

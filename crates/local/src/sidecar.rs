@@ -10,9 +10,9 @@ use state::Error;
 use state::catalog::{CONNECT_PROXY, NodeService, faults, faults_text};
 use wire::duration::GoDuration;
 
-use crate::local::Local;
+use crate::Local;
+use crate::check::definition::CheckType;
 use crate::service::ServiceDefinition;
-use ::local::check::definition::CheckType;
 
 /// Appended to the id and the name of the service.
 const SUFFIX: &str = "-sidecar-proxy";
@@ -23,7 +23,7 @@ const LISTENING_INTERVAL: GoDuration = GoDuration(10 * 1_000_000_000);
 
 /// A sidecar that is to be registered.
 #[derive(Debug, Clone)]
-pub struct Sidecar {
+pub(crate) struct Sidecar {
     /// If the port is zero, one is assigned.
     pub service: NodeService,
     pub checks: Vec<CheckType>,
@@ -39,7 +39,7 @@ pub(crate) fn id_of(service_id: &str) -> String {
 
 impl ServiceDefinition {
     /// The sidecar in this definition, with the values that it inherits from the service.
-    pub fn sidecar(&self) -> Result<Option<Sidecar>, Error> {
+    pub(crate) fn sidecar(&self) -> Result<Option<Sidecar>, Error> {
         let Some(written) = self.connect.as_ref().and_then(|connect| connect.sidecar_service.as_deref()) else {
             return Ok(None);
         };
@@ -151,11 +151,13 @@ pub(crate) fn default_checks(sidecar: &NodeService) -> Vec<CheckType> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use state::catalog::NodeService;
 
     use super::{Sidecar, free_port};
-    use crate::local::{Local, Source};
     use crate::service::{Connect, ServiceDefinition};
+    use crate::{Local, LocalService, Settings, Source};
 
     fn parent(sidecar: ServiceDefinition) -> ServiceDefinition {
         ServiceDefinition {
@@ -176,7 +178,7 @@ mod tests {
 
     #[test]
     fn a_sidecar_inherits_unset_fields() {
-        let sidecar = settled(ServiceDefinition::default(), &Local::default());
+        let sidecar = settled(ServiceDefinition::default(), &Local::new(Settings::default()));
         let (service, proxy) = (&sidecar.service, &sidecar.service.proxy);
         assert_eq!((service.id.as_str(), service.service.as_str()), ("w1-sidecar-proxy", "web-sidecar-proxy"));
         assert_eq!((service.kind.as_str(), service.port), ("connect-proxy", 21000));
@@ -186,20 +188,24 @@ mod tests {
         assert_eq!(sidecar.checks[0].tcp, "127.0.0.1:21000");
         assert_eq!(sidecar.checks[1].alias_service, "w1");
         let own = ServiceDefinition { name: "other".into(), tags: vec!["z".into()], port: 9, ..Default::default() };
-        let sidecar = settled(own, &Local::default());
+        let sidecar = settled(own, &Local::new(Settings::default()));
         assert_eq!((sidecar.service.service.as_str(), sidecar.service.port), ("other", 9));
         assert_eq!(sidecar.service.tags, ["z"]);
     }
 
     #[test]
     fn ports_are_kept_and_run_out() {
-        let mut local = Local::default();
+        let mut local = Local::new(Settings::default());
         let ports = 21000..=21001;
-        let service = |id: &str, port| NodeService { id: id.into(), port, ..NodeService::default() };
-        local.put_service(service("a", 21000), String::new(), Source::Api, true);
+        let service = |port| {
+            let service = Arc::new(NodeService { port, ..NodeService::default() });
+            let (written, token) = (Arc::clone(&service), String::new());
+            Some(LocalService { service, written, token, source: Source::Api, is_sidecar: false, serial: 0 })
+        };
+        local.set_service("a", service(21000));
         assert_eq!(free_port(&local, "b", &ports).unwrap(), 21001);
         assert_eq!(free_port(&local, "a", &ports).unwrap(), 21000);
-        local.put_service(service("c", 21001), String::new(), Source::Api, false);
+        local.set_service("c", service(21001));
         assert_eq!(
             free_port(&local, "b", &ports).unwrap_err().to_string(),
             "no port provided for sidecar_service and none left in the configured range [21000, 21001]"

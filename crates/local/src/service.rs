@@ -1,6 +1,7 @@
 //! Service definitions as users write them, and their validation.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use serde::Deserialize;
 use state::Error;
@@ -9,8 +10,8 @@ use state::catalog::{
     refuse_bad_meta,
 };
 
-use ::local::check::Status;
-use ::local::check::definition::CheckType;
+use crate::check::Status;
+use crate::check::definition::CheckType;
 
 /// A service definition (`structs.ServiceDefinition`).
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -115,6 +116,22 @@ impl ServiceDefinition {
         }
         if self.all_checks().any(|check| !check.status.is_empty() && Status::parse(&check.status).is_none()) {
             return Err(Error::invalid("Status for checks must 'passing', 'warning', 'critical'"));
+        }
+        Ok(())
+    }
+
+    /// Fails if a tagged address of the service or its sidecar is not of the family that its name says.
+    ///
+    /// Compat: `wan_ipv6` is not checked.
+    pub fn refuse_bad_addresses(&self) -> Result<(), Error> {
+        let sidecar = self.connect.as_ref().and_then(|connect| connect.sidecar_service.as_deref());
+        for (name, family) in [("lan_ipv4", "ipv4"), ("wan_ipv4", "ipv4"), ("lan_ipv6", "ipv6")] {
+            let is_of_family = |ip: IpAddr| ip.to_canonical().is_ipv4() == (family == "ipv4");
+            let mut given =
+                [Some(self), sidecar].into_iter().flatten().filter_map(|one| one.tagged_addresses.get(name));
+            if !given.all(|given| given.address.parse().is_ok_and(is_of_family)) {
+                return Err(Error::failed(format!("Service tagged address {name:?} must be a valid {family} address")));
+            }
         }
         Ok(())
     }

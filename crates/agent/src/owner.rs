@@ -1,0 +1,191 @@
+//! The task that owns this agent's services and checks. It feeds `local::owner::Owner`, and performs its effects.
+//!
+//! Invariants: the task waits only for its next input. Readers get the last published state, without a lock. A change
+//! goes on if its client hangs up.
+
+use std::collections::HashMap;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use acl::Authorizer;
+use cluster::Error;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use local::Now;
+use local::change::Change;
+use local::owner::{Backlog, Effect, Input, Notice, Owner, Request};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Duration, Instant, sleep_until};
+
+use crate::check::Reporter;
+use crate::check::runner::Runner;
+use crate::{Agent, sync};
+
+/// Inputs wait here for the task. Their senders wait when it is full.
+pub(crate) const INBOX_MAX: usize = 256;
+/// The timer is set at least this often, so that it never has to hold a distant time.
+const SLEEP_MAX: Duration = Duration::from_secs(3600);
+
+type Answer = oneshot::Sender<Result<(), state::Error>>;
+
+pub(crate) enum Message {
+    Change(Change, Arc<dyn Authorizer>, Answer),
+    Input(Input),
+}
+
+impl Agent {
+    /// Changes the services or checks. It returns when the change is stored and the catalog has it, or when the servers
+    /// do not answer.
+    pub async fn change(&self, change: Change, may: &Arc<dyn Authorizer>) -> Result<(), Error> {
+        let (answer, result) = oneshot::channel();
+        self.shared.inbox.send(Message::Change(change, Arc::clone(may), answer)).await.map_err(|_| Error::Stopping)?;
+        Ok(result.await.map_err(|_| Error::Stopping)??)
+    }
+
+    pub(crate) async fn tell_owner(&self, input: Input) {
+        // It has ended only if the agent stops.
+        let _ = self.shared.inbox.send(Message::Input(input)).await;
+    }
+}
+
+/// The time since `started`, and what else the rules need.
+pub(crate) fn now(started: Instant) -> Now {
+    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let unix_seconds = i64::try_from(since_1970.as_secs()).unwrap_or(i64::MAX);
+    Now { uptime: started.elapsed(), unix_seconds, jitter: rand::random() }
+}
+
+pub(crate) struct Task {
+    agent: Agent,
+    owner: Owner,
+    started: Instant,
+    answers: HashMap<u64, Answer>,
+    last_ticket: u64,
+    /// Dropping a runner stops its check.
+    runners: HashMap<String, Runner>,
+    /// The commit and the calls that are under way.
+    under_way: FuturesUnordered<BoxFuture<'static, Input>>,
+    /// The versions of the state and of its services that readers have.
+    published: (u64, u64),
+    backlog: Option<Backlog>,
+}
+
+impl Task {
+    /// The agent must have published the owner's state.
+    pub(crate) fn new(agent: Agent, owner: Owner, started: Instant) -> Self {
+        Task {
+            published: (owner.version(), owner.services_version()),
+            agent,
+            owner,
+            started,
+            answers: HashMap::new(),
+            last_ticket: 0,
+            runners: HashMap::new(),
+            under_way: FuturesUnordered::new(),
+            backlog: None,
+        }
+    }
+
+    /// Runs until the agent stops.
+    pub(crate) async fn run(mut self, mut inbox: mpsc::Receiver<Message>) {
+        let agent = self.agent.clone();
+        let (mut stopped, mut timer) = (pin!(agent.stopped()), pin!(sleep_until(self.started)));
+        let mut messages = Vec::new();
+        loop {
+            let now = now(self.started);
+            messages.drain(..).for_each(|message| self.handle(message, now));
+            let effects = self.owner.poll(now);
+            self.publish();
+            effects.into_iter().for_each(|effect| self.perform(effect));
+            let latest = now.uptime + SLEEP_MAX;
+            let deadline = self.started + self.owner.deadline().map_or(latest, |deadline| deadline.min(latest));
+            // Most inputs only postpone the deadline. Waking too early is cheaper than moving the timer each time.
+            if timer.is_elapsed() || deadline < timer.deadline() {
+                timer.as_mut().reset(deadline);
+            }
+            tokio::select! {
+                _ = inbox.recv_many(&mut messages, INBOX_MAX) => {}
+                Some(input) = self.under_way.next() => messages.push(Message::Input(input)),
+                () = &mut timer => {}
+                () = &mut stopped => return,
+            }
+        }
+    }
+
+    fn handle(&mut self, message: Message, now: Now) {
+        let input = match message {
+            Message::Input(input) => input,
+            Message::Change(change, may, answer) => {
+                self.last_ticket += 1;
+                self.answers.insert(self.last_ticket, answer);
+                Input::Request(Request { ticket: self.last_ticket, change, may })
+            }
+        };
+        if matches!(input, Input::Compared(_) | Input::ServerUp) {
+            self.owner.handle(Input::Members(self.agent.lan_view().map_or(0, |members| members.len())), now);
+        }
+        self.owner.handle(input, now);
+    }
+
+    fn publish(&mut self) {
+        let current = (self.owner.version(), self.owner.services_version());
+        let (state, services) = std::mem::replace(&mut self.published, current);
+        if (state, services) != current {
+            self.agent.shared.local.store(Arc::new(self.owner.local().clone()));
+        }
+        if services != current.1 {
+            self.agent.shared.version.send_replace(current.1);
+        }
+        let backlog = self.owner.backlog();
+        if self.backlog.replace(backlog) != Some(backlog) {
+            metrics::gauge!("curule.local.unstored_files").set(backlog.unstored_files as f64);
+            metrics::gauge!("curule.local.unsynced_records").set(backlog.unsynced_records as f64);
+        }
+    }
+
+    fn perform(&mut self, effect: Effect) {
+        let (agent, writer) = (&self.agent, self.agent.shared.writer.as_ref());
+        match effect {
+            Effect::Answer { ticket, result } => drop(self.answers.remove(&ticket).map(|answer| answer.send(result))),
+            Effect::Start(run) => {
+                let reporter =
+                    Reporter { check_id: run.check_id.clone(), run: run.number, inbox: agent.shared.inbox.clone() };
+                self.runners.insert(run.check_id.clone(), agent.shared.runners.start(agent, run, reporter));
+            }
+            Effect::Stop { check_id } => drop(self.runners.remove(&check_id)),
+            Effect::Commit(commit) => {
+                let writer = writer.expect("only an agent with a data directory commits files");
+                self.under_way.push(writer.commit(commit).map(Input::Committed).boxed());
+            }
+            Effect::StoreStatus { check_id, status } => {
+                if let Some(writer) = writer {
+                    writer.store_status(check_id, status);
+                }
+            }
+            Effect::Compare { latest } => self.under_way.push(sync::compare(agent.clone(), latest).boxed()),
+            Effect::Write(call) => self.under_way.push(sync::write(agent.clone(), call).boxed()),
+            Effect::Log(notice) => log(notice),
+        }
+    }
+}
+
+fn log(notice: Notice) {
+    match notice {
+        Notice::MissedTtl { check_id } => tracing::warn!(check = %check_id, "check missed its TTL and is now critical"),
+        Notice::Reaped { service_id } => {
+            tracing::info!(service = %service_id, "deregistering a service that was critical for too long");
+        }
+        Notice::NotExposed { check_id } => {
+            tracing::warn!(check = check_id, "cannot expose a check: no port is free, or its proxy has no IP address");
+        }
+        Notice::BrokenCheck { check_id, reason } => {
+            tracing::error!(check = %check_id, error = reason, "failed to start a persisted check; it stays critical");
+        }
+        Notice::DiskFailed { reason } => {
+            tracing::error!(error = reason, "cannot store registrations; new ones are refused, and checks go on");
+        }
+        Notice::DiskRecovered => tracing::info!("registrations are stored again"),
+    }
+}

@@ -1,0 +1,42 @@
+//! The agent's own files in the data directory.
+//!
+//! Not here: the names and formats of the files of registrations, and the order in which they are written
+//! (`local::store`).
+
+mod directory;
+mod writer;
+
+use std::fs;
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::Path;
+
+use local::store::{Disk, JOURNAL, has_current_files};
+
+use self::directory::Directory;
+pub(crate) use self::writer::Writer;
+
+/// Writes a file that only its owner may read: to a temporary file, synced, then renamed.
+pub fn write_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let dir = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    let aside = path.with_extension("tmp");
+    let mut file = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&aside)?;
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    fs::rename(&aside, path)?;
+    fs::File::open(dir)?.sync_all()
+}
+
+/// Fails if another program would miss registrations in this data directory, because only the journal has them.
+pub fn require_current_files(data_dir: &Path) -> io::Result<()> {
+    if has_current_files(&Directory(data_dir.to_owned()))? {
+        return Ok(());
+    }
+    Err(io::Error::other(format!("the last changes are only in {JOURNAL}. Start the agent once, and stop it")))
+}
+
+/// Call this before another program takes over the data directory. The journal would later undo its changes.
+pub fn remove_journal(data_dir: &Path) -> io::Result<()> {
+    Directory(data_dir.to_owned()).remove(JOURNAL)
+}

@@ -1,0 +1,88 @@
+//! Checks permissions for changes to this agent's services and checks.
+//!
+//! Invariants: the rules are the catalog's (`state::catalog::Permit`), applied to this agent's records.
+//!
+//! Not here: definitions in configuration files, which need no permission, and the node's maintenance mode, which its
+//! route checks.
+
+use std::sync::Arc;
+
+use acl::Authorizer;
+use state::Error;
+use state::catalog::{NodeService, Permit, Records, RegisterRequest};
+use state::health::HealthCheck;
+
+use super::Change;
+use super::register::with_ids;
+use crate::Local;
+use crate::check::definition::CheckType;
+use crate::id::Folded;
+use crate::sidecar::default_checks;
+
+/// Each check gets a copy of the ID, name and tags of its service. This bounds the copies of one registration.
+const COPIED_BYTES_MAX: usize = 32 << 20;
+/// Each check is a task, two files and a record in the catalog.
+const CHECKS_MAX: usize = 1000;
+
+impl Records for Local {
+    fn services(&self, _node: &str, id: &str) -> Vec<Arc<NodeService>> {
+        self.services_like(&Folded::new(id)).map(|own| Arc::clone(&own.service)).collect()
+    }
+
+    fn checks(&self, _node: &str, id: &str) -> Vec<Arc<HealthCheck>> {
+        self.checks_like(&Folded::new(id)).map(|own| Arc::clone(&own.check)).collect()
+    }
+
+    fn is_catalog(&self) -> bool {
+        false
+    }
+}
+
+impl Change {
+    /// Whether the token may make this change. A change of a record that does not exist is allowed, and then fails.
+    pub fn authorize(&self, local: &Local, may: &dyn Authorizer) -> Result<(), Error> {
+        let permit = Permit { records: local, node: &local.settings.node.node, may };
+        match self {
+            Change::RegisterService { definition, .. } => {
+                may_register(local, &permit, definition.node_service(), definition.all_checks().cloned().collect())?;
+                let Some(sidecar) = definition.sidecar()? else { return Ok(()) };
+                let checks = if sidecar.checks.is_empty() { default_checks(&sidecar.service) } else { sidecar.checks };
+                may_register(local, &permit, sidecar.service, checks)
+            }
+            Change::RegisterCheck { definition, .. } => {
+                let service = local.service(&definition.service_id).map(|own| &*own.service);
+                let check = local.shown_check(&definition.check, service);
+                Ok(permit.put_check(&check, service.map(|service| service.service.as_str()))?)
+            }
+            Change::DeregisterService { id, .. }
+            | Change::EnterMaintenance { service_id: Some(id), .. }
+            | Change::LeaveMaintenance { service_id: Some(id) } => Ok(permit.change_service(id)?),
+            Change::DeregisterCheck { id } | Change::Heartbeat { id, .. } => {
+                Ok(local.checks_like(&Folded::new(id)).try_for_each(|own| permit.change_check(&own.check))?)
+            }
+            Change::EnterMaintenance { service_id: None, .. }
+            | Change::LeaveMaintenance { service_id: None }
+            | Change::Reload { .. }
+            | Change::Reconfigure { .. } => Ok(()),
+        }
+    }
+}
+
+fn may_register(local: &Local, permit: &Permit<'_>, service: NodeService, checks: Vec<CheckType>) -> Result<(), Error> {
+    // The service comes first, because building its checks is costly.
+    permit.put_service(&service)?;
+    if checks.len() > CHECKS_MAX {
+        return Err(Error::invalid(format!("Too many checks: a registration may have {CHECKS_MAX}")));
+    }
+    let copied = [&service.id, &service.service].into_iter().chain(&service.tags);
+    let copied_bytes: usize = copied.map(|text| size_of::<String>() + text.len()).sum();
+    if copied_bytes.saturating_mul(checks.len()) > COPIED_BYTES_MAX {
+        return Err(Error::invalid("Too many checks for a service with names and tags of this size"));
+    }
+    if permit.may.allows_everything() {
+        return Ok(());
+    }
+    let checks = with_ids(checks, &service).map(|check| local.shown_check(&check, Some(&service))).collect();
+    let (node, service) = (permit.node.to_owned(), Some(Arc::new(service)));
+    RegisterRequest { node, service, checks, ..RegisterRequest::default() }.authorize_contents(local, permit.may)
+}

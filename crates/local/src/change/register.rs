@@ -1,0 +1,187 @@
+//! Registrations, deregistrations, maintenance mode, and the removal of services that stay critical.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use state::Error;
+use state::catalog::NodeService;
+use state::health::{HealthCheck, SERVICE_MAINTENANCE};
+use wire::duration::GoDuration;
+
+use super::draft::{Draft, NewCheck, Touch};
+use crate::check::Status;
+use crate::check::definition::{CheckDefinition, CheckType};
+use crate::service::ServiceDefinition;
+use crate::sidecar::{self, Sidecar};
+use crate::{Local, Source};
+
+const NODE_REASON: &str =
+    "Maintenance mode is enabled for this node, but no reason was provided. This is a default message.";
+const SERVICE_REASON: &str =
+    "Maintenance mode is enabled for this service, but no reason was provided. This is a default message.";
+
+impl Draft {
+    /// Registers a service with its checks and its sidecar.
+    pub(super) fn register_service(
+        &mut self,
+        definition: &ServiceDefinition,
+        token: &str,
+        source: Source,
+        replace_checks: bool,
+    ) -> Result<(), Error> {
+        let sidecar = definition.sidecar()?;
+        let mut service = definition.node_service();
+        service.imply_addresses();
+        let service = Arc::new(service);
+        self.put_service(Arc::clone(&service), token, source, false);
+        self.put_checks(&service, definition.all_checks().cloned().collect(), token, source, replace_checks)?;
+        let Some(mut sidecar) = sidecar else { return Ok(()) };
+        sidecar.apply_defaults(&self.local, &self.local.settings.sidecar_ports)?;
+        let Sidecar { service, checks, token: own } = sidecar;
+        let (service, token) = (Arc::new(service), if own.is_empty() { token } else { &own });
+        self.put_service(Arc::clone(&service), token, source, true);
+        self.put_checks(&service, checks, token, source, replace_checks)
+    }
+
+    /// Registers the checks that came with a service. With `replace`, its other checks go, except maintenance mode.
+    pub(super) fn put_checks(
+        &mut self,
+        service: &NodeService,
+        checks: Vec<CheckType>,
+        token: &str,
+        source: Source,
+        replace: bool,
+    ) -> Result<(), Error> {
+        let span = |span: GoDuration| if span.is_zero() { String::new() } else { span.to_string() };
+        let mut given = BTreeSet::new();
+        for mut check in with_ids(checks, service) {
+            self.local.settings.admit(&check, source)?;
+            if check.name.is_empty() {
+                check.name = format!("Service '{}' check", service.service);
+            }
+            given.insert(check.check_id.clone());
+            let shown = self.local.shown_check(&check, Some(service));
+            let initial =
+                Arc::new(HealthCheck { interval: span(check.interval), timeout: span(check.timeout), ..shown });
+            self.put_check(NewCheck { initial, definition: Some(Arc::new(check)), token: token.to_owned(), source });
+        }
+        if replace {
+            let ids = self.local.checks_of(&service.id).map(|own| &own.check.check_id);
+            let others: Vec<_> =
+                ids.filter(|id| !given.contains(*id) && !id.starts_with(SERVICE_MAINTENANCE)).cloned().collect();
+            others.iter().for_each(|id| self.remove_check(id));
+        }
+        Ok(())
+    }
+
+    /// Removes a service with its checks and its sidecar.
+    pub(super) fn deregister_service(&mut self, id: &str) {
+        self.remove_service(id);
+        let sidecar = sidecar::id_of(id);
+        if self.local.service(&sidecar).is_some_and(|own| own.is_sidecar) {
+            self.deregister_service(&sidecar);
+        }
+    }
+
+    /// Registers a check by itself.
+    pub(super) fn register_check(
+        &mut self,
+        definition: &CheckDefinition,
+        token: &str,
+        source: Source,
+    ) -> Result<(), Error> {
+        let mut check = definition.check.clone();
+        if check.name.is_empty() {
+            return Err(Error::invalid("Missing check name"));
+        }
+        if !check.status.is_empty() && Status::parse(&check.status).is_none() {
+            return Err(Error::invalid("Bad check status"));
+        }
+        check.validate().map_err(|reason| Error::invalid(format!("Invalid check: {reason}")))?;
+        self.local.settings.admit(&check, source)?;
+        if check.check_id.is_empty() {
+            check.check_id.clone_from(&check.name);
+        }
+        let missing = |id| Error::not_found(format!("ServiceID {id:?} does not exist"));
+        let service = match definition.service_id.as_str() {
+            "" => None,
+            id => Some(&*self.local.service(id).ok_or_else(|| missing(id))?.written),
+        };
+        let shown = self.local.shown_check(&check, service);
+        // Compat: a check by itself shows these fields even if they are not set.
+        let initial =
+            Arc::new(HealthCheck { interval: check.interval.to_string(), timeout: check.timeout.to_string(), ..shown });
+        self.put_check(NewCheck { initial, definition: Some(Arc::new(check)), token: token.to_owned(), source });
+        Ok(())
+    }
+
+    /// Adds the critical check that stands for maintenance mode. One that exists keeps its reason.
+    pub(super) fn enter_maintenance(&mut self, check_id: String, service_id: Option<&str>, reason: &str, token: &str) {
+        if self.local.check(&check_id).is_some() {
+            self.checks.insert(check_id, Touch::Defined);
+            return;
+        }
+        let service = service_id.and_then(|id| self.local.service(id)).map(|own| &*own.written);
+        let (name, default) = match service {
+            Some(_) => ("Service Maintenance Mode", SERVICE_REASON),
+            None => ("Node Maintenance Mode", NODE_REASON),
+        };
+        let notes = if reason.is_empty() { default } else { reason }.to_owned();
+        let check = CheckType { check_id, name: name.to_owned(), notes, ..CheckType::default() };
+        let initial =
+            Arc::new(HealthCheck { r#type: "maintenance".to_owned(), ..self.local.shown_check(&check, service) });
+        self.put_check(NewCheck { initial, definition: None, token: token.to_owned(), source: Source::Api });
+    }
+
+    /// Removes the services that have been critical for longer than one of their checks allows. Returns their IDs.
+    pub(crate) fn reap(&mut self) -> BTreeSet<String> {
+        let floor = self.local.settings.check_deregister_interval_min;
+        let overdue = self.local.checks().filter(|own| {
+            let patience = own.definition.as_ref().filter(|_| own.kind().is_some());
+            let patience = patience.and_then(|check| check.deregister_after(floor));
+            own.critical_since
+                .zip(patience)
+                .is_some_and(|(since, patience)| self.now.uptime.saturating_sub(since) > patience)
+        });
+        let ids: BTreeSet<_> = overdue.map(|own| own.check.service_id.clone()).filter(|id| !id.is_empty()).collect();
+        ids.iter().for_each(|id| self.deregister_service(id));
+        ids
+    }
+}
+
+impl Local {
+    /// A check as the catalog shows it before its first result.
+    pub(super) fn shown_check(&self, check: &CheckType, service: Option<&NodeService>) -> HealthCheck {
+        HealthCheck {
+            node: self.settings.node.node.clone(),
+            check_id: check.check_id.clone(),
+            name: check.name.clone(),
+            status: if check.status.is_empty() { "critical".to_owned() } else { check.status.clone() },
+            notes: check.notes.clone(),
+            service_id: service.map(|service| service.id.clone()).unwrap_or_default(),
+            service_name: service.map(|service| service.service.clone()).unwrap_or_default(),
+            service_tags: service.map(|service| service.tags.clone()).unwrap_or_default(),
+            r#type: check.type_name().to_owned(),
+            ..HealthCheck::default()
+        }
+    }
+}
+
+/// Gives each check without an ID one that is derived from the service's.
+pub(super) fn with_ids(checks: Vec<CheckType>, service: &NodeService) -> impl Iterator<Item = CheckType> {
+    let several = checks.len() > 1;
+    checks.into_iter().enumerate().map(move |(at, mut check)| {
+        if check.check_id.is_empty() {
+            check.check_id = default_check_id(&service.id, several.then_some(at + 1));
+        }
+        check
+    })
+}
+
+/// The ID of a service's only check, or of one of several.
+pub(super) fn default_check_id(service_id: &str, number: Option<usize>) -> String {
+    match number {
+        Some(number) => format!("service:{service_id}:{number}"),
+        None => format!("service:{service_id}"),
+    }
+}

@@ -1,0 +1,327 @@
+//! The one owner of an agent's services and checks.
+//!
+//! Pass each input to [`Owner::handle`], then call [`Owner::poll`], and again at [`Owner::deadline`]. Publish
+//! [`Owner::local`] before performing the effects, so that a client sees its own change.
+//!
+//! A request waits in `queue.rs` for its turn and for the disk, and then in `answers.rs` for the catalog.
+
+mod answers;
+mod queue;
+mod runs;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use acl::Authorizer;
+use state::Error;
+use state::catalog::{NodeService, Proxy};
+
+use self::answers::{Answers, Waiter};
+use self::queue::Queue;
+use self::runs::Runs;
+use crate::change::{Change, Draft};
+use crate::check::Verdict;
+use crate::check::definition::CheckType;
+use crate::store::files::{File, StoredStatus};
+use crate::store::{Commit, Failure, Loaded};
+use crate::sync::{Call, Item, Listing, Outcome, Sync};
+use crate::{Local, Now, Settings};
+
+/// A change that a client asks for.
+pub struct Request {
+    /// Names the request in its answer.
+    pub ticket: u64,
+    pub change: Change,
+    pub may: Arc<dyn Authorizer>,
+}
+
+pub enum Input {
+    Request(Request),
+    /// The result of a check that [`Effect::Start`] has started.
+    Result {
+        check_id: String,
+        run: u64,
+        verdict: Verdict,
+    },
+    /// The central defaults of a proxy were read.
+    Defaults {
+        written: Arc<NodeService>,
+        proxy: Box<Proxy>,
+    },
+    /// The end of [`Effect::Commit`].
+    Committed(Result<(), Failure>),
+    /// The end of [`Effect::Compare`].
+    Compared(Result<Listing, Outcome>),
+    /// The end of [`Effect::Write`].
+    Written {
+        number: u64,
+        outcome: Outcome,
+    },
+    /// A server is known, and the configuration is registered.
+    StartSync,
+    /// The catalog may have changed, or may now accept what it has refused.
+    CompareSoon,
+    /// A server has come up.
+    ServerUp,
+    /// The number of members of the LAN pool.
+    Members(usize),
+}
+
+#[derive(Debug)]
+pub enum Effect {
+    Answer {
+        ticket: u64,
+        result: Result<(), Error>,
+    },
+    /// Runs a check, instead of the one that has its ID.
+    Start(Run),
+    Stop {
+        check_id: String,
+    },
+    /// Writes files durably. Only one commit is under way at a time.
+    Commit(Commit),
+    /// Stores or removes the status of a TTL check. Nothing waits for that.
+    StoreStatus {
+        check_id: String,
+        status: Option<StoredStatus>,
+    },
+    /// Reads this node's records, from the leader if `latest` is set.
+    Compare {
+        latest: bool,
+    },
+    Write(Call),
+    Log(Notice),
+}
+
+/// A check that probes its target, or follows another node.
+#[derive(Debug)]
+pub struct Run {
+    pub check_id: String,
+    /// Names this run in its results.
+    pub number: u64,
+    pub definition: Arc<CheckType>,
+    pub token: String,
+    /// It has no result yet, and should run at once.
+    pub is_urgent: bool,
+}
+
+/// An event for the log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Notice {
+    MissedTtl {
+        check_id: String,
+    },
+    Reaped {
+        service_id: String,
+    },
+    NotExposed {
+        check_id: String,
+    },
+    /// A stored check cannot run, and stays critical.
+    BrokenCheck {
+        check_id: String,
+        reason: String,
+    },
+    /// The first failure of the disk, and the first success after it.
+    DiskFailed {
+        reason: String,
+    },
+    DiskRecovered,
+}
+
+/// How much the disk and the catalog lag behind.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Backlog {
+    pub unstored_files: usize,
+    pub unsynced_records: usize,
+}
+
+pub struct Owner {
+    local: Local,
+    queue: Queue,
+    runs: Runs,
+    sync: Sync,
+    answers: Answers,
+    reap_at: Duration,
+    /// Count the changes of `local`, and those of them that concern the services or their exposed checks.
+    version: u64,
+    services_version: u64,
+    effects: Vec<Effect>,
+}
+
+impl Owner {
+    /// Registers what the data directory has. A [`Change::Reload`] must follow.
+    #[must_use]
+    pub fn new(settings: Settings, loaded: Loaded, now: Now) -> Self {
+        let mut owner = Owner {
+            reap_at: now.uptime.saturating_add(settings.check_reap_interval),
+            local: Local::new(settings),
+            queue: Queue::default(),
+            runs: Runs::default(),
+            sync: Sync::default(),
+            answers: Answers::default(),
+            version: 0,
+            services_version: 0,
+            effects: Vec::new(),
+        };
+        let mut draft = Draft::new(&owner.local, now);
+        draft.restore(loaded);
+        owner.queue.note_stale(draft.stale_files.iter().cloned());
+        owner.apply(draft.finish());
+        owner
+    }
+
+    #[must_use]
+    pub fn local(&self) -> &Local {
+        &self.local
+    }
+
+    /// Changes whenever [`Owner::local`] does.
+    #[must_use]
+    pub fn version(&self) -> u64 {
+        self.version
+    }
+
+    /// Changes whenever a service or its exposed paths may have changed.
+    #[must_use]
+    pub fn services_version(&self) -> u64 {
+        self.services_version
+    }
+
+    #[must_use]
+    pub fn backlog(&self) -> Backlog {
+        Backlog { unstored_files: self.queue.stale_count(), unsynced_records: self.sync.backlog() }
+    }
+
+    pub fn handle(&mut self, input: Input, now: Now) {
+        match input {
+            Input::Request(request) if request.change.is_ordered() => self.enqueue(request, now),
+            Input::Request(Request { ticket, change, may }) => match change.draft(&self.local, &*may, now) {
+                Ok(draft) => {
+                    let waiter = self.apply_for(ticket, draft);
+                    self.answers.add(waiter, now);
+                }
+                Err(error) => self.effects.push(Effect::Answer { ticket, result: Err(error) }),
+            },
+            Input::Result { check_id, run, verdict } => {
+                if let Some(verdict) = self.runs.admit(&self.local, &check_id, run, verdict) {
+                    self.update(now, |draft| draft.set_result(&check_id, verdict.status, &verdict.output));
+                }
+            }
+            Input::Defaults { written, proxy } => self.update(now, |draft| draft.complete_proxy(&written, *proxy)),
+            Input::Committed(result) => self.committed(result, now),
+            Input::Compared(Ok(listing)) => self.compared(Some(&listing), now),
+            Input::Compared(Err(Outcome::Denied)) => self.compared(None, now),
+            Input::Compared(Err(outcome)) => self.sync.not_compared(outcome, now),
+            Input::Written { number, outcome } => {
+                for item in self.sync.written(number, outcome, &self.local, now) {
+                    self.forget_removal(item, now);
+                }
+            }
+            Input::StartSync => self.sync.start(),
+            Input::CompareSoon => self.sync.compare_soon(now),
+            Input::ServerUp => self.sync.note_server_up(now),
+            Input::Members(count) => self.sync.note_members(count),
+        }
+    }
+
+    /// Does what is due, and returns the effects since the last call.
+    pub fn poll(&mut self, now: Now) -> Vec<Effect> {
+        while let Some((check_id, verdict)) = self.runs.expire(now, &mut self.effects) {
+            self.update(now, |draft| draft.set_result(&check_id, verdict.status, &verdict.output));
+        }
+        if self.reap_deadline().is_some_and(|at| at <= now.uptime) {
+            self.reap(now);
+        }
+        self.poll_queue(now);
+        self.sync.poll(&self.local, now, &mut self.effects);
+        self.answers.poll(&self.local, &mut self.sync, now, &mut self.effects);
+        std::mem::take(&mut self.effects)
+    }
+
+    /// When [`Owner::poll`] has something to do without an input.
+    #[must_use]
+    pub fn deadline(&self) -> Option<Duration> {
+        let answers = self.answers.deadline(&self.local, &self.sync);
+        [self.runs.deadline(), self.reap_deadline(), self.queue.deadline(), self.sync.deadline(), answers]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    /// Nothing is reaped while changes are being stored: they were validated without that.
+    fn reap_deadline(&self) -> Option<Duration> {
+        (!self.queue.is_storing_changes()).then_some(self.reap_at)
+    }
+
+    fn reap(&mut self, now: Now) {
+        self.reap_at = now.uptime.saturating_add(self.local.settings.check_reap_interval);
+        let mut draft = Draft::new(&self.local, now);
+        let reaped = draft.reap();
+        self.effects.extend(reaped.into_iter().map(|service_id| Effect::Log(Notice::Reaped { service_id })));
+        let draft = draft.finish();
+        let files = self.files_of(&self.local, &draft);
+        self.queue.note_withdrawn(files, &draft.local);
+        self.apply(draft);
+    }
+
+    fn compared(&mut self, listing: Option<&Listing>, now: Now) {
+        let mut draft = Draft::new(&self.local, now);
+        self.sync.adopt(listing.unwrap_or(&Listing::default()), &mut draft);
+        Runs::store_adopted(&draft, &mut self.effects);
+        self.apply(draft.finish());
+        self.sync.compared(listing, &self.local, now);
+    }
+
+    fn forget_removal(&mut self, item: Item, now: Now) {
+        if self.local.removed.remove(&item).is_some() && self.local.settings.has_acls && self.local.settings.is_durable
+        {
+            self.queue.note_stale_for_later(File::Removal(item), now);
+        }
+    }
+
+    /// Makes a change that needs no file.
+    fn update(&mut self, now: Now, change: impl FnOnce(&mut Draft)) {
+        let mut draft = Draft::new(&self.local, now);
+        change(&mut draft);
+        self.apply(draft.finish());
+    }
+
+    /// Makes a draft the current state. Returns the records that it concerns.
+    fn apply(&mut self, draft: Draft) -> Vec<Item> {
+        let mut items = self.sync.note(&self.local, &draft);
+        self.runs.follow(&self.local, &draft, &mut self.effects);
+        self.version += u64::from(!items.is_empty());
+        self.services_version += u64::from(draft.changes_definitions());
+        items.extend(draft.heartbeat.as_ref().map(|(id, ..)| Item::check(id)));
+        self.effects.extend(draft.unexposed.into_iter().map(|check_id| Effect::Log(Notice::NotExposed { check_id })));
+        self.local = draft.local;
+        items
+    }
+
+    fn apply_for(&mut self, ticket: u64, draft: Draft) -> Waiter {
+        let before = self.sync.version();
+        let mut items = self.apply(draft);
+        let version = self.sync.version();
+        // A request that changes nothing waits only for an equal one that is just being written.
+        if version == before && self.sync.is_cut_off() {
+            items.clear();
+        }
+        Waiter { ticket, items, version }
+    }
+
+    /// The files that must be written to make a draft durable.
+    fn files_of(&self, before: &Local, draft: &Draft) -> BTreeSet<File> {
+        if !before.settings.is_durable {
+            return BTreeSet::new();
+        }
+        let services =
+            draft.services.keys().flat_map(|id| [File::Service(id.clone()), File::Removal(Item::service(id))]);
+        let checks = draft.checks.keys().flat_map(|id| [File::Check(id.clone()), File::Removal(Item::check(id))]);
+        let differs = |file: &File| before.content(file) != draft.local.content(file) || self.queue.is_stale(file);
+        services.chain(checks).filter(differs).chain(draft.stale_files.iter().cloned()).collect()
+    }
+}
