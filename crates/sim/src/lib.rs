@@ -8,5 +8,6 @@
 pub mod cluster;
 pub mod federation;
 pub mod gossip;
+pub mod local;
 pub mod migration;
 pub mod routing;

@@ -1,23 +1,25 @@
 //! Experiments with simulated clusters.
 
+use std::fmt::Debug;
 use std::process::ExitCode;
 use std::str::FromStr;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use sim::cluster::figures::run_seeds;
+use sim::cluster::figures::{Outcome, run_seeds};
 use sim::cluster::plan::{Plan as ClusterPlan, Planted};
 use sim::cluster::{find_breach, founding, upkeep, world};
 use sim::gossip::experiment::{
     Anomaly, Detection, FalsePositives, count_false_positives, detect, with_lifeguard, without_lifeguard,
 };
-use sim::migration;
+use sim::{local, migration};
 
 const USAGE: &str = "\
 Usage: sim detection [--seeds N] [--members N,N,...] [--loss PERCENT]
        sim lifeguard [--seeds N] [--members N]
        sim cluster [--seeds N] [--foundings N] [--first SEED] [--rules WORD]
        sim migration [--seeds N] [--first SEED]
+       sim local [--seeds N] [--first SEED]
 
 detection: how soon a pool knows that a member has crashed, beside what SWIM says, and what that costs at rest.
 lifeguard: who is wrongly declared dead within two minutes while the messages of some members stop and run by turns, with Lifeguard and
@@ -26,6 +28,8 @@ cluster: servers under crashes, partitions, pauses, drifting clocks and bad disk
 a promise. With `rules`, the rules whose names contain the word (`all`: every one) are broken on purpose, and the seed that
 notices is shown.
 migration: take-overs and roll-backs of a model of Consul, with crashes and partitions at every step. Then rules are
+broken on purpose.
+local: the services and checks of an agent, with overlapping requests, bad disks, crashes and lost replies. Then rules are
 broken on purpose.
 ";
 
@@ -47,6 +51,9 @@ fn run(arguments: &[String]) -> Result<()> {
     }
     if experiment == "migration" {
         return migration(flags);
+    }
+    if experiment == "local" {
+        return local(flags);
     }
     let plan = plan(flags)?;
     match experiment.as_str() {
@@ -99,6 +106,17 @@ fn cluster(flags: &[String]) -> Result<()> {
 }
 
 fn migration(flags: &[String]) -> Result<()> {
+    run_all("migrations", flags, |seed| migration::run(seed, migration::Planted::Nothing).0)?;
+    migration::Planted::ALL.into_iter().try_for_each(|planted| show_breach(planted, planted.find_breach()))
+}
+
+fn local(flags: &[String]) -> Result<()> {
+    run_all("an agent's registrations", flags, |seed| local::run(seed, local::Planted::Nothing))?;
+    local::Planted::ALL.into_iter().try_for_each(|planted| show_breach(planted, planted.find_breach()))
+}
+
+/// Runs the seeds that the flags name, 10,000 by default.
+fn run_all(what: &str, flags: &[String], run: impl Fn(u64) -> Outcome + Sync) -> Result<()> {
     let (mut seeds, mut first) = (10_000, 1);
     for flag in flags.chunks(2) {
         match flag {
@@ -107,14 +125,16 @@ fn migration(flags: &[String]) -> Result<()> {
             _ => bail!("no such flag: {}", flag.join(" ")),
         }
     }
-    let (wrong, figures) = run_seeds(first, seeds, |seed| migration::run(seed, migration::Planted::Nothing).0);
-    println!("{seeds} seeds of migrations, from {first}:\n{figures}");
+    let (wrong, figures) = run_seeds(first, seeds, run);
+    println!("{seeds} seeds of {what}, from {first}:\n{figures}");
     wrong.iter().for_each(|(seed, breach)| println!("seed {seed}: {breach}"));
     anyhow::ensure!(wrong.is_empty(), "{} seeds broke a promise", wrong.len());
-    for planted in migration::Planted::ALL {
-        let (seed, breach) = planted.find_breach().with_context(|| format!("{planted:?} was not noticed"))?;
-        println!("{planted:?}: noticed by seed {seed}: {breach}");
-    }
+    Ok(())
+}
+
+fn show_breach(planted: impl Debug, found: Option<(u64, String)>) -> Result<()> {
+    let (seed, breach) = found.with_context(|| format!("{planted:?} was not noticed"))?;
+    println!("{planted:?}: noticed by seed {seed}: {breach}");
     Ok(())
 }
 

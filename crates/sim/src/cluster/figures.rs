@@ -62,6 +62,12 @@ pub enum Counter {
     Deafness,
     TakeOvers,
     RollBacks,
+    FailingDisks,
+    /// Writes of an agent that the catalog has refused.
+    WritesRefused,
+    /// Records of an agent that another client has removed from the catalog.
+    RecordsLost,
+    ServicesReaped,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -1,0 +1,45 @@
+//! An agent's services and checks stay exact under overlapping requests, bad disks, crashes and lost replies.
+
+use sim::cluster::figures::{Counter, run_seeds};
+use sim::local::{Planted, run};
+
+#[test]
+fn promises_are_kept() {
+    let (wrong, figures) = run_seeds(1, 100, |seed| run(seed, Planted::Nothing));
+    assert!(wrong.is_empty(), "{wrong:#?}");
+    // Make sure that the runs have really met these events.
+    for counter in [
+        Counter::Refused,
+        Counter::Lost,
+        Counter::PowerCuts,
+        Counter::TornAppends,
+        Counter::StalledDisks,
+        Counter::FullDisks,
+        Counter::FailingDisks,
+        Counter::WritesRefused,
+        Counter::RecordsLost,
+        Counter::ServicesReaped,
+    ] {
+        assert!(figures.of(counter) >= 10, "{counter:?}:\n{figures}");
+    }
+}
+
+#[test]
+fn broken_rules_are_noticed() {
+    for planted in Planted::ALL {
+        let expected = match planted {
+            Planted::RegistrationInSteps => "without its check",
+            Planted::StatusNeedsDisk => "reported",
+            Planted::AnswerBeforeCatalog => "the catalog has",
+            Planted::JournalNotSynced | Planted::Nothing => "restarts as",
+            Planted::RemovalsForgotten => "the agent and the catalog differ",
+        };
+        let is_noticed = |seed| run(seed, planted).breaches.iter().any(|breach| breach.contains(expected));
+        assert!((1..=2000).any(is_noticed), "{planted:?} goes unnoticed");
+    }
+}
+
+#[test]
+fn a_seed_replays_exactly() {
+    assert!((1..=5).all(|seed| run(seed, Planted::Nothing) == run(seed, Planted::Nothing)));
+}
