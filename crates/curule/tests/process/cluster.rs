@@ -203,14 +203,19 @@ fn a_frozen_leader_is_replaced_and_does_not_answer_for_the_cluster_when_it_thaws
 
 /// A client agent of these servers.
 pub(crate) fn client(node: &str, config: &str, servers: &[(Home, Process)]) -> (Home, Process) {
+    let home = client_home(node, config, servers);
+    let process = home.start_alone();
+    (home, process)
+}
+
+pub(crate) fn client_home(node: &str, config: &str, servers: &[(Home, Process)]) -> Home {
     let mut home = Home::bare().config(QUICK).config(config).flag(format!("-node={node}"));
     let data = home.data_dir();
     home = home.flag(format!("-data-dir={}", data.display())).flag("-retry-interval=1s");
     for (_, server) in servers {
         home = home.flag(format!("-retry-join={}", lan(server)));
     }
-    let process = home.start_alone();
-    (home, process)
+    home
 }
 
 #[test]

@@ -22,7 +22,7 @@ pub(crate) fn can_mount() -> bool {
 }
 
 /// A file of the agent's own namespace, seen from ours.
-fn inside(agent: &Process, home: &Home, name: &str) -> PathBuf {
+pub(crate) fn inside(agent: &Process, home: &Home, name: &str) -> PathBuf {
     PathBuf::from(format!("/proc/{}/root{}/{name}", agent.pid, home.data_dir().display()))
 }
 

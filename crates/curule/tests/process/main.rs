@@ -93,6 +93,7 @@ mod read_history;
 mod read_replicas;
 mod reference;
 mod refusals;
+mod registrations;
 mod reinstalled;
 mod rejoining;
 mod reload;
