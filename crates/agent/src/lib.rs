@@ -162,7 +162,7 @@ impl Agent {
         if let Some(writer) = &self.shared.writer {
             let closed = async {
                 // The owner ends first, so that it gives the writer no more work.
-                self.shared.inbox.closed().await;
+                self.owner_ended().await;
                 writer.close().await;
             };
             let _ = tokio::time::timeout(CLOSE_WAIT, closed).await;

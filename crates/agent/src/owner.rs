@@ -44,6 +44,11 @@ impl Agent {
         Ok(result.await.map_err(|_| Error::Stopping)??)
     }
 
+    /// Returns when the task has ended. If the agent is not stopping, the task has panicked and no check runs any more.
+    pub async fn owner_ended(&self) {
+        self.shared.inbox.closed().await;
+    }
+
     pub(crate) async fn tell_owner(&self, input: Input) {
         // It has ended only if the agent stops.
         let _ = self.shared.inbox.send(Message::Input(input)).await;

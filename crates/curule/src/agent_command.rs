@@ -233,6 +233,8 @@ impl Running {
                 }
                 // Compat: an agent stops if all its attempts to join others have failed.
                 () = agent.join_exhausted() => break (false, None),
+                // The catalog would keep the last results of checks that no longer run.
+                () = agent.owner_ended() => break (false, None),
             };
             match order {
                 Some(ControlCommand::Signal(signal)) => {

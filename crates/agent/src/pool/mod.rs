@@ -270,6 +270,7 @@ impl Agent {
     /// Leaves all pools.
     pub async fn leave(&self) {
         self.leave_servers().await;
+        self.tell_owner(local::owner::Input::StopSync).await;
         let Some(pools) = self.shared.pools.get() else { return };
         let wan = async {
             if let Some(wan) = &pools.wan {

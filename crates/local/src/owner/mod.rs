@@ -62,6 +62,8 @@ pub enum Input {
     },
     /// A server is known, and the configuration is registered.
     StartSync,
+    /// The agent leaves the cluster. The leader removes its records, and they must not come back.
+    StopSync,
     /// The catalog may have changed, or may now accept what it has refused.
     CompareSoon,
     /// A server has come up.
@@ -222,6 +224,7 @@ impl Owner {
                 }
             }
             Input::StartSync => self.sync.start(),
+            Input::StopSync => self.sync.stop(),
             Input::CompareSoon => self.sync.compare_soon(now),
             Input::ServerUp => self.sync.note_server_up(now),
             Input::Members(count) => self.sync.note_members(count),

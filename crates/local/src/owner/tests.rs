@@ -392,3 +392,14 @@ fn a_comparison_removes_strays_but_not_the_records_of_the_servers() {
         ("consul serfHealth=critical".into(), vec!["removal of service stray".into()])
     );
 }
+
+#[test]
+fn an_agent_that_has_left_does_not_bring_its_services_back() {
+    let mut rig = Rig::new();
+    rig.ask(with_ttl("web"));
+    rig.input(Input::StopSync);
+    rig.catalog = State::default();
+    assert_eq!(rig.ask(beat("web-ttl", Status::Passing, "")), "ok");
+    rig.pass(600_000);
+    assert_eq!(rig.listed(), "");
+}

@@ -50,7 +50,7 @@ pub(crate) struct Sync {
     /// When the changed outputs of checks are due.
     deferred: BTreeMap<Folded, Duration>,
     next_deferred: Option<Duration>,
-    is_started: bool,
+    phase: Phase,
     comparison: Comparison,
     /// The number of failures in a row to reach a server. Calls that were under way together count once.
     failures: u32,
@@ -62,6 +62,14 @@ pub(crate) struct Sync {
     members: usize,
     /// Something has happened that may allow another write.
     is_stirred: bool,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+enum Phase {
+    #[default]
+    NotStarted,
+    Running,
+    Stopped,
 }
 
 #[derive(Debug, Default)]
@@ -114,7 +122,13 @@ impl Sync {
     /// Call this once a server is known and the configuration is registered. Then the catalog loses what this agent
     /// does not have.
     pub(crate) fn start(&mut self) {
-        (self.is_started, self.is_stirred, self.comparison.needs_latest) = (true, true, true);
+        if self.phase == Phase::NotStarted {
+            (self.phase, self.comparison.needs_latest) = (Phase::Running, true);
+        }
+    }
+
+    pub(crate) fn stop(&mut self) {
+        self.phase = Phase::Stopped;
     }
 
     pub(crate) fn compare_soon(&mut self, now: Now) {
@@ -141,7 +155,7 @@ impl Sync {
     /// Whether waiting longer is useless: the catalog has this record as of `version`, or refuses it.
     pub(crate) fn is_settled(&self, local: &Local, item: &Item, version: u64) -> bool {
         let is_down = self.is_cut_off && self.retry_at.is_some();
-        !self.is_started || is_down || self.marks.is_settled(local, item, version)
+        self.phase != Phase::Running || is_down || self.marks.is_settled(local, item, version)
     }
 
     pub(crate) fn is_cut_off(&self) -> bool {
@@ -159,7 +173,7 @@ impl Sync {
     }
 
     pub(crate) fn deadline(&self) -> Option<Duration> {
-        let can_compare = self.is_started && self.comparison.running.is_none() && self.calls.is_empty();
+        let can_compare = self.phase == Phase::Running && self.comparison.running.is_none() && self.calls.is_empty();
         let next_call = self.retry_at.or(can_compare.then_some(self.comparison.due));
         next_call.into_iter().chain(self.next_deferred).min()
     }
@@ -168,7 +182,7 @@ impl Sync {
     pub(crate) fn poll(&mut self, local: &Local, now: Now, effects: &mut Vec<Effect>) {
         self.mark_deferred(local, now);
         self.is_stirred |= self.retry_at.take_if(|at| *at <= now.uptime).is_some();
-        if !self.is_started || self.comparison.running.is_some() || self.retry_at.is_some() {
+        if self.phase != Phase::Running || self.comparison.running.is_some() || self.retry_at.is_some() {
             return;
         }
         if self.marks.take_wish_to_compare() {
