@@ -4,24 +4,26 @@
 //! Each destination has its own level. An event that no destination wants costs nothing, because its call site is
 //! disabled.
 //!
-//! Invariants: a line goes to a destination whole, in the order of the events; a slow watcher loses lines (which are
-//! counted) and never delays the agent.
+//! Invariants: a line goes to a destination whole, in the order of the events. Each destination has its own queue: a
+//! slow one loses lines (which are counted), and delays neither the agent nor the others.
 //! Not here: fields of spans (call sites say what a line needs); HTTP (`api`).
 
 pub(crate) mod file;
 mod line;
 mod module;
+mod outlet;
 mod syslog;
 
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::RwLock;
 use tokio::sync::mpsc;
 use tracing::level_filters::LevelFilter;
 use tracing::subscriber::Interest;
@@ -31,12 +33,13 @@ use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use file::LogFile;
 use line::Line;
 pub use line::timestamp;
-use syslog::Syslog;
+use outlet::Outlet;
+use syslog::{Facility, Syslog};
 
 /// Maximum number of lines queued per watcher, as in Consul.
 pub const WAITING_LINES: usize = 512;
-/// Maximum number of lines buffered until [`Logbook::release`]. Startup writes a few dozen.
-const HELD_LINES: usize = 4096;
+/// How long an exit or a panic waits for slow destinations.
+const FLUSH_WAIT: Duration = Duration::from_secs(5);
 
 /// The level of a line, or the lowest level that a destination wants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -121,7 +124,7 @@ pub struct Config {
     pub file: Option<FileConfig>,
     /// The syslog facility, if lines are also sent to syslog.
     pub syslog: Option<String>,
-    /// Whether lines wait until [`Logbook::release`], so that they come after what start-up prints.
+    /// Whether the terminal's lines wait until [`Logbook::release`], so that they come after the banner.
     pub held: bool,
 }
 
@@ -138,10 +141,9 @@ pub struct Logbook {
     level: AtomicU8,
     /// The lowest level that any destination wants; lower events are disabled at their call sites.
     lowest: AtomicU8,
-    /// A lock because lines of several threads must not mix.
-    output: Mutex<Output>,
-    /// A lock for the same reason.
-    syslog: Option<Mutex<Syslog>>,
+    terminal: Outlet,
+    file: Option<Outlet>,
+    syslog: Option<(Facility, Outlet)>,
     watchers: RwLock<Vec<Watcher>>,
     next_watcher: AtomicU64,
 }
@@ -149,23 +151,6 @@ pub struct Logbook {
 impl fmt::Debug for Logbook {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Logbook").field("level", &self.level()).field("json", &self.json).finish_non_exhaustive()
-    }
-}
-
-struct Output {
-    terminal: Box<dyn Write + Send>,
-    file: Option<LogFile>,
-    /// Lines that wait for [`Logbook::release`]; `None` once it was called.
-    held: Option<Vec<Bytes>>,
-}
-
-impl Output {
-    fn write(&mut self, line: &[u8]) {
-        // If the log cannot be written, there is no place to report it; the agent keeps running.
-        let _ = self.terminal.write_all(line).and_then(|()| self.terminal.flush());
-        if let Some(file) = &mut self.file {
-            let _ = file.write(line, SystemTime::now());
-        }
     }
 }
 
@@ -180,29 +165,56 @@ struct Watcher {
 
 impl Logbook {
     /// A log without a source of events: see [`Logbook::layer`]. Fails when the file cannot be opened.
-    pub fn new(config: Config, terminal: Box<dyn Write + Send>) -> io::Result<Arc<Logbook>> {
-        let file = config.file.map(LogFile::open).transpose()?;
-        let syslog = config.syslog.map(|facility| Syslog::new(&facility)).transpose()?;
+    pub fn new(config: Config, mut terminal: Box<dyn Write + Send>) -> io::Result<Arc<Logbook>> {
+        let notice = move |count| Line::of_dropped(count, SystemTime::now()).to_format(config.json);
+        let file = config.file.map(|file| file_outlet(file, notice)).transpose()?;
+        let syslog = config.syslog.as_deref().map(syslog_outlet).transpose()?;
+        let write = move |line: &[u8]| terminal.write_all(line).and_then(|()| terminal.flush());
+        let terminal = Outlet::start("stdout", write, notice)?;
+        if config.held {
+            terminal.hold();
+        }
         Ok(Arc::new(Logbook {
             json: config.json,
             level: AtomicU8::new(config.level as u8),
             lowest: AtomicU8::new(config.level as u8),
-            output: Mutex::new(Output { terminal, file, held: config.held.then(Vec::new) }),
-            syslog: syslog.map(Mutex::new),
+            terminal,
+            file,
+            syslog,
             watchers: RwLock::default(),
             next_watcher: AtomicU64::new(0),
         }))
     }
 
     /// Installs a log to the standard output as the log of this process. If one was installed before, that one stays in
-    /// use.
+    /// use. Call [`Logbook::flush`] before the process exits.
+    #[expect(clippy::disallowed_methods, reason = "only the outlet's thread writes")]
     pub fn install(config: Config) -> io::Result<Arc<Logbook>> {
         let logbook = Logbook::new(config, Box::new(io::stdout()))?;
+        Arc::clone(&logbook).report_panics()?;
         let subscriber = tracing_subscriber::registry().with(logbook.layer());
         if tracing::subscriber::set_global_default(subscriber).is_err() {
             tracing::warn!("another log is already installed");
         }
         Ok(logbook)
+    }
+
+    /// Replaces the standard report of a panic, which would overtake the queued lines, and wait for a blocked `stderr`.
+    #[expect(clippy::disallowed_methods, reason = "only the outlet's thread writes")]
+    fn report_panics(self: Arc<Self>) -> io::Result<()> {
+        let notice = |count| Bytes::from(format!("{count} reports of panics were dropped\n"));
+        let errors = Outlet::start("stderr", |report| io::stderr().write_all(report), notice)?;
+        std::panic::set_hook(Box::new(move |panic| {
+            let mut report = format!("\nthread '{}' {panic}\n", std::thread::current().name().unwrap_or("<unnamed>"));
+            let backtrace = Backtrace::capture();
+            if backtrace.status() == BacktraceStatus::Captured {
+                report += &format!("stack backtrace:\n{backtrace}");
+            }
+            self.flush();
+            errors.push(report.into());
+            errors.flush(Instant::now() + FLUSH_WAIT);
+        }));
+        Ok(())
     }
 
     /// The layer that passes the events of a `tracing` subscriber to this log.
@@ -222,12 +234,18 @@ impl Logbook {
         self.tell_call_sites();
     }
 
-    /// Writes the held lines. From now on, lines are written at once.
-    pub fn release(&self) {
-        let mut output = self.output.lock();
-        for line in output.held.take().unwrap_or_default() {
-            output.write(&line);
+    /// Writes the banner to the terminal, and then the held lines.
+    pub fn release(&self, banner: String) {
+        self.terminal.release(banner.into());
+    }
+
+    /// Blocks until the queued lines are written, for a few seconds at most. Returns whether the terminal has them all.
+    pub fn flush(&self) -> bool {
+        let deadline = Instant::now() + FLUSH_WAIT;
+        for outlet in self.file.iter().chain(self.syslog.iter().map(|(_, outlet)| outlet)) {
+            outlet.flush(deadline);
         }
+        self.terminal.flush(deadline)
     }
 
     /// Subscribes to future lines with the given level and format.
@@ -262,18 +280,15 @@ impl Logbook {
         let (mut text, mut json) = (None, None);
         let mut form = |as_json: bool| -> Bytes {
             let kept = if as_json { &mut json } else { &mut text };
-            kept.get_or_insert_with(|| if as_json { line.to_json() } else { line.to_text() }).clone()
+            kept.get_or_insert_with(|| line.to_format(as_json)).clone()
         };
         if line.level >= self.level() {
-            if let Some(syslog) = &self.syslog {
-                syslog.lock().write(line);
+            self.terminal.push(form(self.json));
+            if let Some(file) = &self.file {
+                file.push(form(self.json));
             }
-            let written = form(self.json);
-            let mut output = self.output.lock();
-            match &mut output.held {
-                Some(held) if held.len() < HELD_LINES => held.push(written),
-                Some(_) => {}
-                None => output.write(&written),
+            if let Some((facility, syslog)) = &self.syslog {
+                syslog.push(facility.packet(line));
             }
         }
         for watcher in &*self.watchers.read() {
@@ -282,6 +297,22 @@ impl Logbook {
             }
         }
     }
+}
+
+fn file_outlet(config: FileConfig, notice: impl Fn(u64) -> Bytes + Send + 'static) -> io::Result<Outlet> {
+    let mut file = LogFile::open(config)?;
+    let write = move |line: &[u8]| {
+        // A file that cannot be rotated is still written to, so no line is lost.
+        let _ = file.rotate_if_due(SystemTime::now());
+        file.append(line)
+    };
+    Outlet::start("file", write, notice)
+}
+
+fn syslog_outlet(facility: &str) -> io::Result<(Facility, Outlet)> {
+    let (facility, mut syslog) = (Facility::named(facility)?, Syslog::new());
+    let notice = move |count| facility.packet(&Line::of_dropped(count, SystemTime::now()));
+    Ok((facility, Outlet::start("syslog", move |packet| syslog.send(packet), notice)?))
 }
 
 /// The lines for one watcher. Dropping it ends the subscription.

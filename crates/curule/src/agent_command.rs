@@ -106,10 +106,9 @@ async fn serve(flags: Flags, arguments: Vec<String>) -> u8 {
     };
     tokio::spawn(Arc::clone(&prepared.telemetry).run());
     // Compat: there is no banner before JSON logs.
-    if !prepared.runtime.logging.json {
-        banner::print(&prepared.runtime, &prepared.node_id);
-    }
-    prepared.logbook.release();
+    let has_banner = !prepared.runtime.logging.json;
+    let logbook = Arc::clone(&prepared.logbook);
+    logbook.release(if has_banner { banner::text(&prepared.runtime, &prepared.node_id) } else { String::new() });
     for warning in &prepared.warnings {
         tracing::warn!(target: "agent", "{warning}");
     }
@@ -128,6 +127,7 @@ async fn serve(flags: Flags, arguments: Vec<String>) -> u8 {
         }
     };
     tracing::info!(target: "agent", code, "Exit code");
+    logbook.flush();
     code
 }
 

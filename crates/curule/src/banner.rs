@@ -6,15 +6,10 @@ use config::runtime::Runtime;
 
 use crate::{BUILD_DATE, COMPATIBLE_VERSION};
 
-/// Prints the banner to standard output.
-pub(crate) fn print(runtime: &Runtime, node_id: &str) {
-    print!("{}", text(runtime, node_id));
-}
-
 /// Consul aligns the names to the right, at this column.
 const COLUMN: usize = 22;
 
-fn text(runtime: &Runtime, node_id: &str) -> String {
+pub(crate) fn text(runtime: &Runtime, node_id: &str) -> String {
     let port = |port: Option<u16>| port.map_or(-1, i32::from);
     let (addresses, ports) = (&runtime.addresses, &runtime.ports);
     let client: Vec<String> = addresses.client.iter().map(ToString::to_string).collect();

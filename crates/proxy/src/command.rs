@@ -47,7 +47,7 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
     let level = parsed.text("log-level");
     let level = logbook::level_of(level).ok_or_else(|| format!("Invalid log level: {level}"))?;
     let log = logbook::Config { level, json: parsed.bool("log-json"), ..logbook::Config::default() };
-    let _logbook = Logbook::install(log).map_err(|error| error.to_string())?;
+    let logbook = Logbook::install(log).map_err(|error| error.to_string())?;
     let id = proxy_id(invocation)?;
     let parsed = &invocation.parsed;
     if parsed.bool("register") && (id.is_some() || parsed.text("listen").is_empty()) {
@@ -58,6 +58,10 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
     let runtime = tokio::runtime::Runtime::new().map_err(|error| error.to_string())?;
     let result = runtime.block_on(serve(client, id, parsed, invocation.io));
     runtime.shutdown_background();
+    // A blocked standard output must not prevent the exit.
+    if logbook.flush() && result.is_ok() {
+        invocation.io.say("Consul Connect proxy shutdown");
+    }
     result
 }
 
@@ -94,7 +98,6 @@ async fn serve(client: Client, id: Option<String>, parsed: &Parsed, io: &mut Io)
     if let Some(registration) = registration {
         registration.remove(&client).await;
     }
-    io.say("Consul Connect proxy shutdown");
     Ok(0)
 }
 

@@ -6,6 +6,8 @@
 //! Invariants: each line is in one file, and whole. An existing file is appended to.
 //! Not here: the clock; the caller passes the time.
 
+#![expect(clippy::disallowed_methods, reason = "runs at start-up, and on the threads of the log and the audit log")]
+
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
@@ -61,15 +63,23 @@ impl LogFile {
         })
     }
 
+    /// A file that cannot be rotated is still written to.
     pub(crate) fn write(&mut self, line: &[u8], now: SystemTime) -> io::Result<()> {
+        let rotated = self.rotate_if_due(now);
+        self.append(line).and(rotated)
+    }
+
+    pub(super) fn append(&mut self, line: &[u8]) -> io::Result<()> {
+        self.written += line.len() as u64;
+        self.file.write_all(line)
+    }
+
+    pub(super) fn rotate_if_due(&mut self, now: SystemTime) -> io::Result<()> {
         let is_full = self.rotate_bytes > 0 && self.written >= self.rotate_bytes;
         let is_old = now.duration_since(self.created).is_ok_and(|age| age >= self.rotate_after);
         // Names such as /dev/stdout belong to the system.
         let is_own = self.directory != Path::new("/dev") && !self.directory.starts_with("/proc");
-        // A file that cannot be rotated is still written to.
-        let rotated = if is_own && (is_full || is_old) { self.rotate(now) } else { Ok(()) };
-        self.written += line.len() as u64;
-        self.file.write_all(line).and(rotated)
+        if is_own && (is_full || is_old) { self.rotate(now) } else { Ok(()) }
     }
 
     fn rotate(&mut self, now: SystemTime) -> io::Result<()> {

@@ -43,6 +43,21 @@ impl Line {
         line
     }
 
+    /// The notice for a destination that has lost lines.
+    pub(super) fn of_dropped(count: u64, time: SystemTime) -> Line {
+        Line {
+            level: Level::Warn,
+            time,
+            module: "agent".to_owned(),
+            message: "Dropped log lines that could not be written".to_owned(),
+            fields: vec![("dropped_count", count.into())],
+        }
+    }
+
+    pub(super) fn to_format(&self, as_json: bool) -> Bytes {
+        if as_json { self.to_json() } else { self.to_text() }
+    }
+
     pub(super) fn to_text(&self) -> Bytes {
         // Padded to the same width after the bracket.
         let level = match self.level {

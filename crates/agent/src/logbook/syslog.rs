@@ -1,14 +1,13 @@
 //! Sends log lines to the local syslog daemon (RFC 3164).
 //!
-//! Invariants: if the daemon is slow or gone, lines are lost, but the agent is not delayed. The daemon adds the time,
-//! in its own zone.
+//! Invariants: the daemon may start later, or restart. It adds the time, in its own zone.
 //! Not here: remote daemons.
 
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, Write};
 use std::os::unix::net::{UnixDatagram, UnixStream};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use socket2::{Domain, SockAddr, Socket, Type};
+use bytes::Bytes;
 
 use super::Level;
 use super::line::Line;
@@ -25,10 +24,32 @@ const FACILITIES: [&str; 24] = [
     "", "LOCAL0", "LOCAL1", "LOCAL2", "LOCAL3", "LOCAL4", "LOCAL5", "LOCAL6", "LOCAL7",
 ];
 
-/// Sends lines to the daemon, reconnecting if needed.
+/// The code of a facility.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Facility(usize);
+
+impl Facility {
+    pub(super) fn named(facility: &str) -> io::Result<Facility> {
+        let known = FACILITIES.iter().position(|name| !name.is_empty() && name.eq_ignore_ascii_case(facility));
+        known.map(Facility).ok_or_else(|| io::Error::other(format!("invalid syslog facility: {facility}")))
+    }
+
+    pub(super) fn packet(self, line: &Line) -> Bytes {
+        // Compat: `DEBUG` and `INFO` are sent with the next higher severity, as Consul does.
+        let severity = match line.level {
+            Level::Trace => 7,
+            Level::Debug => 6,
+            Level::Info => 5,
+            Level::Warn => 4,
+            Level::Error => 3,
+        };
+        format!("<{}>{TAG}[{}]: {}\n", self.0 * 8 + severity, std::process::id(), line.body()).into()
+    }
+}
+
+/// Sends packets to the daemon, reconnecting if needed.
 #[derive(Debug)]
 pub(super) struct Syslog {
-    facility: usize,
     sockets: Vec<PathBuf>,
     daemon: Option<Daemon>,
 }
@@ -37,83 +58,43 @@ pub(super) struct Syslog {
 #[derive(Debug)]
 enum Daemon {
     Datagrams(UnixDatagram),
-    Stream {
-        stream: UnixStream,
-        /// The unsent rest of a line that was written only in part.
-        rest: Vec<u8>,
-    },
+    Stream(UnixStream),
 }
 
 impl Syslog {
-    /// Fails if the facility is unknown. The daemon may be started later.
-    pub(super) fn new(facility: &str) -> io::Result<Syslog> {
-        let known = FACILITIES.iter().position(|name| !name.is_empty() && name.eq_ignore_ascii_case(facility));
-        let facility = known.ok_or_else(|| io::Error::other(format!("invalid syslog facility: {facility}")))?;
-        Ok(Syslog { facility, sockets: SOCKETS.map(PathBuf::from).to_vec(), daemon: None })
+    pub(super) fn new() -> Syslog {
+        Syslog { sockets: SOCKETS.map(PathBuf::from).to_vec(), daemon: None }
     }
 
-    pub(super) fn write(&mut self, line: &Line) {
-        let packet = packet(self.facility, line);
-        // A restarted daemon has a new socket: reconnect and try once more.
-        for _ in 0..2 {
-            if self.daemon.is_none() {
-                self.daemon = Daemon::find(&self.sockets);
-            }
-            let Some(daemon) = &mut self.daemon else { return };
-            match daemon.send(packet.as_bytes()) {
-                Err(error) if error.kind() != ErrorKind::WouldBlock => self.daemon = None,
-                _ => return,
-            }
+    /// Blocks until the daemon takes the packet.
+    pub(super) fn send(&mut self, packet: &[u8]) -> io::Result<()> {
+        if self.daemon.as_mut().is_some_and(|daemon| daemon.send(packet).is_ok()) {
+            return Ok(());
         }
+        // A restarted daemon has a new socket.
+        self.daemon = Daemon::find(&self.sockets);
+        self.daemon.as_mut().ok_or(io::ErrorKind::NotConnected)?.send(packet)
     }
 }
 
 impl Daemon {
     /// Compat: a datagram socket at any of the paths comes before a stream socket.
+    #[expect(clippy::disallowed_methods, reason = "runs on the outlet's thread")]
     fn find(sockets: &[PathBuf]) -> Option<Daemon> {
-        let datagrams = |path: &PathBuf| connect(path, Type::DGRAM).ok().map(|socket| Daemon::Datagrams(socket.into()));
-        let stream = |path: &PathBuf| {
-            let socket = connect(path, Type::STREAM).ok()?;
-            Some(Daemon::Stream { stream: socket.into(), rest: Vec::new() })
+        let datagrams = |path: &PathBuf| {
+            let socket = UnixDatagram::unbound().ok()?;
+            socket.connect(path).ok().map(|()| Daemon::Datagrams(socket))
         };
+        let stream = |path: &PathBuf| UnixStream::connect(path).ok().map(Daemon::Stream);
         sockets.iter().find_map(datagrams).or_else(|| sockets.iter().find_map(stream))
     }
 
-    /// Sends a line, or drops it if the daemon is not ready.
-    fn send(&mut self, line: &[u8]) -> io::Result<()> {
+    fn send(&mut self, packet: &[u8]) -> io::Result<()> {
         match self {
-            Daemon::Datagrams(socket) => socket.send(line).map(drop),
-            Daemon::Stream { stream, rest } => {
-                while !rest.is_empty() {
-                    let written = stream.write(rest)?;
-                    rest.drain(..written);
-                }
-                let written = stream.write(line)?;
-                rest.extend_from_slice(&line[written..]);
-                Ok(())
-            }
+            Daemon::Datagrams(socket) => socket.send(packet).map(drop),
+            Daemon::Stream(stream) => stream.write_all(packet),
         }
     }
-}
-
-/// Connects without waiting: a daemon whose queue is full refuses.
-fn connect(path: &Path, kind: Type) -> io::Result<Socket> {
-    let socket = Socket::new(Domain::UNIX, kind, None)?;
-    socket.set_nonblocking(true)?;
-    socket.connect(&SockAddr::unix(path)?)?;
-    Ok(socket)
-}
-
-fn packet(facility: usize, line: &Line) -> String {
-    // Compat: `DEBUG` and `INFO` are sent with the next higher severity, as Consul does.
-    let severity = match line.level {
-        Level::Trace => 7,
-        Level::Debug => 6,
-        Level::Info => 5,
-        Level::Warn => 4,
-        Level::Error => 3,
-    };
-    format!("<{}>{TAG}[{}]: {}\n", facility * 8 + severity, std::process::id(), line.body())
 }
 
 #[cfg(test)]
@@ -126,14 +107,14 @@ mod tests {
     use parking_lot::Mutex;
     use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 
-    use super::{Line, Syslog, packet};
+    use super::{Bytes, Facility, Line, Syslog};
 
     /// Keeps the packets of events.
-    struct Packets(Arc<Mutex<Vec<String>>>);
+    struct Packets(Arc<Mutex<Vec<Bytes>>>);
 
     impl<S: tracing::Subscriber> Layer<S> for Packets {
         fn on_event(&self, event: &tracing::Event<'_>, _context: Context<'_, S>) {
-            self.0.lock().push(packet(16, &Line::of(event, SystemTime::now())));
+            self.0.lock().push(Facility(16).packet(&Line::of(event, SystemTime::now())));
         }
     }
 
@@ -153,9 +134,9 @@ mod tests {
 
     #[test]
     fn facilities_are_known_by_name() {
-        assert_eq!(Syslog::new("local0").unwrap().facility, 16);
-        assert_eq!(Syslog::new("x").unwrap_err().to_string(), "invalid syslog facility: x");
-        assert!(Syslog::new("").is_err());
+        assert_eq!(Facility::named("local0").unwrap().0, 16);
+        assert_eq!(Facility::named("x").unwrap_err().to_string(), "invalid syslog facility: x");
+        assert!(Facility::named("").is_err());
     }
 
     /// Writes the lines of events to a daemon.
@@ -163,7 +144,7 @@ mod tests {
 
     impl<S: tracing::Subscriber> Layer<S> for ToDaemon {
         fn on_event(&self, event: &tracing::Event<'_>, _context: Context<'_, S>) {
-            self.0.lock().write(&Line::of(event, SystemTime::now()));
+            let _ = self.0.lock().send(&Facility(16).packet(&Line::of(event, SystemTime::now())));
         }
     }
 
@@ -171,7 +152,7 @@ mod tests {
     fn daemons_are_found_at_datagram_and_at_stream_sockets() {
         let dir = tempfile::tempdir().unwrap();
         let (old, new) = (dir.path().join("old"), dir.path().join("new"));
-        let syslog = Syslog { sockets: vec![old.clone(), new.clone()], ..Syslog::new("local0").unwrap() };
+        let syslog = Syslog { sockets: vec![old.clone(), new.clone()], daemon: None };
         let subscriber = tracing_subscriber::registry().with(ToDaemon(Mutex::new(syslog)));
         let line = |text: &str| format!("<133>consul[{}]: agent: {text}\n", std::process::id());
         tracing::subscriber::with_default(subscriber, || {

@@ -1,19 +1,30 @@
 //! Levels, watchers and what reaches them.
 
 use std::io::{self, Write};
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tracing_subscriber::layer::SubscriberExt;
 
-use super::{Config, Level, Logbook, Subscription, WAITING_LINES, level_of};
+use super::outlet::QUEUE_BYTES_MAX;
+use super::{Config, FileConfig, Level, Logbook, Subscription, WAITING_LINES, level_of};
 
 #[derive(Clone, Default)]
-struct Terminal(Arc<Mutex<Vec<u8>>>);
+struct Terminal {
+    /// Holding the lock blocks the terminal.
+    text: Arc<Mutex<Vec<u8>>>,
+    is_full: Arc<AtomicBool>,
+    logbook: OnceLock<Weak<Logbook>>,
+}
 
 impl Write for Terminal {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.lock().extend_from_slice(bytes);
+        if self.is_full.load(Ordering::Relaxed) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        self.text.lock().extend_from_slice(bytes);
         Ok(bytes.len())
     }
 
@@ -25,7 +36,8 @@ impl Write for Terminal {
 impl Terminal {
     /// What was written since the last call, without the times.
     fn lines(&self) -> Vec<String> {
-        let text = String::from_utf8(std::mem::take(&mut *self.0.lock())).unwrap();
+        self.logbook.get().unwrap().upgrade().unwrap().flush();
+        let text = String::from_utf8(std::mem::take(&mut *self.text.lock())).unwrap();
         text.lines().map(without_time).collect()
     }
 }
@@ -42,6 +54,7 @@ fn waiting(subscription: &mut Subscription) -> Vec<String> {
 fn with(config: Config, run: impl FnOnce(&Arc<Logbook>, &Terminal)) {
     let terminal = Terminal::default();
     let logbook = Logbook::new(config, Box::new(terminal.clone())).unwrap();
+    terminal.logbook.set(Arc::downgrade(&logbook)).unwrap();
     let subscriber = tracing_subscriber::registry().with(logbook.layer());
     tracing::subscriber::with_default(subscriber, || run(&logbook, &terminal));
 }
@@ -100,7 +113,7 @@ fn watchers_have_levels_and_forms_of_their_own() {
         assert!(lines[0].ends_with("\",\"ok\":true}\n"), "{lines:?}");
 
         drop(trace);
-        assert_eq!(Level::from_number(logbook.lowest.load(std::sync::atomic::Ordering::Relaxed)), Level::Info);
+        assert_eq!(Level::from_number(logbook.lowest.load(Ordering::Relaxed)), Level::Info);
         say();
         assert_eq!(waiting(&mut info).len(), 1);
     });
@@ -127,13 +140,78 @@ fn held_lines_come_with_the_release() {
     with(Config { held: true, json: true, ..Config::default() }, |logbook, terminal| {
         tracing::info!(target: "agent", "early");
         assert!(terminal.lines().is_empty());
-        terminal.0.lock().extend_from_slice(b"the banner\n");
-        logbook.release();
+        logbook.release("the banner\n".to_owned());
         tracing::info!(target: "agent", "late");
-        let text = String::from_utf8(terminal.0.lock().clone()).unwrap();
+        assert!(logbook.flush());
+        let text = String::from_utf8(terminal.text.lock().clone()).unwrap();
         let order: Vec<usize> = ["banner", "early", "late"].iter().map(|word| text.find(word).unwrap()).collect();
         assert!(order.is_sorted(), "{text}");
     });
+}
+
+#[test]
+fn a_blocked_terminal_drops_old_lines_and_holds_up_no_other_destination() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("log");
+    let file = FileConfig { path: path.clone(), rotate_after: Duration::ZERO, rotate_bytes: 0, keep: 0, mode: 0o600 };
+    with(Config { file: Some(file), ..Config::default() }, |logbook, terminal| {
+        let (blocked, mut watcher) = (terminal.text.lock(), logbook.subscribe(Level::Info, false));
+        let (count, filler) = (40, "x".repeat(QUEUE_BYTES_MAX / 32));
+        for number in 0..count {
+            tracing::info!(target: "agent", number, "{filler}");
+            assert!(!logbook.flush());
+        }
+        assert_eq!(waiting(&mut watcher).len(), count);
+        assert_eq!(std::fs::read_to_string(&path).unwrap().lines().count(), count);
+
+        drop(blocked);
+        assert!((0..3000).any(|_| {
+            std::thread::sleep(Duration::from_millis(10));
+            logbook.flush()
+        }));
+        // The first line was being written.
+        let lines = terminal.lines();
+        let dropped = count + 1 - lines.len();
+        let notice = format!("[WARN]  agent: Dropped log lines that could not be written: dropped_count={dropped}");
+        assert!(lines[0].ends_with("number=0") && lines[1] == notice);
+        assert!(lines[2..].iter().zip(dropped + 1..).all(|(line, at)| line.ends_with(&format!("number={at}"))));
+    });
+}
+
+#[test]
+fn failed_writes_are_reported_when_writing_works_again() {
+    with(Config::default(), |_, terminal| {
+        terminal.is_full.store(true, Ordering::Relaxed);
+        (0..3).for_each(|_| tracing::info!(target: "agent", "lost"));
+        assert!(terminal.lines().is_empty());
+        terminal.is_full.store(false, Ordering::Relaxed);
+        (0..2).for_each(|_| tracing::info!(target: "agent", "kept"));
+        let notice = "[WARN]  agent: Dropped log lines that could not be written: dropped_count=3";
+        assert_eq!(terminal.lines(), [notice, "[INFO]  agent: kept", "[INFO]  agent: kept"]);
+    });
+}
+
+/// The test starts itself, because the log and the report of panics belong to the whole process.
+#[test]
+fn a_panic_is_reported_after_the_queued_lines() {
+    const IS_CHILD: &str = "CURULE_TEST_PANICS";
+    if std::env::var_os(IS_CHILD).is_some() {
+        Logbook::install(Config::default()).unwrap();
+        // The lines stay in the queue until this thread panics.
+        let stdout = io::stdout().lock();
+        (0..5000).for_each(|number| tracing::info!(target: "agent", number, "line"));
+        drop(stdout);
+        let _ = std::panic::catch_unwind(|| panic!("on purpose"));
+        std::process::exit(0);
+    }
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let output = || file.as_file().try_clone().unwrap();
+    let mut child = std::process::Command::new(std::env::current_exe().unwrap());
+    child.args(["a_panic_is_reported_after_the_queued_lines", "--nocapture"]).env(IS_CHILD, "1");
+    assert!(child.stdout(output()).stderr(output()).status().unwrap().success());
+    let text = std::fs::read_to_string(file.path()).unwrap();
+    let order = ["number=4999\n", "panicked at", "on purpose"].map(|part| text.find(part).expect(part));
+    assert!(order.is_sorted());
 }
 
 #[test]

@@ -84,5 +84,5 @@ fn a_provider_of_consul_is_a_warning_beside_another_way_to_join() {
     let home = with("vsphere");
     let second = home.start();
     wait_until("they have met", || second.get("/v1/agent/members").json().as_array().is_some_and(|all| all.len() == 2));
-    assert!(home.log().contains("provider=vsphere is not supported yet") && !home.log().contains("s3cret"));
+    assert!(!home.logged("provider=vsphere is not supported yet").contains("s3cret"));
 }

@@ -40,7 +40,7 @@ fn selected_nodes_run_a_job_if_they_allow_it() {
             scope.spawn(move || assert_eq!(run(server, "", &[vec!["exec", WAIT], arguments].concat()), (code, output)));
         }
     });
-    assert!(home.log().contains("ignoring remote exec event"));
+    home.logged("ignoring remote exec event");
     server.get("/v1/kv/?keys").expect(200, "[]");
     assert_eq!(server.get("/v1/session/list").json(), json!([]));
     assert_eq!(client.get("/v1/event/list").json(), json!([]));

@@ -35,7 +35,7 @@ fn a_small_fault_in_a_definition_is_no_reason_not_to_start() {
     assert_eq!(checks["service:shouting"]["Status"], "passing");
     assert_eq!(checks["service:odd"]["Status"], "critical");
     assert_eq!(checks["disk"]["CheckID"], "disk");
-    let log = home.log();
+    let log = home.logged("Consul agent running!");
     for words in [
         "service \"everywhere\": clients cannot connect to the address 0.0.0.0",
         "service \"shouting\": the status \"Passing\" is none of passing, warning and critical",
@@ -130,8 +130,7 @@ fn a_persisted_token_overriding_the_configured_one_is_logged() {
     fs::create_dir_all(home.data_dir()).expect("the home can be written");
     fs::write(home.data_dir().join("acl-tokens.json"), "{\"agent\":\"22222222-2222-2222-2222-222222222222\"}")
         .expect("the home can be written");
-    home.start();
-    let log = home.log();
-    assert!(log.contains("token present in both the configuration and persisted token store"), "{log}");
+    let _agent = home.start();
+    let log = home.logged("token present in both the configuration and persisted token store");
     assert!(log.contains("\"agent\"") && !log.contains("22222222-2222"), "{log}");
 }

@@ -66,7 +66,7 @@ fn only_a_default_port_may_be_in_use() {
         let _taken = [8502, 9502].map(|port| TcpListener::bind(("127.0.0.1", port)).unwrap());
         let home = Home::dev().flag("-grpc-port=8502");
         let _agent = home.start();
-        assert!(home.log().contains("a default gRPC port is in use"));
+        home.logged("a default gRPC port is in use");
         let said = Home::dev().flag("-grpc-port=9502").refused();
         assert!(said.contains("listen tcp 127.0.0.1:9502: bind: address already in use"), "{said}");
     });

@@ -118,6 +118,13 @@ impl Home {
         fs::read_to_string(self.log_path()).unwrap_or_default()
     }
 
+    /// Waits until the log contains this text, because an agent writes it on another thread. Returns the whole log.
+    #[track_caller]
+    pub(crate) fn logged(&self, text: &str) -> String {
+        wait_until(&format!("the log has {text:?}"), || self.log().contains(text));
+        self.log()
+    }
+
     fn log_path(&self) -> PathBuf {
         self.path().join("log")
     }

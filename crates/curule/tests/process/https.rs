@@ -61,7 +61,7 @@ fn ask(home: &Home, address: SocketAddr, command: &[&str], with_certificate: boo
 fn the_api_is_served_through_tls() {
     let (home, address) = home("");
     let agent = home.start();
-    assert!(home.log().contains(&format!("HTTPS: {},", address.port())), "{}", home.log());
+    home.logged(&format!("HTTPS: {},", address.port()));
     let put = ask(&home, address, &["kv", "put", "a", "b"], false);
     assert!(put.status.success(), "{put:?}");
     agent.get("/v1/kv/a?raw").expect(200, "b");

@@ -4,6 +4,8 @@
 //! Invariants: each test has its own agents and directories; agents exit when their test ends, even on failure; random
 //! values come from a seed that is printed on failure. Tests wait for conditions, with a timeout.
 
+#![expect(clippy::disallowed_macros, clippy::disallowed_methods, reason = "tests may block")]
+
 mod acl;
 mod addresses;
 mod anti_entropy;
@@ -11,6 +13,7 @@ mod audit;
 mod auto_join;
 mod aws_login;
 mod backups;
+mod blocked_log;
 mod builtin_proxy;
 mod ca;
 mod catching_up;

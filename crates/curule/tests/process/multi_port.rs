@@ -58,6 +58,7 @@ fn ports_survive_syncs_restarts_and_archives() {
 #[test]
 fn a_port_name_that_dns_cannot_carry_is_warned_of() {
     let home = Home::dev().config(&definition(1).replace("Admin", &"a".repeat(64)));
-    assert_eq!(home.start().get("/v1/agent/service/web").json()["Port"], 80);
-    assert!(home.log().contains("will not be discoverable via DNS due to it being too long"), "{}", home.log());
+    let agent = home.start();
+    assert_eq!(agent.get("/v1/agent/service/web").json()["Port"], 80);
+    home.logged("will not be discoverable via DNS due to it being too long");
 }

@@ -164,7 +164,7 @@ fn changed_keys_outlive_a_restart() {
     assert_eq!(third.wait(), 0);
     wait_until("it is out of the catalog", || is_health(&first, "third", None));
     let _third = third_home.start();
-    assert!(third_home.log().contains("keyring doesn't include key provided with -encrypt, using keyring"));
+    third_home.logged("keyring doesn't include key provided with -encrypt, using keyring");
     wait_until("it is back", || is_health(&first, "third", Some("passing")));
     let listed = first.get("/v1/operator/keyring").json();
     let lan = listed.as_array().and_then(|pools| pools.iter().find(|pool| pool["WAN"] == false));

@@ -47,7 +47,7 @@ fn programs_and_servers_are_told_what_changed() {
         out = out.display()
     ));
     let agent = home.start();
-    assert!(home.log().contains("The 'handler' field in watches has been deprecated"), "{}", home.log());
+    home.logged("The 'handler' field in watches has been deprecated");
 
     agent.put("/v1/kv/w/script", "one").expect(200, "true");
     let index = agent.get("/v1/kv/w/script").send().header("X-Consul-Index").to_owned();
@@ -125,5 +125,5 @@ fn a_failing_handler_is_logged_and_not_fatal() {
         let encoded = if value == "one" { "b25l" } else { "dHdv" };
         eventually("the handler ran", || home.log().contains(encoded).then_some(()));
     }
-    assert!(home.log().contains("Failed to run watch handler"), "{}", home.log());
+    home.logged("Failed to run watch handler");
 }
