@@ -1,5 +1,7 @@
 //! Passes the commit that is built to the compiler.
 
+#![expect(clippy::disallowed_macros, clippy::disallowed_methods, reason = "a build script may block")]
+
 use std::path::Path;
 use std::process::Command;
 

@@ -2,6 +2,8 @@
 //!
 //! Needs no tools and no network: the browser gets the sources unchanged, with all modules bundled in one file.
 
+#![expect(clippy::disallowed_macros, clippy::disallowed_methods, reason = "a build script may block")]
+
 mod bundle;
 
 use std::fmt::Write as _;

@@ -2,6 +2,8 @@
 //!
 //! An agent loads a file under any name, but updates and removes it only under the name that it expects.
 
+#![expect(clippy::disallowed_methods, reason = "runs at start-up")]
+
 use std::path::Path;
 use std::{fs, io};
 

@@ -4,6 +4,8 @@
 //! has an entry for it.
 //! Not here: other systems than Linux.
 
+#![expect(clippy::disallowed_methods, reason = "its callers use a lane")]
+
 mod cpu;
 mod disk;
 mod memory;

@@ -3,6 +3,8 @@
 //!
 //! Not here: the rules for services and checks (`local`). `owner.rs` runs them.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests may block"))]
+
 pub mod audit;
 mod ca;
 mod central;

@@ -7,7 +7,10 @@
 //!
 //! Invariants: `NOTIFY_SOCKET` is removed from a program's environment, or it could send messages to systemd in the
 //! agent's name; starting a program that does not exist fails with the system's own error.
+//! Finding and starting a program reads its file, so call these functions in the lane `net::blocking::PROGRAMS`.
 //! Not here: programs started by the command line (`lock`, `watch`): that process does not change its own settings.
+
+#![expect(clippy::disallowed_methods, reason = "its callers use a lane")]
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
@@ -99,6 +102,7 @@ fn is_startable(program: &OsStr) -> bool {
 
 /// Replaces this process with the program that [`command`] was given. `arguments` are those of this process. Returns an
 /// exit code if the program cannot be started.
+#[expect(clippy::disallowed_macros, reason = "runs in another process")]
 pub fn launch(mut arguments: impl Iterator<Item = OsString>) -> u8 {
     let mut setting = || arguments.next()?.into_string().ok();
     let (open_files, are_huge_pages_off) = (setting(), setting());

@@ -163,6 +163,7 @@ impl TokenSets {
 }
 
 /// The stored tokens, if any.
+#[expect(clippy::disallowed_methods, reason = "runs at start-up")]
 fn read(file: &Path) -> Result<OwnTokens, String> {
     let shown = file.display();
     match std::fs::read(file) {
@@ -191,6 +192,7 @@ impl Tokens {
         Tokens { file, now: RwLock::new(now), changed: Notify::new() }
     }
 
+    #[expect(clippy::disallowed_methods, reason = "TODO: write the file in a lane, without the lock")]
     fn set(&self, which: OwnToken, token: Secret) -> Result<(), String> {
         let mut now = self.now.write();
         // Compat: a token set over the API, even an empty one, replaces the configured one until the next start.

@@ -3,6 +3,8 @@
 //! This crate only parses requests, passes them on and formats responses. The semantics are in `state`; blocking is in
 //! `server` and `agent`.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests may block"))]
+
 pub mod acl;
 pub mod agent;
 pub mod ca;

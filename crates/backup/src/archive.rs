@@ -48,6 +48,7 @@ fn decode(state: impl Read, each: &mut impl FnMut(Record)) -> Result<(), replica
 /// Writes the archive to an empty file, syncs it, and loads it from the disk. Returns the size of the file. It blocks.
 ///
 /// The writer has only public keys. So it adds a key of its own, which it forgets after the check.
+#[expect(clippy::disallowed_methods, reason = "runs in the lane of its target")]
 pub(crate) fn write_verified(pieces: Pieces, mut file: &File, recipients: &[Recipient]) -> Result<u64, String> {
     let own = Identity::generate();
     let written =

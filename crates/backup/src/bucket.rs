@@ -52,7 +52,8 @@ impl Bucket {
 
     /// Looks the credentials up, because temporary ones may have expired since the last backup.
     pub(crate) async fn of_aws(aws: &Aws) -> Result<Bucket, String> {
-        let (region, keys) = aws.access().find(&discover::process_variable).await?;
+        let variables = discover::process_variables().await;
+        let (region, keys) = aws.access().find(&variables).await?;
         let mut s3 = AmazonS3Builder::new().with_bucket_name(&aws.s3_bucket).with_region(region);
         s3 = s3.with_access_key_id(keys.access_key_id).with_secret_access_key(keys.secret_access_key);
         if !keys.session_token.is_empty() {
@@ -61,9 +62,7 @@ impl Bucket {
         // No certificate covers a name with dots in front of the host.
         let mut is_in_host = !aws.s3_force_path_style && !aws.s3_bucket.contains('.');
         let given = Some(aws.s3_endpoint.clone()).filter(|endpoint| !endpoint.is_empty());
-        if let Some(endpoint) =
-            given.or_else(|| discover::process_variable("AWS_S3_ENDPOINT")).filter(|text| !text.is_empty())
-        {
+        if let Some(endpoint) = given.or_else(|| variables("AWS_S3_ENDPOINT")).filter(|text| !text.is_empty()) {
             let endpoint = with_scheme(&endpoint);
             let url = net::http_client::Url::parse(&endpoint).map_err(text)?;
             is_in_host &= url.host_name().contains('.') && url.host_name().parse::<std::net::IpAddr>().is_err();
@@ -112,14 +111,14 @@ impl Bucket {
     }
 
     /// Uploads a verified file, and checks that the bucket returns the same bytes.
-    pub(crate) async fn save(&self, backup: &Backup, mut file: File) -> Result<(), String> {
+    pub(crate) async fn save(&self, backup: &Backup, file: &mut File) -> Result<(), String> {
         let (path, mut sent) = (self.path(&backup.name), Context::new(&SHA256));
         file.rewind().await.map_err(text)?;
         if backup.bytes <= PART_BYTES as u64 {
-            self.store.put(&path, next_part(&mut file, &mut sent).await?.into()).await.map_err(text)?;
+            self.store.put(&path, next_part(file, &mut sent).await?.into()).await.map_err(text)?;
         } else {
             let mut upload = self.store.put_multipart(&path).await.map_err(text)?;
-            if let Err(error) = send_parts(&mut *upload, &mut file, backup.bytes, &mut sent).await {
+            if let Err(error) = send_parts(&mut *upload, file, backup.bytes, &mut sent).await {
                 // The first error is the one that matters.
                 let _ = upload.abort().await;
                 return Err(error);

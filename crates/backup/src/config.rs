@@ -5,6 +5,7 @@
 use std::path::PathBuf;
 
 use discover::aws::{Access, Credentials};
+use net::blocking::Lane;
 use serde::Deserialize;
 use wire::duration::GoDuration;
 
@@ -253,7 +254,13 @@ impl Config {
             return Err(format!("there are more than {DESTINATIONS_MAX} destinations"));
         }
         let scratch = if local_scratch_path.is_empty() { scratch } else { local_scratch_path.into() };
-        let target = |place| Target { place, retain, recipients: recipients.clone(), scratch: scratch.clone() };
+        let target = |place| Target {
+            place,
+            retain,
+            recipients: recipients.clone(),
+            scratch: scratch.clone(),
+            lane: Lane::new(2),
+        };
         Ok(places.into_iter().map(target).collect())
     }
 }

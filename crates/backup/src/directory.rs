@@ -3,6 +3,8 @@
 //! A backup is written under a hidden name and renamed, so a crash leaves no half backup. Its writer locks the hidden
 //! file. So a later run can tell that a crash has left it there, also if several processes share the directory.
 
+#![expect(clippy::disallowed_methods, reason = "runs in the lane of its target")]
+
 use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -55,4 +57,8 @@ pub(crate) fn list(directory: &Path) -> Result<Vec<Backup>, String> {
         Backup::named(entry.file_name().to_str()?, file.len())
     });
     Ok(backups.collect())
+}
+
+pub(crate) fn remove(backup: &Path) -> Result<(), String> {
+    fs::remove_file(backup).map_err(failed("remove", backup))
 }

@@ -8,6 +8,8 @@
 //!
 //! Not here: when to back up. Servers decide that in `cluster::backups`, and `snapshot agent` in `cli`.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests may block"))]
+
 mod archive;
 mod bucket;
 mod config;

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use age::x25519::Recipient;
+use net::blocking::Lane;
 use wire::time::GoTime;
 
 use crate::archive::{Pieces, write_verified};
@@ -36,6 +37,8 @@ pub struct Target {
     pub(crate) retain: usize,
     pub(crate) recipients: Vec<Recipient>,
     pub(crate) scratch: PathBuf,
+    /// Its own, so that a hung directory does not hold up other targets.
+    pub(crate) lane: Lane,
 }
 
 impl fmt::Display for Target {
@@ -51,17 +54,17 @@ impl fmt::Display for Target {
     }
 }
 
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, String> + Send + 'static) -> Result<T, String> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?
-}
-
 impl Target {
     async fn open(&self) -> Result<Open, String> {
         Ok(Open::Bucket(match &self.place {
             Place::Directory(path) => return Ok(Open::Directory(path.clone())),
             Place::Aws(aws) => Bucket::of_aws(aws).await?,
             Place::Azure(azure) => Bucket::of_azure(azure)?,
-            Place::Google(google) => Bucket::of_google(google)?,
+            Place::Google(google) => {
+                // The library reads the file with the credentials.
+                let google = google.clone();
+                self.lane.run(move || Bucket::of_google(&google)).await?
+            }
             #[cfg(test)]
             Place::Store(store) => Bucket { store: store.clone(), prefix: "backups".into() },
         }))
@@ -80,14 +83,23 @@ impl Target {
         match self.open().await? {
             Open::Directory(path) => {
                 let name = backup.name.clone();
-                backup.bytes = blocking(move || directory::save(&path, &name, archive, &recipients)).await?;
+                backup.bytes = self.lane.run(move || directory::save(&path, &name, archive, &recipients)).await?;
             }
             Open::Bucket(bucket) => {
-                // The file has no name, so nothing is left of it after a crash.
-                let file = tempfile::tempfile_in(&self.scratch).map_err(failed("write to", &self.scratch))?;
-                let (bytes, file) = blocking(move || Ok((write_verified(archive, &file, &recipients)?, file))).await?;
+                let scratch = self.scratch.clone();
+                #[expect(clippy::disallowed_methods, reason = "runs in a lane")]
+                let write = move || {
+                    // The file has no name, so nothing is left of it after a crash.
+                    let file = tempfile::tempfile_in(&scratch).map_err(failed("write to", &scratch))?;
+                    write_verified(archive, &file, &recipients).map(|bytes| (bytes, file))
+                };
+                let (bytes, file) = self.lane.run(write).await?;
                 backup.bytes = bytes;
-                bucket.save(&backup, file.into()).await?;
+                let mut file = tokio::fs::File::from_std(file);
+                let saved = bucket.save(&backup, &mut file).await;
+                // Closing the file frees its blocks.
+                self.lane.run(move || drop(file)).await;
+                saved?;
             }
         }
         Ok(backup)
@@ -103,7 +115,7 @@ impl Target {
             match &open {
                 Open::Directory(path) => {
                     let path = path.join(&old.name);
-                    tokio::fs::remove_file(&path).await.map_err(failed("remove", &path))?;
+                    self.lane.run(move || directory::remove(&path)).await?;
                 }
                 Open::Bucket(bucket) => bucket.delete(&old.name).await?,
             }
@@ -120,7 +132,7 @@ impl Target {
         let mut backups = match (open, self.static_name()) {
             (Open::Directory(path), _) => {
                 let path = path.clone();
-                blocking(move || directory::list(&path)).await?
+                self.lane.run(move || directory::list(&path)).await?
             }
             (Open::Bucket(bucket), Some(name)) => bucket.find(name).await?.into_iter().collect(),
             (Open::Bucket(bucket), None) => bucket.list().await?,
@@ -130,6 +142,7 @@ impl Target {
     }
 
     /// Copies a backup as it is stored. Writing to `out` blocks the caller.
+    #[expect(clippy::disallowed_methods, reason = "only the command line fetches backups")]
     pub async fn fetch(&self, backup: &Backup, out: &mut (dyn Write + Send)) -> Result<(), String> {
         match self.open().await? {
             Open::Directory(path) => {

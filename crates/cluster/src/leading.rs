@@ -17,7 +17,7 @@ impl LocalServer {
     /// Runs the leader's tasks whenever this server leads. Run it in a task that can be stopped.
     pub async fn run_leader_tasks(self) {
         if self.remote_primary().is_none() {
-            self.forget_import();
+            self.forget_import().await;
         }
         let start = |tasks: &mut JoinSet<()>| {
             tasks.spawn(self.clone().maintain_ca());

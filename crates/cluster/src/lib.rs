@@ -8,6 +8,8 @@
 //!
 //! Not here: raft and the local state (`server`), and gossip, which tells this crate about servers (`agent`).
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests may block"))]
+
 pub mod audit;
 pub mod auth_method;
 mod backoff;

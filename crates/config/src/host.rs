@@ -214,6 +214,7 @@ fn ip_of(address: &nix::sys::socket::SockaddrStorage) -> Option<IpAddr> {
 }
 
 /// The interface of the IPv4 default route, as Linux reports it.
+#[expect(clippy::disallowed_methods, reason = "this file of /proc is on no disk")]
 fn default_interface() -> Option<String> {
     let table = std::fs::read_to_string("/proc/net/route").ok()?;
     table.lines().skip(1).find_map(|line| {

@@ -10,6 +10,8 @@
 //! Not here: validation of service and check definitions (they are carried as written, see [`definition`]), the node ID
 //! file.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests may block"))]
+
 mod address_template;
 pub mod audit;
 mod connect;

@@ -4,6 +4,8 @@
 //! neither `.json` nor `.hcl` are skipped with a warning unless a format was forced (naming such a file explicitly is
 //! an error); a later source overrides an earlier one.
 
+#![expect(clippy::disallowed_methods, reason = "runs at start-up, or in the lane of a reload")]
+
 use std::fmt;
 use std::fs;
 use std::path::Path;

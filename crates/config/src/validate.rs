@@ -69,6 +69,7 @@ pub(crate) fn validate(
 }
 
 /// Checks the data directory. This is separate because it accesses the disk.
+#[expect(clippy::disallowed_methods, reason = "runs at start-up, or in the lane of a reload")]
 pub(crate) fn data_dir(runtime: &Runtime) -> Result<(), Error> {
     if runtime.dev_mode {
         return Ok(());

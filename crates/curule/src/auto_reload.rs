@@ -3,6 +3,8 @@
 //! The files are polled. Unlike inotify, that also works on network file systems, and when Kubernetes replaces a
 //! symbolic link further up the path.
 
+#![expect(clippy::disallowed_methods, reason = "runs at start-up, or on a blocking thread")]
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;

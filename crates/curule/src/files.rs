@@ -81,6 +81,7 @@ pub(crate) fn faults(runtime: &Runtime) -> Vec<String> {
 }
 
 /// Checks that the directory of the log file exists. It is not created.
+#[expect(clippy::disallowed_methods, reason = "runs at start-up, or in the lane of a reload")]
 pub(crate) fn log_file(path: &str) -> Result<(), String> {
     let directory = match path.rsplit_once('/') {
         Some(("", _)) | None => return Ok(()),

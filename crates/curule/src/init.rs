@@ -15,6 +15,7 @@ use nix::unistd::Pid;
 const SIGNALED: i32 = 128;
 
 /// Returns the agent's exit code.
+#[expect(clippy::disallowed_methods, reason = "this process has no runtime")]
 pub(crate) fn supervise_agent() -> io::Result<u8> {
     let mut arguments = std::env::args_os();
     // In a group of its own, the agent does not get a terminal's Ctrl-C a second time.

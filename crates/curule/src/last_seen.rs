@@ -3,6 +3,8 @@
 //! Its old peers' addresses may belong to another cluster by now. As in Consul, a running server notes the time in
 //! `server_metadata.json`.
 
+#![expect(clippy::disallowed_methods, reason = "reads at start-up, and writes on one blocking thread")]
+
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 use std::{fs, io};

@@ -1,6 +1,8 @@
 //! The binary. `curule agent` runs an agent, every other command is a client of one. Under the name `consul`
 //! it behaves the same.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests may block"))]
+
 mod agent_command;
 mod authority;
 mod auto_reload;

@@ -1,11 +1,14 @@
 //! The tasks that set the gauges of a running agent.
 
+use std::path::PathBuf;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use agent::Agent;
 use agent::host::HostMeter;
 use agent::telemetry::{CertificateMeter, ExpiryThresholds, Telemetry, record_version};
 use config::runtime::Runtime;
+use net::blocking::{CREDENTIALS, Lane};
 use net::tls::enrolled::Part;
 use tokio::task::JoinSet;
 
@@ -38,9 +41,8 @@ impl Monitoring {
             tasks.spawn(report_host(HostMeter::new(data_dir.display().to_string())));
         }
         if runtime.merged.bool("telemetry.certificate.enabled") == Some(true) {
-            // Read only now: a file that is replaced later is not in use until the next reload.
             let identity = runtime.tls.internal_rpc.identity.as_ref().or(runtime.tls.https.identity.as_ref());
-            let configured = identity.and_then(|(file, _)| net::tls::first_certificate(file));
+            let configured = identity.map(|(file, _)| file.clone());
             tasks.spawn(report_certificates(agent.clone(), certificate_meter(runtime), configured, enrollment));
         }
         Monitoring { _tasks: tasks }
@@ -76,13 +78,23 @@ async fn report_usage(agent: Agent) {
 }
 
 async fn report_host(mut meter: HostMeter) {
+    // Each reload starts this task again, also if the last one still waits for a disk.
+    static LANE: LazyLock<Lane> = LazyLock::new(|| Lane::new(1));
     for pause in pauses(USAGE_INTERVAL) {
-        tokio::task::block_in_place(|| meter.report());
+        #[expect(clippy::disallowed_methods, reason = "runs in a lane")]
+        let report = move || {
+            meter.report();
+            meter
+        };
+        meter = LANE.run(report).await;
         tokio::time::sleep(pause).await;
     }
 }
 
-async fn report_certificates(agent: Agent, mut meter: CertificateMeter, configured: Option<Vec<u8>>, enrollment: Part) {
+async fn report_certificates(agent: Agent, mut meter: CertificateMeter, file: Option<PathBuf>, enrollment: Part) {
+    // Read only now: a file that is replaced later is not in use until the next reload.
+    #[expect(clippy::disallowed_methods, reason = "runs in a lane")]
+    let configured = CREDENTIALS.run(move || net::tls::first_certificate(&file?)).await;
     for pause in pauses(GAUGE_INTERVAL) {
         if let Part::Client { identity, .. } = &enrollment
             && let Some(certificate) = identity.certificate()

@@ -1,5 +1,7 @@
 //! The node ID. As in Consul, it is kept in the file `node-id` in the data directory.
 
+#![expect(clippy::disallowed_methods, reason = "runs at start-up")]
+
 use std::fs;
 use std::io;
 use std::path::Path;

@@ -533,6 +533,7 @@ fn is_tls13_only(tls: &Tls) -> bool {
 }
 
 /// The address of a recursor. Compat: it may be given by name, which is looked up once, IPv4 first.
+#[expect(clippy::disallowed_methods, reason = "runs at start-up, or in the lane of a reload")]
 fn recursor(text: &str) -> Result<SocketAddr, String> {
     const PORT: u16 = 53;
     let unknown = match dns::recursor_address(text) {
@@ -596,6 +597,7 @@ fn size(configured: u64) -> usize {
 }
 
 /// The owner of the Unix sockets. As in Consul, the user may be a name, but the group must be numeric.
+#[expect(clippy::disallowed_methods, reason = "runs at start-up")]
 pub(crate) fn socket_owner(written: &UnixSockets) -> Result<SocketOwner, String> {
     let UnixSockets { user, group, mode } = written;
     let user = match user.parse() {

@@ -6,6 +6,8 @@
 //! Invariants: credentials are looked for in the order of the provider's library for Go, which Consul uses. Messages
 //! show neither arguments nor responses that may contain a secret.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests may block"))]
+
 mod arguments;
 mod assertion;
 pub mod aws;
@@ -25,8 +27,16 @@ pub type Variables<'a> = &'a (dyn Fn(&str) -> Option<String> + Sync);
 
 /// A variable of this process. Services often run without `HOME`, which then is the home directory of their user.
 #[must_use]
+#[expect(clippy::disallowed_methods, reason = "for the command line; the agent calls `process_variables`")]
 pub fn process_variable(name: &str) -> Option<String> {
     if name == "HOME" { std::env::home_dir()?.into_os_string().into_string().ok() } else { std::env::var(name).ok() }
+}
+
+/// [`process_variable`] for callers that must not block. The database of users may be on the network.
+#[expect(clippy::disallowed_methods, reason = "runs in a lane")]
+pub async fn process_variables() -> impl Fn(&str) -> Option<String> + Sync {
+    let home = net::blocking::CREDENTIALS.run(|| process_variable("HOME")).await;
+    move |name| if name == "HOME" { home.clone() } else { std::env::var(name).ok() }
 }
 
 const PROVIDERS: [&str; 6] = ["aws", "azure", "digitalocean", "gce", "k8s", "srv"];
@@ -67,7 +77,7 @@ pub async fn addresses(text: &str, variables: Variables<'_>) -> Result<Vec<Strin
     let provider = arguments.get("provider");
     let found = match provider {
         "aws" => aws::addresses(&arguments, &caller).await,
-        "srv" => srv::addresses(&arguments, &local::read(srv::RESOLV_CONF).unwrap_or_default()).await,
+        "srv" => srv::addresses(&arguments, &local::read(srv::RESOLV_CONF).await.unwrap_or_default()).await,
         "azure" => azure::addresses(&arguments, &caller).await,
         "digitalocean" => digitalocean::addresses(&arguments, &caller).await,
         "gce" => gce::addresses(&arguments, &caller).await,

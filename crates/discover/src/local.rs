@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
+use net::blocking::{CREDENTIALS, PROGRAMS};
 use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
 
@@ -14,21 +15,33 @@ use tokio::process::Command;
 const BYTES_MAX: u64 = 16 << 20;
 const PROGRAM_WAIT: Duration = Duration::from_secs(60);
 
-pub(crate) fn read(path: impl AsRef<Path>) -> Result<String, String> {
-    Ok(String::from_utf8_lossy(&read_bytes(path)?).into_owned())
+pub(crate) async fn read(path: impl AsRef<Path>) -> Result<String, String> {
+    Ok(String::from_utf8_lossy(&read_bytes(path).await?).into_owned())
 }
 
-pub(crate) fn read_bytes(path: impl AsRef<Path>) -> Result<Vec<u8>, String> {
-    let mut bytes = Vec::new();
-    let read = std::fs::File::open(&path).and_then(|file| file.take(BYTES_MAX).read_to_end(&mut bytes));
-    read.map(|_| bytes).map_err(|error| format!("open {}: {error}", path.as_ref().display()))
+#[expect(clippy::disallowed_methods, reason = "runs in a lane")]
+pub(crate) async fn read_bytes(path: impl AsRef<Path>) -> Result<Vec<u8>, String> {
+    let path = path.as_ref().to_owned();
+    let read = move || {
+        let mut bytes = Vec::new();
+        let read = std::fs::File::open(&path).and_then(|file| file.take(BYTES_MAX).read_to_end(&mut bytes));
+        read.map(|_| bytes).map_err(|error| format!("open {}: {error}", path.display()))
+    };
+    CREDENTIALS.run(read).await
+}
+
+#[expect(clippy::disallowed_methods, reason = "runs in a lane")]
+pub(crate) async fn exists(path: impl AsRef<Path>) -> bool {
+    let path = path.as_ref().to_owned();
+    CREDENTIALS.run(move || path.exists()).await
 }
 
 /// Runs a program and returns its standard output. `name` stands for it in errors.
-pub(crate) async fn output(name: &str, command: &mut Command) -> Result<Vec<u8>, String> {
+#[expect(clippy::disallowed_methods, reason = "runs in a lane")]
+pub(crate) async fn output(name: &str, mut command: Command) -> Result<Vec<u8>, String> {
     command.env_remove("NOTIFY_SOCKET").stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
     let run = async {
-        let (mut child, mut printed) = (command.kill_on_drop(true).spawn()?, Vec::new());
+        let (mut child, mut printed) = (PROGRAMS.run(move || command.kill_on_drop(true).spawn()).await?, Vec::new());
         child.stdout.take().expect("it is piped").take(BYTES_MAX).read_to_end(&mut printed).await?;
         std::io::Result::Ok((child.wait().await?, printed))
     };

@@ -12,6 +12,8 @@
 //!
 //! Not here: caches. What other datacenters have is asked of their servers.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests may block"))]
+
 mod answer;
 mod labels;
 mod message;

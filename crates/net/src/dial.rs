@@ -14,15 +14,15 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpStream, UdpSocket, UnixStream, lookup_host};
+use tokio::net::{TcpStream, UdpSocket, UnixStream};
 use tokio::time::Instant;
+
+use crate::names;
 
 /// The minimum time allowed per address when there are several.
 const ATTEMPT_MIN: Duration = Duration::from_secs(2);
 /// How long one IP version is tried alone, as in Go.
 const FALLBACK_DELAY: Duration = Duration::from_millis(300);
-/// How much of `/etc/resolv.conf` is read to name the server in a lookup error.
-const RESOLV_CONF_BYTES_MAX: usize = 64 * 1024;
 
 /// Connects to `host:port`. Names are looked up by the system; an empty host is this machine.
 pub async fn tcp(address: &str, timeout: Option<Duration>) -> Result<Stream, DialError> {
@@ -30,6 +30,7 @@ pub async fn tcp(address: &str, timeout: Option<Duration>) -> Result<Stream, Dia
 }
 
 /// Connects to `host:port` at one of the addresses that are allowed.
+#[expect(clippy::disallowed_methods, reason = "the addresses are numeric")]
 pub(crate) async fn tcp_where(
     address: &str,
     timeout: Option<Duration>,
@@ -199,39 +200,15 @@ async fn resolve(host: &str, port: u16, deadline: Option<Instant>) -> Result<Vec
         return Err(DialCause::Lookup { host: host.to_owned(), server: None, reason: "no such host" });
     }
     let left = deadline.map(|end| end.saturating_duration_since(Instant::now()));
-    let reason = match within(left, lookup_host((host, port))).await {
-        Some(Ok(found)) => {
-            let found: Vec<SocketAddr> = found.collect();
-            if !found.is_empty() {
-                return Ok(found);
-            }
-            "no such host"
+    match within(left, names::addresses(host)).await.unwrap_or(Err("i/o timeout")) {
+        Ok(mut found) => {
+            found.iter_mut().for_each(|address| address.set_port(port));
+            Ok(found)
         }
-        Some(Err(error)) => lookup_reason(&error),
-        None => "i/o timeout",
-    };
-    Err(DialCause::Lookup { host: host.to_owned(), server: first_name_server().await, reason })
-}
-
-/// The reason of a getaddrinfo error is only in its text.
-fn lookup_reason(error: &io::Error) -> &'static str {
-    if error.to_string().contains("Temporary failure") { "server misbehaving" } else { "no such host" }
-}
-
-/// The name server to mention in a lookup error. We cannot tell which one responded, so use the first.
-async fn first_name_server() -> Option<String> {
-    let text = tokio::fs::read("/etc/resolv.conf").await.ok()?;
-    let text = String::from_utf8_lossy(&text[..text.len().min(RESOLV_CONF_BYTES_MAX)]);
-    text.lines().find_map(|line| {
-        let mut words = line.split_whitespace();
-        match (words.next(), words.next()) {
-            (Some("nameserver"), Some(server)) => {
-                let ip: IpAddr = server.parse().ok()?;
-                Some(SocketAddr::from((ip, 53)).to_string())
-            }
-            _ => None,
+        Err(reason) => {
+            Err(DialCause::Lookup { host: host.to_owned(), server: names::first_name_server().await, reason })
         }
-    })
+    }
 }
 
 /// Splits `host:port` and `[v6]:port` by Go's rules.

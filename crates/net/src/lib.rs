@@ -4,6 +4,9 @@
 //! on every wait; error messages match Go's, because users and scripts see them in check output and CLI errors.
 //! Not here: application protocols.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests may block"))]
+
+pub mod blocking;
 pub mod connections;
 pub mod costly;
 pub mod dial;
@@ -13,6 +16,7 @@ pub mod grpc;
 pub mod http_client;
 pub mod listen;
 pub mod meter;
+mod names;
 pub mod rpc;
 pub mod shares;
 pub mod tls;

@@ -33,6 +33,7 @@ pub fn tcp(address: SocketAddr, keep_alive: Duration) -> io::Result<TcpListener>
 }
 
 /// Listens on a Unix socket, and replaces one that a crash left behind.
+#[expect(clippy::disallowed_methods, reason = "runs at start-up")]
 pub fn unix(path: &Path) -> io::Result<UnixListener> {
     match std::fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),

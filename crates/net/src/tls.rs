@@ -36,6 +36,7 @@ use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo};
 
 use self::identity::read_identity;
 pub use self::identity::{PemIdentity, check_authorities};
+use crate::blocking::{CREDENTIALS, Lane};
 use crate::dial::{Socket, Stream};
 
 pub use error::{TlsError, io_error_text};
@@ -79,12 +80,25 @@ type Read = Result<Arc<rustls::ClientConfig>, SettingsError>;
 #[derive(Debug)]
 struct Shared {
     settings: Settings,
-    read: ArcSwap<OnceLock<Read>>,
+    cached: ArcSwap<Cached>,
+}
+
+#[derive(Debug)]
+struct Cached {
+    read: OnceLock<Read>,
+    /// One handshake reads the files for all. If one of them hangs, the other settings still get threads.
+    reader: Lane,
+}
+
+impl Default for Cached {
+    fn default() -> Self {
+        Cached { read: OnceLock::new(), reader: Lane::new(1) }
+    }
 }
 
 impl Shared {
     fn rustls(&self) -> Read {
-        self.read.load().get_or_init(|| self.settings.read()).clone()
+        self.cached.load().read.get_or_init(|| self.settings.read()).clone()
     }
 }
 
@@ -122,7 +136,7 @@ impl Settings {
     pub fn when_needed(&self) -> ClientConfig {
         ClientConfig {
             server_name: self.server_name.clone().filter(|name| !name.is_empty()),
-            shared: Arc::new(Shared { settings: self.clone(), read: ArcSwap::default() }),
+            shared: Arc::new(Shared { settings: self.clone(), cached: ArcSwap::default() }),
             protocols: &[],
         }
     }
@@ -154,6 +168,7 @@ impl Settings {
         Ok(Arc::new(config))
     }
 
+    #[expect(clippy::disallowed_methods, reason = "runs at start-up, or in a lane")]
     fn roots(&self) -> Result<Vec<CertificateDer<'static>>, SettingsError> {
         let mut roots = Vec::new();
         if let Some(file) = &self.ca_file {
@@ -254,6 +269,7 @@ fn open_error(path: &Path, error: &io::Error) -> String {
     format!("open {}: {}", path.display(), go::reason(error))
 }
 
+#[expect(clippy::disallowed_methods, reason = "runs at start-up, or in a lane")]
 fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     io::Read::read_to_end(&mut io::Read::take(fs::File::open(path)?, PEM_BYTES_MAX), &mut bytes)?;
@@ -329,7 +345,7 @@ impl ClientConfig {
 
     /// Reads the files again for future connections, also for those of clones.
     pub fn reload(&self) {
-        self.shared.read.store(Arc::default());
+        self.shared.cached.store(Arc::default());
     }
 
     /// Performs the TLS handshake on a new connection. `host` is the dialled host, without port or brackets.
@@ -359,14 +375,16 @@ impl ClientConfig {
     }
 
     async fn rustls(&self) -> Result<Arc<rustls::ClientConfig>, SettingsError> {
-        if let Some(read) = self.shared.read.load().get() {
+        let cached = self.shared.cached.load_full();
+        if let Some(read) = cached.read.get() {
             return read.clone();
         }
-        // Read the files on a blocking thread.
-        let shared = Arc::clone(&self.shared);
-        tokio::task::spawn_blocking(move || shared.rustls())
-            .await
-            .unwrap_or_else(|error| Err(SettingsError::Identity(error.to_string())))
+        let (turn, shared) = (cached.reader.turn().await, Arc::clone(&self.shared));
+        let read = move || {
+            let _turn = turn;
+            shared.rustls()
+        };
+        CREDENTIALS.run(read).await
     }
 }
 

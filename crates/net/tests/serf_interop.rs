@@ -3,6 +3,7 @@
 //!
 //! Without the program (Debian's package `serf`) there is nothing to test, and the tests say so.
 
+#![expect(clippy::disallowed_methods, reason = "tests may block")]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on should stop")]
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};

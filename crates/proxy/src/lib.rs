@@ -6,6 +6,8 @@
 //! asked; open connections survive new certificates, new settings and restarts of the agent.
 //! Not here: HTTP routing, the discovery chain and gateways, which need Envoy.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests may block"))]
+
 mod command;
 mod follow;
 mod identity;

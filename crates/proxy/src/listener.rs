@@ -59,6 +59,7 @@ enum Socket {
 }
 
 impl Socket {
+    #[expect(clippy::disallowed_methods, reason = "the proxy opens a socket only when its configuration changes")]
     async fn bind(listener: &Listener) -> io::Result<Self> {
         match &listener.address {
             Address::Tcp(address) => {

@@ -1,6 +1,8 @@
 //! A rough benchmark of an in-process server against raw disk speed: `throughput [directory]`. To measure a restart on
 //! the data of an earlier run, use `throughput directory again`.
 
+#![expect(clippy::disallowed_macros, clippy::disallowed_methods, reason = "a benchmark may block")]
+
 use std::io::Write as _;
 use std::path::Path;
 use std::sync::Arc;

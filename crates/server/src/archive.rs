@@ -28,6 +28,7 @@ pub struct Extracted {
 }
 
 /// Writes the state of a stopped Consul server as an archive. Its data directory is only read.
+#[expect(clippy::disallowed_methods, reason = "only the command line calls this")]
 pub fn extract_consul_archive(data_dir: &Path, out: &mut dyn Write) -> Result<Extracted, String> {
     let disk::Extracted { replayed, snapshot } =
         disk::extract_consul_state(data_dir).map_err(|error| error.to_string())?;

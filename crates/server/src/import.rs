@@ -4,6 +4,8 @@
 //! from it through Raft. If each imported its own log, they could disagree about entries that were never committed.
 //! Not here: reading Consul's files and copying the directory (`disk`).
 
+#![expect(clippy::disallowed_methods, reason = "runs in the command line, or at start-up")]
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};

@@ -6,6 +6,8 @@
 //! - `default` reads are served only while this server is the leader.
 //! - The write queue, the duration of a write and the response cache are all bounded.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests may block"))]
+
 mod answers;
 mod any_query;
 mod archive;

@@ -6,6 +6,8 @@
 //! Not here: choosing the server with the most complete log (all surviving servers get the same file; raft does the
 //! rest).
 
+#![expect(clippy::disallowed_methods, reason = "runs at start-up")]
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Write as _};

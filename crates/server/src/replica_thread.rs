@@ -380,6 +380,7 @@ impl ReplicaLoop {
         self.fenced = Some(error);
     }
 
+    #[expect(clippy::disallowed_methods, reason = "writes on its own thread")]
     fn snapshot_if_due(&mut self) {
         let Some(replica) = &mut self.replica else { return };
         let config = &self.shared.config;
@@ -454,6 +455,7 @@ impl ReplicaLoop {
     }
 
     /// Replaces the state with that of an archive: first writes it as this server's own snapshot, then publishes it.
+    #[expect(clippy::disallowed_methods, reason = "runs on the replica's thread")]
     fn restore(&mut self, state: State, archive: Index) -> Result<(), Error> {
         // Complete pending proposals first.
         self.turn();

@@ -447,6 +447,7 @@ impl RaftReceiver {
         sent.await.map_err(|error| Error::Connection(error.to_string()))
     }
 
+    #[expect(clippy::disallowed_methods, reason = "writes on one blocking thread")]
     async fn receive_snapshot<S>(self, stream: S, greeting: &Handshake) -> Result<(), Error>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,

@@ -33,6 +33,7 @@ pub fn start(file: FileConfig, settings: Settings) -> io::Result<Audit> {
     Ok(audit)
 }
 
+#[expect(clippy::disallowed_methods, reason = "runs on its own thread")]
 fn write(mut file: LogFile, mut queue: mpsc::Receiver<Line>, settings: Settings) {
     let (mut lines, mut text, mut has_failed) = (Vec::new(), Vec::new(), false);
     while queue.blocking_recv_many(&mut lines, BATCH_MAX) > 0 {

@@ -1,5 +1,7 @@
 //! Reads the newest events back from the file of the audit log.
 
+#![expect(clippy::disallowed_methods, reason = "its callers use a lane")]
+
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::Path;

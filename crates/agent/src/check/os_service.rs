@@ -10,6 +10,7 @@ use std::ffi::OsString;
 use std::process::Stdio;
 use std::time::Duration;
 
+use net::blocking::PROGRAMS;
 use wire::duration::GoDuration;
 
 use super::output::{self, DEFAULT_BYTES_MAX};
@@ -39,15 +40,15 @@ impl OsService {
         let Some((program, first)) = self.manager.split_first() else {
             return Verdict::new(Status::Warning, "no service manager");
         };
-        let answered = program::command(program)
-            .args(first)
+        let (name, first, unit) = (program.clone(), first.to_vec(), self.unit.clone());
+        #[expect(clippy::disallowed_methods, reason = "runs in a lane")]
+        let start = move || {
+            let mut command = program::command(name);
             // After `--`, a unit's name cannot be read as an option.
-            .args(["is-active", "--", &self.unit])
-            .stdin(Stdio::null())
-            .kill_on_drop(true)
-            .output()
-            .await;
-        match answered {
+            command.args(first).args(["is-active", "--", &unit]);
+            command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true).spawn()
+        };
+        match async { PROGRAMS.run(start).await?.wait_with_output().await }.await {
             Ok(answer) => self.judge(&answer.stdout, &answer.stderr),
             Err(error) => {
                 let program = program.to_string_lossy();

@@ -6,11 +6,14 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
+use net::blocking::PROGRAMS;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe;
 use tokio::process::Child;
+use tokio::time::{Instant, timeout_at};
 use wire::duration::GoDuration;
 
 use super::output::Tail;
@@ -27,25 +30,26 @@ pub struct Script {
     pub output_bytes_max: usize,
 }
 
-/// A killed program that has not ended yet. The next run waits for it.
-#[derive(Debug)]
-pub struct Lingering(Child);
+/// A program that has timed out, and still hangs in its start or has not ended yet. The next run waits for it.
+pub struct Lingering(BoxFuture<'static, ()>);
 
 impl Lingering {
-    pub async fn end(mut self) {
-        let _ = self.0.wait().await;
+    pub async fn end(self) {
+        self.0.await;
     }
 }
 
 impl Script {
     pub async fn run(&self) -> (Verdict, Option<Lingering>) {
-        let (mut child, mut output) = match self.start() {
-            Ok(started) => started,
-            Err(text) => return (at_once(text), None),
+        let (deadline, script) = (Instant::now() + self.timeout, self.clone());
+        let mut starting = Box::pin(PROGRAMS.run(move || script.start()));
+        let (group, mut child, mut output) = match timeout_at(deadline, &mut starting).await {
+            Ok(Ok(started)) => started,
+            Ok(Err(text)) => return (at_once(text), None),
+            Err(_) => return (at_once(self.timed_out()), Some(Lingering(Box::pin(async { drop(starting.await) })))),
         };
-        let group = GroupGuard::of(&child);
         let mut tail = Tail::new(self.output_bytes_max);
-        let finished = tokio::time::timeout(self.timeout, async {
+        let finished = timeout_at(deadline, async {
             drain(&mut output, &mut tail).await;
             // Compat: the run lasts until every holder of the output has closed it, background children included.
             // Waiting for the process last keeps its id, and with it the group's id, from being reused.
@@ -54,12 +58,12 @@ impl Script {
         .await;
         let Ok(exit) = finished else {
             drop(group);
-            let mut text = format!("Timed out ({}) running check", GoDuration::from(self.timeout));
+            let mut text = self.timed_out();
             if tail.written() > 0 {
                 text.push_str("\n\n");
                 text.push_str(&tail.report());
             }
-            return (at_once(text), Some(Lingering(child)));
+            return (at_once(text), Some(Lingering(Box::pin(async move { drop(child.wait().await) }))));
         };
         group.ended();
         let status = match exit {
@@ -70,14 +74,21 @@ impl Script {
         (Verdict::new(status, tail.report()), None)
     }
 
-    fn start(&self) -> Result<(Child, pipe::Receiver), String> {
+    fn timed_out(&self) -> String {
+        format!("Timed out ({}) running check", GoDuration::from(self.timeout))
+    }
+
+    /// The guard is made here, because the check may be stopped while its program starts.
+    #[expect(clippy::disallowed_methods, reason = "runs in a lane")]
+    fn start(&self) -> Result<(GroupGuard, Child, pipe::Receiver), String> {
         let program = self.args.first().map(String::as_str).unwrap_or_default();
         if program.is_empty() {
             return Err("exec: no command".to_owned());
         }
         let mut command = program::command(program);
         command.args(&self.args[1..]).kill_on_drop(true);
-        program::spawn_with_output(command).map_err(|error| spawn_error(program, &error))
+        let (child, output) = program::spawn_with_output(command).map_err(|error| spawn_error(program, &error))?;
+        Ok((GroupGuard::of(&child), child, output))
     }
 }
 

@@ -3,7 +3,7 @@
 //! Invariants: an agent whose certificate has expired enrolls again, without a restart.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use ca::{Certificate, Names, SpiffeId, Subject};
 use cluster::Servers;
 use cluster::ca::Sign;
 use cluster::rpc::{AUTO_CONFIG, AUTO_ENCRYPT};
+use net::blocking::{CREDENTIALS, DATA_DIRECTORY};
 use net::rpc::Dialer;
 use net::tls::enrolled::IssuedIdentity;
 use parking_lot::Mutex;
@@ -71,8 +72,10 @@ impl Enrollment {
     /// Reads the stored enrollment, or else asks the servers until one agrees.
     pub async fn obtain(settings: EnrollmentSettings) -> Result<Self, String> {
         let enrollment = Enrollment { settings, grant: Mutex::default() };
-        if let Some(path) = enrollment.file().filter(|path| path.exists()) {
-            let loaded = read(&path).and_then(|grant| enrollment.adopt(grant));
+        if let Some(path) = enrollment.file()
+            && let Some(stored) = read(path.clone()).await
+        {
+            let loaded = stored.and_then(|grant| enrollment.adopt(grant));
             return loaded.map(|()| enrollment).map_err(|error| format!("failed to load {}: {error}", path.display()));
         }
         let own = &enrollment.settings.agent;
@@ -126,7 +129,7 @@ impl Enrollment {
                 if !roots.roots.is_empty() {
                     grant.ca_roots = Some(roots.clone().into());
                 }
-                self.accept(grant, &key)
+                self.accept(grant, &key).await
             }
             // The intro token may have expired long ago, so it is the last resort.
             Err(error) if matches!(error, cluster::Error::Refused(_)) || expiry <= wall_clock().unix_seconds() => {
@@ -146,7 +149,7 @@ impl Enrollment {
         }
         for server in known.into_iter().chain(servers) {
             match self.ask(server, token, &request.csr).await {
-                Ok(grant) => return self.accept(grant, &key),
+                Ok(grant) => return self.accept(grant, &key).await,
                 Err(error) => errors.push(format!("{server}: {error}")),
             }
         }
@@ -165,7 +168,7 @@ impl Enrollment {
                 return self.call::<Signed>(server, AUTO_ENCRYPT.name, args).await.map(Grant::from);
             }
             Credential::IntroToken(token) => token.expose().to_owned(),
-            Credential::IntroTokenFile(path) => tokio::fs::read_to_string(path).await.map_err(|error| {
+            Credential::IntroTokenFile(path) => read_intro_token(path.clone()).await.map_err(|error| {
                 format!("Failed to read intro token from {}: {}", path.display(), go::reason(&error))
             })?,
         };
@@ -202,7 +205,8 @@ impl Enrollment {
     }
 
     /// Uses and stores a new certificate.
-    fn accept(&self, mut grant: Grant, key: &Secret) -> Result<(), String> {
+    #[expect(clippy::disallowed_methods, reason = "runs in a lane")]
+    async fn accept(&self, mut grant: Grant, key: &Secret) -> Result<(), String> {
         if let Some(leaf) = &mut grant.certificate {
             key.expose().clone_into(&mut leaf.private_key_pem);
         }
@@ -210,7 +214,9 @@ impl Enrollment {
         self.adopt(grant)?;
         tracing::info!(target: "agent.auto_config", "received a TLS certificate from the servers");
         // A full disk must not keep the agent from using the certificate.
-        if let Some(Err(error)) = self.file().map(|path| crate::persist::write_private(&path, &json)) {
+        if let Some(path) = self.file()
+            && let Err(error) = DATA_DIRECTORY.run(move || crate::persist::write_private(&path, &json)).await
+        {
             tracing::error!(target: "agent.auto_config", %error, "failed to write {FILE}");
         }
         Ok(())
@@ -233,10 +239,19 @@ impl Enrollment {
     }
 }
 
-fn read(path: &Path) -> Result<Grant, String> {
-    let json = std::fs::read(path).map_err(|error| go::reason(&error).to_string())?;
-    // The parser's message could quote a secret.
-    serde_json::from_slice(&json).map_err(|error| format!("invalid contents in line {}", error.line()))
+/// The stored enrollment, if there is one.
+#[expect(clippy::disallowed_methods, reason = "runs in a lane")]
+async fn read(path: PathBuf) -> Option<Result<Grant, String>> {
+    let json = DATA_DIRECTORY.run(move || path.exists().then(|| std::fs::read(path))).await?;
+    Some(json.map_err(|error| go::reason(&error)).and_then(|json| {
+        // The parser's message could quote a secret.
+        serde_json::from_slice(&json).map_err(|error| format!("invalid contents in line {}", error.line()))
+    }))
+}
+
+#[expect(clippy::disallowed_methods, reason = "runs in a lane")]
+async fn read_intro_token(path: PathBuf) -> std::io::Result<String> {
+    CREDENTIALS.run(move || std::fs::read_to_string(path)).await
 }
 
 /// Repeats an attempt until it succeeds. The agent cannot work without a certificate, so this never gives up.

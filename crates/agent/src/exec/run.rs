@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use net::blocking::PROGRAMS;
 use serde::de::DeserializeOwned;
 use server::{ReadMode, ReadOptions};
 use state::event::UserEvent;
@@ -83,8 +84,13 @@ impl Run {
         self.report(Progress::Acknowledged, Bytes::new()).await?;
         // The command line is not logged: it may contain secrets.
         tracing::info!(target: "agent", session = self.notice.session, "running a remote exec job");
-        let code = match Program::start(&job) {
-            Ok(program) => self.follow(program, GoDuration(job.wait_ns).to_std().max(HEARTBEAT_MIN)).await?,
+        let heartbeat = GoDuration(job.wait_ns).to_std().max(HEARTBEAT_MIN);
+        let code = match PROGRAMS.run(move || Program::start(&job)).await {
+            Ok((program, script)) => {
+                let code = self.follow(program, heartbeat).await;
+                PROGRAMS.run(move || drop(script)).await;
+                code?
+            }
             Err(error) => {
                 tracing::warn!(target: "agent", %error, "failed to start remote exec");
                 NOT_STARTED
@@ -150,12 +156,12 @@ fn decode<T: DeserializeOwned>(what: &str, json: &[u8]) -> Result<T, String> {
 struct Program {
     child: Child,
     output: pipe::Receiver,
-    /// The file is deleted when this is dropped.
-    _script: Option<TempPath>,
 }
 
 impl Program {
-    fn start(job: &Job) -> io::Result<Program> {
+    /// Also returns the file of the job's script, which is deleted when it is dropped.
+    #[expect(clippy::disallowed_methods, reason = "runs in a lane")]
+    fn start(job: &Job) -> io::Result<(Program, Option<TempPath>)> {
         let script = (!job.script.0.is_empty()).then(|| write_script(&job.script.0)).transpose()?;
         let shell = std::env::var_os("SHELL").filter(|shell| !shell.is_empty()).unwrap_or_else(|| "/bin/sh".into());
         let mut command = program::command(job.args.first().map_or(shell, OsString::from));
@@ -165,7 +171,7 @@ impl Program {
             (None, None) => command.arg("-c").arg(&job.command),
         };
         let (child, output) = program::spawn_with_output(command)?;
-        Ok(Program { child, output, _script: script })
+        Ok((Program { child, output }, script))
     }
 
     /// The next piece of output, and the exit code if it is the last. Returns after `heartbeat` at the latest.
@@ -198,6 +204,7 @@ impl Program {
     }
 }
 
+#[expect(clippy::disallowed_methods, reason = "runs in a lane")]
 fn write_script(content: &[u8]) -> io::Result<TempPath> {
     let mut file = tempfile::Builder::new().prefix("rexec").permissions(Permissions::from_mode(0o700)).tempfile()?;
     file.write_all(content)?;

@@ -3,6 +3,8 @@
 //! Not here: the names and formats of the files of registrations, and the order in which they are written
 //! (`local::store`).
 
+#![expect(clippy::disallowed_methods, reason = "runs at start-up, on its own thread, or in a lane of the caller")]
+
 mod directory;
 mod writer;
 

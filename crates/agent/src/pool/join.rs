@@ -120,7 +120,7 @@ async fn discovered(addresses: &[String], errors: &mut Vec<String>) -> Vec<Strin
             continue;
         }
         // The text itself may hold credentials.
-        match discover::addresses(written, &discover::process_variable).await {
+        match discover::addresses(written, &discover::process_variables().await).await {
             Ok(addresses) if addresses.is_empty() => errors.push("Cloud auto-join found no addresses".to_owned()),
             Ok(addresses) => found.extend(addresses),
             Err(error) => errors.push(format!("Cannot discover addresses: {error}")),

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use gossip::keyring::{Key, Keyring, LAN_FILE, WAN_FILE};
 use gossip::serf::KeyOperation;
 use gossip::serf::consul::PoolKind;
+use net::blocking::DATA_DIRECTORY;
 use serde::{Deserialize, Serialize};
 
 use super::GossipSettings;
@@ -115,16 +116,19 @@ pub(super) struct Keyrings {
 
 impl Keyrings {
     /// Reads the stored keyring. If there is none, uses the configured key, if any.
-    pub(super) fn open(all: &GossipSettings, kind: PoolKind) -> Result<Keyrings, String> {
-        let fail = |error: &dyn fmt::Display| format!("Failed to configure keyring: {error}");
+    pub(super) async fn open(all: &GossipSettings, kind: PoolKind) -> Result<Keyrings, String> {
         let configured = match &all.encrypt {
             Some(key) => Some(Keyring::new(Key::from_base64(key).map_err(|error| fail(&error))?)),
             None => None,
         };
         let name = if kind == PoolKind::Lan { LAN_FILE } else { WAN_FILE };
-        let pool = name_of(kind);
         let path = all.data_dir.as_ref().filter(|_| all.keyring_file).map(|dir| dir.join(name));
         let Some(path) = path else { return Ok(Keyrings { path: None, current: configured }) };
+        DATA_DIRECTORY.run(move || Keyrings::read(path, configured, name_of(kind))).await
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "runs in a lane")]
+    fn read(path: PathBuf, configured: Option<Keyring>, pool: &str) -> Result<Keyrings, String> {
         let current = match fs::read(&path) {
             Ok(text) => {
                 let kept = Keyring::from_file(&text).map_err(|error| fail(&error))?;
@@ -151,8 +155,14 @@ impl Keyrings {
         self.current.clone()
     }
 
-    pub(super) fn write(&self, keyring: &Keyring) -> Result<(), String> {
-        let Some(path) = &self.path else { return Ok(()) };
-        write_private(path, keyring.to_file().as_bytes()).map_err(|error| error.to_string())
+    #[expect(clippy::disallowed_methods, reason = "runs in a lane")]
+    pub(super) async fn write(&self, keyring: Keyring) -> Result<(), String> {
+        let Some(path) = self.path.clone() else { return Ok(()) };
+        let write = move || write_private(&path, keyring.to_file().as_bytes());
+        DATA_DIRECTORY.run(write).await.map_err(|error| error.to_string())
     }
+}
+
+fn fail(error: &dyn fmt::Display) -> String {
+    format!("Failed to configure keyring: {error}")
 }

@@ -78,8 +78,8 @@ impl Pool {
                 address.port()
             )
         })?;
-        let keyrings = Keyrings::open(all, settings.kind)?;
-        let record = Record::open(all.data_dir.as_deref(), settings.kind, settings.rejoin_after_leave)?;
+        let keyrings = Keyrings::open(all, settings.kind).await?;
+        let record = Record::open(all.data_dir.as_deref(), settings.kind, settings.rejoin_after_leave).await?;
         let keyring = keyrings.current();
         let envelope = |keyring| Envelope {
             keyring,
@@ -110,7 +110,7 @@ impl Pool {
         let view = machine.members().cloned().collect();
         let (changed, waiting) = (Arc::new(Notify::new()), Arc::new(Mutex::new(PendingRequests::default())));
         let stop = CancellationToken::new();
-        let (record, keyrings) = (record.keep(), Arc::new(keyrings));
+        let record = record.keep();
         let (kept, mut changes) = mpsc::channel(16);
         let above = {
             let (told, is_lan) = (told.clone(), settings.kind == PoolKind::Lan);
@@ -177,7 +177,7 @@ impl Pool {
         let keeper = pool.clone();
         tokio::spawn(async move {
             while let Some((change, keyring)) = changes.recv().await {
-                let result = keyrings.write(&keyring);
+                let result = keyrings.write(keyring).await;
                 let kept =
                     move |serf: &mut Serf, now, out: &mut Vec<Output>| serf.keyring_persisted(now, change, result, out);
                 if keeper.shared.handle.run(kept).await.is_err() {

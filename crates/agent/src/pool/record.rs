@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use gossip::serf::consul::PoolKind;
 use gossip::serf::snapshot::{Replayed, SnapshotWrite, replay};
+use net::blocking::DATA_DIRECTORY;
 use tokio::sync::mpsc;
 
 const LAN_FILE: &str = "serf/local.snapshot";
@@ -25,9 +26,14 @@ pub(super) struct Record {
 
 impl Record {
     /// Reads the file that an earlier run left.
-    pub(super) fn open(dir: Option<&Path>, kind: PoolKind, rejoin_after_leave: bool) -> Result<Record, String> {
+    pub(super) async fn open(dir: Option<&Path>, kind: PoolKind, rejoin_after_leave: bool) -> Result<Record, String> {
         let Some(dir) = dir else { return Ok(Record { path: None, replayed: None }) };
         let path = dir.join(if kind == PoolKind::Lan { LAN_FILE } else { WAN_FILE });
+        DATA_DIRECTORY.run(move || Record::read(path, rejoin_after_leave)).await
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "runs in a lane")]
+    fn read(path: PathBuf, rejoin_after_leave: bool) -> Result<Record, String> {
         let fail = |error: &io::Error| format!("failed to open snapshot {}: {error}", path.display());
         if let Some(parent) = path.parent() {
             fs::create_dir_all(parent).map_err(|error| fail(&error))?;
@@ -55,8 +61,8 @@ impl Record {
                 while let Some(write) = waiting.recv().await {
                     let place = path.clone();
                     // Writes are rare, so a blocking task per write is cheaper than a dedicated thread.
-                    let written = tokio::task::spawn_blocking(move || put(&place, &write)).await;
-                    if let Ok(Err(error)) = written {
+                    let written = DATA_DIRECTORY.run(move || put(&place, &write)).await;
+                    if let Err(error) = written {
                         tracing::error!(path = %path.display(), %error, "failed to write gossip snapshot");
                     }
                 }
@@ -66,6 +72,7 @@ impl Record {
     }
 }
 
+#[expect(clippy::disallowed_methods, reason = "runs in a lane")]
 fn put(path: &Path, write: &SnapshotWrite) -> io::Result<()> {
     let name = match write {
         SnapshotWrite::Append(_) | SnapshotWrite::AppendDurably(_) => "consul.serf.snapshot.appendLine",

@@ -26,6 +26,7 @@ pub async fn cpu(span: Duration) -> io::Result<Profile> {
     tokio::task::spawn_blocking(move || sample(span, &cancelled)).await?
 }
 
+#[expect(clippy::disallowed_methods, reason = "runs on one blocking thread")]
 fn sample(span: Duration, cancelled: &Receiver<()>) -> io::Result<Profile> {
     let _timer = TIMER.try_lock().ok_or_else(|| io::Error::other("cpu profiling already in use"))?;
     // The library needs a temporary file. If it fails to create one, it never tries again.

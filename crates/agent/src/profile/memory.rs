@@ -6,6 +6,7 @@ use std::{fs, io};
 
 use super::{Profile, Sample};
 
+#[expect(clippy::disallowed_methods, reason = "this file of /proc is on no disk")]
 pub fn memory() -> io::Result<Profile> {
     let smaps = fs::read("/proc/self/smaps")?;
     let mut resident = BTreeMap::<Vec<String>, u64>::new();

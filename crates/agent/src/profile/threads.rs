@@ -80,6 +80,7 @@ struct ThreadFile {
     content: String,
 }
 
+#[expect(clippy::disallowed_methods, reason = "these files of /proc are on no disk")]
 fn read_each(file: &str) -> io::Result<Vec<ThreadFile>> {
     // A thread may end while the list is read.
     let threads = fs::read_dir("/proc/self/task")?.flatten().filter_map(|entry| {

@@ -3,6 +3,8 @@
 //! Invariants: unknown values are left out, never shown as zero.
 //! Not here: Consul's gauges about its garbage collector and heap objects, which have no meaning here.
 
+#![expect(clippy::disallowed_methods, reason = "these files of /proc are on no disk")]
+
 use std::fs;
 
 use metrics::gauge;

@@ -8,8 +8,9 @@ use std::io;
 use std::time::Duration;
 
 use metrics::{Key, Label};
+use net::dial;
 use tokio::io::AsyncWriteExt;
-use tokio::net::{TcpStream, UdpSocket, UnixDatagram, lookup_host};
+use tokio::net::{UdpSocket, UnixDatagram};
 use tokio::sync::mpsc;
 
 use super::name::Kind;
@@ -183,7 +184,7 @@ pub(super) struct Pusher {
 enum SinkTransport {
     Udp(UdpSocket),
     Unix(UnixDatagram),
-    Tcp(TcpStream),
+    Tcp(dial::Stream),
 }
 
 impl Pusher {
@@ -211,12 +212,9 @@ impl Pusher {
             return Ok(SinkTransport::Unix(socket));
         }
         if self.transport == Transport::Stream {
-            return Ok(SinkTransport::Tcp(TcpStream::connect(&self.address).await?));
+            return Ok(SinkTransport::Tcp(dial::tcp(&self.address, None).await.map_err(io::Error::other)?));
         }
-        let address = lookup_host(&self.address).await?.next().ok_or(io::ErrorKind::NotFound)?;
-        let socket = UdpSocket::bind(if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).await?;
-        socket.connect(address).await?;
-        Ok(SinkTransport::Udp(socket))
+        Ok(SinkTransport::Udp(dial::udp(&self.address, None).await.map_err(io::Error::other)?))
     }
 
     /// Collects lines until the packet is full or [`BATCH_DELAY`] is over.

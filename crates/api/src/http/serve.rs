@@ -54,6 +54,7 @@ pub struct SocketOwner {
 
 impl SocketOwner {
     /// Applies owner and permissions to a socket. Errors are worded as in Consul.
+    #[expect(clippy::disallowed_methods, reason = "runs at start-up")]
     pub fn own(&self, path: &Path) -> Result<(), String> {
         let SocketOwner { user, group, mode } = *self;
         let quoted = || go::quote(&path.display().to_string());
@@ -173,7 +174,7 @@ pub async fn serve(api: Arc<Api>, listener: Listener, mut stop: watch::Receiver<
         };
     }
     if let Some(path) = listener.path() {
-        let _ = std::fs::remove_file(path);
+        net::blocking::remove_at_exit(path).await;
     }
     drop((listener, alive));
     let _ = tokio::time::timeout(DRAIN, all_gone.recv()).await;

@@ -3,10 +3,12 @@
 //! Invariants: nothing outside the directory is served, unless a link in it leads there.
 
 use std::path::{Component, Path, PathBuf};
+use std::sync::LazyLock;
 
 use bytes::Bytes;
 use http::StatusCode;
 use http::header::{CACHE_CONTROL, HeaderValue};
+use net::blocking::Lane;
 use ui::PageSettings;
 
 use crate::http::Reply;
@@ -65,12 +67,15 @@ fn inside(dir: &Path, path: &str) -> Option<PathBuf> {
     path.components().all(|part| matches!(part, Component::Normal(_))).then(|| dir.join(path))
 }
 
+#[expect(clippy::disallowed_methods, reason = "runs in a lane")]
 async fn read(file: &Path) -> Option<Bytes> {
-    let about = tokio::fs::metadata(file).await.ok()?;
-    if !about.is_file() || about.len() > FILE_MAX {
-        return None;
-    }
-    tokio::fs::read(file).await.ok().map(Bytes::from)
+    static LANE: LazyLock<Lane> = LazyLock::new(|| Lane::new(8));
+    let file = file.to_owned();
+    let read = move || {
+        std::fs::metadata(&file).ok().filter(|about| about.is_file() && about.len() <= FILE_MAX)?;
+        std::fs::read(file).ok().map(Bytes::from)
+    };
+    LANE.run(read).await
 }
 
 fn content_type(file: &Path) -> &'static str {

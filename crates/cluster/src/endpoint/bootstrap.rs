@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use acl::{Authorizer, Secret};
+use net::blocking::DATA_DIRECTORY;
 use serde::{Deserialize, Serialize};
 use server::wall_clock;
 use state::Index;
@@ -39,7 +40,10 @@ impl Endpoint for BootstrapTokens {
         let state = server.state();
         let reset_index = match state.acl_bootstrapped() {
             None => Index(0),
-            Some(reset) => consume_reset_file(server.config().data_dir.as_deref(), reset)?,
+            Some(reset) => {
+                let data_dir = server.config().data_dir.clone();
+                DATA_DIRECTORY.run(move || consume_reset_file(data_dir.as_deref(), reset)).await?
+            }
         };
         let secret = self.bootstrap_secret;
         if !secret.is_empty() {
@@ -68,6 +72,7 @@ fn already_bootstrapped(reset: Index) -> Error {
 }
 
 /// Checks whether the reset file allows another bootstrap. A valid file is consumed even if the bootstrap then fails.
+#[expect(clippy::disallowed_methods, reason = "runs in a lane")]
 fn consume_reset_file(data_dir: Option<&Path>, reset: Index) -> Result<Index, Error> {
     let file = data_dir.map(|dir| dir.join(RESET_FILE));
     let written = file.as_ref().and_then(|file| std::fs::read_to_string(file).ok());

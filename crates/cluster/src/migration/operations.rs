@@ -212,6 +212,7 @@ impl Run {
                 dir.join(BACKUP).display(),
                 self.server.config().node_name
             ));
+            #[expect(clippy::disallowed_methods, reason = "runs on one blocking thread")]
             let saving = tokio::task::spawn_blocking(move || disk::write_backup(&dir, BACKUP, &archive));
             saving.await.map_err(Error::other)?.map_err(Error::other)?;
         }

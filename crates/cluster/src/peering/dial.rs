@@ -47,6 +47,7 @@ impl Terms {
     }
 }
 
+#[expect(clippy::disallowed_methods, reason = "these settings name no file")]
 async fn connect(peering: &Peering, address: &str) -> Result<Channel, Status> {
     let failed = |error: &dyn std::fmt::Display| Status::unavailable(error.to_string());
     let tls = net::tls::Settings {

@@ -6,6 +6,7 @@
 //! those that the primary lacks were deleted there.
 
 use disk::ImportNote;
+use net::blocking::DATA_DIRECTORY;
 use state::acl::ANONYMOUS_ID;
 use state::acl::replication::{Difference, Table, follow};
 
@@ -33,14 +34,20 @@ impl Signs {
 }
 
 impl LocalServer {
-    fn is_freshly_imported(&self) -> bool {
-        let has_note = |dir: &std::path::PathBuf| matches!(ImportNote::Fresh.read(dir), Ok(Some(_)));
-        self.stage().is_some() || self.config().data_dir.as_ref().is_some_and(has_note)
+    #[expect(clippy::disallowed_methods, reason = "runs in a lane")]
+    async fn is_freshly_imported(&self) -> bool {
+        if self.stage().is_some() {
+            return true;
+        }
+        let Some(dir) = self.config().data_dir.clone() else { return false };
+        matches!(DATA_DIRECTORY.run(move || ImportNote::Fresh.read(&dir)).await, Ok(Some(_)))
     }
 
     /// Records that the import no longer explains where the objects of this datacenter come from.
-    pub(crate) fn forget_import(&self) {
-        if let Some(Err(error)) = self.config().data_dir.as_ref().map(|dir| ImportNote::Fresh.remove(dir)) {
+    #[expect(clippy::disallowed_methods, reason = "runs in a lane")]
+    pub(crate) async fn forget_import(&self) {
+        let Some(dir) = self.config().data_dir.clone() else { return };
+        if let Err(error) = DATA_DIRECTORY.run(move || ImportNote::Fresh.remove(&dir)).await {
             tracing::warn!(target: "agent.server.replication", %error, "cannot remove the note of the import");
         }
     }
@@ -62,7 +69,7 @@ impl Source<'_> {
         let mut lost = Vec::new();
         let mut signs = Signs {
             never_bootstrapped: self.server.state().acl_bootstrapped().is_none(),
-            was_moved: was_restored || self.server.is_freshly_imported(),
+            was_moved: was_restored || self.server.is_freshly_imported().await,
             has_copies: false,
         };
         for table in tables {

@@ -86,7 +86,7 @@ impl Source<'_> {
             failures += 1;
             tokio::time::sleep(BACKOFF.pause(failures, rand::random())).await;
         }
-        self.server.forget_import();
+        self.server.forget_import().await;
         futures_util::future::join_all(tables.iter().map(|table| self.keep_copied(*table))).await;
     }
 

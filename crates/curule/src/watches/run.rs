@@ -13,9 +13,11 @@ use cli::client::{Client, Settings};
 use cli::watch::{Configured, Cursor, Handler, HttpHandler, WatchUpdate};
 use cli::{Environment, child};
 use local::check::output::Tail;
+use net::blocking::PROGRAMS;
 use net::http_client::{self, Redirects};
 use net::tls;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::process::Child;
 use wire::duration::GoDuration;
 
 /// How much of a handler's output is kept.
@@ -76,7 +78,7 @@ fn index(update: &WatchUpdate) -> u64 {
     }
 }
 
-async fn handle(handler: &Handler, update: &WatchUpdate, environment: &Environment) {
+async fn handle(handler: &Handler, update: &WatchUpdate, environment: &Arc<Environment>) {
     match handler {
         Handler::Script(line) => execute(std::slice::from_ref(line), true, update, environment).await,
         Handler::Arguments(words) => execute(words, false, update, environment).await,
@@ -84,22 +86,28 @@ async fn handle(handler: &Handler, update: &WatchUpdate, environment: &Environme
     }
 }
 
-async fn execute(words: &[String], shell: bool, update: &WatchUpdate, environment: &Environment) {
-    let handler = if shell { words.join(" ") } else { format!("[{}]", words.join(", ")) };
-    let mut command = match child::command_with(|program| agent::program::command(program), words, shell, environment) {
-        Ok(command) => command,
-        Err(error) => {
-            tracing::error!(target: "agent", error, "Failed to setup watch");
-            return;
-        }
-    };
-    command.env("CONSUL_INDEX", index(update).to_string());
+/// Starts a handler. An error has the message for the log, and the reason.
+#[expect(clippy::disallowed_methods, reason = "runs in a lane")]
+fn start(
+    words: &[String],
+    shell: bool,
+    index: u64,
+    environment: &Environment,
+) -> Result<Child, (&'static str, String)> {
+    let command = child::command_with(|program| agent::program::command(program), words, shell, environment);
+    let mut command = command.map_err(|error| ("Failed to setup watch", error))?;
+    command.env("CONSUL_INDEX", index.to_string());
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = match command.spawn() {
+    command.spawn().map_err(|error| ("Failed to run watch handler", child::start_refusal(words, &error)))
+}
+
+async fn execute(words: &[String], shell: bool, update: &WatchUpdate, environment: &Arc<Environment>) {
+    let handler = if shell { words.join(" ") } else { format!("[{}]", words.join(", ")) };
+    let (words, index, environment) = (words.to_vec(), index(update), Arc::clone(environment));
+    let mut child = match PROGRAMS.run(move || start(&words, shell, index, &environment)).await {
         Ok(child) => child,
-        Err(error) => {
-            let error = child::start_refusal(words, &error);
-            tracing::error!(target: "agent", watch_handler = handler, error, "Failed to run watch handler");
+        Err((message, error)) => {
+            tracing::error!(target: "agent", watch_handler = handler, error, "{message}");
             return;
         }
     };

@@ -20,7 +20,7 @@ impl Access {
     /// The region, and the credentials for it.
     pub async fn find(self, variables: Variables<'_>) -> Result<(String, Credentials), String> {
         let given = |text: String| Some(text).filter(|text| !text.is_empty());
-        let profiles = Profiles::load(&ProviderClient::new(variables));
+        let profiles = Profiles::load(&ProviderClient::new(variables)).await;
         let region = given(self.region).or_else(|| profiles.region()).ok_or("AWS region not found")?;
         let chain = Chain { profiles: &profiles, region: &region, sts_endpoint: &self.sts_endpoint };
         let session = given(self.role_session_name);

@@ -117,7 +117,9 @@ impl Chain<'_> {
         } else if profile.keys().any(|key| key.starts_with("sso_")) {
             self.of_single_sign_on(profile).await
         } else if let Some(command) = profile.get("credential_process") {
-            let printed = local::output("credential_process", Command::new("sh").args(["-c", command])).await?;
+            let mut shell = Command::new("sh");
+            shell.args(["-c", command]);
+            let printed = local::output("credential_process", shell).await?;
             Credentials::from_json("credential_process", &printed)
         } else {
             return Ok(None);
@@ -151,7 +153,7 @@ impl Chain<'_> {
             STS_VERSION,
             ("RoleSessionName", session.map_or(SESSION_NAME, String::as_str)),
             ("RoleArn", role),
-            ("WebIdentityToken", local::read(file)?.trim()),
+            ("WebIdentityToken", local::read(file).await?.trim()),
         ]);
         of_sts(&self.profiles.caller.ask("POST", &self.sts(), &[FORM], body).await?)
     }
@@ -173,7 +175,7 @@ impl Chain<'_> {
             format!(".aws/sso/cache/{}.json", hex::encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, cache_key.as_bytes())));
         let caller = &self.profiles.caller;
         let answer = async {
-            let cached = local::read_bytes(caller.in_home(&file).ok_or("HOME is not set")?)?;
+            let cached = local::read_bytes(caller.in_home(&file).ok_or("HOME is not set")?).await?;
             let token = access_token(&file, &cached)?;
             caller.json::<Value>(&url, &[("x-amz-sso_bearer_token", &token)]).await
         };

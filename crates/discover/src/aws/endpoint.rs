@@ -47,8 +47,8 @@ mod tests {
     use super::{Profiles, of};
     use crate::request::ProviderClient;
 
-    #[test]
-    fn the_environment_chooses_the_endpoint() {
+    #[tokio::test]
+    async fn the_environment_chooses_the_endpoint() {
         let both = "AWS_ENDPOINT_URL=http://all AWS_ENDPOINT_URL_EC2=own";
         for (region, given, variables, url) in [
             ("eu-west-1", "", "", "https://ec2.eu-west-1.amazonaws.com/"),
@@ -65,7 +65,7 @@ mod tests {
             let variable = |name: &str| {
                 variables.split(' ').find_map(|pair| Some(pair.strip_prefix(name)?.strip_prefix('=')?.to_owned()))
             };
-            assert_eq!(of("ec2", region, given, &Profiles::load(&ProviderClient::new(&variable))), url);
+            assert_eq!(of("ec2", region, given, &Profiles::load(&ProviderClient::new(&variable)).await), url);
         }
     }
 }

@@ -37,7 +37,7 @@ pub struct Login {
 
 impl Login {
     pub async fn bearer_token(self, variables: Variables<'_>) -> Result<String, String> {
-        let profiles = Profiles::load(&ProviderClient::new(variables));
+        let profiles = Profiles::load(&ProviderClient::new(variables)).await;
         let region = Some(self.region).filter(|region| !region.is_empty()).or_else(|| profiles.region());
         let region = region.ok_or("AWS region not found")?;
         let chain = Chain { profiles: &profiles, region: &region, sts_endpoint: &self.sts_endpoint };

@@ -52,8 +52,10 @@ pub(super) fn container_url(caller: &ProviderClient<'_>) -> Option<String> {
 
 pub(super) async fn of_container(url: &str, caller: &ProviderClient<'_>) -> Result<Credentials, String> {
     check_container_url(url).await?;
-    let token = caller.variable("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE").map(local::read).transpose()?;
-    let token = token.or_else(|| caller.variable("AWS_CONTAINER_AUTHORIZATION_TOKEN"));
+    let token = match caller.variable("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE") {
+        Some(file) => Some(local::read(file).await?),
+        None => caller.variable("AWS_CONTAINER_AUTHORIZATION_TOKEN"),
+    };
     let headers = token.as_deref().map(|token| ("Authorization", token.trim()));
     Credentials::from_json(url, caller.metadata("GET", url, headers.as_slice(), String::new()).await?.as_bytes())
 }

@@ -25,7 +25,7 @@ use crate::arguments::Arguments;
 use crate::request::ProviderClient;
 
 pub(crate) async fn addresses(arguments: &Arguments, caller: &ProviderClient<'_>) -> Result<Vec<String>, String> {
-    let profiles = Profiles::load(caller);
+    let profiles = Profiles::load(caller).await;
     match arguments.get("service") {
         "ecs" => ecs::addresses(arguments, &profiles).await,
         _ => ec2::addresses(arguments, &profiles).await,

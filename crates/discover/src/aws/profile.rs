@@ -21,13 +21,15 @@ pub(super) struct Profiles<'a> {
 
 impl<'a> Profiles<'a> {
     /// A missing file counts as empty. The credentials file takes precedence.
-    pub(super) fn load(caller: &ProviderClient<'a>) -> Self {
+    pub(super) async fn load(caller: &ProviderClient<'a>) -> Self {
         let mut profiles = Profiles { caller: caller.clone(), sections: BTreeMap::new() };
         for (variable, usual) in
             [("AWS_CONFIG_FILE", ".aws/config"), ("AWS_SHARED_CREDENTIALS_FILE", ".aws/credentials")]
         {
-            let path = caller.variable(variable).map(PathBuf::from).or_else(|| caller.in_home(usual));
-            for (heading, section) in sections(&path.and_then(|path| local::read(path).ok()).unwrap_or_default()) {
+            let Some(path) = caller.variable(variable).map(PathBuf::from).or_else(|| caller.in_home(usual)) else {
+                continue;
+            };
+            for (heading, section) in sections(&local::read(path).await.unwrap_or_default()) {
                 let merged = profiles.sections.entry(heading).or_default();
                 // A session token belongs to its access key.
                 if section.contains_key("aws_access_key_id") {

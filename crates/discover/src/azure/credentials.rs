@@ -80,7 +80,7 @@ async fn of_command_line(caller: &ProviderClient<'_>, api: &str) -> Result<Strin
     let mut az = Command::new("az");
     az.env("PATH", caller.variable("PATH").ok_or("az: PATH is not set")?);
     az.args(["account", "get-access-token", "--output", "json", "--resource", api]);
-    access_token("az", &local::output("az", &mut az).await?)
+    access_token("az", &local::output("az", az).await?)
 }
 
 /// An application that is registered with Microsoft Entra.
@@ -106,7 +106,7 @@ impl<'a> Application<'a> {
         let token = if let Some(secret) = variable("AZURE_CLIENT_SECRET") {
             self.log_in(&[("client_secret", &secret)]).await
         } else if let Some(file) = certificate {
-            let assertion = self.assertion(&local::read(&file)?).map_err(|error| format!("{file}: {error}"))?;
+            let assertion = self.assertion(&local::read(&file).await?).map_err(|error| format!("{file}: {error}"))?;
             self.log_in(&[ASSERTION_TYPE, ("client_assertion", &assertion)]).await
         } else if let (Some(user), Some(password)) = (variable("AZURE_USERNAME"), variable("AZURE_PASSWORD")) {
             self.grant("password", &[("username", &user), ("password", &password)]).await
@@ -118,7 +118,7 @@ impl<'a> Application<'a> {
 
     async fn of_workload(&self) -> Result<Option<String>, String> {
         let Some(file) = self.caller.variable("AZURE_FEDERATED_TOKEN_FILE") else { return Ok(None) };
-        self.log_in(&[ASSERTION_TYPE, ("client_assertion", local::read(file)?.trim())]).await.map(Some)
+        self.log_in(&[ASSERTION_TYPE, ("client_assertion", local::read(file).await?.trim())]).await.map(Some)
     }
 
     /// `pem` has the certificate, its chain and its key.

@@ -78,7 +78,7 @@ async fn of_platform(caller: &ProviderClient<'_>, resource: &str, client: &str) 
         require_default_identity("Cloud Shell", client)?;
         caller.metadata("POST", &url, &[METADATA, FORM], form(&[("resource", resource)])).await?
     } else if (endpoint.is_some() && variable("IMDS_ENDPOINT").is_some())
-        || (variable("AZURE_POD_IDENTITY_AUTHORITY_HOST").is_none() && Path::new(ARC_AGENT).exists())
+        || (variable("AZURE_POD_IDENTITY_AUTHORITY_HOST").is_none() && local::exists(ARC_AGENT).await)
     {
         require_default_identity("Azure Arc", client)?;
         of_arc(caller, &endpoint.unwrap_or_else(|| format!("{ARC}{PATH}")), resource, Path::new(ARC_KEYS)).await?
@@ -112,7 +112,7 @@ pub(crate) async fn of_arc(
     if file.parent() != Some(keys) || file.extension().is_none_or(|extension| extension != "key") {
         return Err(format!("{url} asks for a file that is not a key in {}", keys.display()));
     }
-    let proof = format!("Basic {}", local::read(file)?.trim());
+    let proof = format!("Basic {}", local::read(file).await?.trim());
     Ok(get(caller, url, &query, &[METADATA, ("Authorization", &proof)]).await?)
 }
 

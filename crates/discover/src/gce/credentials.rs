@@ -57,12 +57,13 @@ struct Source {
 }
 
 /// `None` if there is no file, so that the instance's account is used.
-pub(super) fn account(arguments: &Arguments, caller: &ProviderClient<'_>) -> Result<Option<Account>, String> {
+pub(super) async fn account(arguments: &Arguments, caller: &ProviderClient<'_>) -> Result<Option<Account>, String> {
     let given = Some(arguments.get("credentials_file").to_owned()).filter(|file| !file.is_empty());
     let named = given.or_else(|| caller.variable("GOOGLE_APPLICATION_CREDENTIALS")).map(PathBuf::from);
     let bytes = match (&named, caller.in_home(GCLOUD_FILE)) {
-        (Some(file), _) => Some(local::read_bytes(file)?),
-        (None, file) => file.and_then(|file| local::read_bytes(file).ok()),
+        (Some(file), _) => Some(local::read_bytes(file).await?),
+        (None, Some(file)) => local::read_bytes(file).await.ok(),
+        (None, None) => None,
     };
     let name = named.unwrap_or_else(|| GCLOUD_FILE.into());
     bytes.map(|bytes| decode(&name.display().to_string(), &bytes)).transpose()
@@ -137,7 +138,7 @@ impl Account {
 impl Source {
     async fn token(&self, caller: &ProviderClient<'_>) -> Result<String, String> {
         let text = if !self.file.is_empty() {
-            local::read(&self.file)?
+            local::read(&self.file).await?
         } else if !self.url.is_empty() && self.environment_id.is_empty() {
             let headers: Vec<_> = self.headers.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
             String::from_utf8_lossy(&caller.ask("GET", &self.url, &headers, String::new()).await?).into_owned()

@@ -66,7 +66,7 @@ pub(crate) async fn addresses(arguments: &Arguments, caller: &ProviderClient<'_>
         (tag.is_empty() || instance.tags.items.iter().any(|item| item == tag))
             && (label.is_empty() || instance.labels.get(label).is_some_and(|found| found == value))
     };
-    let (zones, account) = (zone_pattern(arguments)?, credentials::account(arguments, caller)?);
+    let (zones, account) = (zone_pattern(arguments)?, credentials::account(arguments, caller).await?);
     let project = project(arguments, caller, account.as_ref()).await?;
     let authorization = format!("Bearer {}", token(caller, account.as_ref()).await?);
     let api = arguments.get_or("endpoint", API).trim_end_matches('/');

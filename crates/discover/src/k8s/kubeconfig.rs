@@ -38,44 +38,49 @@ pub(crate) async fn access(arguments: &Arguments, caller: &ProviderClient<'_>) -
         Some(if host.contains(':') { format!("https://[{host}]:{port}") } else { format!("https://{host}:{port}") })
     };
     let path = match (arguments.get("kubeconfig"), arguments.get("endpoint")) {
-        ("", "") => caller.in_home(".kube/config").filter(|path| path.exists()),
-        ("", endpoint) => return Ok(of_pod(endpoint.to_owned())),
+        ("", "") => match caller.in_home(".kube/config") {
+            Some(path) if local::exists(&path).await => Some(path),
+            _ => None,
+        },
+        ("", endpoint) => return Ok(of_pod(endpoint.to_owned()).await),
         (path, _) => Some(PathBuf::from(path)),
     };
     let Some(path) = path else {
         let server = inside().ok_or("this agent does not run in a Kubernetes cluster, and there is no kubeconfig")?;
-        return Ok(of_pod(server));
+        return Ok(of_pod(server).await);
     };
     let in_file = |error| format!("error loading kubeconfig {}: {error}", path.display());
-    match (load(&path).map_err(in_file), inside()) {
+    match (load(&path).await.map_err(in_file), inside()) {
         (Ok((context, mut access)), _) => {
             user::authenticate(&context, &mut access).await.map(|()| access).map_err(in_file)
         }
         (Err(error), None) => Err(error),
         (Err(error), Some(server)) => {
             tracing::warn!(target: "agent", %error, "Cloud auto-join uses the pod's service account instead");
-            Ok(of_pod(server))
+            Ok(of_pod(server).await)
         }
     }
 }
 
-fn of_pod(server: String) -> Access {
-    let [ca_pem, token] = ["ca.crt", "token"].map(|file| local::read(Path::new(ACCOUNT).join(file)).ok());
+async fn of_pod(server: String) -> Access {
+    let ca_pem = local::read(Path::new(ACCOUNT).join("ca.crt")).await.ok();
+    let token = local::read(Path::new(ACCOUNT).join("token")).await.ok();
     let headers = Vec::from_iter(token.as_deref().map(user::bearer));
     Access { server, tls: Settings { ca_pem, ..Settings::default() }, headers, proxy: None }
 }
 
-fn load(path: &Path) -> Result<(Context, Access), String> {
-    let documents = YamlLoader::load_from_str(local::read(path)?.trim_start_matches('\u{feff}'));
+async fn load(path: &Path) -> Result<(Context, Access), String> {
+    let documents = YamlLoader::load_from_str(local::read(path).await?.trim_start_matches('\u{feff}'));
     let documents = documents.map_err(|error| format!("invalid YAML in line {}", error.marker().line()))?;
     let config = documents.first().ok_or("the file is empty")?;
     let context = named(config, "context", &config["current-context"])?;
     let cluster = named(config, "cluster", &context["cluster"])?;
     let user = if text(&context["user"]).is_some() { named(config, "user", &context["user"])? } else { &Yaml::Null };
     let directory = path.parent().unwrap_or(path);
-    let identity = content(user, "client-certificate", directory)?.zip(content(user, "client-key", directory)?);
+    let identity =
+        content(user, "client-certificate", directory).await?.zip(content(user, "client-key", directory).await?);
     let tls = Settings {
-        ca_pem: content(cluster, "certificate-authority", directory)?,
+        ca_pem: content(cluster, "certificate-authority", directory).await?,
         identity_pem: identity.map(|(certificate, key)| PemIdentity { certificate, key }),
         server_name: text(&cluster["tls-server-name"]).map(str::to_owned),
         skip_verify: cluster["insecure-skip-tls-verify"].as_bool() == Some(true),

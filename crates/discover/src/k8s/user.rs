@@ -13,7 +13,7 @@ use crate::request::{decode, encoded};
 /// Adds the headers, and the certificate of a plugin.
 pub(super) async fn authenticate(context: &Context, access: &mut Access) -> Result<(), String> {
     let user = &context.user;
-    if let Some(authorization) = authorization(context)? {
+    if let Some(authorization) = authorization(context).await? {
         access.headers.push(authorization);
     } else if let Some(program) = text(&user["exec"]["command"]) {
         run_plugin(program, context, access).await?;
@@ -34,9 +34,13 @@ pub(super) fn bearer(token: &str) -> (String, String) {
     ("Authorization".to_owned(), format!("Bearer {}", token.trim()))
 }
 
-fn authorization(Context { user, directory, .. }: &Context) -> Result<Option<(String, String)>, String> {
+async fn authorization(Context { user, directory, .. }: &Context) -> Result<Option<(String, String)>, String> {
+    let stored = match text(&user["tokenFile"]) {
+        Some(file) => Some(local::read(directory.join(file)).await),
+        None => None,
+    };
     // The file may be newer than the token beside it.
-    match (text(&user["tokenFile"]).map(|file| local::read(directory.join(file))), text(&user["token"])) {
+    match (stored, text(&user["token"])) {
         (Some(Ok(token)), _) if !token.trim().is_empty() => return Ok(Some(bearer(&token))),
         (_, Some(token)) => return Ok(Some(bearer(token))),
         (Some(Err(error)), None) => return Err(error),
@@ -68,7 +72,7 @@ async fn run_plugin(program: &str, context: &Context, access: &mut Access) -> Re
         .args(items(&exec["args"]).filter_map(Yaml::as_str))
         .envs(items(&exec["env"]).filter_map(|variable| text(&variable["name"]).zip(variable["value"].as_str())))
         .env("KUBERNETES_EXEC_INFO", request.to_string());
-    let credential: Value = decode(program, &local::output(program, &mut command).await?)?;
+    let credential: Value = decode(program, &local::output(program, command).await?)?;
     let field = |name| credential["status"][name].as_str().filter(|text| !text.is_empty());
     let identity = field("clientCertificateData").zip(field("clientKeyData"));
     if identity.is_none() && field("token").is_none() {

@@ -16,10 +16,11 @@ pub(super) fn items(list: &Yaml) -> impl Iterator<Item = &Yaml> {
 }
 
 /// Text that is given in base64 as `<key>-data`, or in the file that `<key>` names.
-pub(super) fn content(section: &Yaml, key: &str, directory: &Path) -> Result<Option<String>, String> {
+pub(super) async fn content(section: &Yaml, key: &str, directory: &Path) -> Result<Option<String>, String> {
     let inline = format!("{key}-data");
     let Some(data) = text(&section[inline.as_str()]) else {
-        return text(&section[key]).map(|file| local::read(directory.join(file))).transpose();
+        let Some(file) = text(&section[key]) else { return Ok(None) };
+        return local::read(directory.join(file)).await.map(Some);
     };
     let bytes = wire::base64::decode(data.as_bytes()).map_err(|error| format!("{inline}: {error}"))?;
     Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))

@@ -119,6 +119,7 @@ async fn over_udp(request: &[u8], recursor: SocketAddr) -> io::Result<Vec<u8>> {
     Err(io::Error::other("too many unrelated packets"))
 }
 
+#[expect(clippy::disallowed_methods, reason = "the address is numeric")]
 async fn over_tcp(request: &[u8], recursor: SocketAddr) -> io::Result<Vec<u8>> {
     let length = u16::try_from(request.len()).map_err(io::Error::other)?;
     let mut stream = TcpStream::connect(recursor).await?;

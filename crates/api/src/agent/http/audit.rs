@@ -1,6 +1,9 @@
 //! `/v1/agent/audit`: the newest events of this agent's audit log. A Curule extension.
 
+use std::sync::LazyLock;
+
 use acl::{Need, Resource};
+use net::blocking::Lane;
 
 use crate::Api;
 use crate::http::{Caller, Failure, Guard, Reply, Request, Route};
@@ -25,8 +28,9 @@ async fn recent(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, 
         api.settings.audit_path.clone().ok_or_else(|| Failure::not_found("the audit log is off on this agent"))?;
     let limit = crate::kv::http::limit(req)?.unwrap_or(EVENTS_DEFAULT).min(EVENTS_MAX);
     let search = req.param("search").unwrap_or_default().to_owned();
-    let events = tokio::task::spawn_blocking(move || ::agent::audit::recent(&path, &search, limit)).await;
-    let events = events.unwrap_or_else(|error| Err(std::io::Error::other(error)));
+    static LANE: LazyLock<Lane> = LazyLock::new(|| Lane::new(2));
+    #[expect(clippy::disallowed_methods, reason = "runs in a lane")]
+    let events = LANE.run(move || ::agent::audit::recent(&path, &search, limit)).await;
     Ok(Reply::json(
         &events.map_err(|error| Failure::internal(format!("failed to read the audit log: {}", go::reason(&error))))?,
     ))

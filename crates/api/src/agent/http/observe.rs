@@ -3,6 +3,7 @@
 //! Streams end with their client, with the agent, or when their token loses `agent:read`. What a slow client does not
 //! read in time is dropped.
 
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use ::agent::Agent;
@@ -10,6 +11,7 @@ use ::agent::host::Host;
 use ::agent::logbook;
 use acl::{Access, Secret};
 use bytes::Bytes;
+use net::blocking::Lane;
 use tokio::sync::mpsc;
 
 use crate::Api;
@@ -155,7 +157,8 @@ async fn monitor(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply,
 }
 
 async fn host(_api: &Api, _req: &mut Request, _asker: &Caller) -> Result<Reply, Failure> {
-    let host =
-        tokio::task::spawn_blocking(Host::collect).await.map_err(|error| Failure::internal(error.to_string()))?;
+    static LANE: LazyLock<Lane> = LazyLock::new(|| Lane::new(2));
+    #[expect(clippy::disallowed_methods, reason = "runs in a lane")]
+    let host = LANE.run(Host::collect).await;
     Ok(Reply::json(&host))
 }

@@ -3,12 +3,14 @@
 //! Invariants: credentials are read only from `token_dirs`, and from files that this server's own configuration
 //! names. Otherwise `operator:write` would be enough to send any file of a server to any address.
 
+use std::fs;
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use ca::Error;
 use ca::settings::{Provider, Settings, VaultAuthMethod, Written};
+use net::blocking::CREDENTIALS;
 use serde_json::Value;
-use tokio::io::AsyncReadExt as _;
 
 use crate::ca::CaSettings;
 
@@ -58,25 +60,23 @@ impl Login {
         let mut body = self.params.0.clone();
         body.retain(|_, value| !self.files.iter().any(|(_, file)| value == file));
         for (field, file) in &self.files {
-            body.insert((*field).to_owned(), self.read(Path::new(file)).await?.trim().into());
+            let (file, readable) = (PathBuf::from(file), self.readable.clone());
+            body.insert((*field).to_owned(), CREDENTIALS.run(move || read(&file, &readable)).await?.trim().into());
         }
         Ok(Value::Object(body))
     }
+}
 
-    async fn read(&self, file: &Path) -> Result<String, Error> {
-        let real = tokio::fs::canonicalize(file).await.unwrap_or_default();
-        for allowed in &self.readable {
-            if tokio::fs::canonicalize(allowed).await.is_ok_and(|allowed| real.starts_with(allowed)) {
-                let (opened, mut text) = (tokio::fs::File::open(&real).await, String::new());
-                let read = async { opened?.take(CREDENTIAL_BYTES_MAX).read_to_string(&mut text).await }.await;
-                return read
-                    .map(|_| text)
-                    .map_err(|error| Error::new(format!("read {file:?}: {}", go::reason(&error))));
-            }
-        }
+#[expect(clippy::disallowed_methods, reason = "runs in a lane")]
+fn read(file: &Path, readable: &[PathBuf]) -> Result<String, Error> {
+    let real = fs::canonicalize(file).unwrap_or_default();
+    if !readable.iter().any(|allowed| fs::canonicalize(allowed).is_ok_and(|allowed| real.starts_with(allowed))) {
         // One error for both, so that it does not reveal which files exist.
-        Err(Error::new(format!("the credential file {file:?} does not exist, or is outside of token_dirs")))
+        return Err(Error::new(format!("the credential file {file:?} does not exist, or is outside of token_dirs")));
     }
+    let mut text = String::new();
+    let read = fs::File::open(&real).and_then(|opened| opened.take(CREDENTIAL_BYTES_MAX).read_to_string(&mut text));
+    read.map(|_| text).map_err(|error| Error::new(format!("read {file:?}: {}", go::reason(&error))))
 }
 
 fn readable(local: &CaSettings) -> Vec<PathBuf> {
