@@ -5,15 +5,15 @@ use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
 use agent::Agent;
-use agent::logbook::Logbook;
+use agent::logbook::{Level, Logbook};
 use agent::telemetry::Telemetry;
 use api::{Api, Hooks};
 use config::flags::FlagError;
 use config::runtime::Runtime;
 use config::{Flags, Loaded, debug_config};
 use go::flags::Fault;
+use net::blocking::Lane;
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::definitions::Definitions;
@@ -21,7 +21,7 @@ use crate::grpc::Grpc;
 use crate::identities::Identities;
 use crate::listeners::Listeners;
 use crate::monitoring::Monitoring;
-use crate::orders::{self, ControlCommand, Signal, order};
+use crate::orders::{self, ControlCommand, Inbox, Orders, Signal, order};
 use crate::pid_file::PidFile;
 use crate::role::Role;
 use crate::systemd::Systemd;
@@ -31,6 +31,7 @@ use crate::{
 };
 
 /// Runs an agent until it is told to stop; returns the exit code.
+#[expect(clippy::disallowed_macros, reason = "prints before the agent runs")]
 pub(crate) fn run(name: &str, arguments: &[String]) -> u8 {
     let flags = match Flags::parse(arguments) {
         Ok(flags) => flags,
@@ -94,6 +95,7 @@ impl Prepared {
     }
 }
 
+#[expect(clippy::disallowed_macros, reason = "prints before the agent runs")]
 async fn serve(flags: Flags, arguments: Vec<String>) -> u8 {
     // First of all: a signal that comes early must not kill the process.
     let prepared = orders::listen().and_then(|orders| Ok((orders, Prepared::new(flags, arguments)?)));
@@ -148,19 +150,19 @@ struct Running {
     watches: watches::Running,
     monitoring: Monitoring,
     file_watcher: Option<AbortOnDropHandle<()>>,
-    orders: mpsc::Sender<ControlCommand>,
+    orders: Orders,
     /// The configuration in use.
     runtime: Arc<Mutex<Runtime>>,
     /// The command line, which is read again at a reload.
     arguments: Vec<String>,
-    identities: Identities,
+    identities: Arc<Identities>,
     logbook: Arc<Logbook>,
     telemetry: Arc<Telemetry>,
     systemd: Systemd,
 }
 
 impl Running {
-    async fn start(prepared: Prepared, orders: &mpsc::Sender<ControlCommand>) -> Result<Self, String> {
+    async fn start(prepared: Prepared, orders: &Orders) -> Result<Self, String> {
         let Prepared { arguments, mut runtime, node_id, mut identities, started, files, logbook, telemetry, .. } =
             prepared;
         let pid_file = PidFile::create(&runtime.pid_file)?;
@@ -176,13 +178,13 @@ impl Running {
         register_configured(role.agent(), &runtime).await?;
         role.agent().start_sync();
         if let Some(enrollment) = identities.enrollment.clone() {
-            let (agent, orders) = (role.agent().clone(), orders.clone());
+            let (agent, orders) = (role.agent().clone(), orders.reloads.clone());
             tokio::spawn(
                 async move { enrollment.keep_renewed(&agent, || order(&orders, ControlCommand::Reload)).await },
             );
         }
 
-        let file_watcher = files.watch(&runtime, orders);
+        let file_watcher = files.watch(&runtime, &orders.reloads);
         let dns = crate::listeners::dns_sources(&runtime, &role)?;
         let grpc = Grpc::open(&runtime, &identities.grpc, role.agent(), dns.clone())?;
         let api_settings = settings::api(&runtime, &node_id, started, grpc.ports);
@@ -191,14 +193,16 @@ impl Running {
         let observers = (Arc::clone(&telemetry), Arc::clone(&logbook));
         let hooks = hooks(&runtime, &node_id, orders);
         let api = Arc::new(Api::new(api_settings, agent.cluster().clone(), agent, observers, hooks));
-        let listeners = Listeners::open(&runtime.lock(), &api, identities.https.as_ref(), &dns)?;
+        // A copy, because requests take the lock while sockets are still being opened and files are read.
+        let in_use = runtime.lock().clone();
+        let listeners = Listeners::open(&in_use, &api, identities.https.as_ref(), &dns)?;
         role.agent().start_checks();
         let watches = watches.start();
         tracing::info!(target: "agent", "Consul agent running!");
-        let monitoring = Monitoring::start(role.agent(), &runtime.lock(), &telemetry, identities.internal_rpc.part());
+        let monitoring = Monitoring::start(role.agent(), &in_use, &telemetry, identities.internal_rpc.part());
         let mut systemd = Systemd::of_environment();
         // Compat: an agent that has others to join is ready after it has joined.
-        if runtime.lock().joining.lan.addresses.is_empty() {
+        if in_use.joining.lan.addresses.is_empty() {
             systemd.ready();
         }
         let running = Running {
@@ -213,7 +217,7 @@ impl Running {
             orders: orders.clone(),
             runtime,
             arguments,
-            identities,
+            identities: Arc::new(identities),
             logbook,
             telemetry,
             systemd,
@@ -222,11 +226,11 @@ impl Running {
     }
 
     /// Handles signals and API commands until one stops the agent; returns the exit code.
-    async fn serve(mut self, mut orders: mpsc::Receiver<ControlCommand>) -> u8 {
+    async fn serve(mut self, mut orders: Inbox) -> u8 {
         let (graceful, left) = loop {
             let agent = self.role.agent();
             let order = tokio::select! {
-                order = orders.recv() => order,
+                order = orders.next() => order,
                 () = agent.joined(), if !self.systemd.is_ready() => {
                     self.systemd.ready();
                     continue;
@@ -236,18 +240,18 @@ impl Running {
                 // The catalog would keep the last results of checks that no longer run.
                 () = agent.owner_ended() => break (false, None),
             };
-            match order {
-                Some(ControlCommand::Signal(signal)) => {
+            let (trigger, answer) = match order {
+                Some(ControlCommand::Signal(signal @ Signal::Hangup)) => {
                     tracing::info!(target: "agent", %signal, "Caught");
-                    match self.is_graceful(signal) {
-                        Some(graceful) => break (graceful, None),
-                        None => drop(self.reload(Trigger::Operator).await),
-                    }
+                    (Trigger::Operator, None)
                 }
-                Some(ControlCommand::Reload(answer)) => drop(answer.send(self.reload(Trigger::Operator).await)),
-                Some(ControlCommand::FilesChanged) => drop(self.reload(Trigger::FileChange).await),
-                Some(ControlCommand::Leave(left)) => break (true, Some(left)),
-                None => break (true, None),
+                Some(ControlCommand::Reload(answer)) => (Trigger::Operator, Some(answer)),
+                Some(ControlCommand::FilesChanged) => (Trigger::FileChange, None),
+                stop => break self.how_to_stop(stop),
+            };
+            tokio::select! {
+                reloaded = self.reload(trigger) => drop(answer.map(|answer| answer.send(reloaded))),
+                stop = orders.next_stop() => break self.how_to_stop(stop),
             }
         };
         let stopped = tokio::select! {
@@ -261,21 +265,29 @@ impl Running {
         u8::from(!(graceful && stopped))
     }
 
-    /// Whether the agent leaves the cluster before it stops; `None` if the signal does not stop it.
-    fn is_graceful(&self, signal: Signal) -> Option<bool> {
+    /// Whether the agent leaves the cluster before it stops, and the request that waits for that.
+    fn how_to_stop(&self, order: Option<ControlCommand>) -> (bool, Option<orders::ResultSender>) {
+        match order {
+            Some(ControlCommand::Signal(signal)) => (self.is_graceful(signal), None),
+            Some(ControlCommand::Leave(left)) => (true, Some(left)),
+            _ => (true, None),
+        }
+    }
+
+    fn is_graceful(&self, signal: Signal) -> bool {
+        tracing::info!(target: "agent", %signal, "Caught");
         let runtime = self.runtime.lock();
         let graceful = match signal {
-            Signal::Hangup => return None,
             Signal::Interrupt => !runtime.skip_leave_on_interrupt,
             Signal::Terminate => runtime.leave_on_terminate,
-            Signal::Replace => false,
+            Signal::Hangup | Signal::Replace => false,
         };
         if graceful {
             tracing::info!(target: "agent", "Gracefully shutting down agent...");
         } else {
             tracing::info!(target: "agent", "Graceful shutdown disabled. Exiting");
         }
-        Some(graceful)
+        graceful
     }
 
     /// Stops what [`Running::start`] has started, in reverse.
@@ -303,7 +315,7 @@ impl Running {
         drop(self.grpc);
         agent.stop().await;
         self.role.end().await;
-        drop(self.pid_file);
+        self.pid_file.remove().await;
         tracing::info!(target: "agent", "shutdown complete");
     }
 
@@ -325,21 +337,11 @@ impl Running {
 
     /// Reads the configuration again and applies what may change while running.
     async fn apply_configuration(&mut self, trigger: Trigger) -> Result<(), String> {
-        let flags = Flags::parse(&self.arguments).map_err(|error| error.to_string())?;
-        let files = auto_reload::Files::of_configuration(&flags);
-        let loaded = load_again(&self.arguments, &self.identities)?;
-        let mut runtime = loaded.runtime;
-        if trigger == Trigger::FileChange && config::reload::keep_tls_policy(&self.runtime.lock(), &mut runtime) {
-            tracing::warn!(target: "agent", "auto_reload_config does not apply changed TLS settings; run `reload` for that");
-        }
-        for warning in &loaded.warnings {
-            tracing::warn!("{warning}");
-        }
-        let dns = settings::dns(&runtime)?;
-        let watches = watches::compile(&runtime).map_err(|error| format!("Failed reloading watches: {error}"))?;
-        let files = files.with_identities(&runtime);
-        // First of all, because a file that cannot be read must leave everything as it was.
-        self.identities.reload(&runtime).map_err(|error| format!("Failed reloading tls configuration: {error}"))?;
+        let (arguments, identities) = (self.arguments.clone(), Arc::clone(&self.identities));
+        let in_use = self.runtime.lock().clone();
+        // The next reload waits for this one, so they need not share a lane.
+        let read = move || Reloaded::read(&arguments, &identities, &in_use, trigger);
+        let Reloaded { runtime, files, dns, watches, log_level } = Lane::new(1).run(read).await?;
         let agent = self.role.agent();
         agent.reconfigure_own_tokens(settings::own_tokens(&runtime));
         register_configured(agent, &runtime).await?;
@@ -347,12 +349,12 @@ impl Running {
         self.api.settings.max_conns_per_client.store(settings::max_conns(&runtime), Ordering::Relaxed);
         self.grpc.reload(&runtime);
         self.listeners.dns_settings.store(Arc::new(dns));
-        self.logbook.set_level(settings::logbook(&runtime)?.level);
+        self.logbook.set_level(log_level);
         self.telemetry.set_filter(settings::telemetry(&runtime).filter);
         self.monitoring =
             Monitoring::start(self.role.agent(), &runtime, &self.telemetry, self.identities.internal_rpc.part());
         rate_limits::apply(&runtime, agent.cluster());
-        self.file_watcher = files.watch(&runtime, &self.orders);
+        self.file_watcher = files.watch(&runtime, &self.orders.reloads);
         for key in config::reload::keys_that_need_a_restart(&self.runtime.lock(), &runtime) {
             tracing::warn!(target: "agent", key, "a changed config key takes effect only after a restart");
         }
@@ -360,6 +362,36 @@ impl Running {
         tracing::info!("configuration reloaded");
         self.watches = watches.start();
         Ok(())
+    }
+}
+
+/// The parts of a reload that need files or name lookups.
+struct Reloaded {
+    runtime: Runtime,
+    files: auto_reload::Files,
+    dns: dns::Settings,
+    watches: watches::Compiled,
+    log_level: Level,
+}
+
+impl Reloaded {
+    /// Reads the configuration, and replaces the certificates. After an error, everything is as it was.
+    fn read(arguments: &[String], identities: &Identities, in_use: &Runtime, trigger: Trigger) -> Result<Self, String> {
+        let flags = Flags::parse(arguments).map_err(|error| error.to_string())?;
+        let files = auto_reload::Files::of_configuration(&flags);
+        let Loaded { mut runtime, warnings } = load_again(arguments, identities)?;
+        if trigger == Trigger::FileChange && config::reload::keep_tls_policy(in_use, &mut runtime) {
+            tracing::warn!(target: "agent", "auto_reload_config does not apply changed TLS settings; run `reload` for that");
+        }
+        for warning in &warnings {
+            tracing::warn!("{warning}");
+        }
+        let dns = settings::dns(&runtime)?;
+        let watches = watches::compile(&runtime).map_err(|error| format!("Failed reloading watches: {error}"))?;
+        let log_level = settings::logbook(&runtime)?.level;
+        let files = files.with_identities(&runtime);
+        identities.reload(&runtime).map_err(|error| format!("Failed reloading tls configuration: {error}"))?;
+        Ok(Reloaded { runtime, files, dns, watches, log_level })
     }
 }
 
@@ -375,9 +407,9 @@ fn load_again(arguments: &[String], identities: &Identities) -> Result<Loaded, S
     Ok(loaded)
 }
 
-fn hooks(runtime: &Arc<Mutex<Runtime>>, node_id: &str, orders: &mpsc::Sender<ControlCommand>) -> Hooks {
+fn hooks(runtime: &Arc<Mutex<Runtime>>, node_id: &str, orders: &Orders) -> Hooks {
     let (runtime, id) = (Arc::clone(runtime), node_id.to_owned());
-    let (reloads, leaves) = (orders.clone(), orders.clone());
+    let (reloads, leaves) = (orders.reloads.clone(), orders.stops.clone());
     Hooks {
         debug_config: Box::new(move || {
             let mut shown = debug_config::debug_config(&runtime.lock());

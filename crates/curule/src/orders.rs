@@ -3,13 +3,43 @@
 //! Not here: executing them (`agent_command.rs`).
 
 use std::fmt;
+use std::time::Duration;
 
 use api::Ordered;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
 
-/// Maximum number of queued commands.
+/// Maximum number of commands in each queue.
 const WAITING_MAX: usize = 16;
+/// The time that the main thread has to notice a signal to stop, or to exit after a second one. A file may block it.
+const EXIT_WAIT: Duration = Duration::from_secs(8);
+
+/// Sends commands. Those that stop the agent have their own queue, so that they overtake a reload that hangs.
+#[derive(Clone)]
+pub(crate) struct Orders {
+    pub reloads: mpsc::Sender<ControlCommand>,
+    pub stops: mpsc::Sender<ControlCommand>,
+}
+
+pub(crate) struct Inbox {
+    reloads: mpsc::Receiver<ControlCommand>,
+    stops: mpsc::Receiver<ControlCommand>,
+}
+
+impl Inbox {
+    pub(crate) async fn next(&mut self) -> Option<ControlCommand> {
+        tokio::select! {
+            biased;
+            order = self.stops.recv() => order,
+            order = self.reloads.recv() => order,
+        }
+    }
+
+    /// The next command that stops the agent.
+    pub(crate) async fn next_stop(&mut self) -> Option<ControlCommand> {
+        self.stops.recv().await
+    }
+}
 
 pub(crate) enum ControlCommand {
     Signal(Signal),
@@ -56,14 +86,16 @@ pub(crate) fn order(orders: &mpsc::Sender<ControlCommand>, order: fn(ResultSende
 }
 
 /// Installs handlers that turn signals into commands, so that they no longer kill the process.
-pub(crate) fn listen() -> Result<(mpsc::Sender<ControlCommand>, mpsc::Receiver<ControlCommand>), String> {
+pub(crate) fn listen() -> Result<(Orders, Inbox), String> {
     let open = |kind| signal(kind).map_err(|error| format!("cannot install signal handlers: {error}"));
     let (mut hangup, mut interrupt, mut terminate) =
         (open(SignalKind::hangup())?, open(SignalKind::interrupt())?, open(SignalKind::terminate())?);
     let mut replace = open(SignalKind::user_defined2())?;
-    let (orders, inbox) = mpsc::channel(WAITING_MAX);
+    let (reloads, stops) = (mpsc::channel(WAITING_MAX), mpsc::channel(WAITING_MAX));
+    let (orders, inbox) = (Orders { reloads: reloads.0, stops: stops.0 }, Inbox { reloads: reloads.1, stops: stops.1 });
     let signals = orders.clone();
     tokio::spawn(async move {
+        let mut is_stopping = false;
         loop {
             let signal = tokio::select! {
                 _ = hangup.recv() => Signal::Hangup,
@@ -71,19 +103,29 @@ pub(crate) fn listen() -> Result<(mpsc::Sender<ControlCommand>, mpsc::Receiver<C
                 _ = terminate.recv() => Signal::Terminate,
                 _ = replace.recv() => Signal::Replace,
             };
-            if signals.send(ControlCommand::Signal(signal)).await.is_err() {
-                return;
+            let queue = if signal == Signal::Hangup { &signals.reloads } else { &signals.stops };
+            // A full queue already has commands with the same effect.
+            let _ = queue.try_send(ControlCommand::Signal(signal));
+            if signal != Signal::Hangup {
+                tokio::spawn(exit_if_blocked(queue.clone(), std::mem::replace(&mut is_stopping, true)));
             }
         }
     });
     Ok((orders, inbox))
 }
 
+async fn exit_if_blocked(stops: mpsc::Sender<ControlCommand>, is_second_signal: bool) {
+    tokio::time::sleep(EXIT_WAIT).await;
+    if is_second_signal || stops.capacity() < WAITING_MAX {
+        std::process::exit(1);
+    }
+}
+
 /// Waits for a signal to stop while the agent starts or stops. It cannot reload then; `why_not` is logged as the
 /// reason.
-pub(crate) async fn stop_signal(inbox: &mut mpsc::Receiver<ControlCommand>, why_not: &str) -> Signal {
+pub(crate) async fn stop_signal(inbox: &mut Inbox, why_not: &str) -> Signal {
     loop {
-        match inbox.recv().await {
+        match inbox.next().await {
             Some(ControlCommand::Signal(signal @ Signal::Hangup)) => {
                 tracing::error!(target: "agent", %signal, error = why_not, "Caught");
             }

@@ -1,5 +1,7 @@
 //! The file that holds the process ID (`pid_file`). It exists for as long as the agent runs.
 
+#![expect(clippy::disallowed_methods, reason = "runs on the main thread")]
+
 /// Removes the file when it is dropped.
 pub(crate) struct PidFile(Option<String>);
 
@@ -12,6 +14,13 @@ impl PidFile {
         std::fs::write(path, std::process::id().to_string())
             .map_err(|error| format!("Could not open pid file: open {path}: {}", go::reason(&error)))?;
         Ok(PidFile(Some(path.to_owned())))
+    }
+
+    /// Unlike dropping, this does not wait for a hung disk.
+    pub(crate) async fn remove(mut self) {
+        if let Some(path) = self.0.take() {
+            net::blocking::remove_at_exit(path.into()).await;
+        }
     }
 }
 

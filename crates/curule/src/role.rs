@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::time::Duration;
 
 use agent::Agent;
 use cluster::audit::{self, Audit, Protocol};
@@ -19,6 +20,9 @@ use tokio_util::sync::CancellationToken;
 use crate::identities::Identities;
 use crate::listeners::cannot_listen;
 use crate::{last_seen, rate_limits, settings};
+
+/// The server's thread may wait for a hung disk. Exiting without it is as safe as a crash.
+const SERVER_STOP_WAIT: Duration = Duration::from_secs(20);
 
 /// A running agent and its role-specific parts.
 pub(crate) enum Role {
@@ -149,7 +153,9 @@ impl Role {
         if let Role::Server { server, listening, stop, .. } = self {
             stop.cancel();
             let _ = listening.await;
-            server.shutdown().await;
+            if tokio::time::timeout(SERVER_STOP_WAIT, server.shutdown()).await.is_err() {
+                tracing::error!(target: "agent.server", "exiting before the server has finished writing to its disk");
+            }
         }
         if let Some(audit) = audit {
             audit.flush().await;

@@ -58,6 +58,7 @@ mod headers;
 mod http2;
 mod http_timeouts;
 mod https;
+mod hung_files;
 mod import;
 mod intentions;
 mod key_bytes;
