@@ -69,6 +69,8 @@ def main() -> None:
             for number in range(1, options.states + 1):
                 if number == options.states and not options.quick:
                     time.sleep(TOMBSTONE_SECONDS)
+                if number % 10 == 5:
+                    workload.delete_all_keys()
                 for _ in range(100):
                     workload.step()
                 save(agent, number)

@@ -61,8 +61,15 @@ class Workload:
         index = (stored or {}).get("ModifyIndex", 0)
         return self.mostly(index, 0, max(index - 1, 1))
 
+    def spelled(self, name: str) -> Any:
+        return self.mostly(name, name.upper())
+
     def session_id(self) -> Any:
-        return self.one_of("session/list", "Name", "random").get("ID", "")
+        return self.spelled(self.one_of("session/list", "Name", "random").get("ID", ""))
+
+    def delete_all_keys(self) -> None:
+        """`step` never does this, because other clients may have keys too."""
+        self.agent.send("DELETE", "kv/?recurse")
 
     def key(self) -> None:
         key = self.pick(*KEYS)
@@ -96,7 +103,7 @@ class Workload:
         self.agent.put("session/create", {
             "Name": "random", "Node": self.pick(*NODES), "Behavior": self.mostly("release", "delete"),
             "LockDelay": self.pick("0s", "1ms"), "NodeChecks": [],
-            self.pick("Checks", "NodeChecks"): self.pick([], [self.pick(*CHECKS)]),
+            self.pick("Checks", "NodeChecks"): self.pick([], [self.pick(str, str.upper)(self.pick(*CHECKS))]),
         })
 
     def node(self) -> Json:
@@ -115,7 +122,7 @@ class Workload:
         service: Json = self.pick(
             {"Service": name}, {"Service": name}, {"Service": "web"},
             {"Service": f"{name}-proxy", "Kind": "connect-proxy", "Proxy": proxy},
-            self.pick({"Service": name, "Connect": {"Native": True}}, {"Service": "exit", "Kind": "terminating-gateway"}),
+            self.pick({"Service": name, "Connect": {"Native": True}}, {"Service": "exit", "Kind": self.mostly("terminating-gateway", "")}),
         )
         variation: Json = self.pick(
             {"Tags": []}, {"Tags": []}, {"Tags": ["v1"]}, {"Meta": {}}, {"Meta": {"a": "b"}}, {"TaggedAddresses": {}},
@@ -250,7 +257,7 @@ class Workload:
 
     def query(self) -> None:
         stored = self.one_of("query")
-        path = f"query/{stored.get('ID')}"
+        path = f"query/{self.spelled(stored.get('ID', ''))}"
         new = {"Name": self.pick("q1", "q2", "q3"), "Service": {"Service": "web"}} | self.pick(
             {}, {"Session": self.session_id()}, {"Template": {"Type": "name_prefix_match"}})
         self.agent.send(*self.pick(*[("POST", "query", new), ("PUT", path, stored)] * 2, ("PUT", path, new), ("DELETE", path)))

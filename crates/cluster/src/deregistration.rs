@@ -161,7 +161,7 @@ impl Endpoint for DeregisterAnywhere {
         let (service_name, destination) = (service.service.clone(), service.proxy.destination_service_name.clone());
         let open = server.parts.orders.open(Order { node: node.clone(), service_id, service_name, destination })?;
         let is_gone = |state: &State, seen: &mut ReadSet| {
-            seen.note(Topic::Node(node.to_lowercase().into()));
+            seen.note(Topic::Node(node.as_str().into()));
             state
                 .service_on(&node, &service.id)
                 .is_none_or(|now| now.create_index != service.create_index)

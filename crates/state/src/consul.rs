@@ -3,7 +3,7 @@
 //! Invariants: each record gets the content and the indexes that Consul gave it. Where the log and the snapshot do not
 //! say enough for that, the command is refused.
 //!
-//! Not here: the single rules (`rules.rs`, `virtual_ip/consul.rs`), and reading the log (`replica::consul_log`).
+//! Not here: the single rules (`rules`, `virtual_ip/consul.rs`), and reading the log (`replica::consul_log`).
 
 use std::fmt;
 

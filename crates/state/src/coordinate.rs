@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::byte_map::ByteMap;
 use crate::catalog::{NodeQuery, NodesQuery, Permit, fold, key_of, under};
-use crate::{Apply, Error, Found, Indexes, Outcome, Query, ReadSet, State, Topic};
+use crate::{Apply, Error, Folded, Found, Indexes, Outcome, Query, ReadSet, State, Topic};
 
 /// The coordinate of a node (`structs.Coordinate`); one element of log message type 6.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -86,7 +86,7 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    fn of_node(&self, node: &Arc<str>) -> impl Iterator<Item = &Arc<Coordinate>> {
+    fn of_node(&self, node: &Folded) -> impl Iterator<Item = &Arc<Coordinate>> {
         under(&self.by_place, &[node])
     }
 
@@ -153,7 +153,7 @@ pub(crate) fn apply(state: &mut State, apply: &mut Apply, batch: Vec<Coordinate>
 }
 
 /// Removes the coordinates of a deleted node. Takes a case-folded name.
-pub(crate) fn node_gone(state: &mut State, apply: &mut Apply, node: &Arc<str>) {
+pub(crate) fn node_gone(state: &mut State, apply: &mut Apply, node: &Folded) {
     let doomed: Vec<_> = state.coordinate.of_node(node).map(|coordinate| place(coordinate)).collect();
     for place in doomed {
         state.coordinate.by_place.remove(&place);
@@ -161,10 +161,10 @@ pub(crate) fn node_gone(state: &mut State, apply: &mut Apply, node: &Arc<str>) {
     }
 }
 
-fn changed(state: &mut State, apply: &mut Apply, node: &Arc<str>) {
+fn changed(state: &mut State, apply: &mut Apply, node: &Folded) {
     state.indexes.raise(TABLE, apply.index);
     apply.touch(Topic::Coordinates);
-    apply.touch(Topic::NodeCoordinates(Arc::clone(node)));
+    apply.touch(Topic::NodeCoordinates(node.clone()));
 }
 
 impl State {

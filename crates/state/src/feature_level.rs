@@ -5,7 +5,7 @@
 //! - The rules of a released level never change. A new command, field or rule needs a new level.
 //! - Up to level 2, logs and snapshots hold nothing that the release of that level cannot read.
 //!
-//! Not here: when the level is raised (`replica::leader`), and what differs between levels (`rules.rs`).
+//! Not here: when the level is raised (`replica::leader`), and what differs between levels (`rules`).
 
 use std::fmt;
 
@@ -17,7 +17,7 @@ use crate::catalog::NodeService;
 use crate::config_entry::{Body, Entry};
 use crate::snapshot::Record;
 use crate::watch::epoch;
-use crate::{Apply, Command, Error, Outcome, State, Topic, kv, txn, virtual_ip};
+use crate::{Apply, Command, Error, Outcome, State, Topic, kv, session, txn, virtual_ip};
 
 /// A feature level. Other servers may advertise levels that this version does not know.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -41,8 +41,11 @@ impl Level {
     pub const PEERING: Level = Level(6);
     /// Adds the history and the TTLs of keys, OIDC logins, and deregistration through any agent.
     pub const HISTORY: Level = Level(7);
+    /// Adds no commands. The IDs of sessions, of their checks and of prepared queries ignore case, and two more changes
+    /// raise the index of a response.
+    pub const FOLDED_IDS: Level = Level(8);
     /// The highest level that this version supports.
-    pub const LATEST: Level = Level::HISTORY;
+    pub const LATEST: Level = Level::FOLDED_IDS;
 
     /// The command that raises a cluster to this level.
     #[must_use]
@@ -111,8 +114,11 @@ pub(crate) fn authorize(may: &dyn Authorizer) -> Result<(), Error> {
 
 /// Returns [`Outcome::Done`].
 pub(crate) fn apply(state: &mut State, apply: &mut Apply, level: Level) -> Outcome {
-    let unread = state.foreign.len();
+    let (unread, case) = (state.foreign.len(), state.id_case());
     state.raise_level(level);
+    if state.id_case() != case {
+        session::end_those_with_lost_checks(state, apply);
+    }
     if state.foreign.len() != unread {
         apply.touch(Topic::Peerings);
         apply.touch(Topic::FederationStates);

@@ -13,7 +13,7 @@ use wire::time::GoTime;
 
 use crate::catalog::{CheckServiceNode, fold};
 use crate::health::HealthFilter;
-use crate::{Apply, Error, Found, Index, Outcome, Query, ReadSet, State, Topic};
+use crate::{Apply, Error, Folded, Found, Index, Outcome, Query, ReadSet, State, Topic};
 
 const INDEX: &str = "federation-states";
 /// The metadata of a mesh gateway that forwards the traffic of servers.
@@ -72,7 +72,7 @@ impl FederationStateRequest {
 }
 
 /// By the folded name of the datacenter.
-pub(crate) type Table = OrdMap<Arc<str>, Arc<FederationState>>;
+pub(crate) type Table = OrdMap<Folded, Arc<FederationState>>;
 
 pub(crate) fn restore(state: &mut State, stored: Arc<FederationState>) {
     state.indexes.raise(INDEX, stored.modify_index);

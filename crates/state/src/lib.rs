@@ -17,6 +17,7 @@
 pub mod acl;
 pub mod autopilot;
 mod batching;
+mod by_id;
 mod byte_map;
 pub mod ca;
 pub mod catalog;
@@ -30,6 +31,7 @@ pub mod event;
 pub mod feature_gate;
 mod feature_level;
 pub mod federation_state;
+mod folded;
 pub mod health;
 mod index;
 pub mod intention;
@@ -55,6 +57,7 @@ pub mod watch;
 pub use command::{Applied, Apply, Command, Effect, Outcome};
 pub use error::Error;
 pub use feature_level::Level;
+pub use folded::Folded;
 pub use index::{Index, Indexes};
 pub use query::{Found, Query, execute};
 use rules::Rule;
@@ -92,7 +95,7 @@ pub struct State {
     pub(crate) peering: peering::Table,
     pub(crate) federation_state: federation_state::Table,
     /// Empty, except in the state that holds a peer's catalog (`peering::imports`).
-    pub(crate) peer: std::sync::Arc<str>,
+    pub(crate) peer: Folded,
     /// The limits that `prepare` enforces.
     pub limits: Limits,
     /// Restored records of unimplemented features, kept verbatim so that saving a new archive loses nothing.

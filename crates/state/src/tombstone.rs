@@ -59,6 +59,13 @@ impl Table {
 /// One tombstone is enough for watchers of this prefix and of shorter ones. Watchers of a longer prefix use the table's
 /// index, unless there is an older tombstone below their prefix: so those are updated, too.
 pub(crate) fn bury_tree(state: &mut State, apply: &mut Apply, prefix: &Key) {
+    // Compat: the whole store gets no tombstone. Without older ones, every prefix has the table's index.
+    if prefix.is_empty() {
+        if state.follows(Rule::DeletingAllKeysClearsTombstones) {
+            state.tombstone = Table::default();
+        }
+        return;
+    }
     if state.follows(Rule::TreeDeleteMovesTombstones) {
         let below: Vec<Key> = state.tombstone.by_key.with_prefix(prefix).map(|(key, _)| key.into()).collect();
         for key in below {

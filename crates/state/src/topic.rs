@@ -11,6 +11,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use crate::Folded;
 use crate::kv::Key;
 
 /// A part of the state that can be read or changed.
@@ -24,42 +25,42 @@ pub enum Topic {
     KeyHistory,
     /// The set of nodes and everything about them.
     Nodes,
-    /// One node, its services and their fields. Lower-cased name.
-    Node(Arc<str>),
+    /// One node, its services and their fields.
+    Node(Folded),
     /// The set of service names and tags.
     Services,
-    /// Every instance of one service: the nodes, service fields and checks that its responses show. Lower-cased name.
-    Service(Arc<str>),
-    /// The mesh proxies and Connect-native instances of one service. Lower-cased name.
-    Connect(Arc<str>),
+    /// Every instance of one service: the nodes, service fields and checks that its responses show.
+    Service(Folded),
+    /// The mesh proxies and Connect-native instances of one service.
+    Connect(Folded),
     /// The set of all checks.
     Checks,
-    /// The checks of one node. Lower-cased name.
-    NodeChecks(Arc<str>),
-    /// The checks of one service. Lower-cased name.
-    ServiceChecks(Arc<str>),
+    /// The checks of one node.
+    NodeChecks(Folded),
+    /// The checks of one service.
+    ServiceChecks(Folded),
     /// All sessions.
     Sessions,
     /// One session.
-    Session(Arc<str>),
-    /// The sessions of one node. Lower-cased name.
-    NodeSessions(Arc<str>),
+    Session(Folded),
+    /// The sessions of one node.
+    NodeSessions(Folded),
     /// All network coordinates.
     Coordinates,
-    /// The coordinates of one node. Lower-cased name.
-    NodeCoordinates(Arc<str>),
+    /// The coordinates of one node.
+    NodeCoordinates(Folded),
     /// All prepared queries.
     PreparedQueries,
     /// All config entries.
     ConfigEntries,
     /// The config entries of one kind.
     ConfigKind(&'static str),
-    /// One config entry: its kind, and its lower-cased name.
-    ConfigEntry(&'static str, Arc<str>),
+    /// One config entry: its kind and its name.
+    ConfigEntry(&'static str, Folded),
     /// The set of services with virtual IPs.
     VirtualIps,
-    /// The virtual IPs of one service. Lower-cased name.
-    VirtualIp(Arc<str>),
+    /// The virtual IPs of one service.
+    VirtualIp(Folded),
     /// The autopilot configuration.
     Autopilot,
     /// The settings of feature gates.
@@ -68,24 +69,24 @@ pub enum Topic {
     Ca,
     /// All ACL tokens.
     AclTokens,
-    /// One ACL token. Lower-cased accessor.
-    AclToken(Arc<str>),
+    /// One ACL token.
+    AclToken(Folded),
     /// All ACL policies.
     AclPolicies,
-    /// One ACL policy. Lower-cased id.
-    AclPolicy(Arc<str>),
+    /// One ACL policy.
+    AclPolicy(Folded),
     /// All ACL roles.
     AclRoles,
-    /// One ACL role. Lower-cased id.
-    AclRole(Arc<str>),
+    /// One ACL role.
+    AclRole(Folded),
     /// All ACL auth methods.
     AclAuthMethods,
     /// All ACL binding rules.
     AclBindingRules,
     /// All peerings, their secrets and their trust bundles.
     Peerings,
-    /// A topic in a peer's catalog. Lower-cased name.
-    OfPeer(Arc<(Arc<str>, Topic)>),
+    /// A topic in a peer's catalog.
+    OfPeer(Arc<(Folded, Topic)>),
     /// The virtual IPs of the services of all peers.
     ImportedVirtualIps,
     /// The set of mesh gateways, with their nodes and checks.

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use state::session::{DESTROY, Session, SessionRequest};
-use state::{Command, State};
+use state::{Command, Folded, State};
 
 use super::RETRY_NS;
 use crate::Moment;
@@ -19,10 +19,10 @@ const EXPIRIES_PER_TURN: usize = 256;
 /// The timers of all sessions that have a TTL.
 #[derive(Debug, Default)]
 pub(super) struct SessionExpiry {
-    expiry_by_session: BTreeMap<String, Moment>,
-    sessions_by_expiry: BTreeSet<(Moment, String)>,
+    expiry_by_session: BTreeMap<Folded, Moment>,
+    sessions_by_expiry: BTreeSet<(Moment, Folded)>,
     /// Sessions whose destruction is proposed: it is too late to renew them.
-    ending: BTreeSet<String>,
+    ending: BTreeSet<Folded>,
 }
 
 impl SessionExpiry {
@@ -41,7 +41,7 @@ impl SessionExpiry {
 
     /// Starts the timer of a session again. Returns false if its destruction is already proposed.
     pub(super) fn renew(&mut self, session: &Session, now: Moment) -> bool {
-        let is_in_time = !self.ending.contains(&session.id);
+        let is_in_time = !self.ending.contains(&Folded::from(&*session.id));
         if is_in_time {
             self.start(&session.id, session.ttl_ns(), now);
         }
@@ -57,15 +57,16 @@ impl SessionExpiry {
     }
 
     fn set(&mut self, id: &str, at: Moment) {
-        self.expiry_by_session.insert(id.to_owned(), at);
-        self.sessions_by_expiry.insert((at, id.to_owned()));
+        self.expiry_by_session.insert(id.into(), at);
+        self.sessions_by_expiry.insert((at, id.into()));
     }
 
     /// Stops the timer of a session that is gone.
     pub(super) fn stop(&mut self, id: &str) {
-        self.ending.remove(id);
-        if let Some(at) = self.expiry_by_session.remove(id) {
-            self.sessions_by_expiry.remove(&(at, id.to_owned()));
+        let id = Folded::from(id);
+        self.ending.remove(&id);
+        if let Some(at) = self.expiry_by_session.remove(&id) {
+            self.sessions_by_expiry.remove(&(at, id));
         }
     }
 
@@ -77,14 +78,14 @@ impl SessionExpiry {
     /// Returns commands that destroy expired sessions. Each is retried after a short delay until it is applied.
     pub(super) fn due(&mut self, state: &State, now: Moment) -> Vec<Command> {
         let expired = self.sessions_by_expiry.iter().take_while(|(at, _)| *at <= now);
-        let expired: Vec<String> = expired.take(EXPIRIES_PER_TURN).map(|(_, id)| id.clone()).collect();
+        let expired: Vec<Folded> = expired.take(EXPIRIES_PER_TURN).map(|(_, id)| id.clone()).collect();
         let mut commands = Vec::new();
         for id in expired {
             self.stop(&id);
             let Some(session) = state.session_by_id(&id) else { continue };
             self.set(&id, now.after_ns(RETRY_NS));
-            self.ending.insert(id.clone());
-            let session = Session { id, node: session.node.clone(), ..Session::default() };
+            self.ending.insert(id);
+            let session = Session { id: session.id.clone(), node: session.node.clone(), ..Session::default() };
             commands.push(Command::Session(SessionRequest { op: DESTROY.to_owned(), session, ..Default::default() }));
         }
         commands

@@ -55,10 +55,11 @@ pub use self::token::{
     ANONYMOUS_ID, ANONYMOUS_SECRET, HIDDEN_SECRET, Token, TokenBatchDelete, TokenBatchSet, TokenBootstrap, TokenStub,
     anonymous,
 };
+use crate::catalog::fold;
 use crate::octets::Octets;
 use crate::prepared_query::check_uuid;
 use crate::snapshot::Record;
-use crate::{Apply, Error, Outcome, State};
+use crate::{Apply, Error, Folded, Outcome, State};
 
 /// Rows of the index table.
 const TOKENS: &str = "acl-tokens";
@@ -70,23 +71,18 @@ const BINDING_RULES: &str = "acl-binding-rules";
 /// The five ACL tables. Keys are case-folded.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Table {
-    tokens: OrdMap<Arc<str>, Arc<Token>>,
+    tokens: OrdMap<Folded, Arc<Token>>,
     /// Digest of the secret → accessor.
-    by_secret: OrdMap<hash::Digest, Arc<str>>,
-    by_method: OrdMap<Arc<str>, OrdSet<Arc<str>>>,
+    by_secret: OrdMap<hash::Digest, Folded>,
+    by_method: OrdMap<Folded, OrdSet<Folded>>,
     /// Expiring tokens as (is local, expiration time, accessor id).
-    expiring: OrdSet<(bool, GoTime, Arc<str>)>,
-    policies: OrdMap<Arc<str>, policy::Stored>,
-    policy_ids: OrdMap<Arc<str>, Arc<str>>,
-    roles: OrdMap<Arc<str>, Arc<Role>>,
-    role_ids: OrdMap<Arc<str>, Arc<str>>,
-    auth_methods: OrdMap<Arc<str>, Arc<AuthMethod>>,
-    binding_rules: OrdMap<Arc<str>, Arc<BindingRule>>,
-}
-
-/// Case-folds a name or id.
-fn fold(name: &str) -> Arc<str> {
-    crate::catalog::fold(name)
+    expiring: OrdSet<(bool, GoTime, Folded)>,
+    policies: OrdMap<Folded, policy::Stored>,
+    policy_ids: OrdMap<Folded, Folded>,
+    roles: OrdMap<Folded, Arc<Role>>,
+    role_ids: OrdMap<Folded, Folded>,
+    auth_methods: OrdMap<Folded, Arc<AuthMethod>>,
+    binding_rules: OrdMap<Folded, Arc<BindingRule>>,
 }
 
 /// Deserializes a hash. Compat: in requests Consul accepts any string, and recomputes the hash later.
@@ -171,20 +167,20 @@ impl Table {
     }
 
     /// Tokens that have an expiration time, soonest first.
-    fn expiring(&self, local: bool) -> impl Iterator<Item = (GoTime, Arc<str>)> {
+    fn expiring(&self, local: bool) -> impl Iterator<Item = (GoTime, Folded)> {
         let of_kind = self.expiring.iter().filter(move |(kind, ..)| *kind == local);
-        of_kind.map(|(_, end, accessor)| (*end, Arc::clone(accessor)))
+        of_kind.map(|(_, end, accessor)| (*end, accessor.clone()))
     }
 
     fn put_token(&mut self, token: Token) {
         let accessor = fold(&token.accessor_id);
         self.drop_token(&accessor);
-        self.by_secret.insert(hash::blake2b_256(token.secret_id.expose().as_bytes()), Arc::clone(&accessor));
+        self.by_secret.insert(hash::blake2b_256(token.secret_id.expose().as_bytes()), accessor.clone());
         if !token.auth_method.is_empty() {
-            self.by_method.entry(fold(&token.auth_method)).or_default().insert(Arc::clone(&accessor));
+            self.by_method.entry(fold(&token.auth_method)).or_default().insert(accessor.clone());
         }
         if let Some(end) = token.expires() {
-            self.expiring.insert((token.local, end, Arc::clone(&accessor)));
+            self.expiring.insert((token.local, end, accessor.clone()));
         }
         self.tokens.insert(accessor, Arc::new(token));
     }
@@ -194,7 +190,7 @@ impl Table {
         let token = self.tokens.remove(&accessor)?;
         self.by_secret.remove(&hash::blake2b_256(token.secret_id.expose().as_bytes()));
         if let Some(end) = token.expires() {
-            self.expiring.remove(&(token.local, end, Arc::clone(&accessor)));
+            self.expiring.remove(&(token.local, end, accessor.clone()));
         }
         let method = fold(&token.auth_method);
         if let Some(accessors) = self.by_method.get_mut(&method) {
@@ -226,7 +222,7 @@ impl Table {
     fn put_policy(&mut self, policy: Policy) {
         let id = fold(&policy.id);
         self.drop_policy(&id);
-        self.policy_ids.insert(fold(&policy.name), Arc::clone(&id));
+        self.policy_ids.insert(fold(&policy.name), id.clone());
         self.policies.insert(id, policy::Stored::new(policy));
     }
 
@@ -260,7 +256,7 @@ impl Table {
     fn put_role(&mut self, role: Role) {
         let id = fold(&role.id);
         self.drop_role(&id);
-        self.role_ids.insert(fold(&role.name), Arc::clone(&id));
+        self.role_ids.insert(fold(&role.name), id.clone());
         self.roles.insert(id, Arc::new(role));
     }
 
@@ -459,9 +455,9 @@ pub(crate) fn restore_binding_rule(state: &mut State, rule: BindingRule) {
 /// index is not enough, because a restore can produce the same index with different rules.
 #[derive(Clone, Default)]
 pub struct AclVersion {
-    tokens: OrdMap<Arc<str>, Arc<Token>>,
-    policies: OrdMap<Arc<str>, policy::Stored>,
-    roles: OrdMap<Arc<str>, Arc<Role>>,
+    tokens: OrdMap<Folded, Arc<Token>>,
+    policies: OrdMap<Folded, policy::Stored>,
+    roles: OrdMap<Folded, Arc<Role>>,
 }
 
 impl AclVersion {

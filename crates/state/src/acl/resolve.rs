@@ -15,7 +15,7 @@ use wire::time::GoTime;
 use super::identity::{distinct_nodes, distinct_services, distinct_templated};
 use super::token::{ANONYMOUS_ID, ANONYMOUS_SECRET, Token};
 use super::{POLICIES, Policy, ROLES, Role, TokenAnswer, fold};
-use crate::{Error, Index, ReadSet, State, Topic};
+use crate::{Error, Folded, Index, ReadSet, State, Topic};
 
 /// The token of a secret, and its rules.
 #[derive(Debug, Clone)]
@@ -143,7 +143,7 @@ fn policies(state: &State, token: &Token, datacenter: &str, seen: &mut ReadSet) 
         roles.extend(state.acl.stored_role(&link.id));
     }
 
-    let mut ids: Vec<Arc<str>> =
+    let mut ids: Vec<Folded> =
         token.policies.iter().chain(roles.iter().flat_map(|role| &role.policies)).map(|link| fold(&link.id)).collect();
     ids.sort();
     ids.dedup();

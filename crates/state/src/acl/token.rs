@@ -17,7 +17,7 @@ use super::hash::{Content, blake2b_256};
 use super::identity::{Link, NodeIdentity, ServiceIdentity, TemplatedPolicy};
 use super::{AuthMethod, TOKENS, bytes_or_text, fold, policy, policy_links, role};
 use crate::octets::Octets;
-use crate::{Apply, Error, Index, Rule, State, Topic};
+use crate::{Apply, Error, Folded, Index, Rule, State, Topic};
 
 /// A token (`structs.ACLToken`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -445,7 +445,7 @@ impl State {
 
     /// The accessors of expired tokens, in the order of their expiry. The leader deletes them.
     #[must_use]
-    pub fn acl_tokens_due(&self, local: bool, now: GoTime, most: usize) -> Vec<Arc<str>> {
+    pub fn acl_tokens_due(&self, local: bool, now: GoTime, most: usize) -> Vec<Folded> {
         self.acl.expiring(local).take_while(|(end, _)| *end < now).take(most).map(|(_, accessor)| accessor).collect()
     }
 

@@ -12,7 +12,7 @@ use super::row::CheckServiceNode;
 use super::service::NodeService;
 use crate::health::{HealthCheck, with_checks};
 use crate::peering::imports;
-use crate::{Error, Found, Index, Query, ReadSet, State, Topic};
+use crate::{Error, Folded, Found, Index, Query, ReadSet, State, Topic};
 
 /// A node with everything on it (`structs.NodeInfo`).
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -31,7 +31,7 @@ pub struct NodeInfo {
 }
 
 impl NodeInfo {
-    fn gather(state: &State, key: &Arc<str>, node: &Node) -> Self {
+    fn gather(state: &State, key: &Folded, node: &Node) -> Self {
         let services: Vec<_> = state.catalog.instances_on(key).map(|instance| Arc::clone(&instance.service)).collect();
         let mut meta = node.meta.clone();
         // Compat: older servers report their version on their service instead of their node.
@@ -87,8 +87,8 @@ impl Query for InternalNodeInfo {
             return found;
         }
         let key = fold(&self.0.node);
-        seen.note(Topic::Node(Arc::clone(&key)));
-        seen.note(Topic::NodeChecks(Arc::clone(&key)));
+        seen.note(Topic::Node(key.clone()));
+        seen.note(Topic::NodeChecks(key.clone()));
         let node = state.catalog.node(&key);
         let answer = node.map(|node| NodeInfo::gather(state, &key, node)).into_iter().collect();
         Ok(Found::new(of_everything(state), answer))

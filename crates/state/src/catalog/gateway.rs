@@ -194,13 +194,13 @@ fn expanded(state: &State, seen: &mut ReadSet, every: &GatewayService) -> Vec<Ga
 /// must have an instance outside the mesh.
 fn is_behind(state: &State, seen: &mut ReadSet, name: &str, gateway_kind: &str) -> bool {
     let key = fold(name);
-    seen.note(Topic::Service(Arc::clone(&key)));
+    seen.note(Topic::Service(key.clone()));
     let mut typical = state.catalog.instances_of(&key).filter(|one| one.service.kind.is_empty()).peekable();
     if name == "consul" || typical.peek().is_none() {
         return false;
     }
     if gateway_kind == INGRESS {
-        seen.note(Topic::Connect(Arc::clone(&key)));
+        seen.note(Topic::Connect(key.clone()));
         return state.catalog.mesh_instances_of(&key).next().is_some();
     }
     typical.any(|one| !one.service.connect.native)
@@ -209,7 +209,7 @@ fn is_behind(state: &State, seen: &mut ReadSet, name: &str, gateway_kind: &str) 
 /// Whether a linked name is a service, a destination, or neither.
 fn kind_of(state: &State, seen: &mut ReadSet, name: &str) -> &'static str {
     let key = fold(name);
-    seen.note(Topic::Service(Arc::clone(&key)));
+    seen.note(Topic::Service(key.clone()));
     if state.catalog.instances_of(&key).next().is_some() {
         "service"
     } else if config_entry::is_destination(state, seen, name) {
@@ -232,7 +232,7 @@ pub(crate) fn before<'a>(
     let mut found = Vec::new();
     for entry in state.config_entry.of_kind(kind) {
         let rows = said(&entry.body);
-        let named = rows.iter().any(|row| row.service.name == service);
+        let named = rows.iter().any(|row| fold(&row.service.name) == fold(service));
         let mut meant = || {
             rows.iter().any(|row| row.service.name == EVERY)
                 && (is_behind(state, seen, service, kind) || config_entry::is_destination(state, seen, service))
@@ -241,7 +241,7 @@ pub(crate) fn before<'a>(
             continue;
         }
         let key = fold(entry.name());
-        seen.note(Topic::Service(Arc::clone(&key)));
+        seen.note(Topic::Service(key.clone()));
         let before = found.len();
         found.extend(state.catalog.instances_of(&key));
         at = at.max(index::reported_for_service(&state.indexes, &key, found.len() > before, true));

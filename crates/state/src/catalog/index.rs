@@ -3,10 +3,8 @@
 //! The index names are Consul's. Most exist twice, for all peers and for the local cluster, because Consul's archives
 //! contain both and its queries read the local one.
 
-use std::sync::Arc;
-
 use super::table::Instance;
-use crate::{Apply, Index, Indexes, State, Topic};
+use crate::{Apply, Folded, Index, Indexes, State, Topic};
 
 pub(crate) const NODES: &str = "peer.internal:nodes";
 pub(crate) const SERVICES: &str = "peer.internal:services";
@@ -73,11 +71,14 @@ pub(crate) fn raise_checks(indexes: &mut Indexes, index: Index) {
     indexes.raise(CHECKS, index);
 }
 
+pub(crate) fn raise_kind(indexes: &mut Indexes, kind: &str, index: Index) {
+    indexes.raise(&["service_kind.", kind_word(kind)].concat(), index);
+    indexes.raise(&of_kind(kind), index);
+}
+
 pub(crate) fn raise_instance(indexes: &mut Indexes, instance: &Instance, index: Index) {
     indexes.raise(&of_service(&instance.name_key), index);
-    let kind = kind_word(&instance.service.kind);
-    indexes.raise(&["service_kind.", kind].concat(), index);
-    indexes.raise(&of_kind(kind), index);
+    raise_kind(indexes, &instance.service.kind, index);
     if let Some(destination) = &instance.mesh_key {
         indexes.raise(&of_mesh(destination), index);
     }
@@ -107,7 +108,7 @@ pub(crate) fn instance_changed(state: &mut State, apply: &mut Apply, instance: &
 }
 
 /// Records a change that is visible in responses about any instance on this node.
-pub(crate) fn instances_changed(state: &mut State, apply: &mut Apply, node: &Arc<str>) {
+pub(crate) fn instances_changed(state: &mut State, apply: &mut Apply, node: &Folded) {
     let State { catalog, indexes, .. } = state;
     for instance in catalog.instances_on(node) {
         raise_instance(indexes, instance, apply.index);
@@ -117,11 +118,11 @@ pub(crate) fn instances_changed(state: &mut State, apply: &mut Apply, node: &Arc
 
 fn touch_instance(apply: &mut Apply, instance: &Instance) {
     apply.journal.instances.push(instance.clone());
-    apply.touch(Topic::Service(Arc::clone(&instance.name_key)));
+    apply.touch(Topic::Service(instance.name_key.clone()));
     if instance.is_mesh_gateway() {
         apply.touch(Topic::MeshGateways);
     }
     if let Some(destination) = &instance.mesh_key {
-        apply.touch(Topic::Connect(Arc::clone(destination)));
+        apply.touch(Topic::Connect(destination.clone()));
     }
 }

@@ -12,7 +12,7 @@
 use std::sync::Arc;
 
 use crate::health::HealthCheck;
-use crate::{ReadSet, State, Topic};
+use crate::{Folded, ReadSet, State, Topic};
 
 mod dump;
 mod filter;
@@ -87,7 +87,7 @@ impl State {
 
     /// The names of the nodes whose gossip membership is tracked.
     pub fn members_registered(&self) -> impl Iterator<Item = &str> {
-        let watched = |name: &&Arc<str>| self.health.check(name, SERF_HEALTH).is_some();
+        let watched = |name: &&Folded| self.health.check(name, SERF_HEALTH).is_some();
         self.catalog.nodes().map(|(name, _)| name).filter(watched).map(|name| &**name)
     }
 

@@ -4,11 +4,10 @@
 //! everywhere (Consul's decoder takes a missing field as its zero value).
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Index;
+use crate::{Folded, Index};
 
 /// Metadata and tagged addresses: `None` is Go's nil map, shown as `null`.
 pub type StringMap = BTreeMap<String, String>;
@@ -57,12 +56,8 @@ impl Node {
 }
 
 /// Case-folds a name or id for lookups. As in Consul, lookups ignore case and responses preserve it.
-pub(crate) fn fold(name: &str) -> Arc<str> {
-    if name.bytes().any(|byte| byte.is_ascii_uppercase() || !byte.is_ascii()) {
-        name.to_lowercase().into()
-    } else {
-        name.into()
-    }
+pub(crate) fn fold(name: &str) -> Folded {
+    name.into()
 }
 
 /// Whether `meta` has every pair of `wanted`.

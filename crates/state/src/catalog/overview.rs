@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::dump::{note_everything, of_everything};
 use crate::health::{CRITICAL, HealthCheck, PASSING, WARNING};
-use crate::{Error, Found, Query, ReadSet, State};
+use crate::{Error, Folded, Found, Query, ReadSet, State};
 
 /// How many nodes, instances or checks are in each state (`structs.HealthSummary`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,7 +82,7 @@ impl Query for InternalCatalogOverview {
 
     fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         note_everything(seen);
-        let no_service: Arc<str> = Arc::default();
+        let no_service = Folded::default();
         let nodes = state.catalog.nodes().map(|(key, _)| ("", worst(state.health.of_instance(key, &no_service))));
         let services = state.catalog.instances().map(|instance| {
             let checks = state.health.of_instance(&instance.node_key, &instance.id_key);

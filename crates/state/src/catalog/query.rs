@@ -97,13 +97,13 @@ impl ServiceQuery {
     pub(crate) fn instances<'a>(&self, state: &'a State, seen: &mut ReadSet) -> Vec<&'a Arc<Instance>> {
         let name = fold(&self.service_name);
         if self.connect {
-            seen.note(Topic::Connect(Arc::clone(&name)));
+            seen.note(Topic::Connect(name.clone()));
             let in_mesh = state.catalog.mesh_instances_of(&name);
             // Services outside the mesh are reached through terminating gateways.
             let (_, at_edge) = gateway::before(state, seen, &self.service_name, gateway::TERMINATING);
             in_mesh.chain(at_edge).collect()
         } else {
-            seen.note(Topic::Service(Arc::clone(&name)));
+            seen.note(Topic::Service(name.clone()));
             state.catalog.instances_of(&name).collect()
         }
     }

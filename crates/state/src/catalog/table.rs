@@ -10,6 +10,7 @@ use std::sync::Arc;
 use super::node::{Node, fold};
 use super::service::NodeService;
 use super::service_list::NameCounts;
+use crate::Folded;
 use crate::byte_map::ByteMap;
 
 /// Joins names into a key that ignores case. Keys sort by their first name, then by the second, and so on, and the key
@@ -28,11 +29,11 @@ pub(crate) fn key_of(names: &[&str]) -> Vec<u8> {
 /// A service instance with the names it is found under.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Instance {
-    pub(crate) node_key: Arc<str>,
-    pub(crate) id_key: Arc<str>,
-    pub(crate) name_key: Arc<str>,
+    pub(crate) node_key: Folded,
+    pub(crate) id_key: Folded,
+    pub(crate) name_key: Folded,
     /// The service that it makes reachable through the mesh, if any.
-    pub(crate) mesh_key: Option<Arc<str>>,
+    pub(crate) mesh_key: Option<Folded>,
     /// The node name as spelled when this instance was registered.
     pub(crate) node: Arc<str>,
     pub(crate) service: Arc<NodeService>,
@@ -66,9 +67,9 @@ impl Instance {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Table {
     /// By name. Each node comes with its folded name.
-    nodes: ByteMap<(Arc<str>, Arc<Node>)>,
+    nodes: ByteMap<(Folded, Arc<Node>)>,
     /// Maps the hex digits of a node id to the node name.
-    node_ids: ByteMap<Arc<str>>,
+    node_ids: ByteMap<Folded>,
     /// By node and id.
     instances: ByteMap<Arc<Instance>>,
     /// By service name, node and id.
@@ -102,7 +103,7 @@ impl Table {
     }
 
     /// Every node in order of names.
-    pub(crate) fn nodes(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<Node>)> {
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = (&Folded, &Arc<Node>)> {
         self.nodes.values().map(|(name, node)| (name, node))
     }
 
@@ -129,22 +130,22 @@ impl Table {
     }
 
     /// The instances on a node.
-    pub(crate) fn instances_on(&self, node: &Arc<str>) -> impl Iterator<Item = &Arc<Instance>> {
+    pub(crate) fn instances_on(&self, node: &Folded) -> impl Iterator<Item = &Arc<Instance>> {
         under(&self.instances, &[node])
     }
 
     /// The instances of a service.
-    pub(crate) fn instances_of(&self, name: &Arc<str>) -> impl Iterator<Item = &Arc<Instance>> {
+    pub(crate) fn instances_of(&self, name: &Folded) -> impl Iterator<Item = &Arc<Instance>> {
         under(&self.by_name, &[name])
     }
 
     /// The proxies and Connect-native instances of a service.
-    pub(crate) fn mesh_instances_of(&self, destination: &Arc<str>) -> impl Iterator<Item = &Arc<Instance>> {
+    pub(crate) fn mesh_instances_of(&self, destination: &Folded) -> impl Iterator<Item = &Arc<Instance>> {
         under(&self.by_destination, &[destination])
     }
 
     /// Every instance in order of service names.
-    pub(crate) fn instances_by_name(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<Instance>)> {
+    pub(crate) fn instances_by_name(&self) -> impl Iterator<Item = (&Folded, &Arc<Instance>)> {
         self.by_name.values().map(|instance| (&instance.name_key, instance))
     }
 
@@ -154,7 +155,7 @@ impl Table {
 
     pub(crate) fn put_node(&mut self, node: Arc<Node>) {
         let name = fold(&node.node);
-        if let Some((_, previous)) = self.nodes.insert(&key_of(&[&name]), (Arc::clone(&name), Arc::clone(&node))) {
+        if let Some((_, previous)) = self.nodes.insert(&key_of(&[&name]), (name.clone(), Arc::clone(&node))) {
             self.forget_id(&previous.id, &name);
         }
         if !node.id.is_empty() {
@@ -162,13 +163,13 @@ impl Table {
         }
     }
 
-    pub(crate) fn remove_node(&mut self, name: &Arc<str>) {
+    pub(crate) fn remove_node(&mut self, name: &Folded) {
         if let Some((_, node)) = self.nodes.remove(&key_of(&[name])) {
             self.forget_id(&node.id, name);
         }
     }
 
-    fn forget_id(&mut self, id: &str, of: &Arc<str>) {
+    fn forget_id(&mut self, id: &str, of: &Folded) {
         let digits = id_digits(id);
         if self.node_ids.get(digits.as_bytes()) == Some(of) {
             self.node_ids.remove(digits.as_bytes());

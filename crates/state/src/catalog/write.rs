@@ -9,7 +9,7 @@ use super::index;
 use super::node::{Node, StringMap, fold};
 use super::service::{NodeService, Weights};
 use super::table::Instance;
-use crate::{Apply, Error, Index, Rule, State, Topic, coordinate, health, session, virtual_ip};
+use crate::{Apply, Error, Folded, Index, Rule, State, Topic, coordinate, health, session, virtual_ip};
 
 /// The check that shows whether gossip sees a node alive.
 pub const SERF_HEALTH: &str = "serfHealth";
@@ -164,6 +164,9 @@ pub(crate) fn put_service(
         if existing.is_mesh_gateway() {
             apply.touch(Topic::MeshGateways);
         }
+        if existing.service.kind != service.kind && state.follows(Rule::KindChangeRaisesOldKind) {
+            index::raise_kind(&mut state.indexes, &existing.service.kind, apply.index);
+        }
     }
     service.modify_index = apply.index;
     let instance = Arc::new(Instance::new(node, Arc::new(service)));
@@ -171,7 +174,7 @@ pub(crate) fn put_service(
 
     // Consul does not update the indexes of the old name when an instance is renamed, so watchers of that name
     // are not woken. Here the rename counts as a removal from the old name.
-    let names = |instance: &Instance| (Arc::clone(&instance.name_key), instance.mesh_key.clone());
+    let names = |instance: &Instance| (instance.name_key.clone(), instance.mesh_key.clone());
     if let Some(existing) = existing.filter(|existing| names(existing) != names(&instance)) {
         index::instance_left(state, apply, &existing);
         virtual_ip::instance_left(state, apply, &existing);
@@ -200,11 +203,11 @@ fn remove_instance(state: &mut State, apply: &mut Apply, instance: &Instance) {
     virtual_ip::instance_left(state, apply, instance);
 }
 
-fn node_services_changed(state: &mut State, apply: &mut Apply, node: &Arc<str>) {
+fn node_services_changed(state: &mut State, apply: &mut Apply, node: &Folded) {
     // Compat: node indexes advance when services change, although node lists do not include services.
     index::raise_nodes(&mut state.indexes, node, apply.index);
     apply.touch(Topic::Services);
-    apply.touch(Topic::Node(Arc::clone(node)));
+    apply.touch(Topic::Node(node.clone()));
 }
 
 pub(crate) fn missing_node() -> Error {

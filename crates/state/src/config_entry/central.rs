@@ -110,7 +110,7 @@ fn proxy_defaults<'a>(state: &'a State, seen: &mut ReadSet) -> Option<&'a ProxyD
 }
 
 fn service_defaults<'a>(state: &'a State, seen: &mut ReadSet, name: &str) -> Option<&'a ServiceDefaults> {
-    seen.note(Topic::ConfigEntry("service-defaults", name.to_lowercase().into()));
+    seen.note(Topic::ConfigEntry("service-defaults", name.into()));
     match &state.config_entry.get("service-defaults", name)?.body {
         Body::ServiceDefaults(defaults) => Some(defaults),
         _ => None,

@@ -207,7 +207,7 @@ impl<'a> Proposed<'a> {
         if is_http(&chain.protocol) {
             return Ok(());
         }
-        let current = Proposed { table: self.table, at: ("", String::new()), new: None };
+        let current = Proposed { table: self.table, at: key("", ""), new: None };
         let before = current
             .chain(name)
             .map_err(|error| format!("error compiling current discovery chain for {}: {error}", quote(name)))?;

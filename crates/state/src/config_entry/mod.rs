@@ -68,7 +68,7 @@ pub use self::service_router::ServiceRouter;
 pub use self::service_splitter::ServiceSplitter;
 use crate::catalog::{Records, faults_text};
 use crate::discovery_chain::{Entries as _, Watched};
-use crate::{Apply, Error, Index, Indexes, Outcome, ReadSet, Rule, State, Topic, virtual_ip};
+use crate::{Apply, Error, Folded, Index, Indexes, Outcome, ReadSet, Rule, State, Topic, virtual_ip};
 
 /// Index of all entries.
 pub(crate) const INDEX: &str = "config-entries";
@@ -340,10 +340,10 @@ impl Op {
 }
 
 /// The kind and the case-folded name.
-type Key = (&'static str, String);
+type Key = (&'static str, Folded);
 
 fn key(kind: &'static str, name: &str) -> Key {
-    (kind, name.to_lowercase())
+    (kind, name.into())
 }
 
 #[derive(Debug, Clone, Default)]
@@ -359,7 +359,7 @@ impl Table {
 
     /// The entries of one kind, by name.
     pub(crate) fn of_kind(&self, kind: &'static str) -> impl Iterator<Item = &Arc<Entry>> {
-        let range = self.by_key.range((kind, String::new())..);
+        let range = self.by_key.range((kind, Folded::default())..);
         range.take_while(move |((of, _), _)| *of == kind).map(|(_, entry)| entry)
     }
 
@@ -501,7 +501,7 @@ fn remove(state: &mut State, apply: &mut Apply, existing: &Entry) {
 
 /// The entry of this kind and name, noted as seen.
 pub(crate) fn look_up<'a>(state: &'a State, seen: &mut ReadSet, kind: &'static str, name: &str) -> Option<&'a Entry> {
-    seen.note(Topic::ConfigEntry(kind, name.to_lowercase().into()));
+    seen.note(Topic::ConfigEntry(kind, name.into()));
     state.config_entry.get(kind, name).map(|entry| &**entry)
 }
 
@@ -540,5 +540,5 @@ fn touched(state: &mut State, apply: &mut Apply, entry: &Entry) {
     }
     apply.touch(Topic::ConfigEntries);
     apply.touch(Topic::ConfigKind(entry.kind));
-    apply.touch(Topic::ConfigEntry(entry.kind, entry.name().to_lowercase().into()));
+    apply.touch(Topic::ConfigEntry(entry.kind, entry.name().into()));
 }

@@ -31,7 +31,7 @@ impl Query for ConfigEntryGet {
 
     fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         let kind = Entry::named(&self.kind, &self.name)?.kind();
-        seen.note(Topic::ConfigEntry(kind, self.name.to_lowercase().into()));
+        seen.note(Topic::ConfigEntry(kind, self.name.as_str().into()));
         let entry = state.config_entry.get(kind, &self.name).cloned();
         Ok(Found::new(state.indexes.get(INDEX), entry))
     }

@@ -12,7 +12,7 @@ use crate::catalog::{
 use crate::config_entry;
 use crate::coordinate::{self, Source};
 use crate::peering::imports;
-use crate::{Error, Found, Index, Query, ReadSet, State, Topic};
+use crate::{Error, Folded, Found, Index, Query, ReadSet, State, Topic};
 
 /// Which instances to leave out by their health (`structs.HealthFilterType`).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -268,10 +268,10 @@ pub(crate) fn with_checks<'a>(
     state: &State,
     instances: impl IntoIterator<Item = &'a Arc<Instance>>,
 ) -> Vec<CheckServiceNode> {
-    let no_service: Arc<str> = Arc::default();
+    let no_service = Folded::default();
     let mut rows = Vec::new();
     // Instances on the same node are adjacent, so the node's checks are read only once.
-    let (mut last, mut of_node): (Option<&Arc<str>>, Vec<Arc<HealthCheck>>) = (None, Vec::new());
+    let (mut last, mut of_node): (Option<&Folded>, Vec<Arc<HealthCheck>>) = (None, Vec::new());
     for instance in instances {
         let Some(node) = state.catalog.node(&instance.node_key) else { continue };
         if last != Some(&instance.node_key) {

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use super::HealthCheck;
+use crate::Folded;
 use crate::byte_map::ByteMap;
 use crate::catalog::{key_of, under};
 
@@ -32,20 +33,20 @@ impl Table {
     }
 
     /// The checks of a node and its services.
-    pub(crate) fn on_node(&self, node: &Arc<str>) -> impl Iterator<Item = &Arc<HealthCheck>> {
+    pub(crate) fn on_node(&self, node: &Folded) -> impl Iterator<Item = &Arc<HealthCheck>> {
         under(&self.checks, &[node])
     }
 
     /// The checks of one instance, or of the node itself if the id is empty.
-    pub(crate) fn of_instance(&self, node: &Arc<str>, service: &Arc<str>) -> impl Iterator<Item = &Arc<HealthCheck>> {
+    pub(crate) fn of_instance(&self, node: &Folded, service: &Folded) -> impl Iterator<Item = &Arc<HealthCheck>> {
         under(&self.by_instance, &[node, service])
     }
 
-    pub(crate) fn in_state(&self, state: &Arc<str>) -> impl Iterator<Item = &Arc<HealthCheck>> {
+    pub(crate) fn in_state(&self, state: &Folded) -> impl Iterator<Item = &Arc<HealthCheck>> {
         self.named(&self.states, state)
     }
 
-    pub(crate) fn of_service(&self, service: &Arc<str>) -> impl Iterator<Item = &Arc<HealthCheck>> {
+    pub(crate) fn of_service(&self, service: &Folded) -> impl Iterator<Item = &Arc<HealthCheck>> {
         self.named(&self.services, service)
     }
 

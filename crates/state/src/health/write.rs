@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{CRITICAL, HealthCheck};
 use crate::catalog::{self, fold, index};
-use crate::{Apply, Error, Rule, State, Topic, session};
+use crate::{Apply, Error, Folded, Rule, State, Topic, session};
 
 /// The id that a check gets: its own, or else its name.
 pub(crate) fn effective_id(check: &HealthCheck) -> &str {
@@ -87,7 +87,7 @@ pub(crate) fn remove_check(state: &mut State, apply: &mut Apply, node: &str, id:
 }
 
 /// Removes the checks of an instance. Takes case-folded names.
-pub(crate) fn remove_checks_of(state: &mut State, apply: &mut Apply, node: &Arc<str>, service: &Arc<str>) {
+pub(crate) fn remove_checks_of(state: &mut State, apply: &mut Apply, node: &Folded, service: &Folded) {
     let doomed: Vec<_> = state.health.of_instance(node, service).cloned().collect();
     for check in doomed {
         remove(state, apply, &check);
@@ -95,7 +95,7 @@ pub(crate) fn remove_checks_of(state: &mut State, apply: &mut Apply, node: &Arc<
 }
 
 /// Removes all checks on a node. Takes a case-folded name.
-pub(crate) fn remove_checks_on(state: &mut State, apply: &mut Apply, node: &Arc<str>) {
+pub(crate) fn remove_checks_on(state: &mut State, apply: &mut Apply, node: &Folded) {
     let doomed: Vec<_> = state.health.on_node(node).cloned().collect();
     for check in doomed {
         remove(state, apply, &check);

@@ -5,7 +5,8 @@ use serde::Deserialize;
 
 use super::write::restore_legacy;
 use super::{Intention, Op};
-use crate::{Index, State};
+use crate::catalog::fold;
+use crate::{Folded, Index, State};
 
 /// The old form of log message type 12. Secondary datacenters write it in transactions.
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -17,12 +18,12 @@ pub struct LegacyChange {
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LegacyTable {
-    by_id: OrdMap<String, Intention>,
+    by_id: OrdMap<Folded, Intention>,
 }
 
 impl LegacyTable {
     pub(crate) fn of(intentions: Vec<Intention>) -> Self {
-        LegacyTable { by_id: intentions.into_iter().map(|one| (one.id.to_lowercase(), one)).collect() }
+        LegacyTable { by_id: intentions.into_iter().map(|one| (fold(&one.id), one)).collect() }
     }
 
     /// Applies all changes, or none if Consul refused one.
@@ -36,7 +37,7 @@ impl LegacyTable {
     fn change(&mut self, index: Index, change: LegacyChange) -> bool {
         match (change.op, change.intention) {
             (Op::Create | Op::Update, Some(intention)) => return self.set(index, intention),
-            (Op::Delete, Some(intention)) => drop(self.by_id.remove(&intention.id.to_lowercase())),
+            (Op::Delete, Some(intention)) => drop(self.by_id.remove(&fold(&intention.id))),
             (Op::DeleteAll, _) => self.by_id.clear(),
             _ => return false,
         }
@@ -44,7 +45,7 @@ impl LegacyTable {
     }
 
     fn set(&mut self, index: Index, mut intention: Intention) -> bool {
-        let id = intention.id.to_lowercase();
+        let id = fold(&intention.id);
         if id.is_empty()
             || self.by_id.iter().any(|(other_id, other)| *other_id != id && has_same_names(other, &intention))
         {

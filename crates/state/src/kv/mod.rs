@@ -409,12 +409,13 @@ pub(crate) fn lock(state: &mut State, apply: &mut Apply, mut entry: Entry) -> Re
     if entry.session.is_empty() {
         return Err(Error::failed("missing session"));
     }
-    state.session.require(&entry.session)?;
+    state.session.require(&entry.session, state.id_case())?;
     if is_delayed(state, &entry) {
         return Ok(None);
     }
     entry.lock_index = match state.kv.get(&entry.key) {
         None => 1,
+        // Compat: the key names its holder as the request spelled it, and only that spelling holds the lock.
         Some(existing) if existing.session == entry.session => existing.lock_index,
         Some(existing) if existing.session.is_empty() => existing.lock_index.saturating_add(1),
         Some(_) => return Ok(None),
@@ -464,10 +465,7 @@ pub(crate) fn delete_tree(state: &mut State, apply: &mut Apply, prefix: &Key) {
         state.kv.by_key.remove(&entry.key);
         forget(state, apply, &entry);
     }
-    // Compat: one tombstone for the tree, none for the whole store (its watchers see the table's index).
-    if !prefix.is_empty() {
-        tombstone::bury_tree(state, apply, prefix);
-    }
+    tombstone::bury_tree(state, apply, prefix);
 }
 
 fn forget(state: &mut State, apply: &mut Apply, entry: &Arc<Entry>) {

@@ -13,14 +13,14 @@ use super::{PROXY_SUFFIX, PeeringCommand};
 use crate::catalog::{self, CheckServiceNode, DeregisterRequest, Node, NodeService, RegisterRequest, fold};
 use crate::health::{HealthCheck, with_checks};
 use crate::snapshot::Record;
-use crate::{Apply, Command, Error, Found, Index, Outcome, ReadSet, State, Topic, virtual_ip};
+use crate::{Apply, Command, Error, Folded, Found, Index, Outcome, ReadSet, State, Topic, virtual_ip};
 
 /// The prefix of a catalog's index names. In snapshots, that of a peer has the peer's name instead.
 const OWN_INDEXES: &str = "peer.internal:";
 /// When a peer last lost its catalog.
 const EXTINCTION: &str = "curule-peer-extinction";
 
-fn empty(peer: Arc<str>) -> State {
+fn empty(peer: Folded) -> State {
     State { peer, ..State::default() }
 }
 
@@ -62,7 +62,7 @@ impl State {
         let place = |row: &CheckServiceNode| (fold(&row.node.node), fold(&row.service.id));
         let stored = with_checks(&imported, imported.catalog.instances_of(&fold(service)));
         let mut stored: BTreeMap<_, _> = stored.into_iter().map(|row| (place(&row), row)).collect();
-        let nodes: BTreeSet<Arc<str>> = wanted.iter().map(|row| fold(&row.node.node)).collect();
+        let nodes: BTreeSet<Folded> = wanted.iter().map(|row| fold(&row.node.node)).collect();
         let removal =
             |node: &str| DeregisterRequest { node: node.into(), peer_name: peer.into(), ..Default::default() };
         let mut commands = Vec::new();
@@ -78,7 +78,7 @@ impl State {
                 commands.push(Command::Deregister(DeregisterRequest { check_id, ..removal(&row.node.node) }));
             }
         }
-        let mut left: BTreeMap<&Arc<str>, usize> = BTreeMap::new();
+        let mut left: BTreeMap<&Folded, usize> = BTreeMap::new();
         for ((node, _), row) in &stored {
             let left = left.entry(node).or_insert_with(|| imported.catalog.instances_on(node).count());
             *left -= 1;
@@ -128,8 +128,8 @@ pub(crate) fn run<A>(
     Some(found.map(|found| Found { index: state.indexes.get(EXTINCTION), ..found }))
 }
 
-fn of_peer(peer: &Arc<str>, topic: &Topic) -> Topic {
-    Topic::OfPeer(Arc::new((Arc::clone(peer), topic.clone())))
+fn of_peer(peer: &Folded, topic: &Topic) -> Topic {
+    Topic::OfPeer(Arc::new((peer.clone(), topic.clone())))
 }
 
 /// Changes a peer's catalog.
@@ -140,7 +140,7 @@ pub(crate) fn change<T>(
     change: impl FnOnce(&mut State, &mut Apply) -> T,
 ) -> T {
     let key = fold(peer);
-    let mut imported = state.peering.imports.remove(&key).map_or_else(|| empty(Arc::clone(&key)), Arc::unwrap_or_clone);
+    let mut imported = state.peering.imports.remove(&key).map_or_else(|| empty(key.clone()), Arc::unwrap_or_clone);
     (imported.level, imported.consul) = (state.level, state.consul);
     let mut inner = Apply::new(apply.index);
     let result = change(&mut imported, &mut inner);
@@ -183,7 +183,7 @@ pub(crate) fn catalogs(state: &State) -> impl Iterator<Item = &State> {
 /// A peer's catalog, to restore something in it.
 pub(crate) fn restoring<'a>(state: &'a mut State, peer: &str) -> &'a mut State {
     let key = fold(peer);
-    Arc::make_mut(state.peering.imports.entry(Arc::clone(&key)).or_insert_with(|| Arc::new(empty(key))))
+    Arc::make_mut(state.peering.imports.entry(key.clone()).or_insert_with(|| Arc::new(empty(key))))
 }
 
 pub(crate) fn index_records(state: &State) -> impl Iterator<Item = Record> + '_ {
@@ -202,7 +202,7 @@ pub(crate) fn take_indexes(state: &mut State) {
     let all = state.indexes.clone();
     for (name, value) in all.iter().filter(|(name, _)| !name.starts_with(OWN_INDEXES)) {
         if let Some((peer, rest)) = name.strip_prefix("peer.").and_then(|name| name.split_once(':'))
-            && let Some(imported) = state.peering.imports.get_mut(peer)
+            && let Some(imported) = state.peering.imports.get_mut(&fold(peer))
         {
             Arc::make_mut(imported).indexes.restore(&[OWN_INDEXES, rest].concat(), value);
             state.indexes.forget(name);

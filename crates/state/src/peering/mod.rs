@@ -42,7 +42,7 @@ pub(crate) use self::write::apply;
 pub use self::write::{BundleWrite, Named, PeeringCommand, PeeringWrite};
 use crate::catalog::{StringMap, fold};
 use crate::snapshot::Record;
-use crate::{Index, Level, ReadSet, State, Topic};
+use crate::{Folded, Index, Level, ReadSet, State, Topic};
 
 pub(crate) const INDEX: &str = "peering";
 const BUNDLES_INDEX: &str = "peering-trust-bundles";
@@ -221,13 +221,13 @@ impl Peering {
 /// Names and IDs are folded.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Table {
-    by_name: OrdMap<Arc<str>, Arc<Peering>>,
+    by_name: OrdMap<Folded, Arc<Peering>>,
     /// By the ID of the peering.
-    secrets: OrdMap<Arc<str>, Arc<Secrets>>,
+    secrets: OrdMap<Folded, Arc<Secrets>>,
     /// By the name of the peering, like `imports`.
-    bundles: OrdMap<Arc<str>, Arc<TrustBundle>>,
+    bundles: OrdMap<Folded, Arc<TrustBundle>>,
     /// A peer has a catalog only while it has a node.
-    imports: OrdMap<Arc<str>, Arc<State>>,
+    imports: OrdMap<Folded, Arc<State>>,
 }
 
 impl Table {

@@ -222,7 +222,8 @@ impl Query for ExportsToPeer {
 
     fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         let Found { index, answer: mut all, .. } = ExportsByPeer {}.run(state, seen)?;
-        Ok(Found::new(index, all.remove(&self.peer_name).unwrap_or_default()))
+        let exports = state.peering(&self.peer_name).and_then(|peering| all.remove(&peering.name));
+        Ok(Found::new(index, exports.unwrap_or_default()))
     }
 
     fn redact(&self, answer: &mut Self::Answer, may: &dyn Authorizer) -> bool {

@@ -8,7 +8,7 @@ use prost::Message;
 
 use super::{BUNDLES_INDEX, INDEX, Peering, Phase, Remote, Secrets, SecretsWrite, TrustBundle, imports};
 use crate::catalog::{DeregisterRequest, RegisterRequest, fold};
-use crate::{Apply, Command, Error, Outcome, Rule, State, Topic};
+use crate::{Apply, Command, Error, Folded, Outcome, Rule, State, Topic};
 
 /// Each returns [`Outcome::Done`].
 #[derive(Debug, Clone, PartialEq)]
@@ -166,7 +166,7 @@ fn write_secrets(state: &mut State, apply: &mut Apply, request: &SecretsWrite) -
 }
 
 /// No response shows the secrets, so no index moves. The leader's streams watch them.
-fn put_secrets(state: &mut State, apply: &mut Apply, id: Arc<str>, secrets: Option<Arc<Secrets>>) {
+fn put_secrets(state: &mut State, apply: &mut Apply, id: Folded, secrets: Option<Arc<Secrets>>) {
     if state.peering.secrets.get(&id) != secrets.as_ref() {
         match secrets {
             Some(secrets) => state.peering.secrets.insert(id, secrets),

@@ -18,10 +18,11 @@ use serde::{Deserialize, Serialize};
 use wire::duration::GoDuration;
 
 pub use self::remote::PreparedQueryExecuteRemote;
-use crate::catalog::{CheckServiceNode, ServiceQuery as InstanceQuery};
+use crate::by_id::{ById, Case};
+use crate::catalog::{CheckServiceNode, ServiceQuery as InstanceQuery, fold};
 use crate::coordinate::{self, Source};
 use crate::health::HealthServiceNodes;
-use crate::{Apply, Error, Found, Index, Indexes, Outcome, Query, ReadSet, Rule, State, Topic};
+use crate::{Apply, Error, Folded, Found, Index, Indexes, Outcome, Query, ReadSet, Rule, State, Topic};
 
 /// A stored query (`structs.PreparedQuery`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -154,48 +155,49 @@ fn holds(meta: Option<&BTreeMap<String, String>>, asked: Option<&BTreeMap<String
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Table {
-    by_id: OrdMap<Arc<str>, Arc<PreparedQuery>>,
-    /// Lower-cased name → id: names are matched case-insensitively.
-    by_name: OrdMap<Arc<str>, Arc<str>>,
-    by_session: OrdMap<Arc<str>, OrdSet<Arc<str>>>,
+    by_id: ById<PreparedQuery>,
+    /// Name → id, as it is stored.
+    by_name: OrdMap<Folded, Arc<str>>,
+    by_session: OrdMap<Folded, OrdSet<Arc<str>>>,
 }
 
 impl Table {
-    pub(crate) fn get(&self, id: &str) -> Option<&Arc<PreparedQuery>> {
-        self.by_id.get(id)
+    pub(crate) fn get(&self, id: &str, case: Case) -> Option<&Arc<PreparedQuery>> {
+        self.by_id.get(id, case)
     }
 
     fn named(&self, name: &str) -> Option<&Arc<PreparedQuery>> {
-        self.by_name.get(name.to_lowercase().as_str()).and_then(|id| self.by_id.get(id))
+        self.by_name.get(&fold(name)).and_then(|id| self.get(id, Case::Exact))
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<PreparedQuery>> {
         self.by_id.values()
     }
 
-    fn insert(&mut self, query: Arc<PreparedQuery>) {
+    fn insert(&mut self, query: Arc<PreparedQuery>, case: Case) {
         let id: Arc<str> = query.id.as_str().into();
-        self.remove(&id);
+        self.remove(&id, case);
         // A catch-all template is indexed under the empty name.
         if query.guarded_name().is_some() {
-            self.by_name.insert(query.name.to_lowercase().into(), Arc::clone(&id));
+            self.by_name.insert(fold(&query.name), Arc::clone(&id));
         }
         if !query.session.is_empty() {
-            self.by_session.entry(query.session.as_str().into()).or_default().insert(Arc::clone(&id));
+            self.by_session.entry(fold(&query.session)).or_default().insert(Arc::clone(&id));
         }
         self.by_id.insert(id, query);
     }
 
-    fn remove(&mut self, id: &str) -> Option<Arc<PreparedQuery>> {
-        let query = self.by_id.remove(id)?;
-        let name = query.name.to_lowercase();
-        if self.by_name.get(name.as_str()).is_some_and(|holder| &**holder == id) {
-            self.by_name.remove(name.as_str());
+    fn remove(&mut self, id: &str, case: Case) -> Option<Arc<PreparedQuery>> {
+        let query = Arc::clone(self.get(id, case)?);
+        let (id, name, session) = (query.id.as_str(), fold(&query.name), fold(&query.session));
+        self.by_id.remove(id);
+        if self.by_name.get(&name).is_some_and(|holder| &**holder == id) {
+            self.by_name.remove(&name);
         }
-        if let Some(ids) = self.by_session.get_mut(query.session.as_str()) {
+        if let Some(ids) = self.by_session.get_mut(&session) {
             ids.remove(id);
             if ids.is_empty() {
-                self.by_session.remove(query.session.as_str());
+                self.by_session.remove(&session);
             }
         }
         Some(query)
@@ -203,7 +205,7 @@ impl Table {
 
     pub(crate) fn restore(&mut self, query: PreparedQuery, indexes: &mut Indexes) {
         indexes.raise("prepared-queries", query.modify_index);
-        self.insert(Arc::new(query));
+        self.insert(Arc::new(query), Case::Exact);
     }
 
     /// Looks up a query by name or id, rendering it if it is a template.
@@ -211,7 +213,7 @@ impl Table {
         if id_or_name.is_empty() {
             return Err(Error::failed("Missing Query ID"));
         }
-        if let Some(query) = self.get(id_or_name) {
+        if let Some(query) = self.get(id_or_name, Case::Ignored) {
             if query.is_template() {
                 return Err(Error::failed("prepared query templates can only be resolved up by name, not by ID"));
             }
@@ -233,7 +235,7 @@ impl Table {
 
 impl PreparedQueryRequest {
     pub(crate) fn prepare(&mut self, state: &State) -> Result<(), Error> {
-        if self.op != CREATE && state.prepared_query.get(&self.query.id).is_none() {
+        if self.op != CREATE && state.prepared_query.get(&self.query.id, state.id_case()).is_none() {
             check_uuid(&self.query.id).map_err(|reason| {
                 Error::failed(format!(
                     "Prepared Query lookup failed: failed prepared query lookup: index error: {reason}"
@@ -255,7 +257,7 @@ impl PreparedQueryRequest {
             may.require(Need::write(Resource::PreparedQuery(name)))?;
         }
         // A new query may reuse the id of an existing one, which it would replace.
-        if let Some(existing) = state.prepared_query.get(&self.query.id)
+        if let Some(existing) = state.prepared_query.get(&self.query.id, Case::Ignored)
             && let Some(name) = existing.guarded_name()
         {
             may.require(Need::write(Resource::PreparedQuery(name)))?;
@@ -318,7 +320,8 @@ fn set(state: &mut State, apply: &mut Apply, mut query: PreparedQuery) -> Result
     if query.id.is_empty() {
         return Err(Error::failed("Missing Query ID"));
     }
-    let existing = state.prepared_query.get(&query.id);
+    let case = state.id_case();
+    let existing = state.prepared_query.get(&query.id, case);
     query.create_index = existing.map_or(apply.index, |existing| existing.create_index);
     query.modify_index = apply.index;
     if let Some(existing) = existing {
@@ -330,29 +333,29 @@ fn set(state: &mut State, apply: &mut Apply, mut query: PreparedQuery) -> Result
     // An ambiguous name would let one query hijack another's callers.
     if let Some(other) = state.prepared_query.named(&query.name)
         && query.guarded_name().is_some()
-        && other.id != query.id
+        && existing.is_none_or(|existing| existing.id != other.id)
     {
         return Err(Error::failed(match query.name.as_str() {
             "" => "a query template with an empty name already exists".to_owned(),
             name => format!("name '{name}' aliases an existing query name"),
         }));
     }
-    if state.prepared_query.get(&query.name).is_some() {
+    if state.prepared_query.get(&query.name, case).is_some() {
         return Err(Error::failed(format!("name '{}' aliases an existing query ID", query.name)));
     }
-    if !query.session.is_empty() && state.session.get(&query.session).is_none() {
+    if !query.session.is_empty() && state.session.get(&query.session, case).is_none() {
         return Err(Error::failed(format!("invalid session {:?}", query.session)));
     }
     if query.is_template() {
         template::compile(&query).map_err(|error| Error::failed(format!("failed compiling template: {error}")))?;
     }
-    state.prepared_query.insert(Arc::new(query));
+    state.prepared_query.insert(Arc::new(query), case);
     touched(state, apply);
     Ok(())
 }
 
 fn delete(state: &mut State, apply: &mut Apply, id: &str) {
-    if state.prepared_query.remove(id).is_some() {
+    if state.prepared_query.remove(id, state.id_case()).is_some() {
         touched(state, apply);
     }
 }
@@ -364,7 +367,9 @@ fn touched(state: &mut State, apply: &mut Apply) {
 
 /// Deletes the prepared queries bound to a session that has ended.
 pub(crate) fn session_gone(state: &mut State, apply: &mut Apply, session: &str) {
-    let ids: Vec<_> = state.prepared_query.by_session.get(session).into_iter().flatten().cloned().collect();
+    let (table, case) = (&state.prepared_query, state.id_case());
+    let is_bound = |id: &&Arc<str>| table.get(id, case).is_some_and(|query| case.equates(&query.session, session));
+    let ids: Vec<_> = table.by_session.get(&fold(session)).into_iter().flatten().filter(is_bound).cloned().collect();
     for id in ids {
         delete(state, apply, &id);
     }
@@ -384,7 +389,7 @@ impl Query for PreparedQueryGet {
 
     fn authorize(&self, state: &State, may: &dyn Authorizer) -> Result<(), Error> {
         // Knowing the id of an unnamed query is enough.
-        let query = state.prepared_query.get(&self.query_id);
+        let query = state.prepared_query.get(&self.query_id, Case::Ignored);
         match query.and_then(|query| query.guarded_name()) {
             Some(name) => may_see(name, may),
             None => Ok(()),
@@ -395,7 +400,7 @@ impl Query for PreparedQueryGet {
         seen.note(Topic::PreparedQueries);
         check_uuid(&self.query_id)
             .map_err(|reason| Error::failed(format!("failed prepared query lookup: index error: {reason}")))?;
-        let query = state.prepared_query.get(&self.query_id);
+        let query = state.prepared_query.get(&self.query_id, Case::Ignored);
         let Some(query) = query else { return Err(Error::not_found("Query not found")) };
         let index = state.indexes.get("prepared-queries");
         Ok(Found::new(index, vec![PreparedQuery::clone(query)]))

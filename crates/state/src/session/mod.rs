@@ -23,9 +23,11 @@ use wire::duration::GoDuration;
 pub use self::filter::session_shape;
 pub use self::lock_delay::LockDelay;
 pub use self::query::{NodeSessions, SessionGet, SessionList};
+use crate::by_id::{ById, Case};
+use crate::catalog::fold;
 use crate::health::HealthCheck;
 use crate::kv::Key;
-use crate::{Apply, Effect, Error, Index, Indexes, Outcome, Rule, State, Topic, catalog, health, kv, prepared_query};
+use crate::{Apply, Effect, Error, Folded, Index, Indexes, Outcome, Rule, State, Topic, health, kv, prepared_query};
 
 /// The maximum lock-delay.
 pub const LOCK_DELAY_MAX_NS: i64 = 60 * 1_000_000_000;
@@ -97,19 +99,19 @@ pub const DESTROY: &str = "destroy";
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Table {
-    by_id: OrdMap<Arc<str>, Arc<Session>>,
-    /// Lower-cased node name → session ids.
-    by_node: OrdMap<String, OrdSet<Arc<str>>>,
-    /// (Lower-cased node name, check id) → session ids.
-    by_check: OrdMap<(String, String), OrdSet<Arc<str>>>,
+    by_id: ById<Session>,
+    /// Node name → session ids, as they are stored.
+    by_node: OrdMap<Folded, OrdSet<Arc<str>>>,
+    /// (Node name, check id) → session ids, as they are stored.
+    by_check: OrdMap<(Folded, Folded), OrdSet<Arc<str>>>,
     /// Session id → keys that it holds.
-    locks: OrdMap<Arc<str>, OrdSet<Key>>,
+    locks: OrdMap<Folded, OrdSet<Key>>,
     pub(crate) lock_delays: lock_delay::Table,
 }
 
 impl Table {
-    pub(crate) fn get(&self, id: &str) -> Option<&Arc<Session>> {
-        self.by_id.get(id)
+    pub(crate) fn get(&self, id: &str, case: Case) -> Option<&Arc<Session>> {
+        self.by_id.get(id, case)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<Session>> {
@@ -117,22 +119,26 @@ impl Table {
     }
 
     pub(crate) fn of_node(&self, node: &str) -> impl Iterator<Item = &Arc<Session>> {
-        self.by_node.get(&node.to_lowercase()).into_iter().flatten().filter_map(|id| self.by_id.get(id))
+        self.listed(self.by_node.get(&fold(node)))
+    }
+
+    fn listed<'a>(&'a self, ids: Option<&'a OrdSet<Arc<str>>>) -> impl Iterator<Item = &'a Arc<Session>> {
+        ids.into_iter().flatten().filter_map(|id| self.get(id, Case::Exact))
     }
 
     /// Fails if the session does not exist, with the error of lock commands.
-    pub(crate) fn require(&self, id: &str) -> Result<(), Error> {
-        if self.by_id.contains_key(id) { Ok(()) } else { Err(Error::failed(format!("invalid session {id:?}"))) }
+    pub(crate) fn require(&self, id: &str, case: Case) -> Result<(), Error> {
+        if self.get(id, case).is_some() { Ok(()) } else { Err(Error::failed(format!("invalid session {id:?}"))) }
     }
 
     /// A key's lock moved from one session to another; `""` means free.
     pub(crate) fn lock_moved(&mut self, key: &Key, from: &str, to: &str) {
         if !from.is_empty()
-            && let Some(keys) = self.locks.get_mut(from)
+            && let Some(keys) = self.locks.get_mut(&fold(from))
         {
             keys.remove(key);
             if keys.is_empty() {
-                self.locks.remove(from);
+                self.locks.remove(&fold(from));
             }
         }
         if !to.is_empty() {
@@ -143,19 +149,21 @@ impl Table {
 
     fn insert(&mut self, session: Arc<Session>) {
         let id: Arc<str> = session.id.as_str().into();
-        let node = session.node.to_lowercase();
+        let node = fold(&session.node);
         for check in session.check_ids() {
-            self.by_check.entry((node.clone(), check.to_owned())).or_default().insert(Arc::clone(&id));
+            self.by_check.entry((node.clone(), fold(check))).or_default().insert(Arc::clone(&id));
         }
         self.by_node.entry(node).or_default().insert(Arc::clone(&id));
         self.by_id.insert(id, session);
     }
 
-    fn remove(&mut self, id: &str) -> Option<Arc<Session>> {
-        let session = self.by_id.remove(id)?;
-        let node = session.node.to_lowercase();
+    fn remove(&mut self, id: &str, case: Case) -> Option<Arc<Session>> {
+        let session = Arc::clone(self.get(id, case)?);
+        let id = session.id.as_str();
+        self.by_id.remove(id);
+        let node = fold(&session.node);
         for check in session.check_ids() {
-            forget(&mut self.by_check, &(node.clone(), check.to_owned()), id);
+            forget(&mut self.by_check, &(node.clone(), fold(check)), id);
         }
         forget(&mut self.by_node, &node, id);
         Some(session)
@@ -197,7 +205,7 @@ impl SessionRequest {
 
     pub(crate) fn authorize(&self, state: &State, may: &dyn Authorizer) -> Result<(), Error> {
         // The session to be destroyed, or to be replaced by a new one with the same id.
-        if let Some(stored) = state.session.get(&self.session.id) {
+        if let Some(stored) = state.session_by_id(&self.session.id) {
             may.require(Need::write(Resource::Session(&stored.node)))?;
         }
         // Destroying a missing session needs no permission, because it has no effect.
@@ -275,7 +283,9 @@ fn create(state: &mut State, apply: &mut Apply, mut session: Session) -> Result<
     let ttl_ns = session.ttl_ns();
     let session = Arc::new(session);
     // If the id exists already (archives and retries), the session is replaced, and its old bindings must be removed.
-    state.session.remove(&session.id);
+    if let Some(replaced) = state.session.remove(&session.id, state.id_case()) {
+        touched(state, apply, &replaced);
+    }
     state.session.insert(Arc::clone(&session));
     touched(state, apply, &session);
     if ttl_ns > 0 {
@@ -287,10 +297,13 @@ fn create(state: &mut State, apply: &mut Apply, mut session: Session) -> Result<
 
 /// Ends a session; nothing happens when it does not exist.
 pub(crate) fn destroy(state: &mut State, apply: &mut Apply, id: &str) {
-    let Some(session) = state.session.remove(id) else { return };
+    let case = state.id_case();
+    let Some(session) = state.session.remove(id, case) else { return };
+    let id = session.id.as_str();
     touched(state, apply, &session);
     let delay_ns = session.lock_delay.clamp(0, LOCK_DELAY_MAX_NS);
-    let keys: Vec<Key> = state.session.locks.get(id).into_iter().flatten().cloned().collect();
+    let is_held = |key: &&Key| state.kv.get(key).is_some_and(|entry| case.equates(&entry.session, id));
+    let keys: Vec<Key> = state.session.locks.get(&fold(id)).into_iter().flatten().filter(is_held).cloned().collect();
     for key in keys {
         if session.behavior == "delete" {
             kv::delete(state, apply, &key);
@@ -308,18 +321,27 @@ pub(crate) fn destroy(state: &mut State, apply: &mut Apply, id: &str) {
 
 /// Ends all sessions that are bound to a check which turned critical or was removed.
 pub(crate) fn check_lost(state: &mut State, apply: &mut Apply, node: &str, check_id: &str) {
-    let key = (node.to_lowercase(), check_id.to_owned());
-    let ids: Vec<_> = state.session.by_check.get(&key).into_iter().flatten().cloned().collect();
-    for id in ids {
-        destroy(state, apply, &id);
-    }
+    let case = state.id_case();
+    let bound = state.session.listed(state.session.by_check.get(&(fold(node), fold(check_id))));
+    let doomed = bound.filter(|session| session.check_ids().any(|id| case.equates(id, check_id))).cloned().collect();
+    destroy_all(state, apply, doomed);
 }
 
 /// Ends the sessions of a removed node.
 pub(crate) fn node_gone(state: &mut State, apply: &mut Apply, node: &str) {
-    let ids: Vec<_> = state.session.by_node.get(&node.to_lowercase()).into_iter().flatten().cloned().collect();
-    for id in ids {
-        destroy(state, apply, &id);
+    let doomed = state.session.of_node(node).cloned().collect();
+    destroy_all(state, apply, doomed);
+}
+
+/// Ends the sessions that have outlived a check, because they named it in another case before [`Rule::IdsIgnoreCase`].
+pub(crate) fn end_those_with_lost_checks(state: &mut State, apply: &mut Apply) {
+    let doomed = state.session.iter().filter(|session| check_bindings(state, session).is_err()).cloned().collect();
+    destroy_all(state, apply, doomed);
+}
+
+fn destroy_all(state: &mut State, apply: &mut Apply, sessions: Vec<Arc<Session>>) {
+    for session in sessions {
+        destroy(state, apply, &session.id);
     }
 }
 
@@ -327,7 +349,7 @@ pub(crate) fn node_gone(state: &mut State, apply: &mut Apply, node: &str) {
 fn mirror_status(state: &mut State, apply: &mut Apply, session: &Session, status: &str) {
     let mirrors: Vec<Arc<HealthCheck>> = state
         .health
-        .on_node(&catalog::fold(&session.node))
+        .on_node(&fold(&session.node))
         .filter(|check| is_mirror(state, check) && check.definition.session_name == session.name)
         .cloned()
         .collect();
@@ -350,15 +372,15 @@ fn is_mirror(state: &State, check: &HealthCheck) -> bool {
 fn touched(state: &mut State, apply: &mut Apply, session: &Session) {
     state.indexes.raise("sessions", apply.index);
     apply.touch(Topic::Sessions);
-    apply.touch(Topic::Session(session.id.as_str().into()));
-    apply.touch(Topic::NodeSessions(session.node.to_lowercase().into()));
+    apply.touch(Topic::Session(fold(&session.id)));
+    apply.touch(Topic::NodeSessions(fold(&session.node)));
 }
 
 impl State {
-    /// Looks up a session by id, for the leader's timers.
+    /// Looks up a session by its id in any case.
     #[must_use]
     pub fn session_by_id(&self, id: &str) -> Option<&Arc<Session>> {
-        self.session.get(id)
+        self.session.get(id, Case::Ignored)
     }
 
     /// All sessions, for the leader's timers.

@@ -26,7 +26,7 @@ impl Query for SessionGet {
 
     fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         seen.note(Topic::Session(self.session_id.as_str().into()));
-        let session = state.session.get(&self.session_id);
+        let session = state.session_by_id(&self.session_id);
         // Compat: the index of one session is that of the whole table when it does not exist.
         let index = session.map_or_else(|| state.indexes.get("sessions"), |session| session.modify_index);
         Ok(Found::new(index, session.cloned().into_iter().collect()))
@@ -75,7 +75,7 @@ impl Query for NodeSessions {
     }
 
     fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
-        seen.note(Topic::NodeSessions(self.node.to_lowercase().into()));
+        seen.note(Topic::NodeSessions(self.node.as_str().into()));
         Ok(Found::new(state.indexes.get("sessions"), state.session.of_node(&self.node).cloned().collect()))
     }
 

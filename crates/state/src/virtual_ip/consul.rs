@@ -10,7 +10,7 @@ use crate::catalog::gateway::TERMINATING;
 use crate::catalog::{Instance, NodeService, fold};
 use crate::config_entry::Entry;
 use crate::system_metadata::MetadataEntry;
-use crate::{Apply, Rule, State};
+use crate::{Apply, Folded, Rule, State};
 
 /// Consul's leader sets these keys once all servers assign addresses to proxies, and to the services of gateways.
 const FOR_PROXIES: &str = "virtual-ips";
@@ -110,7 +110,7 @@ pub(super) fn is_kept_by_entry(state: &State, key: &str) -> bool {
     (state.follows(Rule::EntriesHaveVirtualIps) && super::has_entry(state, key)) || is_linked(state, key)
 }
 
-fn release_if_unused(state: &mut State, apply: &mut Apply, key: &Arc<str>) {
+fn release_if_unused(state: &mut State, apply: &mut Apply, key: &Folded) {
     let is_used = state.catalog.instances_of(key).next().is_some() || is_kept_by_entry(state, key);
     if !is_used && state.virtual_ip.assigned.contains_key(key) {
         release(state, apply, key);

@@ -1,10 +1,8 @@
 //! The virtual IPs of services that peers export. They come from the same range as those of local services.
 
-use std::sync::Arc;
-
 use super::{Assignment, PeeredName, TAG, consul, is_enabled, tagged};
 use crate::catalog::{Instance, NodeService, fold};
-use crate::{Apply, ReadSet, State, Topic};
+use crate::{Apply, Folded, ReadSet, State, Topic};
 
 pub(crate) const INDEX: &str = "service-virtual-ips.imported";
 
@@ -37,8 +35,8 @@ pub(crate) fn tag(state: &mut State, apply: &mut Apply, peer: &str, service: &mu
 /// Call it after an instance in a peer's catalog has changed or left.
 pub(crate) fn instance_changed(state: &mut State, apply: &mut Apply, imported: &State, instance: &Instance) {
     let catalog = &imported.catalog;
-    let has_instances = |name: &Arc<str>| catalog.instances_of(name).next().is_some();
-    let unused: Vec<&Arc<str>> = if state.consul.is_some() {
+    let has_instances = |name: &Folded| catalog.instances_of(name).next().is_some();
+    let unused: Vec<&Folded> = if state.consul.is_some() {
         let is_gone = catalog.instance(&instance.node, &instance.service.id).is_none();
         let name = Some(&instance.name_key).filter(|name| is_gone && !has_instances(name));
         name.filter(|name| !consul::is_kept_by_entry(state, name)).into_iter().collect()
@@ -47,7 +45,7 @@ pub(crate) fn instance_changed(state: &mut State, apply: &mut Apply, imported: &
         names.filter(|name| !has_instances(name) && catalog.mesh_instances_of(name).next().is_none()).collect()
     };
     for name in unused {
-        if let Some(released) = state.virtual_ip.of_peers.remove(&(Arc::clone(&imported.peer), Arc::clone(name))) {
+        if let Some(released) = state.virtual_ip.of_peers.remove(&(imported.peer.clone(), name.clone())) {
             state.virtual_ip.released = Some(released.offset);
             touched(state, apply);
         }

@@ -31,7 +31,7 @@ use crate::config_entry::{Body, Entry};
 use crate::octets::Octets;
 use crate::snapshot::Record;
 use crate::system_metadata::SystemMetadataRequest;
-use crate::{Apply, Command, Index, ReadSet, State, Topic};
+use crate::{Apply, Command, Folded, Index, ReadSet, State, Topic};
 
 pub(crate) const INDEX: &str = "service-virtual-ips";
 /// The key in the system metadata that turns assignment on.
@@ -134,9 +134,9 @@ impl PeeredName {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Table {
     /// By the folded name of the service.
-    assigned: OrdMap<Arc<str>, Arc<Assignment>>,
+    assigned: OrdMap<Folded, Arc<Assignment>>,
     /// By the folded names of the peer and the service.
-    of_peers: OrdMap<(Arc<str>, Arc<str>), Arc<Assignment>>,
+    of_peers: OrdMap<(Folded, Folded), Arc<Assignment>>,
     highest: Option<Offset>,
     /// Compat: only the address that was released last is used again.
     released: Option<Offset>,
@@ -196,7 +196,7 @@ pub(crate) fn is_enabled(state: &State) -> bool {
 
 pub(crate) fn look_up<'a>(state: &'a State, seen: &mut ReadSet, service: &str) -> Option<&'a Assignment> {
     let key = fold(service);
-    seen.note(Topic::VirtualIp(Arc::clone(&key)));
+    seen.note(Topic::VirtualIp(key.clone()));
     state.virtual_ip.assigned.get(&key).map(|assignment| &**assignment)
 }
 
@@ -313,18 +313,18 @@ fn address_of(state: &mut State, apply: &mut Apply, service: &str) -> Option<Ipv
     Some(address)
 }
 
-fn release_if_unused(state: &mut State, apply: &mut Apply, key: &Arc<str>) {
+fn release_if_unused(state: &mut State, apply: &mut Apply, key: &Folded) {
     if state.virtual_ip.assigned.contains_key(key) && is_enabled(state) && !is_used(state, key) {
         release(state, apply, key);
     }
 }
 
-fn release(state: &mut State, apply: &mut Apply, key: &Arc<str>) {
+fn release(state: &mut State, apply: &mut Apply, key: &Folded) {
     state.virtual_ip.released = state.virtual_ip.assigned.remove(key).map(|assignment| assignment.offset);
-    touched(state, apply, Arc::clone(key));
+    touched(state, apply, key.clone());
 }
 
-fn is_used(state: &State, key: &Arc<str>) -> bool {
+fn is_used(state: &State, key: &Folded) -> bool {
     state.catalog.instances_of(key).chain(state.catalog.mesh_instances_of(key)).next().is_some()
         || has_entry(state, key)
         || is_linked(state, key)
@@ -340,14 +340,11 @@ fn is_linked(state: &State, key: &str) -> bool {
 
 fn store(state: &mut State, apply: &mut Apply, assignment: Assignment) {
     let key = fold(assignment.name());
-    state
-        .virtual_ip
-        .assigned
-        .insert(Arc::clone(&key), Arc::new(Assignment { modify_index: apply.index, ..assignment }));
+    state.virtual_ip.assigned.insert(key.clone(), Arc::new(Assignment { modify_index: apply.index, ..assignment }));
     touched(state, apply, key);
 }
 
-fn touched(state: &mut State, apply: &mut Apply, key: Arc<str>) {
+fn touched(state: &mut State, apply: &mut Apply, key: Folded) {
     state.indexes.raise(INDEX, apply.index);
     apply.touch(Topic::VirtualIps);
     apply.touch(Topic::VirtualIp(key));

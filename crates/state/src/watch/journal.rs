@@ -46,7 +46,7 @@ impl State {
     }
 
     fn instance_changes(&self, journal: &Journal, index: Index, changes: &mut Vec<Change>) {
-        let touched = journal.instances.iter().map(|one| (Arc::clone(&one.node_key), Arc::clone(&one.id_key)));
+        let touched = journal.instances.iter().map(|one| (one.node_key.clone(), one.id_key.clone()));
         for ((node, id), first) in first_positions(touched) {
             let old_node =
                 journal.nodes.iter().find(|old| fold(&old.node) == node).or_else(|| self.catalog.node(&node));

@@ -13,7 +13,7 @@ use super::Change;
 use crate::catalog::fold;
 use crate::health::with_checks;
 use crate::kv::Key;
-use crate::{Error, State};
+use crate::{Error, Folded, State};
 
 /// Stands for every name, except in keys and prefixes.
 const ANY: &[u8] = b"*";
@@ -187,6 +187,6 @@ impl Selection {
     }
 }
 
-fn folded(name: &[u8]) -> Arc<str> {
+fn folded(name: &[u8]) -> Folded {
     fold(&String::from_utf8_lossy(name))
 }

@@ -3,6 +3,9 @@
 //! A log entry is a request, not a result. If a rule moves a `ModifyIndex` differently, each later check-and-set has
 //! another outcome. So no rule is ever changed: a new one is added here, and starts at a new level.
 
+#[cfg(test)]
+mod tests;
+
 use crate::consul::Version;
 use crate::{Level, State};
 
@@ -46,6 +49,12 @@ pub(crate) enum Rule {
     LegacyTokensAreComplete,
     /// The CA has one key, which is replaced together with its roots.
     CaHasOneKey,
+    /// A command finds a session or a prepared query by its ID in any case. So does a check that ends its sessions.
+    IdsIgnoreCase,
+    /// Deleting all keys also removes all tombstones.
+    DeletingAllKeysClearsTombstones,
+    /// An instance that changes its kind raises the index of the old kind.
+    KindChangeRaisesOldKind,
 }
 
 impl Rule {
@@ -71,6 +80,8 @@ impl Rule {
             | Rule::ReinstalledNodeKeepsName
             | Rule::RestoreRaisesIndexes => (Level::MESH, None),
             Rule::RestoreKeepsImportedServices => (Level::RECORDED, None),
+            Rule::IdsIgnoreCase => (Level::FOLDED_IDS, Some([0, 0, 0])),
+            Rule::DeletingAllKeysClearsTombstones | Rule::KindChangeRaisesOldKind => (Level::FOLDED_IDS, None),
         }
     }
 }
@@ -80,6 +91,8 @@ impl State {
         let (level, consul) = rule.since();
         match self.consul {
             None => self.level >= level,
+            // All servers of a live migration must apply Consul's entries alike, also those of an older release.
+            Some(_) if self.migration.is_some() && self.level < level => false,
             Some(version) => consul.is_some_and(|first| version >= Version(first)),
         }
     }
