@@ -77,8 +77,7 @@ impl Query for OperatorUsage {
     fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
         seen.note(Topic::Nodes);
         seen.note(Topic::Services);
-        // Compat: uses only the services index, so a node change alone does not end a blocking query.
-        Ok(Found::new(state.indexes.get(index::SERVICES), services(state)))
+        Ok(Found::new(state.indexes.max(&[index::SERVICES, index::NODES]), services(state)))
     }
 
     fn redact(&self, _answer: &mut Self::Answer, _may: &dyn Authorizer) -> bool {

@@ -1,7 +1,7 @@
 //! ACL queries.
 //!
-//! Compat: the index of every response is that of its whole table. Lists and lookups include expired tokens: the caller
-//! knows the time, and skips them (see [`Token::is_expired`]).
+//! Compat: the index of every response is at least that of its whole table. Lists and lookups include expired tokens:
+//! the caller knows the time, and skips them (see [`Token::is_expired`]).
 
 use std::sync::Arc;
 
@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use super::resolve::synthetic;
 use super::token::{HIDDEN_SECRET, Token};
-use super::{AUTH_METHODS, AuthMethod, BINDING_RULES, BindingRule, POLICIES, Policy, ROLES, Role, TOKENS, fold};
+use super::{AUTH_METHODS, AuthMethod, BINDING_RULES, BindingRule, Link, POLICIES, Policy, ROLES, Role, TOKENS, fold};
 use crate::prepared_query::check_uuid;
-use crate::{Error, Found, Query, ReadSet, State, Topic};
+use crate::{Error, Found, Index, Query, ReadSet, State, Topic};
 
 fn may_read(may: &dyn Authorizer) -> Result<(), Error> {
     Ok(may.require(Need::read(Resource::Acl))?)
@@ -40,22 +40,46 @@ fn hide_settings<'a>(methods: impl IntoIterator<Item = &'a mut Arc<AuthMethod>>,
     }
 }
 
-/// A token with the current names of its policies and roles. The response then depends on these, too.
-fn linked(state: &State, token: &Arc<Token>, seen: &mut ReadSet) -> Arc<Token> {
-    for link in &token.policies {
-        seen.note(Topic::AclPolicy(fold(&link.id)));
-    }
-    for link in &token.roles {
-        seen.note(Topic::AclRole(fold(&link.id)));
-    }
-    state.acl.linked_token(token)
+/// Follows the links of tokens and roles. The response then depends on their policies and roles, and has their indexes.
+struct Linker<'a> {
+    state: &'a State,
+    seen: &'a mut ReadSet,
+    index: Index,
 }
 
-fn linked_role(state: &State, role: &Arc<Role>, seen: &mut ReadSet) -> Arc<Role> {
-    for link in &role.policies {
-        seen.note(Topic::AclPolicy(fold(&link.id)));
+impl<'a> Linker<'a> {
+    fn new(state: &'a State, seen: &'a mut ReadSet, table: &str) -> Self {
+        Linker { state, seen, index: state.indexes.get(table) }
     }
-    state.acl.linked_role(role)
+
+    /// A token with the current names of its policies and roles.
+    fn token(&mut self, token: &Arc<Token>) -> Arc<Token> {
+        self.note_policies(&token.policies);
+        for link in &token.roles {
+            let modified = self.state.acl.stored_role(&link.id).map(|role| role.modify_index);
+            self.note(Topic::AclRole(fold(&link.id)), modified, ROLES);
+        }
+        self.state.acl.linked_token(token)
+    }
+
+    /// A role with the current names of its policies.
+    fn role(&mut self, role: &Arc<Role>) -> Arc<Role> {
+        self.note_policies(&role.policies);
+        self.state.acl.linked_role(role)
+    }
+
+    fn note_policies(&mut self, links: &[Link]) {
+        for link in links {
+            let modified = self.state.acl.policy(&link.id).map(|policy| policy.modify_index);
+            self.note(Topic::AclPolicy(fold(&link.id)), modified, POLICIES);
+        }
+    }
+
+    /// Only the index of its table remembers when a record was deleted.
+    fn note(&mut self, topic: Topic, modified: Option<Index>, table: &str) {
+        self.seen.note(topic);
+        self.index = self.index.max(modified.unwrap_or_else(|| self.state.indexes.get(table)));
+    }
 }
 
 /// One token (`structs.ACLTokenGetRequest`).
@@ -107,9 +131,10 @@ impl Query for TokenRead {
             seen.note(token.map_or(Topic::AclTokens, |token| Topic::AclToken(fold(&token.accessor_id))));
             token
         };
-        let token = token.map(|token| linked(state, token, seen));
-        let expanded = token.as_ref().filter(|_| self.expanded).map(|token| expand(state, token, seen));
-        Ok(Found::new(state.indexes.get(TOKENS), TokenAnswer { token, expanded }))
+        let mut linker = Linker::new(state, seen, TOKENS);
+        let token = token.map(|token| linker.token(token));
+        let expanded = token.as_ref().filter(|_| self.expanded).map(|token| expand(state, token, &mut linker));
+        Ok(Found::new(linker.index, TokenAnswer { token, expanded }))
     }
 
     fn redact(&self, answer: &mut Self::Answer, may: &dyn Authorizer) -> bool {
@@ -120,11 +145,10 @@ impl Query for TokenRead {
     }
 }
 
-fn expand(state: &State, token: &Token, seen: &mut ReadSet) -> Expanded {
+fn expand(state: &State, token: &Token, linker: &mut Linker<'_>) -> Expanded {
     let stored: Vec<&Arc<Role>> = token.roles.iter().filter_map(|link| state.acl.stored_role(&link.id)).collect();
     let mut ids: Vec<&str> = Vec::new();
     for link in token.policies.iter().chain(stored.iter().flat_map(|role| &role.policies)) {
-        seen.note(Topic::AclPolicy(fold(&link.id)));
         if !ids.contains(&link.id.as_str()) {
             ids.push(&link.id);
         }
@@ -132,7 +156,7 @@ fn expand(state: &State, token: &Token, seen: &mut ReadSet) -> Expanded {
     let real = ids.into_iter().filter_map(|id| state.acl.policy(id).cloned());
     Expanded {
         policies: real.chain(synthetic(token, &stored).map(Arc::new)).collect(),
-        roles: stored.iter().map(|role| state.acl.linked_role(role)).collect(),
+        roles: stored.iter().map(|role| linker.role(role)).collect(),
     }
 }
 
@@ -169,7 +193,7 @@ impl Query for TokenList {
         }
         seen.note(Topic::AclTokens);
         let everywhere = self.include_local == self.include_global;
-        let linked_to = |links: &[super::Link], id: &str| links.iter().any(|link| fold(&link.id) == fold(id));
+        let linked_to = |links: &[Link], id: &str| links.iter().any(|link| fold(&link.id) == fold(id));
         let wanted = |token: &Token| {
             (everywhere || token.local == self.include_local)
                 && (self.policy.is_empty() || linked_to(&token.policies, &self.policy))
@@ -179,8 +203,9 @@ impl Query for TokenList {
                     || token.service_names().any(|name| fold(name) == fold(&self.service_name)))
         };
         let tokens = state.acl.tokens_in_order().into_iter().filter(|token| wanted(token));
-        let tokens = tokens.map(|token| linked(state, token, seen)).collect();
-        Ok(Found::new(state.indexes.get(TOKENS), tokens))
+        let mut linker = Linker::new(state, seen, TOKENS);
+        let tokens = tokens.map(|token| linker.token(token)).collect();
+        Ok(Found::new(linker.index, tokens))
     }
 
     fn redact(&self, answer: &mut Self::Answer, may: &dyn Authorizer) -> bool {
@@ -206,13 +231,13 @@ impl Query for TokenBatchRead {
     }
 
     fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
-        let mut tokens = Vec::new();
+        let (mut tokens, mut linker) = (Vec::new(), Linker::new(state, seen, TOKENS));
         for accessor in &self.accessor_ids {
             check_id(accessor, "token")?;
-            seen.note(Topic::AclToken(fold(accessor)));
-            tokens.extend(state.acl.stored_token(accessor).map(|token| linked(state, token, seen)));
+            linker.seen.note(Topic::AclToken(fold(accessor)));
+            tokens.extend(state.acl.stored_token(accessor).map(|token| linker.token(token)));
         }
-        Ok(Found::new(state.indexes.get(TOKENS), tokens))
+        Ok(Found::new(linker.index, tokens))
     }
 
     fn redact(&self, answer: &mut Self::Answer, may: &dyn Authorizer) -> bool {
@@ -348,8 +373,9 @@ impl Query for RoleRead {
             seen.note(Topic::AclRole(fold(&self.role_id)));
             state.acl.stored_role(&self.role_id)
         };
-        let role = role.map(|role| linked_role(state, role, seen));
-        Ok(Found::new(state.indexes.get(ROLES), role))
+        let mut linker = Linker::new(state, seen, ROLES);
+        let role = role.map(|role| linker.role(role));
+        Ok(Found::new(linker.index, role))
     }
 
     fn redact(&self, _answer: &mut Self::Answer, _may: &dyn Authorizer) -> bool {
@@ -380,8 +406,9 @@ impl Query for RoleList {
         }
         let policy = fold(&self.policy);
         let wanted = |role: &&Arc<Role>| policy.is_empty() || role.policies.iter().any(|link| fold(&link.id) == policy);
-        let roles = state.acl.roles().filter(wanted).map(|role| linked_role(state, role, seen)).collect();
-        Ok(Found::new(state.indexes.get(ROLES), roles))
+        let mut linker = Linker::new(state, seen, ROLES);
+        let roles = state.acl.roles().filter(wanted).map(|role| linker.role(role)).collect();
+        Ok(Found::new(linker.index, roles))
     }
 
     fn redact(&self, _answer: &mut Self::Answer, _may: &dyn Authorizer) -> bool {
@@ -406,13 +433,13 @@ impl Query for RoleBatchRead {
     }
 
     fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
-        let mut roles = Vec::new();
+        let (mut roles, mut linker) = (Vec::new(), Linker::new(state, seen, ROLES));
         for id in &self.role_ids {
             check_id(id, "role")?;
-            seen.note(Topic::AclRole(fold(id)));
-            roles.extend(state.acl.stored_role(id).map(|role| linked_role(state, role, seen)));
+            linker.seen.note(Topic::AclRole(fold(id)));
+            roles.extend(state.acl.stored_role(id).map(|role| linker.role(role)));
         }
-        Ok(Found::new(state.indexes.get(ROLES), roles))
+        Ok(Found::new(linker.index, roles))
     }
 
     fn redact(&self, answer: &mut Self::Answer, may: &dyn Authorizer) -> bool {

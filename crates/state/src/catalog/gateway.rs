@@ -87,11 +87,9 @@ impl Query for CatalogGatewayServices {
                 kind.clone_into(&mut row.gateway_kind);
                 (row.create_index, row.modify_index) = (entry.modify_index, entry.modify_index);
                 if row.service.name == EVERY || kind == TERMINATING {
-                    // These rows also depend on `service-defaults`, which define destinations and protocols.
-                    at = at.max(state.indexes.get(config_entry::INDEX));
+                    at = at.max(index_of_services(state));
                 }
                 if row.service.name == EVERY {
-                    at = at.max(state.indexes.get(index::SERVICES));
                     for row in expanded(state, seen, &row) {
                         // A row for the service itself takes precedence over `*`.
                         rows.entry((row.service.name.clone(), row.port)).or_insert(row);
@@ -112,6 +110,12 @@ impl Query for CatalogGatewayServices {
         answer.retain(|row| may_read_service(&row.service.name, may));
         answer.len() != before
     }
+}
+
+/// The index of what decides whether a name is a service, a destination, or covered by `*`: the instances and the
+/// `service-defaults`.
+fn index_of_services(state: &State) -> Index {
+    state.indexes.max(&[config_entry::INDEX, index::SERVICES])
 }
 
 /// The services behind all gateways.
@@ -233,12 +237,14 @@ pub(crate) fn before<'a>(
     for entry in state.config_entry.of_kind(kind) {
         let rows = said(&entry.body);
         let named = rows.iter().any(|row| fold(&row.service.name) == fold(service));
-        let mut meant = || {
-            rows.iter().any(|row| row.service.name == EVERY)
-                && (is_behind(state, seen, service, kind) || config_entry::is_destination(state, seen, service))
-        };
-        if !named && !meant() {
-            continue;
+        if !named {
+            if !rows.iter().any(|row| row.service.name == EVERY) {
+                continue;
+            }
+            at = at.max(index_of_services(state));
+            if !is_behind(state, seen, service, kind) && !config_entry::is_destination(state, seen, service) {
+                continue;
+            }
         }
         let key = fold(entry.name());
         seen.note(Topic::Service(key.clone()));

@@ -50,9 +50,11 @@ pub(crate) fn reported_for_service(indexes: &Indexes, service: &str, exists: boo
     indexes.max(if with_checks { &[SERVICES, NODES, CHECKS] } else { &[SERVICES, NODES] })
 }
 
-/// When the proxies and native instances of a service in the mesh last changed; zero if there are none.
+/// When the proxies and native instances of a service in the mesh last changed. Without any, this is when a service last
+/// disappeared.
 pub(crate) fn reported_for_mesh(indexes: &Indexes, destination: &str) -> Index {
-    indexes.get(&of_mesh(destination))
+    let name = of_mesh(destination);
+    indexes.get(if indexes.contains(&name) { &name } else { SERVICE_EXTINCTION })
 }
 
 pub(crate) fn raise_nodes(indexes: &mut Indexes, node: &str, index: Index) {

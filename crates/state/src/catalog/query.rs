@@ -93,18 +93,26 @@ impl ServiceQuery {
         }
     }
 
-    /// The instances that match the name, before any filter. Notes them as seen.
-    pub(crate) fn instances<'a>(&self, state: &'a State, seen: &mut ReadSet) -> Vec<&'a Arc<Instance>> {
+    /// The instances that match the name, before any filter, and the index at which they last changed. Notes them as
+    /// seen.
+    pub(crate) fn instances<'a>(
+        &self,
+        state: &'a State,
+        seen: &mut ReadSet,
+        with_checks: bool,
+    ) -> (Index, Vec<&'a Arc<Instance>>) {
         let name = fold(&self.service_name);
         if self.connect {
             seen.note(Topic::Connect(name.clone()));
             let in_mesh = state.catalog.mesh_instances_of(&name);
             // Services outside the mesh are reached through terminating gateways.
-            let (_, at_edge) = gateway::before(state, seen, &self.service_name, gateway::TERMINATING);
-            in_mesh.chain(at_edge).collect()
+            let (at, at_edge) = gateway::before(state, seen, &self.service_name, gateway::TERMINATING);
+            // Consul has no index for the mesh, so its watchers miss some of these changes.
+            (at.max(index::reported_for_mesh(&state.indexes, &name)), in_mesh.chain(at_edge).collect())
         } else {
             seen.note(Topic::Service(name.clone()));
-            state.catalog.instances_of(&name).collect()
+            let instances: Vec<_> = state.catalog.instances_of(&name).collect();
+            (index::reported_for_service(&state.indexes, &name, !instances.is_empty(), with_checks), instances)
         }
     }
 }
@@ -199,11 +207,14 @@ impl Query for CatalogServiceNodes {
             return Err(Error::failed("Must provide service name"));
         }
         let (mut at, mut rows) = if query.service_address.is_empty() || query.connect {
-            let instances = query.instances(state, seen);
-            (self.reported(state, &instances), join(state, instances))
+            let (at, instances) = query.instances(state, seen, false);
+            // Compat: a list of proxies has at least the index of their service.
+            let own = || {
+                index::reported_for_service(&state.indexes, &fold(&query.service_name), !instances.is_empty(), false)
+            };
+            (if query.connect { at.max(own()) } else { at }, join(state, instances))
         } else {
-            // Compat: a lookup by address has no index of its own.
-            (Index::default(), at_address(state, seen, query))
+            (state.indexes.max(&[index::SERVICES, index::NODES]), at_address(state, seen, query))
         };
         if query.merge_central_config {
             at = at.max(merge_rows(state, seen, &mut rows));
@@ -224,19 +235,6 @@ impl Query for CatalogServiceNodes {
             return false;
         }
         keep(answer, |row| may_read_row(row, may))
-    }
-}
-
-impl CatalogServiceNodes {
-    fn reported(&self, state: &State, instances: &[&Arc<Instance>]) -> Index {
-        let name = fold(&self.0.service_name);
-        let own = index::reported_for_service(&state.indexes, &name, !instances.is_empty(), false);
-        // Consul uses only this index, so watchers of a service's proxies miss changes.
-        if !self.0.connect {
-            return own;
-        }
-        let gateways = state.indexes.get(config_entry::GATEWAY_SERVICES);
-        own.max(index::reported_for_mesh(&state.indexes, &name)).max(gateways)
     }
 }
 
@@ -367,23 +365,25 @@ fn node_with_services<'a>(
         return Err(Error::failed("Must provide node"));
     }
     seen.note(Topic::Node(fold(&query.node)));
-    let node = match state.catalog.node(&query.node) {
-        Some(node) => node,
-        None if query.node.len() < MIN_ID_PREFIX_BYTES => return Ok((Index::default(), None)),
+    let removal = state.indexes.get(index::NODE_EXTINCTION);
+    let (node, least) = match state.catalog.node(&query.node) {
+        Some(node) => (node, Index::default()),
+        None if query.node.len() < MIN_ID_PREFIX_BYTES => return Ok((removal, None)),
         None => {
             // Any node may match later.
             seen.note(Topic::Nodes);
             let digits = id_prefix(&query.node);
             match digits.as_deref().map_or(Prefixed::Nobody, |digits| state.catalog.node_by_id_prefix(digits)) {
-                Prefixed::One(node) => node,
-                Prefixed::Nobody => return Ok((state.indexes.get(index::NODE_EXTINCTION), None)),
-                Prefixed::Several => return Ok((Index::default(), None)),
+                // It may match only because another node was removed.
+                Prefixed::One(node) => (node, removal),
+                Prefixed::Nobody => return Ok((removal, None)),
+                Prefixed::Several => return Ok((state.indexes.get(index::NODES), None)),
             }
         }
     };
     let key = fold(&node.node);
     let instances = state.catalog.instances_on(&key).collect();
-    let at = state.indexes.get(&index::of_node(&key));
+    let at = state.indexes.get(&index::of_node(&key)).max(least);
     seen.note(Topic::Node(key));
     Ok((at, Some((node, instances))))
 }

@@ -107,9 +107,10 @@ impl Query for CatalogListServices {
         // Filters can select on node fields.
         seen.note(Topic::Nodes);
         let wanted = &self.node_meta_filters;
-        let names: &[&str] = if wanted.is_empty() { &[index::SERVICES] } else { &[index::SERVICES, index::NODES] };
+        let is_whole = wanted.is_empty() && self.filter.is_empty();
+        let names: &[&str] = if is_whole { &[index::SERVICES] } else { &[index::SERVICES, index::NODES] };
         let mut found = Found::new(state.indexes.max(names), ServiceTags::new());
-        if wanted.is_empty() && self.filter.is_empty() && may.allows(Need::read(Resource::EveryNode)) {
+        if is_whole && may.allows(Need::read(Resource::EveryNode)) {
             found.answer = state.catalog.name_counts().list();
             return Ok(found);
         }

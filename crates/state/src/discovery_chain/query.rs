@@ -75,7 +75,7 @@ impl Query for DiscoveryChainGet {
         let trust_domain = state.trust_domain(seen).ok_or(Error::failed("no cluster ca config setup"))?;
         let chain = self.compile(state, seen, &trust_domain);
         let chain = chain.map_err(|error| Error::failed(format!("{BROKEN}: {error}")))?;
-        Ok(Found::new(state.indexes.max(&[config_entry::INDEX, virtual_ip::INDEX]), chain))
+        Ok(Found::new(state.indexes.max(&[config_entry::INDEX, virtual_ip::INDEX]).max(state.ca_index()), chain))
     }
 
     fn redact(&self, _answer: &mut Chain, _may: &dyn Authorizer) -> bool {

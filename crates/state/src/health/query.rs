@@ -97,7 +97,7 @@ impl Query for ChecksInState {
     }
 
     fn drifting_index(&self, state: &State) -> Index {
-        state.index_in(&self.0.peer_name, |state| state.indexes.get(index::CHECKS))
+        index_of_checks(state, &self.0.peer_name, &self.0.node_meta_filters)
     }
 
     fn redact(&self, answer: &mut Self::Answer, may: &dyn Authorizer) -> bool {
@@ -169,13 +169,7 @@ impl Query for HealthServiceChecks {
     }
 
     fn drifting_index(&self, state: &State) -> Index {
-        state.index_in(&self.0.peer_name, |state| {
-            if self.0.node_meta_filters.is_empty() {
-                state.indexes.get(index::CHECKS)
-            } else {
-                index::reported_for_service(&state.indexes, &fold(&self.0.service_name), true, true)
-            }
-        })
+        index_of_checks(state, &self.0.peer_name, &self.0.node_meta_filters)
     }
 
     fn redact(&self, answer: &mut Self::Answer, may: &dyn Authorizer) -> bool {
@@ -216,8 +210,10 @@ impl Query for HealthServiceNodes {
             rows.retain(|row| row.passes(query.health_filter_type, &[]));
             return Ok(Found::new(at, rows));
         }
-        let instances = query.instances(state, seen);
-        let mut at = self.reported(state, &instances);
+        let (mut at, instances) = query.instances(state, seen, true);
+        if query.connect {
+            at = at.max(self.index_of_proxies(state, &instances));
+        }
         let wanted = instances.into_iter().filter(|instance| query.wants_tags_of(&instance.service));
         let mut rows = with_checks(state, wanted);
         if query.merge_central_config {
@@ -243,23 +239,11 @@ impl Query for HealthServiceNodes {
 }
 
 impl HealthServiceNodes {
-    /// The highest index of the services that the instances belong to. For proxies these may be several services,
-    /// without the requested one.
-    fn reported(&self, state: &State, instances: &[&Arc<Instance>]) -> Index {
-        let name = fold(&self.0.service_name);
-        if !self.0.connect {
-            return index::reported_for_service(&state.indexes, &name, !instances.is_empty(), true);
-        }
-        let gateways = state.indexes.get(config_entry::GATEWAY_SERVICES);
-        if instances.is_empty() {
-            return index::reported_for_service(&state.indexes, &name, false, true).max(gateways);
-        }
-        let own = instances
-            .iter()
-            .map(|instance| index::reported_for_service(&state.indexes, &instance.name_key, true, true))
-            .max()
-            .unwrap_or_default();
-        own.max(index::reported_for_mesh(&state.indexes, &name)).max(gateways)
+    /// Compat: the highest index of the services that the proxies belong to, or else that of the missing service.
+    fn index_of_proxies(&self, state: &State, proxies: &[&Arc<Instance>]) -> Index {
+        let reported = |name: &str, exists| index::reported_for_service(&state.indexes, name, exists, true);
+        let highest = proxies.iter().map(|proxy| reported(&proxy.name_key, true)).max();
+        highest.unwrap_or_else(|| reported(&fold(&self.0.service_name), false))
     }
 }
 
@@ -285,6 +269,12 @@ pub(crate) fn with_checks<'a>(
         rows.push(CheckServiceNode { node: Arc::clone(node), service: Arc::clone(&instance.service), checks });
     }
     rows
+}
+
+/// The index of checks that have passed [`keep_by_node_meta`].
+fn index_of_checks(state: &State, peer: &str, wanted: &StringMap) -> Index {
+    let tables: &[&str] = if wanted.is_empty() { &[index::CHECKS] } else { &[index::CHECKS, index::NODES] };
+    state.index_in(peer, |state| state.indexes.max(tables))
 }
 
 fn keep_by_node_meta(state: &State, seen: &mut ReadSet, wanted: &StringMap, checks: &mut Vec<Arc<HealthCheck>>) {

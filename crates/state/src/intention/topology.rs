@@ -11,7 +11,7 @@ use crate::catalog::{
 };
 use crate::discovery_chain::{DiscoveryChainGet, Overrides};
 use crate::health::HealthServiceNodes;
-use crate::{Error, Found, Query, ReadSet, State, Topic, config_entry};
+use crate::{Error, Found, Query, ReadSet, State, Topic, config_entry, virtual_ip};
 
 const TRANSPARENT: &str = "transparent";
 const ROUTING_KINDS: [&str; 3] = ["service-router", "service-splitter", "service-resolver"];
@@ -215,7 +215,7 @@ impl Query for ServiceTopology {
             topology.transparent_proxy = modes == [TRANSPARENT].into();
             topology.metrics_protocol = config_entry::protocol(state, seen, &self.service_name);
         }
-        let tables = [config_entry::INDEX, index::SERVICES, index::NODES, index::CHECKS];
+        let tables = [config_entry::INDEX, index::SERVICES, index::NODES, index::CHECKS, virtual_ip::INDEX];
         Ok(Found::new(state.indexes.max(&tables), topology))
     }
 

@@ -35,8 +35,7 @@ impl State {
     pub(crate) fn index_in(&self, peer: &str, read: impl FnOnce(&State) -> Index) -> Index {
         match self.other_catalog(peer) {
             None => read(self),
-            Some(Cow::Borrowed(imported)) => read(imported),
-            Some(Cow::Owned(_)) => self.indexes.get(EXTINCTION),
+            Some(imported) => read(&imported).max(self.indexes.get(EXTINCTION)),
         }
     }
 
@@ -120,12 +119,12 @@ pub(crate) fn run<A>(
     let (imported, mut inner) = (state.other_catalog(peer)?, ReadSet::default());
     let found = run(&imported, &mut inner);
     inner.topics().for_each(|topic| seen.note(of_peer(&imported.peer, topic)));
-    if let Cow::Borrowed(_) = imported {
-        return Some(found);
+    if let Cow::Owned(_) = imported {
+        // A new feature level may bring stored records into use.
+        seen.note(Topic::Peerings);
     }
-    // A new feature level may bring stored records into use.
-    seen.note(Topic::Peerings);
-    Some(found.map(|found| Found { index: state.indexes.get(EXTINCTION), ..found }))
+    // A catalog that is imported again starts without indexes.
+    Some(found.map(|found| Found { index: found.index.max(state.indexes.get(EXTINCTION)), ..found }))
 }
 
 fn of_peer(peer: &Folded, topic: &Topic) -> Topic {

@@ -507,7 +507,8 @@ impl Query for PreparedQueryExecute {
         let query = state.prepared_query.resolve(&self.query_id_or_name)?;
         let Some(query) = query else { return Err(Error::not_found("Query not found")) };
         let Found { index, answer: mut nodes, .. } = select(&query, self.connect, state, seen)?;
-        let source = self.source(state, &query);
+        let index = index.max(state.indexes.get("prepared-queries"));
+        let source = self.source(state, seen, &query);
         coordinate::sort_by_distance(state, seen, &source, &mut nodes, |instance| &instance.node.node);
         put_first(&mut nodes, &source.node);
         let is_sorted = !source.node.is_empty();
@@ -564,7 +565,7 @@ fn put_first(nodes: &mut [CheckServiceNode], node: &str) {
 
 impl PreparedQueryExecute {
     /// The origin for sorting: from the request, or else from the query, with `_agent` and `_ip` resolved.
-    fn source(&self, state: &State, query: &PreparedQuery) -> Source {
+    fn source(&self, state: &State, seen: &mut ReadSet, query: &PreparedQuery) -> Source {
         let mut source = self.source.clone();
         if source.node.is_empty() {
             source.node.clone_from(&query.service.near);
@@ -572,6 +573,7 @@ impl PreparedQueryExecute {
         if source.node == "_agent" {
             source.node.clone_from(&self.agent.node);
         } else if source.node == "_ip" {
+            seen.note(Topic::Nodes);
             let mut nodes = state.catalog.nodes();
             let sender = nodes.find(|(_, node)| !source.ip.is_empty() && node.address == source.ip);
             source.node = sender.map(|(_, node)| node.node.clone()).unwrap_or_default();

@@ -8,6 +8,7 @@ mod dependencies;
 mod grid;
 mod links;
 mod purity;
+mod queries;
 mod sources;
 mod tree;
 

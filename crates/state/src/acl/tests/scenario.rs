@@ -91,7 +91,7 @@ fn links_follow_what_they_point_at() {
     let renamed = world.done(set_policy(policy(P1, "first", "")));
     assert!(renamed.touched.topics().any(|topic| seen.concerns(topic)), "a watcher of the token sees the new name");
     assert_eq!(names(&world), "first global-management | role | first");
-    assert_eq!(ask(&world, &by_accessor(T1)).0, Index(4), "the token's own table did not change");
+    assert_eq!(ask(&world, &by_accessor(T1)).0, renamed.index, "a watcher gets the new name at once");
 
     world.done(delete_policy(P1));
     assert_eq!(names(&world), "global-management | role | ");

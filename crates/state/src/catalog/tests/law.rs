@@ -112,7 +112,7 @@ where
 fn watch_all(state: &State) -> Vec<Watched> {
     // With a filter, the list of services comes from the instances instead of their counts.
     let scanned = CatalogListServices { filter: "ServicePort != 9999".into(), ..CatalogListServices::default() };
-    assert_eq!(run(state, &CatalogListServices::default()), run(state, &scanned));
+    assert_eq!(run(state, &CatalogListServices::default()).1, run(state, &scanned).1);
     let mut all = vec![
         watch(state, &CatalogListServices::default()),
         watch(state, &CatalogListNodes(NodesQuery::default())),

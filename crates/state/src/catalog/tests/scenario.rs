@@ -118,7 +118,7 @@ fn a_node_is_found_by_the_beginning_of_its_id() {
     assert_eq!(found("aabbcc01-"), (5, Some("a".into()))); // Cut to an even length.
     assert_eq!(found("aabbcc01-0"), (0, None)); // Nine digits are not whole bytes.
     assert_eq!(found("aabbcc02"), (6, Some("b".into())));
-    assert_eq!(found("aabbcc"), (0, None));
+    assert_eq!(found("aabbcc"), (6, None)); // Ambiguous since the second node.
     assert_eq!(found("a"), (5, Some("a".into()))); // By its name.
     assert_eq!(found("aabbcc03"), (0, None));
     assert_eq!(found("zz"), (0, None));
