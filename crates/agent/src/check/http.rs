@@ -72,6 +72,10 @@ impl Http {
     fn request(&self) -> Result<Request, HttpError> {
         let mut request = Request::parse(self.method(), &self.url)?;
         for (name, values) in &self.header {
+            // Compat: some servers find a header only in the letter case that the check gives it.
+            if !["host", "user-agent", "accept"].iter().any(|usual| name.eq_ignore_ascii_case(usual)) {
+                request.spellings.push(name.clone());
+            }
             for value in values {
                 // An empty `Host` header means the default: the host of the URL.
                 if !(name.eq_ignore_ascii_case("host") && value.is_empty()) {
@@ -195,7 +199,7 @@ mod tests {
         let mut given = http(port);
         given.method = "PUT".to_owned();
         given.body = "hello".to_owned();
-        for (name, value) in [("Host", "foo.bar"), ("User-Agent", "me"), ("Accept", "a/b")] {
+        for (name, value) in [("Host", "foo.bar"), ("User-Agent", "me"), ("Accept", "a/b"), ("X-API-key", "k")] {
             given.header.insert(name.to_owned(), vec![value.to_owned()]);
         }
         let got = outcome(&given, port).await;
@@ -204,6 +208,7 @@ mod tests {
             "Host: foo.bar\r\n",
             "User-Agent: me\r\n",
             "Accept: a/b\r\n",
+            "X-API-key: k\r\n",
             "Content-Length: 5\r\n",
             "\r\n\r\nhello",
         ] {

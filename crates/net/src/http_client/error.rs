@@ -7,7 +7,7 @@ use std::error::Error as StdError;
 use std::fmt;
 use std::io;
 
-use go::{quote, quote_bytes};
+use go::quote;
 
 use crate::dial::DialError;
 use crate::http_client::url::ParseUrlError;
@@ -105,22 +105,25 @@ impl fmt::Display for Cause {
 
 impl StdError for HttpError {}
 
-/// Converts an error of hyper. `received` is the beginning of what the peer sent.
-pub(crate) fn from_hyper(error: &hyper::Error, received: &[u8]) -> Cause {
-    if let Some(inner) = io_source(error) {
-        return match inner.kind() {
-            io::ErrorKind::UnexpectedEof if received.is_empty() => Cause::Closed,
-            io::ErrorKind::UnexpectedEof => Cause::Broken("unexpected EOF".to_owned()),
-            _ => Cause::Broken(tls::io_error_text(inner)),
-        };
+pub(super) fn unexpected_end() -> Cause {
+    Cause::Broken("unexpected EOF".to_owned())
+}
+
+pub(super) fn from_io(error: &io::Error) -> Cause {
+    match error.kind() {
+        io::ErrorKind::UnexpectedEof => unexpected_end(),
+        _ => Cause::Broken(tls::io_error_text(error)),
     }
-    if error.is_parse() {
-        return Cause::Broken(malformed(received));
+}
+
+/// Converts an error of HTTP/2. `closed` is the result if the peer has closed the connection.
+pub(super) fn from_hyper(error: &hyper::Error, closed: Cause) -> Cause {
+    match io_source(error) {
+        Some(inner) if inner.kind() == io::ErrorKind::UnexpectedEof => closed,
+        Some(inner) => from_io(inner),
+        None if error.is_incomplete_message() || error.is_closed() || error.is_canceled() => closed,
+        None => Cause::Broken(error.to_string()),
     }
-    if error.is_incomplete_message() || error.is_closed() || error.is_canceled() {
-        return if received.is_empty() { Cause::Closed } else { Cause::Broken("unexpected EOF".to_owned()) };
-    }
-    Cause::Broken(error.to_string())
 }
 
 pub(crate) fn io_source<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a io::Error> {
@@ -132,34 +135,4 @@ pub(crate) fn io_source<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a i
         next = inner.source();
     }
     None
-}
-
-/// Go's error message for a response that is not HTTP.
-fn malformed(received: &[u8]) -> String {
-    let end = received.iter().position(|byte| *byte == b'\n').unwrap_or(received.len());
-    let line = received[..end].strip_suffix(b"\r").unwrap_or(&received[..end]);
-    let complaint = if !line.starts_with(b"HTTP/") || !line.contains(&b' ') {
-        format!("malformed HTTP response {}", quote_bytes(line))
-    } else {
-        let code = line.split(|byte| *byte == b' ').nth(1).unwrap_or_default();
-        if code.len() == 3 && code.iter().all(u8::is_ascii_digit) {
-            let mut headers = received[end..]
-                .split(|byte| *byte == b'\n')
-                .map(|header| header.strip_suffix(b"\r").unwrap_or(header))
-                .skip(1)
-                .take_while(|header| !header.is_empty());
-            let header = headers.find(|header| !header.contains(&b':'));
-            let version = line.split(|byte| *byte == b' ').next().unwrap_or_default();
-            match header {
-                Some(header) => format!("malformed MIME header: missing colon: {}", quote_bytes(header)),
-                None if !version.starts_with(b"HTTP/1.") => {
-                    format!("malformed HTTP version {}", quote_bytes(version))
-                }
-                None => "malformed MIME header line".to_owned(),
-            }
-        } else {
-            format!("malformed HTTP status code {}", quote_bytes(code))
-        }
-    };
-    format!("net/http: HTTP/1.x transport connection broken: {complaint}")
 }

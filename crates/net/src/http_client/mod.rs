@@ -6,14 +6,11 @@
 //! Not here: cookies, transparent decompression.
 
 mod error;
+mod http1;
 mod proxy;
 mod redirect;
 mod url;
 
-use std::io;
-use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,15 +19,15 @@ use http::header::{self, HeaderName, HeaderValue};
 use http::{HeaderMap, Method, StatusCode};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
-use hyper::client::conn::{http1, http2};
+use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::dial::{self, DialError, Stream};
 use crate::tls;
 
+use http1::Exchange;
 use redirect::Trail;
 
 pub use error::{Cause, HttpError};
@@ -40,16 +37,9 @@ pub use url::{ParseUrlError, Scheme, Url};
 
 /// Maximum number of bytes of a response's status line and headers.
 const HEAD_BYTES_MAX: usize = 1 << 20;
-/// The maximum number of response headers. Some servers send hundreds. `hyper` fills 64 bytes for each possible header
-/// of every response, so a higher limit makes HTTP checks slower.
-const HEADERS_MAX: usize = 1_000;
 /// The ALPN protocols to offer, in order of preference.
 const PROTOCOLS: &[&[u8]] = &[HTTP2, b"http/1.1"];
 const HTTP2: &[u8] = b"h2";
-/// `HTTP/1.1 200`: what follows is the reason, or the end of the line.
-const STATUS_LINE_BYTES_MIN: usize = 12;
-/// How many bytes from the start of a response are kept to quote them in an error.
-const RECORDED_BYTES_MAX: usize = 512;
 
 /// How to send requests; holds no connections.
 #[derive(Clone, Debug)]
@@ -69,11 +59,13 @@ pub struct Request {
     /// Sent as `Host` instead of the address's own.
     pub host: Option<HeaderValue>,
     pub body: Bytes,
+    /// Names of headers that HTTP/1 sends as they are written here, and not in title case.
+    pub spellings: Vec<String>,
 }
 
 impl Request {
     pub fn new(method: Method, url: Url) -> Request {
-        Request { method, url, headers: HeaderMap::new(), host: None, body: Bytes::new() }
+        Request { method, url, headers: HeaderMap::new(), host: None, body: Bytes::new(), spellings: Vec::new() }
     }
 
     /// Parses a method and an address, with Go's checks and error messages.
@@ -94,7 +86,7 @@ impl Request {
         };
         let parsed = HeaderName::from_bytes(name.as_bytes())
             .map_err(|_| fail(self, format!("net/http: invalid header field name {}", quote(name))))?;
-        let value = HeaderValue::from_bytes(value.as_bytes())
+        let value = HeaderValue::from_bytes(value.trim_matches([' ', '\t']).as_bytes())
             .map_err(|_| fail(self, format!("net/http: invalid header field value for {}", quote(name))))?;
         if parsed == header::HOST {
             self.host.get_or_insert(value);
@@ -117,10 +109,51 @@ pub struct Response {
     /// Where the response came from, after redirects.
     pub url: Url,
     method: Method,
-    body: Incoming,
+    body: Body,
     deadline: Option<Instant>,
-    /// Drives the connection while the body is read.
-    _connection: Connection,
+}
+
+/// A response's status and headers.
+struct Head {
+    status: StatusCode,
+    /// `None` if the status line ends after the code.
+    reason: Option<String>,
+    headers: HeaderMap,
+}
+
+/// A response's body, with its connection.
+#[derive(Debug)]
+enum Body {
+    Http1(Box<Exchange<Stream>>),
+    Http2 { frames: Incoming, _driver: Driver },
+}
+
+/// The task that drives an HTTP/2 connection. It ends when this is dropped.
+#[derive(Debug)]
+struct Driver(JoinHandle<()>);
+
+impl Drop for Driver {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+impl Body {
+    async fn chunk(&mut self) -> Result<Option<Bytes>, Cause> {
+        match self {
+            Body::Http1(exchange) => exchange.chunk().await,
+            Body::Http2 { frames, .. } => {
+                while let Some(frame) = frames.frame().await {
+                    let frame = frame.map_err(|error| error::from_hyper(&error, error::unexpected_end()))?;
+                    // Skip trailers.
+                    if let Ok(piece) = frame.into_data() {
+                        return Ok(Some(piece));
+                    }
+                }
+                Ok(None)
+            }
+        }
+    }
 }
 
 impl Response {
@@ -135,20 +168,8 @@ impl Response {
 
     /// The next piece of the body, or nothing at its end.
     pub async fn chunk(&mut self) -> Result<Option<Bytes>, HttpError> {
-        loop {
-            let frame = match before(self.deadline, self.body.frame()).await {
-                Some(Some(Ok(frame))) => frame,
-                Some(Some(Err(error))) => {
-                    return Err(self.failure(error::from_hyper(&error, b"HTTP")));
-                }
-                Some(None) => return Ok(None),
-                None => return Err(self.failure(Cause::TimeoutReadingBody)),
-            };
-            // Skip trailers.
-            if let Ok(piece) = frame.into_data() {
-                return Ok(Some(piece));
-            }
-        }
+        let read = before(self.deadline, self.body.chunk()).await;
+        read.unwrap_or(Err(Cause::TimeoutReadingBody)).map_err(|cause| self.failure(cause))
     }
 
     /// The whole body, refused beyond `bytes_max`.
@@ -194,23 +215,27 @@ impl Client {
         is_sent_elsewhere: bool,
     ) -> Result<Response, HttpError> {
         let exchange = async {
-            let mut connection = self.connect(&request.url, is_sent_elsewhere).await?;
-            let response = connection.exchange(request).await?;
-            Ok((connection, response))
+            let (stream, proxy) = self.connect(&request.url, is_sent_elsewhere).await?;
+            if stream.alpn() == Some(HTTP2) {
+                send_http2(stream, request).await
+            } else {
+                send_http1(stream, request, proxy).await
+            }
         };
         let cause = match before(deadline, exchange).await {
-            Some(Ok((connection, response))) => return Ok(Response::new(request, response, deadline, connection)),
+            Some(Ok((head, body))) => return Ok(Response::new(request, head, body, deadline)),
             Some(Err(cause)) => cause,
             None => Cause::TimeoutAwaitingHeaders,
         };
         Err(HttpError { at: Some((request.method.to_string(), request.url.to_string())), cause })
     }
 
-    async fn connect(&self, url: &Url, is_sent_elsewhere: bool) -> Result<Connection, Cause> {
+    /// Returns the stream, and the proxy if the request is to be addressed to one.
+    async fn connect(&self, url: &Url, is_sent_elsewhere: bool) -> Result<(Stream, Option<Proxy>), Cause> {
         let is_encrypted = match &url.scheme {
             Scheme::Unix(path) => {
                 let stream = dial::unix(path).await.map_err(dial_failure)?;
-                return Connection::open(stream, None).await;
+                return Ok((stream, None));
             }
             Scheme::Other { name, .. } => {
                 return Err(Cause::Request(format!("unsupported protocol scheme {}", quote(name))));
@@ -237,38 +262,26 @@ impl Client {
             Some(proxy) => (proxy.reach(None).await?, Some(proxy)),
         };
         if !is_encrypted {
-            return Connection::open(stream, proxy).await;
+            return Ok((stream, proxy));
         }
         let tls = self.tls.as_ref().ok_or_else(|| Cause::Request("https needs TLS settings".to_owned()))?;
         let tls = tls.with_protocols(PROTOCOLS);
         let stream = tls.connect(stream, url.host_name(), None).await.map_err(Cause::Tls)?;
-        Connection::open(stream, None).await
+        Ok((stream, None))
     }
 }
 
 impl Response {
-    fn new(
-        request: &Request,
-        response: http::Response<Incoming>,
-        deadline: Option<Instant>,
-        connection: Connection,
-    ) -> Response {
-        let (head, body) = response.into_parts();
-        let written = head.extensions.get::<hyper::ext::ReasonPhrase>();
-        let reason = match written {
-            Some(phrase) => String::from_utf8_lossy(phrase.as_bytes()).into_owned(),
-            None => head.status.canonical_reason().unwrap_or_default().to_owned(),
-        };
+    fn new(request: &Request, head: Head, body: Body, deadline: Option<Instant>) -> Response {
         Response {
             status: head.status,
-            has_reason: !reason.is_empty() || head.extensions.get::<SpaceAfterCode>().is_some(),
-            reason,
+            has_reason: head.reason.is_some(),
+            reason: head.reason.unwrap_or_default(),
             headers: head.headers,
             url: request.url.clone(),
             method: request.method.clone(),
             body,
             deadline,
-            _connection: connection,
         }
     }
 }
@@ -281,102 +294,68 @@ async fn before<F: Future>(deadline: Option<Instant>, work: F) -> Option<F::Outp
     }
 }
 
-/// One connection and the task that drives it; the task ends with it.
-#[derive(Debug)]
-struct Connection {
-    sender: Sender,
-    received: Arc<Mutex<Vec<u8>>>,
-    driver: JoinHandle<()>,
+async fn send_http1(stream: Stream, request: &Request, proxy: Option<Proxy>) -> Result<(Head, Body), Cause> {
+    let mut target = request.url.request_target();
+    let mut headers = HeaderMap::new();
+    headers.insert(header::HOST, host_header(request)?);
+    if let Some(proxy) = proxy {
+        target = format!("http://{}{target}", request.url.host_header());
+        headers.extend(proxy.authorization().map(|value| (header::PROXY_AUTHORIZATION, value)));
+    }
+    add_headers(&mut headers, request);
+    let lists = |word: &[u8]| http1::elements(&headers, header::CONNECTION).any(|it| it.eq_ignore_ascii_case(word));
+    let is_upgrade = lists(b"upgrade") && headers.contains_key(header::UPGRADE);
+    if !is_upgrade && !lists(b"close") {
+        headers.append(header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    let head = http1::request_head(&request.method, &target, &headers, &request.spellings);
+    let mut exchange = Box::new(Exchange::new(stream, request.method.clone(), head, request.body.clone()));
+    Ok((exchange.head().await?, Body::Http1(exchange)))
 }
 
-#[derive(Debug)]
-enum Sender {
-    /// With the proxy that passes the requests on, if there is one.
-    Http1(http1::SendRequest<Full<Bytes>>, Option<Proxy>),
-    Http2(http2::SendRequest<Full<Bytes>>),
+async fn send_http2(stream: Stream, request: &Request) -> Result<(Head, Body), Cause> {
+    let host = host_header(request)?;
+    // `http::Uri` cannot hold these characters, which a query may have.
+    let target = request.url.request_target().replace('"', "%22").replace('<', "%3C").replace('>', "%3E");
+    let mut built = http::Request::builder()
+        .method(request.method.clone())
+        .uri(format!("https://{}{target}", String::from_utf8_lossy(host.as_bytes())))
+        .body(Full::new(request.body.clone()))
+        .map_err(|error| Cause::Request(error.to_string()))?;
+    add_headers(built.headers_mut(), request);
+    let failed = |error| error::from_hyper(&error, Cause::Closed);
+    let mut builder = http2::Builder::new(TokioExecutor::new());
+    builder.max_header_list_size(HEAD_BYTES_MAX as u32);
+    let (mut sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(failed)?;
+    // The task may drop its error: a caller that waits for a response gets it, too.
+    let driver = Driver(tokio::spawn(async move { drop(connection.await) }));
+    let (head, frames) = sender.send_request(built).await.map_err(failed)?.into_parts();
+    let reason = head.status.canonical_reason().map(str::to_owned);
+    Ok((Head { status: head.status, reason, headers: head.headers }, Body::Http2 { frames, _driver: driver }))
 }
 
-impl Drop for Connection {
-    fn drop(&mut self) {
-        self.driver.abort();
+/// Adds the headers that are the same in both versions of HTTP.
+fn add_headers(headers: &mut HeaderMap, request: &Request) {
+    // As in Go, only the body decides how it is framed.
+    let framing = [header::CONTENT_LENGTH, header::TRANSFER_ENCODING, header::TRAILER];
+    for (name, value) in request.headers.iter().filter(|(name, _)| !framing.contains(name)) {
+        headers.append(name, value.clone());
+    }
+    // Go sends only the first one.
+    if let Some(first) = request.headers.get(header::USER_AGENT) {
+        headers.insert(header::USER_AGENT, first.clone());
+    }
+    if let Some(basic) = request.url.basic_authorization()
+        && headers.get(header::AUTHORIZATION).is_none_or(HeaderValue::is_empty)
+        && let Ok(value) = HeaderValue::from_str(&basic)
+    {
+        headers.insert(header::AUTHORIZATION, value);
+    }
+    // Many servers refuse these methods without a length, so Go sends one for an empty body, too.
+    if !request.body.is_empty() || [Method::POST, Method::PUT, Method::PATCH].contains(&request.method) {
+        headers.insert(header::CONTENT_LENGTH, request.body.len().into());
     }
 }
-
-impl Connection {
-    async fn open(stream: Stream, proxy: Option<Proxy>) -> Result<Connection, Cause> {
-        let speaks_http2 = stream.alpn() == Some(HTTP2);
-        let received = Arc::new(Mutex::new(Vec::new()));
-        let recorded = TokioIo::new(Recorded { stream, received: Arc::clone(&received) });
-        let failed = |error| error::from_hyper(&error, &[]);
-        // The tasks may drop their errors: a caller that waits for a response gets them, too.
-        let (sender, driver) = if speaks_http2 {
-            let mut builder = http2::Builder::new(TokioExecutor::new());
-            builder.max_header_list_size(HEAD_BYTES_MAX as u32);
-            let (sender, connection) = builder.handshake(recorded).await.map_err(failed)?;
-            (Sender::Http2(sender), tokio::spawn(async move { drop(connection.await) }))
-        } else {
-            let mut builder = http1::Builder::new();
-            builder.max_buf_size(HEAD_BYTES_MAX).max_headers(HEADERS_MAX).title_case_headers(true);
-            let (sender, connection) = builder.handshake(recorded).await.map_err(failed)?;
-            (Sender::Http1(sender, proxy), tokio::spawn(async move { drop(connection.await) }))
-        };
-        Ok(Connection { sender, received, driver })
-    }
-
-    async fn exchange(&mut self, request: &Request) -> Result<http::Response<Incoming>, Cause> {
-        let host = host_header(request)?;
-        let target = request.url.request_target();
-        let uri = match &self.sender {
-            Sender::Http1(_, None) => target,
-            Sender::Http1(_, Some(_)) => format!("http://{}{target}", request.url.host_header()),
-            Sender::Http2(_) => format!("https://{}{target}", String::from_utf8_lossy(host.as_bytes())),
-        };
-        let mut built = http::Request::builder()
-            .method(request.method.clone())
-            .uri(uri)
-            .body(Full::new(request.body.clone()))
-            .map_err(|error| Cause::Request(error.to_string()))?;
-        let headers = built.headers_mut();
-        if let Sender::Http1(_, proxy) = &self.sender {
-            headers.insert(header::HOST, host);
-            if let Some(authorization) = proxy.as_ref().and_then(Proxy::authorization) {
-                headers.insert(header::PROXY_AUTHORIZATION, authorization);
-            }
-        }
-        for (name, value) in &request.headers {
-            headers.append(name, value.clone());
-        }
-        if let Some(basic) = request.url.basic_authorization()
-            && !headers.contains_key(header::AUTHORIZATION)
-            && let Ok(value) = HeaderValue::from_str(&basic)
-        {
-            headers.insert(header::AUTHORIZATION, value);
-        }
-        let expects_length = [Method::POST, Method::PUT, Method::PATCH].contains(&request.method);
-        if request.body.is_empty() && expects_length {
-            // Many servers refuse these without a length, so Go sends one for an empty body, too.
-            headers.insert(header::CONTENT_LENGTH, HeaderValue::from_static("0"));
-        }
-        self.received.lock().unwrap_or_else(PoisonError::into_inner).clear();
-        let answered = match &mut self.sender {
-            Sender::Http1(sender, _) => {
-                headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
-                sender.send_request(built).await
-            }
-            Sender::Http2(sender) => sender.send_request(built).await,
-        };
-        let received = self.received.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut response = answered.map_err(|error| error::from_hyper(&error, &received))?;
-        if received.get(STATUS_LINE_BYTES_MIN) == Some(&b' ') {
-            response.extensions_mut().insert(SpaceAfterCode);
-        }
-        Ok(response)
-    }
-}
-
-/// Marks a response whose status line goes on after the code, if only with a space.
-#[derive(Clone, Copy)]
-struct SpaceAfterCode;
 
 fn dial_failure(error: DialError) -> Cause {
     Cause::Dial(Box::new(error))
@@ -384,45 +363,15 @@ fn dial_failure(error: DialError) -> Cause {
 
 fn host_header(request: &Request) -> Result<HeaderValue, Cause> {
     match (&request.host, &request.url.scheme) {
-        (Some(host), _) => Ok(host.clone()),
+        (Some(host), _) if host.as_bytes().is_ascii() => Ok(host.clone()),
+        (Some(host), _) => {
+            let url = Url::parse(&format!("http://{}", String::from_utf8_lossy(host.as_bytes()))).ok();
+            Ok(url.and_then(|url| HeaderValue::from_str(url.host()).ok()).unwrap_or_else(|| host.clone()))
+        }
         // A socket path is not a host name. Go's clients send this instead.
         (None, Scheme::Unix(_)) => Ok(HeaderValue::from_static("localhost")),
         (None, _) => HeaderValue::from_str(&request.url.host_header())
             .map_err(|_| Cause::Request("http: invalid Host header".to_owned())),
-    }
-}
-
-/// Remembers how a response begins, so that an error can quote it.
-struct Recorded {
-    stream: Stream,
-    received: Arc<Mutex<Vec<u8>>>,
-}
-
-impl AsyncRead for Recorded {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let from = buf.filled().len();
-        let polled = Pin::new(&mut self.stream).poll_read(cx, buf);
-        if let Poll::Ready(Ok(())) = polled {
-            let mut received = self.received.lock().unwrap_or_else(PoisonError::into_inner);
-            let read = &buf.filled()[from..];
-            let room = RECORDED_BYTES_MAX.saturating_sub(received.len());
-            received.extend_from_slice(&read[..read.len().min(room)]);
-        }
-        polled
-    }
-}
-
-impl AsyncWrite for Recorded {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, buf)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }
 

@@ -9,14 +9,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use go::quote;
 use http::header::{HOST, HeaderValue, PROXY_AUTHORIZATION};
-use http::{Method, StatusCode};
-use http_body_util::Empty;
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
+use http::{HeaderMap, Method, StatusCode};
 use tokio_socks::tcp::Socks5Stream;
 
+use super::http1::{Exchange, request_head};
 use super::url::ascii;
-use super::{Cause, Scheme, Url, error};
+use super::{Cause, Scheme, Url};
 use crate::dial::{self, DialError, Stream};
 use crate::tls;
 
@@ -242,34 +240,16 @@ impl Proxy {
             return self.tunnel_with_socks(address).await;
         }
         let stream = self.connect().await?;
-        let handshake = http1::Builder::new().title_case_headers(true).handshake(TokioIo::new(stream)).await;
-        let (mut sender, connection) = handshake.map_err(|error| error::from_hyper(&error, &[]))?;
-        let mut request = http::Request::builder().method(Method::CONNECT).uri(address).header(HOST, address);
-        if let Some(authorization) = self.authorization() {
-            request = request.header(PROXY_AUTHORIZATION, authorization);
+        let mut headers = HeaderMap::new();
+        headers.insert(HOST, HeaderValue::from_str(address).map_err(|error| Cause::Request(error.to_string()))?);
+        headers.extend(self.authorization().map(|value| (PROXY_AUTHORIZATION, value)));
+        let head = request_head(&Method::CONNECT, address, &headers, &[]);
+        let mut exchange = Exchange::new(stream, Method::CONNECT, head, Bytes::new());
+        let response = exchange.head().await?;
+        if response.status != StatusCode::OK {
+            return Err(Cause::Request(response.reason.unwrap_or_else(|| "unknown status code".to_owned())));
         }
-        let request = request.body(Empty::<Bytes>::new()).map_err(|error| Cause::Request(error.to_string()))?;
-        let exchange = async move {
-            let response = sender.send_request(request).await.map_err(|error| error::from_hyper(&error, &[]))?;
-            if response.status() != StatusCode::OK {
-                let written = response.extensions().get::<hyper::ext::ReasonPhrase>();
-                let written = written.map(|phrase| String::from_utf8_lossy(phrase.as_bytes()).into_owned());
-                let usual = response.status().canonical_reason().unwrap_or("unknown status code");
-                return Err(Cause::Request(written.unwrap_or_else(|| usual.to_owned())));
-            }
-            hyper::upgrade::on(response).await.map_err(|error| error::from_hyper(&error, &[]))
-        };
-        tokio::pin!(exchange);
-        let upgraded = tokio::select! {
-            upgraded = &mut exchange => upgraded,
-            // The connection has handed over its stream, or has failed. In both cases the exchange has the result.
-            _ = connection.with_upgrades() => exchange.await,
-        };
-        let parts = upgraded?.downcast::<TokioIo<Stream>>().map_err(|_| Cause::Closed)?;
-        if !parts.read_buf.is_empty() {
-            return Err(Cause::Broken("the proxy sent data before the tunnel was used".to_owned()));
-        }
-        Ok(parts.io.into_inner())
+        exchange.into_tunnel().ok_or_else(|| Cause::Broken("the proxy sent data before the tunnel was used".to_owned()))
     }
 
     async fn tunnel_with_socks(&self, address: &str) -> Result<Stream, Cause> {

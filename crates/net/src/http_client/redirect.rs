@@ -9,7 +9,9 @@ use std::net::IpAddr;
 use bytes::Bytes;
 use http::header::{self, HeaderValue};
 use http::{Method, StatusCode};
+use percent_encoding::{CONTROLS, percent_encode};
 
+use super::url::has_scheme;
 use super::{Cause, HttpError, Request, Response, Scheme, Url};
 
 /// Whether redirects are followed, and how many.
@@ -34,13 +36,16 @@ pub(super) struct Trail {
     redirects: Redirects,
     first_method: Method,
     first_host: String,
+    /// The first request has a `Referer` of its own, which is kept.
+    has_referer: bool,
     sent: usize,
 }
 
 impl Trail {
     pub(super) fn new(redirects: Redirects, request: &Request) -> Trail {
         let first_host = request.url.host_name().to_owned();
-        Trail { redirects, first_method: request.method.clone(), first_host, sent: 0 }
+        let has_referer = request.headers.contains_key(header::REFERER);
+        Trail { redirects, first_method: request.method.clone(), first_host, has_referer, sent: 0 }
     }
 
     /// Whether a redirect has left the host of the first request.
@@ -74,13 +79,41 @@ impl Trail {
         };
         match limit {
             Some(limit) if self.sent >= limit => return fail(location, Cause::TooManyRedirects(limit)),
-            Some(_) => lead(request, next, response.status, location.contains("://")),
+            Some(_) => self.lead(request, next, response.status, has_scheme(&location)),
             None if is_downgrade(&request.url, &next) => {
                 return fail(location, Cause::Request("redirect would cause protocol downgrade".to_owned()));
             }
             None => request.url = next,
         }
         Ok(None)
+    }
+
+    /// Turns a request into the one that a redirect asks for.
+    fn lead(&self, request: &mut Request, next: Url, status: StatusCode, is_absolute: bool) {
+        if redirect_drops_body(status) {
+            if request.method != Method::GET && request.method != Method::HEAD {
+                request.method = Method::GET;
+            }
+            request.body = Bytes::new();
+            request.headers.remove(header::CONTENT_TYPE);
+        }
+        let (from, to) = (self.first_host.to_ascii_lowercase(), next.host_name().to_ascii_lowercase());
+        if to != from && !is_subdomain(&to, &from) {
+            for secret in [header::AUTHORIZATION, header::COOKIE, header::WWW_AUTHENTICATE] {
+                request.headers.remove(secret);
+            }
+        }
+        if is_absolute {
+            // An absolute address has its own host.
+            request.host = None;
+        }
+        if !self.has_referer {
+            match referer(request, &next).and_then(|referer| HeaderValue::from_str(&referer).ok()) {
+                Some(referer) => request.headers.insert(header::REFERER, referer),
+                None => request.headers.remove(header::REFERER),
+            };
+        }
+        request.url = next;
     }
 }
 
@@ -93,34 +126,6 @@ pub(super) fn is_link_local(address: IpAddr) -> bool {
     }
 }
 
-/// Turns a request into the one that a redirect asks for.
-fn lead(request: &mut Request, next: Url, status: StatusCode, is_absolute: bool) {
-    let referer = referer(request, &next);
-    if redirect_drops_body(status) {
-        if request.method != Method::GET && request.method != Method::HEAD {
-            request.method = Method::GET;
-        }
-        request.body = Bytes::new();
-        request.headers.remove(header::CONTENT_TYPE);
-        request.headers.remove(header::CONTENT_LENGTH);
-    }
-    let (from, to) = (request.url.host_name(), next.host_name());
-    if to != from && !is_subdomain(to, from) {
-        for secret in [header::AUTHORIZATION, header::COOKIE, header::WWW_AUTHENTICATE] {
-            request.headers.remove(secret);
-        }
-    }
-    if is_absolute {
-        // An absolute address has its own host.
-        request.host = None;
-    }
-    match referer.and_then(|referer| HeaderValue::from_str(&referer).ok()) {
-        Some(referer) => request.headers.insert(header::REFERER, referer),
-        None => request.headers.remove(header::REFERER),
-    };
-    request.url = next;
-}
-
 /// The `Location` of a redirect; `None` for other responses, and for a redirect without one.
 fn target(response: &Response) -> Option<String> {
     let redirects = matches!(
@@ -131,8 +136,9 @@ fn target(response: &Response) -> Option<String> {
             | StatusCode::TEMPORARY_REDIRECT
             | StatusCode::PERMANENT_REDIRECT
     );
-    let location = response.headers.get(header::LOCATION)?;
-    redirects.then(|| String::from_utf8_lossy(location.as_bytes()).into_owned()).filter(|location| !location.is_empty())
+    let location = response.headers.get(header::LOCATION).filter(|location| redirects && !location.is_empty())?;
+    let bytes = location.as_bytes();
+    Some(str::from_utf8(bytes).map_or_else(|_| percent_encode(bytes, CONTROLS).to_string(), str::to_owned))
 }
 
 fn redirect_drops_body(status: StatusCode) -> bool {

@@ -235,6 +235,54 @@ async fn headers_and_host_are_sent_as_given() {
 }
 
 #[tokio::test]
+async fn odd_requests_are_sent_as_in_go() {
+    let port = server("HTTP/1.1 200 OK\r\n\r\n{echo}").await;
+    let sent = async |target: &str, headers: &[(&str, &str)]| {
+        let mut request = Request::parse("GET", &format!("http://127.0.0.1:{port}{target}")).unwrap();
+        for (name, value) in headers {
+            request.header(name, value).unwrap();
+        }
+        let got = outcome(&client(), request).await;
+        got.replace(&format!(" HTTP/1.1\r\nHost: 127.0.0.1:{port}"), "").trim_end().replace("\r\n", "|")
+    };
+    assert_eq!(sent("/?q=up{job=\"web\"}>0", &[]).await, "200 OK|GET /?q=up{job=\"web\"}>0|Connection: close");
+    assert_eq!(
+        sent("/", &[("Host", "bü.example")]).await,
+        "200 OK|GET / HTTP/1.1|Host: xn--b-eha.example|Connection: close"
+    );
+    for (headers, expect) in [
+        (&[("Content-Length", "5"), ("Transfer-Encoding", "chunked")][..], "Connection: close"),
+        (&[("Connection", "Upgrade"), ("Upgrade", "websocket")], "Connection: Upgrade|Upgrade: websocket"),
+        (&[("Connection", "keep-alive")], "Connection: keep-alive|Connection: close"),
+        (&[("User-Agent", "a"), ("User-Agent", "b")], "User-Agent: a|Connection: close"),
+        (&[("x-a", " 1 "), ("Connection", "Close")], "X-A: 1|Connection: Close"),
+    ] {
+        assert_eq!(sent("/", headers).await, format!("200 OK|GET /|{expect}"));
+    }
+}
+
+#[tokio::test]
+async fn a_redirect_on_the_same_host_keeps_what_the_request_had() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut request = Request::parse("GET", &format!("http://u:pw@{}/a", listener.local_addr().unwrap())).unwrap();
+    request.header("Host", "foo.bar").unwrap();
+    request.header("Referer", "mine").unwrap();
+    let serve = async {
+        let mut read = vec![0; 4096];
+        for answer in ["HTTP/1.1 301 M\r\nLocation: /b?from=http://x\r\n\r\n", "HTTP/1.1 200 OK\r\n\r\n"] {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            let count = stream.read(&mut read).await.unwrap();
+            stream.write_all(&[answer.as_bytes(), &read[..count]].concat()).await.unwrap();
+        }
+    };
+    let client = client();
+    let (got, ()) = tokio::join!(outcome(&client, request), serve);
+    for line in ["GET /b?from=http://x HTTP/1.1", "Host: foo.bar", "Referer: mine", "Authorization: Basic dTpwdw=="] {
+        assert!(got.contains(&format!("{line}\r\n")), "{line} is missing in {got}");
+    }
+}
+
+#[tokio::test]
 async fn a_body_beyond_its_cap_is_refused() {
     let port = server("HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\n0123456789").await;
     let request = Request::parse("GET", &format!("http://127.0.0.1:{port}")).unwrap();

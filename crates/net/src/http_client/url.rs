@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use go::quote;
+use percent_encoding::percent_decode_str;
 
 /// A parsed request URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -171,16 +172,11 @@ impl Url {
 
     /// What to dial: the host with the scheme's port when none is written.
     pub(crate) fn dial_address(&self) -> String {
-        let port = if self.scheme == Scheme::Https { 443 } else { 80 };
-        let bare = match (self.host.rfind(':'), self.host.rfind(']')) {
-            (Some(colon), Some(bracket)) => colon < bracket,
-            (Some(_), None) => false,
-            (None, _) => true,
-        };
-        match self.host.strip_suffix(':') {
-            Some(host) if !bare => format!("{host}:{port}"),
-            _ if bare => format!("{}:{port}", self.host),
-            _ => self.host.clone(),
+        let port = self.port().unwrap_or(if self.scheme == Scheme::Https { "443" } else { "80" });
+        match self.host_name() {
+            // Compat: an IPv6 address needs no brackets if a port follows it.
+            host if host.contains(':') => format!("[{host}]:{port}"),
+            host => format!("{host}:{port}"),
         }
     }
 
@@ -194,8 +190,9 @@ impl Url {
     }
 
     pub(crate) fn basic_authorization(&self) -> Option<String> {
-        let (name, password) = self.credentials()?;
-        Some(format!("Basic {}", STANDARD.encode(format!("{name}:{password}"))))
+        let user = self.user.as_ref()?;
+        let pair = format!("{}:{}", user.name, user.password.as_deref().unwrap_or_default());
+        Some(format!("Basic {}", STANDARD.encode(percent_decode_str(&pair).collect::<Vec<_>>())))
     }
 
     /// Name and password, decoded.
@@ -204,22 +201,26 @@ impl Url {
         Some((decode(&user.name), decode(user.password.as_deref().unwrap_or_default())))
     }
 
-    /// Resolves the `Location` of a redirect from this address.
+    /// Resolves the `Location` of a redirect from this address. If it names no host, the host and the user stay.
     pub(crate) fn join(&self, location: &str) -> Result<Url, String> {
-        let wrap = |error: ParseUrlError| format!("failed to parse Location header {}: {error}", quote(location));
-        if let Err(error) = Url::parse(location) {
-            return Err(wrap(error));
-        }
-        let base = format!("{}://{}{}", self.plain_scheme(), self.host, self.request_target());
-        // The resolver below does not accept socket paths and addresses with a zone as hosts.
-        let is_odd = matches!(self.scheme, Scheme::Unix(_)) || self.host.contains('%');
-        let joined = match location {
-            path if is_odd && path.starts_with('/') && !path.starts_with("//") => return Ok(self.with_target(path)),
-            _ => url::Url::parse(&base)
-                .and_then(|base| base.join(location))
-                .map_err(|error| format!("failed to parse Location header {}: {error}", quote(location)))?,
+        let wrap = |error: &dyn fmt::Display| format!("failed to parse Location header {}: {error}", quote(location));
+        let written = Url::parse(location).map_err(|error| wrap(&error))?;
+        // The resolver would take a backslash for a slash.
+        let (path, rest) = location.split_at(location.find(['?', '#']).unwrap_or(location.len()));
+        let escaped = format!("{}{rest}", path.replace('\\', "%5C"));
+        // The resolver does not accept every host that we do, such as a socket's path.
+        let base = format!("{}://base{}", self.plain_scheme(), self.request_target());
+        let joined = match url::Url::parse(&base).and_then(|base| base.join(&escaped)) {
+            Ok(joined) => Url::parse(joined.as_str()).map_err(|error| wrap(&error))?,
+            // Go accepts `http://:80` and `http://::1:80`.
+            Err(url::ParseError::EmptyHost) => return Ok(written),
+            Err(error) => return Err(wrap(&error)),
         };
-        Url::parse(joined.as_str()).map_err(wrap)
+        let names_host = location.starts_with("//") || (has_scheme(location) && path.contains("://"));
+        if names_host || joined.host != "base" {
+            return Ok(joined);
+        }
+        Ok(Url { path: joined.path, query: joined.query, fragment: joined.fragment, ..self.clone() })
     }
 
     fn plain_scheme(&self) -> &str {
@@ -271,6 +272,10 @@ fn cut(text: &str, mark: char) -> (&str, Option<&str>) {
         Some((before, after)) => (before, Some(after)),
         None => (text, None),
     }
+}
+
+pub(super) fn has_scheme(text: &str) -> bool {
+    split_scheme(text).is_ok_and(|(scheme, _)| !scheme.is_empty())
 }
 
 fn split_scheme(text: &str) -> Result<(String, &str), String> {
@@ -362,18 +367,7 @@ fn encode(text: &str, extra: &str) -> String {
 }
 
 fn decode(text: &str) -> String {
-    let bytes = text.as_bytes();
-    let mut out = Vec::with_capacity(bytes.len());
-    let mut at = 0;
-    while at < bytes.len() {
-        let escaped = (bytes[at] == b'%')
-            .then(|| text.get(at + 1..at + 3))
-            .flatten()
-            .and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        out.push(escaped.unwrap_or(bytes[at]));
-        at += if escaped.is_some() { 3 } else { 1 };
-    }
-    String::from_utf8_lossy(&out).into_owned()
+    percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
 #[cfg(test)]
@@ -420,6 +414,9 @@ mod tests {
         assert_eq!(url.request_target(), "/");
         assert_eq!(Url::parse("https://host:8501").unwrap().dial_address(), "host:8501");
         assert_eq!(Url::parse("https://[::1]:8501").unwrap().host_name(), "::1");
+        assert_eq!(Url::parse("http://::1:8080/").unwrap().dial_address(), "[::1]:8080");
+        assert_eq!(Url::parse("http://host:/").unwrap().dial_address(), "host:80");
+        assert_eq!(Url::parse("http://u:%ff@host/").unwrap().basic_authorization().unwrap(), "Basic dTr/");
         assert_eq!(Url::parse("http://bücher.example:81/").unwrap().dial_address(), "xn--bcher-kva.example:81");
     }
 
@@ -448,6 +445,15 @@ mod tests {
         let base = Url::parse("http://127.0.0.1:1/a/b?c").unwrap();
         assert_eq!(base.join("/next").unwrap().to_string(), "http://127.0.0.1:1/next");
         assert_eq!(base.join("d e").unwrap().to_string(), "http://127.0.0.1:1/a/d%20e");
+        assert_eq!(base.join("\\\\h/x").unwrap().to_string(), "http://127.0.0.1:1/a/%5C%5Ch/x");
+        assert_eq!(base.join("http://::1:81/x").unwrap().dial_address(), "[::1]:81");
+        let private = Url::parse("http://u:pw@Host:80/a/b").unwrap();
+        assert_eq!(private.join("../c?to=http://h").unwrap().to_string(), "http://u:***@Host:80/c?to=http://h");
+        for (location, expect) in
+            [("//h/c", "http://h/c"), ("//base", "http://base/"), ("http://base/", "http://base/")]
+        {
+            assert_eq!(private.join(location).unwrap().to_string(), expect);
+        }
         assert_eq!(base.join("ftp://h/x").unwrap().to_string(), "ftp://h/x");
         assert_eq!(
             base.join("http://[bad").unwrap_err(),

@@ -148,7 +148,8 @@ async fn servers_may_choose_http2() {
     let port = http2_server().await;
     let tls = Settings { skip_verify: true, ..Settings::default() }.when_needed();
     let client = Client { tls: Some(tls), ..client() };
-    let mut request = Request::parse("PUT", &format!("https://localhost:{port}/")).unwrap();
+    let mut request = Request::parse("PUT", &format!("https://localhost:{port}/?q=<\"a\">")).unwrap();
+    request.header("Content-Length", "99").unwrap();
     request.body = Bytes::from_static(b"hello");
     assert_eq!(outcome(&client, request.clone()).await, "200 OK|PUT localhost hello");
     request.header("Host", "other.example").unwrap();
