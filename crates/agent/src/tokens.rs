@@ -2,16 +2,19 @@
 //!
 //! Invariants: requests for a service use the service's token. If it has none, they use the agent's default token,
 //! never one with more permissions. Tokens set over the API are stored in `acl-tokens.json` in the data directory if
-//! the configuration says so, in Consul's format, and take precedence over the configured ones.
+//! the configuration says so, in Consul's format, and take precedence over the configured ones. If they are not stored,
+//! the configured ones take precedence at a reload. A slow disk delays only the request that sets a token.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use acl::{Authorizer, DefaultPolicy, ForwardedToken, Grants, Named, Rules, Secret, TokenAuthorizer};
 use cluster::Error;
+use net::blocking::DATA_DIRECTORY;
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
-use tokio::sync::Notify;
+use tokio::sync::{Mutex, Notify};
 
 use crate::Agent;
 use crate::persist::write_private;
@@ -33,6 +36,15 @@ pub enum OwnToken {
 }
 
 impl OwnToken {
+    const ALL: [OwnToken; 6] = [
+        OwnToken::Default,
+        OwnToken::Agent,
+        OwnToken::AgentRecovery,
+        OwnToken::Replication,
+        OwnToken::ConfigFileRegistration,
+        OwnToken::Dns,
+    ];
+
     /// Parses a current or legacy API name.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
@@ -125,7 +137,9 @@ pub(crate) struct Tokens {
     /// `None` if tokens are not stored.
     file: Option<PathBuf>,
     /// A lock, since they may be changed while the agent runs.
-    now: RwLock<TokenSets>,
+    now: Arc<RwLock<TokenSets>>,
+    /// The version that the file has. Only the holder of this lock writes the file.
+    stored: Arc<Mutex<u64>>,
     changed: Notify,
 }
 
@@ -134,6 +148,8 @@ struct TokenSets {
     configured: OwnTokens,
     /// Set over the API.
     given: OwnTokens,
+    /// Counts the tokens that were set over the API.
+    version: u64,
     /// The tokens in use: `given`, completed with `configured`.
     valid: OwnTokens,
 }
@@ -169,7 +185,7 @@ fn read(file: &Path) -> Result<OwnTokens, String> {
     match std::fs::read(file) {
         Ok(kept) => wire::json::from_slice(&kept, wire::json::Options::LENIENT)
             .map_err(|error| format!("failed to decode tokens file {shown}: {error}")),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(OwnTokens::default()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(OwnTokens::default()),
         Err(error) => Err(format!("failed reading tokens file {shown}: {error}")),
     }
 }
@@ -186,22 +202,56 @@ impl Tokens {
             tracing::warn!(target: "agent", error, "unable to load persisted tokens");
             OwnTokens::default()
         });
-        let mut now = TokenSets { configured, given, valid: OwnTokens::default() };
+        let mut now = TokenSets { configured, given, ..TokenSets::default() };
         now.recompute();
         now.warn_of_overridden();
-        Tokens { file, now: RwLock::new(now), changed: Notify::new() }
+        Tokens { file, now: Arc::new(RwLock::new(now)), stored: Arc::default(), changed: Notify::new() }
     }
 
-    #[expect(clippy::disallowed_methods, reason = "TODO: write the file in a lane, without the lock")]
-    fn set(&self, which: OwnToken, token: Secret) -> Result<(), String> {
+    fn set(&self, which: OwnToken, token: Secret) {
         let mut now = self.now.write();
-        // Compat: a token set over the API, even an empty one, replaces the configured one until the next start.
+        // Compat: a token set over the API, even an empty one, replaces the configured one until the next reload.
         *now.configured.slot(which) = Secret::default();
         *now.given.slot(which) = token;
+        now.version += 1;
         now.recompute();
-        let Some(file) = &self.file else { return Ok(()) };
-        let bytes = wire::json::to_vec(&now.given).map_err(|error| error.to_string())?;
-        write_private(file, &bytes).map_err(|error| format!("Failed to persist tokens - {error}"))
+    }
+
+    /// Returns when the file has every token that was set before the call.
+    async fn store(&self) -> io::Result<()> {
+        let Some(file) = self.file.clone() else { return Ok(()) };
+        let (now, stored) = (Arc::clone(&self.now), Arc::clone(&self.stored));
+        // A task, so that the token is stored even if the caller hangs up.
+        let task = tokio::spawn(async move {
+            let mut stored = stored.lock().await;
+            let (given, version) = {
+                let now = now.read();
+                (now.given.clone(), now.version)
+            };
+            if *stored < version {
+                let bytes = wire::json::to_vec(&given).map_err(io::Error::other)?;
+                #[expect(clippy::disallowed_methods, reason = "runs in a lane")]
+                DATA_DIRECTORY.run(move || write_private(&file, &bytes)).await?;
+                *stored = version;
+            }
+            Ok(())
+        });
+        task.await?
+    }
+
+    /// Returns whether a token in use has changed.
+    fn reconfigure(&self, mut configured: OwnTokens) -> bool {
+        let mut now = self.now.write();
+        if self.file.is_none() {
+            for which in OwnToken::ALL.into_iter().filter(|which| !configured.slot(*which).is_empty()) {
+                *now.given.slot(which) = Secret::default();
+            }
+        }
+        let before = now.valid.clone();
+        now.configured = configured;
+        now.recompute();
+        now.warn_of_overridden();
+        now.valid != before
     }
 }
 
@@ -222,28 +272,24 @@ impl Agent {
     }
 
     /// Sets one of the agent's own tokens, and stores it if configured.
-    pub fn set_own_token(&self, which: OwnToken, token: Secret) -> Result<(), String> {
+    pub async fn set_own_token(&self, which: OwnToken, token: Secret) -> Result<(), String> {
         if token.is_placeholder() {
             return Err("Invalid token: this is the placeholder for a redacted secret".to_owned());
         }
         // The token is in use even if it cannot be stored.
-        let stored = self.shared.tokens.set(which, token);
+        self.shared.tokens.set(which, token);
         self.share_own_tokens();
-        stored?;
         // Writes that were denied may be allowed now.
         self.compare_soon();
-        Ok(())
+        self.shared.tokens.store().await.map_err(|error| format!("Failed to persist tokens - {error}"))
     }
 
     /// Adopts the tokens of a reloaded configuration.
     pub fn reconfigure_own_tokens(&self, configured: OwnTokens) {
-        {
-            let mut now = self.shared.tokens.now.write();
-            now.configured = configured;
-            now.recompute();
-            now.warn_of_overridden();
+        if self.shared.tokens.reconfigure(configured) {
+            self.share_own_tokens();
+            self.compare_soon();
         }
-        self.share_own_tokens();
     }
 
     /// Returns when the default token is no longer this one.
@@ -303,6 +349,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use acl::Secret;
+    use futures_util::FutureExt;
 
     use super::{OwnToken, OwnTokens, Tokens};
 
@@ -315,19 +362,58 @@ mod tests {
         assert_eq!((own.for_agent().expose(), own.for_dns().expose()), ("agent", "default"));
     }
 
-    #[test]
-    fn api_tokens_are_persisted_in_a_private_file() {
+    #[tokio::test]
+    async fn api_tokens_are_persisted_in_a_private_file() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("acl-tokens.json");
         let configured = OwnTokens { default: Secret::new("written"), agent: Secret::new("a"), ..OwnTokens::default() };
         let tokens = Tokens::new(configured.clone(), Some(file.clone()));
-        tokens.set(OwnToken::Default, Secret::new("given")).unwrap();
+        tokens.set(OwnToken::Default, Secret::new("given"));
+        tokens.store().await.unwrap();
         assert_eq!(std::fs::read_to_string(&file).unwrap(), "{\"default\":\"given\"}");
         assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
         let again = Tokens::new(configured, Some(file));
         let valid = again.now.read().valid.clone();
         assert_eq!((valid.default.expose(), valid.agent.expose()), ("given", "a"));
         assert_eq!(again.now.read().overridden(), ["default"]);
+    }
+
+    #[test]
+    fn a_reload_replaces_api_tokens_unless_they_are_stored() {
+        let dir = tempfile::tempdir().unwrap();
+        for (file, expected) in [(None, "reloaded"), (Some(dir.path().join("acl-tokens.json")), "given")] {
+            for which in OwnToken::ALL {
+                let tokens = Tokens::new(OwnTokens::default(), file.clone());
+                tokens.set(which, Secret::new("given"));
+                let mut configured = OwnTokens::default();
+                assert!(!tokens.reconfigure(configured.clone()), "the configuration names no token");
+                *configured.slot(which) = Secret::new("reloaded");
+                assert_eq!(tokens.reconfigure(configured), file.is_none());
+                assert_eq!(tokens.now.write().valid.slot(which).expose(), expected, "{which:?}");
+            }
+        }
+    }
+
+    /// Opening a named pipe blocks, like a disk that hangs.
+    #[tokio::test]
+    async fn a_hanging_disk_delays_no_reader_and_the_last_token_is_stored() {
+        let dir = tempfile::tempdir().unwrap();
+        let (file, pipe) = (dir.path().join("acl-tokens.json"), dir.path().join("acl-tokens.tmp"));
+        nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();
+        let tokens = Tokens::new(OwnTokens::default(), Some(file.clone()));
+        for secret in ["first", "second", "last"] {
+            tokens.set(OwnToken::Agent, Secret::new(secret));
+            assert!(tokens.store().now_or_never().is_none(), "the caller hangs up");
+            tokio::task::yield_now().await;
+            assert_eq!(tokens.for_agent().expose(), secret);
+        }
+        // The first write goes into the pipe, and fails. The others find a disk that works.
+        let moved = dir.path().join("pipe");
+        std::fs::hard_link(&pipe, &moved).unwrap();
+        std::fs::remove_file(&pipe).unwrap();
+        let _reader = std::fs::File::options().read(true).write(true).open(&moved).unwrap();
+        tokens.store().await.unwrap();
+        assert_eq!(std::fs::read_to_string(&file).unwrap(), "{\"agent\":\"last\"}");
     }
 
     #[test]

@@ -161,7 +161,7 @@ pub(super) async fn set_agent_token(api: &Api, req: &mut Request, _asker: &Calle
     let Some(which) = OwnToken::named(name) else {
         return Err(Failure::not_found(format!("Token {} is unknown", go::quote(name))));
     };
-    api.agent.set_own_token(which, given.token).map_err(Failure::internal)?;
+    api.agent.set_own_token(which, given.token).await.map_err(Failure::internal)?;
     tracing::info!(target: "agent", token = name, "Updated agent's ACL token");
     Ok(Reply::empty())
 }
