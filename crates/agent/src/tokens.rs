@@ -323,12 +323,11 @@ impl Agent {
         self.cluster().authorizer(token).await
     }
 
-    /// The permissions for DNS queries. Compat: if the token is unknown, those of the anonymous token.
+    /// The permissions for DNS queries. A token that this server does not know is undecided, so that lookups fail.
     #[must_use]
     pub fn dns_authorizer(&self) -> Arc<dyn Authorizer> {
         let token = self.with_own_tokens(|own| own.for_dns().clone());
-        let may = self.cluster().with_own_token(&token).or_else(|_| self.cluster().with_own_token(&Secret::default()));
-        may.unwrap_or_else(|_| Arc::new(ForwardedToken::refusing(Secret::default())))
+        self.cluster().with_own_token(&token).unwrap_or_else(|_| Arc::new(ForwardedToken::undecided(token)))
     }
 
     /// The authorizer for the agent's own requests.

@@ -90,6 +90,21 @@ fn all_agents_return_the_same_denial() {
 }
 
 #[test]
+fn dns_fails_on_all_agents_if_its_token_is_unknown() {
+    let (servers, client) = cluster();
+    for (_, agent) in servers.iter().chain([&client]) {
+        let code = || agent.dig("consul.service.consul", "A").ask().code;
+        let set = |token: &str| {
+            agent.put_json("/v1/agent/token/dns", &json!({"Token": token})).header("X-Consul-Token", ROOT).status(200);
+        };
+        set(ROOT);
+        wait_until("the servers are found", || code() == 0);
+        set("77777777-2222-3333-4444-555555555555");
+        assert_eq!(code(), 2, "SERVFAIL");
+    }
+}
+
+#[test]
 fn without_servers_a_client_agent_uses_cached_tokens() {
     let (servers, (_home, client)) = cluster();
     let status = |secret: &str| client.get("/v1/agent/self").header("X-Consul-Token", secret).send().code;

@@ -41,7 +41,7 @@ use crate::truncate;
 #[derive(Clone, Copy)]
 pub struct Context<'a> {
     pub state: &'a State,
-    /// `false` while the state may lack committed entries. NXDOMAIN must not be returned then.
+    /// `false` while the state may lack committed entries, or lacks the token. NXDOMAIN must not be returned then.
     pub is_loaded: bool,
     /// Results fetched from servers, used instead of the local state.
     pub fetched: Option<&'a Fetched>,

@@ -45,7 +45,7 @@ impl<R: Rng> Answerer<'_, R> {
                 fail_recursion(self.request, compress, octets);
                 return Handled { outcome: Outcome::Recurse, subject: Subject::Reverse };
             }
-            Err(_) => reply.rcode = Rcode::SERVFAIL,
+            Err(_) => (reply.rcode, reply.authoritative) = (Rcode::SERVFAIL, false),
             Ok(None) => {
                 reply.rcode = Rcode::NXDOMAIN;
                 reply.authority.extend(self.soa(&zone));

@@ -165,10 +165,14 @@ impl Responder {
         Some(subject)
     }
 
-    /// The cluster to query instead of the local state: a client agent has no state, and a server's may be too stale.
-    fn elsewhere(&self, settings: &Settings) -> Option<&Cluster> {
+    /// The cluster to query instead of the local state: a client agent has no state, and a server's may be too stale,
+    /// or lack the token.
+    fn elsewhere(&self, settings: &Settings, may: &dyn Authorizer) -> Option<&Cluster> {
         let cluster = self.sources.cluster.as_ref()?;
         let is_fresh = cluster.answering_server().is_some_and(|server| {
+            if may.is_undecided() && server.leader().is_some() {
+                return false;
+            }
             // Without a leader the server cannot catch up, so use the state that it has.
             let is_settled = || server.has_caught_up() || server.leader().is_none();
             server.is_leader() || (settings.allow_stale && is_settled() && server.last_contact() <= settings.max_stale)
@@ -176,9 +180,11 @@ impl Responder {
         (!is_fresh).then_some(cluster)
     }
 
-    /// Whether the state is complete. After a restart it may lack entries until there is a leader again.
-    fn is_loaded(&self) -> bool {
-        self.sources.cluster.as_ref().and_then(Cluster::server).is_none_or(|server| server.has_caught_up())
+    /// Whether the state is complete. After a restart it may lack entries until there is a leader again. If it lacks
+    /// the token, every name would seem to be missing.
+    fn is_loaded(&self, may: &dyn Authorizer) -> bool {
+        let server = self.sources.cluster.as_ref().and_then(Cluster::server);
+        !may.is_undecided() && server.is_none_or(|server| server.has_caught_up())
     }
 
     /// Records metrics for a reply and writes the request log.
@@ -215,7 +221,7 @@ impl Responder {
         let may = (self.sources.authorizer)();
         let settings = self.sources.settings.load();
         let now_s = now_s();
-        if self.elsewhere(&settings).is_some() {
+        if self.elsewhere(&settings, &*may).is_some() {
             return Handled { outcome: Outcome::Fetch, subject: Subject::Elsewhere };
         }
         if let Some(follower) = self.sources.cluster.as_ref().and_then(Cluster::server).filter(|own| !own.is_leader()) {
@@ -224,7 +230,7 @@ impl Responder {
         let source = Some(source);
         let context = Context {
             state: &state,
-            is_loaded: self.is_loaded(),
+            is_loaded: self.is_loaded(&*may),
             fetched: None,
             settings: &settings,
             may: &*may,
@@ -244,7 +250,7 @@ impl Responder {
         aliases: &Aliases,
         reply: &mut Vec<u8>,
     ) -> Handled {
-        if self.elsewhere(&self.sources.settings.load_full()).is_none() {
+        if self.elsewhere(&self.sources.settings.load_full(), &*(self.sources.authorizer)()).is_none() {
             let answered = self.answer(request, transport, source, aliases, reply);
             if answered.outcome != Outcome::Fetch {
                 return answered;
@@ -270,7 +276,7 @@ impl Responder {
         let state = (self.sources.state)();
         let may = (self.sources.authorizer)();
         let settings = self.sources.settings.load();
-        if self.elsewhere(&settings).is_some() {
+        if self.elsewhere(&settings, &*may).is_some() {
             return Handled { outcome: Outcome::Fetch, subject: Subject::Elsewhere };
         }
         kept.renew(&state, &settings);
@@ -282,7 +288,7 @@ impl Responder {
         let (transport, source, now_s) = (Transport::Udp, Some(source), now_s());
         let context = Context {
             state: &state,
-            is_loaded: self.is_loaded(),
+            is_loaded: self.is_loaded(&*may),
             fetched: None,
             settings: &settings,
             may: &*may,
