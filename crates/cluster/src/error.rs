@@ -178,6 +178,12 @@ impl Error {
         text.starts_with("Unknown service ") || text.starts_with("Unknown check ")
     }
 
+    /// Whether the servers have `connect.enabled = false`.
+    #[must_use]
+    pub fn is_mesh_disabled(&self) -> bool {
+        self.to_string() == "Connect must be enabled in order to use this endpoint"
+    }
+
     /// Whether the stored config entries do not make a discovery chain. Only a write can change that.
     #[must_use]
     pub fn is_broken_chain(&self) -> bool {

@@ -17,6 +17,11 @@ use crate::versions::Version;
 /// Older versions may still be moving their intentions into config entries, after an upgrade.
 const INTENTIONS_MOVED_SINCE: Version = Version::new(1, 11, 0);
 
+/// Since 1.9, the list of intentions fails if the mesh is turned off. Any other failure says nothing about them.
+fn means_no_intentions(error: &Error, has_table: bool) -> bool {
+    !has_table && error.is_mesh_disabled()
+}
+
 impl Source<'_> {
     /// All config entries, including those for intentions.
     pub(super) async fn config_entries(&self, Waiting { known, wait, previous }: Waiting) -> Result<Listing, Error> {
@@ -40,8 +45,7 @@ impl Source<'_> {
         let listed = self.read(&all).await?;
         let (of_intentions, intentions) = match self.read(&IntentionList {}).await {
             Ok(found) => (found.meta.index, found.answer),
-            // Since 1.9, this call fails if the mesh is turned off.
-            Err(Error::Other(_)) if !has_table => (Index(0), Vec::new()),
+            Err(error) if means_no_intentions(&error, has_table) => (Index(0), Vec::new()),
             Err(error) => return Err(error),
         };
         let (parts, newest) = ([listed.meta.index, of_intentions], listed.meta.index.max(of_intentions));
@@ -83,5 +87,17 @@ impl Source<'_> {
         let all = ["service-defaults/", "service-intentions/", "jwt-provider/"];
         let rows = all.iter().filter_map(|id| table.guard(id)).collect();
         self.server.doubt_about(self.primary, self.server.replication_token(), rows).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Error, means_no_intentions};
+
+    #[test]
+    fn only_a_disabled_mesh_counts_as_no_intentions() {
+        let disabled = Error::from_text("rpc error making call: Connect must be enabled in order to use this endpoint");
+        assert!(means_no_intentions(&disabled, false));
+        assert!(!means_no_intentions(&Error::from_text("Not ready to serve consistent reads"), false));
     }
 }
