@@ -10,7 +10,7 @@ use acl::{Authorizer, Denied, ForwardedToken, Secret};
 use arc_swap::ArcSwap;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use server::{QueryResult, ReadMode, ReadOptions};
+use server::{QueryResult, ReadMode, ReadOptions, RemoteToken};
 use state::acl::{Policy, PolicyRead, TokenAnswer, TokenRead};
 use state::{Query, ReadSet};
 
@@ -166,8 +166,8 @@ impl LocalServer {
     }
 
     /// Boxed, so that other requests do not keep room for it.
-    fn look_up<'a>(&'a self, token: &'a Secret) -> BoxFuture<'a, Option<Arc<dyn Authorizer>>> {
-        Box::pin(async { self.parts.federation.settings.lookups.authorizer(&Primary(self), token).await.ok() })
+    fn look_up<'a>(&'a self, token: &'a Secret) -> BoxFuture<'a, Option<RemoteToken>> {
+        Box::pin(async { self.parts.federation.settings.lookups.resolve(&Primary(self), token).await.ok() })
     }
 
     /// A token with its policies and roles, from the primary datacenter if it is not stored here.

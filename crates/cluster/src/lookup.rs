@@ -2,7 +2,8 @@
 //! primary. Results are cached, and `acl.down_policy` applies if no server responds.
 //!
 //! Invariants: a token that a server does not know grants nothing, whatever was cached; cached responses older than
-//! `acl.token_ttl` are used only while no server answers, and only if the down policy allows it.
+//! `acl.token_ttl` are used only while no server answers, and only if the down policy allows it; a cached token is
+//! refused from its expiration time on, under every down policy.
 
 mod fetch;
 
@@ -13,13 +14,14 @@ use std::time::Duration;
 
 use acl::{AllowAll, Authorizer, DefaultPolicy, Denied, ForwardedToken, Grants, Secret, TokenAuthorizer};
 use parking_lot::Mutex;
-use state::acl::{Policy, Resolved, TokenAnswer};
+use state::acl::{Policy, Resolved, Token, TokenAnswer};
 use tokio::time::Instant;
+use wire::time::GoTime;
 
 pub(crate) use self::fetch::fetch_token;
 use crate::rpc::Fields;
 use crate::{Error, MethodSpec};
-use server::TOKENS;
+use server::{RemoteToken, TOKENS};
 
 /// How many tokens are cached. When the cache is full, it is cleared.
 const CACHED_TOKENS_MAX: usize = 4096;
@@ -79,6 +81,12 @@ struct CachedToken {
     number: u64,
 }
 
+impl CachedToken {
+    fn expires(&self) -> Option<GoTime> {
+        self.said.token.as_deref().and_then(Token::expires)
+    }
+}
+
 /// The result of looking up a token.
 enum LookupResult {
     /// A result younger than `acl.token_ttl`.
@@ -128,13 +136,21 @@ impl TokenCache {
 
     /// Resolves a token to its authorizer.
     pub async fn authorizer(&self, cluster: &impl Source, token: &Secret) -> Result<Arc<dyn Authorizer>, Error> {
+        Ok(self.resolve(cluster, token).await?.may)
+    }
+
+    /// Like `authorizer`, for callers that keep the result.
+    pub(crate) async fn resolve(&self, cluster: &impl Source, token: &Secret) -> Result<RemoteToken, Error> {
         if !self.settings.enabled {
-            return Ok(self.carrier(token));
+            return Ok(RemoteToken { may: self.carrier(token), expires: None });
         }
         let _timer = net::meter::Timer::start(TOKENS.resolve.clone());
         Ok(match self.look_up(cluster, token).await? {
-            LookupResult::Fresh(known) => known.may,
-            LookupResult::Down(known) => self.while_down(token, known),
+            LookupResult::Fresh(known) => RemoteToken { expires: known.expires(), may: known.may },
+            LookupResult::Down(known) => {
+                let expires = known.as_ref().and_then(CachedToken::expires);
+                RemoteToken { may: self.while_down(token, known), expires }
+            }
         })
     }
 
@@ -153,6 +169,18 @@ impl TokenCache {
     }
 
     async fn look_up(&self, cluster: &impl Source, token: &Secret) -> Result<LookupResult, Error> {
+        match self.cached_or_fetched(cluster, token).await? {
+            // The entry stays in the cache. Without it, the down policy would apply to the token.
+            LookupResult::Fresh(known) | LookupResult::Down(Some(known))
+                if known.expires().is_some_and(|end| end < server::wall_clock()) =>
+            {
+                Err(state::Error::from(Denied::unknown_token()).into())
+            }
+            found => Ok(found),
+        }
+    }
+
+    async fn cached_or_fetched(&self, cluster: &impl Source, token: &Secret) -> Result<LookupResult, Error> {
         let known = self.kept.lock().get(token.expose()).cloned();
         if let Some(known) = known.as_ref().filter(|known| Instant::now() < known.until) {
             TOKENS.hits.increment(1);
@@ -217,5 +245,49 @@ impl TokenCache {
         let resolved = Resolved::told(answer.clone(), cluster.datacenter(), server::wall_clock());
         let resolved = resolved.map_err(state::Error::from)?;
         Ok((answer, Arc::new(resolved.authorizer(self.settings.default))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        AllowAll, Arc, Authorizer, CachedToken, DownPolicy, Duration, Error, Fields, GoTime, Instant, LookupSettings,
+        MethodSpec, Policy, Secret, Source, Token, TokenAnswer, TokenCache,
+    };
+
+    struct NoServers;
+
+    impl Source for NoServers {
+        fn datacenter(&self) -> &'static str {
+            "dc1"
+        }
+
+        async fn call(&self, _: &'static MethodSpec, _: &Fields, _: &Arc<dyn Authorizer>) -> Result<Fields, Error> {
+            Err(Error::NoLeader)
+        }
+
+        fn withheld_policy(&self, _id: &str) -> Result<Option<Arc<Policy>>, Error> {
+            Ok(None)
+        }
+    }
+
+    #[tokio::test]
+    async fn a_cached_token_keeps_its_expiration_time() {
+        let (secret, past) = (Secret::new("secret"), GoTime::from_unix(1, 0));
+        let future = GoTime::from_unix(1 << 35, 0);
+        for down in [DownPolicy::ExtendCache, DownPolicy::Allow] {
+            for ttl in [Duration::ZERO, Duration::from_secs(3600)] {
+                let cache = TokenCache::new(LookupSettings { enabled: true, down, ttl, ..LookupSettings::default() });
+                for (end, expected) in [(future, Some(future)), (past, None)] {
+                    let token = Some(Arc::new(Token { expiration_time: Some(end), ..Token::default() }));
+                    let said = Arc::new(TokenAnswer { token, ..TokenAnswer::default() });
+                    cache
+                        .keep(&secret, CachedToken { may: Arc::new(AllowAll), until: Instant::now(), said, number: 0 });
+                    let resolved = cache.resolve(&NoServers, &secret).await;
+                    assert_eq!(resolved.ok().map(|token| token.expires), expected.map(Some), "{down:?} {ttl:?}");
+                    assert_eq!(cache.rights(&NoServers, Some(&secret)).await.is_ok(), expected.is_some());
+                }
+            }
+        }
     }
 }

@@ -75,7 +75,7 @@ pub use replica::migration::Stage;
 pub use replica::{Peer, Role, Stats, number_of};
 
 pub use crate::shared_body::SharedBody;
-pub use crate::tokens::wall_clock;
+pub use crate::tokens::{RemoteToken, wall_clock};
 pub use crate::transport::FromConsul;
 
 pub use crate::read::{CacheableResult, QueryMeta, QueryResult, ReadMode, ReadOptions, WaitLimits};

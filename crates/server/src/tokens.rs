@@ -46,8 +46,15 @@ pub(crate) struct Tokens {
     told: RwLock<HashMap<Box<str>, Told>>,
 }
 
+/// A token that another datacenter has resolved.
+pub struct RemoteToken {
+    pub may: Arc<dyn Authorizer>,
+    pub expires: Option<GoTime>,
+}
+
 struct Told {
     may: Arc<dyn Authorizer>,
+    expires: Option<GoTime>,
     /// The index at which this server first saw these read permissions.
     since: Index,
 }
@@ -82,17 +89,17 @@ impl Tokens {
     }
 
     /// Stores a token resolved by another datacenter; `None` means that it is unknown there.
-    pub(crate) fn told(&self, token: &Secret, may: Option<Arc<dyn Authorizer>>, applied: Index) {
+    pub(crate) fn told(&self, token: &Secret, resolved: Option<RemoteToken>, applied: Index) {
         let mut told = self.told.write();
-        match may {
-            Some(may) => {
+        match resolved {
+            Some(RemoteToken { may, expires }) => {
                 if told.len() >= CACHED_TOKENS_MAX {
                     told.clear();
                 }
                 let same =
                     told.get(token.expose()).filter(|told| told.may.read_fingerprint() == may.read_fingerprint());
                 let since = same.map_or(applied, |told| told.since);
-                told.insert(token.expose().into(), Told { may, since });
+                told.insert(token.expose().into(), Told { may, expires, since });
             }
             None => drop(told.remove(token.expose())),
         }
@@ -132,8 +139,9 @@ impl Tokens {
     fn resolved(&self, state: &State, secret: &str, default: DefaultPolicy) -> Result<Resolved, Error> {
         TOKENS.misses.increment(1);
         let told = || {
-            let may = Arc::clone(&self.told.read().get(secret)?.may);
-            Some(Resolved { may, ends: None, topics: Arc::default() })
+            let told = self.told.read();
+            let told = told.get(secret).filter(|told| told.expires.is_none_or(|end| wall_clock() < end))?;
+            Some(Resolved { may: Arc::clone(&told.may), ends: told.expires, topics: Arc::default() })
         };
         let mut seen = ReadSet::default();
         let found = match resolve(state, secret, &self.datacenter, wall_clock(), &mut seen) {
@@ -185,8 +193,8 @@ impl Server {
     }
 
     /// Stores a token resolved by another datacenter; `None` means that it is unknown there.
-    pub fn set_remote_token(&self, token: &Secret, may: Option<Arc<dyn Authorizer>>) {
-        self.shared.tokens.told(token, may, self.shared.state.load().applied());
+    pub fn set_remote_token(&self, token: &Secret, resolved: Option<RemoteToken>) {
+        self.shared.tokens.told(token, resolved, self.shared.state.load().applied());
     }
 
     /// See [`state::watch::Source::readable_since`]. Call it after resolving the token.

@@ -180,7 +180,8 @@ impl Subscription {
             () = self.rights.touched() => return Ok(()),
         }
         let revision = Arc::clone(&self.revisions.borrow_and_update());
-        if revision.generation != self.seen.generation {
+        // Nothing in the state changes when a token expires, or when the primary datacenter deletes one.
+        if revision.generation != self.seen.generation || self.server.authorizer(&self.token).is_err() {
             return Err(reset());
         }
         let changes = revision.since(&self.seen);

@@ -8,13 +8,14 @@ use acl::{AllowAll, DefaultPolicy, Secret};
 use futures_util::StreamExt as _;
 use net::grpc::Messages;
 use prost::Message as _;
-use server::{Config, ReadMode};
+use server::{Config, ReadMode, RemoteToken};
 use state::acl::{AclCommand, Policy, PolicyBatchSet, Token, TokenBatchSet};
 use state::catalog::{DeregisterRequest, NodeService, RegisterRequest, ServiceQuery};
 use state::health::{HealthCheck, HealthServiceNodes};
 use state::{Command, Index, ReadSet, execute};
 use tokio::time::timeout;
 use tonic::{Code, Status};
+use wire::time::GoTime;
 
 use super::message::{CheckServiceNode, Event, NamedSubject, Payload, SERVICE_HEALTH, Subject, SubscribeRequest};
 use super::{message, subscribe};
@@ -247,6 +248,22 @@ async fn events_are_filtered_by_token_and_reset_on_acl_change() {
     assert_eq!(View::open(&server, &request(0, "secret")).await.text(), "a/web-1=critical,b/web-1=critical");
     let mut unknown = subscribe(server.clone(), request(0, "nobody's"));
     assert!(unknown.next().await.unwrap().unwrap_err().message().ends_with("ACL not found"));
+}
+
+#[tokio::test]
+async fn an_expired_token_of_the_primary_gets_no_more_events() {
+    let server = server(Some(DefaultPolicy::Deny));
+    let expires_at = |second| {
+        let token = RemoteToken { may: Arc::new(AllowAll), expires: Some(GoTime::from_unix(second, 0)) };
+        server.set_remote_token(&Secret::new("remote"), Some(token));
+    };
+    put(&server, "n1", "a", "passing").await;
+    expires_at(1 << 35);
+    let mut view = View::open(&server, &request(0, "remote")).await;
+    expires_at(1);
+    assert!(server.authorizer("remote").is_err());
+    put(&server, "n1", "a", "critical").await;
+    assert_eq!(view.event().await.unwrap_err().code(), Code::Aborted);
 }
 
 #[tokio::test]
