@@ -45,6 +45,7 @@ fn main() -> Result<()> {
         Some("bodies") => runtime.block_on(bodies::run(&arguments[1..])),
         Some("large-fleet") => runtime.block_on(large_fleet::run()),
         Some("production") => runtime.block_on(production::run(&arguments[1..])),
+        Some("registrations") => runtime.block_on(production::registrations::run(&arguments[1..])),
         Some("options") => runtime.block_on(options::run(arguments.get(1).map(String::as_str))),
         Some("mesh") => runtime.block_on(mesh::run(&arguments[1..])),
         Some(name) if name.starts_with('-') => bail!("figures are chosen by name, there are no flags: {name}"),

@@ -12,7 +12,7 @@ use crate::cluster::{Servers, here};
 use crate::load::{Connection, request_as};
 use crate::usage;
 
-const MANAGER: &str = "11111111-aaaa-4bbb-8ccc-222222222222";
+pub(super) const MANAGER: &str = "11111111-aaaa-4bbb-8ccc-222222222222";
 /// The default token of the agents, which applications and DNS use.
 const APPLICATION: &str = "33333333-aaaa-4bbb-8ccc-444444444444";
 const RULES: &str = r#"
@@ -27,6 +27,14 @@ const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The processes are killed on drop.
 pub(super) struct Deployment(Servers);
+
+/// What only the client agents get.
+pub(super) struct Clients {
+    pub count: usize,
+    /// The words before the agent's command. The process that they start must become the agent.
+    pub wrapper: &'static str,
+    pub settings: Value,
+}
 
 fn host(at: usize) -> Ipv4Addr {
     Ipv4Addr::new(127, 0, 5, at as u8 + 1)
@@ -59,22 +67,28 @@ impl Deployment {
 
     /// All agents also get these settings.
     pub(super) async fn start_with(binary: &Path, clients: usize, settings: &Value) -> Result<Self> {
+        Self::launch(binary, &Clients { count: clients, wrapper: "", settings: json!({}) }, settings).await
+    }
+
+    pub(super) async fn launch(binary: &Path, clients: &Clients, settings: &Value) -> Result<Self> {
         let mut agents = Servers { children: Vec::new(), addresses: Vec::new(), dir: here()? };
         let dir = agents.dir().to_owned();
-        let command = || {
-            let mut command = Command::new(binary);
-            command.current_dir(&dir).stdout(Stdio::null());
+        let command = |wrapper: &str| {
+            let mut words = wrapper.split_whitespace().map(Path::new).chain([binary]);
+            let mut command = Command::new(words.next().unwrap_or(binary));
+            command.args(words).current_dir(&dir).stdout(Stdio::null());
             command
         };
         for words in ["tls ca create", "tls cert create -server", "tls cert create -client"] {
-            ensure!(command().args(words.split(' ')).status()?.success(), "`{words}` has failed");
+            ensure!(command("").args(words.split(' ')).status()?.success(), "`{words}` has failed");
         }
         std::fs::write(dir.join("more.json"), settings.to_string())?;
-        for at in 0..SERVERS + clients {
+        std::fs::write(dir.join("clients.json"), clients.settings.to_string())?;
+        for at in 0..SERVERS + clients.count {
             std::fs::write(dir.join(format!("{at}.json")), configuration(at).to_string())?;
-            agents
-                .children
-                .push(command().args(["agent", &format!("-config-file={at}.json"), "-config-file=more.json"]).spawn()?);
+            let mut agent = command(if at < SERVERS { "" } else { clients.wrapper });
+            agent.args(["agent", &format!("-config-file={at}.json"), "-config-file=more.json"]);
+            agents.children.push(agent.args((at >= SERVERS).then_some("-config-file=clients.json")).spawn()?);
             agents.addresses.push(SocketAddr::from((host(at), 8500)));
         }
         let (deployment, began) = (Deployment(agents), Instant::now());
@@ -117,6 +131,11 @@ impl Deployment {
     /// The CPU time of all agents together.
     pub(super) fn cpu_time(&self) -> Result<Duration> {
         self.0.children.iter().map(|child| usage::cpu_time(child.id())).sum()
+    }
+
+    /// The CPU time of the first client agent.
+    pub(super) fn client_cpu_time(&self) -> Result<Duration> {
+        usage::cpu_time(self.0.children[SERVERS].id())
     }
 
     /// The resident memory of the first client agent, in MB.

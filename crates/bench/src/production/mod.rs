@@ -6,6 +6,7 @@
 mod checks;
 mod deployment;
 mod proxies;
+pub(crate) mod registrations;
 mod requests;
 mod rollout;
 
