@@ -10,11 +10,12 @@ use anyhow::{Context as _, Result, bail};
 use crate::step::{output, run, succeeds};
 
 /// Programs that some tests run: a command that detects each one, and its Debian package.
-const PROGRAMS: [(&[&str], &str); 5] = [
+const PROGRAMS: [(&[&str], &str); 6] = [
     (&["unshare", "--version"], "util-linux"),
     (&["ip", "-V"], "iproute2"),
     (&["tc", "-V"], "iproute2"),
     (&["iptables", "--version"], "iptables"),
+    (&["strace", "-V"], "strace"),
     (&["serf", "version"], "serf"),
 ];
 

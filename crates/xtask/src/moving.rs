@@ -38,7 +38,8 @@ pub(crate) fn check(filter: &str, steps: &mut Steps, tally: &mut Tally) -> Resul
     Ok(())
 }
 
-fn in_own_network() -> Command {
+/// A command that runs its arguments as root of new namespaces for the network, processes and mounts.
+pub(crate) fn in_own_network() -> Command {
     let [unshare, flags @ ..] = NAMESPACES;
     let mut command = Command::new(unshare);
     command.args(flags).args(["--map-root-user", "sh", "-c", r#"ip link set lo up && exec "$@""#, "sh"]);

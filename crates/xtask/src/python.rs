@@ -4,13 +4,14 @@
 //! between runs, and created again when their list of packages has changed.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::{Path, PathBuf, absolute};
 use std::process::Command;
 
 use anyhow::{Context as _, Result, bail};
 use conformance::start;
 
 use crate::install::install;
+use crate::moving::in_own_network;
 use crate::step::{Steps, run, succeeds};
 use crate::tally::Tally;
 
@@ -18,8 +19,8 @@ use crate::tally::Tally;
 pub(crate) const CLIENTS: [(&str, &[&str]); 2] =
     [("python-consul", &["python-consul==1.1.0", "requests"]), ("py-consul", &["py-consul==1.8.0", "requests"])];
 
-/// How many steps [`flows`] announces: an environment and three agents for each client.
-pub(crate) const STEPS: usize = CLIENTS.len() * 4;
+/// How many steps [`flows`] announces: an environment and three agents for each client, and the bad disk.
+pub(crate) const STEPS: usize = CLIENTS.len() * 4 + 1;
 
 /// The reason that is shown when Python has to be installed.
 const NEEDED: &str = "the tests drive real Python clients";
@@ -42,7 +43,27 @@ pub(crate) fn flows(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
         );
         run_flows(steps, tally, name, &python, &["-dev", &acls], "tests/python/acl")?;
     }
-    Ok(())
+    on_bad_disk(steps, tally)
+}
+
+/// This test starts its own agents. It mounts a small disk, and slows it down with `strace`.
+fn on_bad_disk(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
+    let name = "discovery on a slow and full disk";
+    steps.announce(name);
+    if !succeeds(in_own_network().args(["mount", "-t", "tmpfs", "disk", "tests/python"])) {
+        tally.skip(name, "it needs root, or user namespaces");
+        return Ok(());
+    }
+    if !succeeds(in_own_network().args(["strace", "-f", "--seccomp-bpf", "-e", "trace=fsync", "true"])) {
+        tally.skip(name, "`strace` is missing, or may not trace");
+        return Ok(());
+    }
+    let [(client, packages), _] = CLIENTS;
+    let mut tests = in_own_network();
+    tests.arg(environment(client, packages, "consul, requests")?);
+    tests.args(["-B", "-m", "unittest", "discover", "-s", "tests/python/bad_disk"]);
+    tests.env("CURULE_BINARY", absolute("target/debug/curule")?);
+    tally.run(tests.env("no_proxy", "*").env_remove("CONSUL_HTTP_ADDR").env_remove("CONSUL_HTTP_TOKEN"))
 }
 
 fn run_flows(
