@@ -5,24 +5,7 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
-
-/// An ID as the catalog compares it.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Folded(Arc<str>);
-
-impl Folded {
-    pub(crate) fn new(id: &str) -> Self {
-        Folded(id.to_lowercase().into())
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    pub(crate) fn as_str(&self) -> &str {
-        &self.0
-    }
-}
+use state::Folded;
 
 /// An ID as it was registered. All spellings of one ID are neighbours in its order.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,7 +16,7 @@ pub(crate) struct Id {
 
 impl Id {
     pub(crate) fn new(id: &str) -> Self {
-        Id { folded: Folded::new(id), exact: id.into() }
+        Id { folded: Folded::from(id), exact: id.into() }
     }
 
     /// No spelling of `folded` sorts before this.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use imbl::{OrdMap, OrdSet};
+use state::Folded;
 use state::catalog::{ExposePath, NodeService};
 use state::health::{HealthCheck, is_maintenance};
 
@@ -15,7 +16,7 @@ use crate::change::exposed::Exposure;
 use crate::change::restore::Startup;
 use crate::check::Status;
 use crate::check::definition::{CheckType, Kind};
-use crate::id::{Folded, Id, spellings};
+use crate::id::{Id, spellings};
 use crate::store::files::StoredRemoval;
 use crate::sync::Item;
 
@@ -155,7 +156,7 @@ impl Local {
 
     /// The checks of a service, or of the node if the ID is empty.
     pub fn checks_of<'a>(&'a self, service_id: &'a str) -> impl Iterator<Item = &'a LocalCheck> {
-        let checks = under(&self.by_service, &Folded::new(service_id)).filter_map(|id| self.checks.get(id));
+        let checks = under(&self.by_service, &Folded::from(service_id)).filter_map(|id| self.checks.get(id));
         checks.map(Arc::as_ref).filter(move |own| own.check.service_id == service_id)
     }
 
@@ -263,8 +264,8 @@ impl Local {
         let keys = |key: &dyn Fn(&LocalCheck) -> Option<Folded>| {
             [old.as_deref(), own.as_ref()].map(|own| Some((key(own?)?, id.clone())))
         };
-        move_key(&mut self.by_service, keys(&|own| Some(Folded::new(&own.check.service_id))));
-        move_key(&mut self.aliases, keys(&|own| Some(Folded::new(&own.local_alias(node)?.service_id))));
+        move_key(&mut self.by_service, keys(&|own| Some(Folded::from(&*own.check.service_id))));
+        move_key(&mut self.aliases, keys(&|own| Some(Folded::from(&*own.local_alias(node)?.service_id))));
         let exposed = [old.as_deref(), own.as_ref()].map(|own| own?.exposure.as_ref().map(|_| id.clone()));
         move_key(&mut self.exposed, exposed);
         match own {

@@ -6,13 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use state::Error;
 use state::catalog::{NodeService, Proxy};
 use state::health::HealthCheck;
+use state::{Error, Folded};
 
 use crate::check::definition::{CheckType, Kind};
 use crate::check::{Status, output};
-use crate::id::Folded;
 use crate::records::Basis;
 use crate::store::files::{File, StoredRemoval};
 use crate::sync::Item;
@@ -121,7 +120,7 @@ impl Draft {
         let own = LocalService { service: shown, written, token: token.to_owned(), source, is_sidecar, serial };
         self.local.set_service(&id, Some(own));
         self.local.removed.remove(&Item::service(&id));
-        self.alias_targets.insert(Folded::new(&id));
+        self.alias_targets.insert(Folded::from(&*id));
         touch(&mut self.services, &id, source.touch());
     }
 
@@ -149,7 +148,7 @@ impl Draft {
             self.note_removal(removal);
         }
         checks.iter().for_each(|check| self.remove_check(check));
-        self.alias_targets.insert(Folded::new(id));
+        self.alias_targets.insert(Folded::from(id));
         touch(&mut self.services, id, Touch::Defined);
     }
 
@@ -195,8 +194,8 @@ impl Draft {
             exposure,
             run,
         };
-        self.alias_targets.extend(known.map(|known| Folded::new(&known.check.service_id)));
-        self.alias_targets.extend(own.local_alias(&own.check.node).map(|alias| Folded::new(&alias.service_id)));
+        self.alias_targets.extend(known.map(|known| Folded::from(&*known.check.service_id)));
+        self.alias_targets.extend(own.local_alias(&own.check.node).map(|alias| Folded::from(&*alias.service_id)));
         self.update_check(own);
         self.local.removed.remove(&Item::check(&id));
         touch(&mut self.checks, &id, source.touch());
@@ -206,7 +205,7 @@ impl Draft {
     pub(super) fn update_check(&mut self, mut own: LocalCheck) {
         let id = own.check.check_id.clone();
         own.critical_since = (own.status() == Status::Critical).then(|| own.critical_since.unwrap_or(self.now.uptime));
-        self.alias_targets.insert(Folded::new(&own.check.service_id));
+        self.alias_targets.insert(Folded::from(&*own.check.service_id));
         self.local.set_check(&id, Some(own));
         touch(&mut self.checks, &id, Touch::Updated);
     }
@@ -215,7 +214,7 @@ impl Draft {
     pub(super) fn remove_check(&mut self, id: &str) {
         if let Some(own) = self.local.set_check(id, None) {
             let service_id = own.check.service_id.clone();
-            self.alias_targets.insert(Folded::new(&service_id));
+            self.alias_targets.insert(Folded::from(&*service_id));
             self.note_removal(StoredRemoval { service_id, check_id: id.to_owned(), token: own.token.clone() });
         }
         touch(&mut self.checks, id, Touch::Defined);

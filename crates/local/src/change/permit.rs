@@ -8,15 +8,14 @@
 use std::sync::Arc;
 
 use acl::Authorizer;
-use state::Error;
 use state::catalog::{NodeService, Permit, Records, RegisterRequest};
 use state::health::HealthCheck;
+use state::{Error, Folded};
 
 use super::Change;
 use super::register::with_ids;
 use crate::Local;
 use crate::check::definition::CheckType;
-use crate::id::Folded;
 use crate::sidecar::default_checks;
 
 /// Each check gets a copy of the ID, name and tags of its service. This bounds the copies of one registration.
@@ -26,11 +25,11 @@ const CHECKS_MAX: usize = 1000;
 
 impl Records for Local {
     fn services(&self, _node: &str, id: &str) -> Vec<Arc<NodeService>> {
-        self.services_like(&Folded::new(id)).map(|own| Arc::clone(&own.service)).collect()
+        self.services_like(&Folded::from(id)).map(|own| Arc::clone(&own.service)).collect()
     }
 
     fn checks(&self, _node: &str, id: &str) -> Vec<Arc<HealthCheck>> {
-        self.checks_like(&Folded::new(id)).map(|own| Arc::clone(&own.check)).collect()
+        self.checks_like(&Folded::from(id)).map(|own| Arc::clone(&own.check)).collect()
     }
 
     fn is_catalog(&self) -> bool {
@@ -58,7 +57,7 @@ impl Change {
             | Change::EnterMaintenance { service_id: Some(id), .. }
             | Change::LeaveMaintenance { service_id: Some(id) } => Ok(permit.change_service(id)?),
             Change::DeregisterCheck { id } | Change::Heartbeat { id, .. } => {
-                Ok(local.checks_like(&Folded::new(id)).try_for_each(|own| permit.change_check(&own.check))?)
+                Ok(local.checks_like(&Folded::from(id.as_str())).try_for_each(|own| permit.change_check(&own.check))?)
             }
             Change::EnterMaintenance { service_id: None, .. }
             | Change::LeaveMaintenance { service_id: None }

@@ -3,13 +3,13 @@
 use std::fmt;
 use std::sync::Arc;
 
+use state::Folded;
 use state::catalog::{DeregisterRequest, Node, NodeService, RegisterRequest};
 use state::health::HealthCheck;
 use state::txn::{CheckOp, Op, ServiceOp, TxnRequest, Verb};
 use state::{Command, Index};
 
 use crate::Source;
-use crate::id::Folded;
 
 /// A record of this agent in the catalog.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,11 +21,11 @@ pub enum Item {
 
 impl Item {
     pub(crate) fn service(id: &str) -> Self {
-        Item::Service(Folded::new(id))
+        Item::Service(Folded::from(id))
     }
 
     pub(crate) fn check(id: &str) -> Self {
-        Item::Check(Folded::new(id))
+        Item::Check(Folded::from(id))
     }
 }
 
@@ -33,8 +33,8 @@ impl fmt::Display for Item {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Item::Node => f.write_str("node"),
-            Item::Service(id) => write!(f, "service {}", id.as_str()),
-            Item::Check(id) => write!(f, "check {}", id.as_str()),
+            Item::Service(id) => write!(f, "service {id}"),
+            Item::Check(id) => write!(f, "check {id}"),
         }
     }
 }

@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use state::Folded;
 use state::catalog::{Node, NodeService, SERF_HEALTH};
 use state::health::HealthCheck;
 use state::virtual_ip::GATEWAY_TAG_PREFIX;
@@ -20,7 +21,6 @@ use super::marks::Marks;
 use crate::change::Draft;
 use crate::check::Status;
 use crate::check::definition::Kind;
-use crate::id::Folded;
 use crate::records::Basis;
 use crate::{Local, LocalCheck};
 
@@ -44,7 +44,7 @@ impl Sync {
         let local = draft.local.clone();
         for theirs in &listing.services {
             let own =
-                local.catalog_service(&Folded::new(&theirs.id)).filter(|own| own.service.service == theirs.service);
+                local.catalog_service(&Folded::from(&*theirs.id)).filter(|own| own.service.service == theirs.service);
             let Some(own) = own else { continue };
             let adopted = with_catalogs_fields(&own.service, theirs, self.marks.is_overridden(own));
             if adopted != *own.service {
@@ -114,8 +114,8 @@ impl Marks {
 
     fn compare_services(&mut self, local: &Local, listing: &Listing, is_latest: bool) {
         let mut listed: BTreeMap<_, _> =
-            listing.services.iter().map(|service| (Folded::new(&service.id), service)).collect();
-        let ids: BTreeSet<_> = local.services().map(|own| Folded::new(&own.service.id)).collect();
+            listing.services.iter().map(|service| (Folded::from(&*service.id), service)).collect();
+        let ids: BTreeSet<_> = local.services().map(|own| Folded::from(&*own.service.id)).collect();
         for (id, own) in ids.iter().filter_map(|id| Some((id, local.catalog_service(id)?))) {
             let (item, theirs) = (Item::Service(id.clone()), listed.remove(id));
             self.judge(
@@ -126,13 +126,13 @@ impl Marks {
             );
             let Some(mark) = self.all.get_mut(&item) else { continue };
             mark.index = Some(theirs.map(|theirs| theirs.modify_index).unwrap_or_default());
-            if let Some(theirs) = theirs.filter(|_| id.as_str() != SERVERS) {
+            if let Some(theirs) = theirs.filter(|_| **id != *SERVERS) {
                 let is_other = theirs.service != own.service.service;
                 mark.replaces_other = is_other || (mark.replaces_other && !is_latest);
                 mark.has_new_tags |= is_other && is_latest;
             }
         }
-        for (id, theirs) in listed.into_iter().filter(|(id, _)| id.as_str() != SERVERS && !id.is_empty()) {
+        for (id, theirs) in listed.into_iter().filter(|(id, _)| **id != *SERVERS && !id.is_empty()) {
             self.mark(Item::Service(id), &theirs.id);
         }
     }
@@ -145,22 +145,22 @@ impl Marks {
         is_deferred: impl Fn(&Folded) -> bool,
     ) {
         let mut listed: BTreeMap<_, _> =
-            listing.checks.iter().map(|check| (Folded::new(&check.check_id), check)).collect();
-        let ids: BTreeSet<_> = local.checks().map(|own| Folded::new(&own.check.check_id)).collect();
+            listing.checks.iter().map(|check| (Folded::from(&*check.check_id), check)).collect();
+        let ids: BTreeSet<_> = local.checks().map(|own| Folded::from(&*own.check.check_id)).collect();
         for (id, own) in ids.iter().filter_map(|id| Some((id, local.catalog_check(id)?))) {
             let (item, theirs) = (Item::Check(id.clone()), listed.remove(id));
             let is_same = theirs.is_some_and(|theirs| self.is_same_check(local, own, theirs, is_deferred(id)));
             self.judge(item.clone(), &own.check.check_id, is_same, is_latest);
             let Some(mark) = self.all.get_mut(&item) else { continue };
-            let their_home = theirs.map(|theirs| Folded::new(&theirs.service_id));
-            mark.is_new |= their_home != Some(Folded::new(&own.check.service_id));
+            let their_home = theirs.map(|theirs| Folded::from(&*theirs.service_id));
+            mark.is_new |= their_home != Some(Folded::from(&*own.check.service_id));
             if is_latest && their_home.is_some() && !mark.is_doubtful {
                 mark.homes.clear();
             }
             mark.homes.extend(their_home);
         }
         for (id, theirs) in listed.into_iter().filter(|(_, theirs)| theirs.check_id != SERF_HEALTH) {
-            let home = Folded::new(&theirs.service_id);
+            let home = Folded::from(&*theirs.service_id);
             self.mark(Item::Check(id.clone()), &theirs.check_id).homes.insert(home.clone());
             self.note_lost_check(home, id);
         }
@@ -172,7 +172,7 @@ impl Marks {
             expected.output.clone_from(&theirs.output);
         }
         // The catalog takes the name and the tags from its own service.
-        if let Some(service) = local.catalog_service(&Folded::new(&expected.service_id)) {
+        if let Some(service) = local.catalog_service(&Folded::from(&*expected.service_id)) {
             expected.service_name.clone_from(&service.service.service);
             expected.service_tags.clone_from(if self.is_overridden(service) {
                 &theirs.service_tags

@@ -9,11 +9,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use state::Index;
+use state::{Folded, Index};
 
 use super::call::{Item, Outcome};
 use crate::change::Touch;
-use crate::id::Folded;
 use crate::records::Basis;
 use crate::{Local, LocalCheck, LocalService};
 
@@ -154,7 +153,7 @@ impl Marks {
     }
 
     pub(super) fn note_service(&mut self, id: &str, before: &Local, after: &Local, is_registered: bool) {
-        let (key, item) = (Folded::new(id), Item::service(id));
+        let (key, item) = (Folded::from(id), Item::service(id));
         let (old, new) = (before.catalog_service(&key), after.catalog_service(&key));
         let Some(new) = new else { return drop(self.note_removal(item, id, after)) };
         let is_same = |old: &LocalService| {
@@ -185,11 +184,11 @@ impl Marks {
 
     /// Returns `true` if only the output has changed. That is not marked.
     pub(super) fn note_check(&mut self, id: &str, before: &Local, after: &Local, touch: Touch) -> bool {
-        let (key, item) = (Folded::new(id), Item::check(id));
+        let (key, item) = (Folded::from(id), Item::check(id));
         let (old, new) = (before.catalog_check(&key), after.catalog_check(&key));
         let Some(new) = new else {
             let is_news = old.is_some() || before.removed.get(&item) != after.removed.get(&item);
-            let home = after.removed.get(&item).map(|removal| Folded::new(&removal.service_id));
+            let home = after.removed.get(&item).map(|removal| Folded::from(&*removal.service_id));
             if let Some((mark, home)) = is_news.then(|| self.note_removal(item, id, after)).flatten().zip(home) {
                 mark.homes.insert(home.clone());
                 self.note_lost_check(home, key);
@@ -209,7 +208,7 @@ impl Marks {
         }
         let is_unmarked = !self.all.contains_key(&item);
         let mark = self.mark_changed(item, id);
-        mark.homes.extend(old.filter(|_| is_unmarked).map(|old| Folded::new(&old.check.service_id)));
+        mark.homes.extend(old.filter(|_| is_unmarked).map(|old| Folded::from(&*old.check.service_id)));
         mark.is_new |= old.is_none_or(|old| old.check.service_id != new.check.service_id);
         false
     }
@@ -232,7 +231,7 @@ impl Marks {
     pub(super) fn entry_of_check(&mut self, id: Folded, own: &LocalCheck) -> &mut Mark {
         self.all.entry(Item::Check(id)).or_insert_with(|| Mark {
             id: own.check.check_id.clone(),
-            homes: BTreeSet::from([Folded::new(&own.check.service_id)]),
+            homes: BTreeSet::from([Folded::from(&*own.check.service_id)]),
             ..Mark::default()
         })
     }

@@ -17,11 +17,12 @@ mod order;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use state::Folded;
+
 pub use self::call::{Action, Call, Item, Outcome, Token};
 pub use self::compare::Listing;
 use self::marks::{Marks, Sent, Verdict};
 use crate::change::{Draft, Touch};
-use crate::id::Folded;
 use crate::owner::Effect;
 use crate::{Local, Now, Settings};
 
@@ -100,9 +101,9 @@ impl Sync {
         }
         for (id, touch) in &draft.checks {
             if self.marks.note_check(id, before, after, *touch) {
-                self.defer(Folded::new(id), &after.settings, draft.now);
+                self.defer(Folded::from(id.as_str()), &after.settings, draft.now);
             } else if after.check(id).is_none() {
-                self.deferred.remove(&Folded::new(id));
+                self.deferred.remove(&Folded::from(id.as_str()));
             }
             items.push(Item::check(id));
         }

@@ -7,11 +7,11 @@
 
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
+use state::Folded;
 use state::health::HealthCheck;
 
 use super::call::{Call, Item, Token};
 use super::marks::{Mark, Marks, Sent, Stage};
-use crate::id::Folded;
 use crate::{Local, LocalService, Source};
 
 /// Whether a write can start.
@@ -76,7 +76,7 @@ impl Marks {
                 });
                 turns.max().unwrap_or(Turn::Now)
             }
-            Item::Check(id) => match local.catalog_check(id).map(|own| Folded::new(&own.check.service_id)) {
+            Item::Check(id) => match local.catalog_check(id).map(|own| Folded::from(&*own.check.service_id)) {
                 None => self.turn_to_leave(local, mark.homes.iter()),
                 Some(home) if !mark.removes_first && self.turn_after(&Item::Service(home.clone())) == Turn::Later => {
                     Turn::Later
@@ -124,7 +124,7 @@ impl Marks {
             Call::removal(node, item, &mark.id, token)
         };
         match item {
-            Item::Node => (Call::node(node), Vec::new(), Some(Folded::new(""))),
+            Item::Node => (Call::node(node), Vec::new(), Some(Folded::default())),
             _ if mark.removes_first => (removal(), Vec::new(), None),
             Item::Service(id) => {
                 let Some(own) = local.catalog_service(id) else {
@@ -138,7 +138,7 @@ impl Marks {
             }
             Item::Check(id) => {
                 let Some(own) = local.catalog_check(id) else { return (removal(), Vec::new(), None) };
-                let home = Folded::new(&own.check.service_id);
+                let home = Folded::from(&*own.check.service_id);
                 // The service may have a new name, which the check's token may not write.
                 let second_token = local.catalog_service(&home).map(token_of);
                 (Call::check(node, &own.check, Token::of(&own.token, own.source), second_token), Vec::new(), Some(home))
