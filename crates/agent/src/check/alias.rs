@@ -17,11 +17,11 @@ fn failure(error: &str) -> Verdict {
 }
 
 /// Follows a target on another node. `query` blocks until the node's checks changed since the index it is given;
-/// `service_exists` asks the catalog, and an error there counts as yes.
+/// `service_exists` asks the catalog.
 pub(super) async fn follow_remote<Q, E>(
     alias: Alias,
     mut query: impl FnMut(Index) -> Q,
-    mut service_exists: impl FnMut() -> E,
+    service_exists: impl Fn() -> E,
     reporter: Reporter,
 ) where
     Q: Future<Output = Result<(Index, Vec<TargetCheck>), Error>>,
@@ -29,11 +29,16 @@ pub(super) async fn follow_remote<Q, E>(
 {
     let mut follow = Follow::new(BACKOFF);
     loop {
-        let verdict = match follow.next(&mut query).await {
-            Ok(checks) => {
-                let exists = alias.has_target(&checks) || service_exists().await.unwrap_or(true);
-                alias.judge(&checks, exists)
+        let judge = |index| {
+            let (checks, alias, service_exists) = (query(index), &alias, &service_exists);
+            async move {
+                let (index, checks) = checks.await?;
+                let exists = alias.has_target(&checks) || service_exists().await?;
+                Ok((index, alias.judge(&checks, exists)))
             }
+        };
+        let verdict = match follow.next(judge).await {
+            Ok(verdict) => verdict,
             Err(failed) if failed.count < 2 => continue,
             Err(failed) => failure(&failed.error.to_string()),
         };
@@ -82,5 +87,16 @@ mod tests {
         };
         tokio::time::timeout(Duration::from_secs(5), both).await.unwrap();
         assert_eq!(asked[..3], [0, 0, 0]);
+    }
+
+    #[tokio::test]
+    async fn a_service_that_cannot_be_looked_up_does_not_pass() {
+        let (reporter, mut reports) = Reporter::for_test();
+        let alias = Alias { node: "n".to_owned(), service_id: "web".to_owned() };
+        let (query, exists) = (|_| async { Ok((Index(1), Vec::new())) }, || async { Err(Error::other("down")) });
+        tokio::select! {
+            () = follow_remote(alias, query, exists, reporter) => panic!("following ended"),
+            first = reports.next() => assert_eq!(first.unwrap().output, "Failure checking aliased node or service: down"),
+        }
     }
 }

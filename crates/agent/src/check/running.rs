@@ -108,6 +108,9 @@ async fn service_exists(agent: Agent, node: String, token: String, service_id: S
     let options = ReadOptions { mode: ReadMode::Stale, ..ReadOptions::default() };
     let query = CatalogNodeServices(NodeQuery { node, ..NodeQuery::default() });
     let found = agent.cluster().read(&query, &options, &may).await?;
+    if found.answer.is_none() && found.meta.filtered {
+        tracing::warn!(node = %query.0.node, "the token of an alias check may not read its node, so the check cannot fail");
+    }
     // Compat: on an unknown node, every service is assumed to exist.
     Ok(found.answer.is_none_or(|node| node.services.contains_key(&service_id)))
 }
