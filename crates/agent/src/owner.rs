@@ -170,7 +170,7 @@ impl Task {
                 }
             }
             Effect::Compare { latest } => self.under_way.push(sync::compare(agent.clone(), latest).boxed()),
-            Effect::Write(call) => self.under_way.push(sync::write(agent.clone(), call).boxed()),
+            Effect::Write(call) => self.under_way.push(sync::write(agent.clone(), *call).boxed()),
             Effect::Log(notice) => log(notice),
         }
     }

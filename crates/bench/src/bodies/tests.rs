@@ -66,7 +66,7 @@ impl Subject {
 
     /// Waits for the work that a write has started, so that it does not count for the next one.
     async fn end(self) {
-        self.api.agent.stop();
+        self.api.agent.stop().await;
         self.api.cluster.server().unwrap().shutdown().await;
         self.sts.set_nonblocking(true).unwrap();
         assert!(self.sts.accept().is_err(), "a login has called the auth method's endpoint");

@@ -143,9 +143,7 @@ impl Draft {
     pub(super) fn remove_service(&mut self, id: &str) {
         let checks: Vec<String> = self.local.checks_of(id).map(|own| own.check.check_id.clone()).collect();
         if let Some(own) = self.local.set_service(id, None) {
-            let removal =
-                StoredRemoval { service_id: id.to_owned(), check_id: String::new(), token: own.token.clone() };
-            self.note_removal(removal);
+            self.note_removal(StoredRemoval::new(id, "", &own.token, own.source));
         }
         checks.iter().for_each(|check| self.remove_check(check));
         self.alias_targets.insert(Folded::from(id));
@@ -213,9 +211,8 @@ impl Draft {
     /// Removes a check, if it exists.
     pub(super) fn remove_check(&mut self, id: &str) {
         if let Some(own) = self.local.set_check(id, None) {
-            let service_id = own.check.service_id.clone();
-            self.alias_targets.insert(Folded::from(&*service_id));
-            self.note_removal(StoredRemoval { service_id, check_id: id.to_owned(), token: own.token.clone() });
+            self.alias_targets.insert(Folded::from(&*own.check.service_id));
+            self.note_removal(StoredRemoval::new(&own.check.service_id, id, &own.token, own.source));
         }
         touch(&mut self.checks, id, Touch::Defined);
     }

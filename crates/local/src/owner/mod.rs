@@ -94,7 +94,7 @@ pub enum Effect {
     Compare {
         latest: bool,
     },
-    Write(Call),
+    Write(Box<Call>),
     Log(Notice),
 }
 

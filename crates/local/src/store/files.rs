@@ -5,7 +5,7 @@
 //! services/<sha256 of service id>       {"Token","Service","Source"}
 //! checks/<sha256 of check id>           {"Check","ChkType","Token","Source"}
 //! checks/state/<sha256 of check id>     {"CheckID","Output","Status","Expires"}
-//! removals/<sha256 of kind and id>      {"ServiceID","CheckID","Token"}
+//! removals/<sha256 of kind and id>      {"ServiceID","CheckID","Token","IsConfigured"}
 //! ```
 
 use std::sync::Arc;
@@ -100,9 +100,20 @@ pub struct StoredRemoval {
     #[serde(rename = "CheckID")]
     pub check_id: String,
     pub token: String,
+    /// A configuration file has defined the record.
+    pub is_configured: bool,
 }
 
 impl StoredRemoval {
+    pub(crate) fn new(service_id: &str, check_id: &str, token: &str, source: Source) -> Self {
+        let (service_id, check_id, token) = (service_id.to_owned(), check_id.to_owned(), token.to_owned());
+        StoredRemoval { service_id, check_id, token, is_configured: source == Source::Config }
+    }
+
+    pub(crate) fn source(&self) -> Source {
+        if self.is_configured { Source::Config } else { Source::Api }
+    }
+
     pub(crate) fn id(&self) -> &str {
         if self.check_id.is_empty() { &self.service_id } else { &self.check_id }
     }

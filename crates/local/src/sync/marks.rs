@@ -155,7 +155,10 @@ impl Marks {
     pub(super) fn note_service(&mut self, id: &str, before: &Local, after: &Local, is_registered: bool) {
         let (key, item) = (Folded::from(id), Item::service(id));
         let (old, new) = (before.catalog_service(&key), after.catalog_service(&key));
-        let Some(new) = new else { return drop(self.note_removal(item, id, after)) };
+        let Some(new) = new else {
+            self.note_removal(item, id, after);
+            return;
+        };
         let is_same = |old: &LocalService| {
             old.written == new.written && old.service.proxy == new.service.proxy && old.token == new.token
         };

@@ -209,7 +209,7 @@ impl Sync {
             self.last_call += 1;
             call.number = self.last_call;
             self.calls.insert(call.number, (sent, self.epoch));
-            effects.push(Effect::Write(call));
+            effects.push(Effect::Write(Box::new(call)));
         }
     }
 

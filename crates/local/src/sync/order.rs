@@ -12,7 +12,7 @@ use state::health::HealthCheck;
 
 use super::call::{Call, Item, Token};
 use super::marks::{Mark, Marks, Sent, Stage};
-use crate::{Local, LocalService, Source};
+use crate::{Local, LocalService};
 
 /// Whether a write can start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -120,7 +120,7 @@ impl Marks {
         let (node, mark) = (&local.settings.node, &self.all[item]);
         let token_of = |own: &LocalService| Token::of(&own.token, own.source);
         let removal = || {
-            let token = local.removed.get(item).map(|removal| Token::of(&removal.token, Source::Api));
+            let token = local.removed.get(item).map(|removal| Token::of(&removal.token, removal.source()));
             Call::removal(node, item, &mark.id, token)
         };
         match item {

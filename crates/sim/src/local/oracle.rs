@@ -99,7 +99,7 @@ impl Oracle {
     pub(super) fn reaped(&mut self, service: &str, last_ticket: u64) {
         if let Some(model) = self.services.get_mut(service) {
             model.possible.push((last_ticket, None));
-            model.open.iter().for_each(|ticket| drop(self.asked.remove(ticket)));
+            self.asked.retain(|ticket, _| !model.open.contains(ticket));
             model.open.clear();
         }
     }

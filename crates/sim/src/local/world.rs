@@ -49,7 +49,7 @@ enum Event {
     Fault,
     Heal,
     /// A write reaches the servers. Its outcome goes to this life of the agent, if any.
-    Arrival(Call, Option<u32>),
+    Arrival(Box<Call>, Option<u32>),
     Settled,
     /// An event of this life of the agent. A crash drops it.
     Of(u32, AgentEvent),
@@ -282,7 +282,7 @@ impl World {
         self.oracle.answered(ticket, is_ok, self.process.owner.local(), &self.catalog.listing(), well_since, self.now);
     }
 
-    fn send(&mut self, call: Call, latency: Duration) {
+    fn send(&mut self, call: Box<Call>, latency: Duration) {
         let is_quiet = self.now > SETTLED && self.clients.agent_reads_services;
         self.oracle.require(!is_quiet, self.now, || format!("the {} is written though nothing differs", call.action));
         let number = call.number;
