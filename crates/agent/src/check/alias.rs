@@ -2,18 +2,27 @@
 //!
 //! Not here: the verdict (`local::check::alias`), and reading the catalog, which is passed in as functions.
 
+use std::time::Duration;
+
 use cluster::follow::Follow;
 use cluster::{Backoff, Error};
 use local::check::alias::{Alias, TargetCheck};
 use state::Index;
+use tokio::time::Instant;
 
 use super::{Reporter, Verdict};
 
-const BACKOFF: Backoff = Backoff::millis(100, 60_000);
+pub(super) const BACKOFF: Backoff = Backoff::millis(100, 60_000);
+/// The check keeps its status this long while no server answers, so that a restart or an election ends no session.
+const OUTAGE_PATIENCE: Duration = Duration::from_secs(10);
 
 /// Reported when the catalog cannot be queried, from the second failure in a row.
 fn failure(error: &str) -> Verdict {
     Verdict::critical(format!("Failure checking aliased node or service: {error}"))
+}
+
+fn is_outage(error: &Error) -> bool {
+    matches!(error, Error::NoLeader | Error::Unreachable(_) | Error::Interrupted(_) | Error::TimedOut)
 }
 
 /// Follows a target on another node. `query` blocks until the node's checks changed since the index it is given;
@@ -27,7 +36,7 @@ pub(super) async fn follow_remote<Q, E>(
     Q: Future<Output = Result<(Index, Vec<TargetCheck>), Error>>,
     E: Future<Output = Result<bool, Error>>,
 {
-    let mut follow = Follow::new(BACKOFF);
+    let (mut follow, mut failing_since) = (Follow::new(BACKOFF), None);
     loop {
         let judge = |index| {
             let (checks, alias, service_exists) = (query(index), &alias, &service_exists);
@@ -38,9 +47,17 @@ pub(super) async fn follow_remote<Q, E>(
             }
         };
         let verdict = match follow.next(judge).await {
-            Ok(verdict) => verdict,
-            Err(failed) if failed.count < 2 => continue,
-            Err(failed) => failure(&failed.error.to_string()),
+            Ok(verdict) => {
+                failing_since = None;
+                verdict
+            }
+            Err(failed) => {
+                let since = *failing_since.get_or_insert_with(Instant::now);
+                if failed.count < 2 || (is_outage(&failed.error) && since.elapsed() < OUTAGE_PATIENCE) {
+                    continue;
+                }
+                failure(&failed.error.to_string())
+            }
         };
         if !reporter.report(verdict).await {
             return;
@@ -87,6 +104,19 @@ mod tests {
         };
         tokio::time::timeout(Duration::from_secs(5), both).await.unwrap();
         assert_eq!(asked[..3], [0, 0, 0]);
+    }
+
+    #[tokio::test]
+    async fn a_short_outage_is_not_reported() {
+        let (reporter, mut reports) = Reporter::for_test();
+        let alias = Alias { node: "n".to_owned(), service_id: "web".to_owned() };
+        let mut failures = 0..3;
+        let query =
+            |_| std::future::ready(failures.next().map_or(Ok((Index(1), Vec::new())), |_| Err(Error::NoLeader)));
+        tokio::select! {
+            () = follow_remote(alias, query, || async { Ok(true) }, reporter) => panic!("following ended"),
+            first = reports.next() => assert_eq!(first.unwrap().output, "No checks found."),
+        }
     }
 
     #[tokio::test]

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use cluster::Error;
+use cluster::follow::Follow;
 use local::check::alias::{Alias, TargetCheck};
 use local::owner::Run;
 use net::http_client::Proxies;
@@ -11,7 +12,7 @@ use server::{ReadMode, ReadOptions};
 use state::Index;
 use state::catalog::{CatalogNodeServices, NodeQuery};
 use state::health::HealthNodeChecks;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 
 use super::docker::Engine;
 use super::probe::{Probe, ProbeContext, Trust};
@@ -82,9 +83,33 @@ impl Runners {
 async fn follow(agent: Agent, run: Run, reporter: Reporter) {
     let alias = Alias::of(&run.definition);
     let Alias { node, service_id } = alias.clone();
-    let query = |index| seen_remotely(agent.clone(), node.clone(), run.token.clone(), index);
-    let exists = || service_exists(agent.clone(), node.clone(), run.token.clone(), service_id.clone());
-    alias::follow_remote(alias, query, exists, reporter).await;
+    let checks = |index| seen_remotely(agent.clone(), node.clone(), run.token.clone(), index);
+    let exists = |index| service_exists(agent.clone(), node.clone(), run.token.clone(), service_id.clone(), index);
+    // A target without checks comes and goes without waking the query for checks.
+    let came_or_went = &Notify::new();
+    let watching = async {
+        let (mut follow, mut last) = (Follow::new(alias::BACKOFF), None);
+        loop {
+            if let Ok(exists) = follow.next(exists).await
+                && last.replace(exists) != Some(exists)
+            {
+                came_or_went.notify_one();
+            }
+        }
+    };
+    let query = |index| async move {
+        tokio::select! {
+            biased;
+            () = came_or_went.notified() => checks(Index(0)).await,
+            found = checks(index) => found,
+        }
+    };
+    let exists_now = || async move { Ok(exists(Index(0)).await?.1) };
+    tokio::select! {
+        biased;
+        () = watching => {}
+        () = alias::follow_remote(alias, query, exists_now, reporter) => {}
+    }
 }
 
 async fn seen_remotely(
@@ -100,17 +125,21 @@ async fn seen_remotely(
     Ok((found.meta.index, found.answer.iter().filter_map(|check| TargetCheck::of(check)).collect()))
 }
 
-async fn service_exists(agent: Agent, node: String, token: String, service_id: String) -> Result<bool, Error> {
-    if service_id.is_empty() {
-        return Ok(true);
-    }
+/// Whether the catalog has the service, or the node if the ID is empty.
+async fn service_exists(
+    agent: Agent,
+    node: String,
+    token: String,
+    service_id: String,
+    index: Index,
+) -> Result<(Index, bool), Error> {
     let may = agent.acting_with(&token)?;
-    let options = ReadOptions { mode: ReadMode::Stale, ..ReadOptions::default() };
+    let options = ReadOptions::blocking(index, None, ReadMode::Stale, &mut rand::rng());
     let query = CatalogNodeServices(NodeQuery { node, ..NodeQuery::default() });
     let found = agent.cluster().read(&query, &options, &may).await?;
     if found.answer.is_none() && found.meta.filtered {
-        tracing::warn!(node = %query.0.node, "the token of an alias check may not read its node, so the check cannot fail");
+        return Err(Error::other("the check's token may not read the node"));
     }
-    // Compat: on an unknown node, every service is assumed to exist.
-    Ok(found.answer.is_none_or(|node| node.services.contains_key(&service_id)))
+    let exists = found.answer.is_some_and(|node| service_id.is_empty() || node.services.contains_key(&service_id));
+    Ok((found.meta.index, exists))
 }

@@ -245,3 +245,15 @@ fn tagged_addresses_have_the_family_of_their_name() {
     agent.put_json(REGISTER, &json!({"Name": "web", "Address": "::ffff:10.0.0.1"})).status(200);
     assert_eq!(agent.get("/v1/agent/service/web").json()["TaggedAddresses"]["lan_ipv4"]["Address"], "::ffff:10.0.0.1");
 }
+
+#[test]
+fn an_alias_fails_when_its_node_is_gone() {
+    let agent = Home::dev().start();
+    let other = json!({"Node": "other", "Address": "10.0.0.1", "Service": {"Service": "db"}});
+    agent.put_json("/v1/catalog/register", &other).status(200);
+    let checks = json!([{"AliasNode": "other"}, {"AliasNode": "other", "AliasService": "db"}]);
+    agent.put_json(REGISTER, &json!({"Name": "web", "Checks": checks})).status(200);
+    wait_until("both pass", || statuses(&agent, "web") == ["passing passing"]);
+    agent.put_json("/v1/catalog/deregister", &json!({"Node": "other"})).status(200);
+    wait_until("both fail", || statuses(&agent, "web") == ["critical critical"]);
+}

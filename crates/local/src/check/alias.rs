@@ -60,6 +60,9 @@ impl Alias {
 
     pub fn judge(&self, checks: &[TargetCheck], service_exists: bool) -> Verdict {
         if !service_exists && !self.has_target(checks) {
+            if self.service_id.is_empty() {
+                return Verdict::critical(format!("Node {} could not be found", self.node));
+            }
             return Verdict::critical(format!("Service {} could not be found on node {}", self.service_id, self.node));
         }
         let relevant = checks.iter().filter(|check| {
