@@ -15,7 +15,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use local::Now;
 use local::change::Change;
-use local::owner::{Backlog, Effect, Input, Notice, Owner, Request};
+use local::owner::{Effect, Input, Notice, Owner, Request};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Duration, Instant, sleep_until};
 
@@ -25,8 +25,8 @@ use crate::{Agent, sync};
 
 /// Inputs wait here for the task. Their senders wait when it is full.
 pub(crate) const INBOX_MAX: usize = 256;
-/// The timer is set at least this often, so that it never has to hold a distant time.
-const SLEEP_MAX: Duration = Duration::from_secs(3600);
+/// How often the gauges are set. Those that are not set expire.
+const GAUGE_INTERVAL: Duration = Duration::from_secs(5);
 
 type Answer = oneshot::Sender<Result<(), state::Error>>;
 
@@ -74,7 +74,7 @@ pub(crate) struct Task {
     under_way: FuturesUnordered<BoxFuture<'static, Input>>,
     /// The versions of the state and of its services that readers have.
     published: (u64, u64),
-    backlog: Option<Backlog>,
+    gauges_due: Duration,
 }
 
 impl Task {
@@ -89,7 +89,7 @@ impl Task {
             last_ticket: 0,
             runners: HashMap::new(),
             under_way: FuturesUnordered::new(),
-            backlog: None,
+            gauges_due: Duration::ZERO,
         }
     }
 
@@ -104,8 +104,8 @@ impl Task {
             let effects = self.owner.poll(now);
             self.publish();
             effects.into_iter().for_each(|effect| self.perform(effect));
-            let latest = now.uptime + SLEEP_MAX;
-            let deadline = self.started + self.owner.deadline().map_or(latest, |deadline| deadline.min(latest));
+            self.set_gauges(now);
+            let deadline = self.started + self.owner.deadline().map_or(self.gauges_due, |at| at.min(self.gauges_due));
             // Most inputs only postpone the deadline. Waking too early is cheaper than moving the timer each time.
             if timer.is_elapsed() || deadline < timer.deadline() {
                 timer.as_mut().reset(deadline);
@@ -143,8 +143,12 @@ impl Task {
         if services != current.1 {
             self.agent.shared.version.send_replace(current.1);
         }
-        let backlog = self.owner.backlog();
-        if self.backlog.replace(backlog) != Some(backlog) {
+    }
+
+    fn set_gauges(&mut self, now: Now) {
+        if self.gauges_due <= now.uptime {
+            self.gauges_due = now.uptime + GAUGE_INTERVAL;
+            let backlog = self.owner.backlog();
             metrics::gauge!("curule.local.unstored_files").set(backlog.unstored_files as f64);
             metrics::gauge!("curule.local.unsynced_records").set(backlog.unsynced_records as f64);
         }
