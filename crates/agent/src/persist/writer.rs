@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use local::store::files::StoredStatus;
-use local::store::{Commit, Failure, Loaded, Store};
+use local::store::{Commit, Failure, JOURNAL, Loaded, Store, has_current_files};
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 
@@ -43,7 +43,11 @@ impl Writer {
         if let Err(error) = FileNames::Sha256.apply(data_dir) {
             tracing::error!(%error, "cannot rename persisted registrations");
         }
-        let (store, loaded) = Store::open(Directory(data_dir.to_owned()))?;
+        let directory = Directory(data_dir.to_owned());
+        if has_current_files(&directory).is_ok_and(|is_current| !is_current) {
+            tracing::warn!("the agent was not stopped cleanly; {JOURNAL} replaces files of services and checks");
+        }
+        let (store, loaded) = Store::open(directory)?;
         for (path, error) in &loaded.damaged {
             tracing::error!(path = %data_dir.join(path).display(), error, "skipping a corrupt persisted registration");
         }

@@ -257,3 +257,14 @@ fn an_alias_fails_when_its_node_is_gone() {
     agent.put_json("/v1/catalog/deregister", &json!({"Node": "other"})).status(200);
     wait_until("both fail", || statuses(&agent, "web") == ["critical critical"]);
 }
+
+#[test]
+fn the_same_registration_brings_lost_files_back() {
+    let home = Home::durable().config("performance { raft_multiplier = 1 }");
+    let agent = home.start();
+    agent.put_json(REGISTER, &with_ttl("web")).status(200);
+    let folders = ["services", "checks"].map(|folder| home.data_dir().join(folder));
+    folders.iter().for_each(|folder| fs::remove_dir_all(folder).expect("the folder is there"));
+    agent.put_json(REGISTER, &with_ttl("web")).status(200);
+    wait_until("the files are back", || folders.iter().all(|folder| files_in(folder).len() == 1));
+}

@@ -13,7 +13,7 @@ use state::{Error, Folded};
 use crate::check::definition::{CheckType, Kind};
 use crate::check::{Status, output};
 use crate::records::Basis;
-use crate::store::files::{File, StoredRemoval};
+use crate::store::files::{FileId, StoredRemoval};
 use crate::sync::Item;
 use crate::{Local, LocalCheck, LocalService, Now, Source};
 
@@ -38,7 +38,7 @@ pub(crate) struct Draft {
     pub services: BTreeMap<String, Touch>,
     pub checks: BTreeMap<String, Touch>,
     /// Files that are out of date for another reason than a changed record.
-    pub stale_files: BTreeSet<File>,
+    pub stale_files: BTreeSet<FileId>,
     /// The TTL check that has reported, with its status and output.
     pub heartbeat: Option<(String, Status, String)>,
     /// The checks that should be exposed, but cannot be.

@@ -13,7 +13,7 @@ use crate::check::Status;
 use crate::check::definition::{CheckType, Kind};
 use crate::records::Basis;
 use crate::store::Loaded;
-use crate::store::files::{File, StoredCheck, StoredStatus, status_path};
+use crate::store::files::{FileId, StoredCheck, StoredStatus, status_path};
 use crate::{LocalCheck, Source, sidecar};
 
 /// A damaged file is recognized as one of the first so many checks of a service, if they have default IDs.
@@ -59,7 +59,8 @@ impl Draft {
                 self.restore_check(stored);
             } else {
                 // The service's file is missing, but its removal may not be durable yet.
-                self.stale_files.extend([File::Service(check.service_id.clone()), File::Check(check.check_id.clone())]);
+                self.stale_files
+                    .extend([FileId::Service(check.service_id.clone()), FileId::Check(check.check_id.clone())]);
             }
         }
         if !startup.damaged.is_empty() {
@@ -117,7 +118,7 @@ impl Draft {
         for own in bare {
             self.put_checks(&own.written, sidecar::default_checks(&own.written), &own.token, Source::Api, false)
                 .expect("every agent can run TCP and alias checks");
-            let files = self.local.checks_of(&own.written.id).map(|own| File::Check(own.check.check_id.clone()));
+            let files = self.local.checks_of(&own.written.id).map(|own| FileId::Check(own.check.check_id.clone()));
             self.stale_files.extend(files);
         }
     }
@@ -131,7 +132,7 @@ impl Draft {
         });
         let lost: Vec<_> = of_services
             .chain([(NODE_MAINTENANCE.to_owned(), None)])
-            .filter(|(id, _)| damaged.contains(&File::Check(id.clone()).path()) && self.local.check(id).is_none())
+            .filter(|(id, _)| damaged.contains(&FileId::Check(id.clone()).path()) && self.local.check(id).is_none())
             .collect();
         for (id, service) in lost {
             let check = CheckType { check_id: id.clone(), name: id.clone(), ..CheckType::default() };

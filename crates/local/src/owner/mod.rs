@@ -25,7 +25,7 @@ use self::runs::Runs;
 use crate::change::{Change, Draft};
 use crate::check::Verdict;
 use crate::check::definition::CheckType;
-use crate::store::files::{File, StoredStatus};
+use crate::store::files::{FileId, StoredStatus};
 use crate::store::{Commit, Failure, Loaded};
 use crate::sync::{Call, Item, Listing, Outcome, Sync};
 use crate::{Local, Now, Settings};
@@ -282,7 +282,7 @@ impl Owner {
     fn forget_removal(&mut self, item: Item, now: Now) {
         if self.local.removed.remove(&item).is_some() && self.local.settings.has_acls && self.local.settings.is_durable
         {
-            self.queue.note_stale_for_later(File::Removal(item), now);
+            self.queue.note_stale_for_later(FileId::Removal(item), now);
         }
     }
 
@@ -317,14 +317,14 @@ impl Owner {
     }
 
     /// The files that must be written to make a draft durable.
-    fn files_of(&self, before: &Local, draft: &Draft) -> BTreeSet<File> {
+    fn files_of(&self, before: &Local, draft: &Draft) -> BTreeSet<FileId> {
         if !before.settings.is_durable {
             return BTreeSet::new();
         }
         let services =
-            draft.services.keys().flat_map(|id| [File::Service(id.clone()), File::Removal(Item::service(id))]);
-        let checks = draft.checks.keys().flat_map(|id| [File::Check(id.clone()), File::Removal(Item::check(id))]);
-        let differs = |file: &File| before.content(file) != draft.local.content(file) || self.queue.is_stale(file);
+            draft.services.keys().flat_map(|id| [FileId::Service(id.clone()), FileId::Removal(Item::service(id))]);
+        let checks = draft.checks.keys().flat_map(|id| [FileId::Check(id.clone()), FileId::Removal(Item::check(id))]);
+        let differs = |file: &FileId| before.content(file) != draft.local.content(file) || self.queue.is_stale(file);
         services.chain(checks).filter(differs).chain(draft.stale_files.iter().cloned()).collect()
     }
 }

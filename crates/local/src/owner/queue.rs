@@ -14,7 +14,7 @@ use state::Error;
 use super::answers::Waiter;
 use super::{Effect, Notice, Owner, Request};
 use crate::change::{Change, Durability};
-use crate::store::files::File;
+use crate::store::files::FileId;
 use crate::store::{Commit, Failure};
 use crate::{Local, Now};
 
@@ -35,9 +35,11 @@ pub(super) struct Queue {
     /// A commit has taken too long, and still runs. Nothing depends on its outcome.
     is_hung: bool,
     /// The files that may differ from the state.
-    stale: BTreeSet<File>,
+    stale: BTreeSet<FileId>,
     /// Those of them that belong to removed records. They can be removed even from a full disk.
-    withdrawn: BTreeSet<File>,
+    withdrawn: BTreeSet<FileId>,
+    /// The files of what was registered again unchanged. They go with the next commit, in case the disk has lost them.
+    repeated: BTreeSet<FileId>,
     /// The changes that have taken effect, and wait for the next commit.
     applied: Vec<(Durability, Waiter)>,
     /// When the stale files are written, if no change needs a commit before.
@@ -52,9 +54,9 @@ struct Committing {
     since: Duration,
     /// How many of the waiting changes it holds.
     changes: usize,
-    files_of_changes: BTreeSet<File>,
-    stale: BTreeSet<File>,
-    withdrawn: BTreeSet<File>,
+    files_of_changes: BTreeSet<FileId>,
+    stale: BTreeSet<FileId>,
+    withdrawn: BTreeSet<FileId>,
     applied: Vec<(Durability, Waiter)>,
     removes_only: bool,
 }
@@ -64,7 +66,7 @@ impl Queue {
         self.commit.as_ref().is_some_and(|commit| commit.changes > 0)
     }
 
-    pub(super) fn is_stale(&self, file: &File) -> bool {
+    pub(super) fn is_stale(&self, file: &FileId) -> bool {
         self.stale.contains(file) || self.commit.as_ref().is_some_and(|commit| commit.stale.contains(file))
     }
 
@@ -73,7 +75,7 @@ impl Queue {
     }
 
     /// Has these files written soon.
-    pub(super) fn note_stale(&mut self, files: impl IntoIterator<Item = File>) {
+    pub(super) fn note_stale(&mut self, files: impl IntoIterator<Item = FileId>) {
         for file in files {
             self.stale.insert(file);
             self.write_at = Some(Duration::ZERO);
@@ -81,13 +83,13 @@ impl Queue {
     }
 
     /// Has this file written with the next commit.
-    pub(super) fn note_stale_for_later(&mut self, file: File, now: Now) {
+    pub(super) fn note_stale_for_later(&mut self, file: FileId, now: Now) {
         self.stale.insert(file);
         self.write_at.get_or_insert(now.uptime + RETRY);
     }
 
     /// Has the files of a change written that takes effect before it is stored.
-    pub(super) fn note_withdrawn(&mut self, files: BTreeSet<File>, after: &Local) {
+    pub(super) fn note_withdrawn(&mut self, files: BTreeSet<FileId>, after: &Local) {
         self.withdrawn.extend(files.iter().filter(|file| after.content(file).is_none()).cloned());
         self.note_stale(files);
     }
@@ -145,6 +147,11 @@ impl Owner {
             self.effects.push(refuse(not_stored(reason)));
             return None;
         }
+        if durability == Durability::Required && !matches!(disk, Disk::HasIt) && self.local.settings.is_durable {
+            let services = draft.services.keys().cloned().map(FileId::Service);
+            let checks = draft.checks.keys().cloned().map(FileId::Check);
+            self.queue.repeated.extend(services.chain(checks));
+        }
         let waits_for_disk = !files.is_empty() && durability != Durability::Later;
         self.queue.note_withdrawn(files, &draft.local);
         let waiter = self.apply_for(ticket, draft);
@@ -177,7 +184,8 @@ impl Owner {
         let (local, queue) = (&self.local, &mut self.queue);
         queue.withdrawn.retain(|file| local.content(file).is_none());
         let removes_only = std::mem::take(&mut queue.removes_only) && !queue.withdrawn.is_empty();
-        if !removes_only && !queue.is_held_up && queue.write_at.is_none_or(|at| now.uptime < at) {
+        let is_due = !queue.repeated.is_empty() || queue.write_at.is_some_and(|at| at <= now.uptime);
+        if !removes_only && !queue.is_held_up && !is_due {
             return;
         }
         let (changes, files_of_changes, after) =
@@ -191,7 +199,12 @@ impl Owner {
             queue.write_at = None;
             std::mem::take(&mut queue.stale)
         };
-        let commit: Commit = stale.union(&files_of_changes).map(|file| (file.clone(), after.content(file))).collect();
+        let mut commit: Commit =
+            stale.union(&files_of_changes).map(|file| (file.clone(), after.content(file))).collect();
+        if !removes_only {
+            let repeated = std::mem::take(&mut queue.repeated).into_iter();
+            commit.extend(repeated.filter_map(|file| after.content(&file).map(|content| (file, Some(content)))));
+        }
         let (applied, removes_only) = (std::mem::take(&mut queue.applied), commit.values().all(Option::is_none));
         queue.commit =
             Some(Committing { since: now.uptime, changes, files_of_changes, stale, withdrawn, applied, removes_only });
@@ -199,7 +212,7 @@ impl Owner {
     }
 
     /// Makes all waiting changes on a copy. Returns their number, their files, and the copy.
-    fn rehearse(&self, now: Now) -> (usize, BTreeSet<File>, Local) {
+    fn rehearse(&self, now: Now) -> (usize, BTreeSet<FileId>, Local) {
         let (mut files, mut local) = (BTreeSet::new(), self.local.clone());
         for request in &self.queue.waiting {
             if let Ok(draft) = request.change.draft(&local, &*request.may, now) {
@@ -220,7 +233,8 @@ impl Owner {
         let Some(commit) = self.queue.commit.take() else { return };
         let disk = match &result {
             Ok(()) => {
-                if !commit.removes_only && self.queue.failure.take().is_some() {
+                let has_new_files = !commit.removes_only && commit.stale.len() + commit.files_of_changes.len() > 0;
+                if has_new_files && self.queue.failure.take().is_some() {
                     self.effects.push(Effect::Log(Notice::DiskRecovered));
                 }
                 self.answer_applied(commit.applied, None, now);

@@ -13,7 +13,7 @@ use state::{Index, Query, ReadSet, State};
 use super::{Effect, Input, Owner, Request, Run};
 use crate::change::Change;
 use crate::check::{Status, Verdict};
-use crate::store::files::{Content, File, StoredStatus};
+use crate::store::files::{Content, FileId, StoredStatus};
 use crate::store::{Failure, Loaded};
 use crate::sync::{Listing, Outcome};
 use crate::{Now, Settings};
@@ -23,7 +23,7 @@ struct Rig {
     owner: Owner,
     now: Now,
     catalog: State,
-    files: BTreeMap<File, Content>,
+    files: BTreeMap<FileId, Content>,
     statuses: BTreeMap<String, StoredStatus>,
     /// `Some(None)` never answers.
     disk_fault: Option<Option<&'static str>>,
@@ -250,7 +250,8 @@ fn a_failing_disk_refuses_only_new_registrations() {
     assert_eq!(rig.listed(), "web _node_maintenance=critical web-ttl=warning");
     rig.disk_fault = None;
     rig.pass(5000);
-    let files = [File::Service("web".into()), File::Check("_node_maintenance".into()), File::Check("web-ttl".into())];
+    let files =
+        [FileId::Service("web".into()), FileId::Check("_node_maintenance".into()), FileId::Check("web-ttl".into())];
     assert!(rig.files.keys().eq(&files), "{:?}", rig.files.keys());
 }
 
@@ -353,10 +354,10 @@ fn a_stored_check_that_cannot_run_keeps_its_service_out() {
     let mut rig = Rig::with(Settings { enable_remote_script_checks: true, ..settings() });
     rig.ask(register(json!({"Name": "a", "Check": {"args": ["true"], "Interval": "1s", "Status": "passing"}})));
     rig.ask(register(json!({"Name": "b", "Check": {"TTL": "1h", "Status": "passing"}})));
-    rig.files.remove(&File::Check("service:b".into()));
+    rig.files.remove(&FileId::Check("service:b".into()));
     rig.started.clear();
     rig.restart(settings(), |loaded| {
-        drop(loaded.damaged.insert(File::Check("service:b".into()).path(), String::new()))
+        drop(loaded.damaged.insert(FileId::Check("service:b".into()).path(), String::new()))
     });
     assert_eq!((rig.listed(), rig.started.len()), ("a b service:a=critical service:b=critical".into(), 0));
     rig.ask(register(json!({"Name": "b", "Check": {"TTL": "1h"}})));

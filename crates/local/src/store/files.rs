@@ -29,23 +29,23 @@ pub(super) const REMOVALS: &str = "removals";
 /// Consul's word for a registration over the API.
 const REMOTE: &str = "remote";
 
-/// A file that changes through the journal. Services come first in the order, because a check without its service is
+/// Names a file that changes through the journal. Services come first in the order, because a check without its service is
 /// ignored.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum File {
+pub enum FileId {
     Service(String),
     Check(String),
     Removal(Item),
 }
 
-impl File {
+impl FileId {
     /// The path below the data directory.
     #[must_use]
     pub fn path(&self) -> String {
         match self {
-            File::Service(id) => path(SERVICES, id),
-            File::Check(id) => path(CHECKS, id),
-            File::Removal(item) => path(REMOVALS, &item.to_string()),
+            FileId::Service(id) => path(SERVICES, id),
+            FileId::Check(id) => path(CHECKS, id),
+            FileId::Removal(item) => path(REMOVALS, &item.to_string()),
         }
     }
 }
@@ -149,9 +149,9 @@ impl StoredStatus {
 
 impl Local {
     /// What this file should hold. `None` if it should not exist.
-    pub(crate) fn content(&self, file: &File) -> Option<Content> {
+    pub(crate) fn content(&self, file: &FileId) -> Option<Content> {
         Some(match file {
-            File::Service(id) => {
+            FileId::Service(id) => {
                 let own = self.service(id).filter(|own| own.source == Source::Api)?;
                 Content::Service(StoredService {
                     token: own.token.clone(),
@@ -160,7 +160,7 @@ impl Local {
                     locally_registered_as_sidecar: own.is_sidecar,
                 })
             }
-            File::Check(id) => {
+            FileId::Check(id) => {
                 let own = self.check(id).filter(|own| own.source == Source::Api)?;
                 Content::Check(StoredCheck {
                     check: Some(Arc::clone(&own.initial)),
@@ -169,19 +169,21 @@ impl Local {
                     source: if own.definition.is_some() { REMOTE } else { "" }.to_owned(),
                 })
             }
-            File::Removal(item) => Content::Removal(self.removed.get(item).filter(|_| self.settings.has_acls)?.clone()),
+            FileId::Removal(item) => {
+                Content::Removal(self.removed.get(item).filter(|_| self.settings.has_acls)?.clone())
+            }
         })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Duration, File, Now, Status, StoredStatus};
+    use super::{Duration, FileId, Now, Status, StoredStatus};
 
     #[test]
     fn names_and_statuses_are_as_in_consul() {
         let hash = "2e7d2c03a9507ae265ecf5b5356885a53393a2029d241394997265a1a25aefc6";
-        assert_eq!(File::Check("c".into()).path(), format!("checks/{hash}"));
+        assert_eq!(FileId::Check("c".into()).path(), format!("checks/{hash}"));
         let status = StoredStatus::new("c", Status::Passing, "o", Duration::from_secs(5), Now::default());
         let text = wire::json::to_string(&status).unwrap();
         assert_eq!(text, r#"{"CheckID":"c","Output":"o","Status":"passing","Expires":5}"#);

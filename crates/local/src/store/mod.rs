@@ -19,7 +19,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use self::files::{
-    CHECKS, Content, File, REMOVALS, SERVICES, STATUSES, StoredCheck, StoredRemoval, StoredService, StoredStatus,
+    CHECKS, Content, FileId, REMOVALS, SERVICES, STATUSES, StoredCheck, StoredRemoval, StoredService, StoredStatus,
     is_hash, status_path,
 };
 use self::journal::Texts;
@@ -63,7 +63,7 @@ pub struct Loaded {
 }
 
 /// New contents of files, which are written together. `None` removes a file.
-pub type Commit = BTreeMap<File, Option<Content>>;
+pub type Commit = BTreeMap<FileId, Option<Content>>;
 
 /// A commit that has failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -164,7 +164,11 @@ impl<D: Disk> Store<D> {
     /// Makes all of these changes durable, or none.
     pub fn commit(&mut self, commit: &Commit) -> Result<(), Failure> {
         let texts = commit.iter().map(|(file, content)| Ok((file.path(), content.as_ref().map(to_json).transpose()?)));
-        let texts = texts.collect::<io::Result<Texts>>()?;
+        let mut texts = texts.collect::<io::Result<Texts>>()?;
+        texts.retain(|path, text| text.is_none() || !self.has_durably(path, text.as_deref()));
+        if texts.is_empty() {
+            return Ok(());
+        }
         // The files take their space first, so that a full disk refuses the commit.
         let prepared = texts.iter().try_for_each(|(path, text)| self.prepare(path, text.as_deref()));
         if let Err(failure) = prepared.map_err(Failure::from).and_then(|()| self.append(&texts)) {
@@ -175,10 +179,10 @@ impl<D: Disk> Store<D> {
             return Err(failure);
         }
         // A program that does not know the journal must never find a service without its checks.
-        let (removed, written): (Vec<_>, Vec<_>) = commit.iter().partition(|(_, content)| content.is_none());
-        for (file, content) in written.into_iter().rev().chain(removed) {
-            let path = file.path();
-            if self.replace(&path, content.is_some()).is_ok() {
+        let paths = commit.keys().map(FileId::path).filter(|path| texts.contains_key(path));
+        let (removed, written): (Vec<_>, Vec<_>) = paths.partition(|path| texts[path].is_none());
+        for path in written.into_iter().rev().chain(removed) {
+            if self.replace(&path, texts[&path].is_some()).is_ok() {
                 self.unwritten.remove(&path);
             } else {
                 self.unwritten.insert(path);
@@ -186,6 +190,11 @@ impl<D: Disk> Store<D> {
         }
         self.unsynced.extend(texts);
         Ok(())
+    }
+
+    /// Whether the file has this text, and the journal says nothing else.
+    fn has_durably(&self, path: &str, text: Option<&str>) -> bool {
+        !self.is_journal_torn && !self.unwritten.contains(path) && holds(&self.disk, path, text).unwrap_or(false)
     }
 
     fn prepare(&mut self, path: &str, text: Option<&str>) -> io::Result<()> {
@@ -252,7 +261,8 @@ impl<D: Disk> Store<D> {
     /// For a full disk. The journal is emptied first, because it would bring the files back.
     fn remove_without_journal(&mut self, commit: &Commit) -> io::Result<()> {
         self.settle()?;
-        let paths: Vec<String> = commit.keys().map(File::path).collect();
+        let paths: Vec<String> =
+            commit.iter().filter(|(_, content)| content.is_none()).map(|(file, _)| file.path()).collect();
         for paths in paths.chunk_by(|one, other| folder_of(one) == folder_of(other)) {
             paths.iter().try_for_each(|path| self.disk.remove(path))?;
             self.disk.sync(folder_of(&paths[0]))?;
