@@ -217,7 +217,7 @@ impl Draft {
         touch(&mut self.checks, id, Touch::Defined);
     }
 
-    fn note_removal(&mut self, removal: StoredRemoval) {
+    pub(super) fn note_removal(&mut self, removal: StoredRemoval) {
         let item = removal.item();
         let has_other_spelling = match &item {
             Item::Service(id) => self.local.catalog_service(id).is_some(),

@@ -132,7 +132,7 @@ impl Change {
                 );
             }
             Change::LeaveMaintenance { service_id } => {
-                draft.remove_check(&maintenance_id(local, service_id.as_deref())?)
+                draft.leave_maintenance(&maintenance_id(local, service_id.as_deref())?, service_id.as_deref());
             }
             Change::Reload { services, checks } => draft.reload(services, checks)?,
             Change::Reconfigure { node_meta, discard_check_output } => {

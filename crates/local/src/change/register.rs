@@ -13,6 +13,7 @@ use crate::check::Status;
 use crate::check::definition::{CheckDefinition, CheckType};
 use crate::service::ServiceDefinition;
 use crate::sidecar::{self, Sidecar};
+use crate::store::files::StoredRemoval;
 use crate::{Local, Source};
 
 const NODE_REASON: &str =
@@ -131,6 +132,17 @@ impl Draft {
         let initial =
             Arc::new(HealthCheck { r#type: "maintenance".to_owned(), ..self.local.shown_check(&check, service) });
         self.put_check(NewCheck { initial, definition: None, token: token.to_owned(), source: Source::Api });
+    }
+
+    /// Removes the check that stands for maintenance mode.
+    ///
+    /// A crash can leave the check of a service only in the catalog, where the agent's token may not see it. So with
+    /// ACLs it is removed there even if the agent does not have it.
+    pub(super) fn leave_maintenance(&mut self, check_id: &str, service_id: Option<&str>) {
+        if let Some(own) = service_id.and_then(|id| self.local.service(id)).filter(|_| self.local.settings.has_acls) {
+            self.note_removal(StoredRemoval::new(&own.written.id, check_id, &own.token, own.source));
+        }
+        self.remove_check(check_id);
     }
 
     /// Removes the services that have been critical for longer than one of their checks allows. Returns their IDs.

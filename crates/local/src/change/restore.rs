@@ -13,7 +13,8 @@ use crate::check::Status;
 use crate::check::definition::{CheckType, Kind};
 use crate::records::Basis;
 use crate::store::Loaded;
-use crate::store::files::{FileId, StoredCheck, StoredStatus, status_path};
+use crate::store::files::{FileId, StoredCheck, StoredRemoval, StoredStatus, status_path};
+use crate::sync::Item;
 use crate::{LocalCheck, Source, sidecar};
 
 /// A damaged file is recognized as one of the first so many checks of a service, if they have default IDs.
@@ -63,10 +64,25 @@ impl Draft {
                     .extend([FileId::Service(check.service_id.clone()), FileId::Check(check.check_id.clone())]);
             }
         }
+        self.remove_lost_services();
         if !startup.damaged.is_empty() {
             self.replace_damaged_checks(&startup.damaged);
         }
         self.local.startup = None;
+    }
+
+    /// A full disk may have lost the removal of a service, and kept those of its earlier checks. Alone, they would
+    /// leave the service in the catalog without its checks.
+    fn remove_lost_services(&mut self) {
+        let removals: Vec<_> = self.local.removed.values().cloned().collect();
+        for removal in removals {
+            let id = &removal.service_id;
+            let is_known = self.local.service(id).is_some() || self.local.removed.contains_key(&Item::service(id));
+            if !id.is_empty() && !is_known {
+                self.note_removal(StoredRemoval::new(id, "", &removal.token, removal.source()));
+                self.services.insert(id.clone(), Touch::Defined);
+            }
+        }
     }
 
     /// The stored status of a TTL check, unless its TTL has expired.

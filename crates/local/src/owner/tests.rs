@@ -404,3 +404,20 @@ fn an_agent_that_has_left_does_not_bring_its_services_back() {
     rig.pass(600_000);
     assert_eq!(rig.listed(), "");
 }
+
+#[test]
+fn leaving_maintenance_removes_a_check_that_only_the_catalog_has() {
+    let settings = Settings { has_acls: true, ..settings() };
+    let mut rig = Rig::with(settings.clone());
+    rig.ask(register(json!({"Name": "web"})));
+    let (before, service_id) = (rig.files.clone(), Some("web".to_owned()));
+    rig.ask(Change::EnterMaintenance { service_id: service_id.clone(), reason: String::new(), token: String::new() });
+    let catalog = rig.catalog.clone();
+    // The agent crashes before it has stored the check, and its comparison does not show it.
+    rig.files = before;
+    rig.restart(settings, |_| {});
+    rig.catalog = catalog;
+    assert_eq!(rig.listed(), "web _service_maintenance:web=critical");
+    assert_eq!(rig.ask(Change::LeaveMaintenance { service_id }), "ok");
+    assert_eq!(rig.listed(), "web");
+}

@@ -106,7 +106,8 @@ impl<D: Disk> Store<D> {
         let mut store = Store {
             disk,
             unwritten: replay.texts.keys().cloned().collect(),
-            unsynced_folders: BTreeSet::new(),
+            // The last process may have renamed these files without syncing their folders.
+            unsynced_folders: replay.texts.keys().flat_map(|path| [ROOT, folder_of(path)]).map(str::to_owned).collect(),
             unsynced: replay.texts,
             journal_bytes: journal.len(),
             journal_bytes_max: JOURNAL_BYTES_MIN,

@@ -120,6 +120,15 @@ impl Marks {
         self.all.values().any(|mark| mark.stage == Stage::AwaitsComparison)
     }
 
+    pub(super) fn has_doubts(&self) -> bool {
+        self.all.values().any(|mark| mark.is_doubtful)
+    }
+
+    /// Call this when no earlier write can still be executed.
+    pub(super) fn end_doubts(&mut self) {
+        self.all.values_mut().for_each(|mark| mark.is_doubtful = false);
+    }
+
     /// Call this after a comparison.
     pub(super) fn resume(&mut self) {
         for mark in self.all.values_mut() {

@@ -191,6 +191,11 @@ impl Sync {
         }
         if self.comparison.due <= now.uptime || !self.comparison.has_ended_once {
             if self.calls.is_empty() {
+                // Only the leader can tell what became of writes without a response.
+                if now.uptime >= self.doubt_until && self.marks.has_doubts() {
+                    self.marks.end_doubts();
+                    self.comparison.needs_latest = true;
+                }
                 let latest = std::mem::take(&mut self.comparison.needs_latest);
                 // A wish that comes during this comparison starts another one.
                 (self.comparison.running, self.comparison.due) = (Some(latest), Duration::MAX);

@@ -43,7 +43,9 @@ impl Marks {
             let mut ready = marks.filter(|(_, mark)| mark.stage == Stage::Ready);
             ready.find(|(item, mark)| self.turn(local, item, mark) == wanted).map(|(item, _)| item.clone())
         };
-        let item = find(Turn::Now).or_else(|| is_idle.then(|| find(Turn::AfterOldHome)).flatten())?;
+        // If nothing else can go on, two services wait for each other.
+        let break_cycle = || (is_idle && !self.awaits_comparison()).then(|| find(Turn::AfterOldHome)).flatten();
+        let item = find(Turn::Now).or_else(break_cycle)?;
         let (call, riders, home) = self.call_for(local, &item);
         for id in &riders {
             if let Some(own) = local.catalog_check(id) {

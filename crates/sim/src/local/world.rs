@@ -1,6 +1,6 @@
 //! The events of one run, in virtual time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,6 +77,8 @@ struct Process {
     statuses: BTreeMap<String, Option<StoredStatus>>,
     is_committing: bool,
     runs: BTreeMap<String, u64>,
+    /// The open requests for maintenance mode. The catalog may get their checks before the disk does.
+    entering_maintenance: BTreeSet<u64>,
     /// With [`Planted::RegistrationInSteps`]: the second step, by the ticket of the first.
     second_steps: BTreeMap<u64, Change>,
 }
@@ -96,7 +98,7 @@ pub(super) struct World {
     well_since: Option<Duration>,
     /// Writes may be executed after newer ones, so the catalog can be wrong until the next comparison.
     has_late_writes: bool,
-    /// The agent may have lost a removal, and its token cannot find the record.
+    /// The agent has crashed with a change that was not stored, and its token cannot find the record.
     may_have_strays: bool,
     had_disk_fault: bool,
     clients: Clients,
@@ -132,8 +134,8 @@ impl Process {
         let mut owner = Owner::new(settings(), loaded, now);
         owner.handle(request(0, reload(configured_version)), now);
         owner.handle(Input::StartSync, now);
-        let (statuses, runs, second_steps) = Default::default();
-        Process { owner, store, started, statuses, is_committing: false, runs, second_steps }
+        let (statuses, runs, entering_maintenance, second_steps) = Default::default();
+        Process { owner, store, started, statuses, is_committing: false, runs, entering_maintenance, second_steps }
     }
 }
 
@@ -261,6 +263,7 @@ impl World {
                 self.figures.count(Counter::ServicesReaped);
                 self.oracle.reaped(&service_id, self.last_ticket);
             }
+            Effect::Log(Notice::DiskFailed { .. }) => self.had_disk_fault = true,
             Effect::Log(_) => {}
         }
     }
@@ -277,6 +280,7 @@ impl World {
         if let Some(change) = self.process.second_steps.remove(&ticket).filter(|_| is_ok) {
             return self.later(Duration::ZERO, AgentEvent::Input(request(ticket, change)));
         }
+        self.process.entering_maintenance.remove(&ticket);
         self.figures.count(if is_ok { Counter::Answered } else { Counter::Refused });
         let well_since = self.well_since.filter(|_| !self.has_late_writes);
         self.oracle.answered(ticket, is_ok, self.process.owner.local(), &self.catalog.listing(), well_since, self.now);
@@ -354,7 +358,6 @@ impl World {
             AgentEvent::Commit(commit) => {
                 self.flush_statuses();
                 let result = self.process.store.commit(&commit);
-                self.had_disk_fault |= result.is_err() && !self.disk.is_dead();
                 self.process.is_committing = false;
                 self.input(Input::Committed(result));
                 self.later(Duration::from_secs(1), AgentEvent::Flush);
@@ -408,6 +411,9 @@ impl World {
         let (change, intent) = self.clients.request(service, &mut self.rng);
         self.last_ticket += 1;
         self.oracle.asked(self.last_ticket, service, intent, self.now);
+        if matches!(change, Change::EnterMaintenance { service_id: Some(_), .. }) {
+            self.process.entering_maintenance.insert(self.last_ticket);
+        }
         let change = self.plant(service, change);
         self.input(request(self.last_ticket, change));
         if let Intent::Status(status) = intent {
@@ -492,7 +498,7 @@ impl World {
             self.disk.lose_power();
         }
         if !self.clients.agent_reads_services {
-            self.may_have_strays |= self.had_disk_fault;
+            self.may_have_strays |= self.had_disk_fault || !self.process.entering_maintenance.is_empty();
             self.oracle.forget_failures();
         }
         // The writes that are under way arrive before the next start.

@@ -24,6 +24,19 @@ fn promises_are_kept() {
     }
 }
 
+/// Each of these seeds needs a rare order of events. They change their meaning if the simulation draws other numbers.
+#[test]
+fn promises_are_kept_in_rare_cases() {
+    for (seed, case) in [
+        (4796, "a crash, a full disk, and then a loss of power"),
+        (4132, "a full disk loses the removal of a service, but not that of its check"),
+        (3035, "a check moves away from a service that waits for a comparison"),
+        (6278, "a check moves to a service with another token, and the response is lost"),
+    ] {
+        assert_eq!(run(seed, Planted::Nothing).breaches, [""; 0], "{case}");
+    }
+}
+
 #[test]
 fn broken_rules_are_noticed() {
     for planted in Planted::ALL {
