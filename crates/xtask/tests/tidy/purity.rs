@@ -11,10 +11,11 @@ const PURE: [&str; 12] =
     ["acl", "bridge", "ca", "filter", "go", "gossip", "hcl", "local", "replica", "state", "wire", "xds"];
 
 /// Libraries that compute and do nothing else.
-const LIBRARIES: [&str; 26] = [
+const LIBRARIES: &[&str] = &[
     "arrayvec",
     "aws-lc-rs",
     "base64",
+    "blake2",
     "bytes",
     "crc32fast",
     "flate2",
