@@ -5,8 +5,8 @@
 
 use std::fmt;
 
-use ::base64::Engine as _;
-use ::base64::engine::general_purpose::STANDARD;
+use ::base64::engine::general_purpose::{GeneralPurpose, PAD, STANDARD};
+use ::base64::{Engine as _, alphabet};
 use bytes::Bytes;
 use serde::de::{self, Deserializer};
 use serde::ser::Serializer;
@@ -37,76 +37,29 @@ pub(crate) fn encode_into<'o>(bytes: &[u8], out: &'o mut [u8]) -> &'o [u8] {
 }
 
 pub fn decode(text: &[u8]) -> Result<Vec<u8>, CorruptInput> {
-    let mut out = Vec::with_capacity(text.len() / 4 * 3);
-    let mut at = 0;
-    while read_group(text, &mut at, &mut out)? {}
-    Ok(out)
+    const GO: GeneralPurpose = GeneralPurpose::new(&alphabet::STANDARD, PAD.with_decode_allow_trailing_bits(true));
+    let in_one_line = || text.iter().copied().filter(|byte| !is_line_break(*byte)).collect::<Vec<_>>();
+    GO.decode(text).or_else(|_| GO.decode(in_one_line())).map_err(|_| CorruptInput { at: blamed_byte(text) })
 }
 
-/// Reads four characters from `at` on into up to three bytes; returns whether more may follow.
-fn read_group(text: &[u8], at: &mut usize, out: &mut Vec<u8>) -> Result<bool, CorruptInput> {
-    let mut digits = [0u8; 4];
-    let mut count = 0;
-    while count < 4 {
-        let Some(&byte) = text.get(*at) else {
-            // Compat: at the end of the text Go names the first byte of the unfinished group.
-            return if count == 0 { Ok(false) } else { Err(CorruptInput { at: *at - count }) };
-        };
-        *at += 1;
-        match (value_of(byte), byte) {
-            (Some(digit), _) => {
-                digits[count] = digit;
-                count += 1;
-            }
-            (None, b'\r' | b'\n') => {}
-            (None, b'=') if count >= 2 => {
-                read_padding(text, at, count)?;
-                push_group(digits, count, out);
-                return Ok(false);
-            }
-            (None, _) => return Err(CorruptInput { at: *at - 1 }),
-        }
-    }
-    push_group(digits, count, out);
-    Ok(true)
-}
-
-/// What may follow the first `=` of a group that holds `count` digits: a second one after two digits, then nothing
-/// but line breaks.
-fn read_padding(text: &[u8], at: &mut usize, count: usize) -> Result<(), CorruptInput> {
-    skip_line_breaks(text, at);
-    if count == 2 {
-        match text.get(*at) {
-            None => return Err(CorruptInput { at: text.len() }),
-            Some(b'=') => *at += 1,
-            Some(_) => return Err(CorruptInput { at: *at - 1 }),
-        }
-        skip_line_breaks(text, at);
-    }
-    if *at < text.len() { Err(CorruptInput { at: *at }) } else { Ok(()) }
-}
-
-fn skip_line_breaks(text: &[u8], at: &mut usize) {
-    while matches!(text.get(*at), Some(b'\r' | b'\n')) {
-        *at += 1;
+/// The offset that Go names for a text that is not base64.
+fn blamed_byte(text: &[u8]) -> usize {
+    let is_digit = |byte: u8| byte.is_ascii_alphanumeric() || b"+/".contains(&byte);
+    let next_from = |start: usize| (start..text.len()).find(|at| !is_line_break(text[*at])).unwrap_or(text.len());
+    let end = text.iter().position(|byte| !is_digit(*byte) && !is_line_break(*byte)).unwrap_or(text.len());
+    let in_last_group = text[..end].iter().filter(|byte| is_digit(**byte)).count() % 4;
+    let after_padding = next_from(end + 1);
+    match (text.get(end), in_last_group, text.get(after_padding)) {
+        (None, ..) => end - in_last_group,
+        (Some(b'='), 2, Some(b'=')) => next_from(after_padding + 1),
+        (Some(b'='), 2, Some(_)) => after_padding - 1,
+        (Some(b'='), 2 | 3, _) => after_padding,
+        _ => end,
     }
 }
 
-fn push_group(digits: [u8; 4], count: usize, out: &mut Vec<u8>) {
-    let bits = digits.iter().fold(0u32, |bits, digit| bits << 6 | u32::from(*digit));
-    let [_, bytes @ ..] = bits.to_be_bytes();
-    out.extend_from_slice(&bytes[..count - 1]);
-}
-
-fn value_of(byte: u8) -> Option<u8> {
-    match byte {
-        b'A'..=b'Z' => Some(byte - b'A'),
-        b'a'..=b'z' => Some(byte - b'a' + 26),
-        b'0'..=b'9' => Some(byte - b'0' + 52),
-        b'+' => Some(62),
-        b'/' => Some(63),
-        _ => None,
-    }
+fn is_line_break(byte: u8) -> bool {
+    matches!(byte, b'\r' | b'\n')
 }
 
 /// For `#[serde(with = "wire::base64")]` on [`Bytes`]: base64 in JSON (`""` for none), raw bytes in msgpack.
@@ -201,6 +154,8 @@ mod tests {
         check("aGVsbG8=x", "illegal base64 data at input byte 8");
         check("aA=", "illegal base64 data at input byte 3");
         check("aA=x", "illegal base64 data at input byte 2");
+        check("aA==x", "illegal base64 data at input byte 4");
+        check("aA==aA==", "illegal base64 data at input byte 4");
         check("a===", "illegal base64 data at input byte 1");
         check("not base64", "illegal base64 data at input byte 3");
         check("aGVs\nb", "illegal base64 data at input byte 5");
