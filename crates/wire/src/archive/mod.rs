@@ -92,11 +92,10 @@ pub fn read<R: Read, W: Write>(input: R, state: &mut W, max_state: u64) -> Resul
 }
 
 fn read_files<R: Read, W: Write>(input: &mut R, state: &mut W, max_state: u64) -> Result<SnapshotMeta, Error> {
-    let mut files = tar::Files::new(input);
     let mut meta = SnapshotMeta::default();
     let (mut meta_hash, mut state_hash) = (FileHash::new(META), FileHash::new(STATE));
     let mut sums = String::new();
-    while let Some(entry) = files.next().map_err(|error| Error::at("failed reading snapshot", &error))? {
+    tar::read_each(input, |entry| {
         let limit = if entry.name == STATE { max_state } else { MAX_SMALL_FILE };
         if entry.size > limit {
             let (name, size) = (&entry.name, entry.size);
@@ -105,27 +104,28 @@ fn read_files<R: Read, W: Write>(input: &mut R, state: &mut W, max_state: u64) -
         match entry.name.as_str() {
             META => {
                 let mut text = Vec::new();
-                files.copy(&mut text).map_err(|error| Error::at("failed to read snapshot metadata", &error))?;
+                entry.copy(&mut text).map_err(|error| Error::at("failed to read snapshot metadata", &error))?;
                 meta = SnapshotMeta::parse(&text)
                     .map_err(|error| Error::at("failed to decode snapshot metadata", &error))?;
                 meta_hash.add(|hash| hash.update(&text));
             }
             STATE => {
                 let mut tee = HashingWriter { inner: &mut *state, hash: Sha256::new() };
-                files.copy(&mut tee).map_err(|error| Error::at("failed to read or write snapshot data", &error))?;
+                entry.copy(&mut tee).map_err(|error| Error::at("failed to read or write snapshot data", &error))?;
                 let digest = tee.hash;
                 state_hash.add(|hash| *hash = digest);
             }
             SUMS => {
                 let mut bytes = Vec::new();
-                files.copy(&mut bytes).map_err(|error| Error::at("failed to read snapshot hashes", &error))?;
+                entry.copy(&mut bytes).map_err(|error| Error::at("failed to read snapshot hashes", &error))?;
                 sums.push_str(&String::from_utf8_lossy(&bytes));
             }
             name => {
                 return Err(Error::new(format!("unexpected file {} in snapshot", go::quote(name))));
             }
         }
-    }
+        Ok(())
+    })?;
     let (meta_hash, state_hash) = (meta_hash.finish(), state_hash.finish());
     sums::verify(&sums, meta_hash, state_hash)
         .map_err(|error| Error::at("failed checking integrity of snapshot", &error))?;

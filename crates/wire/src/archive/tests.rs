@@ -156,10 +156,7 @@ fn truncated_archives_are_refused() {
     let tar = gunzip(&good);
     check(&gzip(&tar[..512]), "failed to read snapshot file: failed to read snapshot metadata: unexpected EOF");
     check(&gzip(&tar[..1536]), "failed to read snapshot file: failed to read or write snapshot data: unexpected EOF");
-    check(
-        &gzip(&tar[..1000]),
-        "failed to read snapshot file: failed checking integrity of snapshot: file missing for \"meta.json\"",
-    );
+    check(&gzip(&tar[..1000]), "failed to read snapshot file: failed reading snapshot: unexpected EOF");
     for len in 0..good.len() {
         assert!(read(&good[..len], &mut Vec::new(), LIMIT).is_err(), "cut to {len} bytes");
     }

@@ -38,6 +38,8 @@ const LIBRARIES: &[&str] = &[
     // Only to parse.
     "url",
     "slog",
+    // Only for streams.
+    "tar",
     "thiserror",
     "weezl",
     "x509-parser",
