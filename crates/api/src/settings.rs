@@ -8,8 +8,6 @@ use std::time::Duration;
 
 use ::http::header::{HeaderName, HeaderValue};
 
-use crate::http::Network;
-
 /// Settings of the HTTP API. Names follow the configuration keys.
 #[derive(Debug, Clone)]
 pub struct Settings {
@@ -45,7 +43,7 @@ pub struct Settings {
     /// The file of the audit log, if it is on.
     pub audit_path: Option<PathBuf>,
     pub response_headers: Vec<(HeaderName, HeaderValue)>,
-    pub allow_write_http_from: Vec<Network>,
+    pub allow_write_http_from: Vec<go::Cidr>,
     pub use_cache: bool,
     pub discovery_max_stale: Duration,
     /// How long blocking queries wait.

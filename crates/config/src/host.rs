@@ -5,6 +5,8 @@
 use std::fmt;
 use std::net::IpAddr;
 
+use go::Cidr;
+
 use nix::net::if_::InterfaceFlags as Flags;
 
 use crate::address_template::{self, Machine};
@@ -115,63 +117,6 @@ fn is_in(blocks: &[&str], address: IpAddr) -> bool {
     blocks.iter().filter_map(|block| Cidr::parse(block)).any(|block| block.contains(address))
 }
 
-/// A network in CIDR notation.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Cidr {
-    pub network: IpAddr,
-    pub prefix_length: u32,
-}
-
-impl Cidr {
-    /// Reads `address/length`; bits after the length are dropped.
-    pub fn parse(text: &str) -> Option<Cidr> {
-        let (address, length) = text.split_once('/')?;
-        let address: IpAddr = address.parse().ok()?;
-        if length.is_empty() || !length.bytes().all(|byte| byte.is_ascii_digit()) {
-            return None;
-        }
-        let prefix_length: u32 = length.parse().ok()?;
-        if prefix_length > bits(address) {
-            return None;
-        }
-        Some(Cidr { network: masked(address, prefix_length), prefix_length })
-    }
-
-    /// Like [`Cidr::parse`]; a single address counts as a network of its own.
-    pub fn parse_or_address(text: &str) -> Option<Cidr> {
-        let alone = || text.parse().ok().map(|address| Cidr { network: address, prefix_length: bits(address) });
-        Cidr::parse(text).or_else(alone)
-    }
-
-    pub fn contains(&self, address: IpAddr) -> bool {
-        let address = if self.network.is_ipv4() { address.to_canonical() } else { address };
-        self.network.is_ipv4() == address.is_ipv4() && masked(address, self.prefix_length) == self.network
-    }
-}
-
-impl fmt::Display for Cidr {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.network, self.prefix_length)
-    }
-}
-
-fn bits(address: IpAddr) -> u32 {
-    if address.is_ipv4() { 32 } else { 128 }
-}
-
-fn masked(address: IpAddr, prefix_length: u32) -> IpAddr {
-    match address {
-        IpAddr::V4(v4) => {
-            let mask = u32::MAX.checked_shl(32 - prefix_length).unwrap_or(0);
-            IpAddr::V4((v4.to_bits() & mask).into())
-        }
-        IpAddr::V6(v6) => {
-            let mask = u128::MAX.checked_shl(128 - prefix_length).unwrap_or(0);
-            IpAddr::V6((v6.to_bits() & mask).into())
-        }
-    }
-}
-
 /// The addresses of all interfaces, interface by interface.
 fn interfaces() -> Vec<InterfaceAddress> {
     let Ok(found) = nix::ifaddrs::getifaddrs() else {
@@ -189,7 +134,8 @@ fn interfaces() -> Vec<InterfaceAddress> {
         let prefix_length = match entry.netmask.as_ref().and_then(ip_of) {
             Some(IpAddr::V4(mask)) => mask.to_bits().leading_ones(),
             Some(IpAddr::V6(mask)) => mask.to_bits().leading_ones(),
-            None => bits(address),
+            None if address.is_ipv4() => 32,
+            None => 128,
         };
         let has = |flag| entry.flags.contains(flag);
         let flags = InterfaceFlags {
@@ -228,7 +174,7 @@ fn default_interface() -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Cidr, Host, InterfaceAddress, InterfaceFlags};
+    use super::{Host, InterfaceAddress, InterfaceFlags};
 
     fn host() -> Host {
         let entry = |interface: &str, address: &str, prefix_length, loopback| InterfaceAddress {
@@ -255,14 +201,5 @@ mod tests {
         assert_eq!(host().private_ipv4(), ["10.0.0.5".parse::<std::net::IpAddr>().expect("address")]);
         let lonely = Host { interfaces: host().interfaces[..1].to_vec(), ..host() };
         assert_eq!(lonely.private_ipv4().len(), 1);
-    }
-
-    #[test]
-    fn networks() {
-        assert_eq!(Cidr::parse("10.1.2.3/8").expect("reads").to_string(), "10.0.0.0/8");
-        assert_eq!(Cidr::parse("::1/0").expect("reads").to_string(), "::/0");
-        for wrong in ["1.2.3", "1.2.3.4", "1.2.3.4/33", "1.2.3.4/", "1.2.3.4/+1", "a/8"] {
-            assert!(Cidr::parse(wrong).is_none(), "{wrong}");
-        }
     }
 }

@@ -13,9 +13,10 @@ use wire::duration::GoDuration;
 
 use crate::definition;
 use crate::error::Error;
-use crate::host::{Cidr, Host};
+use crate::host::Host;
 use crate::runtime::{Join, Joining, KvMirror, Runtime, Watch};
 use crate::written::{RawConfig, Section};
+use go::Cidr;
 
 /// Errors in individual values, reported together at the end.
 #[derive(Debug, Default)]

@@ -12,9 +12,9 @@ use serde_json::{Map, Value};
 use wire::duration::GoDuration;
 
 use crate::definition::{Definition, Locality};
-use crate::host::Cidr;
 use crate::written::RawConfig;
 use acl::Secret;
+use go::Cidr;
 
 #[derive(Debug, Clone)]
 pub struct Runtime {

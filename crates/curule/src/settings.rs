@@ -12,8 +12,8 @@ use agent::{logbook, telemetry};
 use api::http::SocketOwner;
 use cluster::rpc::RpcClient;
 use cluster::{lookup::DownPolicy, lookup::LookupSettings};
-use config::host::Cidr;
 use config::runtime::{Gossip, Join, RecursorStrategy, Runtime, Tls, UnixSockets};
+use go::Cidr;
 use gossip::memberlist;
 use gossip::serf::consul::{self, AgentTags, PoolKind, ServerTags};
 use http::header::{HeaderName, HeaderValue};
@@ -375,11 +375,7 @@ fn pace(profile: memberlist::Config, written: &Gossip, networks: Option<&[Cidr]>
         suspicion_mult: count(written.suspicion_mult, profile.suspicion_mult),
         retransmit_mult: count(written.retransmit_mult, profile.retransmit_mult),
         dead_node_reclaim_time: DEAD_NODE_RECLAIM,
-        allowed_networks: networks
-            .unwrap_or_default()
-            .iter()
-            .map(|cidr| memberlist::Network { base: cidr.network, prefix: cidr.prefix_length })
-            .collect(),
+        allowed_networks: networks.unwrap_or_default().to_vec(),
         ..profile
     }
 }
@@ -439,9 +435,7 @@ pub(crate) fn api(runtime: &Runtime, node_id: &str, started: SystemTime, grpc_po
                 Some((name, HeaderValue::from_bytes(value.as_bytes()).ok()?))
             })
             .collect(),
-        allow_write_http_from: networks
-            .filter_map(|cidr| api::http::Network::parse(&format!("{}/{}", cidr.network, cidr.prefix_length)))
-            .collect(),
+        allow_write_http_from: networks.copied().collect(),
         use_cache: http.use_cache,
         discovery_max_stale: runtime.discovery_max_stale.to_std(),
         patience: server::WaitLimits {

@@ -30,7 +30,7 @@ mod shortcut;
 mod socket;
 mod upload;
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::ops::ControlFlow;
 use std::time::Instant;
 
@@ -271,59 +271,5 @@ fn common_headers(api: &Api, headers: &mut http::HeaderMap) {
     }
     for (name, value) in &api.settings.response_headers {
         headers.insert(name.clone(), value.clone());
-    }
-}
-
-/// An IP network such as `10.0.0.0/8`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Network {
-    address: IpAddr,
-    bits: u8,
-}
-
-impl Network {
-    /// Parses CIDR notation.
-    #[must_use]
-    pub fn parse(text: &str) -> Option<Self> {
-        let (address, bits) = text.split_once('/')?;
-        let address: IpAddr = address.parse().ok()?;
-        let bits: u8 = bits.parse().ok()?;
-        let most = if address.is_ipv4() { 32 } else { 128 };
-        (bits <= most).then_some(Network { address, bits })
-    }
-
-    /// Whether `other` lies in this network.
-    #[must_use]
-    pub fn contains(&self, other: IpAddr) -> bool {
-        let (ours, theirs, width) = match (self.address, other.to_canonical()) {
-            (IpAddr::V4(ours), IpAddr::V4(theirs)) => (u128::from(ours.to_bits()), u128::from(theirs.to_bits()), 32),
-            (IpAddr::V6(ours), IpAddr::V6(theirs)) => (ours.to_bits(), theirs.to_bits(), 128),
-            _ => return false,
-        };
-        let shift = width - u32::from(self.bits);
-        shift == 128 || ours >> shift == theirs >> shift
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::Network;
-
-    #[test]
-    fn networks_hold_their_addresses() {
-        for (network, address, inside) in [
-            ("127.0.0.0/8", "127.3.2.1", true),
-            ("127.0.0.0/8", "128.0.0.1", false),
-            ("0.0.0.0/0", "9.9.9.9", true),
-            ("10.0.0.1/32", "10.0.0.1", true),
-            ("::1/128", "::1", true),
-            ("127.0.0.0/8", "::ffff:127.0.0.1", true),
-            ("::/0", "2001:db8::1", true),
-        ] {
-            let network = Network::parse(network).unwrap();
-            assert_eq!(network.contains(address.parse().unwrap()), inside, "{network:?} {address}");
-        }
-        assert!(Network::parse("10.0.0.0/33").is_none());
-        assert!(Network::parse("10.0.0.0").is_none());
     }
 }

@@ -6,7 +6,8 @@ use std::fmt;
 use std::net::IpAddr;
 
 use super::blocks::NOT_FORWARDABLE;
-use crate::host::{Cidr, InterfaceAddress, InterfaceFlags};
+use crate::host::{InterfaceAddress, InterfaceFlags};
+use go::Cidr;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Address {
@@ -73,7 +74,7 @@ impl Address {
 
     /// Whether the address with its whole network lies in a block.
     pub(super) fn is_in(&self, block: Cidr) -> bool {
-        block.contains(self.ip) && self.prefix >= block.prefix_length
+        block.contains(self.ip) && self.prefix >= block.prefix_length()
     }
 
     pub(super) fn is_in_any(&self, blocks: &[&str]) -> bool {

@@ -8,7 +8,7 @@ use regex::Regex;
 
 use super::address::Address;
 use super::blocks::{PRIVATE, of_rfc};
-use crate::host::Cidr;
+use go::Cidr;
 
 /// The addresses that a selector matches, and the others.
 ///

@@ -7,12 +7,12 @@ use wire::duration::GoDuration;
 
 use super::{Reader, cipher_suites};
 use crate::error::Error;
-use crate::host::Cidr;
 use crate::runtime::{
     Acl, AclTokens, AgentChecks, Autopilot, Dns, Encrypt, Gossip, Http, Limits, Logging, Performance, Raft,
     RecursorStrategy, Soa, Sync, Telemetry, Tls, TlsPorts, Ui,
 };
 use acl::Secret;
+use go::Cidr;
 
 /// Largest `performance.raft_multiplier`.
 const MAX_RAFT_MULTIPLIER: i64 = 10;

@@ -55,31 +55,12 @@ pub struct Config {
     /// Time after which another address may take the name of a dead member; never if zero.
     pub dead_node_reclaim_time: Duration,
     /// Members must have an address in one of these networks; any address if empty.
-    pub allowed_networks: Vec<Network>,
+    pub allowed_networks: Vec<go::Cidr>,
 
     /// Maximum number of bytes in a packet, and how many of them `envelope` takes ([`budget::envelope`]).
     pub packet_max: usize,
     pub packet_overhead: usize,
     pub queue_check_interval: Duration,
-}
-
-/// Addresses whose first `prefix` bits are those of `base`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Network {
-    pub base: IpAddr,
-    pub prefix: u32,
-}
-
-impl Network {
-    #[must_use]
-    pub fn contains(&self, address: IpAddr) -> bool {
-        let differ = match (self.base, address.to_canonical()) {
-            (IpAddr::V4(base), IpAddr::V4(address)) => (base.to_bits() ^ address.to_bits()).leading_zeros(),
-            (IpAddr::V6(base), IpAddr::V6(address)) => (base.to_bits() ^ address.to_bits()).leading_zeros(),
-            _ => return false,
-        };
-        differ >= self.prefix
-    }
 }
 
 impl Config {
@@ -150,26 +131,5 @@ impl Config {
 
     pub(super) fn allows(&self, address: IpAddr) -> bool {
         self.allowed_networks.is_empty() || self.allowed_networks.iter().any(|network| network.contains(address))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::Network;
-
-    #[test]
-    fn networks() {
-        let check = |base: &str, prefix, address: &str, expect| {
-            let network = Network { base: base.parse().unwrap(), prefix };
-            assert_eq!(network.contains(address.parse().unwrap()), expect, "{base}/{prefix} {address}");
-        };
-        check("10.1.0.0", 16, "10.1.255.7", true);
-        check("10.1.0.0", 16, "10.2.0.0", false);
-        check("10.1.0.0", 16, "::ffff:10.1.0.1", true);
-        check("10.1.0.1", 32, "10.1.0.1", true);
-        check("0.0.0.0", 0, "192.0.2.1", true);
-        check("0.0.0.0", 0, "2001:db8::1", false);
-        check("2001:db8::", 32, "2001:db8:1::", true);
-        check("2001:db8::", 32, "2001:db9::", false);
     }
 }

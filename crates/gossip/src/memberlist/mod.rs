@@ -38,7 +38,7 @@ use rand::{Rng as _, SeedableRng as _};
 
 use self::awareness::Awareness;
 use self::broadcast::BroadcastQueue;
-pub use self::config::{Config, Network, PROTOCOL, PROTOCOL_MAX, PROTOCOL_MIN};
+pub use self::config::{Config, PROTOCOL, PROTOCOL_MAX, PROTOCOL_MIN};
 use self::exchange::Exchanges;
 pub use self::exchange::{JoinId, Joined};
 use self::journal::Journal;

@@ -211,7 +211,7 @@ fn alive_needs_a_higher_incarnation() {
 #[test]
 fn invalid_or_vetoed_members_are_ignored() {
     let mut bench = Bench::with(0, |config| {
-        config.allowed_networks = vec![Network { base: [10, 0, 0, 0].into(), prefix: 8 }];
+        config.allowed_networks = vec![go::Cidr::parse("10.0.0.0/8").unwrap()];
     });
     bench.above.banned = vec!["m5"];
     for wrong in [

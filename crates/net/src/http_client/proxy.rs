@@ -40,7 +40,7 @@ struct Rules {
 #[derive(Debug)]
 enum Direct {
     All,
-    Network { address: IpAddr, prefix: u8 },
+    Network(go::Cidr),
     Address { address: IpAddr, port: Option<String> },
     Domain { suffix: String, with_parent: bool, port: Option<String> },
 }
@@ -124,11 +124,8 @@ impl Direct {
         if entry == "*" {
             return Some(Direct::All);
         }
-        if let Some((address, prefix)) = entry.split_once('/')
-            && let (Ok(address), Ok(prefix)) = (address.parse::<IpAddr>(), prefix.parse::<u8>())
-            && prefix <= if address.is_ipv4() { 32 } else { 128 }
-        {
-            return Some(Direct::Network { address, prefix });
+        if let Some(network) = go::Cidr::parse(&entry) {
+            return Some(Direct::Network(network));
         }
         let (host, port) = match dial::split_host_port(&entry) {
             Ok((host, port)) => (host, Some(port.to_owned()).filter(|port| !port.is_empty())),
@@ -150,29 +147,13 @@ impl Direct {
         let port_fits = |wanted: &Option<String>| wanted.as_ref().is_none_or(|wanted| wanted == port);
         match self {
             Direct::All => true,
-            Direct::Network { address: network, prefix } => {
-                address.is_some_and(|address| is_in_network(address, *network, *prefix))
-            }
+            Direct::Network(network) => address.is_some_and(|address| network.contains(address)),
             Direct::Address { address: wanted, port } => address == Some(*wanted) && port_fits(port),
             Direct::Domain { suffix, with_parent, port } => {
                 let is_below = host.ends_with(suffix.as_str());
                 address.is_none() && (is_below || (*with_parent && host == &suffix[1..])) && port_fits(port)
             }
         }
-    }
-}
-
-fn is_in_network(address: IpAddr, network: IpAddr, prefix: u8) -> bool {
-    match (address, network) {
-        (IpAddr::V4(address), IpAddr::V4(network)) => {
-            let differs = u32::from(address) ^ u32::from(network);
-            differs.checked_shr(32 - u32::from(prefix)).unwrap_or(0) == 0
-        }
-        (IpAddr::V6(address), IpAddr::V6(network)) => {
-            let differs = u128::from(address) ^ u128::from(network);
-            differs.checked_shr(128 - u32::from(prefix)).unwrap_or(0) == 0
-        }
-        _ => false,
     }
 }
 

@@ -222,7 +222,10 @@ mod tests {
 
     #[test]
     fn links_and_huge_headers_are_refused() {
-        assert_eq!(first(&header("state.bin", EntryType::Symlink, 0, 0).unwrap()[..]), "archive/tar: invalid tar header");
+        assert_eq!(
+            first(&header("state.bin", EntryType::Symlink, 0, 0).unwrap()[..]),
+            "archive/tar: invalid tar header"
+        );
         for kind in [EntryType::XHeader, EntryType::GNULongName] {
             let huge = header("x", kind, 1 << 30, 0).unwrap();
             assert_eq!(first(huge.chain(io::repeat(b'a'))), "archive/tar: header field too long");

@@ -21,6 +21,7 @@ const LIBRARIES: &[&str] = &[
     "flate2",
     "hex",
     "imbl",
+    "ipnet",
     "pem",
     "percent-encoding",
     "prost",
