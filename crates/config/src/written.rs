@@ -118,13 +118,6 @@ impl Section {
         }
     }
 
-    pub fn texts_map(&self, path: &str) -> BTreeMap<String, Vec<String>> {
-        match self.get(path) {
-            Some(Setting::TextsMap(value)) => value.clone(),
-            _ => BTreeMap::new(),
-        }
-    }
-
     pub fn section(&self, path: &str) -> Option<&Section> {
         match self.get(path)? {
             Setting::Section(value) => Some(value),

@@ -29,8 +29,6 @@ impl MessageType {
     pub const PREPARED_QUERY: MessageType = MessageType(7);
     pub const TXN: MessageType = MessageType(8);
     pub const AUTOPILOT: MessageType = MessageType(9);
-    /// Enterprise only.
-    pub const AREA: MessageType = MessageType(10);
     pub const ACL_BOOTSTRAP: MessageType = MessageType(11);
     pub const INTENTION: MessageType = MessageType(12);
     pub const CONNECT_CA: MessageType = MessageType(13);
