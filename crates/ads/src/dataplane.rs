@@ -4,14 +4,17 @@ use cluster::grpc::{require_default_tenant, token};
 use cluster::{Error, LocalServer, MethodSpec};
 use net::grpc::{Method, Port};
 use server::{ReadMode, ReadOptions, Server};
+use state::Level;
 use state::catalog::InstanceLookup;
 use tonic::{Request, Response, Status};
 use xds::dataplane::{BootstrapParams, BootstrapRequest, Features};
 
 const FEATURES: MethodSpec =
-    MethodSpec::read("/hashicorp.consul.dataplane.DataplaneService/GetSupportedDataplaneFeatures").on_any_server();
+    MethodSpec::read("/hashicorp.consul.dataplane.DataplaneService/GetSupportedDataplaneFeatures", Level::FIRST)
+        .on_any_server();
 const BOOTSTRAP: MethodSpec =
-    MethodSpec::read("/hashicorp.consul.dataplane.DataplaneService/GetEnvoyBootstrapParams").on_any_server();
+    MethodSpec::read("/hashicorp.consul.dataplane.DataplaneService/GetEnvoyBootstrapParams", Level::FIRST)
+        .on_any_server();
 
 pub(crate) fn methods(server: &LocalServer) -> [Method; 2] {
     let (one, other) = (server.clone(), server.clone());

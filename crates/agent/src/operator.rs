@@ -6,13 +6,14 @@ use acl::{Access, Authorizer, Need, Resource};
 use cluster::rpc::Call;
 use cluster::{Error, MethodSpec, RateClass};
 use serde::{Deserialize, Serialize};
+use state::Level;
 
 use crate::Agent;
 use crate::pool::{KeyringOperation, KeyringResponse};
 
 /// Compat: Consul counts it as a read.
 pub(crate) const KEYRING: MethodSpec =
-    MethodSpec::write("Internal.KeyringOperation").on_any_server().counted_as(RateClass::Read);
+    MethodSpec::write("Internal.KeyringOperation", Level::FIRST).on_any_server().counted_as(RateClass::Read);
 
 /// Requests a keyring operation on all pools (`structs.KeyringRequest`).
 #[derive(Default, Serialize, Deserialize)]

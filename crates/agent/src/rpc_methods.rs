@@ -7,6 +7,7 @@ use cluster::rpc::{Call, LIST_DATACENTERS, Method};
 use cluster::{Error, MethodSpec};
 use gossip::serf::consul;
 use serde::{Deserialize, Serialize};
+use state::Level;
 use state::kv::Octets;
 use wire::rpc::Empty;
 
@@ -14,7 +15,7 @@ use crate::Agent;
 use crate::datacenters::{DATACENTER_MAPS, DatacenterMap};
 use crate::operator::{KEYRING, answer_keyring};
 
-pub(crate) const FIRE_EVENT: MethodSpec = MethodSpec::write("Internal.EventFire").on_any_server();
+pub(crate) const FIRE_EVENT: MethodSpec = MethodSpec::write("Internal.EventFire", Level::FIRST).on_any_server();
 
 impl Agent {
     /// The methods that this agent serves in addition to those in `cluster::rpc`.

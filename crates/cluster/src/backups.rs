@@ -16,6 +16,7 @@ use metrics::{counter, gauge};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use server::{ReadMode, wall_clock};
+use state::Level;
 use wire::duration::GoDuration;
 
 use crate::endpoint::Endpoint;
@@ -137,7 +138,8 @@ impl LocalServer {
 pub struct BackupList {}
 
 impl Endpoint for BackupList {
-    const SPEC: MethodSpec = MethodSpec::read("Operator.Backups").exempt();
+    const SPEC: MethodSpec =
+        MethodSpec::read("Operator.Backups", Level::HISTORY).only_in_curule("the status of backups").exempt();
     type Answer = Vec<BackupStatus>;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Vec<BackupStatus>, Error> {

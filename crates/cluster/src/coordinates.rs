@@ -10,8 +10,8 @@ use std::time::Duration;
 use acl::{AllowAll, Authorizer};
 use parking_lot::Mutex;
 use server::Server;
-use state::Command;
 use state::coordinate::{Coord, Coordinate};
+use state::{Command, Level};
 use wire::rpc::Empty;
 
 use crate::endpoint::Endpoint;
@@ -82,7 +82,7 @@ impl Coordinates {
 
 /// Queues a coordinate for the leader's next batch.
 impl Endpoint for Coordinate {
-    const SPEC: MethodSpec = MethodSpec::write("Coordinate.Update");
+    const SPEC: MethodSpec = MethodSpec::write("Coordinate.Update", Level::FIRST);
     type Answer = Empty;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Empty, Error> {

@@ -139,8 +139,9 @@ impl DeregisterAnywhere {
 }
 
 impl Endpoint for DeregisterAnywhere {
-    const SPEC: MethodSpec =
-        MethodSpec::write("Catalog.AnywhereDeregister").timed("curule.catalog.deregister_anywhere");
+    const SPEC: MethodSpec = MethodSpec::write("Catalog.AnywhereDeregister", Level::HISTORY)
+        .only_in_curule("deregistration through any agent")
+        .timed("curule.catalog.deregister_anywhere");
     type Answer = bool;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<bool, Error> {
@@ -190,7 +191,7 @@ pub struct TakeOrder {
 }
 
 impl Endpoint for TakeOrder {
-    const SPEC: MethodSpec = MethodSpec::write("Catalog.OrderedDeregister").without_token();
+    const SPEC: MethodSpec = MethodSpec::write("Catalog.OrderedDeregister", Level::FIRST).without_token();
     type Answer = Option<Order>;
 
     async fn run(self, server: &LocalServer, _may: &Arc<dyn Authorizer>) -> Result<Option<Order>, Error> {

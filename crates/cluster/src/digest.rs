@@ -13,6 +13,7 @@ use futures_util::future::join_all;
 use replica::Peer;
 use replica::digest::{self, Digest};
 use serde::{Deserialize, Serialize};
+use state::Level;
 
 use crate::call::Remote;
 use crate::endpoint::Endpoint;
@@ -34,8 +35,12 @@ pub(crate) struct StateDigest {
 }
 
 impl Endpoint for StateDigest {
-    const SPEC: MethodSpec =
-        MethodSpec::read("Status.StateDigest").exempt().on_any_server().without_token().never_relayed();
+    const SPEC: MethodSpec = MethodSpec::read("Status.StateDigest", Level::FIRST)
+        .never_audited()
+        .exempt()
+        .on_any_server()
+        .without_token()
+        .never_relayed();
     type Answer = Option<Digest>;
 
     async fn run(self, server: &LocalServer, _may: &Arc<dyn Authorizer>) -> Result<Option<Digest>, Error> {

@@ -29,7 +29,7 @@ const REPORT_PAUSE: Duration = Duration::from_millis(200);
 const PRUNE_INTERVAL: Duration = Duration::from_secs(3600);
 
 impl Endpoint for FederationStateRequest {
-    const SPEC: MethodSpec = MethodSpec::write("FederationState.Apply")
+    const SPEC: MethodSpec = MethodSpec::write("FederationState.Apply", Level::PEERING)
         .owned_by(Owner::Primary)
         .repeatable()
         .timed("consul.federation_state.apply");

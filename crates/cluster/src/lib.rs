@@ -58,7 +58,7 @@ pub use crate::error::{Error, shortened};
 pub use crate::federation::FederationSettings;
 pub use crate::handle::Cluster;
 pub use crate::local::{LocalServer, Settings};
-pub use crate::method::{HandledBy, MethodSpec, Owner, RateClass};
+pub use crate::method::{Arguments, Audited, Caching, Cost, HandledBy, MethodSpec, Owner, RateClass};
 pub use crate::mirror::{Mirror, MirrorList, MirrorStatus};
 pub use crate::read::{Answered, Read};
 pub use crate::replication::TableStatus;

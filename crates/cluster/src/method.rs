@@ -1,5 +1,7 @@
 //! The declaration of a method: everything that its route needs to know about it.
 
+use state::Level;
+
 /// Which server may answer a method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HandledBy {
@@ -28,10 +30,60 @@ pub enum RateClass {
     Exempt,
 }
 
-/// How a method is routed, limited and retried.
+/// What evaluating a query may cost.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cost {
+    /// It reads one key, one node or one service, so it may share a call with other queries.
+    Low,
+    /// It may scan a whole table, even for a small answer.
+    High,
+}
+
+/// What the arguments of a method hold, as far as its route cares.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Arguments {
+    Fields,
+    /// The value of a key. It is not decoded, so a large one costs little.
+    Value,
+    /// A config entry, whose fields may need a higher feature level than the method.
+    ConfigEntry,
+}
+
+/// What the audit log records of a call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Audited {
+    /// Servers need the method to keep their cluster, so it works without the log.
+    Never,
+    Names,
+    /// Also the name of a key. In other methods, that field may have a gossip key.
+    NamesAndKey,
+}
+
+/// Where the responses to a query are kept.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Caching {
+    /// Set if client agents reuse them (`reuse`).
+    pub reuse: Option<Cost>,
+    /// Many agents watch it and its answer may be large, so a server encodes that once for all of them.
+    pub is_shared: bool,
+    /// Whether an agent's cache follows it with a blocking query. Otherwise the cache fetches it when it is too old.
+    pub is_followed: bool,
+    /// Whether DNS uses the agent's cache for it.
+    pub is_cached_for_dns: bool,
+}
+
+/// How a method is routed, limited, retried, cached and recorded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MethodSpec {
     pub name: &'static str,
+    /// The call is not sent to a datacenter with a server that supports only a lower level. With [`Level::FIRST`] it is
+    /// always sent, and a server that lacks the method says so.
+    pub level: Level,
+    /// If no version of Consul has the method: its feature, as an error names it.
+    pub own_feature: Option<&'static str>,
+    pub arguments: Arguments,
+    pub audited: Audited,
+    pub caching: Caching,
     pub handled_by: HandledBy,
     pub owner: Owner,
     pub rate_class: RateClass,
@@ -48,9 +100,14 @@ pub struct MethodSpec {
 impl MethodSpec {
     /// A method that changes something, on the leader.
     #[must_use]
-    pub const fn write(name: &'static str) -> Self {
+    pub const fn write(name: &'static str, level: Level) -> Self {
         MethodSpec {
             name,
+            level,
+            own_feature: None,
+            arguments: Arguments::Fields,
+            audited: Audited::Names,
+            caching: Caching { reuse: None, is_shared: false, is_followed: true, is_cached_for_dns: false },
             handled_by: HandledBy::Leader,
             owner: Owner::Asked,
             rate_class: RateClass::Write,
@@ -63,14 +120,14 @@ impl MethodSpec {
 
     /// A method that only reads, on the leader.
     #[must_use]
-    pub const fn read(name: &'static str) -> Self {
-        MethodSpec::write(name).repeatable().counted_as(RateClass::Read)
+    pub const fn read(name: &'static str, level: Level) -> Self {
+        MethodSpec::write(name, level).repeatable().counted_as(RateClass::Read)
     }
 
     /// A method that only reads, in the consistency mode that the caller chooses.
     #[must_use]
-    pub const fn query(name: &'static str) -> Self {
-        MethodSpec { handled_by: HandledBy::AnyServerIfStale, ..MethodSpec::read(name) }
+    pub const fn query(name: &'static str, level: Level) -> Self {
+        MethodSpec { handled_by: HandledBy::AnyServerIfStale, ..MethodSpec::read(name, level) }
     }
 
     #[must_use]
@@ -111,6 +168,46 @@ impl MethodSpec {
     #[must_use]
     pub const fn timed(self, metric: &'static str) -> Self {
         MethodSpec { timer: Some(metric), ..self }
+    }
+
+    #[must_use]
+    pub const fn only_in_curule(self, feature: &'static str) -> Self {
+        MethodSpec { own_feature: Some(feature), ..self }
+    }
+
+    #[must_use]
+    pub const fn taking(self, arguments: Arguments) -> Self {
+        MethodSpec { arguments, ..self }
+    }
+
+    #[must_use]
+    pub const fn never_audited(self) -> Self {
+        MethodSpec { audited: Audited::Never, ..self }
+    }
+
+    #[must_use]
+    pub const fn naming_key(self) -> Self {
+        MethodSpec { audited: Audited::NamesAndKey, ..self }
+    }
+
+    #[must_use]
+    pub const fn reused(self, cost: Cost) -> Self {
+        MethodSpec { caching: Caching { reuse: Some(cost), ..self.caching }, ..self }
+    }
+
+    #[must_use]
+    pub const fn shared(self) -> Self {
+        MethodSpec { caching: Caching { is_shared: true, ..self.caching }, ..self }
+    }
+
+    #[must_use]
+    pub const fn not_followed(self) -> Self {
+        MethodSpec { caching: Caching { is_followed: false, ..self.caching }, ..self }
+    }
+
+    #[must_use]
+    pub const fn cached_for_dns(self) -> Self {
+        MethodSpec { caching: Caching { is_cached_for_dns: true, ..self.caching }, ..self }
     }
 
     pub(crate) fn needs_leader(&self, mode: server::ReadMode) -> bool {

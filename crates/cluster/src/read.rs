@@ -142,7 +142,7 @@ impl Cluster {
     async fn reuse(&self, remote: &Remote, read: &Read<'_>, options: &ReadOptions) -> Result<Option<Held>, Error> {
         let Role::Client { reuse: Some(reuse), .. } = &self.role else { return Ok(None) };
         // Only a plain call checks whether the servers have the method.
-        if crate::versions::level_of(read.query.spec().name) > state::Level::FIRST {
+        if read.query.spec().level > state::Level::FIRST {
             return Ok(None);
         }
         // Boxed, so that a query that waits in a plain call does not keep room for it.

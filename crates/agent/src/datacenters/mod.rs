@@ -10,13 +10,14 @@ use cluster::{Error, MethodSpec};
 use gossip::serf::consul;
 use gossip::serf::member::MemberStatus;
 use serde::{Deserialize, Serialize};
+use state::Level;
 use state::coordinate::Coordinate;
 
 use crate::Agent;
 use crate::server_versions::advertised;
 
 pub(crate) const DATACENTER_MAPS: MethodSpec =
-    MethodSpec::read("Coordinate.ListDatacenters").on_any_server().without_token();
+    MethodSpec::read("Coordinate.ListDatacenters", Level::FIRST).on_any_server().without_token();
 
 /// `structs.DatacenterMap`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

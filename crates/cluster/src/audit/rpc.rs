@@ -8,7 +8,7 @@ use state::kv::Octets;
 use wire::msgpack;
 
 use super::{Operation, Protocol, Recording};
-use crate::{Error, LocalServer};
+use crate::{Audited, Error, LocalServer};
 
 /// The fields of arguments that name an object.
 #[derive(Default, Deserialize)]
@@ -39,12 +39,11 @@ struct Verb {
     datacenter: String,
 }
 
-pub(super) fn names(method: &str, args: &[u8]) -> impl Iterator<Item = (&'static str, String)> {
+pub(super) fn names(audited: Audited, args: &[u8]) -> impl Iterator<Item = (&'static str, String)> {
     let (names, verb): (Names, Verb) =
         (msgpack::from_slice(args).unwrap_or_default(), msgpack::from_slice(args).unwrap_or_default());
     let key = [names.dir_ent.key, names.key, names.prefix].into_iter().find(|key| !key.0.is_empty());
-    // In other methods, the field may have a gossip key.
-    let key = key.filter(|_| method.starts_with("KVS."));
+    let key = key.filter(|_| audited == Audited::NamesAndKey);
     let found = [
         ("op", verb.op),
         ("dc", verb.datacenter),
@@ -71,22 +70,23 @@ impl LocalServer {
         self.parts.client.audit(Protocol::Rpc).is_some()
     }
 
-    /// Records the start of a call. Servers need `Status` to keep their cluster, so it works without the log.
+    /// Records the start of a call.
     pub(crate) async fn audit_call(
         &self,
         method: &str,
+        audited: Audited,
         token: &Secret,
         args: &[u8],
         peer: Option<IpAddr>,
     ) -> Result<Option<Recording>, Error> {
-        let audit = self.parts.client.audit(Protocol::Rpc).filter(|_| !method.starts_with("Status."));
+        let audit = self.parts.client.audit(Protocol::Rpc).filter(|_| audited != Audited::Never);
         let Some(audit) = audit else { return Ok(None) };
         let operation = Operation {
             protocol: Protocol::Rpc,
             operation: "call".to_owned(),
             endpoint: method.to_owned(),
             remote_addr: peer.map(|peer| peer.to_string()).unwrap_or_default(),
-            query_params: names(method, args).collect(),
+            query_params: names(audited, args).collect(),
             ..Operation::default()
         };
         audit.begin(operation, self.resolve(token).await).await.map(Some)

@@ -49,6 +49,7 @@ async fn an_enforced_request_runs_only_after_its_event_is_written() {
 #[test]
 fn a_gossip_key_is_not_taken_for_a_name() {
     let args = wire::msgpack::to_vec(&serde_json::json!({"Key": "a"})).unwrap();
-    let counts = ["KVS.Get", "Internal.KeyringOperation"].map(|method| super::rpc::names(method, &args).count());
+    let counts =
+        [crate::Audited::NamesAndKey, crate::Audited::Names].map(|audited| super::rpc::names(audited, &args).count());
     assert_eq!(counts, [1, 0]);
 }

@@ -6,10 +6,9 @@ use acl::{AllowAll, Authorizer, Need, Resource};
 use ca::{Certificate, Csr};
 use serde::{Deserialize, Serialize};
 use server::ReadMode;
-use state::Query as _;
 use state::ca::admit::{self, Scope};
 use state::ca::{Authority, CaCommand, CaRoots, Config, IssuedCert, LeafRequest, Root, Roots};
-use state::{Command, Index};
+use state::{Command, Index, Level};
 use wire::msgpack;
 
 use super::provider::{Keys, Provider};
@@ -22,8 +21,6 @@ use crate::{Error, LocalServer, MethodSpec};
 const CONFIG_BYTES_MAX: usize = 128 << 10;
 
 impl RpcQuery for CaRoots {
-    const SPEC: MethodSpec = MethodSpec::query(Self::METHOD).without_token();
-
     fn pack(&self, answer: Roots) -> Result<Fields, msgpack::Error> {
         Fields::all(&answer)
     }
@@ -38,7 +35,7 @@ impl RpcQuery for CaRoots {
 pub struct ConfigurationGet {}
 
 impl Endpoint for ConfigurationGet {
-    const SPEC: MethodSpec = MethodSpec::read("ConnectCA.ConfigurationGet");
+    const SPEC: MethodSpec = MethodSpec::read("ConnectCA.ConfigurationGet", Level::FIRST);
     type Answer = Config;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Config, Error> {
@@ -56,7 +53,7 @@ pub struct ConfigurationSet {
 }
 
 impl Endpoint for ConfigurationSet {
-    const SPEC: MethodSpec = MethodSpec::write("ConnectCA.ConfigurationSet");
+    const SPEC: MethodSpec = MethodSpec::write("ConnectCA.ConfigurationSet", Level::FIRST);
     type Answer = ();
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<(), Error> {
@@ -81,7 +78,7 @@ pub struct Sign {
 }
 
 impl Endpoint for Sign {
-    const SPEC: MethodSpec = MethodSpec::write("ConnectCA.Sign");
+    const SPEC: MethodSpec = MethodSpec::write("ConnectCA.Sign", Level::FIRST);
     type Answer = IssuedCert;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<IssuedCert, Error> {
@@ -124,7 +121,7 @@ pub struct SignIntermediate {
 }
 
 impl Endpoint for SignIntermediate {
-    const SPEC: MethodSpec = MethodSpec::write("ConnectCA.SignIntermediate");
+    const SPEC: MethodSpec = MethodSpec::write("ConnectCA.SignIntermediate", Level::FIRST);
     type Answer = String;
 
     fn belongs_to_primary(&self, _server: &LocalServer, _may: &dyn Authorizer) -> bool {

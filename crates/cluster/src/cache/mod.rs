@@ -138,10 +138,10 @@ impl ReadCache {
     /// Answers from the cache, or asks the servers.
     pub(crate) async fn read(&self, cluster: &Cluster, question: &CacheRead<'_>) -> Result<Cached<Answered>, Error> {
         let key = question.key(cluster.datacenter())?;
-        if question.read.query.spec().name == "PreparedQuery.Execute" {
-            Box::pin(self.fetched(cluster, question, key)).await
-        } else {
+        if question.read.query.spec().caching.is_followed {
             self.refreshed(cluster, question, key).await
+        } else {
+            Box::pin(self.fetched(cluster, question, key)).await
         }
     }
 

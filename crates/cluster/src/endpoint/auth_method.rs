@@ -27,7 +27,7 @@ pub struct AuthMethodSet {
 }
 
 impl Endpoint for AuthMethodSet {
-    const SPEC: MethodSpec = MethodSpec::write("ACL.AuthMethodSet").timed("consul.acl.authmethod.upsert");
+    const SPEC: MethodSpec = MethodSpec::write("ACL.AuthMethodSet", Level::FIRST).timed("consul.acl.authmethod.upsert");
     type Answer = AuthMethod;
 
     fn belongs_to_primary(&self, _server: &LocalServer, _may: &dyn Authorizer) -> bool {
@@ -72,7 +72,8 @@ pub struct AuthMethodDelete {
 }
 
 impl Endpoint for AuthMethodDelete {
-    const SPEC: MethodSpec = MethodSpec::write("ACL.AuthMethodDelete").timed("consul.acl.authmethod.delete");
+    const SPEC: MethodSpec =
+        MethodSpec::write("ACL.AuthMethodDelete", Level::FIRST).timed("consul.acl.authmethod.delete");
     type Answer = bool;
 
     fn belongs_to_primary(&self, server: &LocalServer, _may: &dyn Authorizer) -> bool {
@@ -96,7 +97,8 @@ pub struct BindingRuleSet {
 }
 
 impl Endpoint for BindingRuleSet {
-    const SPEC: MethodSpec = MethodSpec::write("ACL.BindingRuleSet").timed("consul.acl.bindingrule.upsert");
+    const SPEC: MethodSpec =
+        MethodSpec::write("ACL.BindingRuleSet", Level::FIRST).timed("consul.acl.bindingrule.upsert");
     type Answer = BindingRule;
 
     fn belongs_to_primary(&self, server: &LocalServer, _may: &dyn Authorizer) -> bool {
@@ -124,7 +126,8 @@ pub struct BindingRuleDelete {
 }
 
 impl Endpoint for BindingRuleDelete {
-    const SPEC: MethodSpec = MethodSpec::write("ACL.BindingRuleDelete").timed("consul.acl.bindingrule.delete");
+    const SPEC: MethodSpec =
+        MethodSpec::write("ACL.BindingRuleDelete", Level::FIRST).timed("consul.acl.bindingrule.delete");
     type Answer = bool;
 
     fn belongs_to_primary(&self, server: &LocalServer, _may: &dyn Authorizer) -> bool {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use acl::{Authorizer, Need, Resource};
 use replica::leader::{CuruleReport, Report, ServerReport};
 use serde::{Deserialize, Serialize};
+use state::Level;
 use wire::time::GoTime;
 
 use super::Endpoint;
@@ -23,7 +24,7 @@ const STATUSES: [&str; 5] = ["none", "alive", "leaving", "left", "failed"];
 pub struct AutopilotState {}
 
 impl Endpoint for AutopilotState {
-    const SPEC: MethodSpec = MethodSpec::read("Operator.AutopilotState").exempt();
+    const SPEC: MethodSpec = MethodSpec::read("Operator.AutopilotState", Level::FIRST).exempt();
     type Answer = State;
 
     async fn run(self, server: &crate::LocalServer, may: &Arc<dyn Authorizer>) -> Result<State, Error> {
@@ -37,7 +38,7 @@ impl Endpoint for AutopilotState {
 pub struct ServerHealth {}
 
 impl Endpoint for ServerHealth {
-    const SPEC: MethodSpec = MethodSpec::read("Operator.ServerHealth").exempt();
+    const SPEC: MethodSpec = MethodSpec::read("Operator.ServerHealth", Level::FIRST).exempt();
     type Answer = HealthReply;
 
     async fn run(self, server: &crate::LocalServer, may: &Arc<dyn Authorizer>) -> Result<HealthReply, Error> {
@@ -57,7 +58,7 @@ pub struct State {
     leader: String,
     voters: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    feature_level: Option<state::Level>,
+    feature_level: Option<Level>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

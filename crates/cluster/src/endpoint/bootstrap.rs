@@ -7,8 +7,8 @@ use acl::{Authorizer, Secret};
 use net::blocking::DATA_DIRECTORY;
 use serde::{Deserialize, Serialize};
 use server::wall_clock;
-use state::Index;
 use state::acl::{AclCommand, Token, TokenBootstrap, admit};
+use state::{Index, Level};
 
 use super::{Endpoint, fresh_id};
 use crate::{Error, LocalServer, MethodSpec, RateClass};
@@ -28,7 +28,7 @@ pub struct BootstrapTokens {
 
 impl Endpoint for BootstrapTokens {
     /// Compat: Consul counts it as a read.
-    const SPEC: MethodSpec = MethodSpec::write("ACL.BootstrapTokens").counted_as(RateClass::Read);
+    const SPEC: MethodSpec = MethodSpec::write("ACL.BootstrapTokens", Level::FIRST).counted_as(RateClass::Read);
     type Answer = Token;
 
     async fn run(self, server: &LocalServer, _may: &Arc<dyn Authorizer>) -> Result<Token, Error> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use acl::{Authorizer, Need, Resource};
 use serde::{Deserialize, Serialize};
 use state::feature_gate::{FeatureGate, FeatureGateGet, FeatureGateUpdate, FeatureGates};
-use state::{Command, Index, Outcome, Query, ReadSet, State};
+use state::{Command, Index, Level, Outcome, Query, ReadSet, State};
 use wire::msgpack;
 
 use super::Endpoint;
@@ -34,7 +34,7 @@ pub struct FeatureGateChange {
 }
 
 impl Endpoint for FeatureGateSet {
-    const SPEC: MethodSpec = MethodSpec::write("Operator.FeatureGateSet").exempt();
+    const SPEC: MethodSpec = MethodSpec::write("Operator.FeatureGateSet", Level::FIRST).exempt();
     type Answer = FeatureGateChange;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<FeatureGateChange, Error> {
@@ -71,8 +71,6 @@ impl FeatureGateSet {
 }
 
 impl RpcQuery for FeatureGateGet {
-    const SPEC: MethodSpec = MethodSpec::query(Self::METHOD).exempt();
-
     fn pack(&self, answer: FeatureGates) -> Result<Fields, msgpack::Error> {
         Fields::all(&answer)
     }

@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use acl::Authorizer;
 use state::kv::history::{HistoryRequest, RolledBack};
-use state::{Command, Outcome};
+use state::{Command, Level, Outcome};
 
 use super::Endpoint;
 use crate::{Error, LocalServer, MethodSpec};
 
 impl Endpoint for HistoryRequest {
-    const SPEC: MethodSpec = MethodSpec::write("KVS.HistoryApply");
+    const SPEC: MethodSpec =
+        MethodSpec::write("KVS.HistoryApply", Level::HISTORY).only_in_curule("the history of keys").naming_key();
     /// Only a rollback names keys.
     type Answer = RolledBack;
 

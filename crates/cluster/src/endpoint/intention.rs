@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use acl::Authorizer;
 use server::wall_clock;
-use state::Command;
 use state::intention::IntentionApply;
+use state::{Command, Level};
 
 use super::{Endpoint, fresh_id};
 use crate::{Error, LocalServer, MethodSpec};
 
 impl Endpoint for IntentionApply {
-    const SPEC: MethodSpec = MethodSpec::write("Intention.Apply").timed("consul.intention.apply");
+    const SPEC: MethodSpec = MethodSpec::write("Intention.Apply", Level::FIRST).timed("consul.intention.apply");
     /// The id of the intention, if it has one.
     type Answer = String;
 

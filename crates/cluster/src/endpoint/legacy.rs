@@ -5,6 +5,7 @@ use std::sync::Arc;
 use acl::rules::Rules;
 use acl::{Authorizer, Denied};
 use serde::{Deserialize, Serialize};
+use state::Level;
 use state::acl::{ANONYMOUS_SECRET, AclCommand, CLIENT, DELETE, LegacyRequest, LegacyToken, MANAGEMENT, SET, Token};
 
 use super::{Endpoint, fresh_id};
@@ -22,7 +23,7 @@ pub struct LegacyApply {
 }
 
 impl Endpoint for LegacyApply {
-    const SPEC: MethodSpec = MethodSpec::write("ACL.Apply");
+    const SPEC: MethodSpec = MethodSpec::write("ACL.Apply", Level::FIRST);
     type Answer = String;
 
     fn belongs_to_primary(&self, _server: &LocalServer, _may: &dyn Authorizer) -> bool {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use acl::{Authorizer, Secret};
 use serde::{Deserialize, Serialize};
 use server::wall_clock;
+use state::Level;
 use state::acl::admit::{self, Lifetimes, Origin};
 use state::acl::{AclCommand, AuthMethod, Token, TokenBatchDelete};
 
@@ -36,7 +37,7 @@ pub struct LoginParams {
 }
 
 impl Endpoint for Login {
-    const SPEC: MethodSpec = MethodSpec::write("ACL.Login").timed("consul.acl.login").without_token();
+    const SPEC: MethodSpec = MethodSpec::write("ACL.Login", Level::FIRST).timed("consul.acl.login").without_token();
     type Answer = Token;
 
     fn belongs_to_primary(&self, server: &LocalServer, _may: &dyn Authorizer) -> bool {
@@ -95,7 +96,7 @@ pub(super) async fn grant(
 pub struct Logout {}
 
 impl Endpoint for Logout {
-    const SPEC: MethodSpec = MethodSpec::write("ACL.Logout").timed("consul.acl.logout");
+    const SPEC: MethodSpec = MethodSpec::write("ACL.Logout", Level::FIRST).timed("consul.acl.logout");
     type Answer = bool;
 
     fn belongs_to_primary(&self, server: &LocalServer, may: &dyn Authorizer) -> bool {

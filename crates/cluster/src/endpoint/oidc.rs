@@ -63,7 +63,10 @@ pub struct OidcBegin {
 }
 
 impl Endpoint for OidcBegin {
-    const SPEC: MethodSpec = MethodSpec::read("ACL.OIDCBegin").timed("curule.acl.oidc.begin").without_token();
+    const SPEC: MethodSpec = MethodSpec::read("ACL.OIDCBegin", Level::HISTORY)
+        .only_in_curule("an OIDC login")
+        .timed("curule.acl.oidc.begin")
+        .without_token();
     type Answer = String;
 
     fn belongs_to_primary(&self, server: &LocalServer, _may: &dyn Authorizer) -> bool {
@@ -93,7 +96,10 @@ pub struct OidcLogin {
 }
 
 impl Endpoint for OidcLogin {
-    const SPEC: MethodSpec = MethodSpec::write("ACL.OIDCLogin").timed("curule.acl.oidc.login").without_token();
+    const SPEC: MethodSpec = MethodSpec::write("ACL.OIDCLogin", Level::HISTORY)
+        .only_in_curule("an OIDC login")
+        .timed("curule.acl.oidc.login")
+        .without_token();
     type Answer = Token;
 
     fn belongs_to_primary(&self, server: &LocalServer, _may: &dyn Authorizer) -> bool {
@@ -124,7 +130,10 @@ pub struct OfferedMethod {
 }
 
 impl Endpoint for OidcMethods {
-    const SPEC: MethodSpec = MethodSpec::read("ACL.OIDCMethods").on_any_server().without_token();
+    const SPEC: MethodSpec = MethodSpec::read("ACL.OIDCMethods", Level::HISTORY)
+        .only_in_curule("an OIDC login")
+        .on_any_server()
+        .without_token();
     type Answer = Vec<OfferedMethod>;
 
     async fn run(self, server: &LocalServer, _may: &Arc<dyn Authorizer>) -> Result<Vec<OfferedMethod>, Error> {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use acl::Authorizer;
 use serde::{Deserialize, Serialize};
+use state::Level;
 use state::acl::{AclCommand, Policy, PolicyBatchDelete, PolicyBatchSet, admit};
 
 use super::{Endpoint, fresh_id};
@@ -17,7 +18,7 @@ pub struct PolicySet {
 }
 
 impl Endpoint for PolicySet {
-    const SPEC: MethodSpec = MethodSpec::write("ACL.PolicySet").timed("consul.acl.policy.upsert");
+    const SPEC: MethodSpec = MethodSpec::write("ACL.PolicySet", Level::FIRST).timed("consul.acl.policy.upsert");
     type Answer = Policy;
 
     fn belongs_to_primary(&self, _server: &LocalServer, _may: &dyn Authorizer) -> bool {
@@ -42,7 +43,7 @@ pub struct PolicyDelete {
 }
 
 impl Endpoint for PolicyDelete {
-    const SPEC: MethodSpec = MethodSpec::write("ACL.PolicyDelete").timed("consul.acl.policy.delete");
+    const SPEC: MethodSpec = MethodSpec::write("ACL.PolicyDelete", Level::FIRST).timed("consul.acl.policy.delete");
     type Answer = String;
 
     fn belongs_to_primary(&self, _server: &LocalServer, _may: &dyn Authorizer) -> bool {

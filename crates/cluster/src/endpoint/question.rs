@@ -5,9 +5,9 @@ use std::sync::Arc;
 use acl::{Authorizer, Because, DefaultPolicy, Denied, Explanation, Need, Resource};
 use serde::{Deserialize, Serialize};
 use server::{ReadMode, wall_clock};
-use state::ReadSet;
 use state::acl::replication::Table;
 use state::acl::{Expanded, Policy, Role, Substitutes, Token, resolve};
+use state::{Level, ReadSet};
 use wire::time::GoTime;
 
 use super::Endpoint;
@@ -57,7 +57,7 @@ impl Authorize {
 }
 
 impl Endpoint for Authorize {
-    const SPEC: MethodSpec = MethodSpec::read("ACL.Authorize").on_any_server();
+    const SPEC: MethodSpec = MethodSpec::read("ACL.Authorize", Level::FIRST).on_any_server();
     type Answer = Vec<Allowed>;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Vec<Allowed>, Error> {
@@ -83,7 +83,7 @@ pub struct PolicyResolve {
 }
 
 impl Endpoint for PolicyResolve {
-    const SPEC: MethodSpec = MethodSpec::read("ACL.PolicyResolve").on_any_server();
+    const SPEC: MethodSpec = MethodSpec::read("ACL.PolicyResolve", Level::FIRST).on_any_server();
     type Answer = Fields;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Fields, Error> {
@@ -109,7 +109,7 @@ pub struct RoleResolve {
 }
 
 impl Endpoint for RoleResolve {
-    const SPEC: MethodSpec = MethodSpec::read("ACL.RoleResolve").on_any_server();
+    const SPEC: MethodSpec = MethodSpec::read("ACL.RoleResolve", Level::FIRST).on_any_server();
     type Answer = Fields;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Fields, Error> {
@@ -176,7 +176,7 @@ impl Default for Replication {
 pub struct ReplicationStatus {}
 
 impl Endpoint for ReplicationStatus {
-    const SPEC: MethodSpec = MethodSpec::read("ACL.ReplicationStatus");
+    const SPEC: MethodSpec = MethodSpec::read("ACL.ReplicationStatus", Level::FIRST);
     type Answer = Replication;
 
     async fn run(self, server: &LocalServer, _may: &Arc<dyn Authorizer>) -> Result<Replication, Error> {
@@ -258,7 +258,7 @@ impl Explained {
 }
 
 impl Endpoint for Explain {
-    const SPEC: MethodSpec = MethodSpec::read("Curule.ACLExplain").on_any_server();
+    const SPEC: MethodSpec = MethodSpec::read("Curule.ACLExplain", Level::FIRST).on_any_server();
     type Answer = Explained;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Explained, Error> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use acl::{Authorizer, Need, Resource};
 use serde::{Deserialize, Serialize};
 use server::RaftServer;
+use state::Level;
 use wire::rpc::Empty;
 
 use super::Endpoint;
@@ -24,7 +25,7 @@ pub struct RaftConfiguration {
 pub struct RaftRead {}
 
 impl Endpoint for RaftRead {
-    const SPEC: MethodSpec = MethodSpec::read("Operator.RaftGetConfiguration").exempt();
+    const SPEC: MethodSpec = MethodSpec::read("Operator.RaftGetConfiguration", Level::FIRST).exempt();
     type Answer = RaftConfiguration;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<RaftConfiguration, Error> {
@@ -48,7 +49,7 @@ pub struct RaftRemove {
 }
 
 impl Endpoint for RaftRemove {
-    const SPEC: MethodSpec = MethodSpec::write("Operator.RaftRemovePeerByID").exempt();
+    const SPEC: MethodSpec = MethodSpec::write("Operator.RaftRemovePeerByID", Level::FIRST).exempt();
     type Answer = Empty;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Empty, Error> {
@@ -81,7 +82,7 @@ pub struct Transferred {
 }
 
 impl Endpoint for TransferLeader {
-    const SPEC: MethodSpec = MethodSpec::write("Operator.TransferLeader").exempt();
+    const SPEC: MethodSpec = MethodSpec::write("Operator.TransferLeader", Level::FIRST).exempt();
     type Answer = Transferred;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Transferred, Error> {

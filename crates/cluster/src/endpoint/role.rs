@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use acl::Authorizer;
 use serde::{Deserialize, Serialize};
+use state::Level;
 use state::acl::{AclCommand, Role, RoleBatchDelete, RoleBatchSet, admit};
 
 use super::{Endpoint, fresh_id};
@@ -17,7 +18,7 @@ pub struct RoleSet {
 }
 
 impl Endpoint for RoleSet {
-    const SPEC: MethodSpec = MethodSpec::write("ACL.RoleSet").timed("consul.acl.role.upsert");
+    const SPEC: MethodSpec = MethodSpec::write("ACL.RoleSet", Level::FIRST).timed("consul.acl.role.upsert");
     type Answer = Role;
 
     fn belongs_to_primary(&self, _server: &LocalServer, _may: &dyn Authorizer) -> bool {
@@ -43,7 +44,7 @@ pub struct RoleDelete {
 }
 
 impl Endpoint for RoleDelete {
-    const SPEC: MethodSpec = MethodSpec::write("ACL.RoleDelete").timed("consul.acl.role.delete");
+    const SPEC: MethodSpec = MethodSpec::write("ACL.RoleDelete", Level::FIRST).timed("consul.acl.role.delete");
     type Answer = String;
 
     fn belongs_to_primary(&self, _server: &LocalServer, _may: &dyn Authorizer) -> bool {

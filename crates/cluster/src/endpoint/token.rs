@@ -5,6 +5,7 @@ use std::sync::Arc;
 use acl::{Authorizer, Secret};
 use serde::{Deserialize, Serialize};
 use server::wall_clock;
+use state::Level;
 use state::acl::admit::{FreshIds, Lifetimes, Origin};
 use state::acl::{AclCommand, Token, TokenBatchDelete, TokenBatchSet, admit};
 
@@ -22,7 +23,7 @@ pub struct TokenSet {
 }
 
 impl Endpoint for TokenSet {
-    const SPEC: MethodSpec = MethodSpec::write("ACL.TokenSet").timed("consul.acl.token.upsert");
+    const SPEC: MethodSpec = MethodSpec::write("ACL.TokenSet", Level::FIRST).timed("consul.acl.token.upsert");
     type Answer = Token;
 
     fn belongs_to_primary(&self, _server: &LocalServer, _may: &dyn Authorizer) -> bool {
@@ -56,7 +57,7 @@ pub struct TokenClone {
 impl Endpoint for TokenClone {
     /// Compat: Consul counts it as a read.
     const SPEC: MethodSpec =
-        MethodSpec::write("ACL.TokenClone").timed("consul.acl.token.clone").counted_as(RateClass::Read);
+        MethodSpec::write("ACL.TokenClone", Level::FIRST).timed("consul.acl.token.clone").counted_as(RateClass::Read);
     type Answer = Token;
 
     fn belongs_to_primary(&self, server: &LocalServer, _may: &dyn Authorizer) -> bool {
@@ -82,7 +83,7 @@ pub struct TokenDelete {
 }
 
 impl Endpoint for TokenDelete {
-    const SPEC: MethodSpec = MethodSpec::write("ACL.TokenDelete").timed("consul.acl.token.delete");
+    const SPEC: MethodSpec = MethodSpec::write("ACL.TokenDelete", Level::FIRST).timed("consul.acl.token.delete");
     type Answer = String;
 
     fn belongs_to_primary(&self, server: &LocalServer, _may: &dyn Authorizer) -> bool {

@@ -4,14 +4,15 @@ use std::sync::Arc;
 
 use acl::Authorizer;
 use state::virtual_ip::{AssignManualIps, ManualIpsAssigned, ManualIpsRequest};
-use state::{Command, Outcome};
+use state::{Command, Level, Outcome};
 
 use super::Endpoint;
 use crate::{Error, LocalServer, MethodSpec, RateClass};
 
 impl Endpoint for AssignManualIps {
     /// Compat: Consul counts it as a read.
-    const SPEC: MethodSpec = MethodSpec::write("Internal.AssignManualServiceVIPs").counted_as(RateClass::Read);
+    const SPEC: MethodSpec =
+        MethodSpec::write("Internal.AssignManualServiceVIPs", Level::FIRST).counted_as(RateClass::Read);
     type Answer = ManualIpsAssigned;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<ManualIpsAssigned, Error> {

@@ -4,8 +4,8 @@ use futures_util::{StreamExt as _, stream};
 use net::grpc::{self, Messages, Method, Port};
 use prost::Message;
 use server::{QueryMeta, ReadMode, ReadOptions};
-use state::Index;
 use state::config_entry::ConfigEntryResolvedExports;
+use state::{Index, Level};
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
 use wire::duration::GoDuration;
@@ -13,13 +13,14 @@ use wire::duration::GoDuration;
 use super::{TOKEN, with};
 use crate::call::Remote;
 use crate::endpoint::{Endpoint, TransferLeader};
-use crate::rpc::RpcQuery;
+use crate::rpc::DeclaredQuery;
 use crate::streaming::message::{Event, SubscribeRequest};
 use crate::{Error, LocalServer, MethodSpec, streaming};
 
 const TRANSFER_LEADER: &str = "/hashicorp.consul.internal.operator.OperatorService/TransferLeader";
 const EXPORTED_SERVICES: &str = "/hashicorp.consul.internal.configentry.ConfigEntryService/GetResolvedExportedServices";
-const SUBSCRIBE: MethodSpec = MethodSpec::read("/subscribe.StateChangeSubscription/Subscribe").on_any_server();
+const SUBSCRIBE: MethodSpec =
+    MethodSpec::read("/subscribe.StateChangeSubscription/Subscribe", Level::FIRST).on_any_server();
 
 pub(super) fn methods(server: &LocalServer, streaming: bool) -> Vec<Method> {
     let mut methods = vec![
@@ -113,7 +114,7 @@ async fn exported_services(server: LocalServer, request: Request<()>) -> Result<
 impl Remote {
     /// Asks the leader to transfer leadership to the server with this node id, or to the most up-to-date one.
     pub(crate) async fn transfer_leadership(&self, id: Option<&str>) -> Result<(), Error> {
-        self.client.versions.require_support(self.address, TransferLeader::SPEC.name, &[])?;
+        self.client.versions.require_support(self.address, &TransferLeader::SPEC, &[])?;
         let mut request = Request::new(TransferLeaderRequest { id: id.unwrap_or_default().to_owned() });
         if let Some(token) = self.may.secret().and_then(|token| token.expose().parse().ok()) {
             request.metadata_mut().insert(TOKEN, token);

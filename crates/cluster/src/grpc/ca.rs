@@ -14,7 +14,7 @@ use super::{token, with};
 use crate::ca::Sign;
 use crate::endpoint::Endpoint as _;
 use crate::follow::Follow;
-use crate::rpc::RpcQuery as _;
+use crate::rpc::DeclaredQuery as _;
 use crate::{Backoff, Error, LocalServer};
 
 const BACKOFF: Backoff = Backoff::millis(100, 5000);

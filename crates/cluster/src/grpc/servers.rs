@@ -7,9 +7,9 @@ use futures_util::{StreamExt as _, TryFutureExt as _, stream};
 use net::grpc::{Messages, Method, Port};
 use prost::Message;
 use server::{ReadMode, ReadOptions};
-use state::Index;
 use state::catalog::{CheckServiceNode, SERF_HEALTH, ServiceQuery};
 use state::health::{HealthServiceNodes, PASSING};
+use state::{Index, Level};
 use tonic::{Request, Status};
 
 use super::{token, with};
@@ -17,7 +17,8 @@ use crate::follow::Follow;
 use crate::{Backoff, Error, LocalServer, MethodSpec};
 
 const WATCH: MethodSpec =
-    MethodSpec::read("/hashicorp.consul.serverdiscovery.ServerDiscoveryService/WatchServers").on_any_server();
+    MethodSpec::read("/hashicorp.consul.serverdiscovery.ServerDiscoveryService/WatchServers", Level::FIRST)
+        .on_any_server();
 const BACKOFF: Backoff = Backoff::millis(100, 5000);
 /// The token is checked at least this often, and before each list.
 const WAIT: std::time::Duration = std::time::Duration::from_secs(60);

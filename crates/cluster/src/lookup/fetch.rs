@@ -12,7 +12,7 @@ use state::acl::{ANONYMOUS_SECRET, Expanded, Policy, Role, Token, TokenAnswer, T
 
 use super::Source;
 use crate::endpoint::{Endpoint, PolicyResolve, RoleResolve};
-use crate::rpc::{Fields, RpcQuery, unfit};
+use crate::rpc::{DeclaredQuery as _, Fields, RpcQuery, unfit};
 use crate::{Error, MethodSpec};
 
 /// How often the lookup starts again because the token has changed between two calls.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use acl::{Authorizer, Need, Resource, Secret};
 use serde::{Deserialize, Serialize};
+use state::Level;
 
 use super::Status;
 use crate::endpoint::Endpoint;
@@ -60,7 +61,7 @@ pub struct MigrationRequest {
 impl Endpoint for MigrationRequest {
     /// It resolves the token itself, also while Consul has no leader.
     const SPEC: MethodSpec =
-        MethodSpec::read("Operator.Migration").on_any_server().exempt().without_token().never_relayed();
+        MethodSpec::read("Operator.Migration", Level::FIRST).on_any_server().exempt().without_token().never_relayed();
     type Answer = Status;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Status, Error> {

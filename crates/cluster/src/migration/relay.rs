@@ -13,6 +13,7 @@ use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use net::rpc::BoxedStream;
+use state::Level;
 use tokio::sync::watch;
 
 use crate::handle::Caller;
@@ -25,7 +26,7 @@ const PROBE_INTERVALS: (Duration, Duration) = (Duration::from_secs(1), Duration:
 
 impl LocalServer {
     /// The route of a method that Curule lacks. It may be a write.
-    pub(crate) const UNKNOWN_METHOD: MethodSpec = MethodSpec::write("(unknown)").without_token();
+    pub(crate) const UNKNOWN_METHOD: MethodSpec = MethodSpec::write("(unknown)", Level::FIRST).without_token();
 
     /// The servers for a relayed request. `None` if it goes to Consul's leader: see [`LocalServer::relay_leader`].
     pub(crate) fn relay_servers(&self, caller: Caller, needs_leader: bool) -> Option<&Servers> {

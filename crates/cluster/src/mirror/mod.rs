@@ -15,7 +15,7 @@ use metrics::gauge;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use state::kv::{Key, Op as Verb, history};
-use state::{Command, Index, State};
+use state::{Command, Index, Level, State};
 use tokio::time::Instant;
 use wire::duration::GoDuration;
 
@@ -169,7 +169,7 @@ impl LocalServer {
 pub struct MirrorList {}
 
 impl Endpoint for MirrorList {
-    const SPEC: MethodSpec = MethodSpec::read("Curule.KVMirrors");
+    const SPEC: MethodSpec = MethodSpec::read("Curule.KVMirrors", Level::FIRST);
     type Answer = Vec<MirrorStatus>;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Vec<MirrorStatus>, Error> {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use acl::AllowAll;
 use futures_util::{StreamExt as _, stream};
 use net::grpc::{Messages, Method, Port};
+use state::Level;
 use state::peering::{Peering, PeeringCommand, Phase, SecretChange, SecretPair};
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
@@ -17,7 +18,7 @@ use super::message::{Frame, Open, Payload, STREAM};
 use super::session::{self, Outbox, Session};
 use crate::{LocalServer, MethodSpec};
 
-const SPEC: MethodSpec = MethodSpec::read(STREAM).without_token();
+const SPEC: MethodSpec = MethodSpec::read(STREAM, Level::FIRST).without_token();
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// For the names with which a dialer describes itself.
 const REMOTE_BYTES_MAX: usize = 1024;

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use server::wall_clock;
 use state::ca::IssuedCert;
 use state::peering::server_name;
-use state::{ReadSet, State};
+use state::{Level, ReadSet, State};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::ca::{Sign, generate_key};
@@ -36,7 +36,8 @@ pub(crate) struct SignForPeers {
 }
 
 impl Endpoint for SignForPeers {
-    const SPEC: MethodSpec = MethodSpec::write("PeeringService.SignServer").without_token().exempt().never_relayed();
+    const SPEC: MethodSpec =
+        MethodSpec::write("PeeringService.SignServer", Level::PEERING).without_token().exempt().never_relayed();
     type Answer = IssuedCert;
 
     async fn run(self, server: &LocalServer, _may: &Arc<dyn Authorizer>) -> Result<IssuedCert, Error> {

@@ -49,7 +49,8 @@ pub struct GeneratedToken {
 }
 
 impl Endpoint for GenerateToken {
-    const SPEC: MethodSpec = MethodSpec::write("PeeringService.GenerateToken").timed("consul.peering.generate_token");
+    const SPEC: MethodSpec =
+        MethodSpec::write("PeeringService.GenerateToken", Level::PEERING).timed("consul.peering.generate_token");
     type Answer = GeneratedToken;
 
     /// A new token replaces an unused one. A stream that is connected stays.
@@ -110,7 +111,8 @@ pub struct Establish {
 }
 
 impl Endpoint for Establish {
-    const SPEC: MethodSpec = MethodSpec::write("PeeringService.Establish").timed("consul.peering.establish");
+    const SPEC: MethodSpec =
+        MethodSpec::write("PeeringService.Establish", Level::PEERING).timed("consul.peering.establish");
     type Answer = Nothing;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Nothing, Error> {
@@ -168,7 +170,7 @@ pub struct PeeringDelete {
 
 impl Endpoint for PeeringDelete {
     const SPEC: MethodSpec =
-        MethodSpec::write("PeeringService.PeeringDelete").repeatable().timed("consul.peering.delete");
+        MethodSpec::write("PeeringService.PeeringDelete", Level::PEERING).repeatable().timed("consul.peering.delete");
     type Answer = Nothing;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Nothing, Error> {
@@ -205,8 +207,9 @@ pub(crate) struct Exchanged {
 }
 
 impl Endpoint for ExchangeSecret {
-    const SPEC: MethodSpec =
-        MethodSpec::write("PeerStreamService.ExchangeSecret").without_token().timed("consul.peering.exchange_secret");
+    const SPEC: MethodSpec = MethodSpec::write("PeerStreamService.ExchangeSecret", Level::PEERING)
+        .without_token()
+        .timed("consul.peering.exchange_secret");
     type Answer = Exchanged;
 
     async fn run(self, server: &LocalServer, _may: &Arc<dyn Authorizer>) -> Result<Exchanged, Error> {

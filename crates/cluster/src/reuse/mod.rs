@@ -12,7 +12,6 @@ mod chunks;
 mod exchange;
 mod lanes;
 mod message;
-mod queries;
 mod response;
 mod serve;
 mod store;
@@ -26,14 +25,12 @@ use server::{ReadMode, ReadOptions};
 use self::exchange::{Asked, Outcome, exchange};
 use self::lanes::{Lane, Lanes};
 pub(crate) use self::message::SPEC;
-use self::queries::Cost;
-pub(crate) use self::queries::is_cacheable;
 pub use self::response::{Held, Rendering};
 pub(crate) use self::serve::answer;
 use self::store::{Question, Store};
-use crate::Error;
 use crate::call::Remote;
 use crate::rpc::AnyRpcQuery;
+use crate::{Cost, Error};
 
 /// Queries with longer arguments get a plain call, so that the size of a shared call is bounded.
 const ARGS_BYTES_MAX: usize = 2 << 10;
@@ -58,7 +55,7 @@ impl Reuse {
     ) -> Result<Option<Held>, Error> {
         // A server confirms its leadership for each consistent read. In one call, they would wait for each other.
         let is_offered = options.mode != ReadMode::Consistent && remote.client.versions.offers_reuse(remote.address);
-        let Some(cost) = queries::cost(query).filter(|_| is_offered) else { return Ok(None) };
+        let Some(cost) = query.reuse().filter(|_| is_offered) else { return Ok(None) };
         let args = query.encode().map_err(Error::other)?;
         if args.len() + form.len() > ARGS_BYTES_MAX {
             return Ok(None);

@@ -12,7 +12,6 @@ use state::kv::Octets;
 
 use super::chunks::{Chunked, Positions, SMALL_BYTES_MAX};
 use super::message::{Body, READS_MAX, Read, ReadResult, Reply, Request};
-use super::queries;
 use crate::rpc::{Call, in_turns, unreadable};
 use crate::{Error, shortened};
 
@@ -72,12 +71,12 @@ struct Batch<'a> {
 impl<'a> Batch<'a> {
     async fn run(&mut self, read: &'a Read) -> Result<ReadResult, Error> {
         let server = &self.call.server;
-        let query = queries::decoder_of(&read.method).map(|decode| decode(&read.args.0)).transpose()?;
+        let query = crate::rpc::decoder_of_reused(&read.method).map(|decode| decode(&read.args.0)).transpose()?;
         // Other reads must not wait while the primary datacenter is asked for a token.
         let is_accepted = self.work_bytes <= WORK_BYTES_MAX && !server.must_fetch(&read.token);
         // The audit log needs each read as a call of its own.
         let is_accepted = is_accepted && !server.audits_calls();
-        let Some(query) = query.filter(|query| is_accepted && queries::is_cacheable(&**query)) else {
+        let Some(query) = query.filter(|query| is_accepted && query.reuse().is_some()) else {
             return Ok(ReadResult::default());
         };
         server.admit(query.spec())?;

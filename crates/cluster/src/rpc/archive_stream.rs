@@ -9,6 +9,7 @@ use bytes::Bytes;
 use net::rpc::BoxedStream;
 use serde::{Deserialize, Serialize};
 use server::{QueryMeta, ReadMode};
+use state::Level;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use wire::msgpack::{self, ValueScanner};
 
@@ -17,8 +18,8 @@ use super::envelope::Meta;
 use crate::call::{self, Attempt, Remote};
 use crate::{Error, LocalServer, MethodSpec, audit};
 
-pub(crate) const SAVE_ARCHIVE: MethodSpec = MethodSpec::query("Snapshot.Save").exempt();
-pub(crate) const RESTORE_ARCHIVE: MethodSpec = MethodSpec::write("Snapshot.Restore").exempt();
+pub(crate) const SAVE_ARCHIVE: MethodSpec = MethodSpec::query("Snapshot.Save", Level::FIRST).exempt();
+pub(crate) const RESTORE_ARCHIVE: MethodSpec = MethodSpec::write("Snapshot.Restore", Level::FIRST).exempt();
 
 const SAVE: u8 = 0;
 const RESTORE: u8 = 1;
@@ -97,7 +98,7 @@ pub(super) async fn answer(server: &LocalServer, mut stream: BoxedStream, peer: 
             Attempt::There(remote) => remote.open(request.op, request.allow_stale).await.map(Served::There),
         }
     };
-    let (recording, served) = match server.audit_call(spec.name, &request.token, &[], Some(peer)).await {
+    let (recording, served) = match server.audit_call(spec.name, spec.audited, &request.token, &[], Some(peer)).await {
         Ok(recording) => {
             (recording, cluster.call(call::Request { mode, ..call::Request::new(spec, &may) }, attempt).await)
         }

@@ -74,7 +74,7 @@ impl RpcClient {
     /// Fails if this command would be refused because of the server's version.
     pub(crate) fn require_support_for(&self, server: SocketAddr, command: &Command) -> Result<(), Error> {
         let args = commands::pack(command).map_err(Error::other)?;
-        self.versions.require_support(server, commands::spec_of(command).map_or("", |spec| spec.name), &args)
+        commands::spec_of(command).map_or(Ok(()), |spec| self.versions.require_support(server, spec, &args))
     }
 }
 
@@ -88,7 +88,7 @@ impl Remote {
         args: Vec<u8>,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Bytes, Error>> {
-        if let Err(error) = self.client.versions.require_support(self.address, spec.name, &args) {
+        if let Err(error) = self.client.versions.require_support(self.address, spec, &args) {
             return Box::pin(std::future::ready(Err(error)));
         }
         if self.needs_grpc(spec.name) {

@@ -6,28 +6,35 @@ use serde::{Deserialize, Serialize};
 use state::config_entry::{ConfigEntryRequest, Op as ConfigOp};
 use state::kv::Op;
 use state::session::CREATE;
-use state::{Command, Outcome, prepared_query};
+use state::{Command, Level, Outcome, prepared_query};
 use wire::msgpack;
 use wire::rpc::Empty;
 
 use super::config_entries::with_fields;
 use super::envelope::Fields;
-use crate::{MethodSpec, Owner};
+use crate::{Arguments, MethodSpec, Owner};
 
-const REGISTER: MethodSpec = MethodSpec::write("Catalog.Register");
-const DEREGISTER: MethodSpec = MethodSpec::write("Catalog.Deregister");
-const KV_APPLY: MethodSpec = MethodSpec::write("KVS.Apply");
+const REGISTER: MethodSpec = MethodSpec::write("Catalog.Register", Level::FIRST);
+const DEREGISTER: MethodSpec = MethodSpec::write("Catalog.Deregister", Level::FIRST);
+const KV_APPLY: MethodSpec = MethodSpec::write("KVS.Apply", Level::FIRST).naming_key().taking(Arguments::Value);
 /// Writes with a TTL have methods of their own. An older server would ignore the field, and keep the key forever.
-const KV_EXPIRING_APPLY: MethodSpec = MethodSpec::write("KVS.ExpiringApply");
-const TXN_EXPIRING_APPLY: MethodSpec = MethodSpec::write("Txn.ExpiringApply");
-const SESSION_APPLY: MethodSpec = MethodSpec::write("Session.Apply");
-const PREPARED_QUERY_APPLY: MethodSpec = MethodSpec::write("PreparedQuery.Apply").timed("consul.prepared-query.apply");
-const TXN_APPLY: MethodSpec = MethodSpec::write("Txn.Apply");
-const AUTOPILOT_SET: MethodSpec = MethodSpec::write("Operator.AutopilotSetConfiguration").exempt();
-const CONFIG_ENTRY_APPLY: MethodSpec =
-    MethodSpec::write("ConfigEntry.Apply").owned_by(Owner::Primary).timed("consul.config_entry.apply");
+const KV_EXPIRING_APPLY: MethodSpec = MethodSpec::write("KVS.ExpiringApply", Level::HISTORY)
+    .only_in_curule("a key with a TTL")
+    .naming_key()
+    .taking(Arguments::Value);
+const TXN_EXPIRING_APPLY: MethodSpec =
+    MethodSpec::write("Txn.ExpiringApply", Level::HISTORY).only_in_curule("a key with a TTL");
+const SESSION_APPLY: MethodSpec = MethodSpec::write("Session.Apply", Level::FIRST);
+const PREPARED_QUERY_APPLY: MethodSpec =
+    MethodSpec::write("PreparedQuery.Apply", Level::FIRST).timed("consul.prepared-query.apply");
+const TXN_APPLY: MethodSpec = MethodSpec::write("Txn.Apply", Level::FIRST);
+const AUTOPILOT_SET: MethodSpec = MethodSpec::write("Operator.AutopilotSetConfiguration", Level::FIRST).exempt();
+const CONFIG_ENTRY_APPLY: MethodSpec = MethodSpec::write("ConfigEntry.Apply", Level::FIRST)
+    .taking(Arguments::ConfigEntry)
+    .owned_by(Owner::Primary)
+    .timed("consul.config_entry.apply");
 const CONFIG_ENTRY_DELETE: MethodSpec =
-    MethodSpec::write("ConfigEntry.Delete").owned_by(Owner::Primary).timed("consul.config_entry.delete");
+    MethodSpec::write("ConfigEntry.Delete", Level::FIRST).owned_by(Owner::Primary).timed("consul.config_entry.delete");
 
 /// The RPC method for a command.
 pub(crate) fn spec_of(command: &Command) -> Option<&'static MethodSpec> {
@@ -141,20 +148,20 @@ struct Deleted {
     deleted: bool,
 }
 
-/// Encodes a command's outcome as the method's response.
-pub(crate) fn pack_outcome(command_id: &str, method: &str, outcome: Outcome) -> Result<Vec<u8>, msgpack::Error> {
-    match (method, outcome) {
+/// Encodes a command's outcome as the method's response. `command_id` is the ID of a prepared query.
+pub(crate) fn pack_outcome(command_id: &str, method: &MethodSpec, outcome: Outcome) -> Result<Vec<u8>, msgpack::Error> {
+    let is_done = matches!(outcome, Outcome::Decided(true) | Outcome::Done);
+    match (*method, outcome) {
         (_, Outcome::Txn(response)) => msgpack::to_vec(&response),
-        ("Session.Apply", Outcome::Created(id)) => msgpack::to_vec(&id),
+        (SESSION_APPLY, Outcome::Created(id)) => msgpack::to_vec(&id),
+        (SESSION_APPLY, _) => msgpack::to_vec(""),
         // Compat: conditional operations return their result; a plain set returns `false`.
-        ("KVS.Apply" | "KVS.ExpiringApply", outcome) => msgpack::to_vec(&(outcome == Outcome::Decided(true))),
-        ("Session.Apply", _) => msgpack::to_vec(""),
-        ("PreparedQuery.Apply", _) => msgpack::to_vec(command_id),
-        ("Operator.AutopilotSetConfiguration", outcome) => msgpack::to_vec(&matches!(outcome, Outcome::Decided(true))),
-        ("ConfigEntry.Delete", outcome) => {
-            msgpack::to_vec(&Deleted { deleted: matches!(outcome, Outcome::Decided(true) | Outcome::Done) })
+        (KV_APPLY | KV_EXPIRING_APPLY | AUTOPILOT_SET, outcome) => {
+            msgpack::to_vec(&(outcome == Outcome::Decided(true)))
         }
-        ("ConfigEntry.Apply", outcome) => msgpack::to_vec(&matches!(outcome, Outcome::Decided(true) | Outcome::Done)),
+        (PREPARED_QUERY_APPLY, _) => msgpack::to_vec(command_id),
+        (CONFIG_ENTRY_DELETE, _) => msgpack::to_vec(&Deleted { deleted: is_done }),
+        (CONFIG_ENTRY_APPLY, _) => msgpack::to_vec(&is_done),
         _ => msgpack::to_vec(&Empty {}),
     }
 }

@@ -7,14 +7,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::Serialize;
-use state::Query as _;
 use state::config_entry::{ConfigEntryGet, ConfigEntryList, ConfigEntryListAll, Entry};
 use state::intention::Dialect;
 use wire::msgpack::{self, Decoder, Error, RawValue};
 
 use super::Call;
 use super::envelope::{Fields, RpcQuery};
-use crate::MethodSpec;
 use crate::versions::Version;
 
 type Packed = Result<Vec<u8>, Error>;
@@ -68,8 +66,6 @@ fn packed(entries: &[Arc<Entry>]) -> Result<Vec<RawValue>, Error> {
 
 /// The kind, the entry, then the metadata; an empty kind and no entry if there is none.
 impl RpcQuery for ConfigEntryGet {
-    const SPEC: MethodSpec = MethodSpec::query(Self::METHOD).timed("consul.config_entry.get");
-
     fn pack(&self, answer: Self::Answer) -> Result<Fields, Error> {
         let Some(entry) = answer else { return Fields::of("Kind", "") };
         Ok(Fields::of("Kind", entry.kind())?.and(Fields::of("Entry", &entry.packed()?)?))
@@ -100,8 +96,6 @@ impl RpcQuery for ConfigEntryGet {
 
 /// The number of entries, their kind, then all fields as a map.
 impl RpcQuery for ConfigEntryList {
-    const SPEC: MethodSpec = MethodSpec::query(Self::METHOD).timed("consul.config_entry.list");
-
     fn pack(&self, answer: Self::Answer) -> Result<Fields, Error> {
         Ok(Fields::of("Kind", &self.kind)?.and(Fields::of("Entries", &packed(&answer)?)?))
     }
@@ -134,8 +128,6 @@ fn own_kind(packed: &RawValue) -> Result<String, Error> {
 
 /// The number of entries, each entry after its kind, then the metadata.
 impl RpcQuery for ConfigEntryListAll {
-    const SPEC: MethodSpec = MethodSpec::query(Self::METHOD).timed("consul.config_entry.listAll");
-
     fn pack_for(&self, mut answer: Self::Answer, call: &Call) -> Result<Fields, Error> {
         // Consul 1.7 fails on a list with gateways. Its request looks like that of 1.8, which needs them.
         let federates_with =

@@ -25,7 +25,7 @@ use super::method::{Call, Methods, decode_call, unreadable};
 use crate::call::{Attempt, Remote, Request};
 use crate::error::shortened;
 use crate::handle::Caller;
-use crate::{Cluster, Error, LocalServer, MethodSpec, audit};
+use crate::{Arguments, Cluster, Error, LocalServer, MethodSpec, audit};
 
 /// How long the next server may work on a forwarded call, beyond its wait for a leader and for changes.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -75,7 +75,10 @@ impl Dispatcher {
     }
 
     async fn answer_audited(&self, name: &str, args: Bytes, peer: Option<IpAddr>) -> Result<Vec<u8>, Error> {
-        let recording = self.server.audit_call(name, &options_of(&args).token, &args, peer).await?;
+        let recording = self
+            .server
+            .audit_call(name, self.methods.spec(name).audited, &options_of(&args).token, &args, peer)
+            .await?;
         let result = self.route(name, args, peer).await;
         recording.into_iter().for_each(|recording| recording.end(audit::rpc::status(&result)));
         result
@@ -183,12 +186,12 @@ pub(super) fn options_of(args: &Bytes) -> Options {
     msgpack::from_slice(args).or_else(|_| decode_call(args, fields_of)?.read()).unwrap_or_default()
 }
 
-/// Whether a call is large, or may have a filter with a regular expression. The value of a key is not decoded.
-fn is_costly(method: &str, args: &[u8]) -> bool {
+/// Whether a call is large, or may have a filter with a regular expression.
+fn is_costly(arguments: Arguments, args: &[u8]) -> bool {
     /// Finding the end of this many bytes can take long, if they are many small values.
     const VALUE_BYTES_MAX: usize = 1 << 20;
     const OPERATOR: &[u8] = b"matches";
-    if method == "KVS.Apply" {
+    if arguments == Arguments::Value {
         return args.len() > VALUE_BYTES_MAX;
     }
     args.len() > net::costly::CHEAP_BYTES_MAX || args.windows(OPERATOR.len()).any(|part| part == OPERATOR)
@@ -197,7 +200,7 @@ fn is_costly(method: &str, args: &[u8]) -> bool {
 impl Handler for Dispatcher {
     fn call(&self, method: &str, args: Bytes, peer: SocketAddr) -> BoxFuture<'static, CallResult> {
         let (dispatcher, method, peer) = (self.clone(), method.to_owned(), Some(peer.ip()));
-        let is_costly = is_costly(&method, &args);
+        let is_costly = is_costly(self.methods.spec(&method).arguments, &args);
         let answer = Box::pin(async move { dispatcher.answer_peer(&method, args, peer).await });
         if is_costly { net::costly::run(true, peer, answer) } else { answer }
     }

@@ -3,16 +3,17 @@
 //! Invariants: such a caller reaches no other method and no other datacenter.
 
 use bytes::Bytes;
+use state::Level;
 
 use super::Dispatcher;
 use super::dispatch::options_of;
 use crate::{MethodSpec, RateClass};
 
 /// Exchanges an ACL token for a certificate.
-pub const AUTO_ENCRYPT: MethodSpec = MethodSpec::write("AutoEncrypt.Sign");
+pub const AUTO_ENCRYPT: MethodSpec = MethodSpec::write("AutoEncrypt.Sign", Level::FIRST);
 /// Exchanges a JWT for a certificate and a configuration. Compat: Consul counts it as a read.
 pub const AUTO_CONFIG: MethodSpec =
-    MethodSpec::write("AutoConfig.InitialConfiguration").counted_as(RateClass::Read).without_token();
+    MethodSpec::write("AutoConfig.InitialConfiguration", Level::FIRST).counted_as(RateClass::Read).without_token();
 
 impl Dispatcher {
     pub(super) async fn answer_enrollment(self, method: String, args: Bytes) -> Result<Vec<u8>, String> {

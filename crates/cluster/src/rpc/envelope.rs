@@ -9,11 +9,12 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use server::{AnyAnswer, AnyQuery, QueryMeta, QueryResult, ReadMode, ReadOptions};
 use state::catalog::WanAddress;
-use state::{Error, Index, Query};
+use state::{Error, Index};
 use wire::msgpack::{self, RawValue};
 
 use super::Call;
-use crate::MethodSpec;
+use super::query_specs::DeclaredQuery;
+use crate::{Cost, MethodSpec};
 
 /// The fields of a struct on the wire, by name.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -79,9 +80,7 @@ impl Fields {
 }
 
 /// Encodes and decodes a query's response for RPC.
-pub trait RpcQuery: Query {
-    const SPEC: MethodSpec = MethodSpec::query(Self::METHOD);
-
+pub trait RpcQuery: DeclaredQuery {
     /// Encodes the result, without metadata.
     fn pack(&self, answer: Self::Answer) -> Result<Fields, msgpack::Error>;
     fn unpack(&self, fields: &Fields) -> Result<Self::Answer, msgpack::Error>;
@@ -131,6 +130,8 @@ pub trait RpcQuery: Query {
 /// Any [`RpcQuery`], as a client needs it.
 pub trait AnyRpcQuery: AnyQuery {
     fn spec(&self) -> &'static MethodSpec;
+    /// What evaluating it costs. `None` if its responses are neither reused nor cached by a server.
+    fn reuse(&self) -> Option<Cost>;
     /// Encodes the query without the common options.
     fn encode(&self) -> Result<Vec<u8>, msgpack::Error>;
     /// Decodes the response to a read in this mode.
@@ -141,6 +142,10 @@ pub trait AnyRpcQuery: AnyQuery {
 impl<Q: RpcQuery> AnyRpcQuery for Q {
     fn spec(&self) -> &'static MethodSpec {
         &Q::SPEC
+    }
+
+    fn reuse(&self) -> Option<Cost> {
+        Q::SPEC.caching.reuse.filter(|_| !self.is_sorted_by_distance())
     }
 
     fn encode(&self) -> Result<Vec<u8>, msgpack::Error> {

@@ -15,7 +15,6 @@ use wire::msgpack;
 use super::Call;
 use super::envelope::{Fields, RpcQuery};
 use super::queries::{one_field, retain};
-use crate::MethodSpec;
 
 one_field!(ImportedServices, "Services");
 one_field!(ExportsByPeer, "Services");
@@ -43,8 +42,6 @@ macro_rules! all_fields {
 all_fields!(PeeringRead, PeeringList, TrustBundleRead, TrustBundles);
 
 impl RpcQuery for DiscoveryChainGet {
-    const SPEC: MethodSpec = MethodSpec::query(Self::METHOD).timed("consul.discovery_chain.get");
-
     fn pack(&self, answer: Self::Answer) -> Result<Fields, msgpack::Error> {
         Fields::of("Chain", &answer)
     }

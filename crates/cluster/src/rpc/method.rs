@@ -119,6 +119,11 @@ impl Methods {
         self.0.get(name).ok_or_else(|| Error::UnknownMethod(self.unknown(name)))
     }
 
+    /// The declaration of a method, or the one that stands for all unknown methods.
+    pub(super) fn spec(&self, name: &str) -> &'static MethodSpec {
+        self.0.get(name).map_or(&LocalServer::UNKNOWN_METHOD, |method| method.spec)
+    }
+
     /// Compat: Consul's error distinguishes an unknown service from an unknown method.
     fn unknown(&self, name: &str) -> String {
         let Some((service, _)) = name.rsplit_once('.') else {

@@ -33,7 +33,6 @@ use state::{Error, Query};
 use wire::msgpack;
 
 use super::envelope::{Fields, RpcQuery};
-use crate::MethodSpec;
 
 fn parse(expression: &str, shape: &'static Shape) -> Result<Option<Filter>, Error> {
     Filter::parse_if_given(expression, shape).map_err(|error| Error::failed(error.refusal()))
@@ -320,8 +319,6 @@ struct Execution {
 }
 
 impl RpcQuery for PreparedQueryExecute {
-    const SPEC: MethodSpec = MethodSpec::query(Self::METHOD).timed("consul.prepared-query.execute");
-
     fn translate(&self, answer: &mut Self::Answer, to: WanAddress) {
         to.of_instances(&mut answer.nodes);
     }
@@ -340,8 +337,6 @@ impl RpcQuery for PreparedQueryExecute {
 }
 
 impl RpcQuery for PreparedQueryExecuteRemote {
-    const SPEC: MethodSpec = MethodSpec::query(Self::METHOD).timed("consul.prepared-query.execute_remote");
-
     fn pack(&self, answer: Self::Answer) -> Result<Fields, msgpack::Error> {
         pack_execution(answer, self.limit)
     }
@@ -356,8 +351,6 @@ impl RpcQuery for PreparedQueryExecuteRemote {
 }
 
 impl RpcQuery for PreparedQueryExplain {
-    const SPEC: MethodSpec = MethodSpec::query(Self::METHOD).timed("consul.prepared-query.explain");
-
     fn pack(&self, answer: Self::Answer) -> Result<Fields, msgpack::Error> {
         Fields::of("Query", &answer)
     }
@@ -368,8 +361,6 @@ impl RpcQuery for PreparedQueryExplain {
 }
 
 impl RpcQuery for TxnRead {
-    const SPEC: MethodSpec = MethodSpec::query(Self::METHOD).timed("consul.txn.read");
-
     fn pack(&self, answer: Self::Answer) -> Result<Fields, msgpack::Error> {
         Fields::all(&answer)
     }
@@ -380,8 +371,6 @@ impl RpcQuery for TxnRead {
 }
 
 impl RpcQuery for OperatorUsage {
-    const SPEC: MethodSpec = MethodSpec::query(Self::METHOD).exempt();
-
     fn pack(&self, answer: Self::Answer) -> Result<Fields, msgpack::Error> {
         Fields::of("Usage", &answer)
     }
@@ -410,8 +399,6 @@ impl RpcQuery for InternalCatalogOverview {
 
 /// The response is the bare configuration, without metadata.
 impl RpcQuery for AutopilotGet {
-    const SPEC: MethodSpec = MethodSpec::query(Self::METHOD).exempt();
-
     fn pack(&self, answer: Self::Answer) -> Result<Fields, msgpack::Error> {
         Fields::all(&answer.unwrap_or_default())
     }

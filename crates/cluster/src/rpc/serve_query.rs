@@ -1,6 +1,5 @@
 //! Answers a query that arrives over RPC. Agents that watch the same data share one evaluation.
 
-use std::any::Any;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::task::Poll;
@@ -8,15 +7,12 @@ use std::task::Poll;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use server::{AnyAnswer, CacheableResult, Encoded, SharedBody};
-use state::catalog::CatalogListServices;
-use state::health::HealthServiceNodes;
-use state::kv::KvList;
 use tokio::sync::Semaphore;
 use wire::msgpack;
 
 use super::envelope::{AnyRpcQuery, Fields, RpcQuery};
 use super::method::{Call, Method, decode_call, unreadable};
-use crate::{Error, MethodSpec, reuse};
+use crate::{Error, MethodSpec};
 
 /// How many blocking queries may be in the runtime's queue at a time.
 const QUEUED_MAX: usize = 32;
@@ -103,11 +99,9 @@ async fn answer(query: &dyn Served, call: &Call) -> Result<Vec<u8>, Error> {
     fields.with_meta(meta).and_then(|fields| query.body(fields)).map_err(|error| unreadable(&error))
 }
 
-/// Only blocking queries are cached, of the kinds that many agents watch and that may have large answers.
+/// Only blocking queries are cached.
 fn cache_key(query: &dyn Served, call: &Call) -> Option<String> {
-    let any: &dyn Any = query;
-    let is_shared = any.is::<CatalogListServices>() || any.is::<KvList>() || any.is::<HealthServiceNodes>();
-    if !is_shared || !reuse::is_cacheable(query) || call.options.min_query_index == 0 {
+    if !query.spec().caching.is_shared || query.reuse().is_none() || call.options.min_query_index == 0 {
         return None;
     }
     Some(format!("rpc {} {} {}", call.method, STANDARD.encode(query.encode().ok()?), call.options.filter))

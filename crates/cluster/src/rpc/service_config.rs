@@ -2,13 +2,11 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use state::Query as _;
 use state::catalog::CompoundName;
 use state::config_entry::{ConfigEntryResolveServiceConfig, ServiceConfig, UpstreamName};
 use wire::msgpack::{self, Error, RawValue};
 
 use super::{Call, Fields, RpcQuery};
-use crate::MethodSpec;
 
 /// `structs.ServiceID`
 #[derive(Default, Serialize, Deserialize)]
@@ -38,8 +36,6 @@ struct Row<U> {
 
 /// The response is a regular map, wrapped in a byte string.
 impl RpcQuery for ConfigEntryResolveServiceConfig {
-    const SPEC: MethodSpec = MethodSpec::query(Self::METHOD).timed("consul.config_entry.resolve_service_config");
-
     fn pack_arguments(&self) -> Result<Vec<u8>, Error> {
         // Consul 1.15 knows both fields and prefers the old one, which cannot name a peer.
         let ids: Option<Vec<UpstreamId>> = self.upstream_service_names.iter().map(UpstreamId::of).collect();

@@ -5,17 +5,18 @@
 use bridge::Position;
 use serde::Serialize;
 use server::ReadMode;
-use state::Command;
 use state::ca::CaRoots;
 use state::prepared_query::PreparedQueryExecute;
+use state::{Command, Level};
 use wire::duration::GoDuration;
 use wire::rpc::Empty;
 
 use super::Fields;
 use super::client::Renewal;
 use super::commands::{self, Decode, assign_new_ids, pack_outcome};
-use super::envelope::{Meta, RpcQuery, pack_answer};
+use super::envelope::{Meta, pack_answer};
 use super::method::{Call, Method, decode_call, unreadable};
+use super::query_specs::DeclaredQuery as _;
 use super::serve_query::query;
 use crate::endpoint::{self, Endpoint};
 use crate::peering::{self, PeeringQuery};
@@ -26,16 +27,17 @@ pub(crate) const LEADER: MethodSpec = status("Status.Leader");
 pub(crate) const PEERS: MethodSpec = status("Status.Peers");
 pub(crate) const RAFT_STATS: MethodSpec = status("Status.RaftStats").never_relayed();
 /// The agent answers it, from its WAN pool.
-pub const LIST_DATACENTERS: MethodSpec = MethodSpec::read("Catalog.ListDatacenters").on_any_server().without_token();
-pub(crate) const RENEW: MethodSpec = MethodSpec::write("Session.Renew").repeatable();
+pub const LIST_DATACENTERS: MethodSpec =
+    MethodSpec::read("Catalog.ListDatacenters", Level::FIRST).on_any_server().without_token();
+pub(crate) const RENEW: MethodSpec = MethodSpec::write("Session.Renew", Level::FIRST).repeatable();
 const REMOVE_BY_ADDRESS: MethodSpec =
     MethodSpec { name: "Operator.RaftRemovePeerByAddress", ..endpoint::RaftRemove::SPEC };
-const LEGACY_GET: MethodSpec = MethodSpec::query("ACL.Get").owned_by(Owner::TokenStore);
-const LEGACY_LIST: MethodSpec = MethodSpec::query("ACL.List").owned_by(Owner::TokenStore);
-const LEGACY_POLICY: MethodSpec = MethodSpec::read("ACL.GetPolicy").without_token();
+const LEGACY_GET: MethodSpec = MethodSpec::query("ACL.Get", Level::FIRST).owned_by(Owner::TokenStore);
+const LEGACY_LIST: MethodSpec = MethodSpec::query("ACL.List", Level::FIRST).owned_by(Owner::TokenStore);
+const LEGACY_POLICY: MethodSpec = MethodSpec::read("ACL.GetPolicy", Level::FIRST).without_token();
 
 const fn status(name: &'static str) -> MethodSpec {
-    MethodSpec::read(name).on_any_server().exempt().without_token()
+    MethodSpec::read(name, Level::FIRST).on_any_server().exempt().without_token().never_audited()
 }
 
 pub(super) fn all() -> Vec<Method> {
@@ -196,7 +198,7 @@ fn write(spec: &'static MethodSpec, decode: Decode) -> Method {
             _ => String::new(),
         };
         let outcome = call.server.write(command, &**may).await?;
-        pack_outcome(&id, call.method, outcome).map_err(|error| unreadable(&error))
+        pack_outcome(&id, spec, outcome).map_err(|error| unreadable(&error))
     })
 }
 

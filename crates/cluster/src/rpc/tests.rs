@@ -82,9 +82,9 @@ fn commands_and_outcomes_round_trip() {
         [(Op::Set, Outcome::Done), (Op::Cas, Outcome::Decided(false)), (Op::Lock, Outcome::Decided(true))]
     {
         let command = Command::Kvs(KvsRequest { op, dir_ent: dir_ent.clone(), ..KvsRequest::default() });
-        let method = commands::spec_of(&command).unwrap().name;
+        let method = commands::spec_of(&command).unwrap();
         let args = commands::with_token(commands::pack(&command).unwrap(), "dc1", None).unwrap();
-        let Command::Kvs(again) = unpack(method, &args) else { panic!("another command") };
+        let Command::Kvs(again) = unpack(method.name, &args) else { panic!("another command") };
         assert_eq!((again.op, &again.dir_ent), (op, &dir_ent));
         let body = commands::pack_outcome("", method, outcome.clone()).unwrap();
         assert_eq!(commands::unpack_outcome(&command, &body.into()).unwrap(), outcome);
@@ -104,7 +104,7 @@ fn a_method_is_found_by_its_name_only() {
 #[test]
 #[should_panic(expected = "two RPC methods are called KVS.Get")]
 fn a_name_has_one_method() {
-    let _ = Methods::new(vec![Method::new(&KvGet::SPEC, |_| async { Ok(()) })]);
+    let _ = Methods::new(vec![Method::new(&<KvGet as super::DeclaredQuery>::SPEC, |_| async { Ok(()) })]);
 }
 
 /// In Consul, the class of each method happens to follow from its name.

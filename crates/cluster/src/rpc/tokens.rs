@@ -11,12 +11,9 @@ use wire::msgpack;
 
 use super::{Call, Fields, RpcQuery};
 use crate::versions::Version;
-use crate::{MethodSpec, Owner};
 
 /// `structs.ACLTokenResponse`
 impl RpcQuery for TokenRead {
-    const SPEC: MethodSpec = MethodSpec::query(Self::METHOD).owned_by(Owner::TokenStore);
-
     fn refuse(&self, answer: &TokenAnswer) -> Result<(), Error> {
         match &answer.token {
             None => Err(Error::not_found("token does not exist: ACL not found")),
@@ -95,8 +92,6 @@ fn hash_rules(tokens: &mut [Arc<Token>]) {
 
 /// The decoded tokens lack the type and the rules of legacy tokens.
 impl RpcQuery for TokenList {
-    const SPEC: MethodSpec = MethodSpec::query(Self::METHOD).owned_by(Owner::TokenStore);
-
     fn pack(&self, mut answer: Self::Answer) -> Result<Fields, msgpack::Error> {
         hash_rules(&mut answer);
         Fields::of("Tokens", &answer.iter().map(|token| token.stub()).collect::<Vec<_>>())
@@ -108,8 +103,6 @@ impl RpcQuery for TokenList {
 }
 
 impl RpcQuery for TokenBatchRead {
-    const SPEC: MethodSpec = MethodSpec::query(Self::METHOD).owned_by(Owner::TokenStore);
-
     fn pack(&self, mut answer: Self::Answer) -> Result<Fields, msgpack::Error> {
         hash_rules(&mut answer);
         Ok(Fields::of("Tokens", &answer)?.and(redacted(&answer)?))

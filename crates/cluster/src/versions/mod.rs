@@ -23,7 +23,7 @@ use wire::msgpack;
 
 pub use self::additions::unknown_in_entry;
 pub(crate) use self::additions::unknown_to;
-use crate::{Error, LocalServer};
+use crate::{Arguments, Error, LocalServer, MethodSpec};
 
 /// A version of Consul, or the one that a Curule server is compatible with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -105,14 +105,14 @@ impl ServerVersions {
     }
 
     /// Fails if this call uses something that the servers behind this address do not know.
-    pub(crate) fn require_support(&self, address: SocketAddr, method: &str, args: &[u8]) -> Result<(), Error> {
+    pub(crate) fn require_support(&self, address: SocketAddr, method: &MethodSpec, args: &[u8]) -> Result<(), Error> {
         let known = self.0.load();
         let Some(server) = known.get(&address) else { return Ok(()) };
-        unknown_to(server.version, method, args)
+        unknown_to(server.version, method.name, args)
             .map(|(feature, since)| (feature, Since::Version(since)))
             .or_else(|| match server.level {
                 Some(level) => above_level(level, method, args),
-                None => own_feature(method).map(|feature| (feature.to_owned(), Since::Curule)),
+                None => method.own_feature.map(|feature| (feature.to_owned(), Since::Curule)),
             })
             .map_or(Ok(()), |(feature, since)| {
                 Err(Error::Unsupported(Box::new(Unsupported { feature, since, server: server.clone() })))
@@ -120,37 +120,13 @@ impl ServerVersions {
     }
 }
 
-/// The feature that a method of [`Level::HISTORY`] is for. Consul has none of these methods.
-fn own_feature(method: &str) -> Option<&'static str> {
-    Some(match method {
-        "KVS.ExpiringApply" | "Txn.ExpiringApply" => "a key with a TTL",
-        "KVS.GetAt" | "KVS.HistoryApply" | "KVS.Retentions" | "KVS.Timeline" | "KVS.Versions" => "the history of keys",
-        "Catalog.AnywhereDeregister" | "Catalog.ServiceOwners" => "deregistration through any agent",
-        "ACL.OIDCBegin" | "ACL.OIDCLogin" | "ACL.OIDCMethods" => "an OIDC login",
-        "Operator.Backups" => "the status of backups",
-        _ => return None,
-    })
-}
-
-/// The level from which on Curule has this method.
-pub(crate) fn level_of(method: &str) -> Level {
-    if own_feature(method).is_some() {
-        Level::HISTORY
-    } else if ["PeeringService.", "PeerStreamService.", "FederationState."].iter().any(|name| method.starts_with(name))
-    {
-        Level::PEERING
-    } else {
-        Level::FIRST
-    }
-}
-
 /// Releases of Curule with different levels report the same version.
-fn above_level(supported: Level, method: &str, args: &[u8]) -> Option<(String, Since)> {
-    let needed = level_of(method);
-    if needed > supported {
-        return Some((own_feature(method).unwrap_or(method).to_owned(), Since::Level { needed, supported }));
+fn above_level(supported: Level, method: &MethodSpec, args: &[u8]) -> Option<(String, Since)> {
+    if method.level > supported {
+        let feature = method.own_feature.unwrap_or(method.name).to_owned();
+        return Some((feature, Since::Level { needed: method.level, supported }));
     }
-    if supported >= Level::CONFIG_ENTRIES || method != "ConfigEntry.Apply" {
+    if supported >= Level::LATEST || method.arguments != Arguments::ConfigEntry {
         return None;
     }
     let needed = Command::ConfigEntry(msgpack::from_slice(args).ok()?).level();

@@ -5,10 +5,12 @@ use std::net::SocketAddr;
 use serde_json::{Value, json};
 use state::Level;
 use state::config_entry::{ConfigEntryRequest, Entry, Op};
+use state::usage::OperatorUsage;
 use wire::msgpack;
 
 use super::additions::unknown_to;
 use super::{Advertised, ServerVersions, Version};
+use crate::rpc::{DeclaredQuery as _, spec_of};
 
 /// The first minor version since 1.7 that gets this call.
 fn needs(method: &str, args: &impl serde::Serialize) -> i64 {
@@ -77,9 +79,9 @@ fn the_oldest_live_server_counts_for_its_datacenter() {
     };
     let versions = ServerVersions::default();
     versions.follow(&[server("a", 16, true), server("a", 14, true), server("b", 15, true), server("b", 7, false)]);
-    assert_eq!(versions.require_support(address(15), "Operator.Usage", &[]), Ok(()));
+    assert_eq!(versions.require_support(address(15), &OperatorUsage::SPEC, &[]), Ok(()));
     assert_eq!(
-        versions.require_support(address(16), "Operator.Usage", &[]).unwrap_err().to_string(),
+        versions.require_support(address(16), &OperatorUsage::SPEC, &[]).unwrap_err().to_string(),
         r#"Operator.Usage needs servers of Consul 1.15.0 or later, but server "s14" runs 1.14.0"#
     );
 }
@@ -100,8 +102,10 @@ fn an_older_curule_server_does_not_get_fields_that_it_would_drop() {
     let versions = ServerVersions::default();
     let write = |headers_kb: Option<u32>| {
         let entry = json!({"Kind": "service-defaults", "Name": "web", "MaxRequestHeadersKB": headers_kb});
-        let args = msgpack::to_vec(&ConfigEntryRequest::new(Op::Upsert, Entry::from_tree(&entry).unwrap())).unwrap();
-        versions.require_support(address(4), "ConfigEntry.Apply", &args).map_err(|error| error.to_string())
+        let request = ConfigEntryRequest::new(Op::Upsert, Entry::from_tree(&entry).unwrap());
+        let args = msgpack::to_vec(&request).unwrap();
+        let spec = spec_of(&state::Command::ConfigEntry(request)).unwrap();
+        versions.require_support(address(4), spec, &args).map_err(|error| error.to_string())
     };
     versions.follow(&[server(4), server(3)]);
     assert_eq!(write(None), Ok(()));

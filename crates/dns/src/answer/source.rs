@@ -38,9 +38,6 @@ pub(crate) struct Freshness {
     pub translates_from: Option<String>,
 }
 
-/// The queries that use the agent's cache. Compat: reverse lookups always ask the servers.
-const CACHED: &[&str] = &["Health.ServiceNodes", "Catalog.NodeServices", "PreparedQuery.Execute"];
-
 /// The fetched answers, and the queries that are still needed.
 #[derive(Default)]
 pub struct Fetched {
@@ -150,7 +147,7 @@ fn fetch<Q: RpcQuery>(
 ) -> Fetching {
     Box::pin(async move {
         let Freshness { options, cache, translates_from } = freshness;
-        let mut read = match cache.filter(|_| CACHED.contains(&Q::METHOD)) {
+        let mut read = match cache.filter(|_| Q::SPEC.caching.is_cached_for_dns) {
             Some(control) => cluster.read_cached(&query, &options, &may, &control).await.map(|cached| cached.answer),
             None => cluster.read(&query, &options, &may).await,
         };
