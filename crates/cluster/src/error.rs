@@ -1,8 +1,10 @@
 //! The kinds of errors, and the only table between a kind, Consul's text and a gRPC code.
 //!
-//! RPC carries an error as text. [`Error::from_text`] recovers its kind, so a request fails with the same status and
-//! text on every agent. No other code may decide by the text of an error.
+//! RPC carries an error as a text and a word for its kind (`kind.rs`), so a request fails with the same status and text
+//! on every agent. Consul and older releases send only the text, and [`Error::from_text`] recovers the kind from it. No
+//! other code may decide by the text of an error.
 
+mod kind;
 #[cfg(test)]
 mod tests;
 
@@ -137,7 +139,7 @@ const NO_RESPONSE: [&str; 3] = ["EOF", "i/o deadline reached", ABANDONED];
 const ABANDONED: &str = "the server has stopped responding or is no longer the leader";
 
 impl Error {
-    /// The error that another server has sent as this text.
+    /// The error that Consul or an older release has sent as this text.
     #[must_use]
     pub fn from_text(text: &str) -> Error {
         let text = text.trim_start_matches(FORWARDED);
@@ -243,7 +245,7 @@ impl From<server::Error> for Error {
 impl From<CallError> for Error {
     fn from(error: CallError) -> Self {
         match error {
-            CallError::Remote(text) => Error::from_text(&text),
+            CallError::Remote(fault) => Error::from_remote(&fault.kind, &fault.text),
             error if error.never_sent() => Error::Unreachable(error.to_string()),
             CallError::TimedOut => Error::TimedOut,
             error => Error::Interrupted(error.to_string()),

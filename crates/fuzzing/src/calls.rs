@@ -63,8 +63,8 @@ struct CallRecorder {
 }
 
 impl Handler for CallRecorder {
-    fn call(&self, method: &str, args: Bytes, _: SocketAddr) -> BoxFuture<'static, Result<Vec<u8>, String>> {
-        let answer = if args.len().is_multiple_of(2) { Ok(args.to_vec()) } else { Err(method.to_owned()) };
+    fn call(&self, method: &str, args: Bytes, _: SocketAddr) -> BoxFuture<'static, Result<Vec<u8>, wire::rpc::Fault>> {
+        let answer = if args.len().is_multiple_of(2) { Ok(args.to_vec()) } else { Err(method.to_owned().into()) };
         self.calls.lock().unwrap_or_else(PoisonError::into_inner).push((method.to_owned(), args));
         Box::pin(async move { answer })
     }

@@ -26,8 +26,25 @@ pub struct RequestHeader {
 pub struct ResponseHeader {
     /// Empty on success. Otherwise the body has no meaning.
     pub error: String,
+    /// See [`Fault::kind`].
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub error_kind: String,
     pub seq: u64,
     pub service_method: String,
+}
+
+/// The error of a call.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Fault {
+    pub text: String,
+    /// A word for programs. Consul and older releases of Curule neither send it nor read it.
+    pub kind: String,
+}
+
+impl From<String> for Fault {
+    fn from(text: String) -> Self {
+        Fault { text, kind: String::new() }
+    }
 }
 
 /// The body that goes with an error: a struct without fields.
@@ -118,7 +135,12 @@ mod tests {
             hex::encode(&out),
             concat!("82", "a3536571", "07", "ad536572766963654d6574686f64", "ab5374617475732e50696e67", "80")
         );
-        let response = ResponseHeader { error: "no".to_owned(), seq: 7, service_method: "Status.Ping".to_owned() };
+        let response = ResponseHeader {
+            error: "no".to_owned(),
+            error_kind: String::new(),
+            seq: 7,
+            service_method: "Status.Ping".to_owned(),
+        };
         let mut out = Vec::new();
         write_response(&mut out, &response, &Empty {}).unwrap();
         assert_eq!(

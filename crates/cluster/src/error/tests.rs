@@ -5,11 +5,32 @@ use std::path::{Path, PathBuf};
 
 use acl::{Denied, Need};
 use state::acl::Refused;
+use wire::rpc::Fault;
 
 use super::{Error, FIXED};
 
 fn sent(error: &Error) -> Error {
     Error::from_text(&error.to_string())
+}
+
+fn sent_with_kind(error: Error) -> Error {
+    let Fault { text, kind } = error.into();
+    Error::from_remote(&kind, &text)
+}
+
+#[test]
+fn between_curule_agents_the_text_does_not_decide() {
+    for error in [
+        state::Error::invalid("a new text").into(),
+        state::Error::not_found("No cluster leader").into(),
+        Error::other("the key a: ACL not found"),
+        Error::other("Permission denied"),
+    ] {
+        assert_eq!(sent_with_kind(error.clone()), error);
+    }
+    for kind in ["", "of-a-later-release"] {
+        assert_eq!(Error::from_remote(kind, "No cluster leader"), Error::NoLeader);
+    }
 }
 
 #[test]
@@ -29,6 +50,7 @@ fn typed_errors_survive_rpc() {
     ];
     for error in FIXED.map(|(error, _)| error).into_iter().chain(with_text) {
         assert_eq!(sent(&error), error);
+        assert_eq!(sent_with_kind(error.clone()), error);
         assert_eq!(Error::from(tonic::Status::from(error.clone())), error);
         let forwarded_twice = format!("rpc error making call: rpc error making call: {error}");
         assert_eq!(Error::from_text(&forwarded_twice), error);
@@ -65,7 +87,7 @@ fn sources(dir: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// Finds new errors that the table lacks, and new texts that it would mistake for another kind.
+/// Older releases send no kinds. This finds errors that the table lacks, and new texts that it would mistake for another kind.
 #[test]
 fn every_error_text_in_the_sources_keeps_its_status() {
     let mut files = Vec::new();

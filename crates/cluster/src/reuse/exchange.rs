@@ -91,7 +91,7 @@ struct Received<'a> {
 impl Received<'_> {
     fn outcome(&mut self, question: &Arc<Question>, result: &ReadResult) -> Outcome {
         if !result.error.is_empty() {
-            return Outcome::Failed(Error::from_text(&result.error));
+            return Outcome::Failed(Error::from_remote(&result.error_kind, &result.error));
         }
         let Ok(digest) = Digest::try_from(&*result.digest.0) else { return Outcome::Declined };
         let meta = QueryMeta {

@@ -62,6 +62,8 @@ pub(super) struct ReadResult {
     pub filtered: bool,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub error: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub error_kind: String,
 }
 
 /// A response of the query's own method, without its metadata.

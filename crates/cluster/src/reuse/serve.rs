@@ -9,11 +9,12 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use server::{CacheableResult, Encoded, ReadOptions, SharedBody};
 use state::kv::Octets;
+use wire::rpc::Fault;
 
 use super::chunks::{Chunked, Positions, SMALL_BYTES_MAX};
 use super::message::{Body, READS_MAX, Read, ReadResult, Reply, Request};
+use crate::Error;
 use crate::rpc::{Call, in_turns, unreadable};
-use crate::{Error, shortened};
 
 /// Smaller responses are empty. Their index may move without a change that would invalidate them, so they are not cached.
 const CACHED_BYTES_MIN: usize = 32;
@@ -48,7 +49,8 @@ pub(crate) async fn answer(call: Call) -> Result<Reply, Error> {
             // The route finds the next leader for the whole call.
             Err(Error::NoLeader) => return Err(Error::NoLeader),
             Err(error) => {
-                ReadResult { error: shortened(error.to_string().into()).into_owned(), ..ReadResult::default() }
+                let Fault { text, kind } = error.into();
+                ReadResult { error: text, error_kind: kind, ..ReadResult::default() }
             }
         });
         if !blocks && batch.work_bytes - work_before > SMALL_BYTES_MAX {
@@ -118,7 +120,7 @@ impl<'a> Batch<'a> {
         self.reply.known_leader = meta.known_leader;
         self.reply.last_contact =
             self.reply.last_contact.max(meta.last_contact.as_nanos().try_into().unwrap_or(u64::MAX));
-        ReadResult { digest, index: meta.index.0, filtered: meta.filtered, error: String::new() }
+        ReadResult { digest, index: meta.index.0, filtered: meta.filtered, ..ReadResult::default() }
     }
 }
 

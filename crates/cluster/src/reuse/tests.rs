@@ -38,7 +38,12 @@ struct Recorded {
 }
 
 impl Handler for Recorded {
-    fn call(&self, method: &str, args: Bytes, _peer: SocketAddr) -> BoxFuture<'static, Result<Vec<u8>, String>> {
+    fn call(
+        &self,
+        method: &str,
+        args: Bytes,
+        _peer: SocketAddr,
+    ) -> BoxFuture<'static, Result<Vec<u8>, wire::rpc::Fault>> {
         let (this, method) = (self.clone(), method.to_owned());
         Box::pin(async move {
             let name = if method == SPEC.name && !this.has_method { "Internal.Other" } else { &method };

@@ -12,6 +12,7 @@ use server::{QueryMeta, ReadMode};
 use state::Level;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use wire::msgpack::{self, ValueScanner};
+use wire::rpc::Fault;
 
 use super::archive_pieces;
 use super::envelope::Meta;
@@ -43,6 +44,8 @@ struct Request {
 struct Response {
     /// Empty for success.
     error: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    error_kind: String,
     #[serde(rename = "QueryMeta")]
     meta: Meta,
 }
@@ -123,7 +126,10 @@ pub(super) async fn answer(server: &LocalServer, mut stream: BoxedStream, peer: 
     end(audit::rpc::status(&done));
     let (response, archive) = match done {
         Ok((meta, archive)) => (Response { meta, ..Response::default() }, archive),
-        Err(error) => (Response { error: error.to_string(), ..Response::default() }, None),
+        Err(error) => {
+            let Fault { text, kind } = error.into();
+            (Response { error: text, error_kind: kind, ..Response::default() }, None)
+        }
     };
     stream.write_all(&msgpack::to_vec(&response).map_err(Error::other)?).await.map_err(broken)?;
     if let Some(mut archive) = archive {
@@ -182,7 +188,7 @@ impl Remote {
         let response: Response = msgpack::from_slice(&head).map_err(Error::other)?;
         match response.error.as_str() {
             "" => Ok((response.meta, rest, stream)),
-            text => Err(Error::from_text(text)),
+            text => Err(Error::from_remote(&response.error_kind, text)),
         }
     }
 

@@ -16,22 +16,21 @@ use state::Query as _;
 use state::federation_state::FederationStateGet;
 use tokio::time::Instant;
 use wire::msgpack;
-use wire::rpc::Empty;
+use wire::rpc::{Empty, Fault};
 
 use super::Fields;
 use super::config_entries::{fields_of, unwrapped, with_fields};
 use super::envelope::{Options, Origin};
 use super::method::{Call, Methods, decode_call, unreadable};
 use crate::call::{Attempt, Remote, Request};
-use crate::error::shortened;
 use crate::handle::Caller;
 use crate::{Arguments, Cluster, Error, LocalServer, MethodSpec, audit};
 
 /// How long the next server may work on a forwarded call, beyond its wait for a leader and for changes.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The result of a call: a response body or an error message.
-type CallResult = Result<Vec<u8>, String>;
+/// The result of a call: a response body or an error.
+type CallResult = Result<Vec<u8>, Fault>;
 
 /// Handles calls from client agents and other servers.
 #[derive(Clone)]
@@ -71,7 +70,7 @@ impl Dispatcher {
         } else {
             self.route(name, args, peer).await
         };
-        result.map_err(|error| shortened(error.to_string().into()).into_owned())
+        result.map_err(Fault::from)
     }
 
     async fn answer_audited(&self, name: &str, args: Bytes, peer: Option<IpAddr>) -> Result<Vec<u8>, Error> {

@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use state::Level;
+use wire::rpc::Fault;
 
 use super::Dispatcher;
 use super::dispatch::options_of;
@@ -16,16 +17,17 @@ pub const AUTO_CONFIG: MethodSpec =
     MethodSpec::write("AutoConfig.InitialConfiguration", Level::FIRST).counted_as(RateClass::Read).without_token();
 
 impl Dispatcher {
-    pub(super) async fn answer_enrollment(self, method: String, args: Bytes) -> Result<Vec<u8>, String> {
+    pub(super) async fn answer_enrollment(self, method: String, args: Bytes) -> Result<Vec<u8>, Fault> {
         if method != AUTO_ENCRYPT.name && method != AUTO_CONFIG.name {
-            return Err(format!("rpc: can't find service {method}"));
+            return Err(format!("rpc: can't find service {method}").into());
         }
         let (theirs, ours) = (options_of(&args).datacenter, &*self.server.config().datacenter);
         if !theirs.is_empty() && theirs != ours {
             return Err(format!(
                 "mismatched datacenter (client_dc='{theirs}' server_dc='{ours}'); check client has same datacenter set \
                  as servers"
-            ));
+            )
+            .into());
         }
         self.answer(&method, args).await
     }

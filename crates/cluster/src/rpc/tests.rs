@@ -133,7 +133,7 @@ fn empty_body_decodes_to_default_metadata() {
 /// Every object in the state contains this text.
 const MARK: &str = "zqx";
 
-type CallResult = Result<Vec<u8>, String>;
+type CallResult = Result<Vec<u8>, wire::rpc::Fault>;
 
 /// A server with ACLs enabled and one object of each type.
 async fn guarded() -> Dispatcher {
@@ -142,7 +142,7 @@ async fn guarded() -> Dispatcher {
     server.settle_acls(&Secret::new("root")).await.unwrap();
     let dispatcher = Dispatcher { server, methods: Methods::new(Vec::new()), grpc: Default::default() };
     for (method, args) in WRITES {
-        dispatcher.answer(method, with(args, "root")).await.unwrap_or_else(|error| panic!("{method}: {error}"));
+        dispatcher.answer(method, with(args, "root")).await.unwrap_or_else(|error| panic!("{method}: {error:?}"));
     }
     dispatcher
 }
@@ -157,7 +157,7 @@ async fn a_call_cannot_decode_to_much_more_than_its_size() {
         ("Txn.Read", format!(r#"{{"Ops": [{nils}]}}"#)),
         ("Intention.Apply", format!(r#"{{"Intention": {{"Permissions": [{nils},{nils}]}}}}"#)),
     ] {
-        let error = dispatcher.answer(method, with(&args, "")).await.unwrap_err();
+        let error = dispatcher.answer(method, with(&args, "")).await.unwrap_err().text;
         assert!(error.contains("too many values"), "{method}: {error}");
     }
 }
@@ -196,7 +196,7 @@ async fn every_method_enforces_acls() {
             let refused = match dispatcher.answer(method, with(args, token)).await {
                 // A transaction answers with its errors.
                 Ok(body) => String::from_utf8_lossy(&body).into_owned(),
-                Err(error) => error,
+                Err(error) => error.text,
             };
             assert!(refused.contains(refusal), "{method}: {refused}");
         }
@@ -234,7 +234,7 @@ async fn every_method_enforces_acls() {
         let nobody = dispatcher.answer(method, with(&asked, "")).await;
         assert!(repeats || !holds_mark(&nobody), "{method} tells everybody");
         let wrong = dispatcher.answer(method, with(&asked, "nobody's")).await;
-        assert!(wrong.as_ref().is_err_and(|error| error.starts_with("ACL not found")), "{method}: {wrong:?}");
+        assert!(wrong.as_ref().is_err_and(|error| error.text.starts_with("ACL not found")), "{method}: {wrong:?}");
         telling += usize::from(holds_mark(&dispatcher.answer(method, with(&asked, "root")).await));
     }
     assert!(telling >= 20, "only {telling} methods find anything: the test asks nothing");

@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::timeout;
 use tracing::debug;
 use wire::msgpack;
-use wire::rpc::{Empty, RequestHeader, ResponseHeader};
+use wire::rpc::{Empty, Fault, RequestHeader, ResponseHeader};
 
 use super::inbox::{Budget, Inbox, Message, ReadTimeout, ReceiveError};
 use super::serve::{Handler, Limits};
@@ -81,13 +81,13 @@ async fn answer_all<S: AsyncRead + AsyncWrite + Unpin>(
                 () = inbox.until_gone(stream) => return Ok(()),
             }
         };
-        let (error, body) = match answer {
-            Ok(body) => (String::new(), body),
+        let (Fault { text: error, kind: error_kind }, body) = match answer {
+            Ok(body) => (Fault::default(), body),
             // An empty text would read as success.
-            Err(text) if text.is_empty() => ("rpc: error without a message".to_owned(), empty()),
-            Err(text) => (text, empty()),
+            Err(fault) if fault.text.is_empty() => ("rpc: error without a message".to_owned().into(), empty()),
+            Err(fault) => (fault, empty()),
         };
-        let header = ResponseHeader { error, seq, service_method };
+        let header = ResponseHeader { error, error_kind, seq, service_method };
         send(stream, &header, body, common.limits).await.map_err(Broken::Answer)?;
         metrics::counter!("consul.rpc.request").increment(1);
     }

@@ -28,7 +28,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::debug;
 use wire::msgpack;
-use wire::rpc::{RequestHeader, ResponseHeader};
+use wire::rpc::{Fault, RequestHeader, ResponseHeader};
 use yamux::Mode;
 
 use super::dialer::Dialer;
@@ -97,8 +97,8 @@ impl Default for PoolLimits {
 /// A failed call. The messages match Consul's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CallError {
-    /// An error message from the server.
-    Remote(String),
+    /// An error from the server.
+    Remote(Fault),
     /// There is no session with the address; nothing was sent.
     Unreachable(String),
     /// The call was sent, and no response came in time.
@@ -121,7 +121,7 @@ impl CallError {
 impl fmt::Display for CallError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            CallError::Remote(text) => write!(f, "rpc error making call: {text}"),
+            CallError::Remote(Fault { text, .. }) => write!(f, "rpc error making call: {text}"),
             CallError::Unreachable(text) => write!(f, "rpc error getting client: failed to get conn: {text}"),
             CallError::TimedOut => f.write_str("rpc error making call: i/o deadline reached"),
             CallError::Closed { .. } => f.write_str("rpc error making call: EOF"),
@@ -619,7 +619,7 @@ impl Conversation {
     }
 
     /// Waits for the response: a body or an error message.
-    async fn answer(&mut self) -> Result<Result<Bytes, String>, CallError> {
+    async fn answer(&mut self) -> Result<Result<Bytes, Fault>, CallError> {
         let broken = CallError::Closed { never_sent: false };
         let Ok(Message { header, body }) = self.inbox.next(&mut self.stream, None).await else { return Err(broken) };
         let Ok(header) = msgpack::from_slice::<ResponseHeader>(&header) else { return Err(broken) };
@@ -633,6 +633,6 @@ impl Conversation {
         // Compat: Consul closes the stream after some errors but not others, with no way to tell which. Its own pool
         // never reuses a stream after an error.
         self.at = StreamState::Finished;
-        Ok(Err(header.error))
+        Ok(Err(Fault { text: header.error, kind: header.error_kind }))
     }
 }

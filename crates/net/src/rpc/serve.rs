@@ -22,6 +22,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
+use wire::rpc::Fault;
 
 use super::conversation::{Common, converse};
 use super::enrollment::{self, ENROLLMENT};
@@ -47,12 +48,12 @@ const RESERVED_FOR_SERVERS: usize = 256;
 
 /// Handles each kind of connection.
 pub trait Handler: Send + Sync {
-    /// Answers a call with the body of the response, or with the text of an error. Dropped when the caller is gone.
-    fn call(&self, method: &str, args: Bytes, peer: SocketAddr) -> BoxFuture<'static, Result<Vec<u8>, String>>;
+    /// Answers a call with the body of the response, or with an error. Dropped when the caller is gone.
+    fn call(&self, method: &str, args: Bytes, peer: SocketAddr) -> BoxFuture<'static, Result<Vec<u8>, Fault>>;
 
     /// Answers a call of an agent that has no certificate yet.
-    fn enroll(&self, method: &str, _args: Bytes) -> BoxFuture<'static, Result<Vec<u8>, String>> {
-        Box::pin(std::future::ready(Err(format!("rpc: can't find service {method}"))))
+    fn enroll(&self, method: &str, _args: Bytes) -> BoxFuture<'static, Result<Vec<u8>, Fault>> {
+        Box::pin(std::future::ready(Err(format!("rpc: can't find service {method}").into())))
     }
 
     /// Whether a server of this cluster has this address.

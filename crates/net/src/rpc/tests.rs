@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use wire::msgpack;
+use wire::rpc::Fault;
 
 use super::{BoxedStream, CallError, Handler, Limits, Pool, PoolLimits, serve};
 use crate::tls::rpc::Policy;
@@ -45,7 +46,7 @@ impl Handler for Answers {
         address.to_string() == "127.0.0.9"
     }
 
-    fn call(&self, method: &str, args: Bytes, _peer: SocketAddr) -> BoxFuture<'static, Result<Vec<u8>, String>> {
+    fn call(&self, method: &str, args: Bytes, _peer: SocketAddr) -> BoxFuture<'static, Result<Vec<u8>, Fault>> {
         self.calls.fetch_add(1, Ordering::SeqCst);
         self.running.fetch_add(1, Ordering::SeqCst);
         let running = Running(Arc::clone(&self.running));
@@ -59,9 +60,9 @@ impl Handler for Answers {
                     release.notified().await;
                     Ok(args.to_vec())
                 }
-                "Test.Fail" => Err("No cluster leader".to_owned()),
+                "Test.Fail" => Err(Fault { text: "No cluster leader".to_owned(), kind: "no-leader".to_owned() }),
                 "Test.Panic" => panic!("a handler panics"),
-                _ => Err(format!("rpc: can't find service {method}")),
+                _ => Err(format!("rpc: can't find service {method}").into()),
             }
         })
     }
@@ -154,10 +155,10 @@ async fn calls_are_answered() {
         assert_eq!(answer, body(word));
     }
     let failed = pool.call(port.address, "Test.Fail", body(""), TIMEOUT).await.unwrap_err();
-    assert_eq!(failed, CallError::Remote("No cluster leader".to_owned()));
+    assert_eq!(failed, CallError::Remote(Fault { text: "No cluster leader".to_owned(), kind: "no-leader".to_owned() }));
     assert_eq!(failed.to_string(), "rpc error making call: No cluster leader");
     let unknown = pool.call(port.address, "Test.None", body(""), TIMEOUT).await.unwrap_err();
-    assert_eq!(unknown, CallError::Remote("rpc: can't find service Test.None".to_owned()));
+    assert_eq!(unknown, CallError::Remote("rpc: can't find service Test.None".to_owned().into()));
     // A stream that brought an error was not used again; a new one works.
     pool.call(port.address, "Test.Echo", body("four"), TIMEOUT).await.unwrap();
     port.close().await;

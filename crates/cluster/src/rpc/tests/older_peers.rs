@@ -122,5 +122,5 @@ async fn exact_rules_stay_exact_in_the_legacy_mode() {
         assert_eq!(longest.get::<String>("Policy").unwrap(), level, "{name}");
     }
     let unknown = server.answer("ACL.GetPolicy", with(r#"{"ACL": "unknown"}"#, "")).await;
-    assert_eq!(unknown.unwrap_err(), "ACL not found");
+    assert_eq!(unknown.unwrap_err().text, "ACL not found");
 }

@@ -48,7 +48,8 @@ impl StandIn {
         let RequestHeader { service_method, seq } = msgpack::from_slice(&call.header).unwrap();
         self.applied.lock().push(msgpack::from_slice(&call.body).unwrap());
         if service_method != "Test.LoseAnswer" {
-            let (mut answer, header) = (Vec::new(), ResponseHeader { error: String::new(), seq, service_method });
+            let (mut answer, header) =
+                (Vec::new(), ResponseHeader { seq, service_method, ..ResponseHeader::default() });
             write_response(&mut answer, &header, &Empty {}).unwrap();
             stream.write_all(&answer).await.unwrap();
             if inbox.next(&mut stream, None).await.is_err() {
