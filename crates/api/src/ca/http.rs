@@ -11,7 +11,7 @@ use state::ca::{CaRoots, Config};
 
 use crate::Api;
 use crate::http::{
-    Caller, Failure, Guard, Rendered, Reply, Request, Route, decode, read_options, serve_query, set_cache,
+    Caller, Facts, Failure, Guard, Rendered, Reply, Request, Route, decode, read_options, serve_query, set_cache,
 };
 
 const LEAF: &str = "/v1/agent/connect/ca/leaf/";
@@ -25,24 +25,28 @@ pub fn routes() -> Vec<Route> {
             pattern: "/v1/connect/ca/roots",
             methods: &["GET"],
             guard: PUBLIC,
+            facts: Facts::AGENT,
             handler: |api, req, _| Box::pin(roots(api, req)),
         },
         Route {
             pattern: "/v1/connect/ca/configuration",
             methods: &["GET", "PUT"],
             guard: Guard::Executed,
+            facts: Facts::AGENT,
             handler: |api, req, caller| Box::pin(configuration(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/connect/ca/roots",
             methods: &["GET"],
             guard: PUBLIC,
+            facts: Facts::AGENT.ignoring_tenancy().cached(),
             handler: |api, req, _| Box::pin(cached_roots(api, req)),
         },
         Route {
             pattern: LEAF,
             methods: &["GET"],
             guard: Guard::Handler("service:write"),
+            facts: Facts::AGENT,
             handler: |api, req, caller| Box::pin(leaf(api, req, caller)),
         },
     ]

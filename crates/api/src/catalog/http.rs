@@ -9,7 +9,7 @@ use state::catalog::{
 
 use crate::Api;
 use crate::http::{
-    Caller, Failure, Filtering, Guard, Rendered, Reply, Request, Route, answer_key, decode, node_meta, peer,
+    Caller, Facts, Failure, Filtering, Guard, Rendered, Reply, Request, Route, answer_key, decode, node_meta, peer,
     read_options, serve_query, source, tags,
 };
 
@@ -22,60 +22,70 @@ pub fn routes() -> Vec<Route> {
             pattern: "/v1/catalog/register",
             methods: &["PUT"],
             guard,
+            facts: Facts::AGENT.for_discovery().with_error_meta().counted_as("catalog_register"),
             handler: |api, req, caller| Box::pin(register(api, req, caller)),
         },
         Route {
             pattern: "/v1/catalog/deregister",
             methods: &["PUT"],
             guard,
+            facts: Facts::AGENT.for_discovery().with_error_meta().counted_as("catalog_deregister"),
             handler: |api, req, caller| Box::pin(deregister(api, req, caller)),
         },
         Route {
             pattern: "/v1/catalog/datacenters",
             methods: &["GET"],
             guard: Guard::Open("the list of datacenters is public in Consul"),
+            facts: Facts::AGENT.ignoring_tenancy().for_discovery().with_error_meta().counted_as("catalog_datacenters"),
             handler: |api, req, caller| Box::pin(datacenters(api, req, caller)),
         },
         Route {
             pattern: "/v1/catalog/nodes",
             methods: &["GET"],
             guard,
+            facts: Facts::DISCOVERY.ignoring_namespace().with_error_meta().counted_as("catalog_nodes"),
             handler: |api, req, caller| Box::pin(nodes(api, req, caller)),
         },
         Route {
             pattern: "/v1/catalog/services",
             methods: &["GET"],
             guard,
+            facts: Facts::DISCOVERY.with_error_meta().cached().counted_as("catalog_services"),
             handler: |api, req, caller| Box::pin(services(api, req, caller)),
         },
         Route {
             pattern: "/v1/catalog/service/",
             methods: &["GET"],
             guard,
+            facts: Facts::DISCOVERY.with_error_meta().cached().counted_as("catalog_service_nodes"),
             handler: |api, req, caller| Box::pin(service(api, req, caller, "/v1/catalog/service/", false)),
         },
         Route {
             pattern: "/v1/catalog/connect/",
             methods: &["GET"],
             guard,
+            facts: Facts::DISCOVERY.with_error_meta().cached().counted_as("catalog_connect_service_nodes"),
             handler: |api, req, caller| Box::pin(service(api, req, caller, "/v1/catalog/connect/", true)),
         },
         Route {
             pattern: "/v1/catalog/gateway-services/",
             methods: &["GET"],
             guard,
+            facts: Facts::DISCOVERY.with_error_meta().counted_as("catalog_gateway_services"),
             handler: |api, req, caller| Box::pin(gateway_services(api, req, caller)),
         },
         Route {
             pattern: "/v1/catalog/node/",
             methods: &["GET"],
             guard,
+            facts: Facts::DISCOVERY.with_error_meta().counted_as("catalog_node_services"),
             handler: |api, req, caller| Box::pin(node(api, req, caller)),
         },
         Route {
             pattern: "/v1/catalog/node-services/",
             methods: &["GET"],
             guard,
+            facts: Facts::DISCOVERY.with_error_meta().counted_as("catalog_node_service_list"),
             handler: |api, req, caller| Box::pin(node_services(api, req, caller)),
         },
     ]

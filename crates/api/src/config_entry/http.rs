@@ -13,7 +13,7 @@ use state::{Command, Index, Outcome};
 
 use crate::Api;
 use crate::http::{
-    Caller, Failure, Filtering, Guard, Rendered, Reply, Request, Route, decode, read_options, serve_query,
+    Caller, Facts, Failure, Filtering, Guard, Rendered, Reply, Request, Route, decode, read_options, serve_query,
 };
 
 /// The routes of this module.
@@ -24,18 +24,21 @@ pub fn routes() -> Vec<Route> {
             pattern: "/v1/exported-services",
             methods: &["GET"],
             guard: Guard::Executed,
+            facts: Facts::PLAIN,
             handler: |api, req, caller| Box::pin(exported(api, req, caller)),
         },
         Route {
             pattern: "/v1/config",
             methods: &["PUT"],
             guard: Guard::Executed,
+            facts: Facts::PLAIN,
             handler: |api, req, caller| Box::pin(put(api, req, caller)),
         },
         Route {
             pattern: "/v1/config/",
             methods: &["GET", "DELETE"],
             guard: Guard::Executed,
+            facts: Facts::PLAIN,
             handler: |api, req, caller| {
                 if req.method == Method::DELETE {
                     return Box::pin(delete(api, req, caller));

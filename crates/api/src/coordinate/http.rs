@@ -6,7 +6,7 @@ use state::catalog::{NodeQuery, NodesQuery};
 use state::coordinate::{Coord, Coordinate, CoordinateListNodes, CoordinateNode};
 
 use crate::Api;
-use crate::http::{Caller, Failure, Guard, Rendered, Reply, Request, Route, decode, read_options, serve_query};
+use crate::http::{Caller, Facts, Failure, Guard, Rendered, Reply, Request, Route, decode, read_options, serve_query};
 
 /// The routes of this module.
 #[must_use]
@@ -16,24 +16,28 @@ pub fn routes() -> Vec<Route> {
             pattern: "/v1/coordinate/datacenters",
             methods: &["GET"],
             guard: Guard::Open("server coordinates are public in Consul"),
+            facts: Facts::AGENT.ignoring_tenancy(),
             handler: |api, req, caller| Box::pin(datacenters(api, req, caller)),
         },
         Route {
             pattern: "/v1/coordinate/nodes",
             methods: &["GET"],
             guard: Guard::Executed,
+            facts: Facts::PLAIN.ignoring_namespace().with_error_meta(),
             handler: |api, req, caller| Box::pin(nodes(api, req, caller)),
         },
         Route {
             pattern: "/v1/coordinate/node/",
             methods: &["GET"],
             guard: Guard::Executed,
+            facts: Facts::PLAIN.ignoring_namespace().with_error_meta(),
             handler: |api, req, caller| Box::pin(node(api, req, caller)),
         },
         Route {
             pattern: "/v1/coordinate/update",
             methods: &["PUT"],
             guard: Guard::Executed,
+            facts: Facts::PLAIN,
             handler: |api, req, caller| Box::pin(update(api, req, caller)),
         },
     ]

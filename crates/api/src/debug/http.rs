@@ -14,7 +14,7 @@ use http::header::CONTENT_DISPOSITION;
 use wire::http_api::PROFILE_SPAN_MAX;
 
 use crate::Api;
-use crate::http::{Failure, Guard, Reply, Request, Route};
+use crate::http::{Facts, Failure, Guard, Reply, Request, Route};
 
 const PREFIX: &str = "/debug/pprof/";
 /// The values of flags that start like this may contain secrets.
@@ -39,6 +39,7 @@ pub fn routes() -> Vec<Route> {
         pattern: PREFIX,
         methods: &["GET"],
         guard: Guard::Operator(Access::Read),
+        facts: Facts::AGENT,
         handler: |api, req, _| Box::pin(serve(api, req)),
     }]
 }

@@ -6,7 +6,7 @@ use state::discovery_chain::{Chain, DiscoveryChainGet, Overrides};
 
 use crate::Api;
 use crate::http::{
-    Caller, Failure, Guard, Rendered, Reply, Request, Route, decode, elsewhere, read_options, serve_query,
+    Caller, Facts, Failure, Guard, Rendered, Reply, Request, Route, decode, elsewhere, read_options, serve_query,
 };
 
 const PATH: &str = "/v1/discovery-chain/";
@@ -18,6 +18,7 @@ pub fn routes() -> Vec<Route> {
         pattern: PATH,
         methods: &["GET", "POST"],
         guard: Guard::Executed,
+        facts: Facts::PLAIN.showing_mode().with_error_meta().cached(),
         handler: |api, req, caller| Box::pin(read(api, req, caller)),
     }]
 }

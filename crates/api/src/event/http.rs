@@ -11,7 +11,7 @@ use state::{Found, Index};
 use wire::duration::GoDuration;
 
 use crate::Api;
-use crate::http::{Caller, Failure, Guard, Reply, Request, Route};
+use crate::http::{Caller, Facts, Failure, Guard, Reply, Request, Route};
 
 /// Larger payloads are rejected without being read; the event's own limit is far lower.
 const BODY_MAX: usize = 32 * 1024;
@@ -27,12 +27,14 @@ pub fn routes() -> Vec<Route> {
             pattern: "/v1/event/fire/",
             methods: &["PUT"],
             guard: Guard::Handler("event:write on the name"),
+            facts: Facts::PLAIN.ignoring_tenancy().with_patterns(),
             handler: |api, req, caller| Box::pin(fire(api, req, caller)),
         },
         Route {
             pattern: "/v1/event/list",
             methods: &["GET"],
             guard: Guard::Handler("event:read on each name"),
+            facts: Facts::AGENT.ignoring_tenancy(),
             handler: |api, req, caller| Box::pin(list(api, req, caller)),
         },
     ]

@@ -8,7 +8,7 @@ use state::Index;
 use state::feature_gate::FeatureGateGet;
 
 use crate::Api;
-use crate::http::{Caller, Failure, Guard, Rendered, Reply, Request, Route, decode, read_options, serve_query};
+use crate::http::{Caller, Facts, Failure, Guard, Rendered, Reply, Request, Route, decode, read_options, serve_query};
 
 const ALL: &str = "/v1/operator/features";
 const ONE: &str = "/v1/operator/feature/";
@@ -22,12 +22,14 @@ pub fn routes() -> Vec<Route> {
             pattern: ALL,
             methods: &["GET"],
             guard: Guard::Executed,
+            facts: Facts::PLAIN,
             handler: |api, req, caller| Box::pin(list(api, req, caller)),
         },
         Route {
             pattern: ONE,
             methods: &["GET", "PUT"],
             guard: Guard::Executed,
+            facts: Facts::PLAIN,
             handler: |api, req, caller| match req.method {
                 Method::PUT => Box::pin(set(api, req, caller)),
                 _ => Box::pin(get(api, req, caller)),

@@ -4,14 +4,15 @@ use serde_json::json;
 use state::federation_state::{FederatedGateways, FederationStateList};
 
 use crate::Api;
-use crate::http::{Caller, Failure, Guard, Rendered, Reply, Request, Route, read_options, serve_query};
+use crate::http::{Caller, Facts, Failure, Guard, Rendered, Reply, Request, Route, read_options, serve_query};
 
 const ONE: &str = "/v1/internal/federation-state/";
 
 /// The routes of this concept.
 #[must_use]
 pub fn routes() -> Vec<Route> {
-    let route = |pattern, handler| Route { pattern, methods: &["GET"], guard: Guard::Executed, handler };
+    let route =
+        |pattern, handler| Route { pattern, methods: &["GET"], guard: Guard::Executed, facts: Facts::PLAIN, handler };
     vec![
         route(ONE, |api, req, caller| Box::pin(one(api, req, caller))),
         route("/v1/internal/federation-states", |api, req, caller| Box::pin(list(api, req, caller))),

@@ -8,8 +8,8 @@ use state::health::{
 use super::{explain, summary};
 use crate::Api;
 use crate::http::{
-    Caller, Failure, Filtering, Guard, Rendered, Reply, Request, Route, answer_key, node_meta, peer, read_options,
-    serve_query, source, tags,
+    Caller, Facts, Failure, Filtering, Guard, Rendered, Reply, Request, Route, answer_key, node_meta, peer,
+    read_options, serve_query, source, tags,
 };
 
 /// The routes of this module.
@@ -21,54 +21,63 @@ pub fn routes() -> Vec<Route> {
             pattern: "/v1/health/summary/services",
             methods: &["GET"],
             guard,
+            facts: Facts::DISCOVERY,
             handler: |api, req, caller| Box::pin(summary::services(api, req, caller)),
         },
         Route {
             pattern: "/v1/health/summary/nodes",
             methods: &["GET"],
             guard,
+            facts: Facts::DISCOVERY,
             handler: |api, req, caller| Box::pin(summary::nodes(api, req, caller)),
         },
         Route {
             pattern: "/v1/health/explain/",
             methods: &["GET"],
             guard,
+            facts: Facts::DISCOVERY,
             handler: |api, req, caller| Box::pin(explain::explained(api, req, caller)),
         },
         Route {
             pattern: "/v1/health/node/",
             methods: &["GET"],
             guard,
+            facts: Facts::DISCOVERY.with_error_meta(),
             handler: |api, req, caller| Box::pin(node(api, req, caller)),
         },
         Route {
             pattern: "/v1/health/checks/",
             methods: &["GET"],
             guard,
+            facts: Facts::DISCOVERY.with_error_meta(),
             handler: |api, req, caller| Box::pin(checks(api, req, caller)),
         },
         Route {
             pattern: "/v1/health/state/",
             methods: &["GET"],
             guard,
+            facts: Facts::DISCOVERY.with_error_meta(),
             handler: |api, req, caller| Box::pin(in_state(api, req, caller)),
         },
         Route {
             pattern: "/v1/health/service/",
             methods: &["GET"],
             guard,
+            facts: Facts::DISCOVERY.cached(),
             handler: |api, req, caller| Box::pin(service(api, req, caller, Kind::Service)),
         },
         Route {
             pattern: "/v1/health/connect/",
             methods: &["GET"],
             guard,
+            facts: Facts::DISCOVERY.cached(),
             handler: |api, req, caller| Box::pin(service(api, req, caller, Kind::Connect)),
         },
         Route {
             pattern: "/v1/health/ingress/",
             methods: &["GET"],
             guard,
+            facts: Facts::DISCOVERY.cached(),
             handler: |api, req, caller| Box::pin(service(api, req, caller, Kind::Ingress)),
         },
     ]

@@ -6,10 +6,6 @@ use super::{Failure, Request, decode};
 
 const BODY_MAX: usize = 512 << 10;
 
-pub(super) fn applies_to(pattern: &str) -> bool {
-    pattern == "/v1/agent/connect/authorize"
-}
-
 /// Reads the body and leaves it in the request for the handler.
 pub(super) async fn enforce(req: &mut Request) -> Result<(), Failure> {
     let body = decode::at_most(req, BODY_MAX).await?;

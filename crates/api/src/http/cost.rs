@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use futures_util::future::BoxFuture;
 use net::costly;
 
-use super::{Request, Wire};
+use super::{Load, Request, Wire};
 
 /// The work for each row of a response can grow with the length of the path and the query.
 const CHEAP_URL_BYTES_MAX: usize = 4 << 10;
@@ -26,12 +26,11 @@ impl Cost {
         // Even a short regular expression can take long to compile.
         let has_pattern = req.param("filter").is_some_and(|filter| filter.contains("matches"))
             || req.has("search")
-            || req.has_params() && req.path.starts_with("/v1/event/fire/");
-        // The value of a key is not decoded.
+            || req.has_params() && req.facts.has_patterns;
         let may_decode_much =
-            body_bytes.is_none_or(|bytes| bytes > costly::CHEAP_BYTES_MAX as u64) && !req.path.starts_with("/v1/kv/");
-        let may_store_much = req.path == "/v1/agent/service/register"
-            && body_bytes.is_none_or(|bytes| bytes > CHEAP_REGISTRATION_BYTES_MAX);
+            body_bytes.is_none_or(|bytes| bytes > costly::CHEAP_BYTES_MAX as u64) && req.facts.body != Load::Value;
+        let may_store_much =
+            req.facts.body == Load::Registration && body_bytes.is_none_or(|bytes| bytes > CHEAP_REGISTRATION_BYTES_MAX);
         if has_pattern || may_store_much || req.path.len() + req.raw_query.len() > CHEAP_URL_BYTES_MAX {
             Cost::High
         } else if may_decode_much {

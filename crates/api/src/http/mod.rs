@@ -10,6 +10,7 @@ mod cost;
 pub mod decode;
 mod encode;
 mod encrypted;
+mod facts;
 mod failure;
 mod farewell;
 mod head;
@@ -40,6 +41,7 @@ use http::header::{self, HeaderName, HeaderValue};
 use http::{Method, StatusCode};
 
 pub use self::encode::{Contents, Wire, finish, indented};
+pub use self::facts::{Facts, Load};
 pub use self::failure::Failure;
 pub use self::head::Head;
 pub use self::http1::{Connection, Limits, Service, Transport};
@@ -87,7 +89,7 @@ fn answer<'a>(api: &'a Api, head: &Head<'_>, body: Incoming, remote: Option<Sock
         encoded(api, result, pretty, is_gzip)
     };
     let body_bytes = http_body::Body::size_hint(&body).upper();
-    let Ok(mut req) = Request::new(head, path, remote, body) else {
+    let Ok(mut req) = Request::new(head, path, measured.route.facts, remote, body) else {
         // The text of the query may hold a token.
         let error = "invalid escape or separator";
         tracing::error!(target: "agent.http", from = %log::Origin(remote), error, "Failed to decode query");
@@ -127,7 +129,8 @@ fn canonical_path(api: &Api, head: &Head<'_>, remote: Option<SocketAddr>) -> Con
     } else {
         head.path.to_owned()
     };
-    if api.settings.printable_paths_only && !is_printable(&path) && !path::is_removal(&path) {
+    let takes_any_id = || api.routes.find(&path).is_some_and(|found| found.route.facts.takes_any_id);
+    if api.settings.printable_paths_only && !is_printable(&path) && !takes_any_id() {
         refused(&path, "the path has characters that cannot be printed");
         return ControlFlow::Break(encode::bare(StatusCode::BAD_REQUEST));
     }
@@ -206,15 +209,14 @@ async fn dispatch(api: &Api, route: &Route, req: &mut Request) -> Result<Reply, 
             return Err(method_not_allowed(&req.method, route.methods, true));
         }
     }
-    // A watch only reads, even if it is posted.
-    if route.pattern != crate::watch::http::PATH {
+    if !route.facts.only_reads {
         write_access(api, req)?;
     }
-    if !api.settings.acls && crate::acl::http::is_about_acls(route.pattern) {
+    if !api.settings.acls && route.facts.needs_acls {
         return Err(crate::acl::http::disabled());
     }
     options::tenancy(req)?;
-    if body_limit::applies_to(route.pattern) {
+    if route.facts.body == Load::BeforeToken {
         // Boxed, so that parked queries do not keep room for it.
         Box::pin(body_limit::enforce(req)).await?;
     }

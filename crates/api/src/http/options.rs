@@ -8,6 +8,7 @@ use server::{ReadMode, ReadOptions};
 use state::Index;
 use wire::duration::GoDuration;
 
+use super::facts::{Datacenter, Tenancy};
 use super::{Failure, Request};
 use crate::Api;
 
@@ -33,30 +34,13 @@ pub fn read_options(api: &Api, req: &Request) -> Result<Options, Failure> {
 #[must_use]
 pub fn elsewhere<'r>(api: &Api, req: &'r Request) -> Option<&'r str> {
     let asked = req.filled("datacenter").or_else(|| req.filled("dc"))?;
-    let is_here = is_among(&req.path, OF_THIS_AGENT)
-        || req.method != http::Method::GET && is_among(&req.path, OF_PRIMARY_DATACENTER);
+    let is_here = match req.facts.datacenter {
+        Datacenter::Asked => false,
+        Datacenter::Ignored => true,
+        Datacenter::AskedForReads => req.method != http::Method::GET,
+    };
     (asked != api.settings.datacenter && !is_here).then_some(asked)
 }
-
-/// Routes about this agent or about all datacenters. Compat: they ignore the datacenter parameter.
-const OF_THIS_AGENT: &[&str] = &[
-    "/debug/pprof/",
-    "/v1/acl/rules/translate",
-    "/v1/acl/templated-policies",
-    "/v1/acl/templated-policy/",
-    "/v1/agent/",
-    "/v1/catalog/datacenters",
-    "/v1/catalog/deregister",
-    "/v1/catalog/register",
-    "/v1/connect/ca/",
-    "/v1/coordinate/datacenters",
-    "/v1/event/list",
-    "/v1/internal/rpc/methods",
-    "/v1/operator/keyring",
-    "/v1/operator/usage",
-];
-/// Compat: servers always forward writes on these routes to the primary datacenter.
-const OF_PRIMARY_DATACENTER: &[&str] = &["/v1/acl/policy", "/v1/acl/policy/", "/v1/acl/role", "/v1/acl/role/"];
 
 /// `?wait` and `?index`.
 fn wait(req: &Request) -> Result<(Index, Option<Duration>), Failure> {
@@ -89,8 +73,7 @@ fn consistency(api: &Api, req: &Request) -> Result<(ReadMode, bool, Option<Durat
             defaults = false;
         }
     }
-    let discovery = req.path.starts_with("/v1/catalog") || req.path.starts_with("/v1/health");
-    if defaults && discovery && !api.settings.discovery_max_stale.is_zero() {
+    if defaults && req.facts.is_discovery && !api.settings.discovery_max_stale.is_zero() {
         max_stale = Some(api.settings.discovery_max_stale);
         stale = true;
     }
@@ -145,61 +128,6 @@ pub fn token(req: &Request) -> &str {
     }
 }
 
-/// Compat: these routes ignore namespaces and partitions. A path that ends in `/` is a prefix.
-const TENANCY_IGNORED: &[&str] = &[
-    "/v1/acl/bootstrap",
-    "/v1/acl/clone/",
-    "/v1/acl/create",
-    "/v1/acl/destroy/",
-    "/v1/acl/explain",
-    "/v1/acl/info/",
-    "/v1/acl/list",
-    "/v1/acl/logout",
-    "/v1/acl/replication",
-    "/v1/acl/rules/",
-    "/v1/acl/token/self",
-    "/v1/acl/update",
-    "/v1/agent/connect/ca/roots",
-    "/v1/agent/host",
-    "/v1/agent/leave",
-    "/v1/agent/maintenance",
-    "/v1/agent/metrics",
-    "/v1/agent/metrics/stream",
-    "/v1/agent/monitor",
-    "/v1/agent/reload",
-    "/v1/agent/self",
-    "/v1/agent/token/",
-    "/v1/agent/version",
-    "/v1/catalog/datacenters",
-    "/v1/coordinate/datacenters",
-    "/v1/event/fire/",
-    "/v1/event/list",
-    "/v1/internal/acl/authorize",
-    "/v1/operator/autopilot/",
-    "/v1/operator/keyring",
-    "/v1/operator/raft/configuration",
-    "/v1/operator/raft/peer",
-    "/v1/query",
-    "/v1/query/",
-    "/v1/snapshot",
-    "/v1/status/",
-    "/v1/txn",
-];
-/// Compat: nodes have partitions but no namespaces, so these routes ignore the namespace.
-const NAMESPACE_IGNORED: &[&str] = &[
-    "/v1/agent/force-leave/",
-    "/v1/agent/join/",
-    "/v1/agent/members",
-    "/v1/catalog/nodes",
-    "/v1/coordinate/node/",
-    "/v1/coordinate/nodes",
-    "/v1/operator/raft/transfer-leader",
-];
-
-fn is_among(path: &str, patterns: &[&str]) -> bool {
-    patterns.iter().any(|pattern| if pattern.ends_with('/') { path.starts_with(pattern) } else { path == *pattern })
-}
-
 /// Rejects namespaces and partitions, which are Enterprise features.
 pub(super) fn tenancy(req: &Request) -> Result<(), Failure> {
     let names = ["x-consul-namespace", "x-consul-partition"];
@@ -207,10 +135,10 @@ pub(super) fn tenancy(req: &Request) -> Result<(), Failure> {
     if !req.has_params() && names.into_iter().all(|name| req.header(name).is_none()) {
         return Ok(());
     }
-    if is_among(&req.path, TENANCY_IGNORED) {
+    if req.facts.tenancy == Tenancy::Ignored {
         return Ok(());
     }
-    let has_namespace = !is_among(&req.path, NAMESPACE_IGNORED);
+    let has_namespace = req.facts.tenancy == Tenancy::Refused;
     let refuse = |what: &str, name: &str, kind: &str| {
         Err(Failure::new(
             StatusCode::BAD_REQUEST,

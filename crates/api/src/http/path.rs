@@ -55,12 +55,6 @@ pub(super) fn is_escaped(path: &str) -> bool {
     path.as_bytes().contains(&b'%')
 }
 
-/// Whether a path deregisters a service or a check. Their IDs may contain any character, and everything that can be
-/// registered can be removed.
-pub(super) fn is_removal(path: &str) -> bool {
-    ["/v1/agent/service/deregister/", "/v1/agent/check/deregister/"].iter().any(|prefix| path.starts_with(prefix))
-}
-
 /// Whether every character is allowed in a path (`disable_http_unprintable_char_filter` is off).
 #[must_use]
 pub fn is_printable(path: &str) -> bool {

@@ -52,7 +52,7 @@ pub fn serve_query<'a, Q: RpcQuery>(
         render(answer)
     });
     let read = Read { query, options: &options.read, may: &caller.may, key };
-    let control = options.cached.as_deref().filter(|_| is_cached(&req.path));
+    let control = options.cached.as_deref().filter(|_| req.facts.is_cached);
     Served { cluster: caller.cluster(api), req, read, control, render }.run()
 }
 
@@ -126,7 +126,7 @@ impl Served<'_> {
             meta.mode = self.read.options.mode;
             set_cache(&mut reply.headers, age);
         }
-        set_meta(&mut reply.headers, &meta, shows_mode(&self.req.path));
+        set_meta(&mut reply.headers, &meta, self.req.facts.shows_mode);
         Ok(reply)
     }
 }
@@ -157,69 +157,17 @@ pub fn set_meta(headers: &mut HeaderMap, meta: &QueryMeta, effective: bool) {
     }
 }
 
-/// Whether the route reports its effective consistency mode.
-fn shows_mode(path: &str) -> bool {
-    let prefixes = [
-        "/v1/catalog/",
-        "/v1/connect/intentions/match",
-        "/v1/discovery-chain/",
-        "/v1/health/",
-        "/v1/query",
-        "/v1/operator/usage",
-    ];
-    prefixes.iter().any(|prefix| path.starts_with(prefix))
-}
-
-/// Routes that set the leader headers even if the read failed.
-const ROUTES_WITH_ERROR_META: &[&str] = &[
-    "/v1/acl/auth-method",
-    "/v1/acl/binding-rule",
-    "/v1/acl/info/",
-    "/v1/acl/list",
-    "/v1/acl/policies",
-    "/v1/acl/policy/",
-    "/v1/acl/role",
-    "/v1/acl/token",
-    "/v1/catalog/",
-    "/v1/coordinate/node",
-    "/v1/connect/intentions/match",
-    "/v1/discovery-chain/",
-    "/v1/health/checks/",
-    "/v1/health/node/",
-    "/v1/health/state/",
-    "/v1/operator/usage",
-    "/v1/query",
-    "/v1/session/",
-];
-
 /// Builds the error response for a valid read that failed.
 ///
 /// Compat: most routes still set the index headers, with the values of an empty response. Clients parse them without
 /// checking that they are present.
 #[must_use]
 pub fn failed(req: &Request, failure: Failure) -> Failure {
-    if !ROUTES_WITH_ERROR_META.iter().any(|prefix| req.path.starts_with(prefix)) {
+    if !req.facts.has_error_meta {
         return failure;
     }
     let headers = [(INDEX, "1"), (KNOWN_LEADER, "false"), (LAST_CONTACT, "0"), (BACKEND, "blocking-query")];
     headers.into_iter().fold(failure, |failure, (name, value)| failure.with_header(name, value))
-}
-
-/// Routes that support the agent cache; others ignore `?cached`.
-const CACHED: &[&str] = &[
-    "/v1/agent/connect/ca/roots",
-    "/v1/catalog/connect/",
-    "/v1/catalog/service/",
-    "/v1/catalog/services",
-    "/v1/connect/intentions/match",
-    "/v1/discovery-chain/",
-    "/v1/health/connect/",
-    "/v1/health/ingress/",
-    "/v1/health/service/",
-];
-
-fn is_cached(path: &str) -> bool {
-    CACHED.iter().any(|prefix| path.starts_with(prefix))
 }
 
 /// `X-Cache` and `Age` of a cached read. `age` is `None` if the response did not come from a cache.

@@ -12,8 +12,8 @@ use http_body_util::{BodyExt, Empty, Full};
 use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
 
-use super::Failure;
 use super::head::{Head, ascii};
+use super::{Facts, Failure};
 
 /// The request headers that routes use.
 const USED_HEADERS: &[&str] = &[
@@ -52,6 +52,8 @@ pub struct Request {
     pub raw_query: String,
     query: Vec<(String, String)>,
     headers: Vec<(&'static str, Box<str>)>,
+    /// Those of its route.
+    pub(super) facts: Facts,
     pub remote: Option<SocketAddr>,
     /// In a mutex only because a body can be sent but not shared between threads; it is never contended.
     body: Mutex<Option<Incoming>>,
@@ -69,6 +71,7 @@ impl Request {
     pub(super) fn new(
         head: &Head<'_>,
         path: String,
+        facts: Facts,
         remote: Option<SocketAddr>,
         body: Incoming,
     ) -> Result<Self, BadQuery> {
@@ -80,7 +83,17 @@ impl Request {
         // Only a path with a replacement character can have lost bytes.
         let is_doubtful = !path.is_ascii() && path.contains(char::REPLACEMENT_CHARACTER);
         let path_octets = is_doubtful.then(|| percent_decode_str(head.path).collect());
-        Ok(Request { method, path, path_octets, raw_query, query, headers, remote, body: Mutex::new(Some(body)) })
+        Ok(Request {
+            method,
+            path,
+            path_octets,
+            raw_query,
+            query,
+            headers,
+            facts,
+            remote,
+            body: Mutex::new(Some(body)),
+        })
     }
 
     /// The first value of a query parameter.

@@ -11,7 +11,7 @@ use foldhash::HashMap;
 use http::Method;
 use metrics::{Histogram, histogram};
 
-use super::{Failure, Reply, Request};
+use super::{Facts, Failure, Reply, Request};
 use crate::Api;
 use crate::catalog::meter::RouteMeter;
 
@@ -75,6 +75,7 @@ pub struct Route {
     /// In the order of the `Allow` header. If empty, the handler checks the method itself.
     pub methods: &'static [&'static str],
     pub guard: Guard,
+    pub facts: Facts,
     pub handler: Handler,
 }
 
@@ -118,7 +119,9 @@ pub struct TimedRoute {
 impl TimedRoute {
     /// Counts the result of a request, if the route has counters.
     pub fn count(&self, node: &str, succeeded: bool) {
-        if let Some(meter) = self.results.get_or_init(|| RouteMeter::of(self.route.pattern, node)) {
+        if let Some(meter) =
+            self.results.get_or_init(|| self.route.facts.counter.map(|name| RouteMeter::new(name, node)))
+        {
             meter.count(succeeded);
         }
     }

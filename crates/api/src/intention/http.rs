@@ -14,8 +14,8 @@ use state::intention::{
 use super::authorize::authorize;
 use crate::Api;
 use crate::http::{
-    Caller, Failure, Filtering, Guard, Handler, Rendered, Reply, Request, Route, answer_key, decode, read_options,
-    serve_query,
+    Caller, Facts, Failure, Filtering, Guard, Handler, Load, Rendered, Reply, Request, Route, answer_key, decode,
+    read_options, serve_query,
 };
 
 const ALL: &str = "/v1/connect/intentions";
@@ -27,25 +27,29 @@ const CHECK: &str = "/v1/connect/intentions/check";
 /// The routes of this concept.
 #[must_use]
 pub fn routes() -> Vec<Route> {
-    let route = |pattern, methods: &'static [&str], handler: Handler| Route {
+    let route = |pattern, methods: &'static [&str], facts, handler: Handler| Route {
         pattern,
         methods,
         guard: Guard::Executed,
+        facts,
         handler,
     };
     vec![
-        route(ALL, &["GET", "POST"], |api, req, caller| match req.method {
+        route(ALL, &["GET", "POST"], Facts::PLAIN, |api, req, caller| match req.method {
             Method::POST => Box::pin(create(api, req, caller)),
             _ => Box::pin(list(api, req, caller)),
         }),
-        route(BY_ID, &["GET", "PUT", "DELETE"], |api, req, caller| Box::pin(by_id(api, req, caller))),
-        route(EXACT, &["GET", "PUT", "DELETE"], |api, req, caller| Box::pin(by_names(api, req, caller))),
-        route(MATCH, &["GET"], |api, req, caller| Box::pin(matches(api, req, caller))),
-        route(CHECK, &["GET"], |api, req, caller| Box::pin(check(api, req, caller))),
+        route(BY_ID, &["GET", "PUT", "DELETE"], Facts::PLAIN, |api, req, caller| Box::pin(by_id(api, req, caller))),
+        route(EXACT, &["GET", "PUT", "DELETE"], Facts::PLAIN, |api, req, caller| Box::pin(by_names(api, req, caller))),
+        route(MATCH, &["GET"], Facts::PLAIN.showing_mode().with_error_meta().cached(), |api, req, caller| {
+            Box::pin(matches(api, req, caller))
+        }),
+        route(CHECK, &["GET"], Facts::PLAIN, |api, req, caller| Box::pin(check(api, req, caller))),
         Route {
             pattern: "/v1/agent/connect/authorize",
             methods: &["POST"],
             guard: Guard::Handler("service:write on the target"),
+            facts: Facts::AGENT.with_body(Load::BeforeToken),
             handler: |api, req, caller| Box::pin(authorize(api, req, caller)),
         },
     ]

@@ -8,7 +8,7 @@ use state::kv::history::{HistoryRequest, KvRetentions, KvTimeline, KvVersions, R
 use wire::duration::GoDuration;
 
 use crate::Api;
-use crate::http::{Caller, Failure, Guard, Rendered, Reply, Request, Route, decode, read_options, serve_query};
+use crate::http::{Caller, Facts, Failure, Guard, Rendered, Reply, Request, Route, decode, read_options, serve_query};
 
 const HISTORY: &str = "/v1/kv-history/";
 const ROLLBACK: &str = "/v1/kv-rollback/";
@@ -23,18 +23,21 @@ pub(super) fn routes() -> [Route; 3] {
             pattern: HISTORY,
             methods: &["GET", "DELETE"],
             guard,
+            facts: Facts::PLAIN,
             handler: |api, req, caller| Box::pin(history(api, req, caller)),
         },
         Route {
             pattern: ROLLBACK,
             methods: &["PUT"],
             guard,
+            facts: Facts::PLAIN,
             handler: |api, req, caller| Box::pin(rollback(api, req, caller)),
         },
         Route {
             pattern: RETENTION,
             methods: &["GET", "PUT", "DELETE"],
             guard,
+            facts: Facts::PLAIN,
             handler: |api, req, caller| Box::pin(retention(api, req, caller)),
         },
     ]

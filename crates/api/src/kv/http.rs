@@ -15,7 +15,8 @@ use super::search::Search;
 use super::{history, key_name};
 use crate::Api;
 use crate::http::{
-    Answer, Body, Caller, Failure, Guard, Options, Rendered, Reply, Request, Route, read_options, serve_query,
+    Answer, Body, Caller, Facts, Failure, Guard, Load, Options, Rendered, Reply, Request, Route, read_options,
+    serve_query,
 };
 
 const LIMIT_PAGE: &str = "https://developer.hashicorp.com/docs/agent/config/config-files#kv_max_value_size";
@@ -27,7 +28,13 @@ const NEXT: HeaderName = HeaderName::from_static("x-curule-next");
 /// The routes of this module.
 #[must_use]
 pub fn routes() -> Vec<Route> {
-    let keys = Route { pattern: "/v1/kv/", methods: &["GET", "PUT", "DELETE"], guard: Guard::Executed, handler: serve };
+    let keys = Route {
+        pattern: "/v1/kv/",
+        methods: &["GET", "PUT", "DELETE"],
+        guard: Guard::Executed,
+        facts: Facts::PLAIN.with_body(Load::Value),
+        handler: serve,
+    };
     [keys].into_iter().chain(history::routes()).collect()
 }
 

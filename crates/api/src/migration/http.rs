@@ -3,7 +3,7 @@
 use cluster::migration::{Action, MigrationOptions, MigrationRequest};
 
 use crate::Api;
-use crate::http::{Caller, Failure, Guard, Reply, Request, Route};
+use crate::http::{Caller, Facts, Failure, Guard, Reply, Request, Route};
 
 const GUARD: Guard = Guard::Bearer("the server checks acl:write and operator:write, also while Consul has no leader");
 
@@ -16,6 +16,7 @@ pub fn routes() -> Vec<Route> {
                 pattern: $pattern,
                 methods: &["PUT"],
                 guard: GUARD,
+                facts: Facts::PLAIN,
                 handler: |api, req, caller| Box::pin(migrate(api, req, caller, Some(Action::$action))),
             }
         };
@@ -25,6 +26,7 @@ pub fn routes() -> Vec<Route> {
             pattern: "/v1/operator/migration",
             methods: &["GET"],
             guard: GUARD,
+            facts: Facts::PLAIN,
             handler: |api, req, caller| Box::pin(migrate(api, req, caller, None)),
         },
         action!("/v1/operator/migration/follow", Follow),

@@ -21,7 +21,9 @@ use wire::http_api::NO_UTILIZATION;
 use wire::time::GoTime;
 
 use crate::Api;
-use crate::http::{BodyMeta, Caller, Failure, Guard, Reply, Request, Route, decode, failed, read_options, set_meta};
+use crate::http::{
+    BodyMeta, Caller, Facts, Failure, Guard, Reply, Request, Route, decode, failed, read_options, set_meta,
+};
 
 /// The routes of this module.
 #[must_use]
@@ -32,66 +34,77 @@ pub fn routes() -> Vec<Route> {
             pattern: "/v1/operator/raft/configuration",
             methods: &["GET"],
             guard: Guard::Executed,
+            facts: Facts::PLAIN.ignoring_tenancy(),
             handler: |api, req, caller| Box::pin(raft_configuration(api, req, caller)),
         },
         Route {
             pattern: "/v1/operator/raft/peer",
             methods: &["DELETE"],
             guard: Guard::Handler("operator:write, checked after parsing"),
+            facts: Facts::PLAIN.ignoring_tenancy(),
             handler: |api, req, caller| Box::pin(remove_peer(api, req, caller)),
         },
         Route {
             pattern: "/v1/operator/raft/transfer-leader",
             methods: &["POST"],
             guard: Guard::Executed,
+            facts: Facts::PLAIN.ignoring_namespace(),
             handler: |api, req, caller| Box::pin(transfer_leader(api, req, caller)),
         },
         Route {
             pattern: "/v1/operator/autopilot/configuration",
             methods: &["GET", "PUT"],
             guard: Guard::Executed,
+            facts: Facts::PLAIN.ignoring_tenancy(),
             handler: |api, req, caller| Box::pin(autopilot_configuration(api, req, caller)),
         },
         Route {
             pattern: "/v1/operator/autopilot/health",
             methods: &["GET"],
             guard: Guard::Executed,
+            facts: Facts::PLAIN.ignoring_tenancy(),
             handler: |api, req, caller| Box::pin(autopilot_health(api, req, caller)),
         },
         Route {
             pattern: "/v1/operator/autopilot/state",
             methods: &["GET"],
             guard: Guard::Executed,
+            facts: Facts::PLAIN.ignoring_tenancy(),
             handler: |api, req, caller| Box::pin(autopilot_state(api, req, caller)),
         },
         Route {
             pattern: "/v1/operator/backups",
             methods: &["GET"],
             guard: Guard::Executed,
+            facts: Facts::PLAIN,
             handler: |api, _req, caller| Box::pin(backups(api, caller)),
         },
         Route {
             pattern: "/v1/operator/kv-mirrors",
             methods: &["GET"],
             guard: Guard::Executed,
+            facts: Facts::PLAIN,
             handler: |api, _req, caller| Box::pin(kv_mirrors(api, caller)),
         },
         Route {
             pattern: "/v1/operator/usage",
             methods: &["GET"],
             guard: Guard::Executed,
+            facts: Facts::AGENT.showing_mode().with_error_meta(),
             handler: |api, req, caller| Box::pin(usage(api, req, caller)),
         },
         Route {
             pattern: "/v1/operator/utilization",
             methods: &["GET"],
             guard: Guard::Open("it only says that the report needs Consul Enterprise"),
+            facts: Facts::PLAIN,
             handler: |_api, _req, _asker| Box::pin(async { Err(Failure::not_found(NO_UTILIZATION)) }),
         },
         Route {
             pattern: "/v1/internal/rpc/methods",
             methods: &["GET"],
             guard: Guard::Operator(Access::Read),
+            facts: Facts::AGENT,
             handler: |api, _req, _asker| Box::pin(rpc_methods(api)),
         },
     ]

@@ -8,14 +8,15 @@ use server::{QueryResult, ReadMode};
 use state::peering::{PeeringList, PeeringRead, ShownPeering};
 
 use crate::Api;
-use crate::http::{Caller, Failure, Guard, Reply, Request, Route, decode, read_options, set_meta};
+use crate::http::{Caller, Facts, Failure, Guard, Reply, Request, Route, decode, read_options, set_meta};
 
 const ONE: &str = "/v1/peering/";
 
 /// The routes of this concept.
 #[must_use]
 pub fn routes() -> Vec<Route> {
-    let route = |pattern, methods, handler| Route { pattern, methods, guard: Guard::Executed, handler };
+    let route =
+        |pattern, methods, handler| Route { pattern, methods, guard: Guard::Executed, facts: Facts::PLAIN, handler };
     vec![
         route("/v1/peering/token", &["POST"], |api, req, caller| Box::pin(generate_token(api, req, caller))),
         route("/v1/peering/establish", &["POST"], |api, req, caller| Box::pin(establish(api, req, caller))),

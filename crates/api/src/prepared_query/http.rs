@@ -17,8 +17,8 @@ use state::{Command, Outcome};
 
 use crate::Api;
 use crate::http::{
-    BodyMeta, Caller, Failure, Guard, Rendered, Reply, Request, Route, allow, decode, failed, method_not_allowed,
-    read_options, serve_query, set_cache, set_meta,
+    BodyMeta, Caller, Facts, Failure, Guard, Rendered, Reply, Request, Route, allow, decode, failed,
+    method_not_allowed, read_options, serve_query, set_cache, set_meta,
 };
 
 const SPECIFIC: &[&str] = &["GET", "PUT", "DELETE"];
@@ -32,6 +32,7 @@ pub fn routes() -> Vec<Route> {
             pattern: "/v1/query",
             methods: &["GET", "POST"],
             guard: Guard::Executed,
+            facts: Facts::PLAIN.ignoring_tenancy().showing_mode().with_error_meta(),
             handler: |api, req, caller| Box::pin(general(api, req, caller)),
         },
         Route {
@@ -39,6 +40,7 @@ pub fn routes() -> Vec<Route> {
             // The allowed methods depend on the rest of the path.
             methods: &[],
             guard: Guard::Executed,
+            facts: Facts::PLAIN.ignoring_tenancy().showing_mode().with_error_meta(),
             handler: |api, req, caller| Box::pin(specific(api, req, caller)),
         },
     ]

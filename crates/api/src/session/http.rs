@@ -8,7 +8,7 @@ use wire::duration::GoDuration;
 use wire::json;
 
 use crate::Api;
-use crate::http::{Caller, Failure, Guard, Rendered, Reply, Request, Route, decode, read_options, serve_query};
+use crate::http::{Caller, Facts, Failure, Guard, Rendered, Reply, Request, Route, decode, read_options, serve_query};
 
 /// Bodies of session requests are small.
 const BODY_MAX: usize = 64 * 1024;
@@ -24,36 +24,42 @@ pub fn routes() -> Vec<Route> {
             pattern: "/v1/session/create",
             methods: &["PUT"],
             guard,
+            facts: Facts::PLAIN.with_error_meta(),
             handler: |api, req, caller| Box::pin(create(api, req, caller)),
         },
         Route {
             pattern: "/v1/session/destroy/",
             methods: &["PUT"],
             guard,
+            facts: Facts::PLAIN.with_error_meta(),
             handler: |api, req, caller| Box::pin(destroy(api, req, caller)),
         },
         Route {
             pattern: "/v1/session/renew/",
             methods: &["PUT"],
             guard,
+            facts: Facts::PLAIN.with_error_meta(),
             handler: |api, req, caller| Box::pin(renew(api, req, caller)),
         },
         Route {
             pattern: "/v1/session/info/",
             methods: &["GET"],
             guard,
+            facts: Facts::PLAIN.with_error_meta(),
             handler: |api, req, caller| Box::pin(info(api, req, caller)),
         },
         Route {
             pattern: "/v1/session/node/",
             methods: &["GET"],
             guard,
+            facts: Facts::PLAIN.with_error_meta(),
             handler: |api, req, caller| Box::pin(node(api, req, caller)),
         },
         Route {
             pattern: "/v1/session/list",
             methods: &["GET"],
             guard,
+            facts: Facts::PLAIN.with_error_meta(),
             handler: |api, req, caller| Box::pin(list(api, req, caller)),
         },
     ]

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use server::ReadMode;
 
 use crate::Api;
-use crate::http::{Body, Caller, Failure, Guard, Reply, Request, Route, set_meta};
+use crate::http::{Body, Caller, Facts, Failure, Guard, Reply, Request, Route, set_meta};
 
 /// Larger archives are rejected: their state would not fit in a server's memory.
 const ARCHIVE_MAX: usize = 4 << 30;
@@ -17,6 +17,7 @@ pub fn routes() -> Vec<Route> {
         pattern: "/v1/snapshot",
         methods: &["GET", "PUT"],
         guard: Guard::Handler("acl:write, as an archive holds every secret"),
+        facts: Facts::PLAIN.ignoring_tenancy(),
         handler: |api, req, caller| Box::pin(serve(api, req, caller)),
     }]
 }

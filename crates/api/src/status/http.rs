@@ -6,7 +6,7 @@ use cluster::endpoint::ChangeTimesOf;
 use wire::time::GoTime;
 
 use crate::Api;
-use crate::http::{Caller, Failure, Guard, Reply, Request, Route, read_options};
+use crate::http::{Caller, Facts, Failure, Guard, Reply, Request, Route, read_options};
 
 /// Maximum number of indexes per request.
 const CHANGES_MAX: usize = 256;
@@ -20,18 +20,21 @@ pub fn routes() -> Vec<Route> {
             pattern: "/v1/status/leader",
             methods: &["GET"],
             guard,
+            facts: Facts::PLAIN.ignoring_tenancy(),
             handler: |api, req, caller| Box::pin(leader(api, req, caller)),
         },
         Route {
             pattern: "/v1/status/peers",
             methods: &["GET"],
             guard,
+            facts: Facts::PLAIN.ignoring_tenancy(),
             handler: |api, req, caller| Box::pin(peers(api, req, caller)),
         },
         Route {
             pattern: "/v1/status/changes",
             methods: &["GET"],
             guard: Guard::Open("an index says nothing about what was changed"),
+            facts: Facts::PLAIN.ignoring_tenancy(),
             handler: |api, req, caller| Box::pin(changes(api, req, caller)),
         },
     ]

@@ -13,7 +13,7 @@ use state::{Command, Index, Outcome};
 use super::request::{ApiTxnOp, TxnOps};
 use super::response::TxnResponseJson;
 use crate::Api;
-use crate::http::{Caller, Failure, Guard, Reply, Request, Route, decode, read_options, set_txn_meta};
+use crate::http::{Caller, Facts, Failure, Guard, Reply, Request, Route, decode, read_options, set_txn_meta};
 
 /// A transaction may hold this many operations.
 const OPS_MAX: usize = 128;
@@ -26,6 +26,7 @@ pub fn routes() -> Vec<Route> {
         pattern: "/v1/txn",
         methods: &["PUT"],
         guard: Guard::Executed,
+        facts: Facts::PLAIN.ignoring_tenancy(),
         handler: |api, req, caller| Box::pin(serve(api, req, caller)),
     }]
 }

@@ -14,7 +14,7 @@ use state::peering::ExportsToPeer;
 use super::summary::{Summaries, Summary};
 use crate::Api;
 use crate::http::{
-    Caller, Failure, Filtering, Guard, Handler, Rendered, Reply, Request, Route, peer, read_options, serve_query,
+    Caller, Facts, Failure, Filtering, Guard, Handler, Rendered, Reply, Request, Route, peer, read_options, serve_query,
 };
 
 const NODE: &str = "/v1/internal/ui/node/";
@@ -36,7 +36,15 @@ pub fn routes() -> Vec<Route> {
         (GATEWAY_INTENTIONS, |api, req, caller| Box::pin(gateway_intentions(api, req, caller))),
         (TOPOLOGY, |api, req, caller| Box::pin(topology(api, req, caller))),
     ];
-    routes.map(|(pattern, handler)| Route { pattern, methods: &["GET"], guard: Guard::Executed, handler }).into()
+    routes
+        .map(|(pattern, handler)| Route {
+            pattern,
+            methods: &["GET"],
+            guard: Guard::Executed,
+            facts: Facts::PLAIN,
+            handler,
+        })
+        .into()
 }
 
 fn name_in(req: &Request, route: &str, what: &str) -> Result<String, Failure> {

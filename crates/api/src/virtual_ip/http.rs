@@ -3,7 +3,7 @@
 use state::virtual_ip::AssignManualIps;
 
 use crate::Api;
-use crate::http::{Caller, Failure, Guard, Reply, Request, Route, decode};
+use crate::http::{Caller, Facts, Failure, Guard, Reply, Request, Route, decode};
 
 /// The routes of this concept.
 #[must_use]
@@ -12,6 +12,7 @@ pub fn routes() -> Vec<Route> {
         pattern: "/v1/internal/service-virtual-ip",
         methods: &["PUT"],
         guard: Guard::Executed,
+        facts: Facts::PLAIN,
         handler: |api, req, caller| Box::pin(assign(api, req, caller)),
     }]
 }

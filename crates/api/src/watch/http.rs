@@ -11,7 +11,9 @@ use wire::json::Value;
 use super::blocked::refuse_blocked;
 use super::events::{EventWriter, error_event};
 use crate::Api;
-use crate::http::{Body, Caller, Decides, Failure, Guard, Reply, Request, Route, decode, elsewhere, read_options};
+use crate::http::{
+    Body, Caller, Decides, Facts, Failure, Guard, Reply, Request, Route, decode, elsewhere, read_options,
+};
 
 pub const PATH: &str = "/v1/watch";
 const EVENT_STREAM: &str = "text/event-stream";
@@ -52,6 +54,7 @@ pub fn routes() -> Vec<Route> {
         pattern: PATH,
         methods: &["GET", "POST"],
         guard: Guard::Executed,
+        facts: Facts::PLAIN.only_reading(),
         handler: |api, req, caller| Box::pin(watch(api, req, caller)),
     }]
 }

@@ -19,7 +19,7 @@ use serde::de::DeserializeOwned;
 
 use crate::Api;
 use crate::http::{
-    Answer, Caller, Failure, Guard, Handler, Rendered, Reply, Request, Route, decode, read_options, serve_query,
+    Answer, Caller, Facts, Failure, Guard, Handler, Rendered, Reply, Request, Route, decode, read_options, serve_query,
 };
 
 const GET: &[&str] = &["GET"];
@@ -33,78 +33,111 @@ const EXECUTED: Guard = Guard::Executed;
 const BEARER: Guard = Guard::Bearer("the request is about the token itself");
 const READER: Guard = Guard::Handler("acl:read");
 
+const WITH_META: Facts = Facts::ACL.with_error_meta();
+const NO_TENANCY: Facts = Facts::ACL.ignoring_tenancy();
+const OF_PRIMARY: Facts = WITH_META.written_in_primary();
+const OF_AGENT: Facts = Facts::AGENT.needing_acls();
+
 /// The routes of this module.
 #[must_use]
 pub fn routes() -> Vec<Route> {
-    // Pattern, methods, guard and handler.
-    let routes: [(&'static str, &'static [&'static str], Guard, Handler); 39] = [
-        ("/v1/acl/bootstrap", PUT, BEARER, |api, req, caller| Box::pin(login::bootstrap(api, req, caller))),
-        ("/v1/acl/login", POST, BEARER, |api, req, caller| Box::pin(login::login(api, req, caller))),
-        ("/v1/acl/logout", POST, BEARER, |api, _req, caller| Box::pin(login::logout(api, caller))),
-        ("/v1/acl/oidc/auth-url", POST, BEARER, |api, req, caller| Box::pin(login::oidc_url(api, req, caller))),
-        ("/v1/acl/oidc/callback", POST, BEARER, |api, req, caller| Box::pin(login::oidc_callback(api, req, caller))),
-        ("/v1/internal/ui/oidc-auth-methods", GET, Guard::Open("a user needs them to log in"), |api, _req, caller| {
-            Box::pin(login::oidc_methods(api, caller))
+    let routes: [(&'static str, &'static [&'static str], Guard, Facts, Handler); 39] = [
+        ("/v1/acl/bootstrap", PUT, BEARER, NO_TENANCY, |api, req, caller| Box::pin(login::bootstrap(api, req, caller))),
+        ("/v1/acl/login", POST, BEARER, Facts::ACL, |api, req, caller| Box::pin(login::login(api, req, caller))),
+        ("/v1/acl/logout", POST, BEARER, NO_TENANCY, |api, _req, caller| Box::pin(login::logout(api, caller))),
+        ("/v1/acl/oidc/auth-url", POST, BEARER, Facts::ACL, |api, req, caller| {
+            Box::pin(login::oidc_url(api, req, caller))
         }),
-        ("/v1/acl/replication", GET, BEARER, |api, req, caller| Box::pin(question::replication(api, req, caller))),
-        ("/v1/acl/policies", GET, EXECUTED, |api, req, caller| Box::pin(policy::list(api, req, caller))),
-        ("/v1/acl/policy", PUT, EXECUTED, |api, req, caller| Box::pin(policy::create(api, req, caller))),
-        ("/v1/acl/policy/", CRUD, EXECUTED, policy::serve),
-        ("/v1/acl/policy/name/", GET, EXECUTED, |api, req, caller| Box::pin(policy::named(api, req, caller))),
-        ("/v1/acl/roles", GET, EXECUTED, |api, req, caller| Box::pin(role::list(api, req, caller))),
-        ("/v1/acl/role", PUT, EXECUTED, |api, req, caller| Box::pin(role::write(api, req, caller, String::new()))),
-        ("/v1/acl/role/", CRUD, EXECUTED, role::serve),
-        ("/v1/acl/role/name/", GET, EXECUTED, |api, req, caller| Box::pin(role::named(api, req, caller))),
-        ("/v1/acl/binding-rules", GET, EXECUTED, |api, req, caller| {
+        ("/v1/acl/oidc/callback", POST, BEARER, Facts::ACL, |api, req, caller| {
+            Box::pin(login::oidc_callback(api, req, caller))
+        }),
+        (
+            "/v1/internal/ui/oidc-auth-methods",
+            GET,
+            Guard::Open("a user needs them to log in"),
+            Facts::ACL,
+            |api, _req, caller| Box::pin(login::oidc_methods(api, caller)),
+        ),
+        ("/v1/acl/replication", GET, BEARER, NO_TENANCY, |api, req, caller| {
+            Box::pin(question::replication(api, req, caller))
+        }),
+        ("/v1/acl/policies", GET, EXECUTED, WITH_META, |api, req, caller| Box::pin(policy::list(api, req, caller))),
+        ("/v1/acl/policy", PUT, EXECUTED, Facts::ACL.written_in_primary(), |api, req, caller| {
+            Box::pin(policy::create(api, req, caller))
+        }),
+        ("/v1/acl/policy/", CRUD, EXECUTED, OF_PRIMARY, policy::serve),
+        ("/v1/acl/policy/name/", GET, EXECUTED, OF_PRIMARY, |api, req, caller| {
+            Box::pin(policy::named(api, req, caller))
+        }),
+        ("/v1/acl/roles", GET, EXECUTED, WITH_META, |api, req, caller| Box::pin(role::list(api, req, caller))),
+        ("/v1/acl/role", PUT, EXECUTED, OF_PRIMARY, |api, req, caller| {
+            Box::pin(role::write(api, req, caller, String::new()))
+        }),
+        ("/v1/acl/role/", CRUD, EXECUTED, OF_PRIMARY, role::serve),
+        ("/v1/acl/role/name/", GET, EXECUTED, OF_PRIMARY, |api, req, caller| Box::pin(role::named(api, req, caller))),
+        ("/v1/acl/binding-rules", GET, EXECUTED, WITH_META, |api, req, caller| {
             Box::pin(auth_method::list_rules(api, req, caller))
         }),
-        ("/v1/acl/binding-rule", PUT, EXECUTED, |api, req, caller| {
+        ("/v1/acl/binding-rule", PUT, EXECUTED, WITH_META, |api, req, caller| {
             Box::pin(auth_method::write_rule(api, req, caller, String::new()))
         }),
-        ("/v1/acl/binding-rule/", CRUD, EXECUTED, auth_method::serve_rule),
-        ("/v1/acl/auth-methods", GET, EXECUTED, |api, req, caller| Box::pin(auth_method::list(api, req, caller))),
-        ("/v1/acl/auth-method", PUT, EXECUTED, |api, req, caller| {
+        ("/v1/acl/binding-rule/", CRUD, EXECUTED, WITH_META, auth_method::serve_rule),
+        ("/v1/acl/auth-methods", GET, EXECUTED, WITH_META, |api, req, caller| {
+            Box::pin(auth_method::list(api, req, caller))
+        }),
+        ("/v1/acl/auth-method", PUT, EXECUTED, WITH_META, |api, req, caller| {
             Box::pin(auth_method::write(api, req, caller, String::new()))
         }),
-        ("/v1/acl/auth-method/", CRUD, EXECUTED, auth_method::serve),
-        ("/v1/acl/tokens", GET, EXECUTED, |api, req, caller| Box::pin(token::list(api, req, caller))),
-        ("/v1/acl/token", PUT, EXECUTED, |api, req, caller| Box::pin(token::create(api, req, caller))),
-        ("/v1/acl/token/", CRUD, EXECUTED, token::serve),
-        ("/v1/acl/token/self", GET, BEARER, |api, req, caller| Box::pin(token::own(api, req, caller))),
-        ("/v1/acl/templated-policies", GET, READER, |api, req, caller| Box::pin(template::list(api, req, caller))),
-        ("/v1/acl/templated-policy/name/", GET, READER, |api, req, caller| Box::pin(template::read(api, req, caller))),
-        ("/v1/acl/templated-policy/preview/", POST, READER, |api, req, caller| {
+        ("/v1/acl/auth-method/", CRUD, EXECUTED, WITH_META, auth_method::serve),
+        ("/v1/acl/tokens", GET, EXECUTED, WITH_META, |api, req, caller| Box::pin(token::list(api, req, caller))),
+        ("/v1/acl/token", PUT, EXECUTED, WITH_META, |api, req, caller| Box::pin(token::create(api, req, caller))),
+        ("/v1/acl/token/", CRUD, EXECUTED, WITH_META, token::serve),
+        ("/v1/acl/token/self", GET, BEARER, NO_TENANCY.with_error_meta(), |api, req, caller| {
+            Box::pin(token::own(api, req, caller))
+        }),
+        ("/v1/acl/templated-policies", GET, READER, OF_AGENT, |api, req, caller| {
+            Box::pin(template::list(api, req, caller))
+        }),
+        ("/v1/acl/templated-policy/name/", GET, READER, OF_AGENT, |api, req, caller| {
+            Box::pin(template::read(api, req, caller))
+        }),
+        ("/v1/acl/templated-policy/preview/", POST, READER, OF_AGENT, |api, req, caller| {
             Box::pin(template::preview(api, req, caller))
         }),
-        ("/v1/acl/explain", &["GET", "PUT"], EXECUTED, |api, req, caller| {
+        ("/v1/acl/explain", &["GET", "PUT"], EXECUTED, NO_TENANCY, |api, req, caller| {
             Box::pin(question::explain(api, req, caller))
         }),
-        ("/v1/agent/token/", PUT, Guard::Agent(acl::Access::Write), |api, req, caller| {
+        ("/v1/agent/token/", PUT, Guard::Agent(acl::Access::Write), OF_AGENT.ignoring_tenancy(), |api, req, caller| {
             Box::pin(token::set_agent_token(api, req, caller))
         }),
-        ("/v1/internal/acl/authorize", POST, Guard::Handler("depends on the request"), |api, req, caller| {
-            Box::pin(question::authorize(api, req, caller))
+        (
+            "/v1/internal/acl/authorize",
+            POST,
+            Guard::Handler("depends on the request"),
+            NO_TENANCY,
+            |api, req, caller| Box::pin(question::authorize(api, req, caller)),
+        ),
+        ("/v1/acl/create", PUT, EXECUTED, NO_TENANCY, |api, req, caller| {
+            Box::pin(legacy::set(api, req, caller, false))
         }),
-        ("/v1/acl/create", PUT, EXECUTED, |api, req, caller| Box::pin(legacy::set(api, req, caller, false))),
-        ("/v1/acl/update", PUT, EXECUTED, |api, req, caller| Box::pin(legacy::set(api, req, caller, true))),
-        ("/v1/acl/destroy/", PUT, EXECUTED, |api, req, caller| Box::pin(legacy::destroy(api, req, caller))),
-        ("/v1/acl/info/", GET, BEARER, |api, req, caller| Box::pin(legacy::info(api, req, caller))),
-        ("/v1/acl/clone/", PUT, EXECUTED, |api, req, caller| Box::pin(legacy::clone(api, req, caller))),
-        ("/v1/acl/list", GET, EXECUTED, |api, req, caller| Box::pin(legacy::list(api, req, caller))),
-        ("/v1/acl/rules/translate", POST, READER, |api, req, caller| Box::pin(legacy::translate(api, req, caller))),
-        ("/v1/acl/rules/translate/", GET, EXECUTED, |api, req, caller| {
+        ("/v1/acl/update", PUT, EXECUTED, NO_TENANCY, |api, req, caller| Box::pin(legacy::set(api, req, caller, true))),
+        ("/v1/acl/destroy/", PUT, EXECUTED, NO_TENANCY, |api, req, caller| Box::pin(legacy::destroy(api, req, caller))),
+        ("/v1/acl/info/", GET, BEARER, NO_TENANCY.with_error_meta(), |api, req, caller| {
+            Box::pin(legacy::info(api, req, caller))
+        }),
+        ("/v1/acl/clone/", PUT, EXECUTED, NO_TENANCY, |api, req, caller| Box::pin(legacy::clone(api, req, caller))),
+        ("/v1/acl/list", GET, EXECUTED, NO_TENANCY.with_error_meta(), |api, req, caller| {
+            Box::pin(legacy::list(api, req, caller))
+        }),
+        ("/v1/acl/rules/translate", POST, READER, OF_AGENT.ignoring_tenancy(), |api, req, caller| {
+            Box::pin(legacy::translate(api, req, caller))
+        }),
+        ("/v1/acl/rules/translate/", GET, EXECUTED, NO_TENANCY, |api, req, caller| {
             Box::pin(legacy::translate_token(api, req, caller))
         }),
     ];
-    let route = |(pattern, methods, guard, handler)| Route { pattern, methods, guard, handler };
+    let route = |(pattern, methods, guard, facts, handler)| Route { pattern, methods, guard, facts, handler };
     routes.into_iter().map(route).collect()
-}
-
-/// Whether this is an ACL route, which always fails while ACLs are disabled.
-#[must_use]
-pub fn is_about_acls(pattern: &str) -> bool {
-    pattern.starts_with("/v1/acl/")
-        || matches!(pattern, "/v1/agent/token/" | "/v1/internal/acl/authorize" | "/v1/internal/ui/oidc-auth-methods")
 }
 
 /// The error for ACL routes while ACLs are disabled.

@@ -6,7 +6,7 @@ use acl::{Need, Resource};
 use net::blocking::Lane;
 
 use crate::Api;
-use crate::http::{Caller, Failure, Guard, Reply, Request, Route};
+use crate::http::{Caller, Facts, Failure, Guard, Reply, Request, Route};
 
 const EVENTS_DEFAULT: usize = 100;
 const EVENTS_MAX: usize = 10_000;
@@ -16,6 +16,7 @@ pub(super) fn routes() -> Vec<Route> {
         pattern: "/v1/agent/audit",
         methods: &["GET"],
         guard: Guard::Handler("agent:read and acl:read"),
+        facts: Facts::AGENT,
         handler: |api, req, caller| Box::pin(recent(api, req, caller)),
     }]
 }

@@ -12,7 +12,7 @@ use state::health::HealthCheck;
 
 use super::apply;
 use crate::Api;
-use crate::http::{Caller, Failure, Filtering, Guard, Reply, Request, Route, decode};
+use crate::http::{Caller, Facts, Failure, Filtering, Guard, Reply, Request, Route, decode};
 
 pub(super) fn routes() -> Vec<Route> {
     let one = Guard::Handler("service:write on the check's service, or node:write");
@@ -21,36 +21,42 @@ pub(super) fn routes() -> Vec<Route> {
             pattern: "/v1/agent/checks",
             methods: &["GET"],
             guard: Guard::Handler("service:read or node:read on each row"),
+            facts: Facts::AGENT,
             handler: |api, req, caller| Box::pin(list(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/check/register",
             methods: &["PUT"],
             guard: one,
+            facts: Facts::AGENT,
             handler: |api, req, caller| Box::pin(register(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/check/deregister/",
             methods: &["PUT"],
             guard: one,
+            facts: Facts::AGENT.with_any_id(),
             handler: |api, req, caller| Box::pin(deregister(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/check/pass/",
             methods: &["PUT"],
             guard: one,
+            facts: Facts::AGENT,
             handler: |api, req, caller| Box::pin(heartbeat(api, req, caller, "/v1/agent/check/pass/", Status::Passing)),
         },
         Route {
             pattern: "/v1/agent/check/warn/",
             methods: &["PUT"],
             guard: one,
+            facts: Facts::AGENT,
             handler: |api, req, caller| Box::pin(heartbeat(api, req, caller, "/v1/agent/check/warn/", Status::Warning)),
         },
         Route {
             pattern: "/v1/agent/check/fail/",
             methods: &["PUT"],
             guard: one,
+            facts: Facts::AGENT,
             handler: |api, req, caller| {
                 Box::pin(heartbeat(api, req, caller, "/v1/agent/check/fail/", Status::Critical))
             },
@@ -59,6 +65,7 @@ pub(super) fn routes() -> Vec<Route> {
             pattern: "/v1/agent/check/update/",
             methods: &["PUT"],
             guard: one,
+            facts: Facts::AGENT,
             handler: |api, req, caller| Box::pin(update(api, req, caller)),
         },
     ]

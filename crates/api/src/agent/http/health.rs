@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::shown::{AgentCheck, AgentService};
 use crate::Api;
-use crate::http::{Caller, Failure, Guard, REASON, Reply, Request, Route};
+use crate::http::{Caller, Facts, Failure, Guard, REASON, Reply, Request, Route};
 
 pub(super) fn routes() -> Vec<Route> {
     let guard = Guard::Handler("service:read on the service");
@@ -16,12 +16,14 @@ pub(super) fn routes() -> Vec<Route> {
             pattern: "/v1/agent/health/service/id/",
             methods: &["GET"],
             guard,
+            facts: Facts::AGENT,
             handler: |api, req, caller| Box::pin(by_id(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/health/service/name/",
             methods: &["GET"],
             guard,
+            facts: Facts::AGENT,
             handler: |api, req, caller| Box::pin(by_name(api, req, caller)),
         },
     ]

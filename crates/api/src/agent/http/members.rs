@@ -9,7 +9,7 @@ use filter::{Record, Shape, Value};
 use serde::Serialize;
 
 use crate::Api;
-use crate::http::{Caller, Failure, Filtering, Guard, Reply, Request, Route};
+use crate::http::{Caller, Facts, Failure, Filtering, Guard, Reply, Request, Route};
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -17,18 +17,21 @@ pub(super) fn routes() -> Vec<Route> {
             pattern: "/v1/agent/members",
             methods: &["GET"],
             guard: Guard::Handler("node:read on each row"),
+            facts: Facts::AGENT.ignoring_namespace(),
             handler: |api, req, caller| Box::pin(members(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/join/",
             methods: &["PUT"],
             guard: Guard::Agent(Access::Write),
+            facts: Facts::AGENT.ignoring_namespace(),
             handler: |api, req, caller| Box::pin(join(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/force-leave/",
             methods: &["PUT"],
             guard: Guard::Operator(Access::Write),
+            facts: Facts::AGENT.ignoring_namespace(),
             handler: |api, req, caller| Box::pin(force_leave(api, req, caller)),
         },
     ]

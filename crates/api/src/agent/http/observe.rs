@@ -15,7 +15,7 @@ use net::blocking::Lane;
 use tokio::sync::mpsc;
 
 use crate::Api;
-use crate::http::{Body, Caller, Failure, Guard, REASON, Reply, Request, Route, indented};
+use crate::http::{Body, Caller, Facts, Failure, Guard, REASON, Reply, Request, Route, indented};
 
 /// How many chunks of a stream are buffered for its client.
 const STREAM_PIECES: usize = 16;
@@ -32,24 +32,28 @@ pub(super) fn routes() -> Vec<Route> {
             pattern: "/v1/agent/metrics",
             methods: &["GET"],
             guard: Guard::Agent(Access::Read),
+            facts: Facts::AGENT.ignoring_tenancy(),
             handler: |api, req, caller| Box::pin(metrics(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/metrics/stream",
             methods: &["GET"],
             guard: Guard::Agent(Access::Read),
+            facts: Facts::AGENT.ignoring_tenancy(),
             handler: |api, req, caller| Box::pin(metrics_stream(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/monitor",
             methods: &["GET"],
             guard: Guard::Agent(Access::Read),
+            facts: Facts::AGENT.ignoring_tenancy(),
             handler: |api, req, caller| Box::pin(monitor(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/host",
             methods: &["GET"],
             guard: Guard::Operator(Access::Read),
+            facts: Facts::AGENT.ignoring_tenancy(),
             handler: |api, req, caller| Box::pin(host(api, req, caller)),
         },
     ]

@@ -11,7 +11,7 @@ use wire::duration::GoDuration;
 
 use super::members;
 use crate::Api;
-use crate::http::{Caller, Failure, Guard, Reply, Request, Route};
+use crate::http::{Caller, Facts, Failure, Guard, Reply, Request, Route};
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -19,30 +19,35 @@ pub(super) fn routes() -> Vec<Route> {
             pattern: "/v1/agent/self",
             methods: &["GET"],
             guard: Guard::Agent(Access::Read),
+            facts: Facts::AGENT.ignoring_tenancy(),
             handler: |api, req, caller| Box::pin(about(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/version",
             methods: &["GET"],
             guard: Guard::Open("the version is public in Consul"),
+            facts: Facts::AGENT.ignoring_tenancy(),
             handler: |api, req, caller| Box::pin(version(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/maintenance",
             methods: &["PUT"],
             guard: Guard::Node(Access::Write),
+            facts: Facts::AGENT.ignoring_tenancy(),
             handler: |api, req, caller| Box::pin(maintenance(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/reload",
             methods: &["PUT"],
             guard: Guard::Agent(Access::Write),
+            facts: Facts::AGENT.ignoring_tenancy(),
             handler: |api, req, caller| Box::pin(reload(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/leave",
             methods: &["PUT"],
             guard: Guard::Agent(Access::Write),
+            facts: Facts::AGENT.ignoring_tenancy(),
             handler: |api, req, caller| Box::pin(leave(api, req, caller)),
         },
     ]

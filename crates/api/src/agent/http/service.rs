@@ -12,7 +12,7 @@ use wire::duration::GoDuration;
 use super::apply;
 use super::shown::AgentService;
 use crate::Api;
-use crate::http::{Caller, Failure, Filtering, Guard, Reply, Request, Route, decode};
+use crate::http::{Caller, Facts, Failure, Filtering, Guard, Load, Reply, Request, Route, decode};
 
 const CONTENT_HASH: HeaderName = HeaderName::from_static("x-consul-contenthash");
 
@@ -24,30 +24,35 @@ pub(super) fn routes() -> Vec<Route> {
             pattern: "/v1/agent/services",
             methods: &["GET"],
             guard: rows,
+            facts: Facts::AGENT,
             handler: |api, req, caller| Box::pin(list(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/service/",
             methods: &["GET"],
             guard: Guard::Handler("service:read on the service"),
+            facts: Facts::AGENT,
             handler: |api, req, caller| Box::pin(show(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/service/register",
             methods: &["PUT"],
             guard: one,
+            facts: Facts::AGENT.with_body(Load::Registration),
             handler: |api, req, caller| Box::pin(register(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/service/deregister/",
             methods: &["PUT"],
             guard: one,
+            facts: Facts::AGENT.with_any_id(),
             handler: |api, req, caller| Box::pin(deregister(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/service/maintenance/",
             methods: &["PUT"],
             guard: one,
+            facts: Facts::AGENT,
             handler: |api, req, caller| Box::pin(maintenance(api, req, caller)),
         },
     ]

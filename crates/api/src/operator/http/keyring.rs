@@ -13,13 +13,14 @@ use serde::Deserialize;
 use wire::http_api::{RELAY_FACTOR_MAX, RELAY_FACTOR_RANGE};
 
 use crate::Api;
-use crate::http::{Caller, Failure, Guard, Reply, Request, Route, decode};
+use crate::http::{Caller, Facts, Failure, Guard, Reply, Request, Route, decode};
 
 pub(super) fn route() -> Route {
     Route {
         pattern: "/v1/operator/keyring",
         methods: &["GET", "POST", "PUT", "DELETE"],
         guard: Guard::Handler("keyring:read to list, else keyring:write, checked after parsing"),
+        facts: Facts::AGENT.ignoring_tenancy(),
         handler: |api, req, caller| Box::pin(keyring(api, req, caller)),
     }
 }
