@@ -61,6 +61,14 @@ pub(super) struct Mark {
     pub is_new: bool,
 }
 
+impl Mark {
+    /// Whether the catalog has this check under another service than the one that the write gives it.
+    fn is_moved(&self, item: &Item, sent: &Sent) -> bool {
+        let is_elsewhere = |home| !self.homes.is_empty() && !self.homes.contains(home);
+        matches!(item, Item::Check(_)) && sent.home.as_ref().is_some_and(is_elsewhere)
+    }
+}
+
 /// A write that is under way.
 #[derive(Debug)]
 pub(super) struct Sent {
@@ -286,7 +294,7 @@ impl Marks {
             return Verdict::Nothing;
         }
         match outcome {
-            Outcome::Conflict if self.retries_conflict(&sent.item, local) => Verdict::Nothing,
+            Outcome::Conflict if self.retries_conflict(&sent, local) => Verdict::Nothing,
             Outcome::Conflict | Outcome::Denied if self.clears_the_way(&sent) => Verdict::Nothing,
             _ => self.refuse(&sent.item, outcome),
         }
@@ -312,11 +320,14 @@ impl Marks {
         false
     }
 
-    fn retries_conflict(&mut self, item: &Item, local: &Local) -> bool {
+    fn retries_conflict(&mut self, sent: &Sent, local: &Local) -> bool {
+        let item = &sent.item;
+        // A transaction also fails if its token may not take a check from another service.
+        let moves_check = sent.items().any(|item| self.all.get(&item).is_some_and(|mark| mark.is_moved(&item, sent)));
         let Some(mark) = self.all.get_mut(item) else { return true };
         mark.conflicts = mark.conflicts.saturating_add(1);
         // The comparisons do not show the service, but it is there: the agent's token may not read it.
-        let is_hidden = mark.conflicts > 1 && mark.index == Some(Index::default());
+        let is_hidden = mark.conflicts > 1 && mark.index == Some(Index::default()) && !moves_check;
         if is_hidden && !mark.is_requested {
             self.all.remove(item);
             return true;
@@ -331,12 +342,13 @@ impl Marks {
 
     /// After a denial, plans to remove the records of other services that were in the way. Returns whether there are any.
     fn clears_the_way(&mut self, sent: &Sent) -> bool {
-        let Some(home) = &sent.home else { return false };
+        if sent.home.is_none() {
+            return false;
+        }
         let mut has_any = false;
         for item in sent.items() {
             let Some(mark) = self.all.get_mut(&item) else { continue };
-            let is_moved = matches!(item, Item::Check(_)) && !mark.homes.is_empty() && !mark.homes.contains(home);
-            mark.removes_first = mark.replaces_other || is_moved;
+            mark.removes_first = mark.replaces_other || mark.is_moved(&item, sent);
             has_any |= mark.removes_first;
         }
         has_any

@@ -32,6 +32,7 @@ fn promises_are_kept_in_rare_cases() {
         (4132, "a full disk loses the removal of a service, but not that of its check"),
         (3035, "a check moves away from a service that waits for a comparison"),
         (6278, "a check moves to a service with another token, and the response is lost"),
+        (5406, "a check moves to a service whose tags belong to the catalog, and the agent restarts"),
     ] {
         assert_eq!(run(seed, Planted::Nothing).breaches, [""; 0], "{case}");
     }
