@@ -105,6 +105,20 @@ fn dns_fails_on_all_agents_if_its_token_is_unknown() {
 }
 
 #[test]
+fn dns_runs_a_prepared_query_with_its_stored_token_on_all_agents() {
+    let (servers, client) = cluster();
+    for (name, token) in [("known", ROOT), ("unknown", "77777777-2222-3333-4444-555555555555")] {
+        let query = json!({"Name": name, "Token": token, "Service": {"Service": "consul"}});
+        client.1.post("/v1/query", query.to_string()).header("X-Consul-Token", ROOT).status(200);
+    }
+    for (_, agent) in servers.iter().chain([&client]) {
+        let code = |name: &str| agent.dig(format!("{name}.query.consul"), "A").ask().code;
+        wait_until("the query finds the servers", || code("known") == 0);
+        wait_until("the other query gets SERVFAIL", || code("unknown") == 2);
+    }
+}
+
+#[test]
 fn without_servers_a_client_agent_uses_cached_tokens() {
     let (servers, (_home, client)) = cluster();
     let status = |secret: &str| client.get("/v1/agent/self").header("X-Consul-Token", secret).send().code;

@@ -212,6 +212,10 @@ impl Context<'_> {
         if let Some(fetched) = self.fetched {
             return Ok(fetched.execute(datacenter, query)?);
         }
+        // Only the usual route resolves the token that is stored with a query.
+        if state::Query::captured_token(query, self.state).is_some() {
+            return Err(LookupError::Others);
+        }
         let found = self.ask_in(datacenter, query)?;
         let is_complete = !found.answer.nodes.is_empty() || found.answer.query.service.failover.is_empty();
         if is_complete { Ok(found) } else { Err(LookupError::Others) }
