@@ -1,19 +1,15 @@
-//! Runs each target on its seeds and their mutations, for a limited time.
+//! Runs each target on its seeds and a fixed number of their mutations.
 //!
-//! The mutations are deterministic. `FUZZING_SEED` selects others and `FUZZING_SECONDS` runs longer. A failure prints
+//! The mutations are deterministic. `FUZZING_SEED` selects others and `FUZZING_TIMES` multiplies them. A failure prints
 //! the input as a byte string; add it to the seeds with a descriptive name. `WRITE_SEEDS=1` regenerates the generated
 //! seeds.
 
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use fuzzing::{TARGETS, Target, call_seeds, command_seeds, gossip_seeds, message_seeds, migration_seeds};
 
-/// A run stops after this many mutations or after `SPAN`, whichever comes first.
-const MUTATIONS: u32 = 20_000;
-const SPAN: Duration = Duration::from_secs(3);
 /// Longer inputs find nothing that shorter ones do not.
 const LENGTH_MAX: usize = 4096;
 /// A dictionary of byte sequences that are significant in the formats.
@@ -116,21 +112,16 @@ fn word(bytes: &[u8], at: usize) -> std::ops::Range<usize> {
     at - before..at + after
 }
 
-fn exercise(name: &str) {
+fn exercise(name: &str, mutations: u64) {
     let target = TARGETS.iter().find(|target| target.name == name).expect("the list has it");
     let seeds = seeds(name);
     assert!(!seeds.is_empty(), "{name} has no seeds");
     seeds.iter().for_each(|seed| run(target, seed));
     run(target, b"");
     let mut rng = SeededRng(from_environment("FUZZING_SEED").unwrap_or(1).wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
-    let span = from_environment("FUZZING_SECONDS").map(Duration::from_secs);
-    let (start, most) = (Instant::now(), if span.is_some() { u32::MAX } else { MUTATIONS });
-    let mut count = 0;
-    while count < most && start.elapsed() < span.unwrap_or(SPAN) {
+    for _ in 0..mutations * from_environment("FUZZING_TIMES").unwrap_or(1) {
         run(target, &rng.mutated(&seeds));
-        count += 1;
     }
-    eprintln!("{name}: {count} mutations in {:?}", start.elapsed());
 }
 
 fn run(target: &Target, input: &[u8]) {
@@ -173,16 +164,33 @@ fn generated_seeds_exist() {
 }
 
 macro_rules! targets {
-    ($($name:ident)*) => { $(
+    ($($name:ident: $mutations:literal,)*) => { $(
         #[test]
         fn $name() {
-            exercise(stringify!($name));
+            exercise(stringify!($name), $mutations);
         }
     )* };
 }
 
+// Each takes up to about three seconds.
 targets! {
-    config_files dns_packets filters go_texts gossip_keyrings gossip_machines gossip_packets gossip_snapshots
-    gossip_streams hcl_texts http_connections json_bodies log_entries msgpack_values raft_messages rpc_connections
-    snapshot_archives consul_raft_calls migration_steps
+    config_files: 3_000,
+    consul_raft_calls: 250,
+    dns_packets: 20_000,
+    filters: 6_000,
+    go_texts: 20_000,
+    gossip_keyrings: 20_000,
+    gossip_machines: 800,
+    gossip_packets: 13_000,
+    gossip_snapshots: 20_000,
+    gossip_streams: 5_000,
+    hcl_texts: 20_000,
+    http_connections: 1_200,
+    json_bodies: 6_000,
+    log_entries: 6_000,
+    migration_steps: 1_500,
+    msgpack_values: 20_000,
+    raft_messages: 9_000,
+    rpc_connections: 3_500,
+    snapshot_archives: 10_000,
 }
