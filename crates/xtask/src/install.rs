@@ -10,7 +10,8 @@ use anyhow::{Context as _, Result, bail};
 use crate::step::{output, run, succeeds};
 
 /// Programs that some tests run: a command that detects each one, and its Debian package.
-const PROGRAMS: [(&[&str], &str); 6] = [
+const PROGRAMS: [(&[&str], &str); 7] = [
+    (&["python3", "-c", "import ensurepip"], "python3-venv"),
     (&["unshare", "--version"], "util-linux"),
     (&["ip", "-V"], "iproute2"),
     (&["tc", "-V"], "iproute2"),
@@ -19,14 +20,20 @@ const PROGRAMS: [(&[&str], &str); 6] = [
     (&["serf", "version"], "serf"),
 ];
 
+/// Programs that Debian lacks, with their package and its directory: an S3 server, and a Consul under the MPL.
+const FROM_CONDA_FORGE: [(&str, &str, &str); 2] =
+    [("weed", "seaweedfs=4.18", "target/seaweedfs"), ("consul", "consul=1.7.3", "target/consul-1.7")];
+
 /// Installs the missing optional programs. Failures are reported here, and the affected tests are listed as skipped.
 pub(crate) fn programs_for_tests() {
     // Installing this package would start it as a service.
     if let Err(error) = unpack("prometheus", &["prometheus"]) {
         eprintln!("==> {error:#}");
     }
-    if let Err(error) = seaweedfs() {
-        eprintln!("==> {error:#}");
+    for (program, package, dir) in FROM_CONDA_FORGE {
+        if let Err(error) = from_conda_forge(program, package, dir) {
+            eprintln!("==> {error:#}");
+        }
     }
     for (probe, package) in PROGRAMS {
         if succeeds(Command::new(probe[0]).args(&probe[1..])) {
@@ -38,16 +45,15 @@ pub(crate) fn programs_for_tests() {
     }
 }
 
-/// Installs an S3 server into `target/seaweedfs`. Debian has none.
-fn seaweedfs() -> Result<()> {
-    let dir = std::path::absolute("target/seaweedfs")?;
-    if [dir.join("bin/weed"), "weed".into()].iter().any(|program| succeeds(Command::new(program).arg("version"))) {
+fn from_conda_forge(program: &str, package: &str, dir: &str) -> Result<()> {
+    let dir = std::path::absolute(dir)?;
+    if succeeds(Command::new(dir.join("bin").join(program)).arg("version")) {
         return Ok(());
     }
-    eprintln!("==> SeaweedFS is missing; installing it into {}", dir.display());
+    eprintln!("==> installing {package} into {}", dir.display());
     let mut conda = Command::new("micromamba");
     conda.args(["create", "--quiet", "--yes", "--override-channels", "--channel=conda-forge", "--prefix"]);
-    run(conda.arg(dir).arg("seaweedfs=4.18")).context("SeaweedFS cannot be installed without micromamba")
+    run(conda.arg(dir).arg(package)).with_context(|| format!("{package} cannot be installed without micromamba"))
 }
 
 /// Unpacks these packages into `target/<program>`, unless the program is installed or already there.

@@ -1,7 +1,6 @@
 //! Developer commands: `cargo xtask <command>`.
 //!
-//! `test` runs all checks and changes no tracked files. `fix` applies automatic fixes. Both install their other
-//! requirements (toolchain components, Python environments) or report what is missing.
+//! `test` is for every change, and installs nothing outside of the checkout. `.ci/run` calls `tools`, `test` and `ci`.
 
 mod cargo_install;
 mod deny;
@@ -13,9 +12,11 @@ mod package;
 mod proof;
 mod properties;
 mod python;
+mod rust_tests;
 mod sim;
 mod step;
 mod tally;
+mod twin;
 mod ui;
 mod upgrade;
 
@@ -28,18 +29,22 @@ use crate::step::{Steps, cargo};
 
 const USAGE: &str = "Usage: cargo xtask <command>
 
-  test                      format, lints, every test, Python clients; stops at the first failure
+  test                      the Rust tests that this machine can run, and the main job with python-consul
+  tools                     installs the programs that more of those tests need; as root, also Debian packages
+  ci                        all other checks: lint, python, twin, moving, ui, manual, and the installation from git
+  lint                      format, Clippy, types and lints of Python, and the dependencies
   fix                       formats, and applies what clippy can fix by itself
   package [binary]          builds a tarball, a Debian package and a container image into target/packages
-  manual [page]             only the commands of the manual in `test`, which also test the packages
-  moving [test]             only the moves from real Consul and back in `test`; set CONSUL_ORACLE or CONSUL_1_7
+  manual [page]             the commands of the manual, which also test the packages
+  moving [test]             moves from real Consul and back; set CONSUL_ORACLE or CONSUL_1_7
   fuzz [target] [seconds]   fuzzes one target (default: each in turn), 60 seconds unless told
   properties [cases] [seed] property tests with other inputs than `test` uses (default: 10000 cases, a new seed)
   sim [seeds] [first]       simulates clusters and how they begin (default: 100 seeds, from 1), and breaks rules on purpose
   upgrade <commit>          upgrades clusters under load from that commit, in every order, and goes back once
-  deny                      only the check of the dependencies in `test`: licences, bans, sources, advisories
-  python                    only the Python flows of `test`
-  ui                        only the checks of the web UI in `test`
+  deny                      checks the dependencies: licences, bans, sources, advisories
+  python                    the Python clients
+  twin                      random and concurrent operations; also against Consul if CONSUL_ORACLE is set
+  ui                        checks the web UI, also in a browser
   ui measure                how large and how fast the web UI is
   screenshots               takes the screenshots of the manual anew
 ";
@@ -49,6 +54,13 @@ fn main() -> ExitCode {
     let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let done = enter_root().and_then(|()| match words[..] {
         ["test"] => proof::test(),
+        ["tools"] => {
+            proof::tools();
+            Ok(())
+        }
+        ["ci"] => proof::ci(),
+        ["lint"] => proof::lint_only(),
+        ["twin"] => proof::twin_only(),
         ["deny"] => proof::deny_only(),
         ["python"] => proof::python_only(),
         ["ui"] => proof::ui_only(),

@@ -1,4 +1,4 @@
-//! Runs steps in sequence, printing each with the elapsed time. The first failure ends the run.
+//! Runs steps in sequence, printing each with the elapsed time.
 
 use std::ffi::OsStr;
 use std::process::Command;

@@ -32,6 +32,13 @@ impl Tally {
         self.run_to(command, std::io::stdout(), std::io::stderr())
     }
 
+    /// Like `run`, but the output is only part of an error.
+    pub(crate) fn run_quietly(&mut self, command: &mut Command) -> Result<()> {
+        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let result = self.run_to(command, &mut out, &mut err);
+        result.with_context(|| format!("{}{}", String::from_utf8_lossy(&out), String::from_utf8_lossy(&err)))
+    }
+
     fn run_to(&mut self, command: &mut Command, mut out: impl Write, mut err: impl Write + Send) -> Result<()> {
         let name = line(command);
         let mut child = command
@@ -78,13 +85,15 @@ impl Tally {
 
     /// Lists the skipped tests, then prints one line with the counts.
     pub(crate) fn report(&self) {
-        for skipped in &self.skipped {
+        let mut all: Vec<_> = self.skipped.iter().collect();
+        all.sort();
+        for skipped in all {
             println!("skipped: {skipped}");
         }
         println!("{}", self.counts());
     }
 
-    fn counts(&self) -> String {
+    pub(crate) fn counts(&self) -> String {
         let skipped = self.skipped.len();
         // The runner has counted a test that skipped itself as passed.
         format!(
@@ -146,7 +155,7 @@ impl Tally {
         }
     }
 
-    fn add(&mut self, other: Self) {
+    pub(crate) fn add(&mut self, other: Self) {
         self.passed += other.passed;
         self.failed += other.failed;
         self.ignored += other.ignored;

@@ -55,7 +55,9 @@ pub(crate) fn check(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
             eprintln!("==> {error:#}");
         }
     }
-    crate::python::envoy()?;
+    if let Err(error) = crate::python::envoy() {
+        eprintln!("==> {error:#}");
+    }
     tally.run(&mut in_browser(&python, "target/debug/curule", &["-m", "unittest", "discover", "-s", TESTS])?)
 }
 

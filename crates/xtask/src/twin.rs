@@ -1,0 +1,42 @@
+//! Sends random operations to two deployments, and concurrent ones to one (`tests/twin`). The seeds are fixed.
+
+use std::ffi::OsStr;
+use std::path::absolute;
+
+use anyhow::Result;
+
+use crate::moving::in_own_network;
+use crate::step::{Steps, run, succeeds};
+use crate::tally::Tally;
+
+pub(crate) const STEPS: usize = 3;
+
+pub(crate) fn check(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
+    let curule = absolute("target/debug/curule")?.into_os_string();
+    let consul = std::env::var_os("CONSUL_ORACLE").filter(|path| !path.is_empty());
+    let mut script = |name: &str, file: &str, programs: Option<&[&OsStr]>, flags: &str| -> Result<()> {
+        steps.announce(name);
+        match programs {
+            None => tally.skip(name, "CONSUL_ORACLE is not set"),
+            Some(_) if !succeeds(in_own_network().arg("true")) => {
+                tally.skip(name, "network namespaces are not available")
+            }
+            Some(programs) => {
+                run(in_own_network().args(["python3", "-B", file]).args(programs).args(flags.split(' ')))?;
+                tally.pass(name);
+            }
+        }
+        Ok(())
+    };
+    let name = "a client agent answers like its server";
+    script(name, "tests/twin/twin.py", Some(&[&curule, &curule]), "--paths --runs 4 --shrink 0")?;
+    script(
+        "concurrent readers see nothing stale or forbidden",
+        "tests/twin/race.py",
+        Some(&[&curule]),
+        "--seconds 10",
+    )?;
+    let both = consul.as_deref().map(|consul| [consul, &curule]);
+    let flags = "--expect deliberate,version,better,harmless --runs 8";
+    script("Curule answers like Consul 1.16.3", "tests/twin/twin.py", both.as_ref().map(|both| &both[..]), flags)
+}
