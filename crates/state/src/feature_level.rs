@@ -44,7 +44,7 @@ impl Level {
     /// Adds no commands. The IDs of sessions, of their checks and of prepared queries ignore case, and two more changes
     /// raise the index of a response.
     pub const FOLDED_IDS: Level = Level(8);
-    /// The highest level that this version supports.
+    /// The highest level that this version supports. It is the middle number of the version.
     pub const LATEST: Level = Level::FOLDED_IDS;
 
     /// The command that raises a cluster to this level.

@@ -45,6 +45,11 @@ fn a_held_level_refuses_new_features_until_it_is_released() {
 }
 
 #[test]
+fn the_version_names_the_feature_level() {
+    assert_eq!(env!("CARGO_PKG_VERSION_MINOR"), Level::LATEST.to_string());
+}
+
+#[test]
 fn a_server_with_other_data_is_reported() {
     let mut servers = three();
     let follower = (leading(&servers) + 1) % 3;
