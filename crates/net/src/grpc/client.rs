@@ -3,6 +3,7 @@
 use futures_util::Stream;
 use http::Uri;
 use http::uri::PathAndQuery;
+use http_body_util::BodyExt as _;
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use prost::Message;
@@ -59,15 +60,26 @@ impl Channel {
         self.client().streaming(request, path, ProstCodec::default()).await.map(Response::into_inner)
     }
 
-    fn client(
-        mut self,
-    ) -> Grpc<impl GrpcService<Body, ResponseBody = hyper::body::Incoming, Error = Status, Future: Send> + Send> {
+    fn client(mut self) -> Grpc<impl GrpcService<Body, ResponseBody = Body, Error = Status, Future: Send> + Send> {
         let send = service_fn(move |request| {
             let sending = self.0.send_request(request);
-            async { sending.await.map_err(|error| Status::unavailable(error.to_string())) }
+            async { sending.await.map(without_details).map_err(|error| Status::unavailable(error.to_string())) }
         });
         Grpc::with_origin(send, Uri::from_static("http://server")).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
     }
+}
+
+/// Drops the details of a status. We never read them, and `tonic` panics if they are not base64.
+fn without_details(mut response: http::Response<hyper::body::Incoming>) -> http::Response<Body> {
+    response.headers_mut().remove(Status::GRPC_STATUS_DETAILS);
+    response.map(|body| {
+        Body::new(body.map_frame(|mut frame| {
+            if let Some(trailers) = frame.trailers_mut() {
+                trailers.remove(Status::GRPC_STATUS_DETAILS);
+            }
+            frame
+        }))
+    })
 }
 
 /// Makes a unary call, and closes the connection.

@@ -179,3 +179,26 @@ async fn broken_or_endless_headers_close_the_connection() {
         assert_eq!(raw(&[headers, frame(0, 1, 1, &framed("a"))]).await, None);
     }
 }
+
+#[tokio::test]
+async fn unreadable_details_of_a_status_are_ignored() {
+    for in_trailers in [false, true] {
+        let (ours, theirs) = tokio::io::duplex(64 << 10);
+        tokio::spawn(async move {
+            let mut connection = h2::server::handshake(theirs).await.unwrap();
+            let (_request, mut respond) = connection.accept().await.unwrap().unwrap();
+            let status = http::Response::builder().header("grpc-status", "5").header("grpc-status-details-bin", "!");
+            let status = status.body(()).unwrap();
+            if in_trailers {
+                let mut body = respond.send_response(http::Response::new(()), false).unwrap();
+                body.send_trailers(status.into_parts().0.headers).unwrap();
+            } else {
+                respond.send_response(status, true).unwrap();
+            }
+            connection.accept().await;
+        });
+        let called =
+            super::call::<String, String>(Box::new(ours), "/test.Echo/Once", Request::new(String::new())).await;
+        assert_eq!(called.unwrap_err().code(), Code::NotFound);
+    }
+}
