@@ -1,6 +1,8 @@
 //! gRPC checks: the standard health service, `grpc.health.v1.Health/Check`.
 //!
 //! Invariants: one run is one call on a new connection, bounded by its timeout; oversized responses are rejected.
+//!
+//! It does not use `tonic`: the output has the texts of Go's client, which need the HTTP status and the errors of `h2`.
 
 use std::time::Duration;
 
@@ -194,18 +196,7 @@ impl GrpcResponse {
 
 /// `grpc-message` escapes bytes as `%NN`.
 fn unescaped(text: &[u8]) -> String {
-    let mut out = Vec::with_capacity(text.len());
-    let mut rest = text;
-    while let Some((byte, after)) = rest.split_first() {
-        let escaped = (*byte == b'%')
-            .then(|| after.get(..2))
-            .flatten()
-            .and_then(|digits| std::str::from_utf8(digits).ok())
-            .and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        out.push(escaped.unwrap_or(*byte));
-        rest = if escaped.is_some() { &after[2..] } else { after };
-    }
-    super::output::as_text(&out)
+    super::output::as_text(&percent_encoding::percent_decode(text).collect::<Vec<_>>())
 }
 
 fn status_name(status: i32) -> String {
