@@ -10,6 +10,7 @@ mod links;
 mod purity;
 mod queries;
 mod sources;
+mod stored;
 mod tree;
 
 /// Fails a test with a list of everything that is wrong, not just the first thing.
