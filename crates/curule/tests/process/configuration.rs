@@ -75,9 +75,10 @@ fn blocking_queries_wait_as_long_as_is_configured() {
 
 #[test]
 fn a_start_that_fails_says_why_in_the_log() {
-    let socket = |setting: &str| {
-        format!("addresses {{ http = \"unix:///tmp/curule-never.sock\" }} unix_sockets {{ {setting} }}")
-    };
+    let dir = tempfile::tempdir().expect("there is a temporary directory");
+    let path = dir.path().join("never.sock");
+    let socket =
+        |setting: &str| format!("addresses {{ http = \"unix://{}\" }} unix_sockets {{ {setting} }}", path.display());
     let table = [
         ("protocol = 9".to_owned(), "Protocol version '9' too high. Must be in range: [2, 3]"),
         ("protocol = 1".to_owned(), "Protocol version '1' too low. Must be in range: [2, 3]"),

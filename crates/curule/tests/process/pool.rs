@@ -151,7 +151,11 @@ fn changed_keys_outlive_a_restart() {
         wait_until("all three are registered", || is_health(&first, node, Some("passing")));
     }
     let key = |key: &str| serde_json::json!({ "Key": key }).to_string();
-    // The WAN pools merge later; only the LAN pool matters here.
+    // A member that joins the WAN pool after the new key was installed would lack it.
+    for agent in [&first, &second, &third] {
+        let members = || agent.get("/v1/agent/members?wan=1").json().as_array().map_or(0, Vec::len);
+        wait_until("the WAN pools have merged", || members() == 3);
+    }
     first.post("/v1/operator/keyring", key(NEW)).status(200);
     first.put("/v1/operator/keyring", key(NEW)).status(200);
     first.delete("/v1/operator/keyring").body(key(OLD)).status(200);
