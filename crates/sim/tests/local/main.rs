@@ -49,7 +49,9 @@ fn broken_rules_are_noticed() {
             Planted::RemovalsForgotten => "the agent and the catalog differ",
         };
         let is_noticed = |seed| run(seed, planted).breaches.iter().any(|breach| breach.contains(expected));
-        assert!((1..=2000).any(is_noticed), "{planted:?} goes unnoticed");
+        // Few seeds notice this one, so the search begins near one that does.
+        let first = if planted == Planted::RemovalsForgotten { 390 } else { 1 };
+        assert!((first..=2000).any(is_noticed), "{planted:?} goes unnoticed");
     }
 }
 
