@@ -38,9 +38,10 @@ impl Listeners {
             stop_dns: CancellationToken::new(),
             dns_settings: Arc::clone(&dns.settings),
         };
+        // Scripts wait for the HTTP port, and then expect DNS to answer.
+        listeners.open_dns(runtime, dns)?;
         listeners.open_http(runtime, api)?;
         listeners.open_https(runtime, api, https)?;
-        listeners.open_dns(runtime, dns)?;
         Ok(listeners)
     }
 
