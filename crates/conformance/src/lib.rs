@@ -1,10 +1,11 @@
 //! The harness of the conformance tests: black-box checks of one running agent, over its sockets only.
 //!
 //! The agent is chosen at run time. With `CONFORMANCE_HTTP=host:port` (and `CONFORMANCE_DNS`) the tests use an agent
-//! that is already running. Run them against HashiCorp's Consul to prove the expectations themselves. Otherwise each
-//! test binary starts one Curule agent with `-dev` (`CURULE_BIN`, or `curule` beside the test executable's directory).
+//! that is already running; add `--test-threads=1` then. Run them against HashiCorp's Consul to prove the expectations
+//! themselves. Otherwise each file of tests starts one Curule agent with `-dev` (`CURULE_BIN`, or `curule` beside the
+//! test executable's directory).
 //!
-//! Invariants: all tests of a binary share one agent and run in parallel, so each uses unique names ([`unique`]); no
+//! Invariants: all tests of a file share one agent and run in parallel, so each uses unique names ([`unique`]); no
 //! agent outlives its test process, however that ends; every wait has a bound.
 //! This crate uses no other crate of ours, so it tests Consul and Curule in the same way.
 

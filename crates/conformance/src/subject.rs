@@ -5,10 +5,12 @@
 //! the shell then kills the agent. This needs no exit handler, so a panic, an abort or a SIGKILL leaves no orphan.
 
 use crate::{Call, Question, Value, eventually, free_port, json};
+use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::panic::Location;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::sync::OnceLock;
+use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 /// How long an agent may take until it has a leader and is registered in the catalog.
@@ -38,10 +40,13 @@ impl Drop for Agent {
     }
 }
 
-/// The agent that all tests of this process share.
+/// The agent that the tests of the caller's file share. Some files change settings that affect all others.
+#[track_caller]
 pub fn agent() -> &'static Agent {
-    static AGENT: OnceLock<Agent> = OnceLock::new();
-    AGENT.get_or_init(|| match std::env::var("CONFORMANCE_HTTP") {
+    static BY_FILE: Mutex<BTreeMap<&str, &OnceLock<Agent>>> = Mutex::new(BTreeMap::new());
+    let file = Location::caller().file();
+    let agent = *BY_FILE.lock().expect("no holder panics").entry(file).or_insert_with(|| Box::leak(Box::default()));
+    agent.get_or_init(|| match std::env::var("CONFORMANCE_HTTP") {
         Ok(http) => Agent::at(resolve(&http), std::env::var("CONFORMANCE_DNS").ok().map(|dns| resolve(&dns))),
         Err(_) => start_agent(&[]),
     })
