@@ -4,7 +4,7 @@
 //! known server. [`Cluster::of_datacenter`] returns a handle for another datacenter, so callers treat all datacenters
 //! alike.
 //!
-//! Not here: queries (`read.rs`), and the route that all requests take (`call.rs`).
+//! Not here: queries (`read.rs`), endpoints (`endpoint/calling.rs`), and the route that all requests take (`call.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,18 +12,14 @@ use std::time::Duration;
 use acl::{AllowAll, Authorizer, ForwardedToken, Secret};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use server::{QueryMeta, ReadMode, Registration, ResponseCache};
 use state::acl::Policy;
 use state::catalog::{NodeService, RegisterRequest};
 use state::session::Session;
 use state::{Command, Outcome, ReadSet, State, Topic};
-use wire::rpc::Empty;
 
 use crate::cache::ReadCache;
 use crate::call::{Attempt, Request};
-use crate::endpoint::Endpoint;
 use crate::limits::CallLimits;
 use crate::lookup::{Source, TokenCache};
 use crate::reuse::Reuse;
@@ -293,32 +289,6 @@ impl Cluster {
             };
             self.call(Request::new(spec, may), attempt).await
         })
-    }
-
-    /// Runs an endpoint on a server that can handle it.
-    pub async fn run<E: Endpoint>(&self, request: &E, may: &Arc<dyn Authorizer>) -> Result<E::Answer, Error> {
-        let attempt = |attempt| async move {
-            match attempt {
-                Attempt::Here(server, may) => server.run(request.clone(), &may).await,
-                Attempt::There(remote) => remote.ask(&E::SPEC, request).await,
-            }
-        };
-        self.call(Request::new(&E::SPEC, may), attempt).await
-    }
-
-    /// Calls a method on another server: from a client agent, or in another datacenter.
-    pub async fn ask<A: Serialize + Sync, R: DeserializeOwned>(
-        &self,
-        spec: &'static MethodSpec,
-        args: &A,
-        may: &Arc<dyn Authorizer>,
-    ) -> Result<R, Error> {
-        self.call(Request::new(spec, may), |attempt| async move { attempt.remote()?.ask(spec, args).await }).await
-    }
-
-    /// Like `ask`, for a method without arguments that needs no token.
-    pub async fn ask_public<R: DeserializeOwned>(&self, spec: &'static MethodSpec) -> Result<R, Error> {
-        self.ask(spec, &Empty {}, &anonymous()).await
     }
 
     /// Like `ask`, for encoded arguments that name their datacenter and token. Each attempt may take `timeout`.

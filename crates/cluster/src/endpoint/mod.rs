@@ -11,6 +11,7 @@
 mod auth_method;
 mod autopilot;
 mod bootstrap;
+mod calling;
 mod feature_gate;
 mod history;
 mod index;

@@ -98,7 +98,11 @@ impl Remote {
     }
 
     /// Adds the datacenter and the token to the arguments, and sends them.
-    async fn send_with_token(&self, spec: &MethodSpec, args: Result<Vec<u8>, msgpack::Error>) -> Result<Bytes, Error> {
+    pub(crate) async fn send_with_token(
+        &self,
+        spec: &MethodSpec,
+        args: Result<Vec<u8>, msgpack::Error>,
+    ) -> Result<Bytes, Error> {
         let args = args.and_then(|args| commands::with_token(args, &self.client.datacenter, self.may.secret()));
         self.send(spec, args.map_err(Error::other)?, self.client.timeout()).await
     }
