@@ -191,7 +191,8 @@ pub struct TakeOrder {
 }
 
 impl Endpoint for TakeOrder {
-    const SPEC: MethodSpec = MethodSpec::write("Catalog.OrderedDeregister", Level::FIRST).without_token();
+    const SPEC: MethodSpec =
+        MethodSpec::write("Catalog.OrderedDeregister", Level::HISTORY).sent_to_older_servers().without_token();
     type Answer = Option<Order>;
 
     async fn run(self, server: &LocalServer, _may: &Arc<dyn Authorizer>) -> Result<Option<Order>, Error> {

@@ -35,7 +35,8 @@ pub(crate) struct StateDigest {
 }
 
 impl Endpoint for StateDigest {
-    const SPEC: MethodSpec = MethodSpec::read("Status.StateDigest", Level::FIRST)
+    const SPEC: MethodSpec = MethodSpec::read("Status.StateDigest", Level::RECORDED)
+        .sent_to_older_servers()
         .never_audited()
         .exempt()
         .on_any_server()

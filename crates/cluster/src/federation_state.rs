@@ -30,6 +30,7 @@ const PRUNE_INTERVAL: Duration = Duration::from_secs(3600);
 
 impl Endpoint for FederationStateRequest {
     const SPEC: MethodSpec = MethodSpec::write("FederationState.Apply", Level::PEERING)
+        .since_consul([1, 8, 0])
         .owned_by(Owner::Primary)
         .repeatable()
         .timed("consul.federation_state.apply");

@@ -2,6 +2,8 @@
 
 use state::Level;
 
+use crate::versions::{Addition, Version};
+
 /// Which server may answer a method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HandledBy {
@@ -47,6 +49,8 @@ pub enum Arguments {
     Value,
     /// A config entry, whose fields may need a higher feature level than the method.
     ConfigEntry,
+    ConfigEntryToDelete,
+    KindOfConfigEntry,
 }
 
 /// What the audit log records of a call.
@@ -76,9 +80,15 @@ pub struct Caching {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MethodSpec {
     pub name: &'static str,
-    /// The call is not sent to a datacenter with a server that supports only a lower level. With [`Level::FIRST`] it is
-    /// always sent, and a server that lacks the method says so.
+    /// The first level whose servers have the method. It is not sent to a datacenter with a server that advertises a
+    /// lower one.
     pub level: Level,
+    /// Whether it is sent there anyway, because one new server can answer it. The old ones refuse it.
+    pub is_sent_to_older_servers: bool,
+    /// The first version of Consul with the method, if we support older ones.
+    pub first_version: Option<Version>,
+    /// The fields that Consul has added since. An older server would ignore them, so such a call is not sent to it.
+    pub later_fields: &'static [Addition],
     /// If no version of Consul has the method: its feature, as an error names it.
     pub own_feature: Option<&'static str>,
     pub arguments: Arguments,
@@ -104,6 +114,9 @@ impl MethodSpec {
         MethodSpec {
             name,
             level,
+            is_sent_to_older_servers: false,
+            first_version: None,
+            later_fields: &[],
             own_feature: None,
             arguments: Arguments::Fields,
             audited: Audited::Names,
@@ -173,6 +186,21 @@ impl MethodSpec {
     #[must_use]
     pub const fn only_in_curule(self, feature: &'static str) -> Self {
         MethodSpec { own_feature: Some(feature), ..self }
+    }
+
+    #[must_use]
+    pub const fn sent_to_older_servers(self) -> Self {
+        MethodSpec { is_sent_to_older_servers: true, ..self }
+    }
+
+    #[must_use]
+    pub const fn since_consul(self, version: [i64; 3]) -> Self {
+        MethodSpec { first_version: Some(Version(version)), ..self }
+    }
+
+    #[must_use]
+    pub const fn with_later_fields(self, later_fields: &'static [Addition]) -> Self {
+        MethodSpec { later_fields, ..self }
     }
 
     #[must_use]

@@ -18,7 +18,7 @@ use wire::msgpack;
 use super::{HEARTBEAT, Origin};
 
 /// The token is resolved by the subscription, so that it can be closed after the token is gone.
-pub(crate) const WATCH: MethodSpec = MethodSpec::read("Curule.Watch", Level::FIRST).on_any_server().without_token();
+pub(crate) const WATCH: MethodSpec = MethodSpec::read("Curule.Watch", Level::MESH).on_any_server().without_token();
 const BACKOFF: Backoff = Backoff::millis(20, 500);
 /// How long a call may take, beyond the time that the server waits for changes or for a leader.
 const CALL_WAIT: Duration = Duration::from_secs(10);

@@ -35,7 +35,7 @@ impl RpcQuery for CaRoots {
 pub struct ConfigurationGet {}
 
 impl Endpoint for ConfigurationGet {
-    const SPEC: MethodSpec = MethodSpec::read("ConnectCA.ConfigurationGet", Level::FIRST);
+    const SPEC: MethodSpec = MethodSpec::read("ConnectCA.ConfigurationGet", Level::MESH);
     type Answer = Config;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Config, Error> {
@@ -53,7 +53,10 @@ pub struct ConfigurationSet {
 }
 
 impl Endpoint for ConfigurationSet {
-    const SPEC: MethodSpec = MethodSpec::write("ConnectCA.ConfigurationSet", Level::FIRST);
+    const SPEC: MethodSpec = MethodSpec::write("ConnectCA.ConfigurationSet", Level::MESH).with_later_fields(&[
+        ([1, 11, 0], &["Config.Config.RootCertTTL", "Config.Config.AuthMethod", "Config.Config.Namespace"]),
+        ([1, 13, 0], &["Config.Config.RootPKINamespace", "Config.Config.IntermediatePKINamespace"]),
+    ]);
     type Answer = ();
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<(), Error> {
@@ -78,7 +81,7 @@ pub struct Sign {
 }
 
 impl Endpoint for Sign {
-    const SPEC: MethodSpec = MethodSpec::write("ConnectCA.Sign", Level::FIRST);
+    const SPEC: MethodSpec = MethodSpec::write("ConnectCA.Sign", Level::MESH);
     type Answer = IssuedCert;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<IssuedCert, Error> {
@@ -121,7 +124,7 @@ pub struct SignIntermediate {
 }
 
 impl Endpoint for SignIntermediate {
-    const SPEC: MethodSpec = MethodSpec::write("ConnectCA.SignIntermediate", Level::FIRST);
+    const SPEC: MethodSpec = MethodSpec::write("ConnectCA.SignIntermediate", Level::MESH);
     type Answer = String;
 
     fn belongs_to_primary(&self, _server: &LocalServer, _may: &dyn Authorizer) -> bool {

@@ -27,7 +27,12 @@ pub struct AuthMethodSet {
 }
 
 impl Endpoint for AuthMethodSet {
-    const SPEC: MethodSpec = MethodSpec::write("ACL.AuthMethodSet", Level::FIRST).timed("consul.acl.authmethod.upsert");
+    const SPEC: MethodSpec = MethodSpec::write("ACL.AuthMethodSet", Level::FIRST)
+        .with_later_fields(&[
+            ([1, 8, 0], &["AuthMethod.DisplayName", "AuthMethod.MaxTokenTTL", "AuthMethod.TokenLocality=global"]),
+            ([1, 22, 7], &["AuthMethod.TokenNameFormat"]),
+        ])
+        .timed("consul.acl.authmethod.upsert");
     type Answer = AuthMethod;
 
     fn belongs_to_primary(&self, _server: &LocalServer, _may: &dyn Authorizer) -> bool {
@@ -97,8 +102,9 @@ pub struct BindingRuleSet {
 }
 
 impl Endpoint for BindingRuleSet {
-    const SPEC: MethodSpec =
-        MethodSpec::write("ACL.BindingRuleSet", Level::FIRST).timed("consul.acl.bindingrule.upsert");
+    const SPEC: MethodSpec = MethodSpec::write("ACL.BindingRuleSet", Level::FIRST)
+        .with_later_fields(&[([1, 17, 0], &["BindingRule.BindVars"])])
+        .timed("consul.acl.bindingrule.upsert");
     type Answer = BindingRule;
 
     fn belongs_to_primary(&self, server: &LocalServer, _may: &dyn Authorizer) -> bool {

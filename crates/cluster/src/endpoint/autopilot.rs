@@ -24,7 +24,7 @@ const STATUSES: [&str; 5] = ["none", "alive", "leaving", "left", "failed"];
 pub struct AutopilotState {}
 
 impl Endpoint for AutopilotState {
-    const SPEC: MethodSpec = MethodSpec::read("Operator.AutopilotState", Level::FIRST).exempt();
+    const SPEC: MethodSpec = MethodSpec::read("Operator.AutopilotState", Level::FIRST).since_consul([1, 9, 0]).exempt();
     type Answer = State;
 
     async fn run(self, server: &crate::LocalServer, may: &Arc<dyn Authorizer>) -> Result<State, Error> {

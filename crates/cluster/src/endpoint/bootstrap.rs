@@ -28,7 +28,9 @@ pub struct BootstrapTokens {
 
 impl Endpoint for BootstrapTokens {
     /// Compat: Consul counts it as a read.
-    const SPEC: MethodSpec = MethodSpec::write("ACL.BootstrapTokens", Level::FIRST).counted_as(RateClass::Read);
+    const SPEC: MethodSpec = MethodSpec::write("ACL.BootstrapTokens", Level::FIRST)
+        .with_later_fields(&[([1, 15, 0], &["BootstrapSecret"])])
+        .counted_as(RateClass::Read);
     type Answer = Token;
 
     async fn run(self, server: &LocalServer, _may: &Arc<dyn Authorizer>) -> Result<Token, Error> {

@@ -34,7 +34,7 @@ pub struct FeatureGateChange {
 }
 
 impl Endpoint for FeatureGateSet {
-    const SPEC: MethodSpec = MethodSpec::write("Operator.FeatureGateSet", Level::FIRST).exempt();
+    const SPEC: MethodSpec = MethodSpec::write("Operator.FeatureGateSet", Level::MESH).since_consul([2, 1, 0]).exempt();
     type Answer = FeatureGateChange;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<FeatureGateChange, Error> {

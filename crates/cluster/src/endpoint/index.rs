@@ -19,7 +19,7 @@ pub struct LeaderIndex {
 }
 
 impl Endpoint for LeaderIndex {
-    const SPEC: MethodSpec = MethodSpec::read("Curule.LeaderIndex", Level::FIRST);
+    const SPEC: MethodSpec = MethodSpec::read("Curule.LeaderIndex", Level::MESH);
     type Answer = Index;
 
     async fn run(self, server: &LocalServer, _may: &Arc<dyn Authorizer>) -> Result<Index, Error> {
@@ -36,7 +36,7 @@ pub struct ChangeTimesOf {
 }
 
 impl Endpoint for ChangeTimesOf {
-    const SPEC: MethodSpec = MethodSpec::read("Curule.ChangeTimes", Level::FIRST).on_any_server();
+    const SPEC: MethodSpec = MethodSpec::read("Curule.ChangeTimes", Level::MESH).on_any_server();
     /// Seconds since 1970, in the order of the indexes; zero where the time is not known.
     type Answer = Vec<i64>;
 

@@ -11,7 +11,17 @@ use super::{Endpoint, fresh_id};
 use crate::{Error, LocalServer, MethodSpec};
 
 impl Endpoint for IntentionApply {
-    const SPEC: MethodSpec = MethodSpec::write("Intention.Apply", Level::FIRST).timed("consul.intention.apply");
+    const SPEC: MethodSpec = MethodSpec::write("Intention.Apply", Level::MESH)
+        .with_later_fields(&[
+            ([1, 9, 0], &["Op=upsert", "Intention.Permissions"]),
+            ([1, 13, 0], &["Intention.SourcePeer"]),
+            ([1, 16, 0], &["Intention.JWT", "Intention.Permissions.JWT", "Intention.SourceSamenessGroup"]),
+            (
+                [1, 20, 1],
+                &["Intention.Permissions.HTTP.Header.Contains", "Intention.Permissions.HTTP.Header.IgnoreCase"],
+            ),
+        ])
+        .timed("consul.intention.apply");
     /// The id of the intention, if it has one.
     type Answer = String;
 

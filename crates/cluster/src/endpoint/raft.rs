@@ -82,7 +82,8 @@ pub struct Transferred {
 }
 
 impl Endpoint for TransferLeader {
-    const SPEC: MethodSpec = MethodSpec::write("Operator.TransferLeader", Level::FIRST).exempt();
+    const SPEC: MethodSpec =
+        MethodSpec::write("Operator.TransferLeader", Level::FIRST).since_consul([1, 15, 0]).exempt();
     type Answer = Transferred;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Transferred, Error> {

@@ -18,7 +18,9 @@ pub struct RoleSet {
 }
 
 impl Endpoint for RoleSet {
-    const SPEC: MethodSpec = MethodSpec::write("ACL.RoleSet", Level::FIRST).timed("consul.acl.role.upsert");
+    const SPEC: MethodSpec = MethodSpec::write("ACL.RoleSet", Level::FIRST)
+        .with_later_fields(&[([1, 8, 1], &["Role.NodeIdentities"]), ([1, 17, 0], &["Role.TemplatedPolicies"])])
+        .timed("consul.acl.role.upsert");
     type Answer = Role;
 
     fn belongs_to_primary(&self, _server: &LocalServer, _may: &dyn Authorizer) -> bool {

@@ -23,7 +23,9 @@ pub struct TokenSet {
 }
 
 impl Endpoint for TokenSet {
-    const SPEC: MethodSpec = MethodSpec::write("ACL.TokenSet", Level::FIRST).timed("consul.acl.token.upsert");
+    const SPEC: MethodSpec = MethodSpec::write("ACL.TokenSet", Level::FIRST)
+        .with_later_fields(&[([1, 8, 1], &["ACLToken.NodeIdentities"]), ([1, 17, 0], &["ACLToken.TemplatedPolicies"])])
+        .timed("consul.acl.token.upsert");
     type Answer = Token;
 
     fn belongs_to_primary(&self, _server: &LocalServer, _may: &dyn Authorizer) -> bool {

@@ -11,8 +11,9 @@ use crate::{Error, LocalServer, MethodSpec, RateClass};
 
 impl Endpoint for AssignManualIps {
     /// Compat: Consul counts it as a read.
-    const SPEC: MethodSpec =
-        MethodSpec::write("Internal.AssignManualServiceVIPs", Level::FIRST).counted_as(RateClass::Read);
+    const SPEC: MethodSpec = MethodSpec::write("Internal.AssignManualServiceVIPs", Level::MESH)
+        .since_consul([1, 16, 0])
+        .counted_as(RateClass::Read);
     type Answer = ManualIpsAssigned;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<ManualIpsAssigned, Error> {

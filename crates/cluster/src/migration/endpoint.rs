@@ -60,8 +60,12 @@ pub struct MigrationRequest {
 
 impl Endpoint for MigrationRequest {
     /// It resolves the token itself, also while Consul has no leader.
-    const SPEC: MethodSpec =
-        MethodSpec::read("Operator.Migration", Level::FIRST).on_any_server().exempt().without_token().never_relayed();
+    const SPEC: MethodSpec = MethodSpec::read("Operator.Migration", Level::MIGRATION)
+        .sent_to_older_servers()
+        .on_any_server()
+        .exempt()
+        .without_token()
+        .never_relayed();
     type Answer = Status;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Status, Error> {

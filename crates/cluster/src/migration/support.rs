@@ -8,9 +8,10 @@ use state::acl::AclCommand;
 use wire::msgpack::{self, RawValue};
 
 use super::refused;
+use crate::endpoint::{AuthMethodSet, Endpoint as _, RoleSet, TokenSet};
 use crate::rpc::{self, Fields};
 use crate::versions::{Version, unknown_in_entry, unknown_to};
-use crate::{Error, LocalServer};
+use crate::{Error, LocalServer, MethodSpec};
 
 /// The types of binding rules that all supported versions have.
 const BIND_TYPES: [&str; 3] = ["service", "node", "role"];
@@ -35,10 +36,10 @@ fn unknown_feature(command: &Command, version: Version) -> Result<Option<String>
         Command::Acl(AclCommand::TokenSet(batch)) if batch.tokens.iter().any(|token| !token.name.is_empty()) => {
             Ok(Some("names of tokens".to_owned()))
         }
-        Command::Acl(AclCommand::TokenSet(batch)) => unknown_in(&batch.tokens, "ACL.TokenSet", "ACLToken", version),
-        Command::Acl(AclCommand::RoleSet(batch)) => unknown_in(&batch.roles, "ACL.RoleSet", "Role", version),
+        Command::Acl(AclCommand::TokenSet(batch)) => unknown_in(&batch.tokens, &TokenSet::SPEC, "ACLToken", version),
+        Command::Acl(AclCommand::RoleSet(batch)) => unknown_in(&batch.roles, &RoleSet::SPEC, "Role", version),
         Command::Acl(AclCommand::AuthMethodSet(batch)) => {
-            unknown_in(&batch.auth_methods, "ACL.AuthMethodSet", "AuthMethod", version)
+            unknown_in(&batch.auth_methods, &AuthMethodSet::SPEC, "AuthMethod", version)
         }
         Command::Acl(AclCommand::BindingRuleSet(batch)) => {
             let newer = batch.binding_rules.iter().find(|rule| !BIND_TYPES.contains(&&*rule.bind_type));
@@ -53,7 +54,7 @@ fn unknown_feature(command: &Command, version: Version) -> Result<Option<String>
         }
         _ => {
             let Some(spec) = rpc::spec_of(command) else { return Ok(None) };
-            Ok(unknown_to(version, spec.name, &rpc::pack(command)?).map(|(feature, _)| feature))
+            Ok(unknown_to(version, spec, &rpc::pack(command)?).map(|(feature, _)| feature))
         }
     }
 }
@@ -61,7 +62,7 @@ fn unknown_feature(command: &Command, version: Version) -> Result<Option<String>
 /// Checks objects as if they were a field of this method's request.
 fn unknown_in(
     objects: &[impl Serialize],
-    method: &str,
+    method: &MethodSpec,
     field: &str,
     version: Version,
 ) -> Result<Option<String>, msgpack::Error> {

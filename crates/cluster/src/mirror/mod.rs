@@ -169,7 +169,7 @@ impl LocalServer {
 pub struct MirrorList {}
 
 impl Endpoint for MirrorList {
-    const SPEC: MethodSpec = MethodSpec::read("Curule.KVMirrors", Level::FIRST);
+    const SPEC: MethodSpec = MethodSpec::read("Curule.KVMirrors", Level::MESH);
     type Answer = Vec<MirrorStatus>;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Vec<MirrorStatus>, Error> {

@@ -36,8 +36,11 @@ pub(crate) struct SignForPeers {
 }
 
 impl Endpoint for SignForPeers {
-    const SPEC: MethodSpec =
-        MethodSpec::write("PeeringService.SignServer", Level::PEERING).without_token().exempt().never_relayed();
+    const SPEC: MethodSpec = MethodSpec::write("PeeringService.SignServer", Level::PEERING)
+        .since_consul([1, 13, 0])
+        .without_token()
+        .exempt()
+        .never_relayed();
     type Answer = IssuedCert;
 
     async fn run(self, server: &LocalServer, _may: &Arc<dyn Authorizer>) -> Result<IssuedCert, Error> {

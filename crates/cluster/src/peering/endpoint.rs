@@ -49,8 +49,9 @@ pub struct GeneratedToken {
 }
 
 impl Endpoint for GenerateToken {
-    const SPEC: MethodSpec =
-        MethodSpec::write("PeeringService.GenerateToken", Level::PEERING).timed("consul.peering.generate_token");
+    const SPEC: MethodSpec = MethodSpec::write("PeeringService.GenerateToken", Level::PEERING)
+        .since_consul([1, 13, 0])
+        .timed("consul.peering.generate_token");
     type Answer = GeneratedToken;
 
     /// A new token replaces an unused one. A stream that is connected stays.
@@ -111,8 +112,9 @@ pub struct Establish {
 }
 
 impl Endpoint for Establish {
-    const SPEC: MethodSpec =
-        MethodSpec::write("PeeringService.Establish", Level::PEERING).timed("consul.peering.establish");
+    const SPEC: MethodSpec = MethodSpec::write("PeeringService.Establish", Level::PEERING)
+        .since_consul([1, 13, 0])
+        .timed("consul.peering.establish");
     type Answer = Nothing;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Nothing, Error> {
@@ -169,8 +171,10 @@ pub struct PeeringDelete {
 }
 
 impl Endpoint for PeeringDelete {
-    const SPEC: MethodSpec =
-        MethodSpec::write("PeeringService.PeeringDelete", Level::PEERING).repeatable().timed("consul.peering.delete");
+    const SPEC: MethodSpec = MethodSpec::write("PeeringService.PeeringDelete", Level::PEERING)
+        .since_consul([1, 13, 0])
+        .repeatable()
+        .timed("consul.peering.delete");
     type Answer = Nothing;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Nothing, Error> {

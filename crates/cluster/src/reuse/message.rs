@@ -9,7 +9,8 @@ use super::chunks::Piece;
 use crate::MethodSpec;
 
 /// Each read has its own token, and counts against the rate limit by itself.
-pub(crate) const SPEC: MethodSpec = MethodSpec::query("Internal.ReadMany", Level::FIRST).exempt().without_token();
+pub(crate) const SPEC: MethodSpec =
+    MethodSpec::query("Internal.ReadMany", Level::MIGRATION).sent_to_older_servers().exempt().without_token();
 pub(super) const READS_MAX: usize = 128;
 
 /// The first fields are the common read options. Only a single read may block.

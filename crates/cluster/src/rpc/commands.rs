@@ -12,9 +12,29 @@ use wire::rpc::Empty;
 
 use super::config_entries::with_fields;
 use super::envelope::Fields;
+use crate::versions::Addition;
 use crate::{Arguments, MethodSpec, Owner};
 
-const REGISTER: MethodSpec = MethodSpec::write("Catalog.Register", Level::FIRST);
+/// What Consul has added to transactions.
+pub(super) const LATER_IN_TXN: &[Addition] = &[
+    ([1, 10, 0], &["Ops.Service.Service.SocketPath"]),
+    ([1, 14, 0], &["Ops.KV.Verb=get-or-empty"]),
+    ([1, 21, 0], &["Ops.Check.Check.Definition.SessionName"]),
+    ([1, 22, 0], &["Ops.Service.Service.Ports"]),
+];
+/// What Consul has added to prepared queries.
+pub(super) const LATER_IN_QUERY: &[Addition] = &[
+    ([1, 13, 0], &["Query.Service.Failover.Targets"]),
+    ([1, 14, 0], &["Query.Service.Peer", "Query.Service.Failover.Targets.Peer"]),
+    ([1, 16, 0], &["Query.Service.SamenessGroup"]),
+];
+
+const REGISTER: MethodSpec = MethodSpec::write("Catalog.Register", Level::FIRST).with_later_fields(&[
+    ([1, 10, 0], &["Service.SocketPath"]),
+    ([1, 13, 0], &["Service.PeerName"]),
+    ([1, 21, 0], &["Check.Definition.SessionName", "Checks.Definition.SessionName"]),
+    ([1, 22, 0], &["Service.Ports"]),
+]);
 const DEREGISTER: MethodSpec = MethodSpec::write("Catalog.Deregister", Level::FIRST);
 const KV_APPLY: MethodSpec = MethodSpec::write("KVS.Apply", Level::FIRST).naming_key().taking(Arguments::Value);
 /// Writes with a TTL have methods of their own. An older server would ignore the field, and keep the key forever.
@@ -22,19 +42,25 @@ const KV_EXPIRING_APPLY: MethodSpec = MethodSpec::write("KVS.ExpiringApply", Lev
     .only_in_curule("a key with a TTL")
     .naming_key()
     .taking(Arguments::Value);
-const TXN_EXPIRING_APPLY: MethodSpec =
-    MethodSpec::write("Txn.ExpiringApply", Level::HISTORY).only_in_curule("a key with a TTL");
-const SESSION_APPLY: MethodSpec = MethodSpec::write("Session.Apply", Level::FIRST);
-const PREPARED_QUERY_APPLY: MethodSpec =
-    MethodSpec::write("PreparedQuery.Apply", Level::FIRST).timed("consul.prepared-query.apply");
-const TXN_APPLY: MethodSpec = MethodSpec::write("Txn.Apply", Level::FIRST);
+const TXN_EXPIRING_APPLY: MethodSpec = MethodSpec::write("Txn.ExpiringApply", Level::HISTORY)
+    .with_later_fields(LATER_IN_TXN)
+    .only_in_curule("a key with a TTL");
+const SESSION_APPLY: MethodSpec = MethodSpec::write("Session.Apply", Level::FIRST)
+    .with_later_fields(&[([1, 7, 0], &["Session.NodeChecks", "Session.ServiceChecks"])]);
+const PREPARED_QUERY_APPLY: MethodSpec = MethodSpec::write("PreparedQuery.Apply", Level::FIRST)
+    .with_later_fields(LATER_IN_QUERY)
+    .timed("consul.prepared-query.apply");
+const TXN_APPLY: MethodSpec = MethodSpec::write("Txn.Apply", Level::FIRST).with_later_fields(LATER_IN_TXN);
 const AUTOPILOT_SET: MethodSpec = MethodSpec::write("Operator.AutopilotSetConfiguration", Level::FIRST).exempt();
 const CONFIG_ENTRY_APPLY: MethodSpec = MethodSpec::write("ConfigEntry.Apply", Level::FIRST)
     .taking(Arguments::ConfigEntry)
     .owned_by(Owner::Primary)
     .timed("consul.config_entry.apply");
-const CONFIG_ENTRY_DELETE: MethodSpec =
-    MethodSpec::write("ConfigEntry.Delete", Level::FIRST).owned_by(Owner::Primary).timed("consul.config_entry.delete");
+const CONFIG_ENTRY_DELETE: MethodSpec = MethodSpec::write("ConfigEntry.Delete", Level::FIRST)
+    .taking(Arguments::ConfigEntryToDelete)
+    .with_later_fields(&[([1, 11, 0], &["Op=delete-cas"])])
+    .owned_by(Owner::Primary)
+    .timed("consul.config_entry.delete");
 
 /// The RPC method for a command.
 pub(crate) fn spec_of(command: &Command) -> Option<&'static MethodSpec> {

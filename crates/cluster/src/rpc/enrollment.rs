@@ -11,10 +11,10 @@ use super::dispatch::options_of;
 use crate::{MethodSpec, RateClass};
 
 /// Exchanges an ACL token for a certificate.
-pub const AUTO_ENCRYPT: MethodSpec = MethodSpec::write("AutoEncrypt.Sign", Level::FIRST);
+pub const AUTO_ENCRYPT: MethodSpec = MethodSpec::write("AutoEncrypt.Sign", Level::MESH);
 /// Exchanges a JWT for a certificate and a configuration. Compat: Consul counts it as a read.
 pub const AUTO_CONFIG: MethodSpec =
-    MethodSpec::write("AutoConfig.InitialConfiguration", Level::FIRST).counted_as(RateClass::Read).without_token();
+    MethodSpec::write("AutoConfig.InitialConfiguration", Level::MESH).counted_as(RateClass::Read).without_token();
 
 impl Dispatcher {
     pub(super) async fn answer_enrollment(self, method: String, args: Bytes) -> Result<Vec<u8>, Fault> {

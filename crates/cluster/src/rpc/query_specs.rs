@@ -9,8 +9,9 @@ use state::{
     federation_state, health, intention, kv, peering, prepared_query, session, txn, usage, virtual_ip,
 };
 
+use super::commands::{LATER_IN_QUERY, LATER_IN_TXN};
 use super::serve_query::{Decode, decoder};
-use crate::{Cost, MethodSpec, Owner};
+use crate::{Arguments, Cost, MethodSpec, Owner};
 
 /// A query with a method.
 pub trait DeclaredQuery: Query {
@@ -49,50 +50,54 @@ declare! {
     acl::RoleList: FIRST;
     acl::RoleRead: FIRST;
     acl::TokenBatchRead: FIRST.owned_by(Owner::TokenStore);
-    acl::TokenList: FIRST.owned_by(Owner::TokenStore);
+    acl::TokenList: FIRST.with_later_fields(&[([1, 16, 2], &["ServiceName"])]).owned_by(Owner::TokenStore);
     acl::TokenRead: FIRST.owned_by(Owner::TokenStore);
     autopilot::AutopilotGet: FIRST.exempt();
-    ca::CaRoots: FIRST.without_token();
-    catalog::CatalogGatewayServices: FIRST;
+    ca::CaRoots: MESH.without_token();
+    catalog::CatalogGatewayServices: FIRST.since_consul([1, 8, 0]);
     catalog::CatalogListNodes: FIRST.reused(Cost::High), sorted by source;
-    catalog::CatalogListServices: FIRST.reused(Cost::High).shared();
-    catalog::CatalogNodeServiceList: FIRST;
+    catalog::CatalogListServices: FIRST.with_later_fields(&[([1, 14, 0], &["Filter"])]).reused(Cost::High).shared();
+    catalog::CatalogNodeServiceList: FIRST.since_consul([1, 7, 0]);
     catalog::CatalogNodeServices: FIRST.reused(Cost::Low).cached_for_dns();
     catalog::CatalogServiceList: FIRST;
     catalog::CatalogServiceNodes: FIRST.reused(Cost::Low), sorted by source;
     catalog::CatalogServiceOwners: HISTORY.only_in_curule("deregistration through any agent");
-    catalog::InternalCatalogOverview: FIRST;
-    catalog::InternalGatewayServiceDump: FIRST;
+    catalog::InternalCatalogOverview: FIRST.since_consul([1, 12, 0]);
+    catalog::InternalGatewayServiceDump: FIRST.since_consul([1, 8, 0]);
     catalog::InternalNodeDump: FIRST;
     catalog::InternalNodeInfo: FIRST;
     catalog::InternalServiceDump: FIRST;
-    catalog::InternalServiceGateways: FIRST;
+    catalog::InternalServiceGateways: FIRST.since_consul([1, 13, 0]);
     catalog::NodeListing: FIRST;
     catalog::ServiceListing: FIRST;
-    config_entry::ConfigEntryGet: FIRST.timed("consul.config_entry.get");
-    config_entry::ConfigEntryList: FIRST.timed("consul.config_entry.list");
+    config_entry::ConfigEntryGet: FIRST.taking(Arguments::KindOfConfigEntry).timed("consul.config_entry.get");
+    config_entry::ConfigEntryList: FIRST.taking(Arguments::KindOfConfigEntry).timed("consul.config_entry.list");
     config_entry::ConfigEntryListAll: FIRST.timed("consul.config_entry.listAll");
     config_entry::ConfigEntryResolveServiceConfig: FIRST.timed("consul.config_entry.resolve_service_config");
-    config_entry::ConfigEntryResolvedExports: FIRST;
+    config_entry::ConfigEntryResolvedExports: FIRST.since_consul([1, 17, 0]);
     coordinate::CoordinateListNodes: FIRST;
     coordinate::CoordinateNode: FIRST;
-    discovery_chain::DiscoveryChainGet: FIRST.timed("consul.discovery_chain.get");
-    feature_gate::FeatureGateGet: FIRST.exempt();
-    federation_state::FederatedGateways: PEERING;
-    federation_state::FederationStateGet: PEERING;
-    federation_state::FederationStateList: PEERING;
+    discovery_chain::DiscoveryChainGet: MESH.timed("consul.discovery_chain.get");
+    feature_gate::FeatureGateGet: MESH.since_consul([2, 1, 0]).exempt();
+    federation_state::FederatedGateways: PEERING.since_consul([1, 8, 0]);
+    federation_state::FederationStateGet: PEERING.since_consul([1, 8, 0]);
+    federation_state::FederationStateList: PEERING.since_consul([1, 8, 0]);
     health::ChecksInState: FIRST.reused(Cost::High), sorted by source;
     health::HealthNodeChecks: FIRST.reused(Cost::Low);
     health::HealthServiceChecks: FIRST.reused(Cost::Low), sorted by source;
-    health::HealthServiceNodes: FIRST.reused(Cost::Low).shared().cached_for_dns(), sorted by source;
-    intention::GatewayIntentions: FIRST;
-    intention::IntentionCheck: FIRST;
-    intention::IntentionDestinations: FIRST;
-    intention::IntentionGet: FIRST;
-    intention::IntentionList: FIRST;
-    intention::IntentionMatch: FIRST;
-    intention::IntentionUpstreams: FIRST;
-    intention::ServiceTopology: FIRST;
+    health::HealthServiceNodes: FIRST
+        .with_later_fields(&[([1, 8, 0], &["Ingress"])])
+        .reused(Cost::Low)
+        .shared()
+        .cached_for_dns(), sorted by source;
+    intention::GatewayIntentions: HISTORY.sent_to_older_servers().since_consul([1, 8, 0]);
+    intention::IntentionCheck: MESH;
+    intention::IntentionDestinations: MESH.since_consul([1, 13, 0]);
+    intention::IntentionGet: MESH.with_later_fields(&[([1, 9, 0], &["Exact"]), ([1, 13, 0], &["Exact.SourcePeer"])]);
+    intention::IntentionList: MESH;
+    intention::IntentionMatch: MESH;
+    intention::IntentionUpstreams: MESH.since_consul([1, 10, 0]);
+    intention::ServiceTopology: HISTORY.sent_to_older_servers().since_consul([1, 9, 0]);
     kv::KvGet: FIRST.naming_key().reused(Cost::Low);
     kv::KvKeys: FIRST.naming_key().reused(Cost::High);
     kv::KvList: FIRST.naming_key().reused(Cost::High).shared();
@@ -100,25 +105,27 @@ declare! {
     kv::history::KvRetentions: HISTORY.only_in_curule("the history of keys").naming_key();
     kv::history::KvTimeline: HISTORY.only_in_curule("the history of keys").naming_key();
     kv::history::KvVersions: HISTORY.only_in_curule("the history of keys").naming_key();
-    kv::mirror::KvChanges: FIRST;
-    peering::ExportsByPeer: FIRST;
-    peering::ExportsToPeer: FIRST;
-    peering::ImportedServices: FIRST;
-    peering::PeeringList: PEERING;
-    peering::PeeringRead: PEERING;
-    peering::TrustBundleRead: PEERING;
-    peering::TrustBundles: PEERING;
+    kv::mirror::KvChanges: CONFIG_ENTRIES.sent_to_older_servers();
+    peering::ExportsByPeer: MESH.since_consul([1, 13, 0]);
+    peering::ExportsToPeer: HISTORY.sent_to_older_servers().since_consul([1, 14, 0]);
+    peering::ImportedServices: MESH.since_consul([1, 13, 0]);
+    peering::PeeringList: PEERING.since_consul([1, 13, 0]);
+    peering::PeeringRead: PEERING.since_consul([1, 13, 0]);
+    peering::TrustBundleRead: PEERING.since_consul([1, 13, 0]);
+    peering::TrustBundles: PEERING.since_consul([1, 13, 0]);
     prepared_query::PreparedQueryExecute: FIRST.timed("consul.prepared-query.execute").not_followed().cached_for_dns();
-    prepared_query::PreparedQueryExecuteRemote: FIRST.timed("consul.prepared-query.execute_remote");
+    prepared_query::PreparedQueryExecuteRemote: FIRST
+        .with_later_fields(LATER_IN_QUERY)
+        .timed("consul.prepared-query.execute_remote");
     prepared_query::PreparedQueryExplain: FIRST.timed("consul.prepared-query.explain");
     prepared_query::PreparedQueryGet: FIRST;
     prepared_query::PreparedQueryList: FIRST;
     session::NodeSessions: FIRST;
     session::SessionGet: FIRST;
     session::SessionList: FIRST;
-    txn::TxnRead: FIRST.timed("consul.txn.read");
-    usage::OperatorUsage: FIRST.exempt();
-    virtual_ip::VirtualIpGet: FIRST;
+    txn::TxnRead: FIRST.with_later_fields(LATER_IN_TXN).timed("consul.txn.read");
+    usage::OperatorUsage: FIRST.since_consul([1, 15, 0]).exempt();
+    virtual_ip::VirtualIpGet: MESH.since_consul([1, 11, 0]);
 }
 
 /// The decoder of a query whose responses are reused.

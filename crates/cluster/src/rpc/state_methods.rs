@@ -32,9 +32,12 @@ pub const LIST_DATACENTERS: MethodSpec =
 pub(crate) const RENEW: MethodSpec = MethodSpec::write("Session.Renew", Level::FIRST).repeatable();
 const REMOVE_BY_ADDRESS: MethodSpec =
     MethodSpec { name: "Operator.RaftRemovePeerByAddress", ..endpoint::RaftRemove::SPEC };
-const LEGACY_GET: MethodSpec = MethodSpec::query("ACL.Get", Level::FIRST).owned_by(Owner::TokenStore);
-const LEGACY_LIST: MethodSpec = MethodSpec::query("ACL.List", Level::FIRST).owned_by(Owner::TokenStore);
-const LEGACY_POLICY: MethodSpec = MethodSpec::read("ACL.GetPolicy", Level::FIRST).without_token();
+const LEGACY_GET: MethodSpec =
+    MethodSpec::query("ACL.Get", Level::CONFIG_ENTRIES).sent_to_older_servers().owned_by(Owner::TokenStore);
+const LEGACY_LIST: MethodSpec =
+    MethodSpec::query("ACL.List", Level::CONFIG_ENTRIES).sent_to_older_servers().owned_by(Owner::TokenStore);
+const LEGACY_POLICY: MethodSpec =
+    MethodSpec::read("ACL.GetPolicy", Level::CONFIG_ENTRIES).sent_to_older_servers().without_token();
 
 const fn status(name: &'static str) -> MethodSpec {
     MethodSpec::read(name, Level::FIRST).on_any_server().exempt().without_token().never_audited()

@@ -1,6 +1,8 @@
-//! The methods, fields and values that Consul has added, each with a version from which on all releases have it.
+//! Finds the methods, fields and values in a call that a version of Consul does not know.
 //!
-//! Versions up to 1.16.3 were read from Consul's source. Later ones were not checked against a release.
+//! Each method declares its own in its `MethodSpec`. Those of config entries are listed here. Each has a version from
+//! which on all releases have it. Versions up to 1.16.3 were read from Consul's source. Later ones were not checked
+//! against a release.
 //! Not here: fields that only describe a registration, such as `Locality` or the interval of a check. An agent that
 //! could not write them would take its services out of the catalog.
 
@@ -10,129 +12,66 @@ use wire::msgpack::RawValue;
 use super::Version;
 use super::condition::holds;
 use crate::rpc::{Fields, unwrapped};
+use crate::{Arguments, MethodSpec};
 
-/// The prefix of a name, a version, and the conditions (see `condition.rs`) of which each needs that version.
-type Addition = (&'static str, [i64; 3], &'static [&'static str]);
+/// A version, and the conditions (see `condition.rs`) of which each needs that version.
+pub type Addition = ([i64; 3], &'static [&'static str]);
+
+/// Fields that many methods have.
+const COMMON: &[Addition] = &[([1, 13, 0], &["PeerName", "MergeCentralConfig"])];
 
 /// The first feature of this call that a version does not know, and the version that it needs.
-pub(crate) fn unknown_to(version: Version, method: &str, args: &[u8]) -> Option<(String, Version)> {
-    match method {
-        "ConfigEntry.Get" | "ConfigEntry.List" => {
-            find(ENTRIES, version, &Fields::decode(args).ok()?.get::<String>("Kind").ok()?, &[])
-        }
-        "ConfigEntry.Apply" | "ConfigEntry.Delete" => {
+pub(crate) fn unknown_to(version: Version, method: &MethodSpec, args: &[u8]) -> Option<(String, Version)> {
+    if let Some(since) = method.first_version.filter(|since| version < *since) {
+        return Some((method.name.to_owned(), since));
+    }
+    let in_call = |args: &[u8]| {
+        let additions = COMMON.iter().chain(method.later_fields).copied();
+        Some(describe(method.name, later_in_use(additions, version, args).next()?))
+    };
+    let in_entry = |kind: &str, entry: &[u8]| Some(describe(kind, later_in_use(of_kind(kind), version, entry).next()?));
+    match method.arguments {
+        Arguments::Fields | Arguments::Value => in_call(args),
+        Arguments::KindOfConfigEntry => in_entry(&Fields::decode(args).ok()?.get::<String>("Kind").ok()?, &[]),
+        Arguments::ConfigEntry | Arguments::ConfigEntryToDelete => {
             let (kind, request) = unwrapped(args)?;
             let entry: RawValue = request.get("Entry").ok()?;
             // An entry of `proxy-defaults` is inside a byte string.
             let entry = entry.decode::<Bytes>().unwrap_or_else(|_| entry.into_bytes());
-            find(ENTRIES, version, &kind, &entry).or_else(|| find(METHODS, version, method, &request.encode().ok()?))
+            in_entry(&kind, &entry).or_else(|| in_call(&request.encode().ok()?))
         }
-        _ => find(METHODS, version, method, args),
     }
 }
 
 /// The fields of an encoded config entry that a version does not know. An empty name stands for the whole kind.
 pub fn unknown_in_entry(version: Version, kind: &str, entry: &[u8]) -> Vec<&'static str> {
-    later_in_use(ENTRIES, version, kind, entry).map(|(field, _)| field).collect()
+    later_in_use(of_kind(kind), version, entry).map(|(field, _)| field).collect()
 }
 
-fn find(table: &[Addition], version: Version, name: &str, args: &[u8]) -> Option<(String, Version)> {
-    let (used, since) = later_in_use(table, version, name, args).next()?;
-    Some((if used.is_empty() { name.to_owned() } else { format!("{name} with {used}") }, since))
+fn describe(name: &str, (used, since): (&str, Version)) -> (String, Version) {
+    (if used.is_empty() { name.to_owned() } else { format!("{name} with {used}") }, since)
+}
+
+fn of_kind(kind: &str) -> impl Iterator<Item = Addition> {
+    let rows = ENTRIES.iter().filter(move |(prefix, ..)| kind.starts_with(prefix));
+    rows.map(|(_, since, conditions)| (*since, *conditions))
 }
 
 fn later_in_use(
-    table: &[Addition],
+    additions: impl Iterator<Item = Addition>,
     version: Version,
-    name: &str,
     args: &[u8],
 ) -> impl Iterator<Item = (&'static str, Version)> {
-    let later = table.iter().filter(move |(prefix, since, _)| version.0 < *since && name.starts_with(prefix));
-    let conditions = later.flat_map(|(_, since, conditions)| conditions.iter().map(|used| (*used, Version(*since))));
+    let later = additions.filter(move |(since, _)| version.0 < *since);
+    let conditions = later.flat_map(|(since, conditions)| conditions.iter().map(move |used| (*used, Version(since))));
     conditions.filter(|(condition, _)| holds(condition, args))
 }
 
-/// The method or kind itself is new.
+/// The kind itself is new.
 const WHOLE: &[&str] = &[""];
 
-/// By RPC method.
-const METHODS: &[Addition] = &[
-    (
-        "ACL.AuthMethodSet",
-        [1, 8, 0],
-        &["AuthMethod.DisplayName", "AuthMethod.MaxTokenTTL", "AuthMethod.TokenLocality=global"],
-    ),
-    ("ACL.AuthMethodSet", [1, 22, 7], &["AuthMethod.TokenNameFormat"]),
-    ("ACL.BindingRuleSet", [1, 17, 0], &["BindingRule.BindVars"]),
-    ("ACL.BootstrapTokens", [1, 15, 0], &["BootstrapSecret"]),
-    ("ACL.RoleSet", [1, 8, 1], &["Role.NodeIdentities"]),
-    ("ACL.RoleSet", [1, 17, 0], &["Role.TemplatedPolicies"]),
-    ("ACL.TokenList", [1, 16, 2], &["ServiceName"]),
-    ("ACL.TokenSet", [1, 8, 1], &["ACLToken.NodeIdentities"]),
-    ("ACL.TokenSet", [1, 17, 0], &["ACLToken.TemplatedPolicies"]),
-    ("Catalog.", [1, 13, 0], &["PeerName", "MergeCentralConfig"]),
-    ("Catalog.GatewayServices", [1, 8, 0], WHOLE),
-    ("Catalog.ListServices", [1, 14, 0], &["Filter"]),
-    ("Catalog.NodeServiceList", [1, 7, 0], WHOLE),
-    ("Catalog.Register", [1, 10, 0], &["Service.SocketPath"]),
-    ("Catalog.Register", [1, 13, 0], &["Service.PeerName"]),
-    ("Catalog.Register", [1, 21, 0], &["Check.Definition.SessionName", "Checks.Definition.SessionName"]),
-    ("Catalog.Register", [1, 22, 0], &["Service.Ports"]),
-    ("Catalog.VirtualIPForService", [1, 11, 0], WHOLE),
-    ("ConfigEntry.Delete", [1, 11, 0], &["Op=delete-cas"]),
-    ("ConfigEntry.GetResolvedExportedServices", [1, 17, 0], WHOLE),
-    (
-        "ConnectCA.ConfigurationSet",
-        [1, 11, 0],
-        &["Config.Config.RootCertTTL", "Config.Config.AuthMethod", "Config.Config.Namespace"],
-    ),
-    (
-        "ConnectCA.ConfigurationSet",
-        [1, 13, 0],
-        &["Config.Config.RootPKINamespace", "Config.Config.IntermediatePKINamespace"],
-    ),
-    ("FederationState.", [1, 8, 0], WHOLE),
-    ("Health.", [1, 13, 0], &["PeerName", "MergeCentralConfig"]),
-    ("Health.ServiceNodes", [1, 8, 0], &["Ingress"]),
-    ("Intention.Apply", [1, 9, 0], &["Op=upsert", "Intention.Permissions"]),
-    ("Intention.Apply", [1, 13, 0], &["Intention.SourcePeer"]),
-    ("Intention.Apply", [1, 16, 0], &["Intention.JWT", "Intention.Permissions.JWT", "Intention.SourceSamenessGroup"]),
-    (
-        "Intention.Apply",
-        [1, 20, 1],
-        &["Intention.Permissions.HTTP.Header.Contains", "Intention.Permissions.HTTP.Header.IgnoreCase"],
-    ),
-    ("Intention.Get", [1, 9, 0], &["Exact"]),
-    ("Intention.Get", [1, 13, 0], &["Exact.SourcePeer"]),
-    ("Internal.", [1, 13, 0], &["PeerName"]),
-    ("Internal.AssignManualServiceVIPs", [1, 16, 0], WHOLE),
-    ("Internal.CatalogOverview", [1, 12, 0], WHOLE),
-    ("Internal.ExportedPeeredServices", [1, 13, 0], WHOLE),
-    ("Internal.ExportedServicesForPeer", [1, 14, 0], WHOLE),
-    ("Internal.GatewayIntentions", [1, 8, 0], WHOLE),
-    ("Internal.GatewayServiceDump", [1, 8, 0], WHOLE),
-    ("Internal.IntentionUpstreams", [1, 10, 0], WHOLE),
-    ("Internal.IntentionUpstreamsDestination", [1, 13, 0], WHOLE),
-    ("Internal.PeeredUpstreams", [1, 13, 0], WHOLE),
-    ("Internal.ServiceGateways", [1, 13, 0], WHOLE),
-    ("Internal.ServiceTopology", [1, 9, 0], WHOLE),
-    ("Operator.AutopilotState", [1, 9, 0], WHOLE),
-    ("Operator.FeatureGate", [2, 1, 0], WHOLE),
-    ("Operator.TransferLeader", [1, 15, 0], WHOLE),
-    ("Operator.Usage", [1, 15, 0], WHOLE),
-    ("PreparedQuery.", [1, 13, 0], &["Query.Service.Failover.Targets"]),
-    ("PeeringService.", [1, 13, 0], WHOLE),
-    ("PreparedQuery.", [1, 14, 0], &["Query.Service.Peer", "Query.Service.Failover.Targets.Peer"]),
-    ("PreparedQuery.", [1, 16, 0], &["Query.Service.SamenessGroup"]),
-    ("Session.Apply", [1, 7, 0], &["Session.NodeChecks", "Session.ServiceChecks"]),
-    ("Txn.", [1, 10, 0], &["Ops.Service.Service.SocketPath"]),
-    ("Txn.", [1, 14, 0], &["Ops.KV.Verb=get-or-empty"]),
-    ("Txn.", [1, 21, 0], &["Ops.Check.Check.Definition.SessionName"]),
-    ("Txn.", [1, 22, 0], &["Ops.Service.Service.Ports"]),
-];
-
-/// By kind of config entry.
-const ENTRIES: &[Addition] = &[
+/// By kind of config entry. The empty kind stands for all.
+const ENTRIES: &[(&str, [i64; 3], &[&str])] = &[
     ("api-gateway", [1, 15, 0], WHOLE),
     ("api-gateway", [1, 17, 0], &["Listeners.Default", "Listeners.Override"]),
     ("api-gateway", [1, 22, 0], &["Listeners.MaxRequestHeadersKB"]),

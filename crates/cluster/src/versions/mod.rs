@@ -21,8 +21,8 @@ use arc_swap::ArcSwap;
 use state::{Command, Level};
 use wire::msgpack;
 
-pub use self::additions::unknown_in_entry;
 pub(crate) use self::additions::unknown_to;
+pub use self::additions::{Addition, unknown_in_entry};
 use crate::{Arguments, Error, LocalServer, MethodSpec};
 
 /// A version of Consul, or the one that a Curule server is compatible with.
@@ -108,7 +108,7 @@ impl ServerVersions {
     pub(crate) fn require_support(&self, address: SocketAddr, method: &MethodSpec, args: &[u8]) -> Result<(), Error> {
         let known = self.0.load();
         let Some(server) = known.get(&address) else { return Ok(()) };
-        unknown_to(server.version, method.name, args)
+        unknown_to(server.version, method, args)
             .map(|(feature, since)| (feature, Since::Version(since)))
             .or_else(|| match server.level {
                 Some(level) => above_level(level, method, args),
@@ -122,7 +122,7 @@ impl ServerVersions {
 
 /// Releases of Curule with different levels report the same version.
 fn above_level(supported: Level, method: &MethodSpec, args: &[u8]) -> Option<(String, Since)> {
-    if method.level > supported {
+    if method.level > supported && !method.is_sent_to_older_servers {
         let feature = method.own_feature.unwrap_or(method.name).to_owned();
         return Some((feature, Since::Level { needed: method.level, supported }));
     }

@@ -10,12 +10,20 @@ use wire::msgpack;
 
 use super::additions::unknown_to;
 use super::{Advertised, ServerVersions, Version};
-use crate::rpc::{DeclaredQuery as _, spec_of};
+use crate::rpc::{DeclaredQuery as _, Methods, spec_of};
 
 /// The first minor version since 1.7 that gets this call.
 fn needs(method: &str, args: &impl serde::Serialize) -> i64 {
-    let args = msgpack::to_vec(args).unwrap();
+    let (method, args) = (Methods::new(Vec::new()).find(method).unwrap().spec, msgpack::to_vec(args).unwrap());
     (7..=22).find(|minor| unknown_to(Version::new(1, *minor, 3), method, &args).is_none()).unwrap()
+}
+
+/// A new method belongs to a new level. If it declares a released one, it is sent to servers that lack it.
+#[test]
+fn released_levels_get_no_more_methods() {
+    let methods = Methods::new(Vec::new());
+    let count = |level| methods.specs().filter(|spec| spec.level == Level(level)).count();
+    assert_eq!((1..=Level::LATEST.0).map(count).collect::<Vec<_>>(), [92, 22, 1, 4, 2, 13, 17, 0]);
 }
 
 #[test]
