@@ -5,6 +5,7 @@
 //!
 //! Not here: timeouts, which the caller chooses; name lookups (`names.rs`); requests that only compute (`costly.rs`).
 
+use std::any::Any;
 use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -37,6 +38,11 @@ impl Lane {
     /// Waits for a free thread and runs `work` on it. Once started, the work goes on even if this future is dropped.
     /// A panic is passed on to the caller.
     pub async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        *self.run_any(Box::new(|| Box::new(work()))).await.downcast().expect("the work returns its own type")
+    }
+
+    /// It is not generic, because tokio's code for a task is large.
+    async fn run_any(&self, work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>) -> Box<dyn Any + Send> {
         match self.turn().await.spawn(work).await.map_err(tokio::task::JoinError::try_into_panic) {
             Ok(result) => result,
             Err(Ok(panic)) => std::panic::resume_unwind(panic),

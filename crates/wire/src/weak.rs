@@ -282,6 +282,31 @@ impl<'a> Weak<'a> {
         }
     }
 
+    /// Matches the members with the fields of a struct, and notes the others.
+    fn fields(self, name: &str, fields: &'static [&'static str]) -> Result<Fields<'a>, Fault> {
+        let it = self.single();
+        let mut found = Vec::new();
+        match it.value {
+            Value::Null => {}
+            Value::Object(members) => {
+                let mut used = BTreeSet::new();
+                for field in fields {
+                    if let Some((key, value)) = member(members, field, !name.ends_with('!'))
+                        && used.insert(key.as_str())
+                    {
+                        found.push((*field, value, below(&it.path, field)));
+                    }
+                }
+                for key in members.keys().filter(|key| !used.contains(key.as_str())) {
+                    spend(2 * size_of::<String>() + it.path.len())?;
+                    it.notes.borrow_mut().unused.insert(below(&it.path, key));
+                }
+            }
+            _ => it.no_map(),
+        }
+        Ok(Fields { fields: found.into_iter(), next: None, notes: it.notes })
+    }
+
     fn duration(&self) -> i64 {
         match self.value {
             Value::String(text) if !self.notes.borrow().plain => match GoDuration::parse(text) {
@@ -523,27 +548,7 @@ impl<'de> Deserializer<'de> for Weak<'_> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Fault> {
-        let it = self.single();
-        let mut found = Vec::new();
-        match it.value {
-            Value::Null => {}
-            Value::Object(members) => {
-                let mut used = BTreeSet::new();
-                for field in fields {
-                    if let Some((key, value)) = member(members, field, !name.ends_with('!'))
-                        && used.insert(key.as_str())
-                    {
-                        found.push((*field, value, below(&it.path, field)));
-                    }
-                }
-                for key in members.keys().filter(|key| !used.contains(key.as_str())) {
-                    spend(2 * size_of::<String>() + it.path.len())?;
-                    it.notes.borrow_mut().unused.insert(below(&it.path, key));
-                }
-            }
-            _ => it.no_map(),
-        }
-        visitor.visit_map(Fields { fields: found.into_iter(), next: None, notes: it.notes })
+        visitor.visit_map(self.fields(name, fields)?)
     }
 
     fn deserialize_enum<V: Visitor<'de>>(

@@ -83,16 +83,27 @@ impl<'de> Decoder<'de> {
         Error::Unexpected { marker: self.input.get(start).copied().unwrap_or(0), wanted }
     }
 
-    /// Refuses a count that the rest of the input cannot hold, if each item takes at least `size` bytes.
-    fn admit(&self, count: usize, size: usize) -> Result<(), Error> {
-        if count > self.rest().len() / size { Err(Error::Truncated) } else { Ok(()) }
-    }
-
-    fn nested<R>(&mut self, read: impl FnOnce(&mut Decoder<'de>) -> Result<R, Error>) -> Result<R, Error> {
+    /// Begins a container. Refuses a count that the rest of the input cannot hold, if each item takes at least `size`
+    /// bytes.
+    fn enter(&mut self, count: usize, size: usize) -> Result<(), Error> {
+        if count > self.rest().len() / size {
+            return Err(Error::Truncated);
+        }
         if self.depth == MAX_DEPTH {
             return Err(Error::TooDeep);
         }
         self.depth += 1;
+        Ok(())
+    }
+
+    /// Ends a container. Skips the values that its visitor has left, as Go does with an array longer than its target.
+    fn leave(&mut self, is_read: bool, left: usize) -> Result<(), Error> {
+        self.depth -= 1;
+        if is_read { (0..left).try_for_each(|_| self.skip().map(drop)) } else { Ok(()) }
+    }
+
+    fn nested<R>(&mut self, read: impl FnOnce(&mut Decoder<'de>) -> Result<R, Error>) -> Result<R, Error> {
+        self.enter(0, 1)?;
         let result = read(self);
         self.depth -= 1;
         result
@@ -168,24 +179,23 @@ impl<'de> Decoder<'de> {
         }
     }
 
+    // These two are compiled for hundreds of types. So all that they can share is in functions that are not generic.
     fn visit_array<V: Visitor<'de>>(&mut self, len: usize, visitor: V) -> Result<V::Value, Error> {
-        self.admit(len, 1)?;
-        self.nested(|decoder| {
-            let mut elements = Elements { decoder, left: len };
-            let value = visitor.visit_seq(&mut elements)?;
-            elements.finish()?;
-            Ok(value)
-        })
+        self.enter(len, 1)?;
+        let mut elements = Elements { decoder: self, left: len };
+        let value = visitor.visit_seq(&mut elements);
+        let left = elements.left;
+        self.leave(value.is_ok(), left)?;
+        value
     }
 
     fn visit_entries<V: Visitor<'de>>(&mut self, len: usize, target: Target, visitor: V) -> Result<V::Value, Error> {
-        self.admit(len, 2)?;
-        self.nested(|decoder| {
-            let mut entries = Entries { decoder, len, left: len, target };
-            let value = visitor.visit_map(&mut entries)?;
-            entries.finish()?;
-            Ok(value)
-        })
+        self.enter(len, 2)?;
+        let mut entries = Entries { decoder: self, len, left: len, target };
+        let value = visitor.visit_map(&mut entries);
+        let left = 2 * entries.left;
+        self.leave(value.is_ok(), left)?;
+        value
     }
 }
 
@@ -408,17 +418,6 @@ struct Elements<'a, 'de> {
     left: usize,
 }
 
-impl Elements<'_, '_> {
-    /// Skips the elements that the visitor left, as Go does with an array longer than its target.
-    fn finish(&mut self) -> Result<(), Error> {
-        while self.left > 0 {
-            self.left -= 1;
-            self.decoder.skip()?;
-        }
-        Ok(())
-    }
-}
-
 impl<'de> de::SeqAccess<'de> for &mut Elements<'_, 'de> {
     type Error = Error;
 
@@ -449,17 +448,6 @@ struct Entries<'a, 'de> {
     len: usize,
     left: usize,
     target: Target,
-}
-
-impl Entries<'_, '_> {
-    fn finish(&mut self) -> Result<(), Error> {
-        while self.left > 0 {
-            self.left -= 1;
-            self.decoder.skip()?;
-            self.decoder.skip()?;
-        }
-        Ok(())
-    }
 }
 
 impl<'de> de::MapAccess<'de> for &mut Entries<'_, 'de> {
