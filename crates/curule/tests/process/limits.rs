@@ -12,10 +12,11 @@ use socket2::{Domain, Socket, Type};
 use crate::harness::{Home, wait_until};
 
 const CONNECTIONS: usize = 8;
-/// Longer than any wait for a part of a request.
-const LONG: Duration = Duration::from_secs(62);
+const TIMEOUTS: &str = r#"http_config { read_header_timeout = "3s" read_timeout = "3s" write_timeout = "3s" }"#;
+/// Longer than each of the [`TIMEOUTS`].
+const LONG: Duration = Duration::from_secs(5);
 /// A test that waits longer than this has failed.
-const TOO_LONG: Duration = Duration::from_secs(90);
+const TOO_LONG: Duration = Duration::from_secs(50);
 
 /// Together more than the buffers between client and agent hold.
 const LARGE_VALUES: usize = 48;
@@ -139,7 +140,7 @@ fn drip(to: SocketAddr, begin: &str, drop: &str) -> (Duration, String) {
 
 #[test]
 fn slow_clients_time_out_but_blocking_queries_do_not() {
-    let home = Home::dev();
+    let home = Home::dev().config(TIMEOUTS);
     let agent = home.start();
     agent.put("/v1/kv/watched", "1").expect(200, "true");
     let index = agent.get("/v1/kv/watched").send().index();
@@ -184,7 +185,7 @@ fn slow_clients_time_out_but_blocking_queries_do_not() {
         let start = Instant::now();
         for (what, dropped) in [("a slow head", head), ("half a head", silent), ("half a body", body)] {
             let (after, answer) = dropped.join().expect("it does not panic");
-            assert!(after < Duration::from_secs(70), "{what} was borne with for {after:?}");
+            assert!(after < TOO_LONG, "{what} was borne with for {after:?}");
             assert!(!answer.starts_with("HTTP/1.1 200 "), "{what}: {answer}");
         }
         assert!(idle.join().expect("it does not panic"), "an idle connection was closed");
