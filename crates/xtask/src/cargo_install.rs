@@ -5,18 +5,19 @@ use std::process::Command;
 use anyhow::{Context as _, Result, ensure};
 
 use crate::install::debian_packages;
-use crate::step::{Steps, cargo, output, run};
+use crate::step::{at_low_priority, cargo, output};
 use crate::tally::Tally;
 
 const NAME: &str = "cargo install --git";
 
+/// Installs git. Returns false if the test is skipped.
+pub(crate) fn prepare(tally: &mut Tally) -> bool {
+    let installed = debian_packages(&["git:git"], "the test needs a repository");
+    installed.inspect_err(|error| tally.skip(NAME, &format!("{error:#}"))).is_ok()
+}
+
 /// Commits the working tree to a temporary repository, installs from its URL, and runs the result.
-pub(crate) fn check(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
-    steps.announce("installation from a git repository");
-    if let Err(error) = debian_packages(&["git:git"], "the test needs a repository") {
-        tally.skip(NAME, &format!("{error:#}"));
-        return Ok(());
-    }
+pub(crate) fn check(tally: &mut Tally) -> Result<()> {
     let dir = tempfile::tempdir().context("no temporary directory")?;
     let repository = dir.path().join("curule.git");
     output(Command::new("git").args(["init", "--bare"]).arg(&repository))?;
@@ -25,7 +26,8 @@ pub(crate) fn check(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
     }
     // This must not share our target directory: Cargo would reuse our crates instead of compiling those of the clone.
     let mut install = cargo("install --quiet --locked --debug curule --git");
-    run(install.arg(format!("file://{}", repository.display())).arg("--root").arg(dir.path()))?;
+    install.arg(format!("file://{}", repository.display())).arg("--root").arg(dir.path());
+    output(&mut at_low_priority(&install))?;
     let version = output(Command::new(dir.path().join("bin/curule")).arg("version"))?;
     ensure!(version.contains("Protocol 2"), "the installed program printed {version:?}");
     tally.pass(NAME);

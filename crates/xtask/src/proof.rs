@@ -1,10 +1,11 @@
 //! The two levels of checks: `test` is for every change, and `ci` has the slow ones.
 
 use std::process::Command;
+use std::thread;
 
 use anyhow::{Result, bail, ensure};
 
-use crate::step::{Steps, cargo, run, succeeds};
+use crate::step::{Steps, at_low_priority, cargo, output, run, succeeds};
 use crate::tally::Tally;
 use crate::{cargo_install, deny, install, manual, moving, python, rust_tests, twin, ui};
 
@@ -29,36 +30,54 @@ pub(crate) fn tools() {
     }
 }
 
+/// The tests with agents mostly wait. So the two long compilations run beside them, in the time that they leave.
 pub(crate) fn ci() -> Result<()> {
-    let checks: [Check; 8] = [
-        lint,
-        build,
+    let checks: [Check; 6] = [
+        quick_lints,
         python::others,
         twin::check,
         |steps, tally| moving::check("", steps, tally),
         ui::check,
         |steps, tally| manual::check("", steps, tally),
-        cargo_install::check,
     ];
-    counted(LINT_STEPS + 3 + python::OTHER_STEPS + twin::STEPS + moving::STEPS + ui::STEPS, &checks)
+    let step_count = 2 + QUICK_LINT_STEPS + python::OTHER_STEPS + twin::STEPS + moving::STEPS + ui::STEPS + 1;
+    let (mut steps, mut tally) = (Steps::new(step_count), Tally::default());
+    build(&mut steps, &mut tally)?;
+    ensure_components()?;
+    // Two installations of packages cannot run at once.
+    let has_git = cargo_install::prepare(&mut tally);
+    let errors = thread::scope(|scope| {
+        let compiling = scope.spawn(|| {
+            let mut own = Tally::default();
+            let clippy = output(&mut at_low_priority(&cargo(CLIPPY))).map(|_| own.pass("Clippy"));
+            let installed = if has_git { cargo_install::check(&mut own) } else { Ok(()) };
+            (own, [clippy, installed])
+        });
+        let mut errors = run_all(&checks, &mut steps, &mut tally);
+        steps.announce("waiting for Clippy and the installation from a git repository");
+        let (own, results) = compiling.join().expect("the checks do not panic");
+        tally.add(own);
+        errors.extend(results.into_iter().filter_map(Result::err).map(|error| format!("{error:#}")));
+        errors
+    });
+    conclude(&steps, tally, &errors)
 }
 
 pub(crate) fn lint_only() -> Result<()> {
-    counted(LINT_STEPS, &[lint])
+    ensure_components()?;
+    let checks: [Check; 2] = [quick_lints, |steps, _| steps.run(&mut cargo(CLIPPY))];
+    counted(QUICK_LINT_STEPS + 1, &checks)
 }
 
-const LINT_STEPS: usize = 4;
+const CLIPPY: &str = "clippy --workspace --all-targets --quiet -- -D warnings";
+const QUICK_LINT_STEPS: usize = 3;
 
-fn lint(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
-    for component in ["rustfmt", "clippy"] {
-        ensure_component(component)?;
-    }
+fn quick_lints(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
     steps.run(&mut cargo("fmt --all --check"))?;
     steps.announce("types and lints of the Python programs");
     python::lint()?;
     steps.announce("cargo deny");
-    deny::check(tally)?;
-    steps.run(&mut cargo("clippy --workspace --all-targets --quiet -- -D warnings"))
+    deny::check(tally)
 }
 
 fn build(steps: &mut Steps, _: &mut Tally) -> Result<()> {
@@ -99,11 +118,24 @@ fn build_and_check(step_count: usize, check: impl Fn(&mut Steps, &mut Tally) -> 
     )
 }
 
-/// Runs all checks, also after a failure, so that one run shows every fault. Then it counts the tests.
 fn counted(step_count: usize, checks: &[impl Fn(&mut Steps, &mut Tally) -> Result<()>]) -> Result<()> {
     let (mut steps, mut tally) = (Steps::new(step_count), Tally::default());
-    let errors = checks.iter().filter_map(|check| check(&mut steps, &mut tally).err());
-    let errors: Vec<_> = errors.map(|error| format!("{error:#}")).inspect(|error| eprintln!("==> {error}")).collect();
+    let errors = run_all(checks, &mut steps, &mut tally);
+    conclude(&steps, tally, &errors)
+}
+
+/// Goes on after a failure, so that one run shows every fault. Returns the errors.
+fn run_all(
+    checks: &[impl Fn(&mut Steps, &mut Tally) -> Result<()>],
+    steps: &mut Steps,
+    tally: &mut Tally,
+) -> Vec<String> {
+    let errors = checks.iter().filter_map(|check| check(steps, tally).err());
+    errors.map(|error| format!("{error:#}")).inspect(|error| eprintln!("==> {error}")).collect()
+}
+
+/// Counts the tests, and fails if there are errors.
+fn conclude(steps: &Steps, mut tally: Tally, errors: &[String]) -> Result<()> {
     if errors.is_empty() {
         steps.done();
     } else {
@@ -112,6 +144,10 @@ fn counted(step_count: usize, checks: &[impl Fn(&mut Steps, &mut Tally) -> Resul
     tally.report();
     ensure!(errors.is_empty(), "{}", errors.join("\n"));
     Ok(())
+}
+
+fn ensure_components() -> Result<()> {
+    ["rustfmt", "clippy"].into_iter().try_for_each(ensure_component)
 }
 
 /// A component of the toolchain that minimal installations leave out.

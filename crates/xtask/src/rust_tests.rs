@@ -17,6 +17,8 @@ pub(crate) const STEPS: usize = 3;
 /// The program whose tests start agents and wait for them. It runs alone, so that others do not delay the agents.
 const PROCESS_TESTS: &str = "curule/process";
 const PROCESS_TESTS_PER_CORE: usize = 2;
+/// Each of these takes a minute or more. They start first, so that no core is idle at the end.
+const SLOWEST: [&str; 3] = ["bench/bench", "sim/cluster", "disk/recorded_logs"];
 
 struct Program {
     /// Its crate and its target.
@@ -27,7 +29,9 @@ struct Program {
 
 pub(crate) fn check(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
     steps.announce("building the tests");
-    let (process, others): (Vec<_>, Vec<_>) = build()?.into_iter().partition(|program| program.name == PROCESS_TESTS);
+    let (process, mut others): (Vec<_>, Vec<_>) =
+        build()?.into_iter().partition(|program| program.name == PROCESS_TESTS);
+    others.sort_by_key(|program| !SLOWEST.contains(&&*program.name));
     let cores = thread::available_parallelism().map_or(1, usize::from);
     steps.announce("unit tests, simulations, conformance and recorded logs");
     let mut failed = run_side_by_side(others, cores + 1, tally);
@@ -49,8 +53,8 @@ fn build() -> Result<Vec<Program>> {
 
 /// Returns the names of the programs that have failed. Only their output is shown.
 fn run_side_by_side(programs: Vec<Program>, at_once: usize, tally: &mut Tally) -> Vec<String> {
-    let (waiting, tally) = (Mutex::new(programs), Mutex::new(tally));
-    let next = || waiting.lock().expect("no thread panics").pop();
+    let (waiting, tally) = (Mutex::new(programs.into_iter()), Mutex::new(tally));
+    let next = || waiting.lock().expect("no thread panics").next();
     let work = || {
         let has_failed = |program: &Program| {
             let (started, mut own) = (Instant::now(), Tally::default());

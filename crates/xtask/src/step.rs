@@ -68,6 +68,13 @@ pub(crate) fn cargo(arguments: &str) -> Command {
     command
 }
 
+/// The same program and arguments, with only the CPU time that others leave.
+pub(crate) fn at_low_priority(command: &Command) -> Command {
+    let mut nice = Command::new("nice");
+    nice.args(["-n", "19"]).arg(command.get_program()).args(command.get_args());
+    nice
+}
+
 /// The command as one would type it.
 pub(crate) fn line(command: &Command) -> String {
     let program = std::path::Path::new(command.get_program()).file_name().unwrap_or(command.get_program());
