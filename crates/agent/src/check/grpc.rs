@@ -2,15 +2,20 @@
 //!
 //! Invariants: one run is one call on a new connection, bounded by its timeout; oversized responses are rejected.
 //!
-//! It does not use `tonic`: the output has the texts of Go's client, which need the HTTP status and the errors of `h2`.
+//! `tonic` frames the messages, but does not make the call: the output has the texts of Go's client, which need the
+//! HTTP status and the errors of `h2`.
 
 use std::time::Duration;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
+use futures_util::stream;
 use h2::client::SendRequest;
 use http::{HeaderMap, Request, StatusCode};
+use http_body_util::{BodyExt as _, Full};
 use prost::Message;
 use tokio::time::Instant;
+use tonic::codec::{EncodeBody, Streaming};
+use tonic_prost::{ProstDecoder, ProstEncoder};
 
 use local::check::GRPC_HEALTH_PATH;
 
@@ -18,9 +23,8 @@ use super::h2_link::{Link, ReceivedPrefix};
 use super::{Verdict, tcp};
 
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
-/// A health status is a few bytes; its frame adds five.
+/// A health status is a few bytes.
 const ANSWER_BYTES_MAX: usize = 4096;
-const FRAME_HEAD_BYTES: usize = 5;
 const SERVING: i32 = 1;
 
 #[derive(Clone, Debug)]
@@ -88,7 +92,7 @@ impl Grpc {
             link.driver.until(call).await
         };
         match tokio::time::timeout_at(deadline, call).await {
-            Ok(Ok(answer)) => answer.status(),
+            Ok(Ok(answer)) => answer.status().await,
             Ok(Err(error)) => Err(connection_text(&format!("error reading server preface: {}", seen.explain(error)))),
             Err(_) if seen.anything() => {
                 Err("rpc error: code = DeadlineExceeded desc = context deadline exceeded".to_owned())
@@ -126,7 +130,7 @@ async fn call(
     let message = HealthCheckRequest { service: service.to_owned() };
     let mut sender = sender.ready().await?;
     let (response, mut body) = sender.send_request(request, false)?;
-    body.send_data(framed(&message), true)?;
+    body.send_data(framed(message).await, true)?;
     let (head, mut body) = response.await?.into_parts();
     let mut answer =
         GrpcResponse { http_status: head.status, headers: head.headers, trailers: None, body: BytesMut::new() };
@@ -142,18 +146,14 @@ async fn call(
     Ok(answer)
 }
 
-/// A gRPC frame: one byte for "not compressed", the length, the message.
-pub(super) fn framed(message: &impl Message) -> Bytes {
-    let mut frame = BytesMut::with_capacity(FRAME_HEAD_BYTES + message.encoded_len());
-    frame.put_u8(0);
-    // Our own messages are far below the limit of 32 bits.
-    frame.put_u32(u32::try_from(message.encoded_len()).unwrap_or(u32::MAX));
-    frame.put_slice(&message.encode_to_vec());
-    frame.freeze()
+pub(super) async fn framed<M: Message + 'static>(message: M) -> Bytes {
+    let encoder = ProstEncoder::new(Default::default());
+    let body = EncodeBody::new_client(encoder, stream::iter([Ok(message)]), None, None);
+    body.collect().await.expect("a small message can be encoded").to_bytes()
 }
 
 impl GrpcResponse {
-    fn status(&self) -> Result<i32, String> {
+    async fn status(self) -> Result<i32, String> {
         let said = |name: &str| {
             let trailers = self.trailers.as_ref().and_then(|trailers| trailers.get(name));
             trailers.or_else(|| self.headers.get(name))
@@ -166,10 +166,15 @@ impl GrpcResponse {
             let message = said("grpc-message").map_or(String::new(), |message| unescaped(message.as_bytes()));
             return Err(format!("rpc error: code = {} desc = {message}", code_name(&code)));
         }
-        let message = self.body.get(FRAME_HEAD_BYTES..).unwrap_or_default();
-        HealthCheckResponse::decode(message).map(|response| response.status).map_err(|error| {
-            format!("rpc error: code = Internal desc = grpc: failed to unmarshal the received message: {error}")
-        })
+        let decoder = ProstDecoder::<HealthCheckResponse>::new(Default::default());
+        let mut messages = Streaming::new_request(decoder, Full::new(self.body.freeze()), None, Some(ANSWER_BYTES_MAX));
+        match messages.message().await {
+            Ok(response) => Ok(response.unwrap_or_default().status),
+            Err(error) => Err(format!(
+                "rpc error: code = Internal desc = grpc: failed to unmarshal the received message: {}",
+                error.message()
+            )),
+        }
     }
 
     fn not_grpc(&self) -> String {

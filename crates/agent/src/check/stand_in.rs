@@ -126,7 +126,7 @@ pub(super) async fn http2(health: Health) -> u16 {
                                 HealthCheckRequest::decode(&asked[5..]).unwrap();
                                 let answer = Response::builder().header("content-type", "application/grpc");
                                 let mut stream = respond.send_response(answer.body(()).unwrap(), false).unwrap();
-                                let message: Bytes = framed(&HealthCheckResponse { status });
+                                let message: Bytes = framed(HealthCheckResponse { status }).await;
                                 stream.send_data(message, false).unwrap();
                                 let mut trailers = http::HeaderMap::new();
                                 trailers.insert("grpc-status", "0".parse().unwrap());
