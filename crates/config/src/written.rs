@@ -160,17 +160,13 @@ impl Section {
         }
     }
 
-    /// Sets the value at a dotted path, creating sections as needed. Paths outside the schema are ignored; tests check
-    /// that no caller uses one.
+    /// Sets the value at a dotted path, creating sections as needed. The path must be in the schema.
     pub fn put(&mut self, schema: &'static Schema, path: &str, setting: Setting) {
         let (name, rest) = match path.split_once('.') {
             Some((name, rest)) => (name, Some(rest)),
             None => (path, None),
         };
-        let Some(key) = schema.key(name) else {
-            debug_assert!(false, "no key {path} in the schema");
-            return;
-        };
+        let Some(key) = schema.key(name) else { unreachable!("no key {path} in the schema") };
         match (rest, key.shape) {
             (None, _) => self.insert(key.name, setting),
             (Some(rest), Shape::Section(inner) | Shape::Whole(inner)) => {
@@ -179,7 +175,7 @@ impl Section {
                     section.put(inner, rest, setting);
                 }
             }
-            (Some(_), _) => debug_assert!(false, "{name} of {path} is not a section"),
+            (Some(_), _) => unreachable!("{name} of {path} is not a section"),
         }
     }
 
@@ -232,7 +228,7 @@ impl RawConfig {
     }
 
     fn known(path: &str, fits: impl Fn(Shape) -> bool) {
-        debug_assert!(AGENT.shape(path).is_some_and(fits), "{path} is not in the schema with this shape");
+        assert!(AGENT.shape(path).is_some_and(fits), "{path} is not in the schema with this shape");
     }
 
     pub fn bool(&self, path: &str) -> Option<bool> {

@@ -143,7 +143,7 @@ impl Request {
     /// The value of a header in `USED_HEADERS`, by its lowercase name; `None` if it is absent or not ASCII.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
-        debug_assert!(USED_HEADERS.contains(&name), "{name} is not copied from the head");
+        assert!(USED_HEADERS.contains(&name), "{name} is not copied from the head");
         self.headers.iter().find(|(own, _)| *own == name).map(|(_, value)| &**value)
     }
 

@@ -63,7 +63,7 @@ impl Roster {
     /// Inserts a new member at a random position in the probe order. Appending it would maximize the delay until its
     /// first probe.
     pub(super) fn insert(&mut self, rng: &mut SmallRng, entry: Entry) {
-        debug_assert!(!self.places.contains_key(&entry.node.name), "names are unique");
+        assert!(!self.places.contains_key(&entry.node.name), "names are unique");
         let last = self.ring.len();
         let place = if last == 0 { 0 } else { rng.random_range(0..last) };
         self.places.insert(entry.node.name.clone(), place);

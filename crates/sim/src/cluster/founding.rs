@@ -199,8 +199,7 @@ impl World {
 
     fn step(&mut self) {
         self.now += STEP;
-        while let Some(Reverse((due, number))) = self.due.peek().copied().filter(|Reverse((due, _))| *due <= self.now) {
-            debug_assert!(due <= self.now);
+        while let Some(Reverse((_, number))) = self.due.peek().copied().filter(|Reverse((due, _))| *due <= self.now) {
             self.due.pop();
             if let Some((from, to, letter)) = self.letters.remove(&number) {
                 self.read(from, to, letter);

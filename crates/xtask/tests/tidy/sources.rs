@@ -59,6 +59,15 @@ fn names_are_descriptive() {
 }
 
 #[test]
+fn assertions_are_not_for_debug_builds_only() {
+    // In two parts, so that this line does not match.
+    let word = ["debug_", "assert"].concat();
+    let users = sources().iter().filter(|source| source.text.contains(&word));
+    let wrong: Vec<String> = users.map(|source| source.path.clone()).collect();
+    assert_tidy("no profile has debug assertions: use `assert!`", &wrong);
+}
+
+#[test]
 fn no_test_is_switched_off() {
     // In two parts, so that this line does not match.
     let ignored = ["#[", "ignore"].concat();
