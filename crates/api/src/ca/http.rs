@@ -32,7 +32,7 @@ pub fn routes() -> Vec<Route> {
             pattern: "/v1/connect/ca/configuration",
             methods: &["GET", "PUT"],
             guard: Guard::Executed,
-            facts: Facts::AGENT,
+            facts: Facts::PLAIN,
             handler: |api, req, caller| Box::pin(configuration(api, req, caller)),
         },
         Route {

@@ -110,8 +110,10 @@ fn every_agent_returns_the_same_status_and_text() {
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
     for (name, agent) in others {
-        let unknown = send(agent, ROOT, "GET /v1/kv/a", "", "dc9");
-        assert_eq!((unknown.code, &*unknown.text()), (500, "No path to datacenter"), "{name}");
+        for request in ["GET /v1/kv/a", "GET /v1/connect/ca/configuration", "PUT /v1/connect/ca/configuration"] {
+            let unknown = send(agent, ROOT, request, "{}", "dc9");
+            assert_eq!((unknown.code, &*unknown.text()), (500, "No path to datacenter"), "{request} at the {name}");
+        }
     }
 }
 
