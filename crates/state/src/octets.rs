@@ -1,8 +1,6 @@
 //! A byte string as Consul treats `[]byte`: raw in stored and sent bytes, standard base64 in JSON,
 //! `null` when empty.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -45,14 +43,7 @@ impl<'de> Deserialize<'de> for Octets {
                 Ok(Octets::default())
             }
             fn visit_str<E: Error>(self, text: &str) -> Result<Octets, E> {
-                let decoded = STANDARD.decode(text).map_err(|error| {
-                    let at = match error {
-                        base64::DecodeError::InvalidByte(at, _) | base64::DecodeError::InvalidLastSymbol(at, _) => at,
-                        // Compat: Go reports the offset of the incomplete group.
-                        _ => text.len() - text.len() % 4,
-                    };
-                    E::custom(format_args!("illegal base64 data at input byte {at}"))
-                })?;
+                let decoded = wire::base64::decode(text.as_bytes()).map_err(E::custom)?;
                 Ok(Octets(decoded.into()))
             }
         }

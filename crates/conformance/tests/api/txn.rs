@@ -37,6 +37,16 @@ fn writes_answer_without_values_and_without_metadata() {
 }
 
 #[test]
+fn values_may_have_line_breaks_and_stray_bits() {
+    let (prefix, _undo) = prefix();
+    for value in ["YQ==\n", "Y\r\nQ==", "YR=="] {
+        let key = unique(&prefix);
+        txn(json!([{"KV": {"Verb": "set", "Key": key, "Value": value}}])).status(200);
+        agent().get(format!("/v1/kv/{key}?raw")).expect(200, "a");
+    }
+}
+
+#[test]
 fn reads_carry_metadata_in_the_body() {
     let (prefix, _undo) = prefix();
     let key = format!("{prefix}a");
