@@ -15,7 +15,7 @@ use wire::msgpack::{self, ValueScanner};
 use wire::rpc::Fault;
 
 use super::archive_pieces;
-use super::envelope::Meta;
+use super::envelope::{Fields, Meta};
 use crate::call::{self, Attempt, Remote};
 use crate::{Error, LocalServer, MethodSpec, audit};
 
@@ -46,8 +46,21 @@ struct Response {
     error: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     error_kind: String,
+    /// Curule before 0.8 reads and writes only this field. Consul has its fields beside `Error`.
     #[serde(rename = "QueryMeta")]
     meta: Meta,
+}
+
+impl Response {
+    fn encode(&self) -> Result<Vec<u8>, msgpack::Error> {
+        Fields::all(self)?.and(Fields::all(&self.meta)?).encode()
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Response, msgpack::Error> {
+        let fields = Fields::decode(bytes)?;
+        let response = fields.read()?;
+        Ok(if fields.has("QueryMeta") { response } else { Response { meta: fields.read()?, ..response } })
+    }
 }
 
 fn broken(error: std::io::Error) -> Error {
@@ -131,7 +144,7 @@ pub(super) async fn answer(server: &LocalServer, mut stream: BoxedStream, peer: 
             (Response { error: text, error_kind: kind, ..Response::default() }, None)
         }
     };
-    stream.write_all(&msgpack::to_vec(&response).map_err(Error::other)?).await.map_err(broken)?;
+    stream.write_all(&response.encode().map_err(Error::other)?).await.map_err(broken)?;
     if let Some(mut archive) = archive {
         while let Some(piece) = archive.recv().await {
             stream.write_all(&piece.map_err(broken)?).await.map_err(broken)?;
@@ -185,7 +198,7 @@ impl Remote {
         stream.write_all(archive).await.map_err(broken)?;
         stream.shutdown().await.map_err(broken)?;
         let (head, rest) = read_head(&mut stream).await?;
-        let response: Response = msgpack::from_slice(&head).map_err(Error::other)?;
+        let response = Response::decode(&head).map_err(Error::other)?;
         match response.error.as_str() {
             "" => Ok((response.meta, rest, stream)),
             text => Err(Error::from_remote(&response.error_kind, text)),

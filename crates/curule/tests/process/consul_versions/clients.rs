@@ -45,6 +45,7 @@ fn check(server: Program, client: Program) {
         legacy_tokens_work(&server, &client);
     }
     proxies_get_intentions_and_defaults(&client);
+    assert!(client.agent.get("/v1/snapshot").header("X-Consul-Token", ROOT).status(200).index() > 1);
     client.wait_for("/v1/operator/autopilot/health", |health| health["Servers"][0]["SerfStatus"] == "alive");
     if server.program != Consul1_7 {
         assert_eq!(client.agent.get("/v1/catalog/services?filter=Node==passing").json(), json!({"web": []}));
