@@ -158,9 +158,9 @@ impl GrpcResponse {
             let trailers = self.trailers.as_ref().and_then(|trailers| trailers.get(name));
             trailers.or_else(|| self.headers.get(name))
         };
-        let Some(code) = said("grpc-status") else {
-            return Err(self.not_grpc());
-        };
+        self.require_grpc()?;
+        let code = said("grpc-status")
+            .ok_or("rpc error: code = Internal desc = server closed the stream without sending trailers")?;
         let code = String::from_utf8_lossy(code.as_bytes()).into_owned();
         if code != "0" {
             let message = said("grpc-message").map_or(String::new(), |message| unescaped(message.as_bytes()));
@@ -168,20 +168,32 @@ impl GrpcResponse {
         }
         let decoder = ProstDecoder::<HealthCheckResponse>::new(Default::default());
         let mut messages = Streaming::new_request(decoder, Full::new(self.body.freeze()), None, Some(ANSWER_BYTES_MAX));
-        match messages.message().await {
-            Ok(response) => Ok(response.unwrap_or_default().status),
-            Err(error) => Err(format!(
-                "rpc error: code = Internal desc = grpc: failed to unmarshal the received message: {}",
-                error.message()
-            )),
+        let unreadable = |error: tonic::Status| {
+            let cause = error.message();
+            format!("rpc error: code = Internal desc = grpc: failed to unmarshal the received message: {cause}")
+        };
+        let response = messages.message().await.map_err(unreadable)?.unwrap_or_default();
+        match messages.message().await.map_err(unreadable)? {
+            None => Ok(response.status),
+            Some(_) => Err("rpc error: code = Internal desc = the server has sent more than one response".to_owned()),
         }
     }
 
-    fn not_grpc(&self) -> String {
-        let content_type = self
-            .headers
-            .get("content-type")
-            .map_or(String::new(), |value| String::from_utf8_lossy(value.as_bytes()).into_owned());
+    /// Fails unless the head is that of a gRPC response.
+    fn require_grpc(&self) -> Result<(), String> {
+        let mut faults = Vec::new();
+        if self.http_status != StatusCode::OK {
+            let (number, reason) = (self.http_status.as_str(), self.http_status.canonical_reason().unwrap_or_default());
+            faults.push(format!("unexpected HTTP status code received from server: {number} ({reason})"));
+        }
+        let content_type = self.headers.get("content-type").map(|value| String::from_utf8_lossy(value.as_bytes()));
+        let content_type = content_type.unwrap_or_default();
+        if content_type.split(['+', ';']).next() != Some("application/grpc") {
+            faults.push(format!("transport: received unexpected content-type {}", go::quote(&content_type)));
+        }
+        if faults.is_empty() {
+            return Ok(());
+        }
         let code = match self.http_status.as_u16() {
             400 => "Internal",
             401 => "Unauthenticated",
@@ -190,12 +202,7 @@ impl GrpcResponse {
             429 | 502 | 503 | 504 => "Unavailable",
             _ => "Unknown",
         };
-        format!(
-            "rpc error: code = {code} desc = unexpected HTTP status code received from server: {} ({}); transport: received unexpected content-type {}",
-            self.http_status.as_str(),
-            self.http_status.canonical_reason().unwrap_or_default(),
-            go::quote(&content_type)
-        )
+        Err(format!("rpc error: code = {code} desc = {}", faults.join("; ")))
     }
 }
 
@@ -239,7 +246,9 @@ fn code_name(code: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::Grpc;
+    use http::{HeaderMap, HeaderName};
+
+    use super::{Grpc, GrpcResponse};
     use crate::check::stand_in::{self, Health};
     use std::time::Duration;
 
@@ -268,6 +277,29 @@ mod tests {
         check(unknown, "/x", false, "critical|rpc error: code = NotFound desc = unknown service!").await;
         let silent = stand_in::http2(Health::Silent).await;
         check(silent, "", false, "critical|rpc error: code = DeadlineExceeded desc = context deadline exceeded").await;
+    }
+
+    #[tokio::test]
+    async fn a_malformed_response_fails_even_if_it_says_serving() {
+        const SERVING: &[u8] = b"\0\0\0\0\x02\x08\x01";
+        let status = |http_status: u16, content_type: &str, body: &[u8], has_trailers: bool| {
+            let one =
+                |name, value: &str| HeaderMap::from_iter([(HeaderName::from_static(name), value.parse().unwrap())]);
+            let (http_status, headers) = (http_status.try_into().unwrap(), one("content-type", content_type));
+            let trailers = has_trailers.then(|| one("grpc-status", "0"));
+            GrpcResponse { http_status, headers, trailers, body: body.into() }.status()
+        };
+        assert_eq!(status(200, "application/grpc+proto", SERVING, true).await, Ok(1));
+        for (result, cause) in [
+            (status(503, "application/grpc", SERVING, true), "Unavailable desc = unexpected HTTP status"),
+            (status(200, "text/html", SERVING, true), "unexpected content-type"),
+            (status(200, "application/grpc", SERVING, false), "without sending trailers"),
+            (status(200, "application/grpc", &SERVING.repeat(2), true), "more than one response"),
+            (status(200, "application/grpc", &[SERVING, b"x"].concat(), true), "failed to unmarshal"),
+        ] {
+            let error = result.await.unwrap_err();
+            assert!(error.contains(cause), "{error}");
+        }
     }
 
     /// The expected outputs were recorded from Consul checking equivalent servers.
