@@ -277,7 +277,7 @@ fn allowed_cidrs(path: &str, merged: &RawConfig) -> Result<Option<Vec<Cidr>>, Er
     let mut faults = Vec::new();
     let mut networks = Vec::new();
     for text in merged.texts(path) {
-        match Cidr::parse(text) {
+        match Cidr::parse(text.trim()) {
             Some(network) => networks.push(network),
             None => faults.push(format!("invalid cidr: {text}")),
         }

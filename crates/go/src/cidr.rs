@@ -29,10 +29,15 @@ impl Cidr {
         self.0.prefix_len().into()
     }
 
-    /// An IPv4 address in IPv6 notation counts as IPv4.
+    /// An IPv4 address or network in IPv6 notation counts as IPv4.
     #[must_use]
     pub fn contains(self, address: IpAddr) -> bool {
-        self.0.contains(&address.to_canonical())
+        match (self.0, address.to_canonical()) {
+            (IpNet::V6(network), IpAddr::V4(address)) => {
+                network.addr().to_ipv4_mapped().is_some() && network.contains(&address.to_ipv6_mapped())
+            }
+            (network, address) => network.contains(&address),
+        }
     }
 }
 
@@ -62,6 +67,9 @@ mod tests {
             ("10.1.0.0/16", "10.1.255.7", true),
             ("10.1.0.0/16", "10.2.0.0", false),
             ("10.1.0.0/16", "::ffff:10.1.0.1", true),
+            ("::ffff:10.1.0.0/112", "10.1.0.1", true),
+            ("::ffff:10.1.0.0/112", "10.2.0.1", false),
+            ("::/0", "10.1.0.1", false),
             ("10.0.0.1/32", "10.0.0.1", true),
             ("0.0.0.0/0", "9.9.9.9", true),
             ("0.0.0.0/0", "2001:db8::1", false),
