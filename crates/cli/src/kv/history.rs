@@ -214,14 +214,18 @@ fn difference(key: &Key, entries: [Option<&Entry>; 2], labels: &[String; 2]) -> 
     let is_plain = |text: &&str| !text.contains(|letter: char| letter.is_control() && !"\n\r\t".contains(letter));
     let texts = [old, new].map(|side| str::from_utf8(side.unwrap_or_default().0).ok().filter(is_plain));
     let body = match texts {
-        [Some(old), Some(new)] => {
-            let diff = TextDiff::configure().timeout(DIFF_TIME_MAX).diff_lines(old, new);
-            diff.unified_diff().missing_newline_hint(old.ends_with('\n') != new.ends_with('\n')).to_string()
-        }
+        [Some(old), Some(new)] => changed_lines(old, new),
         _ if old.map(|side| side.0) == new.map(|side| side.0) => String::new(),
         _ => "Binary values differ".to_owned(),
     };
     Some(format!("--- {}\n+++ {}\n{body}", head(0), head(1)))
+}
+
+/// Only a line feed ends a line, as in `diff` and `patch`.
+pub(super) fn changed_lines(old: &str, new: &str) -> String {
+    let lines = [old, new].map(|text| text.split_inclusive('\n').collect::<Vec<_>>());
+    let diff = TextDiff::configure().timeout(DIFF_TIME_MAX).newline_terminated(true).diff_slices(&lines[0], &lines[1]);
+    diff.unified_diff().missing_newline_hint(old.ends_with('\n') != new.ends_with('\n')).to_string()
 }
 
 fn rollback(invocation: &mut Invocation<'_>) -> Exit {

@@ -159,3 +159,8 @@ fn names_and_values_need_not_be_utf8() {
     assert_eq!(agent.lines(), lines);
     assert_eq!(agent.asked()[0].body, b"v\xe9");
 }
+
+#[test]
+fn a_carriage_return_ends_no_line_of_a_diff() {
+    assert_eq!(super::history::changed_lines("a\rb\n", "a\rc\n"), "@@ -1 +1 @@\n-a\rb\n+a\rc\n");
+}

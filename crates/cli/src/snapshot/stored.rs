@@ -119,6 +119,7 @@ struct Status {
 
 fn status(invocation: &mut Invocation<'_>) -> Exit {
     invocation.at_most(0)?;
+    invocation.require_extensions("The status of backups")?;
     let all: Vec<Status> =
         invocation.ask_json(Request::get("/v1/operator/backups"), "Error reading the status of backups")?;
     if all.is_empty() {
