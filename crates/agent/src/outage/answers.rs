@@ -15,7 +15,7 @@ use server::wall_clock;
 use tokio::time::{sleep, timeout};
 
 use crate::Agent;
-use crate::persist::write_private;
+use crate::persist::write_private_pieces;
 
 const FILE: &str = "answers";
 /// Changes within this time go into one write.
@@ -69,7 +69,7 @@ impl Agent {
             let Some(outage) = cluster.outage().filter(|outage| *exists || outage.has_answers()) else { return Ok(0) };
             let file = outage.save(wall_clock().unix_seconds());
             *exists = true;
-            write_private(&path, &file).map(|()| file.len())
+            write_private_pieces(&path, &file).map(|()| file.iter().map(bytes::Bytes::len).sum())
         };
         let saved = DATA_DIRECTORY.run(save).await;
         if let (false, Err(error)) = (state.is_failing.swap(saved.is_err(), Ordering::Relaxed), &saved) {

@@ -21,12 +21,17 @@ pub(crate) use self::writer::Writer;
 
 /// Writes a file that only its owner may read: to a temporary file, synced, then renamed.
 pub fn write_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    write_private_pieces(path, &[bytes])
+}
+
+pub(crate) fn write_private_pieces(path: &Path, pieces: &[impl AsRef<[u8]>]) -> io::Result<()> {
     let dir = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
     fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
     let aside = path.with_extension("tmp");
-    let mut file = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&aside)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
+    let file = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&aside)?;
+    let mut file = io::BufWriter::with_capacity(64 << 10, file);
+    pieces.iter().try_for_each(|piece| file.write_all(piece.as_ref()))?;
+    file.into_inner()?.sync_all()?;
     fs::rename(&aside, path)?;
     fs::File::open(dir)?.sync_all()
 }

@@ -1,4 +1,4 @@
-//! The bytes of the file with the last answers: a line with the format, a SHA-256 of the rest, and msgpack.
+//! The bytes of the file with the last answers: a line with the format, a SHA-256 of the rest, msgpack, and the responses.
 //!
 //! Invariants: the file has tokens and the names of prepared queries only as hashes. If its checksum is wrong, nothing
 //! is loaded.
@@ -9,8 +9,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use server::{QueryMeta, ReadMode};
+use sha2::{Digest as _, Sha256};
 use state::Index;
 use state::kv::Octets;
 use tokio::time::Instant;
@@ -22,9 +24,11 @@ use super::forms::Forms;
 use super::indexes::Shown;
 use super::last::{Expiry, Last, key};
 use super::sightings::Sightings;
-use crate::held::{Class, Digest, Response, digest};
+use crate::held::{Class, Digest, Response};
 
-const FORMAT: &[u8] = b"curule answers 1\n";
+const FORMAT: &[u8] = b"curule answers 2\n";
+/// It has the responses inside the msgpack value.
+const FORMAT_1: &[u8] = b"curule answers 1\n";
 /// Further responses are left out, the least recently read first.
 const BODY_BYTES_MAX: usize = 24 << 20;
 
@@ -34,7 +38,10 @@ struct Saved {
     datacenter: String,
     /// In seconds since 1970.
     at: i64,
+    /// Only in format 1.
     bodies: Vec<Octets>,
+    /// Those of the responses that follow this value.
+    lengths: Vec<usize>,
     /// The most recently read first.
     answers: Vec<Answer>,
     forms: Vec<(Octets, Forms)>,
@@ -46,7 +53,7 @@ struct Answer {
     key: Octets,
     token: Octets,
     expires: i64,
-    /// Its position in `bodies`.
+    /// Its position among the responses.
     body: usize,
     index: Index,
     is_filtered: bool,
@@ -56,9 +63,9 @@ struct Answer {
 }
 
 impl Outage {
-    /// Encodes the last answers. This takes some milliseconds. `now` is in seconds since 1970.
+    /// The pieces of the file. The responses are not copied. This takes some milliseconds. `now` is in seconds since 1970.
     #[must_use]
-    pub fn save(&self, now: i64) -> Vec<u8> {
+    pub fn save(&self, now: i64) -> Vec<Bytes> {
         let sightings = self.sightings.lock().clone();
         let mut saved = Saved { datacenter: self.datacenter.clone(), at: now, sightings, ..Saved::default() };
         let entries = self.store.lock();
@@ -69,14 +76,14 @@ impl Outage {
         let all: Vec<_> = entries.all().map(copy).collect();
         saved.forms = entries.all().map(|(key, forms)| (Octets::copied(&key.id), Forms::clone(forms))).collect();
         drop(entries);
-        let (mut positions, mut bytes) = (HashMap::new(), 0);
+        let (mut positions, mut bodies, mut bytes) = (HashMap::new(), Vec::new(), 0);
         for (key, token, response, meta, at, arrival, shown) in all.iter().rev() {
             let Some(Expiry::At(expires)) = tokens.get(token).copied() else { continue };
             let body = *positions.entry(Arc::as_ptr(response)).or_insert_with(|| {
                 (bytes + response.body.len() <= BODY_BYTES_MAX).then(|| {
                     bytes += response.body.len();
-                    saved.bodies.push(Octets(response.body.clone()));
-                    saved.bodies.len() - 1
+                    bodies.push(response.body.clone());
+                    bodies.len() - 1
                 })
             });
             saved.answers.extend(body.map(|body| Answer {
@@ -91,25 +98,17 @@ impl Outage {
                 shown: *shown,
             }));
         }
-        let mut file = [FORMAT, &Digest::default()].concat();
-        let start = file.len();
-        file.reserve(bytes);
-        msgpack::write_to(&mut file, &saved).expect("the answers are smaller than 4 GiB");
-        let checksum = digest(&[&file[start..]]);
-        file[FORMAT.len()..start].copy_from_slice(&checksum);
-        file
+        saved.lengths = bodies.iter().map(Bytes::len).collect();
+        pieces(&saved, bodies)
     }
 
     /// Takes what [`Outage::save`] has written. Call it before the first read. The error says why the file is useless.
     pub fn load(&self, file: &[u8], now: i64) -> Result<(), String> {
-        let rest = file.strip_prefix(FORMAT).ok_or("it is damaged, or has the format of another release")?;
-        let (_, rest) =
-            rest.split_first_chunk().filter(|(sum, rest)| **sum == digest(&[rest])).ok_or("it is damaged")?;
-        let saved: Saved = msgpack::from_slice(rest).map_err(|error| error.to_string())?;
+        let mut saved = read(file)?;
         if saved.datacenter != self.datacenter {
             return Err(format!("it is from the datacenter {:?}", saved.datacenter));
         }
-        let responses: Vec<_> = saved.bodies.into_iter().map(|body| Arc::new(Response::plain(body.0))).collect();
+        let responses: Vec<_> = saved.bodies.drain(..).map(|body| Arc::new(Response::plain(body.0))).collect();
         let (since_s, at) = (u64::try_from(now.saturating_sub(saved.at)).unwrap_or(0), Instant::now());
         let mut entries = self.store.lock();
         for answer in saved.answers.iter().rev() {
@@ -152,5 +151,48 @@ impl Outage {
         self.arrivals.fetch_max(last_arrival.saturating_add(1), Ordering::Relaxed);
         *self.sightings.lock() = saved.sightings;
         Ok(())
+    }
+}
+
+fn checksum<'a>(pieces: impl Iterator<Item = &'a [u8]> + Clone) -> Digest {
+    let length = pieces.clone().map(<[u8]>::len).sum::<usize>() as u64;
+    pieces.fold(Sha256::new_with_prefix(length.to_be_bytes()), Sha256::chain_update).finalize().into()
+}
+
+fn pieces(saved: &Saved, mut bodies: Vec<Bytes>) -> Vec<Bytes> {
+    bodies.insert(0, msgpack::to_vec(saved).expect("the answers are smaller than 4 GiB").into());
+    let head = [FORMAT, &checksum(bodies.iter().map(|piece| &piece[..]))].concat();
+    bodies.insert(0, head.into());
+    bodies
+}
+
+/// The result has its responses in `bodies`.
+fn read(file: &[u8]) -> Result<Saved, String> {
+    let rest = file.strip_prefix(FORMAT).or_else(|| file.strip_prefix(FORMAT_1));
+    let rest = rest.ok_or("it is damaged, or has the format of another release")?.split_first_chunk();
+    let (_, rest) = rest.filter(|(sum, rest)| **sum == checksum([*rest].into_iter())).ok_or("it is damaged")?;
+    let (value, mut rest) = msgpack::skip_value(rest).ok().map(|end| rest.split_at(end)).ok_or("it is damaged")?;
+    let mut saved: Saved = msgpack::from_slice(value).map_err(|error| error.to_string())?;
+    for length in &saved.lengths {
+        saved.bodies.push(Octets::copied(rest.split_off(..*length).ok_or("it is damaged")?));
+    }
+    Ok(saved)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_formats_have_the_same_responses() {
+        let bodies = vec![Bytes::from("one"), Bytes::from("second")];
+        let inside = Saved { bodies: bodies.iter().cloned().map(Octets).collect(), ..Saved::default() };
+        let value = msgpack::to_vec(&inside).unwrap();
+        let old = [FORMAT_1, &crate::held::digest(&[&value]), &value].concat();
+        let new = pieces(&Saved { lengths: vec![3, 6], ..Saved::default() }, bodies).concat();
+        for file in [old, new] {
+            assert_eq!(read(&file).unwrap().bodies, inside.bodies);
+            assert_eq!(read(&file[..file.len() - 1]).err().unwrap(), "it is damaged");
+        }
     }
 }
