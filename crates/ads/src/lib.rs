@@ -1,6 +1,6 @@
-//! Envoy's aggregated discovery service (ADS), in its incremental form.
+//! The aggregated discovery service (ADS): its incremental form for Envoy, and the other one for gRPC (`proxyless/`).
 //!
-//! Each call is a task (`session.rs`) that checks the proxy's token (`access.rs`), watches the inputs that its plan names
+//! Each call of Envoy is a task (`session.rs`) that checks the proxy's token (`access.rs`), watches the inputs that its plan names
 //! (`watches.rs`, `source.rs`), and sends what has changed. An agent without connected proxies does none of this.
 //! Servers also configure proxies that are only in the catalog (`registration.rs`, `dataplane.rs`, `spread.rs`).
 //!
@@ -8,6 +8,7 @@
 
 mod access;
 mod dataplane;
+mod proxyless;
 mod registration;
 mod session;
 mod source;
@@ -44,11 +45,14 @@ struct Discovery {
 #[must_use]
 pub fn methods(agent: &Agent, settings: Settings) -> Vec<Method> {
     let spread = Arc::new(Spread::default());
-    let discovery =
-        Discovery { watches: Watches::new(agent.clone()), agent: agent.clone(), settings, spread: Arc::clone(&spread) };
+    let watches = Watches::new(agent.clone());
+    let for_grpc = proxyless::method(agent, &watches);
+    let discovery = Discovery { watches, agent: agent.clone(), settings, spread: Arc::clone(&spread) };
     let discovery = Arc::new(discovery);
-    let mut methods =
-        vec![Method::streaming(DELTA_PATH, Port::Public, move |request| open(Arc::clone(&discovery), request))];
+    let mut methods = vec![
+        Method::streaming(DELTA_PATH, Port::Public, move |request| open(Arc::clone(&discovery), request)),
+        for_grpc,
+    ];
     if let Some(server) = agent.cluster().server() {
         tokio::spawn(spread.run(server.clone()));
         methods.extend(dataplane::methods(server));

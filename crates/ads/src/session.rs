@@ -28,9 +28,9 @@ use crate::{Discovery, access};
 /// How often an idle stream checks its token and its deadlines.
 const TICK: Duration = Duration::from_secs(5);
 /// How long a stream waits for the first request, and for its proxy to be registered.
-const START_TIMEOUT: Duration = Duration::from_secs(15);
+pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(15);
 /// Changes within this time after a plan go into one next plan, so that a busy upstream cannot occupy the agent.
-const PLAN_PAUSE: Duration = Duration::from_millis(10);
+pub(crate) const PLAN_PAUSE: Duration = Duration::from_millis(10);
 /// The longest proxy ID or node name. They are written to the log.
 const ID_BYTES_MAX: usize = 1024;
 
@@ -238,12 +238,12 @@ impl<'a> Session<'a> {
 }
 
 /// `None` when the proxy has ended the call, or its connection has broken.
-async fn next_request(requests: &mut Requests) -> Result<Option<DeltaDiscoveryRequest>, Status> {
+pub(crate) async fn next_request<R>(requests: &mut Streaming<R>) -> Result<Option<R>, Status> {
     // Only errors of the transport have a source.
     requests.message().await.or_else(|status| if status.source().is_some() { Ok(None) } else { Err(status) })
 }
 
-fn status(fault: Fault) -> Status {
+pub(crate) fn status(fault: Fault) -> Status {
     let code = match fault {
         Fault::NoType => Code::InvalidArgument,
         Fault::TooManyNames => Code::ResourceExhausted,

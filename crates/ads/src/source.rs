@@ -11,6 +11,7 @@ use std::time::Duration;
 use acl::{AllowAll, Authorizer, Secret};
 use agent::{Agent, LeafRequest, LeafSubject, Watched};
 use cluster::follow::{Failure, Follow};
+use cluster::outage::Outage;
 use cluster::rpc::RpcQuery;
 use cluster::{Backoff, Cluster, Error, LocalServer};
 use futures_util::future::BoxFuture;
@@ -45,7 +46,7 @@ type Following<'a> = BoxFuture<'a, Infallible>;
 /// Tells whether a token may read all of a value.
 type Permission = Arc<dyn Fn(&dyn Authorizer) -> bool + Send + Sync>;
 /// A value that was read without a token comes with its permission.
-type Read = (Content, Option<Permission>);
+type Read = (Reading, Option<Permission>);
 
 /// The state of a watch.
 #[derive(Clone, Default)]
@@ -107,6 +108,8 @@ impl Source {
             | Input::FederatedGateways
             | Input::Leaf { .. }
             | Input::PreparedQuery { .. }
+            | Input::ProxylessChain { .. }
+            | Input::ProxylessInstances { .. }
             | Input::Services
             | Input::Datacenters => false,
         }
@@ -153,6 +156,13 @@ impl Source {
                 self.block(HealthServiceNodes(of(service, true)), Content::Instances)
             }
             Input::Instances { service } => self.block(HealthServiceNodes(of(service, false)), Content::Instances),
+            Input::ProxylessInstances { service, is_mesh, .. } => {
+                self.discover(HealthServiceNodes(of(service.to_lowercase(), is_mesh)), Content::Instances)
+            }
+            Input::ProxylessChain { service } => {
+                let query = DiscoveryChainGet::new(&service, &self.agent.settings().datacenter, Overrides::default());
+                self.discover(query, |chain| Content::Chain(Box::new(chain)))
+            }
             Input::MeshGateways { .. } => {
                 let query = DumpQuery {
                     service_kind: "mesh-gateway".to_owned(),
@@ -191,7 +201,7 @@ impl Source {
             Input::Datacenters => self.repeat(POLL, |_| async {
                 let mut names = self.agent.datacenters().await?;
                 names.sort();
-                Ok((Index(0), (Content::Names(names), None)))
+                Ok((Index(0), (known(Content::Names(names)), None)))
             }),
         }
     }
@@ -219,6 +229,7 @@ impl Source {
         match &self.input {
             Input::MeshInstances { datacenter, .. }
             | Input::MeshGateways { datacenter }
+            | Input::ProxylessInstances { datacenter, .. }
             | Input::PreparedQuery { datacenter, .. } => {
                 Some(datacenter).filter(|name| **name != self.agent.settings().datacenter)
             }
@@ -244,13 +255,50 @@ impl Source {
                     None => cluster.read(&query, &options, &may).await,
                 };
                 match found {
-                    Err(error) => Ok((Index(0), (without_feature(&self.input, &error).ok_or(error)?, None))),
+                    Err(error) => Ok((Index(0), (known(self.without_feature(error)?), None))),
                     Ok(found) => {
                         let permission = sharing.map(|server| permission(server.clone(), query, found.answer.clone()));
-                        Ok((found.meta.index, (content(found.answer), permission)))
+                        Ok((found.meta.index, (known(content(found.answer)), permission)))
                     }
                 }
             }
+        })
+    }
+
+    /// Like `block`, but a client agent answers from its memory if no server can.
+    fn discover<Q: RpcQuery>(&self, query: Q, content: fn(Q::Answer) -> Content) -> Following<'_> {
+        self.repeat(Duration::ZERO, move |index| {
+            let (query, options) =
+                (query.clone(), ReadOptions::blocking(index, Some(WAIT), ReadMode::Stale, &mut rand::rng()));
+            async move {
+                let (cluster, may) = self.cluster().await?;
+                // A client gives up on its first response after 15 s.
+                let cluster = if cluster.outage().is_some_and(Outage::is_on) { cluster.prompt() } else { cluster };
+                let read = cluster::Read { query: &query, options: &options, may: &may, key: None };
+                let found = match cluster.read_for_client(&read, None).await {
+                    Ok(found) => found.answer.decoded(&query)?.of::<Q>(),
+                    Err(error) => return Ok((Index(0), (known(self.without_feature(error)?), None))),
+                };
+                let reading = if found.meta.known_leader { Reading::Known } else { Reading::Stale };
+                Ok((found.meta.index, (reading(Arc::new(content(found.answer))), None)))
+            }
+        })
+    }
+
+    /// The empty value of the input, if the error says that the servers lack its feature or have turned it off.
+    fn without_feature(&self, error: Error) -> Result<Content, Error> {
+        let is_unsupported = matches!(error, Error::Unsupported(_));
+        let is_off = is_unsupported || matches!(error, Error::UnknownMethod(_) | Error::PeeringDisabled);
+        Ok(match &self.input {
+            Input::Entry { .. } if is_unsupported => Content::Entry(None),
+            Input::AllowedDestinations { .. } if is_unsupported => Content::Names(Vec::new()),
+            Input::TrustBundles { .. } | Input::TrustBundle { .. } if is_off => Content::TrustBundles(Vec::new()),
+            Input::Imports | Input::Exports | Input::PeerServers if is_off => Content::Pairs(Vec::new()),
+            Input::FederatedGateways if is_off => Content::ByDatacenter(BTreeMap::new()),
+            Input::ProxylessChain { service } if is_off || error.is_mesh_disabled() => {
+                Content::default_chain(service, &self.agent.settings().datacenter).ok_or(error)?
+            }
+            _ => return Err(error),
         })
     }
 
@@ -266,7 +314,7 @@ impl Source {
         };
         // Results are shuffled.
         rows.sort_by(|one, other| (&one.node.node, &one.service.id).cmp(&(&other.node.node, &other.service.id)));
-        Ok((Index(0), (Content::Instances(rows), None)))
+        Ok((Index(0), (known(Content::Instances(rows)), None)))
     }
 
     /// Calls `read` again and again, with the index that it returned last, and with this pause between results.
@@ -278,7 +326,7 @@ impl Source {
             let mut follow = Follow::new(BACKOFF).pausing(pause);
             loop {
                 match follow.next(&read).await {
-                    Ok((content, permission)) => self.publish(Reading::Known(Arc::new(content)), permission),
+                    Ok((reading, permission)) => self.publish(reading, permission),
                     Err(Failure { error, count, .. }) => self.fail(&error, count == 1),
                 }
             }
@@ -293,7 +341,7 @@ impl Source {
             while watched.changed().await.is_ok() {
                 let Some(result) = watched.borrow_and_update().clone() else { continue };
                 match &result {
-                    Ok(value) => self.publish(Reading::Known(Arc::new(content(value))), None),
+                    Ok(value) => self.publish(known(content(value)), None),
                     Err(error) => self.fail(error, !has_failed),
                 }
                 has_failed = result.is_err();
@@ -305,12 +353,16 @@ impl Source {
 
     /// Only the first of a series of failures is logged.
     fn fail(&self, error: &Error, is_first: bool) {
-        if is_first {
+        if is_first && self.input.is_discovery() {
+            tracing::warn!(target: "agent.grpc", input = ?self.input, %error, "failed to read data for gRPC clients");
+        } else if is_first {
             tracing::warn!(target: "agent.envoy", input = ?self.input, %error, "failed to read data for a proxy");
         }
         let last = self.value.borrow().reading.clone();
         let reading = match last {
             _ if error.lacks_permission() => Reading::Denied,
+            // As in DNS, a deleted token finds nothing.
+            _ if self.input.is_discovery() && error.is_unknown_token() => Reading::Denied,
             Reading::Pending | Reading::Failed if error.is_broken_chain() => Reading::Broken,
             Reading::Pending => Reading::Failed,
             Reading::Known(content) if self.other_datacenter().is_some() => Reading::Stale(content),
@@ -346,18 +398,8 @@ async fn read_forward<Q: RpcQuery>(
     cluster.read(query, &ReadOptions::default(), may).await
 }
 
-/// The empty value of an input, if the error says that the servers lack its feature or have turned it off.
-fn without_feature(input: &Input, error: &Error) -> Option<Content> {
-    let is_unsupported = matches!(error, Error::Unsupported(_));
-    let is_off = is_unsupported || matches!(error, Error::UnknownMethod(_) | Error::PeeringDisabled);
-    match input {
-        Input::Entry { .. } if is_unsupported => Some(Content::Entry(None)),
-        Input::AllowedDestinations { .. } if is_unsupported => Some(Content::Names(Vec::new())),
-        Input::TrustBundles { .. } | Input::TrustBundle { .. } if is_off => Some(Content::TrustBundles(Vec::new())),
-        Input::Imports | Input::Exports | Input::PeerServers if is_off => Some(Content::Pairs(Vec::new())),
-        Input::FederatedGateways if is_off => Some(Content::ByDatacenter(BTreeMap::new())),
-        _ => None,
-    }
+fn known(content: Content) -> Reading {
+    Reading::Known(Arc::new(content))
 }
 
 fn pairs(groups: impl Iterator<Item = (String, impl Iterator<Item = String>)>) -> Content {

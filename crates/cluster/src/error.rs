@@ -173,7 +173,8 @@ impl Error {
         matches!(self, Error::Refused(state::Error::Denied(denied)) if !denied.is_unknown_token())
     }
 
-    pub(crate) fn is_unknown_token(&self) -> bool {
+    #[must_use]
+    pub fn is_unknown_token(&self) -> bool {
         matches!(self, Error::Refused(state::Error::Denied(denied)) if denied.is_unknown_token())
     }
 

@@ -136,7 +136,7 @@ impl Cluster {
 
     /// A handle whose calls fail quickly, for callers that can continue without a result.
     #[must_use]
-    pub(crate) fn prompt(self) -> Self {
+    pub fn prompt(self) -> Self {
         Cluster { is_prompt: true, ..self }
     }
 

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use acl::Secret;
 use state::catalog::{CheckServiceNode, GatewayService};
 use state::config_entry::{Entry, ServiceConfig};
-use state::discovery_chain::Chain;
+use state::discovery_chain::{Chain, DiscoveryChainGet, Overrides};
 use state::intention::Intention;
 use state::peering::TrustBundle;
+use state::{ReadSet, State};
 
 /// Names one thing that can be watched.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -99,6 +100,16 @@ pub enum Input {
     PeerServers,
     /// The mesh gateways that the datacenters have reported to the primary.
     FederatedGateways,
+    /// For gRPC clients: the discovery chain of a service.
+    ProxylessChain {
+        service: String,
+    },
+    /// For gRPC clients: the instances of a service, or those that accept its mesh traffic.
+    ProxylessInstances {
+        service: String,
+        datacenter: String,
+        is_mesh: bool,
+    },
 }
 
 impl Input {
@@ -130,8 +141,16 @@ impl Input {
             | Input::PeerInstances { .. }
             | Input::Imports
             | Input::PeerServers
+            | Input::ProxylessChain { .. }
+            | Input::ProxylessInstances { .. }
             | Input::FederatedGateways => false,
         }
+    }
+
+    /// Whether it is read as DNS would read it: a client agent also has it without servers.
+    #[must_use]
+    pub fn is_discovery(&self) -> bool {
+        matches!(self, Input::ProxylessChain { .. } | Input::ProxylessInstances { .. })
     }
 }
 
@@ -152,6 +171,16 @@ pub enum Content {
     ByDatacenter(BTreeMap<String, Vec<CheckServiceNode>>),
 }
 
+impl Content {
+    /// The chain of a service without any config entries.
+    #[must_use]
+    pub fn default_chain(service: &str, datacenter: &str) -> Option<Content> {
+        let query = DiscoveryChainGet::new(service, datacenter, Overrides::default());
+        let chain = query.compile(&State::default(), &mut ReadSet::default(), "").ok()?;
+        Some(Content::Chain(Box::new(chain)))
+    }
+}
+
 /// The state of a watched input.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub enum Reading {
@@ -165,7 +194,7 @@ pub enum Reading {
     /// The stored config entries do not make a discovery chain. Other services must not wait for it.
     Broken,
     Known(Arc<Content>),
-    /// The last known value of another datacenter that cannot be read now.
+    /// The last known value of another datacenter that cannot be read now, or of discovery without a leader.
     Stale(Arc<Content>),
 }
 

@@ -2,7 +2,7 @@
 //!
 //! [`plan`] computes the [`Resources`] of a proxy from its registration and from [`input`]s, and notes which inputs it
 //! has read. A [`delta::Stream`] decides which of them to send, and when. [`bootstrap`] writes the file that makes Envoy
-//! connect to an agent.
+//! connect to an agent. gRPC's libraries use the same plans through a [`proxyless::Stream`].
 //!
 //! Not here: reading the inputs, tokens, and gRPC (the `ads` crate).
 
@@ -16,6 +16,7 @@ pub mod message;
 mod patch;
 pub mod plan;
 mod proto;
+pub mod proxyless;
 mod rbac;
 mod resource;
 pub mod spread;

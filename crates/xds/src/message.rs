@@ -1,10 +1,11 @@
-//! The messages of the incremental discovery protocol, with the fields that are used here.
+//! The messages of both discovery protocols, with the fields that are used here.
 //!
 //! Names and numbers are those of `envoy/service/discovery/v3/discovery.proto` and `envoy/config/core/v3/base.proto`.
 
 use std::collections::BTreeMap;
 
 use prost::Message;
+use prost::bytes::Bytes;
 pub use prost_reflect::prost_types::Any;
 use prost_reflect::prost_types::Struct;
 use prost_reflect::prost_types::value::Kind;
@@ -13,6 +14,51 @@ use crate::Version;
 
 /// The gRPC method that proxies call.
 pub const DELTA_PATH: &str = "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources";
+
+/// The state-of-the-world method, which gRPC's libraries call.
+pub const PROXYLESS_PATH: &str = "/envoy.service.discovery.v3.AggregatedDiscoveryService/StreamAggregatedResources";
+/// The key in a node's metadata for the token of a gRPC client. Its libraries cannot send a header.
+pub const TOKEN_KEY: &str = "consul_token";
+
+/// Names all resources of one type that the client wants, and may acknowledge a response.
+#[derive(Clone, PartialEq, Message)]
+#[prost(skip_debug)]
+pub struct DiscoveryRequest {
+    /// That of the last response that the client has accepted, also on an earlier stream.
+    #[prost(string, tag = "1")]
+    pub version_info: String,
+    #[prost(message, optional, tag = "2")]
+    pub node: Option<Node>,
+    #[prost(string, repeated, tag = "3")]
+    pub resource_names: Vec<String>,
+    #[prost(string, tag = "4")]
+    pub type_url: String,
+    #[prost(string, tag = "5")]
+    pub response_nonce: String,
+    #[prost(message, optional, tag = "6")]
+    pub error_detail: Option<ErrorDetail>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct DiscoveryResponse {
+    #[prost(string, tag = "1")]
+    pub version_info: String,
+    #[prost(message, repeated, tag = "2")]
+    pub resources: Vec<SharedAny>,
+    #[prost(string, tag = "4")]
+    pub type_url: String,
+    #[prost(string, tag = "5")]
+    pub nonce: String,
+}
+
+/// An [`Any`] whose bytes all streams share.
+#[derive(Clone, PartialEq, Message)]
+pub struct SharedAny {
+    #[prost(string, tag = "1")]
+    pub type_url: String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub value: Bytes,
+}
 
 /// Changes a subscription, or acknowledges a response.
 #[derive(Clone, PartialEq, Message)]
@@ -65,8 +111,17 @@ impl Node {
     /// The node of the catalog that the proxy says it is registered on.
     #[must_use]
     pub fn node_name(&self) -> Option<&str> {
-        match &self.metadata.as_ref()?.fields.get("node_name")?.kind {
-            Some(Kind::StringValue(name)) if !name.is_empty() => Some(name),
+        self.text("node_name")
+    }
+
+    #[must_use]
+    pub fn token(&self) -> Option<&str> {
+        self.text(TOKEN_KEY)
+    }
+
+    fn text(&self, key: &str) -> Option<&str> {
+        match &self.metadata.as_ref()?.fields.get(key)?.kind {
+            Some(Kind::StringValue(text)) if !text.is_empty() => Some(text),
             _ => None,
         }
     }

@@ -5,6 +5,7 @@ use state::catalog::{
     CheckServiceNode, ServiceQuery,
 };
 use state::coordinate::Source;
+use state::discovery_chain::DiscoveryChainGet;
 use state::health::{HealthFilter, HealthServiceNodes};
 use state::prepared_query::PreparedQueryExecute;
 use wire::msgpack;
@@ -63,6 +64,7 @@ without_health! {
     CatalogNodeServiceList: |list| list.node.is_none();
     CatalogNodeServices: |node| node.is_none();
     CatalogServiceNodes: |rows| rows.is_empty();
+    DiscoveryChainGet: |chain| chain.default;
 }
 
 impl Discovery for HealthServiceNodes {

@@ -87,7 +87,7 @@ declare! {
     config_entry::ConfigEntryResolvedExports: FIRST.since_consul([1, 17, 0]);
     coordinate::CoordinateListNodes: FIRST;
     coordinate::CoordinateNode: FIRST;
-    discovery_chain::DiscoveryChainGet: MESH.timed("consul.discovery_chain.get");
+    discovery_chain::DiscoveryChainGet: MESH.timed("consul.discovery_chain.get"), is Discovery;
     feature_gate::FeatureGateGet: MESH.since_consul([2, 1, 0]).exempt();
     federation_state::FederatedGateways: PEERING.since_consul([1, 8, 0]);
     federation_state::FederationStateGet: PEERING.since_consul([1, 8, 0]);

@@ -27,7 +27,7 @@ use crate::{Kind, Resources, proto};
 /// How long a proxy may take to acknowledge. Envoy does so after it has warmed new clusters, which takes up to 15 s.
 const ACK_TIMEOUT: Duration = Duration::from_secs(60);
 /// The number of characters that are kept of a proxy's reason for a rejection.
-const REASON_MAX: usize = 1000;
+pub(crate) const REASON_MAX: usize = 1000;
 
 /// Why a stream cannot continue.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]

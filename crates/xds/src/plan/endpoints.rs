@@ -2,6 +2,7 @@
 //!
 //! Invariants: an instance that Envoy cannot use is left out, because Envoy would reject the whole list.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use filter::Filter;
@@ -22,10 +23,10 @@ const OVERPROVISIONING: u32 = 100_000;
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Endpoint<'r> {
-    host: &'r str,
-    port: u16,
+    pub host: &'r str,
+    pub port: u16,
     pub is_unhealthy: bool,
-    weight: i64,
+    pub weight: i64,
 }
 
 /// The endpoints of one cluster.
@@ -62,17 +63,40 @@ impl<'r> Endpoint<'r> {
     pub(super) fn has_hostname(&self) -> bool {
         self.host.parse::<IpAddr>().is_err()
     }
+
+    pub(super) fn to_json(&self) -> Value {
+        json!({
+            "endpoint": {"address": socket_address(self.host, self.port.into())},
+            "health_status": if self.is_unhealthy { "UNHEALTHY" } else { "HEALTHY" },
+            "load_balancing_weight": self.weight,
+        })
+    }
 }
 
-impl Endpoints<'_> {
+impl<'r> Endpoints<'r> {
+    /// The instances in a subset, in an order that does not depend on the query's.
+    pub(super) fn select(
+        rows: impl Iterator<Item = &'r CheckServiceNode>,
+        subset: &Subset,
+        datacenter: &str,
+        warnings: &mut BTreeSet<String>,
+    ) -> Vec<Endpoint<'r>> {
+        let filter = if_set(subset.filter.as_str()).map(|text| Filter::parse(text, check_service_node_shape()));
+        let filter = match filter.transpose() {
+            Ok(filter) => filter,
+            Err(error) => {
+                warnings.insert(format!("the subset with the filter {:?} is empty: {error}", subset.filter));
+                return Vec::new();
+            }
+        };
+        let rows = rows.filter(|row| filter.as_ref().is_none_or(|filter| filter.matches(*row)));
+        let mut list: Vec<_> = rows.filter_map(|row| Endpoint::of(row, datacenter, subset.only_passing)).collect();
+        list.sort();
+        list
+    }
+
     pub(super) fn assignment(&self, cluster: &Value) -> Value {
-        let list = self.list.iter().map(|endpoint| {
-            json!({
-                "endpoint": {"address": socket_address(endpoint.host, endpoint.port.into())},
-                "health_status": if endpoint.is_unhealthy { "UNHEALTHY" } else { "HEALTHY" },
-                "load_balancing_weight": endpoint.weight,
-            })
-        });
+        let list = self.list.iter().map(Endpoint::to_json);
         let assignment =
             json!({"cluster_name": cluster["name"], "policy": {"overprovisioning_factor": OVERPROVISIONING}});
         with(assignment, "endpoints", vec![with(json!({}), "lb_endpoints", list.collect::<Value>())])
@@ -80,20 +104,8 @@ impl Endpoints<'_> {
 }
 
 impl<'r> Builder<'_, 'r> {
-    /// The instances in a subset, in an order that does not depend on the query's.
     pub(super) fn endpoints(&mut self, instances: Instances<'r>, subset: &Subset) -> Endpoints<'r> {
-        let filter = if_set(subset.filter.as_str()).map(|text| Filter::parse(text, check_service_node_shape()));
-        let filter = match filter.transpose() {
-            Ok(filter) => filter,
-            Err(error) => {
-                self.warn(format!("the subset with the filter {:?} is empty: {error}", subset.filter));
-                return Endpoints::default();
-            }
-        };
-        let rows = instances.rows.iter().filter(|row| filter.as_ref().is_none_or(|filter| filter.matches(*row)));
-        let mut list: Vec<_> =
-            rows.filter_map(|row| Endpoint::of(row, &self.settings.datacenter, subset.only_passing)).collect();
-        list.sort();
+        let list = Endpoints::select(instances.rows.iter(), subset, &self.settings.datacenter, self.warnings);
         let has_terminating_gateway = instances.rows.iter().any(|row| row.service.kind == "terminating-gateway");
         Endpoints { list, is_unknown: instances.is_unknown, is_stale: instances.is_stale, has_terminating_gateway }
     }

@@ -1,4 +1,4 @@
-//! Computes the resources of one proxy.
+//! Computes the resources of one proxy, or those of one service for gRPC's libraries (`proxyless`).
 //!
 //! Invariants:
 //! - The plan lists every input that was looked up. The caller watches those, and plans again when one changes.
@@ -18,6 +18,7 @@ mod jwt;
 mod listener;
 mod options;
 mod peering;
+mod proxyless;
 mod reader;
 mod route;
 #[cfg(test)]

@@ -50,6 +50,10 @@ impl<'r> Reader<'r> {
         matches!(self.readings.get(input), Some(Reading::Denied))
     }
 
+    pub(super) fn reading(&self, input: &Input) -> Option<&'r Reading> {
+        self.readings.get(input)
+    }
+
     /// `None` only while pending: a datacenter that cannot be reached must not keep its failover targets from working.
     pub(super) fn instances(&mut self, input: Input) -> Option<Instances<'r>> {
         if let Some(reading @ (Reading::Failed | Reading::Denied)) = self.readings.get(&input) {

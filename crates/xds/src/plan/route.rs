@@ -17,9 +17,24 @@ use super::cluster::{cluster_name, usable};
 use crate::envoy::{duration, if_set, method_matcher, named_matcher, string_matcher, with};
 
 /// The sum of the weights of all splits, which have two decimal places.
-const WHOLE: u32 = 10_000;
+pub(super) const WHOLE: u32 = 10_000;
 
 impl Builder<'_, '_> {
+    pub(super) fn routes(&mut self, chain: &Chain) -> Option<Vec<Value>> {
+        Routing { warnings: self.warnings }.routes(chain)
+    }
+
+    pub(super) fn can_route(&mut self, chain: &Chain, checked: Result<(), String>) -> bool {
+        Routing { warnings: self.warnings }.can_route(chain, checked)
+    }
+}
+
+/// Makes the routes for Envoy and for gRPC's libraries.
+pub(super) struct Routing<'w> {
+    pub warnings: &'w mut BTreeSet<String>,
+}
+
+impl Routing<'_> {
     /// `None` if the chain refers to a node that it does not have.
     pub(super) fn routes(&mut self, chain: &Chain) -> Option<Vec<Value>> {
         let start = chain.start()?;
@@ -59,8 +74,9 @@ impl Builder<'_, '_> {
         Some(split_routes(&shares, matcher, node.load_balancer.as_ref()))
     }
 
-    pub(super) fn can_route(&mut self, chain: &Chain, checked: Result<(), String>) -> bool {
-        checked.is_ok() || self.accepts(&format!("requests for {:?} get status 503", chain.service_name), checked)
+    fn can_route(&mut self, chain: &Chain, checked: Result<(), String>) -> bool {
+        let warning = |fault| format!("requests for {:?} get status 503: {fault}", chain.service_name);
+        checked.map_err(|fault| self.warnings.insert(warning(fault))).is_ok()
     }
 }
 

@@ -1,0 +1,122 @@
+//! Keeps the resources of each listener current, once for all streams with the same token.
+//!
+//! Invariants: an offer stays while its inputs cannot be read. Its task ends with its last stream.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use acl::{ForwardedToken, Secret};
+use agent::Agent;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tonic::Status;
+use xds::Resources;
+use xds::plan::Plan;
+use xds::proxyless::{Offer, announcing};
+
+use crate::session::PLAN_PAUSE;
+use crate::watches::{WatchSet, Watches};
+
+/// Each offer causes three blocking queries.
+const OFFERS_MAX: usize = 10_000;
+/// How often an offer looks whether the agent's token for DNS was replaced.
+const TICK: Duration = Duration::from_secs(2);
+/// How long clients get to connect to a new cluster before calls go there.
+const ANNOUNCEMENT: Duration = Duration::from_millis(500);
+
+/// `None` until the resources are known.
+pub(super) type Subscription = watch::Receiver<Option<Arc<Offer>>>;
+type Publisher = watch::Sender<Option<Arc<Offer>>>;
+/// A token and a listener.
+type Key = (String, String);
+
+pub(super) struct Offers {
+    pub agent: Agent,
+    watches: Arc<Watches>,
+    /// The lock also orders a new subscriber and the end of a task.
+    running: Mutex<BTreeMap<Key, Publisher>>,
+}
+
+impl Offers {
+    pub(super) fn new(agent: Agent, watches: Arc<Watches>) -> Arc<Self> {
+        Arc::new(Offers { agent, watches, running: Mutex::default() })
+    }
+
+    pub(super) fn subscribe(self: &Arc<Self>, token: &Secret, listener: &str) -> Result<Subscription, Status> {
+        let (mut running, key) = (self.running.lock(), (token.expose().to_owned(), listener.to_owned()));
+        if let Some(publisher) = running.get(&key) {
+            return Ok(publisher.subscribe());
+        }
+        if running.len() >= OFFERS_MAX {
+            return Err(Status::resource_exhausted("this agent watches too many services for gRPC clients"));
+        }
+        let (publisher, subscription) = watch::channel(None);
+        running.insert(key.clone(), publisher.clone());
+        tokio::spawn(Arc::clone(self).run(key, publisher));
+        Ok(subscription)
+    }
+
+    async fn run(self: Arc<Self>, key: Key, publisher: Publisher) {
+        let mut planning = std::pin::pin!(self.plan(&key, &publisher));
+        loop {
+            tokio::select! {
+                never = &mut planning => match never {},
+                () = publisher.closed() => {}
+            }
+            let mut running = self.running.lock();
+            if publisher.is_closed() {
+                running.remove(&key);
+                return;
+            }
+        }
+    }
+
+    async fn plan(&self, (own_token, listener): &Key, publisher: &Publisher) -> Infallible {
+        let (mut watches, mut warnings, mut is_due) = (WatchSet::default(), BTreeSet::new(), true);
+        let mut last = None;
+        loop {
+            let token = match own_token.as_str() {
+                "" => self.agent.with_own_tokens(|own| own.for_dns().clone()),
+                own => Secret::new(own),
+            };
+            if token != watches.token {
+                (watches, is_due) = (WatchSet::new(token), true);
+            }
+            let may = self.agent.cluster().with_own_token(&watches.token);
+            let may = may.unwrap_or_else(|_| Arc::new(ForwardedToken::undecided(watches.token.clone())));
+            is_due |= watches.refresh(&self.watches, may);
+            if std::mem::take(&mut is_due) {
+                let plan = Plan::proxyless(&self.agent.settings().datacenter, listener, &watches.readings());
+                watches.keep(&self.watches, plan.inputs, plan.is_pending);
+                let mut found = plan.warnings;
+                if let Some(resources) = plan.resources {
+                    if let Some(first) = last.as_ref().and_then(|last| announcing(last, &resources)) {
+                        found.extend(publish(publisher, &first).err());
+                        sleep(ANNOUNCEMENT).await;
+                    }
+                    found.extend(publish(publisher, last.insert(resources)).err());
+                }
+                for warning in found.difference(&warnings) {
+                    tracing::warn!(target: "agent.grpc", service = listener, "{warning}");
+                }
+                warnings = found;
+                if !plan.is_pending {
+                    sleep(PLAN_PAUSE).await;
+                }
+            }
+            let _ = timeout(TICK, watches.changed()).await;
+        }
+    }
+}
+
+/// Streams wake only if their resources have changed.
+fn publish(publisher: &Publisher, resources: &Resources) -> Result<(), String> {
+    let offer = Offer::of(resources).map_err(|fault| fault.to_string())?;
+    if publisher.borrow().as_deref() != Some(&offer) {
+        publisher.send_replace(Some(Arc::new(offer)));
+    }
+    Ok(())
+}
