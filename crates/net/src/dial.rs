@@ -18,6 +18,7 @@ use tokio::net::{TcpStream, UdpSocket, UnixStream};
 use tokio::time::Instant;
 
 use crate::names;
+use crate::networks::Networks;
 
 /// The minimum time allowed per address when there are several.
 const ATTEMPT_MIN: Duration = Duration::from_secs(2);
@@ -26,7 +27,12 @@ const FALLBACK_DELAY: Duration = Duration::from_millis(300);
 
 /// Connects to `host:port`. Names are looked up by the system; an empty host is this machine.
 pub async fn tcp(address: &str, timeout: Option<Duration>) -> Result<Stream, DialError> {
-    tcp_where(address, timeout, |_| true).await
+    tcp_within(address, timeout, &Networks::default()).await
+}
+
+/// Like [`tcp`], but only to those of the host's addresses that are in these networks.
+pub async fn tcp_within(address: &str, timeout: Option<Duration>, networks: &Networks) -> Result<Stream, DialError> {
+    tcp_where(address, timeout, networks, |_| true).await
 }
 
 /// Connects to `host:port` at one of the addresses that are allowed.
@@ -34,10 +40,15 @@ pub async fn tcp(address: &str, timeout: Option<Duration>) -> Result<Stream, Dia
 pub(crate) async fn tcp_where(
     address: &str,
     timeout: Option<Duration>,
+    networks: &Networks,
     is_allowed: impl Fn(IpAddr) -> bool,
 ) -> Result<Stream, DialError> {
     let deadline = timeout.map(|span| Instant::now() + span);
     let mut targets = resolve_until("tcp", address, deadline).await?;
+    targets.retain(|target| networks.allows(target.ip()));
+    if targets.is_empty() {
+        return Err(DialError { network: "tcp", address: Some(address.to_owned()), cause: DialCause::OutsideNetworks });
+    }
     targets.retain(|target| is_allowed(target.ip()));
     if targets.is_empty() {
         return Err(DialError { network: "tcp", address: None, cause: DialCause::NotAllowed });
@@ -314,6 +325,8 @@ pub enum DialCause {
     NoAddress,
     /// The host has addresses, but none that may be connected to here.
     NotAllowed,
+    /// None of its addresses is in the [`Networks`] of this connection.
+    OutsideNetworks,
     Timeout,
 }
 
@@ -355,6 +368,7 @@ impl fmt::Display for DialCause {
             DialCause::Address { address, reason } => write!(f, "address {address}: {reason}"),
             DialCause::NoAddress => f.write_str("missing address"),
             DialCause::NotAllowed => f.write_str("a redirect may not lead to a link-local address"),
+            DialCause::OutsideNetworks => f.write_str("the address is outside the allowed networks"),
             DialCause::Timeout => f.write_str("i/o timeout"),
         }
     }

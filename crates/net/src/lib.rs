@@ -17,6 +17,8 @@ pub mod http_client;
 pub mod listen;
 pub mod meter;
 mod names;
+pub mod networks;
+pub mod ping;
 pub mod rpc;
 pub mod shares;
 pub mod tls;

@@ -25,6 +25,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::dial::{self, DialError, Stream};
+use crate::networks::Networks;
 use crate::tls;
 
 use http1::Exchange;
@@ -61,11 +62,21 @@ pub struct Request {
     pub body: Bytes,
     /// Names of headers that HTTP/1 sends as they are written here, and not in title case.
     pub spellings: Vec<String>,
+    /// Where the request and its redirects may go.
+    pub networks: Networks,
 }
 
 impl Request {
     pub fn new(method: Method, url: Url) -> Request {
-        Request { method, url, headers: HeaderMap::new(), host: None, body: Bytes::new(), spellings: Vec::new() }
+        Request {
+            method,
+            url,
+            headers: HeaderMap::new(),
+            host: None,
+            body: Bytes::new(),
+            spellings: Vec::new(),
+            networks: Networks::default(),
+        }
     }
 
     /// Parses a method and an address, with Go's checks and error messages.
@@ -215,7 +226,7 @@ impl Client {
         is_sent_elsewhere: bool,
     ) -> Result<Response, HttpError> {
         let exchange = async {
-            let (stream, proxy) = self.connect(&request.url, is_sent_elsewhere).await?;
+            let (stream, proxy) = self.connect(request, is_sent_elsewhere).await?;
             if stream.alpn() == Some(HTTP2) {
                 send_http2(stream, request).await
             } else {
@@ -231,8 +242,12 @@ impl Client {
     }
 
     /// Returns the stream, and the proxy if the request is to be addressed to one.
-    async fn connect(&self, url: &Url, is_sent_elsewhere: bool) -> Result<(Stream, Option<Proxy>), Cause> {
+    async fn connect(&self, request: &Request, is_sent_elsewhere: bool) -> Result<(Stream, Option<Proxy>), Cause> {
+        let Request { url, networks, .. } = request;
         let is_encrypted = match &url.scheme {
+            Scheme::Unix(_) if networks.is_restricted() => {
+                return Err(Cause::Request("a Unix socket is outside the allowed networks".to_owned()));
+            }
             Scheme::Unix(path) => {
                 let stream = dial::unix(path).await.map_err(dial_failure)?;
                 return Ok((stream, None));
@@ -251,9 +266,9 @@ impl Client {
         if url.host_name().parse().is_ok_and(|address| !is_allowed(address)) {
             return Err(Cause::Request("a redirect may not lead to a link-local address".to_owned()));
         }
-        let (stream, proxy) = match self.proxies.choose(url)? {
+        let (stream, proxy) = match if networks.is_restricted() { None } else { self.proxies.choose(url)? } {
             None => {
-                let dialled = dial::tcp_where(&url.dial_address(), None, is_allowed).await;
+                let dialled = dial::tcp_where(&url.dial_address(), None, networks, is_allowed).await;
                 (dialled.map_err(dial_failure)?, None)
             }
             Some(proxy) if is_encrypted || !proxy.takes_requests() => {
