@@ -176,6 +176,7 @@ impl Agent {
     /// Lets checks run. Call it once, when the agent's ports are open: a check may call the agent itself.
     pub fn start_checks(&self) {
         self.shared.runners.allow_runs();
+        tokio::spawn(self.clone().run_external_checks());
     }
 
     /// Stops all tasks, and syncs the files. Registrations stay in the catalog.

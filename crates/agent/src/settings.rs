@@ -39,6 +39,8 @@ pub struct Settings {
     pub disable_check_redirects: bool,
     /// The CAs that checks trust, and their client certificate (`enable_agent_tls_for_checks`).
     pub check_tls: net::tls::Settings,
+    /// Set if the agent runs checks of the catalog: the networks that they may connect to.
+    pub external_checks: Option<net::networks::Networks>,
     pub check_deregister_interval_min: Duration,
     pub check_reap_interval: Duration,
     pub enable_local_script_checks: bool,

@@ -88,6 +88,7 @@ fn agent_settings() -> agent::Settings {
         check_output_max: 0,
         disable_check_redirects: false,
         check_tls: Default::default(),
+        external_checks: None,
         check_deregister_interval_min: HOUR,
         check_reap_interval: HOUR,
         enable_local_script_checks: false,

@@ -27,12 +27,14 @@ impl LocalServer {
             tasks.spawn(self.clone().take_backups());
             tasks.spawn(self.clone().maintain_peerings());
             tasks.spawn(self.clone().maintain_federation_states());
+            tasks.spawn(self.clone().direct_external_checks());
         };
         let clear = || {
             self.parts.ca.forget_session();
             self.parts.replicated.stop();
             self.parts.mirrors.forget_progress();
             self.parts.peerings.forget_streams();
+            self.parts.external.forget();
             self.report_comparison(BTreeMap::new());
         };
         while_leader(self.position(), start, clear).await;

@@ -24,6 +24,7 @@ pub mod deregistration;
 mod digest;
 pub mod endpoint;
 mod error;
+pub mod external;
 mod failover;
 mod federation;
 mod federation_state;

@@ -18,6 +18,7 @@ use crate::ca::{Ca, CaSettings};
 use crate::coordinates::{CoordinateBatches, Coordinates};
 use crate::deregistration::Orders;
 use crate::endpoint::Endpoint;
+use crate::external::External;
 use crate::federation::{Federation, FederationSettings};
 use crate::migration::Migration;
 use crate::mirror::{Mirror, Mirrors};
@@ -64,6 +65,7 @@ pub(crate) struct Parts {
     pub peerings: Peerings,
     pub orders: Orders,
     pub backups: Backups,
+    pub external: External,
 }
 
 impl Deref for LocalServer {
@@ -91,6 +93,7 @@ impl LocalServer {
             coordinates: Coordinates::new(server.clone(), settings.coordinates),
             peerings: Peerings::new(settings.peering),
             orders: Orders::default(),
+            external: External::default(),
             backups: Backups::new(settings.backups),
             server,
             client,

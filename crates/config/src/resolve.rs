@@ -208,6 +208,7 @@ impl Reader<'_> {
             unix_sockets: self.unix_sockets(),
             serf_lan_allowed_cidrs,
             serf_wan_allowed_cidrs,
+            external_checks: external_checks(merged)?,
             encrypt: self.encrypt(),
             logging: self.logging(),
             limits: self.limits(),
@@ -269,7 +270,18 @@ impl Reader<'_> {
 /// The minimum for `server_rejoin_age_max`. A lower value would stop servers from starting after ordinary maintenance.
 const SERVER_REJOIN_AGE_MIN: GoDuration = GoDuration(6 * 3600 * 1_000_000_000);
 
-/// Networks that gossip is accepted from. Compat: an explicitly empty list allows none.
+fn external_checks(merged: &RawConfig) -> Result<Option<Vec<Cidr>>, Error> {
+    let networks = allowed_cidrs("external_checks.allowed_cidrs", merged)?.unwrap_or_default();
+    match merged.bool("external_checks.enabled") {
+        Some(true) if networks.is_empty() => Err(Error::new(
+            "external_checks.enabled needs the networks for the checks in external_checks.allowed_cidrs",
+        )),
+        None if !networks.is_empty() => Err(Error::new("external_checks.allowed_cidrs needs external_checks.enabled")),
+        is_enabled => Ok((is_enabled == Some(true)).then_some(networks)),
+    }
+}
+
+/// A list of networks. Compat: for gossip, an explicitly empty list allows none.
 fn allowed_cidrs(path: &str, merged: &RawConfig) -> Result<Option<Vec<Cidr>>, Error> {
     if !merged.has(path) {
         return Ok(None);

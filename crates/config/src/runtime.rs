@@ -44,6 +44,8 @@ pub struct Runtime {
     pub gossip_wan: Gossip,
     pub serf_lan_allowed_cidrs: Option<Vec<Cidr>>,
     pub serf_wan_allowed_cidrs: Option<Vec<Cidr>>,
+    /// The networks that external checks may connect to. `None` if the agent runs none.
+    pub external_checks: Option<Vec<Cidr>>,
     pub encrypt: Encrypt,
     pub http: Http,
     pub joining: Joining,

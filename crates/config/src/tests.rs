@@ -557,6 +557,18 @@ fn addresses_take_templates_sockets_and_lists() {
 }
 
 #[test]
+fn external_checks_need_their_networks() {
+    refuses(
+        "external_checks { enabled = true }",
+        "external_checks.enabled needs the networks for the checks in external_checks.allowed_cidrs",
+    );
+    refuses(
+        r#"external_checks { allowed_cidrs = ["::/0"] }"#,
+        "external_checks.allowed_cidrs needs external_checks.enabled",
+    );
+}
+
+#[test]
 fn useless_services_for_offline_discovery_are_reported() {
     refuses(r#"offline_discovery { services = ["web", ""] }"#, "offline_discovery.services has an empty name");
     warns(

@@ -231,6 +231,7 @@ pub(crate) fn agent(runtime: &Runtime, node_id: &str) -> agent::Settings {
         check_output_max: usize::try_from(checks.output_max_size).unwrap_or(4096),
         disable_check_redirects: runtime.merged.bool("disable_check_redirects").unwrap_or(false),
         check_tls: check_tls(runtime),
+        external_checks: runtime.external_checks.as_deref().map(net::networks::Networks::only),
         check_deregister_interval_min: checks.deregister_interval_min.to_std(),
         check_reap_interval: checks.reap_interval.to_std(),
         enable_local_script_checks: checks.enable_local_scripts,

@@ -190,6 +190,8 @@ pub struct LeaderFacts {
     pub datacenters: Vec<Datacenter>,
     pub peerings: Vec<Peering>,
     pub gateways: Gateways,
+    /// How many external checks no agent runs.
+    pub unattended_checks: usize,
 }
 
 /// A server as autopilot sees it.

@@ -88,6 +88,7 @@ pub const ALL: &[&Kind] = &[
     &PEERING_FAILING,
     &PEERING_TERMINATED,
     &GATEWAYS_DOWN,
+    &EXTERNAL_CHECKS_NOT_RUN,
 ];
 
 /// Stands for a trouble of a later version. The finding gets that trouble's code.
@@ -568,5 +569,14 @@ pub(crate) const GATEWAYS_DOWN: Kind = Kind {
     summary: "No mesh gateway is usable",
     remedy: "Start a mesh gateway, or repair its failing checks. For federation, start it with -expose-servers.",
     manual: "docs/mesh/gateways.md#ingress-terminating-and-mesh-gateways",
+    is_logged_elsewhere: false,
+};
+
+pub(crate) const EXTERNAL_CHECKS_NOT_RUN: Kind = Kind {
+    code: "external_checks_not_run",
+    severity: Warning,
+    summary: "Checks of services without an agent are not run",
+    remedy: "Start an agent with external_checks.enabled, and let its agent token write these services and nodes.",
+    manual: "docs/use/external-services.md#turn-it-on",
     is_logged_elsewhere: false,
 };

@@ -286,6 +286,11 @@ fn peerings_and_gateways_are_checked() {
 }
 
 #[test]
+fn external_checks_without_an_agent_are_reported() {
+    check("external_checks_not_run", |facts| leader(facts).unattended_checks = 1);
+}
+
+#[test]
 fn a_status_of_a_later_version_is_unknown() {
     assert_eq!(Status::from("fatal".to_owned()), Status::Unknown);
     assert_eq!(Status::from(Status::Critical.word().to_owned()), Status::Critical);

@@ -12,6 +12,7 @@ use futures_util::stream;
 use h2::client::SendRequest;
 use http::{HeaderMap, Request, StatusCode};
 use http_body_util::{BodyExt as _, Full};
+use net::networks::Networks;
 use prost::Message;
 use tokio::time::Instant;
 use tonic::codec::{EncodeBody, Streaming};
@@ -37,6 +38,7 @@ pub struct Grpc {
     /// The server name in `tls`, if set. Also used as the request's `:authority`.
     pub authority: Option<String>,
     pub timeout: Duration,
+    pub networks: Networks,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -73,7 +75,7 @@ impl Grpc {
         let deadline = Instant::now() + self.timeout;
         let server = target.split('/').next().unwrap_or_default();
         let service = self.target.split_once('/').map_or("", |(_, service)| service);
-        let stream = tcp::connect(server, self.tls.as_ref(), self.timeout).await.map_err(|error| {
+        let stream = tcp::connect(server, self.tls.as_ref(), self.timeout, &self.networks).await.map_err(|error| {
             if error.timed_out {
                 return not_ready_text();
             }
@@ -259,6 +261,7 @@ mod tests {
             proxy_target: None,
             tls: encrypt.then(|| settings.when_needed()),
             authority: None,
+            networks: Default::default(),
             timeout: Duration::from_millis(500),
         };
         let verdict = grpc.run().await;

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use h2::Ping;
+use net::networks::Networks;
 use tokio::time::Instant;
 
 use super::h2_link::{Link, ReceivedPrefix};
@@ -23,7 +24,7 @@ pub struct H2Ping {
 impl H2Ping {
     pub async fn run(&self) -> Verdict {
         let deadline = Instant::now() + self.timeout;
-        let stream = match tcp::connect(&self.target, self.tls.as_ref(), self.timeout).await {
+        let stream = match tcp::connect(&self.target, self.tls.as_ref(), self.timeout, &Networks::default()).await {
             Ok(stream) => stream,
             Err(error) => {
                 let text = format!("Failed to dial to {}: {}", self.target, error.text);

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use net::http_client::{Client, HttpError, Proxies, Redirects, Request};
+use net::networks::Networks;
 
 use super::output::Tail;
 use super::{Status, Verdict};
@@ -30,6 +31,7 @@ pub struct Http {
     pub output_bytes_max: usize,
     pub tls: net::tls::ClientConfig,
     pub proxies: Proxies,
+    pub networks: Networks,
 }
 
 impl Http {
@@ -90,6 +92,7 @@ impl Http {
             }
         }
         request.body = Bytes::from(self.body.clone());
+        request.networks = self.networks.clone();
         Ok(request)
     }
 }
@@ -111,6 +114,7 @@ mod tests {
             output_bytes_max: 4096,
             tls: net::tls::Settings::default().when_needed(),
             proxies: Default::default(),
+            networks: Default::default(),
         }
     }
 

@@ -8,6 +8,7 @@
 
 mod alias;
 pub mod docker;
+mod external;
 pub mod grpc;
 mod h2_link;
 pub mod h2ping;

@@ -5,6 +5,7 @@
 use std::ffi::OsString;
 
 use net::http_client::Proxies;
+use net::networks::Networks;
 
 use super::Verdict;
 use super::definition::{CheckType, Kind};
@@ -27,6 +28,8 @@ pub struct ProbeContext {
     pub disable_redirects: bool,
     pub trust: Trust,
     pub proxies: Proxies,
+    /// Where HTTP, TCP and gRPC checks may connect.
+    pub networks: Networks,
     /// `DOCKER_HOST`, empty when not set.
     pub docker_host: String,
     /// The program that speaks to the service manager.
@@ -47,6 +50,7 @@ impl ProbeContext {
             disable_redirects,
             trust,
             proxies,
+            networks: Networks::default(),
             docker_host: docker_host.unwrap_or_default(),
             service_manager: vec![OsString::from("systemctl")],
         }
@@ -115,11 +119,13 @@ impl Probe {
                 output_bytes_max,
                 tls: trust.config(check),
                 proxies: context.proxies.clone(),
+                networks: context.networks.clone(),
             }),
             Kind::Tcp => Probe::Tcp(Tcp {
                 address: check.tcp.clone(),
                 tls: check.tcp_use_tls.then(|| trust.config(check)),
                 timeout: check.timeout_or(tcp::TIMEOUT_DEFAULT),
+                networks: context.networks.clone(),
             }),
             Kind::Udp => {
                 Probe::Udp(Udp { address: check.udp.clone(), timeout: check.timeout_or(udp::TIMEOUT_DEFAULT) })
@@ -130,6 +136,7 @@ impl Probe {
                 tls: check.grpc_use_tls.then(|| trust.config(check).with_protocols(HTTP2)),
                 authority: Some(check.tls_server_name.clone()).filter(|name| check.grpc_use_tls && !name.is_empty()),
                 timeout: check.timeout_or(grpc::TIMEOUT_DEFAULT),
+                networks: context.networks.clone(),
             }),
             Kind::H2Ping => Probe::H2Ping(H2Ping {
                 target: check.h2ping.clone(),

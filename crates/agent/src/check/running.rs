@@ -25,6 +25,8 @@ pub(crate) struct Runners {
     turns: Arc<Semaphore>,
     starts: StartQueue,
     context: ProbeContext,
+    /// Set if this agent runs checks of the catalog.
+    pub(super) external: Option<ProbeContext>,
 }
 
 impl Runners {
@@ -39,6 +41,7 @@ impl Runners {
                 Proxies::of_environment(),
                 std::env::var("DOCKER_HOST").ok(),
             ),
+            external: super::external::context(settings),
         }
     }
 
@@ -54,7 +57,7 @@ impl Runners {
 
     /// Reads the certificates of checks again.
     pub(crate) fn reload_certificates(&self) {
-        self.context.trust.reload();
+        self.external.iter().chain([&self.context]).for_each(|context| context.trust.reload());
     }
 
     pub(crate) fn start(&self, agent: &Agent, run: Run, reporter: Reporter) -> Runner {

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use net::dial;
+use net::networks::Networks;
 use tokio::time::Instant;
 
 use super::Verdict;
@@ -16,11 +17,12 @@ pub struct Tcp {
     pub address: String,
     pub tls: Option<net::tls::ClientConfig>,
     pub timeout: Duration,
+    pub networks: Networks,
 }
 
 impl Tcp {
     pub async fn run(&self) -> Verdict {
-        match connect(&self.address, self.tls.as_ref(), self.timeout).await {
+        match connect(&self.address, self.tls.as_ref(), self.timeout, &self.networks).await {
             Ok(_) => {
                 let kind = if self.tls.is_some() { "TCP+TLS" } else { "TCP" };
                 Verdict::passing(format!("{kind} connect {}: Success", self.address))
@@ -43,9 +45,10 @@ pub(super) async fn connect(
     address: &str,
     tls: Option<&net::tls::ClientConfig>,
     timeout: Duration,
+    networks: &Networks,
 ) -> Result<dial::Stream, ConnectError> {
     let started = Instant::now();
-    let stream = dial::tcp(address, Some(timeout)).await.map_err(|error| ConnectError {
+    let stream = dial::tcp_within(address, Some(timeout), networks).await.map_err(|error| ConnectError {
         text: error.to_string(),
         in_handshake: false,
         timed_out: error.is_timeout(),
@@ -72,6 +75,7 @@ mod tests {
     async fn check(port: u16, tls: Option<net::tls::Settings>, expect: &str) {
         let tcp = Tcp {
             address: format!("127.0.0.1:{port}"),
+            networks: Default::default(),
             tls: tls.map(|settings| settings.when_needed()),
             timeout: Duration::from_millis(500),
         };

@@ -1,6 +1,7 @@
 //! `/v1/catalog`.
 
 use bytes::Bytes;
+use cluster::external::Heartbeat;
 use state::Command;
 use state::catalog::{
     CatalogGatewayServices, CatalogListNodes, CatalogListServices, CatalogNodeServiceList, CatalogNodeServices,
@@ -12,6 +13,8 @@ use crate::http::{
     Caller, Facts, Failure, Filtering, Guard, Rendered, Reply, Request, Route, answer_key, decode, node_meta, peer,
     read_options, serve_query, source, tags,
 };
+
+const HEARTBEAT: &str = "/v1/catalog/heartbeat/";
 
 /// The routes of this module.
 #[must_use]
@@ -31,6 +34,13 @@ pub fn routes() -> Vec<Route> {
             guard,
             facts: Facts::AGENT.for_discovery().with_error_meta().counted_as("catalog_deregister"),
             handler: |api, req, caller| Box::pin(deregister(api, req, caller)),
+        },
+        Route {
+            pattern: HEARTBEAT,
+            methods: &["PUT"],
+            guard,
+            facts: Facts::PLAIN.writing_only_with(&[("PUT", "node"), ("PUT", "status"), ("PUT", "note")]),
+            handler: |api, req, caller| Box::pin(heartbeat(api, req, caller)),
         },
         Route {
             pattern: "/v1/catalog/datacenters",
@@ -107,6 +117,22 @@ async fn deregister(api: &Api, req: &mut Request, caller: &Caller) -> Result<Rep
     let caller = there.as_ref().unwrap_or(caller);
     caller.cluster(api).write(Command::Deregister(request), &caller.may).await?;
     Ok(Reply::encoded(Bytes::from_static(b"true")))
+}
+
+/// A Curule extension: renews a TTL check of a node without an agent.
+async fn heartbeat(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
+    // A status in the body would otherwise count as passing.
+    if !decode::whole(req).await?.is_empty() {
+        return Err(Failure::bad_request("A heartbeat has no body; use ?status and ?note"));
+    }
+    let request = Heartbeat {
+        node: req.filled("node").ok_or_else(|| Failure::bad_request("Missing ?node"))?.to_owned(),
+        check_id: req.rest(HEARTBEAT).to_owned(),
+        status: req.param("status").unwrap_or(state::health::PASSING).to_owned(),
+        output: req.param("note").unwrap_or_default().to_owned(),
+    };
+    caller.cluster(api).run(&request, &caller.may).await?;
+    Ok(Reply::empty())
 }
 
 /// Compat: an unknown namespace field adds a hint about Consul Enterprise; other Enterprise fields do not.

@@ -119,6 +119,8 @@ pub(super) fn all() -> Vec<Method> {
         query::<state::catalog::CatalogServiceOwners>(),
         run::<crate::deregistration::DeregisterAnywhere>(),
         run::<crate::deregistration::TakeOrder>(),
+        run::<crate::external::FetchChecks>(),
+        run::<crate::external::Heartbeat>(),
         query::<state::catalog::CatalogNodeServices>(),
         query::<state::catalog::CatalogNodeServiceList>(),
         query::<state::catalog::CatalogGatewayServices>(),

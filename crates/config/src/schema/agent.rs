@@ -3,8 +3,8 @@
 use super::definition::{CHECK, LOCALITY, SERVICE};
 use super::sections::{
     ACL, ADDRESSES, AUDIT, AUTO_CONFIG, AUTO_ENCRYPT, AUTOPILOT, CACHE, CLOUD, CONFIG_ENTRIES, CONNECT, CONSUL,
-    DNS_CONFIG, GOSSIP, HTTP_CONFIG, KV_MIRROR, LIMITS, OFFLINE_DISCOVERY, PEERING, PERFORMANCE, PORTS, RAFT_BOLTDB,
-    RAFT_LOGSTORE, REPORTING, RPC, SEGMENT, TELEMETRY, TLS, UI_CONFIG, UNIX_SOCKETS, XDS,
+    DNS_CONFIG, EXTERNAL_CHECKS, GOSSIP, HTTP_CONFIG, KV_MIRROR, LIMITS, OFFLINE_DISCOVERY, PEERING, PERFORMANCE,
+    PORTS, RAFT_BOLTDB, RAFT_LOGSTORE, REPORTING, RPC, SEGMENT, TELEMETRY, TLS, UI_CONFIG, UNIX_SOCKETS, XDS,
 };
 use super::{Key, Schema, Shape, boolean, float, integer, section, sections, text, text_map, texts, whole};
 
@@ -71,6 +71,7 @@ pub static AGENT: Schema = Schema {
         boolean("encrypt_verify_incoming").about("refuses gossip that is not encrypted"),
         boolean("encrypt_verify_outgoing").about("encrypts the gossip that this agent sends"),
         texts("experiments"),
+        section("external_checks", &EXTERNAL_CHECKS),
         section("feature_gates", &FEATURE_GATES),
         text("federation_state_anti_entropy_sync_interval"),
         section("gossip_lan", &GOSSIP),

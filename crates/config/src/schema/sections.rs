@@ -435,6 +435,13 @@ pub(super) static KV_MIRROR: Schema = Schema {
     ],
 };
 
+pub(super) static EXTERNAL_CHECKS: Schema = Schema {
+    keys: &[
+        boolean("enabled").about("the agent runs checks of services that have no agent"),
+        texts("allowed_cidrs").about("the networks that these checks may connect to"),
+    ],
+};
+
 pub(super) static OFFLINE_DISCOVERY: Schema = Schema {
     keys: &[
         boolean("enabled").about("`false` makes a client agent ask a server for every lookup, and fail without one"),

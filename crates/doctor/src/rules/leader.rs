@@ -5,8 +5,8 @@ use super::span;
 use crate::facts::{Backup, Facts, Follower, Gateways, Gossip, Peering, Replication};
 use crate::kinds::{
     BACKUP_FAILED, BACKUP_OVERDUE, BACKUPS_NOT_CONFIGURED, BACKUPS_NOT_PRUNED, DATACENTER_UNREACHABLE,
-    FEATURE_LEVEL_HELD, GATEWAYS_DOWN, MIRROR_BEHIND, PEERING_FAILING, PEERING_TERMINATED, REPLICATION_BEHIND,
-    SERVER_BEHIND, STATE_DIVERGED,
+    EXTERNAL_CHECKS_NOT_RUN, FEATURE_LEVEL_HELD, GATEWAYS_DOWN, MIRROR_BEHIND, PEERING_FAILING, PEERING_TERMINATED,
+    REPLICATION_BEHIND, SERVER_BEHIND, STATE_DIVERGED,
 };
 use crate::{LastBackup, Report};
 
@@ -35,6 +35,13 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
     }
     leader.peerings.iter().for_each(|peering| check_peering(peering, report));
     check_gateways(&leader.gateways, report);
+    if leader.unattended_checks > 0 {
+        report.add(
+            &EXTERNAL_CHECKS_NOT_RUN,
+            "",
+            format!("checks that keep their last status: {}", leader.unattended_checks),
+        );
+    }
 }
 
 fn check_follower(follower: &Follower, facts: &Facts, report: &mut Report) {

@@ -9,6 +9,7 @@
 //! Not here: running checks, which is the agents' work.
 
 mod explain;
+pub mod external;
 pub(crate) mod filter;
 mod query;
 mod table;

@@ -31,6 +31,7 @@ fn schema(shape: &str) -> Value {
         (_, _, Some(value)) => json!({"type": "object", "additionalProperties": schema(value)}),
         ("str" | "text", ..) => json!({"type": "string"}),
         ("int", ..) => json!({"type": "integer", "format": "int64"}),
+        ("span", ..) => json!({"anyOf": [schema("str"), schema("int")], "description": "A duration, or nanoseconds."}),
         ("num", ..) => json!({"type": "number"}),
         ("bool" | "flag", ..) => json!({"type": "boolean"}),
         ("bytes", ..) => json!({"type": "string", "format": "byte"}),
@@ -227,6 +228,7 @@ fn fit(template: &str, path: &str) -> Option<usize> {
 #[test]
 fn an_agent_answers_as_the_document_says() {
     let home = Home::dev().config(r#"acl { enabled = true tokens { initial_management = "root" } }"#);
+    let home = home.config(r#"external_checks { enabled = true allowed_cidrs = ["127.0.0.4/32"] }"#);
     let agent = home.start();
     let (paths, types, mut kept, mut faults) = (paths(), types(), Vec::<(String, String)>::new(), Vec::new());
     for line in lines(include_str!("tour.txt")) {

@@ -1,0 +1,434 @@
+//! The leader's schedule of the external checks: who runs which one, when a TTL ends, and what is written.
+//!
+//! Invariants:
+//! - The schedule is only in memory. All its timers start again with a new leader, so none ends early.
+//! - A check has at most one run and one write under way. A result counts only for the record that was run, and is
+//!   written with a check-and-set, so it never brings a removed check back.
+//! - Nothing is done for a check unless a live agent's token may change it.
+//!
+//! Not here: clocks, calls and the writes themselves (`mod.rs`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use acl::Authorizer;
+use state::catalog::NodeService;
+use state::health::external::{self, Method};
+use state::health::{CRITICAL, Definition, HealthCheck};
+use state::txn::{CheckOp, Op, ServiceOp, Verb};
+use state::{Folded, State};
+use tokio::time::Instant;
+
+use super::checkers::{Checkers, hash};
+use super::round::{self, Round, Verdict};
+use super::{FetchChecks, JOBS_MAX, Job, Report};
+
+/// The schedule begins this long after the first agent has called, so that the others get their share.
+const WARM_UP: Duration = Duration::from_secs(3);
+/// After an election, agents may need this long to find the leader. Until then, their absence means nothing.
+const GATHERING: Duration = Duration::from_secs(10);
+/// The checks that a new leader takes over are spread over this time.
+const SPREAD_MAX: Duration = Duration::from_secs(5);
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
+const TIMEOUT_MAX: Duration = Duration::from_secs(60);
+const PING_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a report may take after the timeout of its run.
+const REPORT_WAIT: Duration = Duration::from_secs(5);
+/// The pause after a write has failed, and while no agent may run a check.
+const RETRY: Duration = Duration::from_secs(2);
+/// How often an output is written if nothing else has changed.
+const TEXT_INTERVAL: Duration = Duration::from_secs(300);
+const WRITES_MAX: usize = 256;
+/// A response takes no further job once its definitions have this size.
+const JOB_BYTES_MAX: usize = 1 << 20;
+
+/// A node, and the ID of a check.
+pub(super) type Key = (Folded, Folded);
+
+pub(super) fn key_of(check: &HealthCheck) -> Key {
+    (check.node.as_str().into(), check.check_id.as_str().into())
+}
+
+/// A transaction. The caller reports its end with [`Board::written`].
+#[derive(Debug)]
+pub(super) struct Write {
+    pub key: Key,
+    pub ops: Vec<Op>,
+}
+
+/// What a heartbeat needs.
+pub(super) enum Beat {
+    Nothing,
+    /// A write is under way, which could overtake this heartbeat.
+    Patience,
+    Write(Write),
+    /// No agent runs this check, so it would never expire.
+    Unattended,
+}
+
+struct Entry {
+    /// The record that the timers belong to.
+    check: Arc<HealthCheck>,
+    method: Method,
+    /// Its place in `Board::wakes`.
+    wake: Option<Instant>,
+    /// When the TTL was renewed, or when the round began.
+    since: Instant,
+    critical_since: Option<Instant>,
+    /// When this leader has last written the output.
+    written: Option<Instant>,
+    /// The agent that runs it instead of the first of its ranking.
+    pinned: Option<String>,
+    round: Round,
+    job: Option<u64>,
+}
+
+impl Entry {
+    /// When its service is deregistered.
+    fn end(&self) -> Option<Instant> {
+        let after = self.check.definition.deregister_critical_service_after;
+        self.critical_since.filter(|_| after.0 > 0 && !self.check.service_id.is_empty())?.checked_add(after.to_std())
+    }
+}
+
+pub(super) struct Board {
+    began: Instant,
+    checkers: Checkers,
+    /// Since when there have been any.
+    staffed_since: Option<Instant>,
+    entries: BTreeMap<Key, Entry>,
+    wakes: BTreeSet<(Instant, Key)>,
+    /// The check and the agent of each run.
+    jobs: BTreeMap<u64, (Key, String)>,
+    next_job: u64,
+    /// The checks with a write that is queued or under way.
+    writing: BTreeSet<Key>,
+    writes: Vec<Write>,
+}
+
+impl Board {
+    /// `first_job` is random, so that a report for an earlier leader fits no job.
+    pub(super) fn new(now: Instant, first_job: u32) -> Self {
+        Board {
+            began: now,
+            checkers: Checkers::default(),
+            staffed_since: None,
+            entries: BTreeMap::new(),
+            wakes: BTreeSet::new(),
+            jobs: BTreeMap::new(),
+            next_job: u64::from(first_job) << 30,
+            writing: BTreeSet::new(),
+            writes: Vec::new(),
+        }
+    }
+
+    pub(super) fn checkers(&self) -> usize {
+        self.checkers.count()
+    }
+
+    pub(super) fn checks(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Whether it is time for [`Board::follow`].
+    pub(super) fn is_ready(&self, now: Instant) -> bool {
+        self.staffed_since.is_some_and(|since| now >= since + WARM_UP)
+    }
+
+    /// Whether a check should have an agent, and has none.
+    pub(super) fn is_unattended(&self, check: &HealthCheck, state: &State, now: Instant) -> bool {
+        let is_expected = self.staffed_since.is_some() || round::is_result(check);
+        is_expected && now >= self.began + GATHERING && !self.checkers.may_run(check, state)
+    }
+
+    /// Takes the list of all checks. It may be a little older than the state.
+    pub(super) fn follow(&mut self, listed: BTreeMap<Key, Arc<HealthCheck>>, state: &State, now: Instant) {
+        let gone: Vec<Key> = self.entries.keys().filter(|key| !listed.contains_key(key)).cloned().collect();
+        gone.iter().for_each(|key| self.remove(key));
+        for (key, check) in listed {
+            let is_known = self.entries.get(&key).is_some_and(|entry| entry.check.modify_index == check.modify_index);
+            if !is_known && !self.writing.contains(&key) {
+                self.refresh(&key, state, now);
+            }
+        }
+    }
+
+    /// Starts a check over if someone else has changed it. Returns whether it is unchanged.
+    fn refresh(&mut self, key: &Key, state: &State, now: Instant) -> bool {
+        let Some((check, method)) = external::find(state, &key.0, &key.1) else {
+            self.remove(key);
+            return false;
+        };
+        let old = self.entries.get(key);
+        if old.is_some_and(|old| old.check.modify_index == check.modify_index && old.method == method) {
+            return true;
+        }
+        let wake = match method {
+            Method::Connect(interval) | Method::Ping(interval) if old.is_none() && round::is_result(&check) => {
+                now + interval.min(SPREAD_MAX).mul_f64((hash(key) % 1000) as f64 / 1000.0)
+            }
+            _ => now,
+        };
+        let (pinned, written) = (old.and_then(|old| old.pinned.clone()), old.is_none().then_some(now));
+        let critical_since = (check.status == CRITICAL).then_some(now);
+        self.remove(key);
+        let round = Round::default();
+        let entry = Entry { check, method, wake: None, since: now, critical_since, written, pinned, round, job: None };
+        self.entries.insert(key.clone(), entry);
+        self.set_wake(key, Some(wake));
+        false
+    }
+
+    fn remove(&mut self, key: &Key) {
+        self.set_wake(key, None);
+        if let Some(job) = self.entries.remove(key).and_then(|entry| entry.job) {
+            self.jobs.remove(&job);
+        }
+    }
+
+    fn set_wake(&mut self, key: &Key, wake: Option<Instant>) {
+        let Some(entry) = self.entries.get_mut(key) else { return };
+        if let Some(old) = std::mem::replace(&mut entry.wake, wake) {
+            self.wakes.remove(&(old, key.clone()));
+        }
+        self.wakes.extend(wake.map(|wake| (wake, key.clone())));
+    }
+
+    /// Does what is due, and returns the writes to start.
+    pub(super) fn tick(&mut self, state: &State, now: Instant) -> Vec<Write> {
+        self.drop_silent_checkers(now);
+        while let Some((_, key)) = self.wakes.first().filter(|(at, _)| *at <= now).cloned() {
+            self.set_wake(&key, None);
+            if self.writing.contains(&key) {
+                self.set_wake(&key, Some(now + RETRY / 10));
+            } else if self.refresh(&key, state, now) {
+                self.wake(&key, state, now);
+            }
+        }
+        let room = WRITES_MAX.saturating_sub(self.writing.len().saturating_sub(self.writes.len()));
+        self.writes.drain(..room.min(self.writes.len())).collect()
+    }
+
+    fn drop_silent_checkers(&mut self, now: Instant) {
+        let gone = self.checkers.remove_silent(now);
+        if gone.is_empty() {
+            return;
+        }
+        if self.checkers.count() == 0 {
+            // The leader itself may have been frozen, so no timer may count that time.
+            (self.began, self.staffed_since) = (now, None);
+            (self.entries, self.wakes, self.jobs) = Default::default();
+            for Write { key, .. } in self.writes.drain(..) {
+                self.writing.remove(&key);
+            }
+        }
+        let lost: Vec<_> = self.jobs.extract_if(.., |_, (_, agent)| gone.contains(agent)).collect();
+        for (_, (key, _)) in lost {
+            self.set_wake(&key, Some(now));
+        }
+    }
+
+    fn wake(&mut self, key: &Key, state: &State, now: Instant) {
+        let Some(entry) = self.entries.get_mut(key) else { return };
+        match (entry.method, entry.job.take()) {
+            (Method::Ttl(ttl), _) => return self.watch_ttl(key, ttl, state, now),
+            // If the job is gone, so is its agent.
+            (_, Some(job)) => self.jobs.remove(&job).into_iter().for_each(|(_, agent)| entry.round.add(&agent, None)),
+            (_, None) => (entry.since, entry.round) = (now, Round::default()),
+        }
+        self.advance(key, state, now);
+    }
+
+    fn watch_ttl(&mut self, key: &Key, ttl: Duration, state: &State, now: Instant) {
+        let Some(entry) = self.entries.get_mut(key) else { return };
+        if !self.checkers.may_run(&entry.check, state) {
+            (entry.since, entry.critical_since) = (now, entry.critical_since.and(Some(now)));
+            return self.set_wake(key, Some(now + RETRY));
+        }
+        let is_critical = entry.check.status == CRITICAL;
+        match if is_critical { entry.end() } else { entry.since.checked_add(ttl) } {
+            Some(due) if due <= now => {
+                let ops =
+                    if is_critical { removal(&entry.check) } else { update(&entry.check, CRITICAL, "TTL expired") };
+                self.queue(key, ops);
+                self.set_wake(key, Some(now + RETRY));
+            }
+            due => self.set_wake(key, due),
+        }
+    }
+
+    /// Ends the round of a check, or gives it to the next agent.
+    fn advance(&mut self, key: &Key, state: &State, now: Instant) {
+        let Some(entry) = self.entries.get_mut(key) else { return };
+        let mut ranking = self.checkers.ranking(key, &entry.check, state);
+        let first = ranking.iter().position(|name| Some(name) == entry.pinned.as_ref()).unwrap_or(0);
+        ranking.rotate_left(first);
+        let is_due = entry.end().is_some_and(|end| end <= now);
+        let is_settled = entry.check.status == CRITICAL && round::is_result(&entry.check) && !is_due;
+        let mut verdict = entry.round.verdict(if is_settled { 1 } else { 2 });
+        if verdict.is_none() {
+            if let Some(agent) = ranking.iter().find(|name| !entry.round.has_asked(name)) {
+                self.next_job += 1;
+                entry.job = Some(self.next_job);
+                self.jobs.insert(self.next_job, (key.clone(), agent.clone()));
+                self.checkers.get(agent).into_iter().for_each(|checker| checker.queue.push_back(self.next_job));
+                return;
+            }
+            let may_decide = entry.check.status == CRITICAL || now >= self.began + GATHERING;
+            verdict = entry.round.last_word().filter(|_| may_decide);
+        }
+        let (Method::Connect(interval) | Method::Ping(interval) | Method::Ttl(interval)) = entry.method;
+        let next = if verdict.is_some() { entry.since.checked_add(interval) } else { Some(now + RETRY) };
+        if let Some(verdict) = verdict {
+            self.conclude(key, verdict, &ranking, is_due, now);
+        }
+        self.set_wake(key, next);
+    }
+
+    fn conclude(&mut self, key: &Key, verdict: Verdict, ranking: &[String], is_due: bool, now: Instant) {
+        let Some(entry) = self.entries.get_mut(key) else { return };
+        let at = ranking.iter().position(|name| Some(name) == verdict.agent.as_ref());
+        match at {
+            // The next agent may have a better network.
+            Some(at) if verdict.status == CRITICAL => entry.pinned = ranking.iter().cycle().nth(at + 1).cloned(),
+            Some(1..) => entry.pinned.clone_from(&verdict.agent),
+            _ => {}
+        }
+        // A service is removed only for the time in which it has really failed.
+        if verdict.agent.is_none() || round::is_refusal(&entry.check) {
+            entry.critical_since = entry.critical_since.and(Some(now));
+        } else if is_due && verdict.status == CRITICAL {
+            let ops = removal(&entry.check);
+            return self.queue(key, ops);
+        }
+        if verdict.is_news(&entry.check, entry.written.is_none_or(|written| now >= written + TEXT_INTERVAL)) {
+            let ops = update(&entry.check, verdict.status, &verdict.output);
+            self.queue(key, ops);
+        }
+    }
+
+    fn queue(&mut self, key: &Key, ops: Vec<Op>) {
+        self.writing.insert(key.clone());
+        self.writes.push(Write { key: key.clone(), ops });
+    }
+
+    /// Call this at the end of each [`Write`], with the record that it has stored.
+    pub(super) fn written(&mut self, key: &Key, stored: Option<Arc<HealthCheck>>, now: Instant) {
+        self.writing.remove(key);
+        let Some(entry) = self.entries.get_mut(key) else { return };
+        let wake = match stored {
+            Some(check) => {
+                entry.critical_since = (check.status == CRITICAL).then(|| entry.critical_since.unwrap_or(now));
+                (entry.check, entry.written) = (check, Some(now));
+                matches!(entry.method, Method::Ttl(_)).then_some(now)
+            }
+            None => Some(now + RETRY),
+        };
+        let wake = entry.wake.into_iter().chain(wake).min();
+        self.set_wake(key, wake);
+    }
+
+    /// Takes an agent's reports, and returns its next jobs. `None` if there are enough other agents.
+    pub(super) fn exchange(
+        &mut self,
+        request: FetchChecks,
+        may: &Arc<dyn Authorizer>,
+        state: &State,
+        now: Instant,
+    ) -> Option<Vec<Job>> {
+        let FetchChecks { node: agent, room, reports } = request;
+        self.drop_silent_checkers(now);
+        if !self.checkers.admit(&agent, may, now) {
+            return None;
+        }
+        self.staffed_since.get_or_insert(now);
+        for Report { id, result, output } in reports {
+            let Some((key, _)) = self.jobs.get(&id).filter(|(_, own)| *own == agent).cloned() else { continue };
+            if self.refresh(&key, state, now)
+                && let Some(entry) = self.entries.get_mut(&key)
+            {
+                self.jobs.remove(&id);
+                entry.job = None;
+                entry.round.add(&agent, Some((result, output)));
+                self.set_wake(&key, None);
+                self.advance(&key, state, now);
+            }
+        }
+        let (mut jobs, mut bytes) = (Vec::new(), 0);
+        while jobs.len() < room.min(JOBS_MAX)
+            && bytes < JOB_BYTES_MAX
+            && let Some(id) = self.checkers.get(&agent)?.queue.pop_front()
+        {
+            jobs.extend(self.hand_out(id, state, now).inspect(|job| bytes += size_of_texts(&job.definition)));
+        }
+        // An agent without room must not collect the numbers of jobs that were withdrawn.
+        let queue = &mut self.checkers.get(&agent)?.queue;
+        if queue.len() > 2 * self.jobs.len() {
+            queue.retain(|id| self.jobs.contains_key(id));
+        }
+        Some(jobs)
+    }
+
+    fn hand_out(&mut self, id: u64, state: &State, now: Instant) -> Option<Job> {
+        let key = self.jobs.get(&id)?.0.clone();
+        let entry = self.entries.get(&key)?;
+        let definition = entry.check.definition.clone();
+        let address = || state.node_by_name(&key.0).map(|node| node.address.clone()).unwrap_or_default();
+        let (ping, timeout) = match entry.method {
+            Method::Ping(_) => (Some(address()), PING_TIMEOUT),
+            _ if definition.timeout.0 > 0 => (None, definition.timeout.to_std().min(TIMEOUT_MAX)),
+            _ => (None, TIMEOUT_DEFAULT),
+        };
+        self.set_wake(&key, Some(now + timeout + REPORT_WAIT));
+        Some(Job { id, ping, definition, timeout: timeout.into() })
+    }
+
+    /// Renews the TTL of a stored check.
+    pub(super) fn beat(
+        &mut self,
+        check: &HealthCheck,
+        status: &str,
+        output: &str,
+        state: &State,
+        now: Instant,
+    ) -> Beat {
+        let key = key_of(check);
+        if now >= self.began + GATHERING && !self.checkers.may_run(check, state) {
+            return Beat::Unattended;
+        }
+        // Without an entry, the timer starts later.
+        if let Some(entry) = self.entries.get_mut(&key) {
+            entry.since = now;
+        }
+        if self.writing.contains(&key) {
+            Beat::Patience
+        } else if check.status == status && check.output == output {
+            Beat::Nothing
+        } else {
+            self.writing.insert(key.clone());
+            Beat::Write(Write { key, ops: update(check, status, output) })
+        }
+    }
+}
+
+fn update(check: &HealthCheck, status: &str, output: &str) -> Vec<Op> {
+    let check = HealthCheck { status: status.to_owned(), output: output.to_owned(), ..check.clone() };
+    vec![Op { check: Some(CheckOp { verb: Verb::Cas, check }), ..Op::default() }]
+}
+
+/// Removes the service of a check, unless the check has changed.
+fn removal(check: &HealthCheck) -> Vec<Op> {
+    let service =
+        NodeService { id: check.service_id.clone(), service: check.service_name.clone(), ..NodeService::default() };
+    let mut ops = update(check, &check.status, &check.output);
+    ops.push(Op {
+        service: Some(ServiceOp { verb: Verb::Delete, node: check.node.clone(), service }),
+        ..Op::default()
+    });
+    ops
+}
+
+fn size_of_texts(definition: &Definition) -> usize {
+    wire::msgpack::to_vec(definition).map_or(0, |bytes| bytes.len())
+}

@@ -1,0 +1,91 @@
+//! The checks that the cluster runs, because their node has no agent. The conventions are those of consul-esm.
+//!
+//! Not here: running them (`cluster::external`). Their results are ordinary transactions.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{CRITICAL, HealthCheck, PASSING};
+use crate::catalog::{Instance, Node, SERF_HEALTH, StringMap, fold};
+use crate::{Folded, State};
+
+/// The metadata that marks a node without an agent.
+pub const NODE_KEY: &str = "external-node";
+/// The metadata that asks for a ping of the node.
+const PROBE_KEY: &str = "external-probe";
+/// The check that has the result of the ping.
+const PROBE_ID: &str = "externalNodeHealth";
+const ESM: &str = "consul-esm";
+
+const INTERVAL_DEFAULT: Duration = Duration::from_secs(30);
+const INTERVAL_MIN: Duration = Duration::from_secs(1);
+const PING_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How the cluster finds out the status of a check.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Method {
+    /// HTTP, TCP or gRPC, at this interval.
+    Connect(Duration),
+    Ping(Duration),
+    Ttl(Duration),
+}
+
+impl Method {
+    /// `None` if the cluster does not run this check.
+    #[must_use]
+    pub fn of(check: &HealthCheck, state: &State) -> Option<Method> {
+        let (node, definition) =
+            (state.catalog.node(&check.node).filter(|node| is_external(node, state))?, &check.definition);
+        if [&definition.http, &definition.tcp, &definition.grpc].iter().any(|target| !target.is_empty()) {
+            let interval = if definition.interval.0 > 0 { definition.interval.to_std() } else { INTERVAL_DEFAULT };
+            Some(Method::Connect(interval.max(INTERVAL_MIN)))
+        } else if definition.ttl.0 > 0 {
+            Some(Method::Ttl(definition.ttl.to_std()))
+        } else {
+            (check.check_id == PROBE_ID && says(node.meta.as_ref(), PROBE_KEY, "true"))
+                .then_some(Method::Ping(PING_INTERVAL))
+        }
+    }
+}
+
+fn says(meta: Option<&StringMap>, key: &str, value: &str) -> bool {
+    meta.and_then(|meta| meta.get(key)).is_some_and(|own| own == value)
+}
+
+/// An agent runs the checks of its own node, whatever its metadata says.
+fn is_external(node: &Node, state: &State) -> bool {
+    says(node.meta.as_ref(), NODE_KEY, "true") && state.health.check(&node.node, SERF_HEALTH).is_none()
+}
+
+/// The check for a ping that has had no result yet. It is not stored, so it hides nothing.
+fn first_probe(node: &Node) -> Arc<HealthCheck> {
+    let (check_id, name) = (PROBE_ID.to_owned(), "External Node Status".to_owned());
+    Arc::new(HealthCheck { node: node.node.clone(), check_id, name, status: PASSING.into(), ..HealthCheck::default() })
+}
+
+/// One of [`all`].
+#[must_use]
+pub fn find(state: &State, node: &Folded, id: &Folded) -> Option<(Arc<HealthCheck>, Method)> {
+    let first = || state.catalog.node(node).filter(|_| *id == fold(PROBE_ID)).map(|node| first_probe(node));
+    let check = state.health.check(node, id).cloned().or_else(first)?;
+    Method::of(&check, state).map(|method| (check, method))
+}
+
+/// This looks at every node.
+pub fn all(state: &State) -> impl Iterator<Item = (Arc<HealthCheck>, Method)> {
+    let nodes = state.catalog.nodes().filter(|(_, node)| is_external(node, state));
+    let checks = nodes.flat_map(|(name, node)| {
+        let first = state.health.check(name, PROBE_ID).is_none().then(|| first_probe(node));
+        state.health.on_node(name).cloned().chain(first)
+    });
+    checks.filter_map(|check| Method::of(&check, state).map(|method| (check, method)))
+}
+
+/// Whether an instance of consul-esm is alive. It may have any name, so this looks at every instance.
+#[must_use]
+pub fn has_esm(state: &State) -> bool {
+    let is_esm =
+        |one: &&Arc<Instance>| one.service.service == ESM || says(one.service.meta.as_ref(), "external-source", ESM);
+    let rows = super::with_checks(state, state.catalog.instances().filter(is_esm));
+    rows.iter().any(|row| row.checks.iter().all(|check| check.status != CRITICAL))
+}
