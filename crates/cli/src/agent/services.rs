@@ -5,13 +5,15 @@
 use go::flags::{Flag, Kind};
 use serde_json::{Map, Value, json};
 
+use super::external;
 use crate::client::{CLIENT, NAMESPACE, PARTITION, Path, Request, SERVER};
 use crate::{Command, CommandError, Exit, Invocation};
 
 const DEREGISTER_FLAGS: &[Flag] = &[
     Flag::new("id", Kind::Text, "ID of the service to deregister; instead of files."),
     Flag::new("anywhere", Kind::Bool, "If another agent has the service, remove it there."),
-    Flag::new("node", Kind::Text, "With -anywhere, the node of the service. It is needed if several nodes use the ID."),
+    Flag::new("external", Kind::Bool, "Remove a service that was registered with -external."),
+    Flag::new("node", Kind::Text, "With -anywhere or -external, the node of the service, if its ID does not tell."),
 ];
 
 const REGISTER_FLAGS: &[Flag] = &[
@@ -28,6 +30,12 @@ const REGISTER_FLAGS: &[Flag] = &[
         "A further address of the service, written name=host:port. May be given several times.",
     ),
     Flag::new("kind", Kind::Text, "Kind of the service, such as connect-proxy."),
+    Flag::new(
+        "external",
+        Kind::Bool,
+        "The service has no agent. Register it in the catalog, and let the cluster check it.",
+    ),
+    Flag::new("node", Kind::Text, "With -external, the node of the service; otherwise external-<ID>."),
 ];
 
 pub(super) const GROUP: Command = Command {
@@ -60,7 +68,7 @@ pub(super) const REGISTER: Command = Command {
     run: Some(register),
 };
 
-fn text_of<'a>(body: &'a Value, name: &str) -> &'a str {
+pub(super) fn text_of<'a>(body: &'a Value, name: &str) -> &'a str {
     body.get(name).and_then(Value::as_str).unwrap_or_default()
 }
 
@@ -82,8 +90,12 @@ fn deregister(invocation: &mut Invocation<'_>) -> Exit {
         (false, true) => from_files(invocation)?,
     };
     let (anywhere, node) = (invocation.parsed.bool("anywhere"), invocation.parsed.text("node").to_owned());
-    if !anywhere && !node.is_empty() {
-        return Err("-node needs -anywhere".into());
+    let is_external = invocation.parsed.bool("external");
+    if anywhere && is_external {
+        return Err("-anywhere and -external cannot be used together".into());
+    }
+    if !anywhere && !is_external && !node.is_empty() {
+        return Err("-node needs -anywhere or -external".into());
     }
     invocation.connect()?;
     if anywhere {
@@ -96,8 +108,12 @@ fn deregister(invocation: &mut Invocation<'_>) -> Exit {
             continue;
         }
         let words = format!("Error deregistering service {}", go::quote(name));
-        let request = Request::put(Path::to("/v1/agent/service/deregister/", id));
-        invocation.ask(request.with_if(anywhere, "anywhere").with_some("node", &node), &words)?;
+        if is_external {
+            external::deregister(invocation, id, &words)?;
+        } else {
+            let request = Request::put(Path::to("/v1/agent/service/deregister/", id));
+            invocation.ask(request.with_if(anywhere, "anywhere").with_some("node", &node), &words)?;
+        }
         invocation.io.say(format_args!("Deregistered service: {id}"));
     }
     Ok(0)
@@ -114,6 +130,12 @@ fn register(invocation: &mut Invocation<'_>) -> Exit {
         (false, false) => from_files(invocation)?,
     };
     invocation.connect()?;
+    if invocation.parsed.bool("external") {
+        return external::register(invocation, &bodies);
+    }
+    if !invocation.parsed.text("node").is_empty() {
+        return Err("-node needs -external".into());
+    }
     for body in bodies {
         let name = text_of(&body, "Name");
         let words = format!("Error registering service {}", go::quote(name));

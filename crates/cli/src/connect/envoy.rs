@@ -133,7 +133,7 @@ fn registered(
 }
 
 /// The address that was given, or else a port that the agent reports.
-fn grpc_address(invocation: &mut Invocation<'_>) -> Result<String, CommandError> {
+pub(super) fn grpc_address(invocation: &mut Invocation<'_>) -> Result<String, CommandError> {
     if let Some(address) = invocation.setting("grpc-addr", "CONSUL_GRPC_ADDR") {
         return Ok(address);
     }
@@ -176,7 +176,7 @@ fn agent(invocation: &Invocation<'_>, address: &str) -> Result<(AgentAddress, Op
 }
 
 /// The certificates in a PEM file or in a directory of them. Keys in the same files are left out.
-fn authorities(path: &str) -> Result<String, String> {
+pub(super) fn authorities(path: &str) -> Result<String, String> {
     const END: &str = "-----END CERTIFICATE-----";
     let mut files = match std::fs::read_dir(path) {
         Ok(entries) => entries.flatten().map(|entry| entry.path()).filter(|path| path.is_file()).collect(),

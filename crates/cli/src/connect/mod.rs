@@ -1,9 +1,10 @@
-//! `connect envoy` and `connect redirect-traffic`, and finding a proxy among the services of an agent.
+//! The commands that set up proxies and gRPC clients, and finding a proxy among the services of an agent.
 
 mod envoy;
 mod envoy_process;
 mod firewall;
 mod gateway;
+mod grpc_bootstrap;
 mod redirect_traffic;
 
 use std::collections::BTreeMap;
@@ -15,7 +16,7 @@ use state::catalog::{CONNECT_PROXY, Proxy};
 use crate::client::{Path, Request};
 use crate::{Command, CommandError, Invocation};
 
-pub const COMMANDS: &[Command] = &[envoy::ENVOY, redirect_traffic::REDIRECT_TRAFFIC];
+pub const COMMANDS: &[Command] = &[envoy::ENVOY, grpc_bootstrap::GRPC_BOOTSTRAP, redirect_traffic::REDIRECT_TRAFFIC];
 
 /// A service as its agent shows it.
 #[derive(Default, Deserialize)]

@@ -40,6 +40,7 @@ mod encodings;
 mod exec;
 mod explained;
 mod export;
+mod external_checks;
 mod fail_in_turn;
 mod failover;
 mod feature_gates;
