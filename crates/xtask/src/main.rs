@@ -30,7 +30,7 @@ use crate::step::{Steps, cargo};
 
 const USAGE: &str = "Usage: cargo xtask <command>
 
-  test                      the Rust tests that this machine can run, and the main job with python-consul
+  test                      the Rust tests that this machine can run, and discovery with python-consul and grpcio
   tools                     installs the programs that more of those tests need; as root, also Debian packages
   ci                        all other checks: lint, python, twin, storm, moving, ui, manual, and the installation from git
   lint                      format, Clippy, types and lints of Python, and the dependencies

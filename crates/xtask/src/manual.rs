@@ -41,6 +41,8 @@ struct Page {
 pub(crate) fn check(filter: &str, steps: &mut Steps, tally: &mut Tally) -> Result<()> {
     steps.announce("the commands of the manual, and the packages");
     lint(tally)?;
+    // The page about gRPC uses it.
+    crate::python::grpc_environment()?;
     let pages = output(Command::new("find").args(["README.md", "docs", "-name", "*.md"]))?;
     let mut paths: Vec<PathBuf> = pages.lines().map(PathBuf::from).collect();
     paths.retain(|path| path.to_string_lossy().contains(filter));

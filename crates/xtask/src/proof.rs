@@ -17,7 +17,8 @@ type Check = fn(&mut Steps, &mut Tally) -> Result<()>;
 
 /// Installs nothing outside of the checkout.
 pub(crate) fn test() -> Result<()> {
-    let checked = counted(rust_tests::STEPS + python::MAIN_JOB_STEPS, &[rust_tests::check, python::main_job]);
+    let checked =
+        counted(rust_tests::STEPS + python::MAIN_JOB_STEPS + 1, &[rust_tests::check, python::main_job, python::grpc]);
     println!("{ONLY_IN_CI}");
     checked
 }
@@ -94,7 +95,7 @@ pub(crate) fn deny_only() -> Result<()> {
 }
 
 pub(crate) fn python_only() -> Result<()> {
-    counted(1 + python::MAIN_JOB_STEPS + python::OTHER_STEPS, &[build, python::main_job, python::others])
+    counted(2 + python::MAIN_JOB_STEPS + python::OTHER_STEPS, &[build, python::main_job, python::grpc, python::others])
 }
 
 pub(crate) fn twin_only() -> Result<()> {

@@ -38,7 +38,30 @@ pub(crate) fn main_job(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
     }
 }
 
-/// The same with py-consul, and the main job on a bad disk.
+pub(crate) fn grpc_environment() -> Result<PathBuf> {
+    environment("grpc", &["grpcio==1.86.1"], "grpc")
+}
+
+/// gRPC's xDS client. The tests start their own agents.
+pub(crate) fn grpc(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
+    let name = "discovery with grpcio";
+    steps.announce(name);
+    let mut tests = match grpc_environment() {
+        Ok(python) => Command::new(python),
+        Err(error) => {
+            tally.skip(name, &format!("{error:#}"));
+            return Ok(());
+        }
+    };
+    tests.args(["-B", "-m", "unittest", "discover", "-s", "tests/python/proxyless"]);
+    tests
+        .env("CURULE_BINARY", absolute("target/debug/curule")?)
+        .env("GRPC_VERBOSITY", "NONE")
+        .env_remove("GRPC_XDS_BOOTSTRAP");
+    tally.run(tests.env("no_proxy", "*").env_remove("CONSUL_HTTP_ADDR").env_remove("CONSUL_HTTP_TOKEN"))
+}
+
+/// The main job with py-consul, and on a bad disk.
 pub(crate) fn others(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
     let [_, (name, packages)] = CLIENTS;
     steps.announce(&format!("the Python environment of {name}"));
@@ -104,7 +127,7 @@ pub(crate) fn lint() -> Result<()> {
     module("mypy --strict --ignore-missing-imports crates/xds/api tests/upgrades")?;
     module("mypy --strict tests/twin")?;
     module("mypy --strict --exclude tests/storm/unit tests/storm")?;
-    module("ruff check --no-cache tests/twin tests/storm tests/python/bad_disk")?;
+    module("ruff check --no-cache tests/twin tests/storm tests/python/bad_disk tests/python/proxyless")?;
     module("ruff format --no-cache --check tests/twin tests/storm")
 }
 
