@@ -92,6 +92,15 @@ class Views(Tests):
         returned.get_by_role("button", name="Details of shop-1").click()
         expect(returned.get_by_text("shop check")).to_be_visible()
 
+    def test_a_check_without_an_agent_shows_where_it_runs(self) -> None:
+        output = "connection refused\n\nChecked by ip-10-120-33-38.eu-central-1.compute.internal, confirmed by s2"
+        check = {"Name": "reachable", "ServiceID": "billing-db", "Status": "critical", "Output": output}
+        entry = {"Node": "far", "Address": "127.0.0.9", "Service": {"Service": "billing-db"}, "Check": check}
+        self.agent.call("PUT", "/v1/catalog/register", entry)
+        self.addCleanup(self.agent.call, "PUT", "/v1/catalog/deregister", {"Node": "far"})
+        self.go("services/billing-db")
+        expect(self.page.get_by_text("Runs on ip-10-120-33-38.eu-central-1.compute.internal, for")).to_be_visible()
+
     def test_hostile_names_and_values_stay_text(self) -> None:
         for number, text in enumerate(HOSTILE):
             self.agent.register(f"hostile-{number}", Tags=[text], Meta={"note": text})

@@ -12,6 +12,12 @@ import { changed, date } from "../lib/times.js";
 /** Finds out when these checks changed last. @param {Check[]} list @param {() => void} done */
 export const dated = (list, done) => date(list.map((check) => check.ModifyIndex), done);
 
+/** The agent that runs a check. The cluster names it in the last line of the output. @param {Check} check */
+function runner(check) {
+  const agent = /\n\nChecked by ([^\n]+?)(, confirmed by [^\n]+)?$/.exec(check.Output)?.[1];
+  return agent ? html`<p class="quiet">Runs on ${agent}, for a node without an agent.</p>` : null;
+}
+
 /** Failing checks first. @param {Check[]} list */
 export function checks(list) {
   if (!list.length) return html`<p class="quiet">No checks: without any, it counts as passing.</p>`;
@@ -24,6 +30,7 @@ export function checks(list) {
           <span class="quiet">${check.ServiceID ? "" : "node check · "}${check.Type ? `${check.Type} · ` : ""}${check.CheckID}</span>
           <span class="quiet end">${changed(check.ModifyIndex)}</span>
         </div>
+        ${runner(check)}
         ${check.Notes ? html`<p class="quiet">${check.Notes}</p>` : null}
         ${check.Output ? html`<pre tabindex="0" aria-label="Output of ${check.Name}">${check.Output.trimEnd()}</pre>` : null}
       </li>`,
