@@ -20,6 +20,8 @@ from history import Call, History, Usage, Wait, now, say
 from patience import Patience
 
 BACKUP_SECONDS, BACKUPS_KEPT = 8, 3
+# The address of the services without an agent.
+EXTERNAL_HOST = "127.0.0.98"
 
 
 @dataclass(frozen=True)
@@ -93,9 +95,13 @@ class Cluster:
         for words in (["ca", "create"], ["cert", "create", "-server"]):
             subprocess.run([binary, "tls", *words], cwd=home, check=True, stdout=subprocess.DEVNULL)
         library = shim.build(home)
+        # Earlier releases refuse the setting.
+        self.runs_external_checks = old is None
 
         def agent(name: str, host: int, is_server: bool) -> Agent:
             config = configuration(shape, home, name, is_server)
+            if self.runs_external_checks:
+                config["external_checks"] = {"enabled": True, "allowed_cidrs": [f"{EXTERNAL_HOST}/32"]}
             return Agent(Api(name, f"127.0.0.{host}"), home, old or binary, library, config, self.history)
 
         self.servers = [agent(f"s{n + 1}", 11 + n, True) for n in range(shape.servers)]

@@ -150,6 +150,14 @@ class Seen(Event):
 
 
 @dataclass(frozen=True)
+class Dropped(Event):
+    """The cluster's check of an instance that is always healthy was not passing."""
+
+    name: str
+    output: str
+
+
+@dataclass(frozen=True)
 class Audited(Event):
     """A request, and whether the audit log of its agent had it just afterwards."""
 

@@ -12,6 +12,7 @@ from functools import partial
 from api import HTTPS_PORT, Api, Problem, require
 from cluster import Cluster
 from history import Call, Dump, Recovered, now
+from load.external import external_entry, listen, tcp_check
 from load.services import agent_entry, catalog_entry
 from load.tokens import TOKEN
 from load.worker import new_address
@@ -35,6 +36,8 @@ def await_recovery(cluster: Cluster, dead: frozenset[str] = frozenset()) -> None
             patience.on_each(apis, partial(attempt, cluster))
         patience.on_each(apis, registers_services)
         ends_instances(cluster, patience, apis)
+        if cluster.runs_external_checks:
+            checks_external_instances(cluster, patience, apis)
         revokes_tokens(patience, apis)
         patience.on_each(apis, has_valid_certificates)
         patience.on_each(apis, partial(hides, "web", dead))
@@ -120,6 +123,17 @@ def ends_instances(cluster: Cluster, patience: Patience, apis: Sequence[Api]) ->
     patience.on_each(apis, partial(shows, "brief", address))
     patience.until(lambda: apis[0].put("catalog/deregister", {"Node": "outside", "ServiceID": address}))
     patience.on_each(apis, partial(hides, "brief", frozenset([address])))
+
+
+def checks_external_instances(cluster: Cluster, patience: Patience, apis: Sequence[Api]) -> None:
+    address = new_address(cluster)
+    with listen() as listener:
+        entry = external_entry("checked", address, "critical", tcp_check(listener.getsockname()[1]))
+        patience.until(lambda: apis[0].put("catalog/register", entry))
+        patience.on_each(apis, partial(shows, "checked", address))
+        listener.shutdown(socket.SHUT_RDWR)
+        patience.on_each(apis, partial(hides, "checked", frozenset([address])))
+    patience.until(lambda: apis[0].put("catalog/deregister", {"Node": "external", "ServiceID": address}))
 
 
 def revokes_tokens(patience: Patience, apis: Sequence[Api]) -> None:

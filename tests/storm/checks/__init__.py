@@ -3,7 +3,20 @@
 from collections.abc import Callable
 from itertools import islice
 
-from checks import audit, bounds, ended, equal, heartbeats, linearizable, locks, restores, stale, waits, watches
+from checks import (
+    audit,
+    bounds,
+    ended,
+    equal,
+    external,
+    heartbeats,
+    linearizable,
+    locks,
+    restores,
+    stale,
+    waits,
+    watches,
+)
 from history import History
 
 # One cause often has many effects.
@@ -12,6 +25,6 @@ REPORTED_BY_EACH = 3
 
 def violations(history: History, note: Callable[[str], None]) -> list[str]:
     """No request may still be running."""
-    simple = (waits, bounds, restores, stale, watches, locks, ended, heartbeats, audit, equal)
+    simple = (waits, bounds, restores, stale, watches, locks, ended, heartbeats, external, audit, equal)
     found = [*(module.check(history) for module in simple), linearizable.check(history, note)]
     return [violation for of_one in found for violation in islice(of_one, REPORTED_BY_EACH)]

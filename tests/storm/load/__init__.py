@@ -7,6 +7,7 @@ from api import Api
 from cluster import Cluster
 from gate import Closed
 from load.audit import AuditedRequests
+from load.external import STEADY_PORT, ExternalHeartbeats, SteadyInstances, listen
 from load.keys import Backups, ExpiringKeys, Pairs, Registers, Watcher
 from load.locks import Locker, UndoneLocks
 from load.services import AgentInstances, CatalogInstances, catalog_entry
@@ -36,6 +37,9 @@ class Load:
         kinds += (
             [UndoneLocks, AuditedRequests] if all(agent.binary == cluster.binary for agent in cluster.agents) else []
         )
+        if cluster.runs_external_checks:
+            self._steady = listen(STEADY_PORT)
+            kinds += [SteadyInstances, ExternalHeartbeats]
         self._workers = [kind(cluster, random.Random(rng.random())) for kind in kinds]
         for agent in cluster.clients + cluster.servers[:1]:
             self._workers.append(AgentInstances(cluster, random.Random(rng.random()), agent.api, self.dead))
