@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 
 use crate::cluster::{Servers, here};
@@ -141,6 +141,19 @@ impl Deployment {
     /// The resident memory of the first client agent, in MB.
     pub(super) fn client_memory(&self) -> Result<f64> {
         Ok(usage::resident_bytes(self.0.children[SERVERS].id())? as f64 / 1e6)
+    }
+
+    /// The resident memory of all agents together, in bytes.
+    pub(super) fn memory(&self) -> Result<f64> {
+        self.0.children.iter().map(|child| Ok(usage::resident_bytes(child.id())? as f64)).sum()
+    }
+
+    /// Kills the leader, and returns a connection to another server.
+    pub(super) async fn kill_leader(&mut self) -> Result<Admin> {
+        let leader = self.admin().await?.get("/v1/status/leader").await?;
+        let at = (0..SERVERS).find(|at| leader == format!("{}:8300", host(*at))).context("there is no leader")?;
+        self.0.children[at].kill()?;
+        Admin::at(self.0.addresses[(at + 1) % SERVERS]).await
     }
 
     /// The resident memory of the largest server, in MB.

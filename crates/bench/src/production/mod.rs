@@ -1,11 +1,13 @@
 //! `bench production [<peer>] [<scenario>...]`: applications talk to a client agent, in front of three servers with
 //! ACLs and TLS. The peer is another binary, such as Consul. It runs the same scenarios, for comparison.
 //!
-//! Only commands, settings and routes that Consul has too are used.
+//! Except in the scenarios of `ONLY_OURS`, only commands, settings and routes that Consul has too are used.
 
 mod checks;
 mod deployment;
+mod external;
 mod proxies;
+mod proxyless;
 pub(crate) mod registrations;
 mod requests;
 mod rollout;
@@ -18,7 +20,10 @@ use crate::row::{HEADING, Row};
 use crate::subject::binary;
 use crate::watchers;
 
-const SCENARIOS: [&str; 7] = ["requests", "tenfold", "rollout", "checks", "death", "proxies", "watchers"];
+const SCENARIOS: [&str; 9] =
+    ["requests", "tenfold", "rollout", "checks", "death", "proxies", "watchers", "external", "proxyless"];
+/// The peer does not run these.
+const ONLY_OURS: [&str; 2] = ["external", "proxyless"];
 
 /// One result of one binary.
 struct Figure {
@@ -44,7 +49,11 @@ pub(crate) async fn run(arguments: &[String]) -> Result<()> {
     println!("{}", HEADING.replace("limit", "peer"));
     for scenario in SCENARIOS.into_iter().filter(|scenario| named.is_empty() || named.contains(scenario)) {
         let figures = measure(scenario, &ours).await?;
-        let theirs = if let Some(peer) = &peer { measure(scenario, peer).await? } else { Vec::new() };
+        let theirs = if let Some(peer) = peer.as_ref().filter(|_| !ONLY_OURS.contains(&scenario)) {
+            measure(scenario, peer).await?
+        } else {
+            Vec::new()
+        };
         for (at, Figure { name, unit, value, goal }) in figures.into_iter().enumerate() {
             let row = match theirs.get(at) {
                 Some(peer) => Row::ratio(name, unit, value, peer.value, goal),
@@ -63,6 +72,8 @@ async fn measure(scenario: &str, binary: &Path) -> Result<Vec<Figure>> {
         "rollout" => rollout::run(binary).await,
         "checks" => checks::cost(binary).await,
         "proxies" => proxies::run(binary).await,
+        "external" => external::run(binary).await,
+        "proxyless" => proxyless::run(binary).await,
         "death" => checks::death(binary).await,
         _ => {
             let name = "one server: until 5,000 watchers of a key have its new value, p99";

@@ -33,7 +33,7 @@ const BACKENDS: usize = 20;
 const CHANGES: usize = 5;
 const PATIENCE: Duration = Duration::from_secs(900);
 
-type Sender = SendRequest<tonic::body::Body>;
+pub(super) type Sender = SendRequest<tonic::body::Body>;
 
 fn node(number: usize) -> String {
     format!("node{}", number / PROXIES_PER_NODE)
@@ -108,7 +108,7 @@ async fn simulate(mut sender: Sender, number: usize, token: String, reports: mps
 }
 
 /// Servers limit the connections of each address, so each proxy has its own.
-async fn connect(server: SocketAddr, number: usize) -> Result<Sender> {
+pub(super) async fn connect(server: SocketAddr, number: usize) -> Result<Sender> {
     let socket = TcpSocket::new_v4()?;
     socket.bind((Ipv4Addr::from_bits(0x7f10_0001 + u32::try_from(number)?), 0).into())?;
     let stream = socket.connect(server).await?;
