@@ -122,7 +122,7 @@ impl LocalServer {
             datacenters,
             peerings: self.peering_facts(&state, may.allows(Need::read(Resource::Peering))),
             gateways: self.gateway_facts(&state),
-            unattended_checks: self.unattended_checks().await,
+            unattended_checks: self.unattended_checks(may).await,
         };
         (facts, unchecked)
     }

@@ -190,8 +190,16 @@ pub struct LeaderFacts {
     pub datacenters: Vec<Datacenter>,
     pub peerings: Vec<Peering>,
     pub gateways: Gateways,
-    /// How many external checks no agent runs.
-    pub unattended_checks: usize,
+    pub unattended_checks: UnattendedChecks,
+}
+
+/// The checks of nodes without an agent that nobody runs.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct UnattendedChecks {
+    pub count: usize,
+    /// Names one that the caller may read.
+    pub example: Option<String>,
 }
 
 /// A server as autopilot sees it.

@@ -576,7 +576,8 @@ pub(crate) const EXTERNAL_CHECKS_NOT_RUN: Kind = Kind {
     code: "external_checks_not_run",
     severity: Warning,
     summary: "Checks of services without an agent are not run",
-    remedy: "Start an agent with external_checks.enabled, and let its agent token write these services and nodes.",
+    remedy: "Start an agent with external_checks.enabled that has their networks, and a token that may write them. \
+             Use only HTTP, TCP, gRPC and TTL checks, and stop consul-esm.",
     manual: "docs/use/external-services.md#turn-it-on",
     is_logged_elsewhere: false,
 };

@@ -287,7 +287,7 @@ fn peerings_and_gateways_are_checked() {
 
 #[test]
 fn external_checks_without_an_agent_are_reported() {
-    check("external_checks_not_run", |facts| leader(facts).unattended_checks = 1);
+    check("external_checks_not_run", |facts| leader(facts).unattended_checks.count = 1);
 }
 
 #[test]

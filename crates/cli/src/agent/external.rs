@@ -2,6 +2,9 @@
 //!
 //! Invariants: a node of an agent is never changed. Registering a service again keeps the statuses of its checks.
 
+use std::collections::BTreeSet;
+
+use net::http_client::{Scheme, Url};
 use serde_json::{Map, Value, json};
 use state::catalog::SERF_HEALTH;
 use state::health::external::NODE_KEY;
@@ -10,6 +13,7 @@ use super::services::text_of;
 use crate::client::{Path, Request};
 use crate::{CommandError, Exit, Invocation};
 
+const TARGETS: [&str; 3] = ["HTTP", "TCP", "GRPC"];
 /// The fields of a check that belong into its `Definition`.
 const DEFINITION: [&str; 16] = [
     "HTTP",
@@ -58,7 +62,12 @@ impl Registration {
                 json!({"CheckID": format!("service:{id}{suffix}"), "Name": format!("Service '{name}' check"), "ServiceID": id});
             check(written_check, defaults)
         });
-        let checks = checks.collect::<Result<_, _>>()?;
+        let (checks, mut ids) = (checks.collect::<Result<Vec<_>, _>>()?, BTreeSet::new());
+        if let Some(repeated) =
+            checks.iter().map(|check| text_of(check, "CheckID")).find(|id| !ids.insert(id.to_lowercase()))
+        {
+            return Err(format!("two checks have the ID {repeated:?}; the catalog ignores letter case"));
+        }
         Ok(Registration { node: node_of(invocation, &id), id, service: service.into(), checks })
     }
 }
@@ -75,7 +84,18 @@ fn check(written: &Value, mut check: Value) -> Result<Value, String> {
         }
     }
     check["Definition"] = definition.into();
+    refuse_bad_target(&check["Definition"])?;
     Ok(check)
+}
+
+/// Such a check could never pass, and might get its service deregistered.
+fn refuse_bad_target(definition: &Value) -> Result<(), String> {
+    let [http, tcp, grpc] = TARGETS.map(|field| text_of(definition, field));
+    if !http.is_empty() && !Url::parse(http).is_ok_and(|url| matches!(url.scheme, Scheme::Http | Scheme::Https)) {
+        return Err(format!("{http:?} is not an http:// or https:// address"));
+    }
+    let mut addresses = [tcp, grpc.split('/').next().unwrap_or_default()].into_iter().filter(|own| !own.is_empty());
+    addresses.try_for_each(|address| net::dial::split_host_port(address).map(drop).map_err(|cause| cause.to_string()))
 }
 
 fn default_node(id: &str) -> String {
@@ -133,7 +153,10 @@ fn store(invocation: &mut Invocation<'_>, registration: Registration, words: &st
         if !is_same(&old, "ServiceID", &id) {
             return Err(format!("{words}: the node {node:?} already has a check {check_id:?}").into());
         }
-        (check["Status"], check["Output"]) = (old["Status"].clone(), old["Output"].clone());
+        check["Status"] = old["Status"].clone();
+        if TARGETS.iter().all(|field| check["Definition"][field] == old["Definition"][field]) {
+            check["Output"] = old["Output"].clone();
+        }
     }
     let request = json!({
         "Node": node,
@@ -152,8 +175,8 @@ fn store(invocation: &mut Invocation<'_>, registration: Registration, words: &st
 }
 
 /// The service's own node goes with it.
-pub(super) fn deregister(invocation: &mut Invocation<'_>, id: &str, words: &str) -> Result<(), CommandError> {
-    let node = node_of(invocation, id);
+pub(super) fn deregister(invocation: &mut Invocation<'_>, id: &str) -> Result<(), CommandError> {
+    let (node, words) = (node_of(invocation, id), &format!("Error deregistering service {}", go::quote(id)));
     let (found, _) = look_up(invocation, &node, words)?;
     let is_own = node == default_node(id) && !found.is_null();
     if found["Services"].as_object().is_some_and(|all| all.keys().any(|own| own.to_lowercase() == id.to_lowercase())) {

@@ -109,7 +109,7 @@ fn deregister(invocation: &mut Invocation<'_>) -> Exit {
         }
         let words = format!("Error deregistering service {}", go::quote(name));
         if is_external {
-            external::deregister(invocation, id, &words)?;
+            external::deregister(invocation, id)?;
         } else {
             let request = Request::put(Path::to("/v1/agent/service/deregister/", id));
             invocation.ask(request.with_if(anywhere, "anywhere").with_some("node", &node), &words)?;

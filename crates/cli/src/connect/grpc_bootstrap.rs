@@ -50,6 +50,9 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
     let host =
         || net::dial::split_host_port(rest).map(|_| rest.to_owned()).map_err(|cause| format!("-grpc-addr: {cause}"));
     let (uri, credentials) = match scheme.to_ascii_lowercase().as_str() {
+        "unix" | "http" if !invocation.parsed.text("grpc-ca-file").is_empty() => {
+            return Err(format!("-grpc-ca-file needs an address with https://, but it is {address}").into());
+        }
         "unix" => (format!("unix:{rest}"), json!({"type": "insecure"})),
         "http" => (host()?, json!({"type": "insecure"})),
         "https" => (host()?, tls(invocation, &address)?),

@@ -82,6 +82,8 @@ struct Entry {
     pinned: Option<String>,
     round: Round,
     job: Option<u64>,
+    /// The agent that last ran it is gone, and all others refuse it.
+    awaits_agent: bool,
 }
 
 impl Entry {
@@ -137,9 +139,13 @@ impl Board {
     }
 
     /// Whether a check should have an agent, and has none.
-    pub(super) fn is_unattended(&self, check: &HealthCheck, state: &State, now: Instant) -> bool {
+    pub(super) fn is_unattended(&self, check: &HealthCheck, is_runnable: bool, state: &State, now: Instant) -> bool {
+        let is_refused =
+            round::is_refusal(check) || self.entries.get(&key_of(check)).is_some_and(|own| own.awaits_agent);
         let is_expected = self.staffed_since.is_some() || round::is_result(check);
-        is_expected && now >= self.began + GATHERING && !self.checkers.may_run(check, state)
+        is_expected
+            && now >= self.began + GATHERING
+            && (!is_runnable || is_refused || !self.checkers.may_run(check, state))
     }
 
     /// Takes the list of all checks. It may be a little older than the state.
@@ -174,7 +180,18 @@ impl Board {
         let critical_since = (check.status == CRITICAL).then_some(now);
         self.remove(key);
         let round = Round::default();
-        let entry = Entry { check, method, wake: None, since: now, critical_since, written, pinned, round, job: None };
+        let entry = Entry {
+            check,
+            method,
+            wake: None,
+            since: now,
+            critical_since,
+            written,
+            pinned,
+            round,
+            job: None,
+            awaits_agent: false,
+        };
         self.entries.insert(key.clone(), entry);
         self.set_wake(key, Some(wake));
         false
@@ -233,6 +250,13 @@ impl Board {
         let Some(entry) = self.entries.get_mut(key) else { return };
         match (entry.method, entry.job.take()) {
             (Method::Ttl(ttl), _) => return self.watch_ttl(key, ttl, state, now),
+            (Method::EndedPing, _) if round::is_result(&entry.check) && self.checkers.may_run(&entry.check, state) => {
+                let check = CheckOp { verb: Verb::DeleteCas, check: HealthCheck::clone(&entry.check) };
+                return self.queue(key, vec![Op { check: Some(check), ..Op::default() }]);
+            }
+            // The node may ask for pings again.
+            (Method::EndedPing, _) => return self.set_wake(key, Some(now + RETRY)),
+            (Method::Unsupported, _) => return,
             // If the job is gone, so is its agent.
             (_, Some(job)) => self.jobs.remove(&job).into_iter().for_each(|(_, agent)| entry.round.add(&agent, None)),
             (_, None) => (entry.since, entry.round) = (now, Round::default()),
@@ -278,7 +302,10 @@ impl Board {
             let may_decide = entry.check.status == CRITICAL || now >= self.began + GATHERING;
             verdict = entry.round.last_word().filter(|_| may_decide);
         }
-        let (Method::Connect(interval) | Method::Ping(interval) | Method::Ttl(interval)) = entry.method;
+        // The only agent with the right network may be restarting.
+        let is_away = round::agent_of(&entry.check).is_some_and(|agent| !ranking.iter().any(|name| name == agent));
+        entry.awaits_agent = verdict.take_if(|verdict| is_away && verdict.agent.is_none()).is_some();
+        let (Method::Connect(interval) | Method::Ping(interval)) = entry.method else { return };
         let next = if verdict.is_some() { entry.since.checked_add(interval) } else { Some(now + RETRY) };
         if let Some(verdict) = verdict {
             self.conclude(key, verdict, &ranking, is_due, now);

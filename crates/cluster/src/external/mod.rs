@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use acl::{AllowAll, Authorizer, Need, Resource};
+use doctor::facts::UnattendedChecks;
 use parking_lot::Mutex;
 use server::ReadMode;
 use state::catalog::Permit;
@@ -167,15 +168,40 @@ impl LocalServer {
         Ok(results?.is_some())
     }
 
-    /// The number of checks that no agent runs, although some should.
-    pub(crate) async fn unattended_checks(&self) -> usize {
+    /// The checks that no agent runs, although some should.
+    pub(crate) async fn unattended_checks(&self, may: &dyn Authorizer) -> UnattendedChecks {
         let state = self.state();
-        let (listed, _) = tokio::task::spawn_blocking(move || list(&state)).await.unwrap_or_default();
-        let count = |board: &mut Board, state: &State, now| {
-            listed.values().filter(|check| board.is_unattended(check, state, now)).count()
+        let listed = tokio::task::spawn_blocking(move || expected(&state)).await.unwrap_or_default();
+        let find = |board: &mut Board, state: &State, now| {
+            let found =
+                listed.iter().filter(|(check, is_runnable)| board.is_unattended(check, *is_runnable, state, now));
+            found.map(|(check, _)| check).collect::<Vec<_>>()
         };
-        self.with_board(count).map_or(0, |(_, count)| count)
+        let found = self.with_board(find).map(|(_, found)| found).unwrap_or_default();
+        let is_visible = |check: &&&Arc<HealthCheck>| {
+            may.allows(Need::read(Resource::Node(&check.node)))
+                && (check.service_id.is_empty() || may.allows(Need::read(Resource::Service(&check.service_name))))
+        };
+        let example = found.iter().find(is_visible).map(|check| format!("{:?} on {:?}", check.check_id, check.node));
+        UnattendedChecks { count: found.len(), example }
     }
+}
+
+/// The checks that users expect the cluster to run, and whether it can.
+fn expected(state: &State) -> Vec<(Arc<HealthCheck>, bool)> {
+    let all: Vec<_> = external::all(state).collect();
+    let has_esm = !all.is_empty() && external::has_esm(state);
+    let judge = |(check, method): (Arc<HealthCheck>, Method)| match method {
+        Method::EndedPing => None,
+        Method::Unsupported => Some((check, false)),
+        Method::Connect(_) | Method::Ping(_) if has_esm => {
+            // Only its newer releases run gRPC checks. They then replace the output.
+            let is_left = !check.definition.grpc.is_empty() && (check.output.is_empty() || round::is_result(&check));
+            is_left.then_some((check, false))
+        }
+        _ => Some((check, true)),
+    };
+    all.into_iter().filter_map(judge).collect()
 }
 
 impl Endpoint for FetchChecks {

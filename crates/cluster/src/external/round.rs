@@ -9,6 +9,7 @@ use super::RunResult;
 
 /// What stands between the output of a run and the name of its agent.
 const SIGNATURE: &str = "\n\nChecked by ";
+const CONFIRMATION: &str = ", confirmed by ";
 const REFUSAL: &str = "No agent may run this check; see external_checks.allowed_cidrs. ";
 
 #[derive(Debug, Default)]
@@ -61,7 +62,7 @@ impl Round {
         match (self.runs.last()?, &failures[..]) {
             ((agent, Some(RunResult::Passing)), _) => verdict(PASSING, agent, ""),
             ((agent, Some(RunResult::Warning)), _) => verdict(WARNING, agent, ""),
-            (_, [first, second, ..]) => verdict(CRITICAL, first, &format!(", confirmed by {second}")),
+            (_, [first, second, ..]) => verdict(CRITICAL, first, &format!("{CONFIRMATION}{second}")),
             (_, [only]) if witnesses == 1 => verdict(CRITICAL, only, ""),
             _ => None,
         }
@@ -89,6 +90,11 @@ impl Verdict {
 
 fn parts(output: &str) -> (&str, Option<&str>) {
     output.rsplit_once(SIGNATURE).map_or((output, None), |(text, agents)| (text, Some(agents)))
+}
+
+/// The agent whose result is stored.
+pub(super) fn agent_of(check: &HealthCheck) -> Option<&str> {
+    parts(&check.output).1?.split(CONFIRMATION).next()
 }
 
 /// Whether the cluster has written the output of this check.

@@ -163,6 +163,29 @@ fn one_broken_network_hides_nothing_and_keeps_nothing_hidden() {
 }
 
 #[test]
+fn a_check_keeps_its_status_while_the_only_agent_with_its_network_is_away() {
+    let mut world = World::new(&["a", "b"]).with_checks(1, CRITICAL, "0s");
+    world.set(&["b"], Some(Refused));
+    world.run(15);
+    let away = world.agents.remove("a").unwrap();
+    assert_eq!(world.run(30), 0);
+    assert!(world.board.is_unattended(world.check("0").unwrap(), true, &world.state, world.now));
+    world.agents.insert("a", Checker { finds: Some(Refused), ..away });
+    assert_eq!([world.run(5), world.count(CRITICAL, "No agent may run")], [1, 1]);
+}
+
+#[test]
+fn the_result_of_a_ping_goes_when_the_node_no_longer_asks_for_it() {
+    let mut world = World::new(&["a"]);
+    for (probe, has_check) in [("true", true), ("false", false), ("true", true)] {
+        let node =
+            json!({"Node": "far", "Address": "a", "NodeMeta": {"external-node": "true", "external-probe": probe}});
+        world.apply(Command::Register(serde_json::from_value(node).unwrap()));
+        assert_eq!((world.run(15), world.check("externalNodeHealth").is_some()), (1, has_check));
+    }
+}
+
+#[test]
 fn an_agent_decides_alone_only_if_no_other_has_found_the_leader() {
     let mut world = World::new(&["a"]).with_checks(1, PASSING, "0s");
     world.set(&["a"], Some(Critical));
@@ -219,7 +242,7 @@ fn nothing_is_done_without_an_agent_that_may_do_it() {
     world.agents.get_mut("a").unwrap().may = Arc::new(ForwardedToken::undecided(Secret::new("t")));
     assert_eq!((world.run(30), world.runs.len()), (0, 0));
     assert!(matches!(world.beat("job", PASSING), Beat::Unattended));
-    assert!(world.board.is_unattended(world.check("0").unwrap(), &world.state, world.now));
+    assert!(world.board.is_unattended(world.check("0").unwrap(), true, &world.state, world.now));
 }
 
 #[test]
@@ -229,4 +252,7 @@ fn consul_esm_keeps_its_checks_while_it_is_alive() {
     assert_eq!((world.run(30), world.runs.len()), (0, 0));
     world.register("consul-esm", CRITICAL, &json!({}));
     assert_eq!(world.run(1), 1);
+    let without_check = json!({"Node": "Far", "CheckID": "consul-esm"});
+    world.apply(Command::Deregister(serde_json::from_value(without_check).unwrap()));
+    assert!(!list(&world.state).1);
 }

@@ -129,6 +129,9 @@ fn only_the_allowed_networks_are_reached() {
     for (id, _, text) in &cases {
         await_check(&agent, id, "critical", text);
     }
+    wait_until("doctor names the refused checks and the script", || {
+        run(&agent, "", &["doctor"]).1.contains("no agent runs: 4")
+    });
     unix.set_nonblocking(true).unwrap();
     assert_eq!((outside.calls(), unix.accept().is_ok(), marker.exists()), (0, false, false));
 }
@@ -172,7 +175,7 @@ fn an_agent_runs_only_what_its_token_may_write() {
     let token = agent.put_json("/v1/acl/token", &token).header("X-Consul-Token", ROOT).json();
     assert_eq!(run(&agent, ROOT, &["acl", "set-agent-token", "agent", token["SecretID"].as_str().unwrap()]).0, 0);
     await_check(&agent, "web", "passing", "Checked by own");
-    wait_until("doctor names the others", || run(&agent, ROOT, &["doctor"]).1.contains("keep their last status: 2"));
+    wait_until("doctor names the others", || run(&agent, ROOT, &["doctor"]).1.contains("no agent runs: 2, such as"));
     assert_eq!(denied.calls(), 0);
 }
 
@@ -201,6 +204,8 @@ fn a_definition_file_is_registered_without_an_agent() {
     wait_until("the agent is in the catalog", || !checks(&agent, "own").is_empty());
     for (flag, check, cause) in [
         ("-node=OWN", &*tcp, "has an agent"),
+        ("-node=far", r#"{ tcp = "127.0.0.1" interval = "1s" }"#, "missing port"),
+        ("-node=far", r#"{ id = "x" ttl = "1s" }, { id = "X" ttl = "1s" }"#, "two checks"),
         ("-node=far", r#"{ args = ["true"] interval = "1s" }"#, "no scripts"),
         ("-node=far", r#"{ udp = "127.0.0.1:1" interval = "1s" }"#, "not supported yet"),
     ] {

@@ -2,7 +2,7 @@
 
 use super::agent::check_certificate;
 use super::span;
-use crate::facts::{Backup, Facts, Follower, Gateways, Gossip, Peering, Replication};
+use crate::facts::{Backup, Facts, Follower, Gateways, Gossip, Peering, Replication, UnattendedChecks};
 use crate::kinds::{
     BACKUP_FAILED, BACKUP_OVERDUE, BACKUPS_NOT_CONFIGURED, BACKUPS_NOT_PRUNED, DATACENTER_UNREACHABLE,
     EXTERNAL_CHECKS_NOT_RUN, FEATURE_LEVEL_HELD, GATEWAYS_DOWN, MIRROR_BEHIND, PEERING_FAILING, PEERING_TERMINATED,
@@ -35,12 +35,9 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
     }
     leader.peerings.iter().for_each(|peering| check_peering(peering, report));
     check_gateways(&leader.gateways, report);
-    if leader.unattended_checks > 0 {
-        report.add(
-            &EXTERNAL_CHECKS_NOT_RUN,
-            "",
-            format!("checks that keep their last status: {}", leader.unattended_checks),
-        );
+    if let UnattendedChecks { count: count @ 1.., example } = &leader.unattended_checks {
+        let example = example.as_ref().map(|check| format!(", such as {check}")).unwrap_or_default();
+        report.add(&EXTERNAL_CHECKS_NOT_RUN, "", format!("checks that no agent runs: {count}{example}"));
     }
 }
 

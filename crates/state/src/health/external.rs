@@ -28,10 +28,14 @@ pub enum Method {
     Connect(Duration),
     Ping(Duration),
     Ttl(Duration),
+    /// The result of a ping that its node no longer asks for.
+    EndedPing,
+    /// A script, or another kind that the cluster does not run.
+    Unsupported,
 }
 
 impl Method {
-    /// `None` if the cluster does not run this check.
+    /// `None` if the check has an agent, or if its status is set by hand.
     #[must_use]
     pub fn of(check: &HealthCheck, state: &State) -> Option<Method> {
         let (node, definition) =
@@ -41,9 +45,12 @@ impl Method {
             Some(Method::Connect(interval.max(INTERVAL_MIN)))
         } else if definition.ttl.0 > 0 {
             Some(Method::Ttl(definition.ttl.to_std()))
+        } else if check.check_id != PROBE_ID {
+            (!definition.kind().is_empty()).then_some(Method::Unsupported)
+        } else if says(node.meta.as_ref(), PROBE_KEY, "true") {
+            Some(Method::Ping(PING_INTERVAL))
         } else {
-            (check.check_id == PROBE_ID && says(node.meta.as_ref(), PROBE_KEY, "true"))
-                .then_some(Method::Ping(PING_INTERVAL))
+            (!check.modify_index.is_zero()).then_some(Method::EndedPing)
         }
     }
 }
@@ -87,5 +94,7 @@ pub fn has_esm(state: &State) -> bool {
     let is_esm =
         |one: &&Arc<Instance>| one.service.service == ESM || says(one.service.meta.as_ref(), "external-source", ESM);
     let rows = super::with_checks(state, state.catalog.instances().filter(is_esm));
-    rows.iter().any(|row| row.checks.iter().all(|check| check.status != CRITICAL))
+    // Without a check of its own, an entry that was left behind would count for ever.
+    let mut checked = rows.iter().filter(|row| row.checks.iter().any(|check| check.check_id != SERF_HEALTH));
+    checked.any(|row| row.checks.iter().all(|check| check.status != CRITICAL))
 }

@@ -51,7 +51,7 @@ impl<'r> Endpoint<'r> {
             host,
             port: port.try_into().ok()?,
             is_unhealthy: weight < 1 || !row.passes(health, &[]),
-            weight: weight.clamp(1, WEIGHT_MAX),
+            weight: weight.max(1),
         })
     }
 
@@ -68,7 +68,7 @@ impl<'r> Endpoint<'r> {
         json!({
             "endpoint": {"address": socket_address(self.host, self.port.into())},
             "health_status": if self.is_unhealthy { "UNHEALTHY" } else { "HEALTHY" },
-            "load_balancing_weight": self.weight,
+            "load_balancing_weight": self.weight.min(WEIGHT_MAX),
         })
     }
 }

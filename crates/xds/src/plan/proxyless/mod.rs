@@ -36,6 +36,7 @@ impl Plan {
             warnings: BTreeSet::new(),
             resources: Resources::default(),
             is_offline: false,
+            is_denied: false,
         };
         let is_complete = builder.add_service(listener).is_some();
         let Builder { reader, warnings, resources, .. } = builder;
@@ -60,6 +61,8 @@ struct Builder<'a> {
     resources: Resources,
     /// The agent answers from its memory. That has no empty lists and no default chains.
     is_offline: bool,
+    /// The token may not read the chain. Instances that it may read must not be offered without their routes.
+    is_denied: bool,
 }
 
 /// Why the instances of a target are not known.
@@ -92,6 +95,7 @@ impl<'a> Builder<'a> {
         let is_stale = |input| matches!(self.reader.reading(input), Some(Reading::Stale(_)));
         self.is_offline = is_stale(&input) || is_stale(&instances);
         self.reader.inputs.extend([instances, sidecars]);
+        self.is_denied = self.reader.is_denied(&input);
         let default;
         let content = match (self.reader.reading(&input), self.reader.get(input)) {
             (_, Some(content)) => content,
@@ -139,6 +143,9 @@ impl<'a> Builder<'a> {
 
     /// The healthy instances of a target that take connections without mutual TLS.
     fn endpoints(&mut self, target: &Target) -> Result<Vec<Endpoint<'a>>, Missing> {
+        if self.is_denied {
+            return Ok(Vec::new());
+        }
         let has_gateways = matches!(&*target.mesh_gateway.mode, "local" | "remote");
         if !target.peer.is_empty() || (has_gateways && target.datacenter != self.datacenter) {
             self.warnings.insert(format!("{} is left out: only the mesh reaches it", target.id));
@@ -229,7 +236,9 @@ fn least_request(balancer: &LoadBalancer) -> Value {
 fn localities_of(target: &Target, endpoints: &[Endpoint<'_>], priority: u32, is_ring: bool) -> Vec<Value> {
     let mut by_weight = BTreeMap::<i64, Vec<Value>>::new();
     for endpoint in endpoints {
-        by_weight.entry(if is_ring { 1 } else { endpoint.weight }).or_default().push(endpoint.to_json());
+        let weight = endpoint.weight.min(u16::MAX.into());
+        let member = with(endpoint.to_json(), "load_balancing_weight", weight);
+        by_weight.entry(if is_ring { 1 } else { weight }).or_default().push(member);
     }
     let locality = |(weight, members): (i64, Vec<Value>)| {
         let total = if is_ring { 1 } else { weight * members.len() as i64 };

@@ -86,9 +86,9 @@ impl World {
 
 #[test]
 fn weights_become_localities_and_failover_targets_priorities() {
-    let heavy = json!({"ID": "heavy", "Port": 3, "Weights": {"Passing": 5, "Warning": 1}});
+    let heavy = json!({"ID": "heavy", "Port": 3, "Weights": {"Passing": 500, "Warning": 1}});
     let offered = world(&[instance(1), instance(2), heavy], &[instance(4)]).offered();
-    assert_eq!(offered.unwrap(), "p0 w2 [1,2], p0 w5 [3], p1 w1 [4]");
+    assert_eq!(offered.unwrap(), "p0 w2 [1,2], p0 w500 [3], p1 w1 [4]");
     assert_eq!(world(&[], &[instance(4)]).offered().unwrap(), "p0 w1 [4]", "priorities have no gaps");
     assert_eq!(world(&[], &[]).offered().unwrap(), "");
 }
@@ -121,7 +121,7 @@ fn nothing_is_sent_while_it_could_be_wrong() {
         assert_eq!(World { far: missing, ..both() }.offered().unwrap(), "p0 w1 [1]");
     }
     assert_eq!(World { far: Reading::Failed, ..world(&[], &[]) }.offered().unwrap(), "");
-    assert_eq!(World { chain: Reading::Denied, near: Reading::Denied, ..both() }.offered().unwrap(), "");
+    assert_eq!(World { chain: Reading::Denied, ..both() }.offered().unwrap(), "");
 }
 
 #[test]
