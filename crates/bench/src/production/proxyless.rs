@@ -51,7 +51,12 @@ async fn simulate(mut sender: Sender, reports: mpsc::UnboundedSender<()>) -> Res
         }
     };
     let mut kinds = [Kind::Listener, Kind::Cluster, Kind::Endpoints].into_iter();
-    let mut subscribe = || kinds.next().map_or(Ok(()), |kind| requests.send(request(kind.type_url(), String::new())));
+    let mut subscribe = || {
+        kinds
+            .next()
+            .into_iter()
+            .try_for_each(|kind| anyhow::Ok(requests.send(request(kind.type_url(), String::new()))?))
+    };
     subscribe()?;
     let call = tonic::Request::new(stream::poll_fn(move |cx| queue.poll_recv(cx)));
     let mut client = Grpc::with_origin(

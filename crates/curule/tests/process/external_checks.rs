@@ -26,9 +26,9 @@ struct Target {
 
 impl Target {
     fn start(host: &str, head: &str) -> Self {
-        let listener = TcpListener::bind((host, 0)).unwrap();
+        let listener = TcpListener::bind((host, 0)).expect("a free port");
         let target = Target {
-            address: listener.local_addr().unwrap(),
+            address: listener.local_addr().expect("it is bound"),
             head: Arc::new(head.to_owned().into()),
             calls: Arc::default(),
         };
@@ -37,7 +37,11 @@ impl Target {
             for mut stream in listener.incoming().flatten() {
                 let call = calls.fetch_add(1, Ordering::Relaxed);
                 let _ = stream.read(&mut [0; 1024]);
-                let _ = write!(stream, "HTTP/1.1 {}\r\nConnection: close\r\n\r\ncall {call}", head.lock().unwrap());
+                let _ = write!(
+                    stream,
+                    "HTTP/1.1 {}\r\nConnection: close\r\n\r\ncall {call}",
+                    head.lock().expect("no panic")
+                );
             }
         });
         target
@@ -66,11 +70,11 @@ fn register(agent: &Agent, id: &str, status: &str, definition: &Value) {
 /// Empty while there is no leader.
 fn checks(agent: &Agent, node: &str) -> Vec<Value> {
     let answer = agent.get(format!("/v1/health/node/{node}")).header("X-Consul-Token", ROOT).send();
-    if answer.code == 200 { answer.json().as_array().unwrap().clone() } else { Vec::new() }
+    if answer.code == 200 { answer.json().as_array().expect("a list").clone() } else { Vec::new() }
 }
 
 fn says(check: &Value, status: &str, text: &str) -> bool {
-    check["Status"] == status && check["Output"].as_str().unwrap().contains(text)
+    check["Status"] == status && check["Output"].as_str().is_some_and(|output| output.contains(text))
 }
 
 #[track_caller]
