@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::future::ready;
+use std::marker::PhantomData;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -12,9 +13,10 @@ use futures_util::stream::BoxStream;
 use hyper::body::Incoming;
 use prost::Message;
 use tonic::body::Body;
+use tonic::codec::{BufferSettings, Codec};
 use tonic::server::Grpc;
 use tonic::{Request, Response, Status, Streaming};
-use tonic_prost::ProstCodec;
+use tonic_prost::{ProstCodec, ProstDecoder, ProstEncoder};
 use tower::service_fn;
 
 use super::Channel;
@@ -99,7 +101,7 @@ impl Method {
             let answer = answer.clone();
             let answer = service_fn(move |request| ready(Ok(Response::new(answer(request)))));
             let limit = (port == Port::Peering).then_some(super::PEER_MESSAGE_BYTES_MAX);
-            let mut grpc = Grpc::new(ProstCodec::default()).apply_max_message_size_config(limit, None);
+            let mut grpc = Grpc::new(SmallBuffers(PhantomData)).apply_max_message_size_config(limit, None);
             Box::pin(async move { grpc.streaming(answer, request).await })
         })
     }
@@ -110,6 +112,30 @@ impl Method {
         respond: impl Fn(http::Request<Incoming>) -> Responding + Send + Sync + 'static,
     ) -> Self {
         Method { path, port, respond: Box::new(respond) }
+    }
+}
+
+/// A codec for streams that are mostly idle. Its buffers start small, instead of with 8 KiB each.
+struct SmallBuffers<A, Q>(PhantomData<(A, Q)>);
+
+impl<A, Q> SmallBuffers<A, Q> {
+    fn settings() -> BufferSettings {
+        BufferSettings::new(256, 32 << 10)
+    }
+}
+
+impl<A: Message + 'static, Q: Message + Default + 'static> Codec for SmallBuffers<A, Q> {
+    type Encode = A;
+    type Decode = Q;
+    type Encoder = ProstEncoder<A>;
+    type Decoder = ProstDecoder<Q>;
+
+    fn encoder(&mut self) -> Self::Encoder {
+        ProstEncoder::new(Self::settings())
+    }
+
+    fn decoder(&mut self) -> Self::Decoder {
+        ProstDecoder::new(Self::settings())
     }
 }
 

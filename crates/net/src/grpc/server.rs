@@ -100,9 +100,9 @@ impl Server {
             }
             is_refusing = admitted.is_err();
             let Ok(permit) = admitted else { continue };
-            let serving = Arc::clone(&self).serve_connection(stream, methods, tls.clone());
+            let (server, tls) = (Arc::clone(&self), tls.clone());
             open.spawn(async move {
-                if let Err(error) = serving.await {
+                if let Err(error) = server.serve_connection(stream, methods, tls).await {
                     tracing::debug!(target: "agent.grpc", client, error, "connection failed");
                 }
                 drop(permit);
@@ -116,7 +116,8 @@ impl Server {
         methods: Methods,
         tls: Option<Acceptors>,
     ) -> Result<(), String> {
-        let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake(stream, tls)).await;
+        // Boxed, so that an open connection does not keep room for it.
+        let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, Box::pin(handshake(stream, tls))).await;
         let (stream, port) = stream.map_err(|_| "handshake timed out")?.map_err(|error| error.to_string())?;
         super::serve(stream, methods, port, self.keep_alive).await
     }
