@@ -92,9 +92,9 @@ impl Cluster {
         let Some(outage) = self.outage().filter(|_| digest != Digest::default()) else { return };
         let follow = |server| {
             let permit = Arc::clone(&outage.followers).try_acquire_owned().ok()?;
-            let following = self.clone().follow(server, read.query.boxed(), Arc::clone(read.may), digest);
+            let (cluster, query, may) = (self.clone(), read.query.boxed(), Arc::clone(read.may));
             Some(AbortOnDropHandle::new(tokio::spawn(async move {
-                Box::pin(following).await;
+                cluster.follow(server, query, may, digest).await;
                 drop(permit);
             })))
         };

@@ -323,7 +323,8 @@ impl Responder {
         answer_and_cache(&context, request, &mut rand::rng(), reply, kept)
     }
 
-    /// Performs the step that an outcome requests and replaces the fallback reply.
+    /// Performs the step that an outcome requests and replaces the fallback reply. The rare steps are boxed, because a
+    /// client agent makes a task of this for every request.
     async fn complete(
         &self,
         outcome: Outcome,
@@ -340,12 +341,12 @@ impl Responder {
         match outcome {
             Outcome::Reply | Outcome::Ignore | Outcome::Fetch => {}
             Outcome::Recurse => {
-                if let Some(better) = recursor::forward(request, transport, &settings).await {
+                if let Some(better) = Box::pin(recursor::forward(request, transport, &settings)).await {
                     *reply = better;
                 }
             }
             Outcome::Resolve(names, rtype) => {
-                let aliases = recursor::resolve(names, rtype, &settings).await;
+                let aliases = Box::pin(recursor::resolve(names, rtype, &settings)).await;
                 // Each request gets one round of upstream queries; remaining names stay unresolved.
                 self.answer_anywhere(request, transport, source, &aliases, reply).await;
             }

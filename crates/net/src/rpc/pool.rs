@@ -284,7 +284,8 @@ impl Pool {
         if let Some(text) = known.paused() {
             return Err(CallError::Unreachable(text));
         }
-        let dialled = timeout_at(deadline, self.shared.dial(address, FirstByte::Session)).await;
+        // Boxed, so that a call that waits does not keep room for a TLS handshake.
+        let dialled = timeout_at(deadline, Box::pin(self.shared.dial(address, FirstByte::Session))).await;
         let stream = match dialled {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) => {
