@@ -11,6 +11,7 @@ pub mod connections;
 pub mod costly;
 pub mod dial;
 pub mod gateways;
+pub mod gathering;
 pub mod gossip;
 pub mod grpc;
 pub mod http_client;

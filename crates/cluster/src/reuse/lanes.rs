@@ -10,6 +10,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use net::gathering::Gathering;
 use parking_lot::Mutex;
 use server::{ReadMode, ReadOptions};
 use tokio::sync::oneshot;
@@ -33,9 +34,15 @@ pub(super) struct Lane {
 
 type Waiting = (Asked, oneshot::Sender<Outcome>);
 
-/// The waiting reads. A lane is in the map as long as its task runs.
 #[derive(Clone, Default)]
-pub(super) struct Lanes(Arc<Mutex<HashMap<Lane, VecDeque<Waiting>>>>);
+pub(super) struct Lanes(Arc<Mutex<Queues>>);
+
+#[derive(Default)]
+struct Queues {
+    /// A lane is in the map as long as its task runs.
+    waiting: HashMap<Lane, VecDeque<Waiting>>,
+    gathering: Gathering,
+}
 
 impl Lanes {
     pub(super) async fn read(&self, store: &Store, client: &RpcClient, lane: Lane, asked: Asked) -> Outcome {
@@ -43,6 +50,7 @@ impl Lanes {
         let mut idle_lane = None;
         self.0
             .lock()
+            .waiting
             .entry(lane)
             .or_insert_with_key(|lane| {
                 idle_lane = Some(lane.clone());
@@ -59,7 +67,9 @@ impl Lanes {
     async fn drive(self, store: Store, client: RpcClient, lane: Lane) {
         loop {
             // The requests that have arrived already get their turn first, and join this call.
-            tokio::task::yield_now().await;
+            if self.0.lock().gathering.should_yield() {
+                tokio::task::yield_now().await;
+            }
             let Some(waiting) = self.take(&lane) else { return };
             let mut call = Box::pin(call(store.clone(), client.clone(), lane.clone(), waiting));
             if tokio::time::timeout(PATIENCE, &mut call).await.is_err() {
@@ -71,12 +81,15 @@ impl Lanes {
     /// The reads for the next call. If there are none, the lane becomes idle.
     fn take(&self, lane: &Lane) -> Option<Vec<Waiting>> {
         let mut lanes = self.0.lock();
-        let queue = lanes.get_mut(lane)?;
+        let queue = lanes.waiting.get_mut(lane)?;
         let open = std::iter::from_fn(|| queue.pop_front()).filter(|(_, sender)| !sender.is_closed());
         let waiting: Vec<Waiting> = open.take(READS_MAX).collect();
         if waiting.is_empty() {
-            lanes.remove(lane);
+            lanes.waiting.remove(lane);
             return None;
+        }
+        if waiting.len() > 1 {
+            lanes.gathering.note_gain();
         }
         Some(waiting)
     }

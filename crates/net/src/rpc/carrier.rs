@@ -43,8 +43,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Carrier<S> {
         Carrier(Arc::new(Mutex::new(Buffered { stream, collected: BytesMut::new(), needs_flush: false })))
     }
 
-    pub(super) fn needs_flush(&self) -> bool {
-        self.0.lock().needs_flush
+    /// How many bytes are collected. `None` if no flush is needed.
+    pub(super) fn unflushed(&self) -> Option<usize> {
+        let buffered = self.0.lock();
+        buffered.needs_flush.then_some(buffered.collected.len())
     }
 
     /// Sends everything that was collected.

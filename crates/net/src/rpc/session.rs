@@ -21,6 +21,7 @@ use super::carrier::Carrier;
 use super::conversation::{Common, converse};
 use super::pulse::Pulse;
 use super::stream::{BoxedStream, MuxStream, Watched};
+use crate::gathering::Gathering;
 
 /// How long closing a session may take.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -29,8 +30,9 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct Session<S> {
     connection: Connection<Carrier<S>>,
     carrier: Carrier<S>,
-    /// Other tasks have had their turn to add frames to those that are collected.
-    has_yielded: bool,
+    /// Set once other tasks have had their chance to add frames: how many bytes were collected before that.
+    gathered_from: Option<usize>,
+    gathering: Gathering,
     pulse: Arc<Pulse>,
     keep_alive: Duration,
     timeout: Duration,
@@ -78,7 +80,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         Session {
             connection,
             carrier,
-            has_yielded: false,
+            gathered_from: None,
+            gathering: Gathering::default(),
             pulse,
             keep_alive,
             timeout,
@@ -122,13 +125,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
                 Err(error) => SessionEvent::Over(error.to_string()),
             }));
         }
-        if self.carrier.needs_flush() && !std::mem::replace(&mut self.has_yielded, true) {
-            return Poll::Ready(None);
+        if let Some(collected) = self.carrier.unflushed() {
+            match self.gathered_from.replace(collected) {
+                None if self.gathering.should_yield() => return Poll::Ready(None),
+                Some(before) if collected > before => self.gathering.note_gain(),
+                _ => {}
+            }
         }
         if let Err(error) = ready!(self.carrier.poll_send(cx)) {
             return Poll::Ready(Some(SessionEvent::Over(error.to_string())));
         }
-        self.has_yielded = false;
+        self.gathered_from = None;
         Poll::Pending
     }
 
