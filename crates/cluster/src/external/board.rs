@@ -133,6 +133,10 @@ impl Board {
         self.entries.len()
     }
 
+    pub(super) fn staffed_since(&self) -> Option<Instant> {
+        self.staffed_since
+    }
+
     /// Whether it is time for [`Board::follow`].
     pub(super) fn is_ready(&self, now: Instant) -> bool {
         self.staffed_since.is_some_and(|since| now >= since + WARM_UP)

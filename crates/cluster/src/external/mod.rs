@@ -101,12 +101,13 @@ impl LocalServer {
         .await;
     }
 
-    /// Returns when no agent is left.
+    /// Returns when all agents were gone, even if one has returned since. The checks must then be listed again.
     async fn keep_schedule(&self) {
-        let mut last_count = 0;
-        while let Ok((number, (writes, agents, checks))) =
-            self.with_board(|board, state, now| (board.tick(state, now), board.checkers(), board.checks()))
-        {
+        let (mut last_count, mut first_staffing) = (0, None);
+        let tick = |board: &mut Board, state: &State, now| {
+            (board.tick(state, now), board.checkers(), board.checks(), board.staffed_since())
+        };
+        while let Ok((number, (writes, agents, checks, staffing))) = self.with_board(tick) {
             for write in writes {
                 tokio::spawn(self.clone().store(number, write));
             }
@@ -114,7 +115,7 @@ impl LocalServer {
             if std::mem::replace(&mut last_count, agents) != agents {
                 tracing::info!(target: "agent.external", agents, "the number of agents that run external checks has changed");
             }
-            if agents == 0 {
+            if agents == 0 || *first_staffing.get_or_insert(staffing) != staffing {
                 return;
             }
             sleep(TICK).await;
@@ -134,12 +135,8 @@ impl LocalServer {
             if let Ok((listed, has_esm)) = tokio::task::spawn_blocking(move || list(&state)).await {
                 let _ = self.with_board(|board, state, now| board.follow(listed, state, now));
                 match (std::mem::replace(&mut had_esm, has_esm), has_esm) {
-                    (false, true) => {
-                        tracing::info!(target: "agent.external", "consul-esm is alive, and runs the external checks")
-                    }
-                    (true, false) => {
-                        tracing::info!(target: "agent.external", "taking the external checks over from consul-esm")
-                    }
+                    (false, true) => tracing::info!(target: "agent.external", "consul-esm runs the checks"),
+                    (true, false) => tracing::info!(target: "agent.external", "consul-esm is gone; taking over"),
                     _ => {}
                 }
             }
