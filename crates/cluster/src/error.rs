@@ -107,17 +107,19 @@ const DENIED: Kind = |text| state::Error::from(Denied::quoted(text)).into();
 const NOT_FOUND: Kind = |text| state::Error::not_found(text).into();
 
 /// The errors that are known by the start of their text.
-const BY_START: [(&str, Kind); 14] = [
+const BY_START: [(&str, Kind); 16] = [
     ("ACL bootstrap no longer allowed", Error::AlreadyBootstrapped),
     ("rpc: can't find ", Error::UnknownMethod),
     ("Cannot resolve root ACL", DENIED),
     ("Invalid ACL resource requested", INVALID),
     ("Invalid TTL: ", INVALID),
     ("Invalid access level", INVALID),
+    ("Invalid heartbeat: ", INVALID),
     ("Missing feature gate name", INVALID),
     ("No node has a service with the ID ", NOT_FOUND),
     ("OIDC login failed: ", INVALID),
     ("Several nodes have a service with the ID ", INVALID),
+    ("Unknown external check ", NOT_FOUND),
     ("cannot match more than ", INVALID),
     ("failed config entry lookup: index error: ", INVALID),
     (state::intention::NOT_FOUND, NOT_FOUND),

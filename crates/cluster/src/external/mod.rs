@@ -230,11 +230,14 @@ impl Heartbeat {
     fn check(&self, state: &State, may: &dyn Authorizer) -> Result<Arc<HealthCheck>, state::Error> {
         let Heartbeat { node, check_id, .. } = self;
         let check = state.check_on(node, check_id);
-        let check = check.ok_or_else(|| state::Error::not_found(format!("Node {node:?} has no check {check_id:?}")))?;
+        let check = check
+            .ok_or_else(|| state::Error::not_found(format!("Unknown external check {check_id:?} on node {node:?}")))?;
         Permit { records: state, node, may }.change_check(check)?;
         match Method::of(check, state) {
             Some(Method::Ttl(_)) => Ok(Arc::clone(check)),
-            _ => Err(state::Error::invalid(format!("Check {check_id:?} is not a TTL check of an external node"))),
+            _ => Err(state::Error::invalid(format!(
+                "Invalid heartbeat: {check_id:?} is not a TTL check of an external node"
+            ))),
         }
     }
 }
@@ -252,7 +255,9 @@ impl Endpoint for Heartbeat {
 
     async fn run(mut self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Self::Answer, Error> {
         if ![PASSING, WARNING, CRITICAL].contains(&&*self.status) {
-            return Err(state::Error::invalid("The status must be passing, warning or critical").into());
+            return Err(
+                state::Error::invalid("Invalid heartbeat: the status must be passing, warning or critical").into()
+            );
         }
         shorten(&mut self.output);
         for _ in 0..BEAT_ATTEMPTS {

@@ -110,11 +110,13 @@ fn a_name_has_one_method() {
 /// In Consul, the class of each method happens to follow from its name.
 #[test]
 fn methods_count_against_the_same_rate_limit_as_in_consul() {
-    let writes = "Apply Delete Deregister Establish ExchangeSecret GenerateToken Login Logout Register Renew Set Sign SignIntermediate Update";
+    let writes = "Apply Delete Deregister Establish ExchangeSecret GenerateToken Heartbeat Login Logout Register Renew Set Sign SignIntermediate Update";
     for MethodSpec { name, rate_class, .. } in Methods::new(Vec::new()).specs() {
         let expected = match name.split('.').next() {
             Some("Operator" | "Status") => RateClass::Exempt,
             _ if *name == "PeeringService.SignServer" => RateClass::Exempt,
+            // An agent whose calls were refused would count as dead.
+            _ if *name == "Catalog.FetchExternalChecks" => RateClass::Exempt,
             // Its reads are counted one by one.
             _ if *name == reuse::SPEC.name => RateClass::Exempt,
             _ if writes.split(' ').any(|verb| name.ends_with(verb)) => RateClass::Write,
