@@ -150,6 +150,7 @@ fn sample_request(method: &str, pattern: &str, known: &CreatedIds) -> SampleRequ
         ("GET", "/v1/catalog/nodes" | "/v1/catalog/services") => ask(pattern, "", ProtectedData),
         ("PUT", "/v1/catalog/register") => ask(pattern, r#"{"Node": "*-new", "Address": "1.2.3.4"}"#, Refused),
         ("PUT", "/v1/catalog/deregister") => ask(pattern, r#"{"Node": "*-new"}"#, Refused),
+        ("PUT", "/v1/catalog/heartbeat/") => ask("/v1/catalog/heartbeat/*?node=*", "", Refused),
         ("GET", "/v1/config/") => ask("/v1/config/service-defaults", "", ProtectedData),
         ("PUT", "/v1/config") => ask(pattern, r#"{"Kind": "service-defaults", "Name": "*-new"}"#, Refused),
         ("DELETE", "/v1/config/") => ask("/v1/config/service-defaults/*-new", "", Refused),
