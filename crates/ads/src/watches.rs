@@ -6,6 +6,7 @@
 //! value gets a watch for its token instead. Client agents have only watches for a token.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use acl::{Authorizer, Secret};
@@ -51,17 +52,26 @@ impl Watches {
     }
 
     async fn run(self: Arc<Self>, key: Key, source: Source) {
-        let mut following = source.follow();
-        loop {
-            tokio::select! {
-                never = &mut following => match never {},
-                () = source.value.closed() => {}
-            }
-            let mut running = self.running.lock();
-            if source.value.is_closed() {
-                running.remove(&key);
-                return;
-            }
+        while_subscribed(source.follow(), &source.value, &self.running, &key).await;
+    }
+}
+
+/// Runs `work` until `publisher` has no subscribers, and removes it from `running` then. New subscribers take the same lock.
+pub(crate) async fn while_subscribed<K: Ord, V>(
+    mut work: impl Future<Output = Infallible> + Unpin,
+    publisher: &watch::Sender<V>,
+    running: &Mutex<BTreeMap<K, watch::Sender<V>>>,
+    key: &K,
+) {
+    loop {
+        tokio::select! {
+            never = &mut work => match never {},
+            () = publisher.closed() => {}
+        }
+        let mut running = running.lock();
+        if publisher.is_closed() {
+            running.remove(key);
+            return;
         }
     }
 }

@@ -18,7 +18,7 @@ use xds::plan::Plan;
 use xds::proxyless::{Offer, announcing};
 
 use crate::session::PLAN_PAUSE;
-use crate::watches::{WatchSet, Watches};
+use crate::watches::{WatchSet, Watches, while_subscribed};
 
 /// Each offer causes three blocking queries.
 const OFFERS_MAX: usize = 10_000;
@@ -60,18 +60,7 @@ impl Offers {
     }
 
     async fn run(self: Arc<Self>, key: Key, publisher: Publisher) {
-        let mut planning = std::pin::pin!(self.plan(&key, &publisher));
-        loop {
-            tokio::select! {
-                never = &mut planning => match never {},
-                () = publisher.closed() => {}
-            }
-            let mut running = self.running.lock();
-            if publisher.is_closed() {
-                running.remove(&key);
-                return;
-            }
-        }
+        while_subscribed(std::pin::pin!(self.plan(&key, &publisher)), &publisher, &self.running, &key).await;
     }
 
     async fn plan(&self, (own_token, listener): &Key, publisher: &Publisher) -> Infallible {
