@@ -193,7 +193,7 @@ pub struct LeaderFacts {
     pub unattended_checks: UnattendedChecks,
 }
 
-/// The checks of nodes without an agent that nobody runs.
+/// The external checks that no agent runs.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct UnattendedChecks {

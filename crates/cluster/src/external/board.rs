@@ -1,4 +1,4 @@
-//! The leader's schedule of the external checks: who runs which one, when a TTL ends, and what is written.
+//! The leader's schedule of the external checks. It assigns runs to agents, expires TTLs and decides what to write.
 //!
 //! Invariants:
 //! - The schedule is only in memory. All its timers start again with a new leader, so none ends early.
