@@ -3,11 +3,11 @@
 use std::net::{SocketAddr, ToSocketAddrs as _};
 
 use go::flags::{Flag, Kind};
-use serde_json::Value;
 use xds::bootstrap::{AgentAddress, Bootstrap, Prometheus};
 
+use super::grpc_port::{self, Scheme, authorities, grpc_address, scheme_of};
 use super::{Registered, envoy_process, find_proxy, gateway, sidecar_of};
-use crate::client::{CLIENT, Failure, NAMESPACE, PARTITION, Request};
+use crate::client::{CLIENT, NAMESPACE, PARTITION};
 use crate::{Command, CommandError, Exit, Invocation};
 
 const FLAGS: &[Flag] = &[
@@ -23,12 +23,6 @@ const FLAGS: &[Flag] = &[
     Flag::new("admin-bind", Kind::Text, "Address of Envoy's admin interface, which has no access control.")
         .or("localhost:19000"),
     Flag::new("admin-access-log-path", Kind::Text, "Access log of the admin interface.").or("/dev/null"),
-    Flag::new(
-        "grpc-addr",
-        Kind::Text,
-        "The agent's gRPC address: [https://]host:port or unix://path. Also CONSUL_GRPC_ADDR.",
-    ),
-    Flag::new("grpc-ca-file", Kind::Text, "CA file to verify the agent's gRPC port. Also CONSUL_GRPC_CACERT."),
     Flag::new("grpc-ca-path", Kind::Text, "Directory of such CA files. Also CONSUL_GRPC_CAPATH."),
     Flag::new("no-central-config", Kind::Bool, "Ignore the bootstrap settings in the proxy's Config."),
     Flag::new("envoy-ready-bind-address", Kind::Text, "IP address on which Envoy serves /ready."),
@@ -53,7 +47,7 @@ pub(super) const ENVOY: Command = Command {
     about: "Runs Envoy as the sidecar of a service, or as a gateway. The token needs service:write on\nthat service. \
             Arguments after -- go to Envoy.\n\n    $ {name} connect envoy -sidecar-for web -- --log-level debug\n    \
             $ {name} connect envoy -sidecar-for web -bootstrap > envoy.json",
-    flags: &[FLAGS, gateway::FLAGS, CLIENT, NAMESPACE, PARTITION],
+    flags: &[FLAGS, grpc_port::FLAGS, gateway::FLAGS, CLIENT, NAMESPACE, PARTITION],
     run: Some(run),
 };
 
@@ -132,65 +126,23 @@ fn registered(
     Ok(registered)
 }
 
-/// The address that was given, or else a port that the agent reports.
-pub(super) fn grpc_address(invocation: &mut Invocation<'_>) -> Result<String, CommandError> {
-    if let Some(address) = invocation.setting("grpc-addr", "CONSUL_GRPC_ADDR") {
-        return Ok(address);
-    }
-    let agent: Value = match invocation.attempt(Request::get("/v1/agent/self"))?.and_then(|answer| answer.json()) {
-        Ok(agent) => agent,
-        // The token of a service usually lacks agent:read.
-        Err(Failure::Status { code: 403, .. }) => {
-            let warning = "-grpc-addr not provided and unable to discover a gRPC address for xDS";
-            invocation.io.complain(format_args!("{warning}. Defaulting to localhost:8502"));
-            return Ok("localhost:8502".to_owned());
-        }
-        Err(failure) => return Err(format!("Error looking up xDS port: {failure}").into()),
-    };
-    let port = |name: &str| agent["xDS"]["Ports"][name].as_u64().filter(|port| *port > 0);
-    match (port("TLS"), port("Plaintext")) {
-        (Some(port), _) => Ok(format!("https://localhost:{port}")),
-        (_, Some(port)) => Ok(format!("localhost:{port}")),
-        _ => Err("Error looking up xDS port: agent has grpc disabled; set ports.grpc or ports.grpc_tls".into()),
-    }
-}
-
 /// The agent's socket, and its authorities if it uses TLS.
 fn agent(invocation: &Invocation<'_>, address: &str) -> Result<(AgentAddress, Option<String>), String> {
     let first =
         |sources: [(&str, &str); 2]| sources.iter().find_map(|(flag, variable)| invocation.setting(flag, variable));
     let for_grpc = first([("grpc-ca-file", "CONSUL_GRPC_CACERT"), ("grpc-ca-path", "CONSUL_GRPC_CAPATH")]);
-    let (scheme, rest) = address.split_once("://").unwrap_or(("http", address));
-    let (agent, ca) = match scheme.to_ascii_lowercase().as_str() {
-        "unix" => (AgentAddress::Unix(rest.to_owned()), for_grpc),
-        "http" => (AgentAddress::Tcp(resolve("-grpc-addr", rest)?), None),
-        "https" => {
+    let (scheme, rest) = scheme_of(address)?;
+    let (agent, ca) = match scheme {
+        Scheme::Unix => (AgentAddress::Unix(rest.to_owned()), for_grpc),
+        Scheme::Http => (AgentAddress::Tcp(resolve("-grpc-addr", rest)?), None),
+        Scheme::Https => {
             let ca = for_grpc.or_else(|| first([("ca-file", "CONSUL_CACERT"), ("ca-path", "CONSUL_CAPATH")]));
             let ca = ca
                 .ok_or_else(|| format!("{address} uses TLS, but no CA is given: set -grpc-ca-file or -grpc-ca-path"))?;
             (AgentAddress::Tcp(resolve("-grpc-addr", rest)?), Some(ca))
         }
-        _ => return Err(format!("-grpc-addr: unknown scheme {scheme:?}")),
     };
     Ok((agent, ca.as_deref().map(authorities).transpose()?))
-}
-
-/// The certificates in a PEM file or in a directory of them. Keys in the same files are left out.
-pub(super) fn authorities(path: &str) -> Result<String, String> {
-    const END: &str = "-----END CERTIFICATE-----";
-    let mut files = match std::fs::read_dir(path) {
-        Ok(entries) => entries.flatten().map(|entry| entry.path()).filter(|path| path.is_file()).collect(),
-        Err(_) => vec![std::path::PathBuf::from(path)],
-    };
-    files.sort();
-    let mut pem = String::new();
-    for file in files {
-        let bytes = std::fs::read(&file).map_err(|error| format!("open {}: {}", file.display(), go::reason(&error)))?;
-        for part in String::from_utf8_lossy(&bytes).split_inclusive(END).filter(|part| part.ends_with(END)) {
-            pem.extend(part.rfind("-----BEGIN").map(|start| format!("{}\n", &part[start..])));
-        }
-    }
-    if pem.is_empty() { Err(format!("no CA certificates found in {path}")) } else { Ok(pem) }
 }
 
 /// Envoy needs IP addresses. IPv4 is preferred, because agents listen on 127.0.0.1 by default.

@@ -4,18 +4,12 @@ use go::flags::{Flag, Kind};
 use serde_json::{Value, json};
 use xds::message::TOKEN_KEY;
 
-use super::envoy::{authorities, grpc_address};
+use super::grpc_port::{self, Scheme, authorities, grpc_address, scheme_of};
 use crate::client::CLIENT;
 use crate::{Command, Exit, Invocation};
 
 const FLAGS: &[Flag] = &[
     Flag::new("node-id", Kind::Text, "Name of the client in the agent's log. Any name works.").or("grpc-client"),
-    Flag::new(
-        "grpc-addr",
-        Kind::Text,
-        "The agent's gRPC address: [https://]host:port or unix://path. Also CONSUL_GRPC_ADDR.",
-    ),
-    Flag::new("grpc-ca-file", Kind::Text, "CA file to verify the agent's gRPC port. Also CONSUL_GRPC_CACERT."),
     Flag::new(
         "include-token",
         Kind::Bool,
@@ -30,7 +24,7 @@ pub(super) const GRPC_BOOTSTRAP: Command = Command {
     about: "With this file, a gRPC client finds the instances of a service under xds:///<service>.\nIt needs no proxy, \
             and uses no mutual TLS.\n\n    $ {name} connect grpc-bootstrap > xds.json\n    \
             $ GRPC_XDS_BOOTSTRAP=xds.json ./client",
-    flags: &[FLAGS, CLIENT],
+    flags: &[FLAGS, grpc_port::FLAGS, CLIENT],
     run: Some(run),
 };
 
@@ -46,17 +40,16 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
         (false, _) => {}
     }
     let address = grpc_address(invocation)?;
-    let (scheme, rest) = address.split_once("://").unwrap_or(("http", &address));
+    let (scheme, rest) = scheme_of(&address)?;
     let host =
         || net::dial::split_host_port(rest).map(|_| rest.to_owned()).map_err(|cause| format!("-grpc-addr: {cause}"));
-    let (uri, credentials) = match scheme.to_ascii_lowercase().as_str() {
-        "unix" | "http" if !invocation.parsed.text("grpc-ca-file").is_empty() => {
+    let (uri, credentials) = match scheme {
+        Scheme::Unix | Scheme::Http if !invocation.parsed.text("grpc-ca-file").is_empty() => {
             return Err(format!("-grpc-ca-file needs an address with https://, but it is {address}").into());
         }
-        "unix" => (format!("unix:{rest}"), json!({"type": "insecure"})),
-        "http" => (host()?, json!({"type": "insecure"})),
-        "https" => (host()?, tls(invocation, &address)?),
-        _ => return Err(format!("-grpc-addr: unknown scheme {scheme:?}").into()),
+        Scheme::Unix => (format!("unix:{rest}"), json!({"type": "insecure"})),
+        Scheme::Http => (host()?, json!({"type": "insecure"})),
+        Scheme::Https => (host()?, tls(invocation, &address)?),
     };
     let server = json!({"server_uri": uri, "channel_creds": [credentials], "server_features": ["xds_v3"]});
     invocation.io.say(format_args!("{:#}", json!({"xds_servers": [server], "node": node})));

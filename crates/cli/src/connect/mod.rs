@@ -5,6 +5,7 @@ mod envoy_process;
 mod firewall;
 mod gateway;
 mod grpc_bootstrap;
+mod grpc_port;
 mod redirect_traffic;
 
 use std::collections::BTreeMap;

@@ -1,0 +1,74 @@
+//! Finds the agent's gRPC port, for the programs whose configuration names it.
+
+use go::flags::{Flag, Kind};
+use serde_json::Value;
+
+use crate::client::{Failure, Request};
+use crate::{CommandError, Invocation};
+
+pub(super) const FLAGS: &[Flag] = &[
+    Flag::new(
+        "grpc-addr",
+        Kind::Text,
+        "The agent's gRPC address: [https://]host:port or unix://path. Also CONSUL_GRPC_ADDR.",
+    ),
+    Flag::new("grpc-ca-file", Kind::Text, "CA file to verify the agent's gRPC port. Also CONSUL_GRPC_CACERT."),
+];
+
+pub(super) enum Scheme {
+    Unix,
+    Http,
+    Https,
+}
+
+/// Also returns the rest of the address.
+pub(super) fn scheme_of(address: &str) -> Result<(Scheme, &str), String> {
+    let (scheme, rest) = address.split_once("://").unwrap_or(("http", address));
+    match scheme.to_ascii_lowercase().as_str() {
+        "unix" => Ok((Scheme::Unix, rest)),
+        "http" => Ok((Scheme::Http, rest)),
+        "https" => Ok((Scheme::Https, rest)),
+        _ => Err(format!("-grpc-addr: unknown scheme {scheme:?}")),
+    }
+}
+
+/// The address that was given, or else a port that the agent reports.
+pub(super) fn grpc_address(invocation: &mut Invocation<'_>) -> Result<String, CommandError> {
+    if let Some(address) = invocation.setting("grpc-addr", "CONSUL_GRPC_ADDR") {
+        return Ok(address);
+    }
+    let agent: Value = match invocation.attempt(Request::get("/v1/agent/self"))?.and_then(|answer| answer.json()) {
+        Ok(agent) => agent,
+        // The token of a service usually lacks agent:read.
+        Err(Failure::Status { code: 403, .. }) => {
+            let warning = "-grpc-addr not provided and unable to discover a gRPC address for xDS";
+            invocation.io.complain(format_args!("{warning}. Defaulting to localhost:8502"));
+            return Ok("localhost:8502".to_owned());
+        }
+        Err(failure) => return Err(format!("Error looking up xDS port: {failure}").into()),
+    };
+    let port = |name: &str| agent["xDS"]["Ports"][name].as_u64().filter(|port| *port > 0);
+    match (port("TLS"), port("Plaintext")) {
+        (Some(port), _) => Ok(format!("https://localhost:{port}")),
+        (_, Some(port)) => Ok(format!("localhost:{port}")),
+        _ => Err("Error looking up xDS port: agent has grpc disabled; set ports.grpc or ports.grpc_tls".into()),
+    }
+}
+
+/// The certificates in a PEM file or in a directory of them. Keys in the same files are left out.
+pub(super) fn authorities(path: &str) -> Result<String, String> {
+    const END: &str = "-----END CERTIFICATE-----";
+    let mut files = match std::fs::read_dir(path) {
+        Ok(entries) => entries.flatten().map(|entry| entry.path()).filter(|path| path.is_file()).collect(),
+        Err(_) => vec![std::path::PathBuf::from(path)],
+    };
+    files.sort();
+    let mut pem = String::new();
+    for file in files {
+        let bytes = std::fs::read(&file).map_err(|error| format!("open {}: {}", file.display(), go::reason(&error)))?;
+        for part in String::from_utf8_lossy(&bytes).split_inclusive(END).filter(|part| part.ends_with(END)) {
+            pem.extend(part.rfind("-----BEGIN").map(|start| format!("{}\n", &part[start..])));
+        }
+    }
+    if pem.is_empty() { Err(format!("no CA certificates found in {path}")) } else { Ok(pem) }
+}
