@@ -49,7 +49,7 @@ impl FileNames {
                 }
             }
             if !files.is_empty() {
-                fs::File::open(folder)?.sync_all()?;
+                platform::files::sync(&folder)?;
             }
         }
         Ok(())

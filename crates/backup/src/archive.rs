@@ -1,12 +1,11 @@
 //! Writes an archive to a file with a label, loads it, and verifies it.
 
+use platform::files::FileExt as _;
 use std::fs::File;
 use std::io::{self, BufWriter, PipeReader, Read, Seek as _, Write};
-use std::os::unix::fs::FileExt as _;
 
 use age::x25519::{Identity, Recipient};
 use bytes::{Buf as _, Bytes};
-use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use replica::codec;
 use state::snapshot::{Record, Restore};
 use state::{Index, Limits};
@@ -154,7 +153,7 @@ pub(crate) fn write_verified(pieces: Pieces, mut file: &File, recipients: &[Reci
 
 /// Without this, a check would read the page cache.
 pub(crate) fn forget_cached(file: &File) {
-    let _ = posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+    platform::files::forget_cached(file, 0);
 }
 
 fn fill_in(label: &mut Label, mut file: &File, stanza: &LabelStanza) -> io::Result<()> {

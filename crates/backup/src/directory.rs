@@ -5,9 +5,8 @@
 
 #![expect(clippy::disallowed_methods, reason = "runs in the lane of its target")]
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
 use tempfile::NamedTempFile;
@@ -23,10 +22,11 @@ pub(crate) fn failed(what: &str, path: &Path) -> impl FnOnce(io::Error) -> Strin
 
 /// Only the owner can read the file, and it is removed if it is dropped.
 pub(crate) fn partial(directory: &Path) -> Result<NamedTempFile, String> {
-    DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(failed("mkdir", directory))?;
+    platform::files::create_private_dirs(directory).map_err(failed("mkdir", directory))?;
     remove_abandoned(directory);
+    let create = |path: &Path| platform::files::private().read(true).write(true).create_new(true).open(path);
     let partial =
-        tempfile::Builder::new().prefix(PARTIAL).tempfile_in(directory).map_err(failed("write to", directory))?;
+        tempfile::Builder::new().prefix(PARTIAL).make_in(directory, create).map_err(failed("write to", directory))?;
     // Without locks, abandoned files stay. That is no reason to make no backup.
     let _ = partial.as_file().try_lock();
     Ok(partial)
@@ -34,7 +34,7 @@ pub(crate) fn partial(directory: &Path) -> Result<NamedTempFile, String> {
 
 pub(crate) fn publish(partial: NamedTempFile, directory: &Path, name: &str) -> Result<(), String> {
     partial.persist(directory.join(name)).map_err(|error| failed("rename in", directory)(error.error))?;
-    File::open(directory).and_then(|directory| directory.sync_all()).map_err(failed("sync", directory))
+    platform::files::sync(directory).map_err(failed("sync", directory))
 }
 
 /// Reads a backup from the disk. `None` if it is gone.

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use go::reason;
@@ -21,7 +20,7 @@ pub(crate) fn replace(path: &Path, bytes: &[u8], mode: u32) -> Result<(), String
     let mut aside = path.as_os_str().to_owned();
     aside.push(format!("-{}.tmp", uuid::Uuid::new_v4()));
     let aside = PathBuf::from(aside);
-    let file = fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(&aside);
+    let file = platform::files::with_mode(mode).write(true).create_new(true).open(&aside);
     let mut file = file.map_err(|error| told("open", &aside, error))?;
     let written = file.write_all(bytes).and_then(|()| file.sync_all());
     written.and_then(|()| fs::rename(&aside, path)).map_err(|error| {

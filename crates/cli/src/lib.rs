@@ -41,7 +41,6 @@ use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::future::Future;
 use std::io::{Read, Write};
-use std::os::unix::ffi::OsStrExt as _;
 use std::time::UNIX_EPOCH;
 
 use go::flags::{self, Flag, Parsed};
@@ -497,7 +496,7 @@ fn run_command(
         }
     };
     let octets = given[given.len() - parsed.arguments.len()..].iter();
-    parsed.octets = octets.map(|argument| argument.as_bytes().to_vec()).collect();
+    parsed.octets = octets.map(|argument| argument.as_encoded_bytes().to_vec()).collect();
     let mut invocation = Invocation { program, io, parsed, command, client: None };
     match run(&mut invocation) {
         Ok(code) => code,

@@ -2,12 +2,11 @@
 //!
 //! Invariants: resolving a configuration reads nothing but this value, so tests can describe any machine.
 
-use std::fmt;
 use std::net::IpAddr;
 
 use go::Cidr;
-
-use nix::net::if_::InterfaceFlags as Flags;
+use platform::host::network;
+pub use platform::host::network::{InterfaceAddress, InterfaceFlags};
 
 use crate::address_template::{self, Machine};
 
@@ -21,53 +20,14 @@ pub struct Host {
     pub max_open_files: Option<u64>,
 }
 
-/// One address of one network interface.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct InterfaceAddress {
-    pub interface: String,
-    pub address: IpAddr,
-    pub prefix_length: u32,
-    pub flags: InterfaceFlags,
-}
-
-/// The type and status of an interface.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct InterfaceFlags {
-    pub up: bool,
-    pub broadcast: bool,
-    pub loopback: bool,
-    pub point_to_point: bool,
-    pub multicast: bool,
-    pub running: bool,
-}
-
-/// As Go prints them.
-impl fmt::Display for InterfaceFlags {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let names = [
-            (self.up, "up"),
-            (self.broadcast, "broadcast"),
-            (self.loopback, "loopback"),
-            (self.point_to_point, "pointtopoint"),
-            (self.multicast, "multicast"),
-            (self.running, "running"),
-        ];
-        let names: Vec<&str> = names.iter().filter(|(set, _)| *set).map(|(_, name)| *name).collect();
-        f.write_str(if names.is_empty() { "0" } else { "" })?;
-        f.write_str(&names.join("|"))
-    }
-}
-
 impl Host {
     /// The machine that this process runs on.
     pub fn of_this_process() -> Host {
         Host {
-            hostname: nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok()).unwrap_or_default(),
-            interfaces: interfaces(),
-            default_interface: default_interface(),
-            max_open_files: nix::sys::resource::getrlimit(nix::sys::resource::Resource::RLIMIT_NOFILE)
-                .ok()
-                .map(|(soft, _)| soft),
+            hostname: network::host_name(),
+            interfaces: network::interfaces(),
+            default_interface: network::default_interface(),
+            max_open_files: platform::programs::open_files_limit(),
         }
     }
 
@@ -115,61 +75,6 @@ const PRIVATE: &[&str] = &[
 
 fn is_in(blocks: &[&str], address: IpAddr) -> bool {
     blocks.iter().filter_map(|block| Cidr::parse(block)).any(|block| block.contains(address))
-}
-
-/// The addresses of all interfaces, interface by interface.
-fn interfaces() -> Vec<InterfaceAddress> {
-    let Ok(found) = nix::ifaddrs::getifaddrs() else {
-        return Vec::new();
-    };
-    // The system first lists all interfaces with their hardware addresses, in the kernel's order, and then the IP
-    // addresses.
-    let mut order: Vec<String> = Vec::new();
-    let mut addresses = Vec::new();
-    for entry in found {
-        if !order.contains(&entry.interface_name) {
-            order.push(entry.interface_name.clone());
-        }
-        let Some(address) = entry.address.as_ref().and_then(ip_of) else { continue };
-        let prefix_length = match entry.netmask.as_ref().and_then(ip_of) {
-            Some(IpAddr::V4(mask)) => mask.to_bits().leading_ones(),
-            Some(IpAddr::V6(mask)) => mask.to_bits().leading_ones(),
-            None if address.is_ipv4() => 32,
-            None => 128,
-        };
-        let has = |flag| entry.flags.contains(flag);
-        let flags = InterfaceFlags {
-            up: has(Flags::IFF_UP),
-            broadcast: has(Flags::IFF_BROADCAST),
-            loopback: has(Flags::IFF_LOOPBACK),
-            point_to_point: has(Flags::IFF_POINTOPOINT),
-            multicast: has(Flags::IFF_MULTICAST),
-            running: has(Flags::IFF_RUNNING),
-        };
-        addresses.push(InterfaceAddress { interface: entry.interface_name, address, prefix_length, flags });
-    }
-    addresses.sort_by_key(|entry| order.iter().position(|name| *name == entry.interface));
-    addresses
-}
-
-fn ip_of(address: &nix::sys::socket::SockaddrStorage) -> Option<IpAddr> {
-    if let Some(v4) = address.as_sockaddr_in() {
-        return Some(IpAddr::V4(v4.ip()));
-    }
-    address.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip()))
-}
-
-/// The interface of the IPv4 default route, as Linux reports it.
-#[expect(clippy::disallowed_methods, reason = "this file of /proc is on no disk")]
-fn default_interface() -> Option<String> {
-    let table = std::fs::read_to_string("/proc/net/route").ok()?;
-    table.lines().skip(1).find_map(|line| {
-        let mut fields = line.split_whitespace();
-        let interface = fields.next()?;
-        let destination = fields.next()?;
-        let mask = fields.nth(5)?;
-        (destination == "00000000" && mask == "00000000").then(|| interface.to_owned())
-    })
 }
 
 #[cfg(test)]

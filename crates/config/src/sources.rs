@@ -71,7 +71,7 @@ impl Sources {
     fn read_path(&mut self, path: &Path, forced: Option<Format>) -> Result<(), Error> {
         let shown = path.display();
         let metadata = fs::metadata(path).map_err(|error| {
-            Error::new(format!("config: Open failed on {shown}. open {shown}: {}", go_reason(&error)))
+            Error::new(format!("config: Open failed on {shown}. open {shown}: {}", go::reason(&error)))
         })?;
         if !metadata.is_dir() {
             let Some(format) = forced.or_else(|| format_of(path)) else {
@@ -83,7 +83,7 @@ impl Sources {
             return Ok(());
         }
         let failed =
-            |error: &std::io::Error| Error::new(format!("config: Readdir failed on {shown}. {}", go_reason(error)));
+            |error: &std::io::Error| Error::new(format!("config: Readdir failed on {shown}. {}", go::reason(error)));
         let mut names = Vec::new();
         for entry in fs::read_dir(path).map_err(|error| failed(&error))? {
             names.push(entry.map_err(|error| failed(&error))?.file_name());
@@ -95,7 +95,7 @@ impl Sources {
             // Compat: for a symbolic link, the name of its target is used, also to find the format.
             let file = if is_link {
                 fs::canonicalize(&listed)
-                    .map_err(|error| Error::new(format!("lstat {}: {}", listed.display(), go_reason(&error))))?
+                    .map_err(|error| Error::new(format!("lstat {}: {}", listed.display(), go::reason(&error))))?
             } else {
                 listed
             };
@@ -218,11 +218,11 @@ fn remove(object: &mut hcl::Object, key: &str) -> bool {
 fn read_file(path: &Path, format: Format) -> Result<Source, Error> {
     let shown = path.display();
     let failed = |reason: &str| Error::new(format!("config: failed to read {shown}: {reason}"));
-    let length = fs::metadata(path).map_err(|error| failed(&go_reason(&error)))?.len();
+    let length = fs::metadata(path).map_err(|error| failed(&go::reason(&error)))?.len();
     if length > MAX_FILE_BYTES {
         return Err(failed(&format!("longer than {MAX_FILE_BYTES} bytes")));
     }
-    let text = fs::read(path).map_err(|error| failed(&format!("open {shown}: {}", go_reason(&error))))?;
+    let text = fs::read(path).map_err(|error| failed(&format!("open {shown}: {}", go::reason(&error))))?;
     Ok(Source { name: shown.to_string(), format, text })
 }
 
@@ -235,13 +235,5 @@ fn format_of(path: &Path) -> Option<Format> {
         Some(Format::Hcl)
     } else {
         None
-    }
-}
-
-/// Formats an I/O error as Go does.
-fn go_reason(error: &std::io::Error) -> String {
-    match error.raw_os_error() {
-        Some(code) => nix::errno::Errno::from_raw(code).desc().to_lowercase(),
-        None => error.to_string(),
     }
 }

@@ -14,6 +14,7 @@ use config::{Flags, Loaded, debug_config};
 use go::flags::Fault;
 use net::blocking::Lane;
 use parking_lot::Mutex;
+use platform::signals::Signal;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::definitions::Definitions;
@@ -22,7 +23,7 @@ use crate::identities::Identities;
 use crate::inherited::Inherited;
 use crate::listeners::Listeners;
 use crate::monitoring::Monitoring;
-use crate::orders::{self, ControlCommand, Inbox, Orders, Signal, order};
+use crate::orders::{self, ControlCommand, Inbox, Orders, order};
 use crate::pid_file::PidFile;
 use crate::role::Role;
 use crate::systemd::Systemd;
@@ -90,6 +91,7 @@ impl Prepared {
         let files = auto_reload::Files::of_configuration(&flags);
         let loaded = config::load_here(flags).map_err(|error| error.to_string())?;
         let Loaded { runtime, warnings } = definitions::checked(loaded)?;
+        crate::files::require_features(&runtime)?;
         let logbook = Logbook::install(settings::logbook(&runtime)?)
             .map_err(|error| format!("Failed to setup logging: {error}"))?;
         let files = files.with_identities(&runtime);

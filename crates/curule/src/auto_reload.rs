@@ -7,9 +7,8 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use config::{Flags, Runtime};
 use tokio::sync::mpsc;
@@ -21,12 +20,7 @@ use crate::orders::ControlCommand;
 const POLL: Duration = Duration::from_millis(500);
 
 /// Changes whenever a file is written or replaced.
-#[derive(Clone, PartialEq)]
-struct Version {
-    inode: u64,
-    bytes: u64,
-    changed: SystemTime,
-}
+type Version = [u64; 4];
 
 type Versions = BTreeMap<PathBuf, Version>;
 
@@ -107,9 +101,7 @@ impl Watched {
 }
 
 fn version(file: &Path) -> Option<Version> {
-    let metadata = fs::metadata(file).ok().filter(fs::Metadata::is_file)?;
-    let changed = Duration::new(metadata.ctime().try_into().ok()?, metadata.ctime_nsec().try_into().ok()?);
-    Some(Version { inode: metadata.ino(), bytes: metadata.len(), changed: SystemTime::UNIX_EPOCH + changed })
+    fs::metadata(file).ok().filter(fs::Metadata::is_file).as_ref().map(platform::files::change_stamp)
 }
 
 #[cfg(test)]

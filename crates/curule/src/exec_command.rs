@@ -11,7 +11,7 @@ use agent::exec::{EVENT, JOB_KEY, Job, Notice, Progress};
 use cli::client::{CLIENT, Client, Failure, Path, Request, SERVER};
 use cli::event::{FILTERS, Filters};
 use cli::lock::Session;
-use cli::{Command, CommandError, Exit, Invocation, Io, child};
+use cli::{Command, CommandError, Exit, Invocation, Io};
 use go::flags::{Flag, Kind};
 use serde_json::{Value, json};
 use state::kv::Octets;
@@ -91,7 +91,7 @@ struct Execution<'a> {
 
 impl Execution<'_> {
     async fn run(mut self, agent: &Value) -> Exit {
-        let interrupted = child::ended_by();
+        let interrupted = platform::signals::ended_by();
         let session = self.session(agent).await.map_err(|failure| format!("Failed to create session: {failure}"))?;
         self.step(format_args!("Created remote execution session: {}", session.id));
         let notice = Notice { prefix: self.plan.prefix.clone(), session: session.id.clone() };

@@ -3,7 +3,6 @@
 //! Invariants: an error names the setting, the file and the reason.
 
 use std::fs;
-use std::path::Path;
 
 use config::runtime::{Runtime, Tls};
 use go::reason;
@@ -11,6 +10,7 @@ use net::tls::enrolled::{IssuedIdentity, Part};
 use net::tls::rpc::Policy;
 use net::tls::server::{Acceptor, Settings};
 use net::tls::{SettingsError, check_authorities};
+use platform::Feature;
 
 use crate::settings;
 
@@ -71,6 +71,7 @@ fn tls_fault(section: &str, error: SettingsError) -> String {
 pub(crate) fn faults(runtime: &Runtime) -> Vec<String> {
     let log = log_file(&runtime.logging.file);
     let faults = [
+        require_features(runtime),
         https(runtime, &Part::None).map(drop),
         internal_rpc(runtime, &Part::None).map(drop),
         grpc(runtime, &Part::None).map(drop),
@@ -80,12 +81,17 @@ pub(crate) fn faults(runtime: &Runtime) -> Vec<String> {
     faults.map(|fault| format!("an agent would not start on this machine: {fault}")).collect()
 }
 
+/// Refuses settings that this system does not support.
+pub(crate) fn require_features(runtime: &Runtime) -> Result<(), String> {
+    let used =
+        [(runtime.server && !runtime.dev_mode, Feature::Servers), (runtime.logging.enable_syslog, Feature::Syslog)];
+    let mut used = used.into_iter().filter(|(is_used, _)| *is_used);
+    used.try_for_each(|(_, feature)| feature.require()).map_err(|error| error.to_string())
+}
+
 /// Checks that the directory of the log file exists. It is not created.
 #[expect(clippy::disallowed_methods, reason = "runs at start-up, or in the lane of a reload")]
 pub(crate) fn log_file(path: &str) -> Result<(), String> {
-    let directory = match path.rsplit_once('/') {
-        Some(("", _)) | None => return Ok(()),
-        Some((directory, _)) => Path::new(directory),
-    };
-    fs::metadata(directory).map(drop).map_err(|error| format!("log_file: open {path}: {}", reason(&error)))
+    let Some(last) = path.rfind(std::path::is_separator) else { return Ok(()) };
+    fs::metadata(&path[..=last]).map(drop).map_err(|error| format!("log_file: open {path}: {}", reason(&error)))
 }

@@ -17,7 +17,6 @@ mod files;
 mod grpc;
 mod identities;
 mod inherited;
-mod init;
 mod initial_config;
 mod last_seen;
 mod listeners;
@@ -35,6 +34,7 @@ mod watches;
 use std::process::ExitCode;
 
 use cli::{Io, Program, Version};
+use platform::programs;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -50,31 +50,43 @@ pub const PROTOCOL_MAX: u32 = 3;
 pub const BUILD_DATE: &str = "1970-01-01T00:00:01Z";
 
 fn main() -> ExitCode {
-    if std::env::args_os().next().is_some_and(|name| name == agent::program::LAUNCHER) {
-        return ExitCode::from(agent::program::launch(std::env::args_os().skip(1)));
-    }
+    ExitCode::from(programs::run_as_launcher().unwrap_or_else(|| programs::run_main(run)))
+}
+
+/// The name under which this binary was started, and its arguments.
+fn invocation() -> (String, Vec<String>) {
+    let mut arguments = std::env::args_os().map(|argument| argument.to_string_lossy().into_owned());
+    let invoked = arguments.next().unwrap_or_default();
+    let name = invoked.rsplit(std::path::is_separator).next().filter(|name| !name.is_empty()).unwrap_or("curule");
+    (name.strip_suffix(std::env::consts::EXE_SUFFIX).unwrap_or(name).to_owned(), arguments.collect())
+}
+
+fn run_agent() -> u8 {
+    let (name, arguments) = invocation();
+    programs::prepare_process();
+    agent_command::run(&name, &arguments[1..])
+}
+
+fn run() -> u8 {
     if let Some(line) = completion::requested_line() {
         let mut io = Io::of_process();
         completion::candidates(&line).iter().for_each(|candidate| io.say(candidate));
-        return ExitCode::SUCCESS;
+        return 0;
     }
-    let mut arguments: Vec<String> =
-        std::env::args_os().map(|argument| argument.to_string_lossy().into_owned()).collect();
-    let invoked = if arguments.is_empty() { String::new() } else { arguments.remove(0) };
-    let name = invoked.rsplit('/').next().filter(|name| !name.is_empty()).unwrap_or("curule").to_owned();
+    let (name, arguments) = invocation();
     match arguments.first().map(String::as_str) {
-        Some("agent") if std::process::id() == 1 => {
-            return ExitCode::from(init::supervise_agent().unwrap_or_else(|error| {
-                Io::of_process().complain(format_args!("==> Failed to run the agent under process 1: {error}"));
-                1
-            }));
-        }
         Some("agent") => {
-            agent::program::prepare_process();
-            return ExitCode::from(agent_command::run(&name, &arguments[1..]));
+            return match programs::supervise_as_init() {
+                None => platform::service::run(run_agent),
+                Some(Ok(code)) => code,
+                Some(Err(error)) => {
+                    Io::of_process().complain(format_args!("==> Failed to run the agent under process 1: {error}"));
+                    1
+                }
+            };
         }
         // The configuration is checked against the limit of open files, so raise it as an agent does.
-        Some("validate") => drop(agent::program::raise_open_files()),
+        Some("validate") => programs::raise_open_files(),
         _ => {}
     }
     let program = Program {
@@ -92,12 +104,12 @@ fn main() -> ExitCode {
         validate: Box::new(definitions::validate),
         read_services: Box::new(definitions::read_services),
         expand_address: |text| config::host::Host::of_this_process().expand(text),
-        itself: Some("/proc/self/exe"),
+        itself: programs::BINDING_BINARY,
         elsewhere: vec![("agent", "Starts a server or a client agent")],
         added: commands::ADDED,
     };
     // Byte for byte: names and values of keys need not be UTF-8.
     let given: Vec<_> = std::env::args_os().skip(1).collect();
     let code = cli::run(&program, &given, &mut Io::of_process());
-    ExitCode::from(u8::try_from(code).unwrap_or(1))
+    u8::try_from(code).unwrap_or(1)
 }

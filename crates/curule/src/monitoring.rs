@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use agent::Agent;
 use agent::certificate_files::{self, Section};
-use agent::host::HostMeter;
+use agent::telemetry::HostMeter;
 use agent::telemetry::{CertificateMeter, ExpiryThresholds, Telemetry, record_version};
 use config::runtime::Runtime;
 use net::blocking::{CREDENTIALS, Lane};

@@ -53,7 +53,7 @@ pub(crate) fn restore(data_dir: &Path, id: &str) -> io::Result<()> {
 
 /// An ID that is always the same on this machine, and the same as Consul's (`disable_host_node_id = false`).
 pub(crate) fn of_host() -> String {
-    let host_id = agent::host::Host::collect().host.map(|host| host.host_id).filter(|id| !id.is_empty());
+    let host_id = platform::host::Host::collect().host.map(|host| host.host_id).filter(|id| !id.is_empty());
     let Some(host_id) = host_id else { return random() };
     let digest = Sha512::digest(host_id.to_lowercase());
     uuid::Uuid::from_bytes(std::array::from_fn(|at| digest[at])).to_string()

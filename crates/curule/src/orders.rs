@@ -2,11 +2,10 @@
 //!
 //! Not here: executing them (`agent_command.rs`).
 
-use std::fmt;
 use std::time::Duration;
 
 use api::Ordered;
-use tokio::signal::unix::{SignalKind, signal};
+use platform::signals::{Signal, Signals};
 use tokio::sync::{mpsc, oneshot};
 
 /// Maximum number of commands in each queue.
@@ -53,27 +52,6 @@ pub(crate) enum ControlCommand {
 /// Receives the result of a command.
 pub(crate) type ResultSender = oneshot::Sender<Result<(), String>>;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Signal {
-    Hangup,
-    Interrupt,
-    Terminate,
-    /// `SIGUSR2`: stop without leaving the cluster, because another agent takes over.
-    Replace,
-}
-
-impl fmt::Display for Signal {
-    /// As Go names them.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Signal::Hangup => "hangup",
-            Signal::Interrupt => "interrupt",
-            Signal::Terminate => "terminated",
-            Signal::Replace => "user defined signal 2",
-        })
-    }
-}
-
 /// Sends a command from the API and waits for its result.
 pub(crate) fn order(orders: &mpsc::Sender<ControlCommand>, order: fn(ResultSender) -> ControlCommand) -> Ordered {
     let orders = orders.clone();
@@ -87,22 +65,14 @@ pub(crate) fn order(orders: &mpsc::Sender<ControlCommand>, order: fn(ResultSende
 
 /// Installs handlers that turn signals into commands, so that they no longer kill the process.
 pub(crate) fn listen() -> Result<(Orders, Inbox), String> {
-    let open = |kind| signal(kind).map_err(|error| format!("cannot install signal handlers: {error}"));
-    let (mut hangup, mut interrupt, mut terminate) =
-        (open(SignalKind::hangup())?, open(SignalKind::interrupt())?, open(SignalKind::terminate())?);
-    let mut replace = open(SignalKind::user_defined2())?;
+    let mut caught = Signals::listen().map_err(|error| format!("cannot install signal handlers: {error}"))?;
     let (reloads, stops) = (mpsc::channel(WAITING_MAX), mpsc::channel(WAITING_MAX));
     let (orders, inbox) = (Orders { reloads: reloads.0, stops: stops.0 }, Inbox { reloads: reloads.1, stops: stops.1 });
     let signals = orders.clone();
     tokio::spawn(async move {
         let mut is_stopping = false;
         loop {
-            let signal = tokio::select! {
-                _ = hangup.recv() => Signal::Hangup,
-                _ = interrupt.recv() => Signal::Interrupt,
-                _ = terminate.recv() => Signal::Terminate,
-                _ = replace.recv() => Signal::Replace,
-            };
+            let signal = caught.next().await;
             let queue = if signal == Signal::Hangup { &signals.reloads } else { &signals.stops };
             // A full queue already has commands with the same effect.
             let _ = queue.try_send(ControlCommand::Signal(signal));

@@ -276,10 +276,9 @@ pub(crate) fn logbook(runtime: &Runtime) -> Result<logbook::Config, String> {
 
 pub(crate) fn telemetry(runtime: &Runtime) -> telemetry::Config {
     let written = &runtime.telemetry;
-    let host = if written.disable_hostname { None } else { nix::unistd::gethostname().ok() };
     telemetry::Config {
         metrics_prefix: written.metrics_prefix.clone(),
-        hostname: host.map(|name| name.to_string_lossy().into_owned()).unwrap_or_default(),
+        hostname: if written.disable_hostname { String::new() } else { platform::host::network::host_name() },
         filter: telemetry::Filter {
             allowed_prefixes: written.allowed_prefixes.clone(),
             blocked_prefixes: written.blocked_prefixes.clone(),
@@ -611,8 +610,8 @@ pub(crate) fn socket_owner(written: &UnixSockets) -> Result<SocketOwner, String>
     let user = match user.parse() {
         _ if user.is_empty() => None,
         Ok(number) => Some(number),
-        Err(_) => match nix::unistd::User::from_name(user) {
-            Ok(Some(found)) => Some(found.uid.as_raw()),
+        Err(_) => match platform::files::user_id(user) {
+            Ok(Some(found)) => Some(found),
             Ok(None) => return Err(format!("failed to look up user {user}: user: unknown user {user}")),
             Err(error) => return Err(format!("failed to look up user {user}: {error}")),
         },

@@ -1,19 +1,11 @@
 //! Reports the agent's state to systemd, for units with `Type=notify` or `Type=notify-reload` (`sd_notify(3)`).
 //!
 //! Invariants: without `NOTIFY_SOCKET` nothing happens; a message that cannot be sent is logged and lost.
-//! Not here: hiding the variable from programs that the agent starts (`agent::program`).
+//! Not here: hiding the variable from programs that the agent starts (`platform::programs`).
 
 use std::ffi::OsString;
-use std::io;
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
-use std::time::Duration;
 
-use nix::time::{ClockId, clock_gettime};
-
-/// systemd reads its socket at once. If something else owns the socket, it must not block the agent.
-const SEND_WAIT: Duration = Duration::from_secs(1);
+use platform::service::{NOTIFY_SOCKET, notify};
 
 /// The service manager that waits for this agent, if any does.
 pub(crate) struct Systemd {
@@ -24,7 +16,7 @@ pub(crate) struct Systemd {
 
 impl Systemd {
     pub(crate) fn of_environment() -> Self {
-        Self::at(std::env::var_os(agent::program::NOTIFY_SOCKET))
+        Self::at(std::env::var_os(NOTIFY_SOCKET))
     }
 
     fn at(socket: Option<OsString>) -> Self {
@@ -45,7 +37,7 @@ impl Systemd {
     /// Reports the start of a reload. Call [`Systemd::ready`] afterwards, even if it failed.
     pub(crate) fn reloading(&self) {
         // The time tells systemd whether this is the response to its own request.
-        let now = clock_gettime(ClockId::CLOCK_MONOTONIC).map_or(Duration::ZERO, Duration::from);
+        let now = platform::clocks::monotonic();
         self.send(&format!("RELOADING=1\nMONOTONIC_USEC={}", now.as_micros()));
     }
 
@@ -55,20 +47,10 @@ impl Systemd {
 
     fn send(&self, message: &str) {
         let Some(socket) = &self.socket else { return };
-        if let Err(error) = send(socket, message) {
+        if let Err(error) = notify(socket, message) {
             tracing::warn!(target: "agent", socket = %socket.display(), %error, "systemd notify failed");
         }
     }
-}
-
-fn send(socket: &OsString, message: &str) -> io::Result<()> {
-    let address = match socket.as_bytes().strip_prefix(b"@") {
-        Some(name) => SocketAddr::from_abstract_name(name)?,
-        None => SocketAddr::from_pathname(socket)?,
-    };
-    let sender = UnixDatagram::unbound()?;
-    sender.set_write_timeout(Some(SEND_WAIT))?;
-    sender.send_to_addr(message.as_bytes(), &address).map(drop)
 }
 
 #[cfg(test)]

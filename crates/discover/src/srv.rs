@@ -3,7 +3,8 @@
 //! `/etc/resolv.conf` has the search list, `ndots` and the timeout. Its name servers are asked in order, unless
 //! `endpoint` names one.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::time::Duration;
 
 use hickory_resolver::Resolver;
 use hickory_resolver::config::{NameServerConfig, ResolveHosts, ResolverConfig, ResolverOpts};
@@ -11,13 +12,18 @@ use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::net::{DnsError, NetError};
 use hickory_resolver::proto::op::ResponseCode;
 use hickory_resolver::proto::rr::{Name, RData};
-use hickory_resolver::system_conf::parse_resolv_conf;
 use net::dial;
 
 use crate::arguments::Arguments;
 
-pub(crate) const RESOLV_CONF: &str = "/etc/resolv.conf";
 const DNS_PORT: u16 = 53;
+
+/// The text of that file. It is empty if there is none.
+#[expect(clippy::disallowed_methods, reason = "runs in a lane")]
+pub(crate) async fn resolv_conf() -> String {
+    let read = net::blocking::CREDENTIALS.run(platform::host::network::resolv_conf).await;
+    String::from_utf8_lossy(&read.unwrap_or_default()).into_owned()
+}
 
 /// `resolv_conf` is the text of that file.
 pub(crate) async fn addresses(arguments: &Arguments, resolv_conf: &str) -> Result<Vec<String>, String> {
@@ -32,12 +38,21 @@ pub(crate) async fn addresses(arguments: &Arguments, resolv_conf: &str) -> Resul
 }
 
 pub(crate) fn settings(resolv_conf: &str) -> Result<(ResolverConfig, ResolverOpts), String> {
-    // Without a name server, Go and the C library ask this machine.
-    let parsed = parse_resolv_conf(resolv_conf);
-    let parsed = parsed.or_else(|_| parse_resolv_conf(format!("{resolv_conf}\nnameserver 127.0.0.1\n")));
-    let (mut config, mut options) = parsed.map_err(|error| format!("{RESOLV_CONF}: {error}"))?;
+    // Like the C library, this skips the lines that it cannot read.
+    let (parsed, _) = resolv_conf::Config::parse_with_errors(resolv_conf.as_bytes());
+    let mut servers: Vec<IpAddr> = parsed.nameservers.iter().map(IpAddr::from).collect();
+    if servers.is_empty() {
+        // Go and the C library then ask this machine.
+        servers.push(Ipv4Addr::LOCALHOST.into());
+    }
+    let search = parsed.get_last_search_or_domain().filter(|domain| *domain != "--").map(Name::from_str_relaxed);
+    let search: Vec<Name> = search.collect::<Result<_, _>>().map_err(|error| format!("resolv.conf: {error}"))?;
     // The domain of the host's name counts only if there is no search list.
-    config.domain.take_if(|_| !config.search.is_empty());
+    let domain = parsed.get_system_domain().and_then(|domain| domain.parse().ok()).filter(|_| search.is_empty());
+    let config =
+        ResolverConfig::from_parts(domain, search, servers.into_iter().map(NameServerConfig::udp_and_tcp).collect());
+    let mut options = ResolverOpts::default();
+    (options.ndots, options.timeout) = (parsed.ndots as usize, Duration::from_secs(parsed.timeout.into()));
     // The join is retried as a whole.
     (options.attempts, options.edns0, options.use_hosts_file) = (0, true, ResolveHosts::Never);
     Ok((config, options))

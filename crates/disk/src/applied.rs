@@ -5,7 +5,7 @@
 //! Invariants: it is written after the entry was synced, and is not synced itself. So it may be behind the log, but
 //! never ahead of it. A file that cannot be read says nothing.
 
-use std::os::unix::fs::FileExt as _;
+use platform::files::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 

@@ -1,14 +1,12 @@
 //! The file operations of the log, as traits so that tests can make them fail, and a reserve of file descriptors for
 //! the time when the process has used up all others.
 
-use std::fs::{File, OpenOptions, ReadDir};
+use std::fs::{File, ReadDir};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
-use nix::errno::Errno;
-use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
+use platform::files::{FileExt, NULL_DEVICE, Options, is_bad_block, is_out_of_descriptors};
 
 use crate::private;
 
@@ -38,13 +36,13 @@ pub(crate) fn with_reserve<T>(mut open: impl FnMut() -> io::Result<T>) -> io::Re
 pub(crate) fn refill_reserve() {
     let mut reserve = RESERVE.lock().unwrap_or_else(PoisonError::into_inner);
     while reserve.len() < RESERVED
-        && let Ok(file) = File::open("/dev/null")
+        && let Ok(file) = File::open(NULL_DEVICE)
     {
         reserve.push(file);
     }
 }
 
-pub(crate) fn open(path: &Path, options: &OpenOptions) -> io::Result<File> {
+pub(crate) fn open(path: &Path, options: &Options) -> io::Result<File> {
     with_reserve(|| options.open(path))
 }
 
@@ -54,10 +52,6 @@ pub(crate) fn open_to_read(path: &Path) -> io::Result<File> {
 
 pub(crate) fn list(dir: &Path) -> io::Result<ReadDir> {
     with_reserve(|| std::fs::read_dir(dir))
-}
-
-fn is_out_of_descriptors(error: &io::Error) -> bool {
-    error.raw_os_error().is_some_and(|code| [Errno::EMFILE, Errno::ENFILE].contains(&Errno::from_raw(code)))
 }
 
 /// Whether an error is a temporary resource shortage rather than a disk failure.
@@ -71,15 +65,7 @@ pub(crate) fn is_shortage(error: &io::Error) -> bool {
 
 /// Whether the error of a read means that the data is gone, and not that access to it was refused.
 pub(crate) fn is_loss(error: &io::Error) -> bool {
-    let is_bad_block = |code| [Errno::EIO, Errno::EBADMSG, Errno::EUCLEAN].contains(&Errno::from_raw(code));
-    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof)
-        || error.raw_os_error().is_some_and(is_bad_block)
-}
-
-/// Asks the kernel to drop the first bytes of a file from its cache, so that the next read reaches the disk.
-pub(crate) fn forget_cached(file: &File, length: u64) {
-    // If it refuses, the cached bytes are checked instead.
-    let _ = posix_fadvise(file, 0, i64::try_from(length).unwrap_or(0), PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof) || is_bad_block(error)
 }
 
 /// Opens files for writing.

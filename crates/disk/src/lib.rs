@@ -40,9 +40,9 @@ mod store;
 
 use std::fs;
 use std::io::Write as _;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+pub(crate) use platform::files::private;
 use replica::{LogStore, StoreError};
 
 pub use crate::activity::Activity;
@@ -79,17 +79,10 @@ pub(crate) fn raft_dir(data_dir: &Path) -> PathBuf {
     data_dir.join("raft")
 }
 
-/// Opens files that only their owner can read.
-pub(crate) fn private() -> fs::OpenOptions {
-    let mut options = fs::OpenOptions::new();
-    options.mode(0o600);
-    options
-}
-
 /// Creates a directory below `raft` and its missing parents, and syncs them.
 pub(crate) fn make_dir(dir: &Path) -> Result<(), StoreError> {
     if !dir.is_dir() {
-        let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
+        let made = platform::files::create_private_dirs(dir);
         made.map_err(|error| failed(dir, "cannot make", &error))?;
     }
     // An earlier process may have created them and crashed before the sync.
@@ -117,9 +110,8 @@ pub(crate) fn broken(path: &Path, what: &str, error: &std::io::Error) -> StoreEr
 
 /// Syncs a directory, so that new and renamed files in it survive a crash.
 pub(crate) fn sync_dir(dir: &Path) -> Result<(), StoreError> {
-    let opened = files::open_to_read(dir).map_err(|error| failed(dir, "cannot open directory", &error))?;
-    let synced = opened.sync_all();
-    drop(opened);
+    let opened = files::with_reserve(|| platform::files::Syncable::open(dir));
+    let synced = opened.map_err(|error| failed(dir, "cannot open directory", &error))?.sync();
     files::refill_reserve();
     synced.map_err(|error| broken(dir, "cannot sync directory", &error))
 }

@@ -18,10 +18,10 @@ mod shortage_tests;
 mod tests;
 mod verify;
 
+use platform::files::FileExt;
 use std::collections::VecDeque;
 use std::fs;
 use std::io::{self, Read};
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use protobuf::Message;

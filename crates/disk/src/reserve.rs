@@ -9,8 +9,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
-use nix::fcntl::{FallocateFlags, fallocate};
-use nix::sys::statvfs::statvfs;
 use replica::Room;
 
 use crate::{files, private, raft_dir};
@@ -35,10 +33,8 @@ pub(crate) struct Space {
 impl Space {
     /// `None` if the file system does not tell.
     pub(crate) fn of(data_dir: &Path) -> Option<Self> {
-        let facts = statvfs(data_dir).ok().filter(|facts| facts.blocks() > 0)?;
-        let free = if nix::unistd::geteuid().is_root() { facts.blocks_free() } else { facts.blocks_available() };
-        let bytes = |blocks: u64| blocks.saturating_mul(facts.fragment_size());
-        Some(Space { total: bytes(facts.blocks()), free: bytes(free) })
+        let space = platform::files::space(data_dir).ok().filter(|space| space.total > 0)?;
+        Some(Space { total: space.total, free: space.free })
     }
 
     /// The part of the reserve that is kept for the log. The rest is for one snapshot.
@@ -101,7 +97,7 @@ pub(crate) fn resize(data_dir: &Path, bytes: u64) -> io::Result<()> {
     if bytes <= file.metadata()?.len() {
         return file.set_len(bytes);
     }
-    Ok(fallocate(&file, FallocateFlags::empty(), 0, i64::try_from(bytes).unwrap_or(i64::MAX))?)
+    platform::files::allocate(&file, bytes)
 }
 
 /// Frees space for a write of this size, but keeps `floor` bytes. Returns whether it freed any.

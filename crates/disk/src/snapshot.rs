@@ -1,8 +1,8 @@
 //! Snapshots: whole states as `state.bin`, each in a directory with its checksum.
 
+use platform::files::{FileExt as _, Syncable, create_private_dir};
 use std::fs;
 use std::io::{self, BufWriter, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
 
 use replica::{SnapshotMeta, StoreError};
@@ -104,7 +104,7 @@ pub fn write_snapshot(
     let id = format!("{}-{}-{millis}", meta.term, meta.index);
     let (scratch, place) = (home.join(format!("{id}.tmp")), home.join(&id));
     let written = (|| -> io::Result<()> {
-        with_room(data_dir, 0, || fs::DirBuilder::new().mode(0o700).create(&scratch))?;
+        with_room(data_dir, 0, || create_private_dir(&scratch))?;
         let inner = files::open(&scratch.join("state.bin"), private().create_new(true).write(true))?;
         let checked = Checked { data_dir, inner, crc: crc32fast::Hasher::new(), size: 0, unsynced: 0 };
         let mut out = BufWriter::with_capacity(1 << 18, checked);
@@ -117,7 +117,7 @@ pub fn write_snapshot(
         let meta = serde_json::to_vec(&meta)?;
         with_room(data_dir, 0, || file.write_all_at(&meta, 0))?;
         file.sync_all()?;
-        files::open_to_read(&scratch)?.sync_all()?;
+        files::with_reserve(|| Syncable::open(&scratch))?.sync()?;
         fs::rename(&scratch, &place)
     })();
     if let Err(error) = written {
@@ -201,7 +201,7 @@ fn verify(path: &Path, index: u64, term: u64, bypasses_cache: bool) -> Result<u6
     let body_path = path.join("state.bin");
     let mut body = files::open_to_read(&body_path).map_err(|error| unreadable(&body_path, &error))?;
     if bypasses_cache {
-        files::forget_cached(&body, meta.size);
+        platform::files::forget_cached(&body, meta.size);
     }
     let (mut crc, mut size, mut buffer) = (crc32fast::Hasher::new(), 0, vec![0; 1 << 18]);
     loop {

@@ -2,9 +2,7 @@
 //!
 //! Invariants: the archive is renamed to its final name only when it is complete and verified.
 
-use std::fs::OpenOptions;
 use std::io::{BufWriter, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use cli::snapshot::{FILE_MODE, keep, opening};
@@ -52,7 +50,7 @@ fn extract(invocation: &mut Invocation<'_>) -> Exit {
 }
 
 fn write(data_dir: &Path, path: &str) -> Result<Extracted, String> {
-    let file = OpenOptions::new().write(true).create(true).truncate(true).mode(FILE_MODE).open(path);
+    let file = platform::files::with_mode(FILE_MODE).write(true).create(true).truncate(true).open(path);
     let mut out = BufWriter::new(file.map_err(|error| opening(path, &error))?);
     let extracted = server::extract_consul_archive(data_dir, &mut out)?;
     let written = out.flush().and_then(|()| out.get_ref().sync_all());

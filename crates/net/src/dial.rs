@@ -13,8 +13,9 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use platform::sockets::{UnixStream, connect_unix};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpStream, UdpSocket, UnixStream};
+use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::Instant;
 
 use crate::names;
@@ -129,7 +130,7 @@ async fn one_after_another<T, C: Future<Output = io::Result<T>>>(
 /// Connects to a Unix socket.
 pub async fn unix(path: &Path) -> Result<Stream, DialError> {
     let shown = path.display().to_string();
-    match UnixStream::connect(path).await {
+    match connect_unix(path).await {
         Ok(stream) => Ok(Stream::Plain(Socket {
             inner: Inner::Unix(stream),
             route: format!("unix @->{shown}"),

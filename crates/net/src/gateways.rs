@@ -157,7 +157,7 @@ impl Gateways {
         let found = dial::lookup(host, None).await.map_err(|cause| io::Error::other(cause.to_string()))?;
         let ip = found[rand::random_range(0..found.len())];
         let socket = self.dialer.connect(SocketAddr::new(ip, port.parse().map_err(io::Error::other)?)).await?;
-        socket2::SockRef::from(&socket).set_tcp_user_timeout(Some(UNACKNOWLEDGED))?;
+        platform::sockets::limit_unacknowledged(&socket, UNACKNOWLEDGED)?;
         Ok(Box::new(self.dialer.tls.connect_through_gateway(socket, server, protocol).await?))
     }
 

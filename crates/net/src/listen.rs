@@ -11,9 +11,9 @@ use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
 
-use nix::sys::resource::{Resource, getrlimit};
+use platform::sockets::{self, UnixListener};
 use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
-use tokio::net::{TcpListener, UnixListener};
+use tokio::net::TcpListener;
 
 /// The kernel's queue of connections that are not accepted yet.
 const BACKLOG: i32 = 1024;
@@ -23,7 +23,7 @@ const OPEN_FILES_MIN: u64 = 1024;
 /// Listens for TCP connections. The kernel sends a keep-alive probe on a silent one every `keep_alive`.
 pub fn tcp(address: SocketAddr, keep_alive: Duration) -> io::Result<TcpListener> {
     let socket = bind(address, Type::STREAM, Protocol::TCP, |socket| {
-        socket.set_reuse_address(true)?;
+        sockets::allow_rebinding(socket)?;
         set_tcp_options(socket, keep_alive)
     })?;
     socket.listen(BACKLOG)?;
@@ -38,7 +38,7 @@ pub fn inherited_tcp(listener: std::net::TcpListener, keep_alive: Duration) -> i
     TcpListener::from_std(socket.into())
 }
 
-/// On Linux, accepted connections inherit these options, which saves three system calls each.
+/// Accepted connections inherit these options, which saves three system calls each.
 fn set_tcp_options(socket: &Socket, keep_alive: Duration) -> io::Result<()> {
     socket.set_tcp_nodelay(true)?;
     socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(keep_alive).with_interval(keep_alive))
@@ -47,9 +47,10 @@ fn set_tcp_options(socket: &Socket, keep_alive: Duration) -> io::Result<()> {
 /// Listens on a Unix socket, and replaces one that a crash left behind.
 #[expect(clippy::disallowed_methods, reason = "runs at start-up")]
 pub fn unix(path: &Path) -> io::Result<UnixListener> {
+    platform::Feature::UnixSockets.require()?;
     match std::fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => UnixListener::bind(path),
+        _ => sockets::listen_unix(path, None),
     }
 }
 
@@ -97,7 +98,7 @@ pub fn canonical(address: SocketAddr) -> SocketAddr {
 /// How many connections one kind of listener may hold: the limit of open files, divided by `divisor`.
 #[must_use]
 pub fn share_of_open_files(divisor: u64) -> usize {
-    let limit = getrlimit(Resource::RLIMIT_NOFILE).map_or(OPEN_FILES_MIN, |(soft, _)| soft);
+    let limit = platform::programs::open_files_limit().unwrap_or(OPEN_FILES_MIN);
     usize::try_from(limit / divisor).unwrap_or(usize::MAX).max(1)
 }
 

@@ -95,7 +95,7 @@ fn reason(error: &io::Error) -> &'static str {
 pub(crate) async fn first_name_server() -> Option<String> {
     static LANE: LazyLock<Lane> = LazyLock::new(|| Lane::new(4));
     #[expect(clippy::disallowed_methods, reason = "runs in a lane")]
-    let read = LANE.run(|| std::fs::read("/etc/resolv.conf"));
+    let read = LANE.run(platform::host::network::resolv_conf);
     let text = tokio::time::timeout(RESOLV_CONF_WAIT, read).await.ok()?.ok()?;
     let text = String::from_utf8_lossy(&text[..text.len().min(RESOLV_CONF_BYTES_MAX)]);
     text.lines().find_map(|line| {

@@ -3,7 +3,7 @@
 use agent::logbook::{self, Logbook};
 use agent::telemetry::Telemetry;
 use cli::client::{CLIENT, Client, Path, SERVER};
-use cli::{Command, CommandError, Exit, Invocation, Io, child};
+use cli::{Command, CommandError, Exit, Invocation, Io};
 use go::flags::{Flag, Kind, Parsed};
 use state::catalog::CONNECT_PROXY;
 
@@ -93,7 +93,7 @@ async fn serve(client: Client, id: Option<String>, parsed: &Parsed, io: &mut Io)
         Err(error) = super::serve(client.clone(), settings, updates, registration.as_ref()) => {
             return Err(format!("Failed running proxy: {error}").into());
         }
-        () = child::interrupted() => {}
+        _ = platform::signals::interrupted_by() => {}
     }
     if let Some(registration) = registration {
         registration.remove(&client).await;

@@ -1,8 +1,7 @@
 //! Accepts connections, connects each to its other side, and copies the data.
 
-use std::fs::{self, Permissions};
+use std::fs;
 use std::io;
-use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,9 +10,10 @@ use metrics::{Counter, Gauge, counter, gauge};
 use net::dial;
 use net::meter::Active;
 use net::rpc::BoxedStream;
+use platform::sockets::{UnixListener, connect_unix, listen_unix};
 use serde_json::{Value, json};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::net::{TcpListener, UnixListener, UnixSocket, UnixStream};
+use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
 use super::identity::identify;
@@ -23,7 +23,6 @@ use super::{Proxy, upstream};
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 /// The pause after a failed accept, for example if there are no file descriptors left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-const BACKLOG: u32 = 1024;
 /// The size of a TLS record.
 const BUFFER_BYTES: usize = 16 << 10;
 
@@ -67,21 +66,14 @@ impl Socket {
                 net::listen::tcp(address, KEEP_ALIVE).map(Socket::Tcp)
             }
             Address::Unix(path) => {
-                let is_socket = fs::symlink_metadata(path).is_ok_and(|file| file.file_type().is_socket());
+                let is_socket = fs::symlink_metadata(path).is_ok_and(|file| platform::files::is_socket(&file));
                 if is_socket
-                    && UnixStream::connect(path)
-                        .await
-                        .is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
+                    && connect_unix(path).await.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
                 {
                     // An earlier process left it behind.
                     fs::remove_file(path)?;
                 }
-                let socket = UnixSocket::new_stream()?;
-                socket.bind(path)?;
-                if let Some(mode) = listener.mode {
-                    fs::set_permissions(path, Permissions::from_mode(mode))?;
-                }
-                socket.listen(BACKLOG).map(Socket::Unix)
+                listen_unix(path, listener.mode).map(Socket::Unix)
             }
         }
     }

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nix::time::ClockId;
 use parking_lot::Mutex;
 use replica::digest::{self, Checkpoint, Comparison, Digest};
 use state::{Index, State};
@@ -65,7 +64,7 @@ impl Digests {
 }
 
 fn hash(state: &State) -> Option<(Digest, Duration)> {
-    let cpu_time = || ClockId::CLOCK_THREAD_CPUTIME_ID.now().map_or(Duration::ZERO, Duration::from);
+    let cpu_time = platform::clocks::thread_cpu_time;
     let began = cpu_time();
     let digest = Digest::of(state).inspect_err(|error| tracing::error!(%error, "failed to hash the state")).ok()?;
     let took = cpu_time().saturating_sub(began);

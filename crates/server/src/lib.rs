@@ -373,7 +373,7 @@ impl Locks {
 /// Monotonic time that includes system suspend, so that leases expire during a suspend too.
 #[must_use]
 pub fn now() -> Moment {
-    let now = nix::time::clock_gettime(nix::time::ClockId::CLOCK_BOOTTIME).map_or(Duration::MAX, Duration::from);
+    let now = platform::clocks::including_sleep().unwrap_or(Duration::MAX);
     Moment(u64::try_from(now.as_nanos()).unwrap_or(u64::MAX))
 }
 

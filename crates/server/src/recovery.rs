@@ -12,7 +12,6 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
 use replica::{Configuration, LogStore, NoProbe, PEERS_MAX, Peer, Replica, Settings, Unconnected, codec, number_of};
@@ -45,8 +44,8 @@ struct Entry {
 
 /// Writes [`INFO`] with owner-only permissions, like everything in the data directory.
 fn write_info(dir: &Path, file: &Path) -> io::Result<()> {
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-    let mut file = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(file)?;
+    platform::files::create_private_dirs(dir)?;
+    let mut file = platform::files::private().write(true).create(true).truncate(true).open(file)?;
     file.write_all(INFO.as_bytes())
 }
 

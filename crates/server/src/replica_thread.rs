@@ -9,7 +9,6 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use net::meter::record_ms;
-use nix::time::ClockId;
 use replica::founding::BootstrapRequest;
 use replica::{
     Configuration, Moment, ProposalId, RaftMessage, Replica, Role, Room, SnapshotMeta, Stats, StoreError, Turn, codec,
@@ -435,7 +434,7 @@ impl ReplicaLoop {
             record_ms("consul.raft.snapshot.takeSnapshot", began);
             // Removing a large file takes a while, so the raft thread should not have to do it.
             disk::prune_snapshots(&dir);
-            Ok((meta, cpu_time()))
+            Ok((meta, platform::clocks::thread_cpu_time()))
         });
         match spawned {
             Ok(thread) => self.snapshot = Some(thread),
@@ -526,11 +525,6 @@ fn publish_shortage(shared: &Shared, replica: &Replica) {
         };
         shared.shortage.store(shortage.map(explained));
     }
-}
-
-/// The CPU time that this thread has used.
-pub(crate) fn cpu_time() -> Duration {
-    ClockId::CLOCK_THREAD_CPUTIME_ID.now().map_or(Duration::ZERO, Duration::from)
 }
 
 /// The replica's current position.

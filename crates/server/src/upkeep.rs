@@ -131,7 +131,7 @@ impl Upkeep {
                 if codec::write_snapshot(&state, &mut length).is_ok() {
                     shared.state_bytes.store(length.0, Ordering::Relaxed);
                 }
-                crate::replica_thread::cpu_time()
+                platform::clocks::thread_cpu_time()
             });
             self.unmeasured = u64::from(self.measuring.is_none());
         }

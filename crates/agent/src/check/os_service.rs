@@ -1,6 +1,6 @@
-//! OS service checks: whether the machine's service manager (systemd) reports a unit as active.
+//! OS service checks: whether the machine's service manager reports a unit as active.
 //!
-//! Invariants: the manager is queried with `systemctl is-active`, which needs no privilege. If the query fails, the
+//! Invariants: systemd is queried with `systemctl is-active`, which needs no privilege. If the query fails, the
 //! check is a warning with the error text, because the state of the service is unknown.
 //!
 //! Compat: Consul implements this kind on Windows only and refuses it elsewhere with `not implemented`; texts
@@ -16,7 +16,6 @@ use wire::duration::GoDuration;
 use super::output::{self, DEFAULT_BYTES_MAX};
 use super::script::spawn_error;
 use super::{Status, Verdict};
-use crate::program;
 
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 
@@ -37,13 +36,20 @@ impl OsService {
     }
 
     async fn ask(&self) -> Verdict {
+        if let Some(query) = platform::service::QUERY {
+            let unit = self.unit.clone();
+            return match PROGRAMS.run(move || query(&unit)).await {
+                Ok(state) => self.judge(state.as_bytes(), &[]),
+                Err(error) => Verdict::new(Status::Warning, go::reason(&error)),
+            };
+        }
         let Some((program, first)) = self.manager.split_first() else {
             return Verdict::new(Status::Warning, "no service manager");
         };
         let (name, first, unit) = (program.clone(), first.to_vec(), self.unit.clone());
         #[expect(clippy::disallowed_methods, reason = "runs in a lane")]
         let start = move || {
-            let mut command = program::command(name);
+            let mut command = platform::programs::command(name);
             // After `--`, a unit's name cannot be read as an option.
             command.args(first).args(["is-active", "--", &unit]);
             command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true).spawn()

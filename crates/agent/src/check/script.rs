@@ -8,17 +8,13 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use net::blocking::PROGRAMS;
-use nix::sys::signal::{Signal, killpg};
-use nix::unistd::Pid;
+use platform::programs::{self, Child, Group, Output};
 use tokio::io::AsyncReadExt;
-use tokio::net::unix::pipe;
-use tokio::process::Child;
 use tokio::time::{Instant, timeout_at};
 use wire::duration::GoDuration;
 
 use super::output::Tail;
 use super::{Status, Verdict};
-use crate::program;
 
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 const READ_BYTES: usize = 8192;
@@ -80,15 +76,15 @@ impl Script {
 
     /// The guard is made here, because the check may be stopped while its program starts.
     #[expect(clippy::disallowed_methods, reason = "runs in a lane")]
-    fn start(&self) -> Result<(GroupGuard, Child, pipe::Receiver), String> {
+    fn start(&self) -> Result<(GroupGuard, Child, Output), String> {
         let program = self.args.first().map(String::as_str).unwrap_or_default();
         if program.is_empty() {
             return Err("exec: no command".to_owned());
         }
-        let mut command = program::command(program);
+        let mut command = programs::command(program);
         command.args(&self.args[1..]).kill_on_drop(true);
-        let (child, output) = program::spawn_with_output(command).map_err(|error| spawn_error(program, &error))?;
-        Ok((GroupGuard::of(&child), child, output))
+        let (child, output) = Child::with_output(command).map_err(|error| spawn_error(program, &error))?;
+        Ok((GroupGuard(child.group()), child, output))
     }
 }
 
@@ -99,14 +95,14 @@ fn at_once(text: String) -> Verdict {
 
 /// Formats a failure to start a program as Go does.
 pub(super) fn spawn_error(program: &str, error: &std::io::Error) -> String {
-    if !program.contains('/') && error.kind() == std::io::ErrorKind::NotFound {
+    if !program.contains(std::path::is_separator) && error.kind() == std::io::ErrorKind::NotFound {
         let program = go::quote(program);
         return format!("exec: {program}: executable file not found in $PATH");
     }
     format!("fork/exec {program}: {}", go::reason(error))
 }
 
-async fn drain(output: &mut pipe::Receiver, tail: &mut Tail) {
+async fn drain(output: &mut Output, tail: &mut Tail) {
     let mut buffer = vec![0; READ_BYTES];
     loop {
         match output.read(&mut buffer).await {
@@ -117,27 +113,18 @@ async fn drain(output: &mut pipe::Receiver, tail: &mut Tail) {
 }
 
 /// Kills a process group when dropped, unless told that it ended.
-struct GroupGuard {
-    id: Option<Pid>,
-}
+struct GroupGuard(Option<Group>);
 
 impl GroupGuard {
-    fn of(child: &Child) -> GroupGuard {
-        let id = child.id().and_then(|id| i32::try_from(id).ok());
-        GroupGuard { id: id.map(Pid::from_raw) }
-    }
-
     fn ended(mut self) {
-        self.id = None;
+        self.0 = None;
     }
 }
 
 impl Drop for GroupGuard {
     fn drop(&mut self) {
-        if let Some(id) = self.id {
-            // Fails if the group has just ended by itself.
-            let _ = killpg(id, Signal::SIGKILL);
-        }
+        // Fails if the group has just ended by itself.
+        let _ = self.0.as_ref().map(Group::kill);
     }
 }
 

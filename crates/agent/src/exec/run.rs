@@ -3,15 +3,14 @@
 //! A program is never killed. If the `exec` command is interrupted, the program runs to its end and its output is
 //! dropped: half an upgrade is worse than a whole one.
 
-use std::ffi::OsString;
-use std::fs::Permissions;
+use std::ffi::OsStr;
 use std::io::{self, Write as _};
-use std::os::unix::fs::PermissionsExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use net::blocking::PROGRAMS;
+use platform::programs::{self, Child, Output};
 use serde::de::DeserializeOwned;
 use server::{ReadMode, ReadOptions};
 use state::event::UserEvent;
@@ -19,14 +18,12 @@ use state::kv::{Entry, KeyQuery, KvGet, KvsRequest, Octets, Op};
 use state::{Command, Outcome};
 use tempfile::TempPath;
 use tokio::io::AsyncReadExt as _;
-use tokio::net::unix::pipe;
-use tokio::process::Child;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 use wire::duration::GoDuration;
 
 use super::{JOB_KEY, Job, Notice, Progress};
-use crate::{Agent, program};
+use crate::Agent;
 
 const JOBS_MAX: usize = 64;
 /// The largest piece of output. Each piece is one write to the KV store.
@@ -155,7 +152,7 @@ fn decode<T: DeserializeOwned>(what: &str, json: &[u8]) -> Result<T, String> {
 /// The running program of a job.
 struct Program {
     child: Child,
-    output: pipe::Receiver,
+    output: Output,
 }
 
 impl Program {
@@ -163,14 +160,14 @@ impl Program {
     #[expect(clippy::disallowed_methods, reason = "runs in a lane")]
     fn start(job: &Job) -> io::Result<(Program, Option<TempPath>)> {
         let script = (!job.script.0.is_empty()).then(|| write_script(&job.script.0)).transpose()?;
-        let shell = std::env::var_os("SHELL").filter(|shell| !shell.is_empty()).unwrap_or_else(|| "/bin/sh".into());
-        let mut command = program::command(job.args.first().map_or(shell, OsString::from));
+        let chosen = std::env::var_os("SHELL");
+        let mut command = programs::command(job.args.first().map_or(programs::shell(chosen.as_deref()), OsStr::new));
         match (job.args.split_first(), &script) {
-            (Some((_, arguments)), _) => command.args(arguments),
-            (None, Some(path)) => command.arg("-c").arg(format!("'{}'", path.to_string_lossy().replace('\'', r"'\''"))),
-            (None, None) => command.arg("-c").arg(&job.command),
-        };
-        let (child, output) = program::spawn_with_output(command)?;
+            (Some((_, arguments)), _) => _ = command.args(arguments),
+            (None, Some(path)) => programs::pass_to_shell(&mut command, &programs::shell_quoted(path)),
+            (None, None) => programs::pass_to_shell(&mut command, job.command.as_ref()),
+        }
+        let (child, output) = Child::with_output(command)?;
         Ok((Program { child, output }, script))
     }
 
@@ -206,7 +203,8 @@ impl Program {
 
 #[expect(clippy::disallowed_methods, reason = "runs in a lane")]
 fn write_script(content: &[u8]) -> io::Result<TempPath> {
-    let mut file = tempfile::Builder::new().prefix("rexec").permissions(Permissions::from_mode(0o700)).tempfile()?;
+    let create = |path: &std::path::Path| platform::files::with_mode(0o700).write(true).create_new(true).open(path);
+    let mut file = tempfile::Builder::new().prefix("rexec").suffix(programs::SCRIPT_SUFFIX).make(create)?;
     file.write_all(content)?;
     Ok(file.into_temp_path())
 }

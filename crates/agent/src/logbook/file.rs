@@ -9,11 +9,12 @@
 
 #![expect(clippy::disallowed_methods, reason = "runs at start-up, and on the threads of the log and the audit log")]
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use platform::files::{self, FileExt as _, Identity};
 
 use super::FileConfig;
 
@@ -37,17 +38,14 @@ pub(crate) struct LogFile {
     /// Bytes written since this process opened it: like Consul, earlier content is not counted.
     written: u64,
     created: SystemTime,
-    /// The device and the inode of `file`.
-    identity: (u64, u64),
+    identity: Identity,
     failed_at: Option<SystemTime>,
 }
 
 impl LogFile {
     pub(crate) fn open(config: FileConfig) -> io::Result<LogFile> {
         let text = config.path.to_string_lossy().into_owned();
-        let (directory, name) = text.rsplit_once('/').map_or(("", text.as_str()), |(directory, name)| {
-            (if directory.is_empty() { "/" } else { directory }, name)
-        });
+        let (directory, name) = text.split_at(text.rfind(std::path::is_separator).map_or(0, |last| last + 1));
         let name = if name.is_empty() { DEFAULT_NAME } else { name }.to_owned();
         let directory = if directory.is_empty() { PathBuf::from(".") } else { PathBuf::from(directory) };
         let path = directory.join(&name);
@@ -78,7 +76,7 @@ impl LogFile {
     pub(crate) fn append(&mut self, line: &[u8]) -> io::Result<()> {
         if let Err(error) = self.follow_name() {
             // A file that was only moved can still be read.
-            if self.file.metadata()?.nlink() == 0 {
+            if files::link_count(&self.file)? == 0 {
                 return Err(error);
             }
         }
@@ -88,7 +86,7 @@ impl LogFile {
 
     /// Names such as /dev/stdout belong to the system.
     fn is_own(&self) -> bool {
-        self.directory != Path::new("/dev") && !self.directory.starts_with("/proc")
+        !files::is_system_directory(&self.directory)
     }
 
     fn follow_name(&mut self) -> io::Result<()> {
@@ -96,9 +94,9 @@ impl LogFile {
             return Ok(());
         }
         let path = self.directory.join(&self.name);
-        match fs::metadata(&path) {
+        match files::identity_at(&path) {
             // It is shorter if it was truncated.
-            Ok(named) if (named.dev(), named.ino()) == self.identity => self.written = self.written.min(named.len()),
+            Ok((named, bytes)) if named == self.identity => self.written = self.written.min(bytes),
             _ => ((self.file, self.created, self.identity), self.written) = (open(&path, self.mode)?, 0),
         }
         Ok(())
@@ -129,12 +127,15 @@ impl LogFile {
         let nanos = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
         let nanos = newest.map_or(nanos, |newest| nanos.max(newest + 1));
         fs::rename(self.directory.join(&self.name), self.directory.join(rotated_name(&self.name, nanos)))?;
-        self.follow_name()
+        self.follow_name()?;
+        // Windows gives a new file the creation time of one that had its name a moment ago.
+        self.created = self.created.max(now);
+        Ok(())
     }
 }
 
-fn open(path: &Path, mode: u32) -> io::Result<(File, SystemTime, (u64, u64))> {
-    let mut file = OpenOptions::new().create(true).append(true).mode(mode).open(path)?;
+fn open(path: &Path, mode: u32) -> io::Result<(File, SystemTime, Identity)> {
+    let mut file = files::with_mode(mode).create(true).append(true).open(path)?;
     let metadata = file.metadata()?;
     if metadata.is_file() && ends_within_line(path, metadata.len()) {
         // If the disk is still full, the first line reports that.
@@ -142,7 +143,8 @@ fn open(path: &Path, mode: u32) -> io::Result<(File, SystemTime, (u64, u64))> {
     }
     // Each write sets the change time, so with that one an agent that restarts often never rotates.
     let created = metadata.created().or_else(|_| metadata.modified())?;
-    Ok((file, created, (metadata.dev(), metadata.ino())))
+    let identity = files::identity(&file)?;
+    Ok((file, created, identity))
 }
 
 /// A crash or a full disk may have cut the last line.

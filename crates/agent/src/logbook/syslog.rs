@@ -4,10 +4,10 @@
 //! Not here: remote daemons.
 
 use std::io::{self, Write};
-use std::os::unix::net::{UnixDatagram, UnixStream};
 use std::path::PathBuf;
 
 use bytes::Bytes;
+use socket2::{Domain, SockAddr, Socket, Type};
 
 use super::Level;
 use super::line::Line;
@@ -51,14 +51,7 @@ impl Facility {
 #[derive(Debug)]
 pub(super) struct Syslog {
     sockets: Vec<PathBuf>,
-    daemon: Option<Daemon>,
-}
-
-/// A connection to a daemon. Most take datagrams, some (syslog-ng with `unix-stream`) a stream of lines.
-#[derive(Debug)]
-enum Daemon {
-    Datagrams(UnixDatagram),
-    Stream(UnixStream),
+    daemon: Option<Socket>,
 }
 
 impl Syslog {
@@ -68,33 +61,23 @@ impl Syslog {
 
     /// Blocks until the daemon takes the packet.
     pub(super) fn send(&mut self, packet: &[u8]) -> io::Result<()> {
-        if self.daemon.as_mut().is_some_and(|daemon| daemon.send(packet).is_ok()) {
+        if self.daemon.as_mut().is_some_and(|daemon| daemon.write_all(packet).is_ok()) {
             return Ok(());
         }
         // A restarted daemon has a new socket.
-        self.daemon = Daemon::find(&self.sockets);
-        self.daemon.as_mut().ok_or(io::ErrorKind::NotConnected)?.send(packet)
+        self.daemon = find_daemon(&self.sockets);
+        self.daemon.as_mut().ok_or(io::ErrorKind::NotConnected)?.write_all(packet)
     }
 }
 
-impl Daemon {
-    /// Compat: a datagram socket at any of the paths comes before a stream socket.
-    #[expect(clippy::disallowed_methods, reason = "runs on the outlet's thread")]
-    fn find(sockets: &[PathBuf]) -> Option<Daemon> {
-        let datagrams = |path: &PathBuf| {
-            let socket = UnixDatagram::unbound().ok()?;
-            socket.connect(path).ok().map(|()| Daemon::Datagrams(socket))
-        };
-        let stream = |path: &PathBuf| UnixStream::connect(path).ok().map(Daemon::Stream);
-        sockets.iter().find_map(datagrams).or_else(|| sockets.iter().find_map(stream))
-    }
-
-    fn send(&mut self, packet: &[u8]) -> io::Result<()> {
-        match self {
-            Daemon::Datagrams(socket) => socket.send(packet).map(drop),
-            Daemon::Stream(stream) => stream.write_all(packet),
-        }
-    }
+/// Most daemons take datagrams, some (syslog-ng with `unix-stream`) a stream of lines.
+/// Compat: a datagram socket at any of the paths comes before a stream socket.
+fn find_daemon(sockets: &[PathBuf]) -> Option<Socket> {
+    let connect = |kind, path| {
+        let socket = Socket::new(Domain::UNIX, kind, None)?;
+        socket.connect(&SockAddr::unix(path)?).map(|()| socket)
+    };
+    [Type::DGRAM, Type::STREAM].into_iter().find_map(|kind| sockets.iter().find_map(|path| connect(kind, path).ok()))
 }
 
 #[cfg(test)]

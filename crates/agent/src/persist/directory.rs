@@ -2,21 +2,21 @@
 //!
 //! Invariants: files and folders are readable by their owner only, since they may hold tokens.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::PathBuf;
 
 use local::store::Disk;
+use platform::files::{self, Options, private};
 
 pub(super) struct Directory(pub PathBuf);
 
 impl Directory {
-    fn open(&self, path: &str, options: &mut OpenOptions) -> io::Result<File> {
-        let (path, options) = (self.0.join(path), options.create(true).mode(0o600));
+    fn open(&self, path: &str, options: &mut Options) -> io::Result<File> {
+        let (path, options) = (self.0.join(path), options.create(true));
         match (options.open(&path), path.parent()) {
             (Err(error), Some(folder)) if error.kind() == ErrorKind::NotFound => {
-                fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+                files::create_private_dirs(folder)?;
                 options.open(&path)
             }
             (opened, _) => opened,
@@ -43,11 +43,11 @@ impl Disk for Directory {
     }
 
     fn write(&mut self, path: &str, bytes: &[u8]) -> io::Result<()> {
-        self.open(path, OpenOptions::new().write(true).truncate(true))?.write_all(bytes)
+        self.open(path, private().write(true).truncate(true))?.write_all(bytes)
     }
 
     fn overwrite(&mut self, path: &str, bytes: &[u8]) -> io::Result<()> {
-        let mut file = self.open(path, OpenOptions::new().write(true))?;
+        let mut file = self.open(path, private().write(true))?;
         let length = usize::try_from(file.metadata()?.len()).map_err(io::Error::other)?;
         let mut padded = bytes.to_vec();
         padded.resize(length.max(bytes.len()), b' ');
@@ -55,11 +55,11 @@ impl Disk for Directory {
     }
 
     fn append(&mut self, path: &str, bytes: &[u8]) -> io::Result<()> {
-        self.open(path, OpenOptions::new().append(true))?.write_all(bytes)
+        self.open(path, private().append(true))?.write_all(bytes)
     }
 
     fn truncate(&mut self, path: &str, length: usize) -> io::Result<()> {
-        let file = if_present(OpenOptions::new().write(true).open(self.0.join(path)))?;
+        let file = if_present(private().write(true).open(self.0.join(path)))?;
         file.map_or(Ok(()), |file| file.set_len(length as u64))
     }
 
@@ -72,6 +72,6 @@ impl Disk for Directory {
     }
 
     fn sync(&mut self, path: &str) -> io::Result<()> {
-        if_present(File::open(self.0.join(path)))?.map_or(Ok(()), |file| file.sync_all())
+        if_present(files::sync(&self.0.join(path))).map(drop)
     }
 }

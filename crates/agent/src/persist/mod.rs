@@ -11,7 +11,6 @@ mod writer;
 
 use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
 use local::store::{Disk, JOURNAL, has_current_files};
@@ -26,14 +25,14 @@ pub fn write_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
 
 pub(crate) fn write_private_pieces(path: &Path, pieces: &[impl AsRef<[u8]>]) -> io::Result<()> {
     let dir = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    platform::files::create_private_dirs(dir)?;
     let aside = path.with_extension("tmp");
-    let file = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&aside)?;
+    let file = platform::files::private().write(true).create(true).truncate(true).open(&aside)?;
     let mut file = io::BufWriter::with_capacity(64 << 10, file);
     pieces.iter().try_for_each(|piece| file.write_all(piece.as_ref()))?;
     file.into_inner()?.sync_all()?;
     fs::rename(&aside, path)?;
-    fs::File::open(dir)?.sync_all()
+    platform::files::sync(dir)
 }
 
 /// Fails if another program would miss registrations in this data directory, because only the journal has them.

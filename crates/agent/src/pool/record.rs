@@ -3,9 +3,8 @@
 //! Invariants: a line that must not be lost is on disk before the next one is written; write errors are logged and do
 //! not end the pool.
 
-use std::fs::{self, OpenOptions};
+use std::fs::{self};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use gossip::serf::consul::PoolKind;
@@ -80,7 +79,7 @@ fn put(path: &Path, write: &SnapshotWrite) -> io::Result<()> {
     };
     let network = if path.ends_with(LAN_FILE) { "lan" } else { "wan" };
     let _timer = net::meter::Timer::start(metrics::histogram!(name, "network" => network));
-    let open = || OpenOptions::new().create(true).append(true).mode(MODE).open(path);
+    let open = || platform::files::with_mode(MODE).create(true).append(true).open(path);
     match write {
         SnapshotWrite::Append(line) => open()?.write_all(line.as_bytes()),
         SnapshotWrite::AppendDurably(line) => {
@@ -90,7 +89,7 @@ fn put(path: &Path, write: &SnapshotWrite) -> io::Result<()> {
         }
         SnapshotWrite::Replace(text) => {
             let beside = path.with_extension("snapshot.compact");
-            let mut compact = OpenOptions::new().create(true).truncate(true).write(true).mode(MODE).open(&beside)?;
+            let mut compact = platform::files::with_mode(MODE).create(true).truncate(true).write(true).open(&beside)?;
             compact.write_all(text.as_bytes())?;
             compact.sync_all()?;
             fs::rename(&beside, path)

@@ -1,14 +1,13 @@
 //! The memory profile: resident memory by mapping, as the kernel counts it.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::time::Duration;
-use std::{fs, io};
 
 use super::{Profile, Sample};
 
-#[expect(clippy::disallowed_methods, reason = "this file of /proc is on no disk")]
 pub fn memory() -> io::Result<Profile> {
-    let smaps = fs::read("/proc/self/smaps")?;
+    let smaps = platform::profile::mappings()?;
     let mut resident = BTreeMap::<Vec<String>, u64>::new();
     let mut mapping = Vec::new();
     for line in String::from_utf8_lossy(&smaps).lines() {

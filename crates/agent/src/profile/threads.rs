@@ -1,9 +1,10 @@
 //! The threads of this process: what they wait for, and when they ran.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::time::Duration;
-use std::{fs, io};
 
+use platform::profile::read_for_each_thread;
 use serde_json::json;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -19,7 +20,7 @@ static RECORDING: Semaphore = Semaphore::const_new(1);
 
 /// Each thread, with the kernel function in which it waits.
 pub fn threads() -> io::Result<Profile> {
-    let samples = read_each("wchan")?.into_iter().map(|thread| {
+    let samples = read_for_each_thread("wchan")?.into_iter().map(|thread| {
         let place = if matches!(thread.content.as_str(), "" | "0") { "[running]".to_owned() } else { thread.content };
         Sample { stack: vec![place, format!("[{}]", thread.name)], value: 1 }
     });
@@ -63,30 +64,11 @@ pub async fn timeline(span: Duration) -> io::Result<String> {
 
 /// For each thread, the total time that it has run and that it has waited for a CPU.
 async fn scheduled_ns() -> io::Result<BTreeMap<String, [u64; 2]>> {
-    let threads = tokio::task::spawn_blocking(|| read_each("schedstat")).await??;
+    let threads = tokio::task::spawn_blocking(|| read_for_each_thread("schedstat")).await??;
     let totals = threads.iter().filter_map(|thread| {
         let mut numbers = thread.content.split(' ').map_while(|number| number.parse().ok());
         Some((format!("{} {}", thread.name, thread.id), [numbers.next()?, numbers.next()?]))
     });
     let totals: BTreeMap<_, _> = totals.collect();
     if totals.is_empty() { Err(io::Error::other("this kernel keeps no scheduler statistics")) } else { Ok(totals) }
-}
-
-/// A file of one thread in `/proc`.
-struct ThreadFile {
-    id: String,
-    name: String,
-    /// Empty if this kernel does not have the file.
-    content: String,
-}
-
-#[expect(clippy::disallowed_methods, reason = "these files of /proc are on no disk")]
-fn read_each(file: &str) -> io::Result<Vec<ThreadFile>> {
-    // A thread may end while the list is read.
-    let threads = fs::read_dir("/proc/self/task")?.flatten().filter_map(|entry| {
-        let read = |file| fs::read_to_string(entry.path().join(file)).ok().map(|text| text.trim().to_owned());
-        let id = entry.file_name().into_string().ok()?;
-        Some(ThreadFile { id, name: read("comm")?, content: read(file).unwrap_or_default() })
-    });
-    Ok(threads.collect())
 }

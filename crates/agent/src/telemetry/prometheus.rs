@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use super::gauges::Process;
 use super::name::{Kind, Name};
 use super::series::Totals;
 
@@ -151,19 +150,19 @@ pub(super) fn go_float(value: f64) -> String {
 
 /// The process metrics that every Prometheus client exports, and equivalents of those of Go's runtime.
 pub(super) fn add_process(text: &mut Text) {
-    let Some(process) = Process::read() else { return };
+    let Some(process) = platform::host::Process::read() else { return };
     let gauges = [
         ("go_memstats_alloc_bytes", "Resident anonymous memory in bytes.", process.allocated_bytes),
         ("go_memstats_heap_alloc_bytes", "Resident anonymous memory in bytes.", process.allocated_bytes),
         ("go_memstats_sys_bytes", "Resident memory size in bytes.", process.resident_bytes),
-        ("go_threads", "Number of threads.", process.threads),
         ("process_max_fds", "Maximum number of open file descriptors.", process.max_fds),
         ("process_open_fds", "Number of open file descriptors.", process.open_fds),
         ("process_resident_memory_bytes", "Resident memory size in bytes.", process.resident_bytes),
         ("process_start_time_seconds", "Start time of the process since unix epoch in seconds.", process.start_seconds),
         ("process_virtual_memory_bytes", "Virtual memory size in bytes.", process.virtual_bytes),
     ];
-    for (name, help, value) in gauges {
+    let threads = process.threads.map(|count| ("go_threads", "Number of threads.", count));
+    for (name, help, value) in gauges.into_iter().chain(threads) {
         text.put_plain(Kind::Gauge, name, help, value);
     }
     if let Ok(runtime) = tokio::runtime::Handle::try_current() {

@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use metrics::{Key, Label};
 use net::dial;
+use platform::sockets::{UnixDatagram, connect_unix_datagram};
 use tokio::io::AsyncWriteExt;
-use tokio::net::{UdpSocket, UnixDatagram};
+use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
 
 use super::name::Kind;
@@ -207,9 +208,7 @@ impl Pusher {
 
     async fn connect(&self) -> io::Result<SinkTransport> {
         if let Some(path) = self.address.strip_prefix(UNIX_SCHEME) {
-            let socket = UnixDatagram::unbound()?;
-            socket.connect(path)?;
-            return Ok(SinkTransport::Unix(socket));
+            return connect_unix_datagram(path.as_ref()).map(SinkTransport::Unix);
         }
         if self.transport == Transport::Stream {
             return Ok(SinkTransport::Tcp(dial::tcp(&self.address, None).await.map_err(io::Error::other)?));

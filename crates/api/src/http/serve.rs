@@ -6,7 +6,6 @@
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +13,8 @@ use std::time::Duration;
 use net::connections::Refusal;
 use net::listen::canonical;
 use net::tls::server::Acceptor;
-use tokio::net::{TcpListener, UnixListener};
+use platform::sockets::UnixListener;
+use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
 
 use super::http1::Connection;
@@ -58,13 +58,13 @@ impl SocketOwner {
     pub fn own(&self, path: &Path) -> Result<(), String> {
         let SocketOwner { user, group, mode } = *self;
         let quoted = || go::quote(&path.display().to_string());
-        std::os::unix::fs::chown(path, user, group).map_err(|error| {
+        platform::files::set_owner(path, user, group).map_err(|error| {
             let (user, group) = (user.map_or(-1, i64::from), group.map_or(-1, i64::from));
             let reason = go::reason(&error);
             format!("failed setting ownership to {user}:{group} on {}: {reason}", quoted())
         })?;
         let Some(mode) = mode else { return Ok(()) };
-        std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).map_err(|error| {
+        platform::files::set_mode(path, mode).map_err(|error| {
             let reason = go::reason(&error);
             format!("failed setting permissions to {mode} on {}: {reason}", quoted())
         })
@@ -114,9 +114,7 @@ impl Listener {
     pub fn path(&self) -> Option<PathBuf> {
         match self {
             Listener::Tcp(_) | Listener::Tls(..) => None,
-            Listener::Unix(listener) => {
-                listener.local_addr().ok().and_then(|address| address.as_pathname().map(Path::to_owned))
-            }
+            Listener::Unix(listener) => platform::sockets::path_of(listener),
         }
     }
 }

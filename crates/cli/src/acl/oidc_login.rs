@@ -59,14 +59,9 @@ pub(super) fn callback(invocation: &mut Invocation<'_>) -> Result<Request, Comma
     let state = params(url.query().unwrap_or_default()).remove("state").unwrap_or_default();
 
     invocation.io.say(format_args!("Log in with your browser. If it does not open, go to:\n\n    {url}\n"));
-    let browser = invocation.io.environment.get("BROWSER").map_or("xdg-open", String::as_str);
+    let mut browser = invocation.io.environment.get("BROWSER").map_or_else(platform::programs::browser, Command::new);
     // Without a browser on this machine, the user opens the address.
-    let _ = Command::new(browser)
-        .arg(url.as_str())
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn();
+    let _ = browser.arg(url.as_str()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
 
     let returned = invocation.block_on(async |_| tokio::time::timeout(WAIT_MAX, wait(listener, &state)).await)?;
     let mut returned = returned.map_err(|_| format!("{FAILED}: the browser has not come back in time"))?;

@@ -5,7 +5,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 
 use crate::client::{CLIENT, Request};
-use crate::{Command, Exit, Invocation, Io, child};
+use crate::{Command, Exit, Invocation, Io};
 
 const FLAGS: &[Flag] = &[
     Flag::new("log-level", Kind::Text, "The lowest level to print.").or("INFO"),
@@ -36,7 +36,7 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
         let (_, body) = client.open(request).await.map_err(|failure| format!("{words}: {failure}"))?;
         tokio::select! {
             () = print_lines(body, io) => Ok::<bool, String>(false),
-            () = child::interrupted() => Ok(true),
+            _ = platform::signals::interrupted_by() => Ok(true),
         }
     })??;
     if interrupted {

@@ -22,7 +22,8 @@ const FLAGS: &[Flag] = &[
     Flag::new("ignore-envoy-compatibility", Kind::Bool, "Run Envoy without checking its version."),
     Flag::new("admin-bind", Kind::Text, "Address of Envoy's admin interface, which has no access control.")
         .or("localhost:19000"),
-    Flag::new("admin-access-log-path", Kind::Text, "Access log of the admin interface.").or("/dev/null"),
+    Flag::new("admin-access-log-path", Kind::Text, "Access log of the admin interface.")
+        .or(platform::files::NULL_DEVICE),
     Flag::new("grpc-ca-path", Kind::Text, "Directory of such CA files. Also CONSUL_GRPC_CAPATH."),
     Flag::new("no-central-config", Kind::Bool, "Ignore the bootstrap settings in the proxy's Config."),
     Flag::new("envoy-ready-bind-address", Kind::Text, "IP address on which Envoy serves /ready."),
@@ -87,7 +88,7 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
         admin,
         admin_access_log_path: Some(parsed.text("admin-access-log-path"))
             .filter(|path| !path.is_empty())
-            .unwrap_or("/dev/null"),
+            .unwrap_or(platform::files::NULL_DEVICE),
         ready,
         prometheus,
         omits_deprecated_tags: parsed.bool("omit-deprecated-tags"),

@@ -1,16 +1,12 @@
 //! Replaces this process with Envoy.
 //!
-//! Invariants: the bootstrap configuration, which contains the token, is neither on a disk nor on a command line.
+//! Invariants: the bootstrap configuration, which contains the token, is in no named file and on no command line.
 
 use std::convert::Infallible;
-use std::fs::File;
-use std::io::{self, Write as _};
-use std::os::fd::AsRawFd as _;
-use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
 use go::flags::Parsed;
-use nix::sys::memfd::{MFdFlags, memfd_create};
+use platform::{Feature, programs};
 use xds::Version;
 
 /// Without one of these options, hot restart is turned off, so that several proxies can run on one machine.
@@ -20,6 +16,7 @@ const HOT_RESTART: [&str; 5] =
 /// The program to run, if its version is supported.
 pub(super) fn binary(parsed: &Parsed) -> Result<&str, String> {
     const HINT: &str = "To run it anyway, use -ignore-envoy-compatibility.";
+    Feature::StartingEnvoy.require().map_err(|error| error.to_string())?;
     let binary = Some(parsed.text("envoy-binary")).filter(|path| !path.is_empty()).unwrap_or("envoy");
     if parsed.bool("ignore-envoy-compatibility") {
         return Ok(binary);
@@ -36,14 +33,14 @@ pub(super) fn binary(parsed: &Parsed) -> Result<&str, String> {
 }
 
 pub(super) fn exec(binary: &str, bootstrap: &str, arguments: &[String]) -> Result<Infallible, String> {
-    let failed = |error: io::Error| format!("Failed to exec envoy: {binary}: {}", go::reason(&error));
-    let mut file =
-        File::from(memfd_create(c"bootstrap.json", MFdFlags::empty()).map_err(|errno| failed(errno.into()))?);
-    file.write_all(bootstrap.as_bytes()).map_err(failed)?;
-    let mut command = Command::new(binary);
-    command.args(["--config-path", &format!("/dev/fd/{}", file.as_raw_fd())]);
-    if !arguments.iter().any(|argument| HOT_RESTART.iter().any(|option| argument.starts_with(option))) {
-        command.arg("--disable-hot-restart");
-    }
-    Err(failed(command.args(arguments).exec()))
+    let error = programs::exec_with_secret_file(bootstrap.as_bytes(), |path| {
+        let mut command = Command::new(binary);
+        command.args(["--config-path", path]);
+        if !arguments.iter().any(|argument| HOT_RESTART.iter().any(|option| argument.starts_with(option))) {
+            command.arg("--disable-hot-restart");
+        }
+        command.args(arguments);
+        command
+    });
+    Err(format!("Failed to exec envoy: {binary}: {}", go::reason(&error)))
 }

@@ -99,6 +99,7 @@ fn opposite(rule: &Rule) -> Rule {
 }
 
 fn iptables(rule: &Rule, namespace: Option<&str>) -> Result<(), String> {
+    platform::Feature::Iptables.require().map_err(|error| error.to_string())?;
     let program = if namespace.is_some() { "nsenter" } else { "iptables" };
     let mut command = Command::new(program);
     if let Some(path) = namespace {

@@ -2,9 +2,8 @@
 //!
 //! Invariants: only the owner can read them, and nothing that existed before is overwritten or deleted.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use flate2::Compression;
@@ -30,7 +29,7 @@ impl Bundle {
             return Err(format!("output archive already exists: {}", archive.display()));
         }
         let parents = directory.parent().map_or(Ok(()), fs::create_dir_all);
-        let created = parents.and_then(|()| DirBuilder::new().mode(0o700).create(&directory));
+        let created = parents.and_then(|()| platform::files::create_private_dir(&directory));
         created
             .map_err(|error| format!("could not create output directory: mkdir {output}: {}", go::reason(&error)))?;
         Ok(Bundle { directory, archive })
@@ -63,5 +62,5 @@ impl Bundle {
 }
 
 fn create_private(path: &Path) -> io::Result<File> {
-    File::options().write(true).create_new(true).mode(PRIVATE).open(path)
+    platform::files::with_mode(PRIVATE).write(true).create_new(true).open(path)
 }

@@ -21,7 +21,7 @@ use wire::time::GoTime;
 use self::bundle::Bundle;
 use crate::client::{CLIENT, Client, Path, Request};
 use crate::text::indented;
-use crate::{Command, Exit, Invocation, Io, child};
+use crate::{Command, Exit, Invocation, Io};
 
 const FLAGS: &[Flag] = &[
     Flag::new(
@@ -157,7 +157,7 @@ struct Recording<'a> {
 
 impl Recording<'_> {
     async fn run(&self) {
-        let (plan, interrupted) = (self.plan, child::ended_by());
+        let (plan, interrupted) = (self.plan, platform::signals::ended_by());
         self.say("==> Starting debugger and capturing static information...");
         self.say(format_args!("     Agent Version: '{}'", plan.agent_version));
         self.say(format_args!("          Interval: '{}'", plan.interval));

@@ -7,9 +7,9 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use go::flags::{Flag, Kind};
-use nix::sys::signal::Signal;
+use platform::programs::{self, Child};
+use platform::signals::{self, Signal};
 use state::kv::Key;
-use tokio::process::Child;
 use tokio::time::timeout;
 use wire::duration::GoDuration;
 
@@ -138,15 +138,14 @@ impl LockedProgram {
         } else {
             command.stdin(Stdio::null());
         }
-        command
-            .spawn()
+        Child::dependent(command)
             .map_err(|error| format!("Error starting handler: {}", child::start_refusal(&self.words, &error)))
     }
 }
 
 async fn hold(lock: &Lock, name: &str, locked: &LockedProgram, client: &Client, io: &mut Io) -> Exit {
     // One listener for the whole time: a signal between two steps must not get lost.
-    let mut interrupted = child::ended_by();
+    let mut interrupted = signals::ended_by();
     locked.tell(io, "Attempting lock acquisition");
     let session = match Session::create(client, name, lock.deletes()).await {
         Ok(session) => session,
@@ -187,7 +186,7 @@ async fn work(
     session: &Session,
     locked: &LockedProgram,
     client: &Client,
-    interrupted: &mut (impl Future<Output = Signal> + Unpin),
+    interrupted: &mut (impl Future<Output = Option<Signal>> + Unpin),
     io: &mut Io,
 ) -> i32 {
     let mut program = match locked.start(io) {
@@ -210,7 +209,7 @@ async fn work(
         }
         signal = interrupted => {
             locked.tell(io, "Shutdown triggered, killing child");
-            Some(signal)
+            signal
         }
     };
     if let Err(complaint) = stop(&mut program, signal, locked, io).await {
@@ -222,7 +221,7 @@ async fn work(
 /// Prints an error if the program failed, and returns whether it did.
 fn tell_ending(ended: std::io::Result<std::process::ExitStatus>, io: &mut Io) -> bool {
     let ending = match ended {
-        Ok(status) => child::ending(status),
+        Ok(status) => programs::ending(status),
         Err(error) => Some(go::reason(&error)),
     };
     if let Some(ending) = &ending {
@@ -233,12 +232,13 @@ fn tell_ending(ended: std::io::Result<std::process::ExitStatus>, io: &mut Io) ->
 
 async fn stop(program: &mut Child, signal: Option<Signal>, locked: &LockedProgram, io: &mut Io) -> Result<(), String> {
     let Some(pid) = program.id() else { return Ok(()) };
-    // Compat: these two are forwarded to the program first.
-    if let Some(signal @ (Signal::SIGINT | Signal::SIGTERM)) = signal {
-        child::send(pid, signal).map_err(|error| format!("Failed to terminate {pid}: {error}"))?;
+    let failed = |what: &str, error: std::io::Error| format!("Failed to {what} {pid}: {}", go::reason(&error));
+    // Compat: an interrupt or a request to terminate is forwarded to the program first.
+    if let Some(signal) = signal {
+        programs::forward(pid, signal).map_err(|error| failed("terminate", error))?;
     }
     locked.tell(io, format_args!("Terminating child pid {pid}"));
-    child::send(pid, Signal::SIGTERM).map_err(|error| format!("Failed to terminate {pid}: {error}"))?;
+    program.terminate().map_err(|error| failed("terminate", error))?;
     if let Ok(ended) = timeout(GRACE, program.wait()).await {
         tell_ending(ended, io);
         locked.tell(io, "Child terminated");
@@ -246,7 +246,7 @@ async fn stop(program: &mut Child, signal: Option<Signal>, locked: &LockedProgra
     }
     locked.tell(io, "Child did not exit after grace period of 5s");
     locked.tell(io, format_args!("Killing child pid {pid}"));
-    child::send(pid, Signal::SIGKILL).map_err(|error| format!("Failed to kill {pid}: {error}"))?;
+    program.kill().map_err(|error| failed("kill", error))?;
     let ended = program.wait().await;
     tell_ending(ended, io);
     Ok(())

@@ -20,7 +20,7 @@ use super::source::Servers;
 use crate::client::{CLIENT, Client, Request, SERVER};
 use crate::file::{PUBLIC, replace};
 use crate::lock::{Lock, LockOptions, Mutex, Session};
-use crate::{Command, Exit, Invocation, Io, child};
+use crate::{Command, Exit, Invocation, Io};
 
 pub(super) const COMMAND: Command = Command {
     path: "snapshot agent",
@@ -102,7 +102,7 @@ impl SnapshotAgent<'_> {
 
     /// Each round logs in, registers and waits for the lock again. So it recovers from the loss of any of them.
     async fn until_signal(&mut self) -> Exit {
-        let mut interrupted = std::pin::pin!(child::ended_by());
+        let mut interrupted = platform::signals::ended_by();
         let presence = Presence::new(&self.settings.schedule);
         let terms = LockOptions { timeout: None, monitor_retries: 3 };
         let lock = Lock::Mutex(Mutex { key: self.settings.schedule.lock_key.as_str().into(), terms });

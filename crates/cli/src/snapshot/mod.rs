@@ -14,7 +14,6 @@ mod stored;
 
 use std::fs::File;
 use std::io::{self, Read, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use backup::encryption::Identities;
@@ -166,7 +165,7 @@ fn save(invocation: &mut Invocation<'_>) -> Exit {
 pub const FILE_MODE: u32 = 0o600;
 
 async fn write_file(body: Incoming, path: &str) -> Result<(), String> {
-    let create = std::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(FILE_MODE).open(path);
+    let create = platform::files::with_mode(FILE_MODE).write(true).create(true).truncate(true).open(path);
     let mut file = create.map_err(|error| opening(path, &error))?;
     copy_body(body, &mut file, path).await?;
     file.sync_all().map_err(|error| format!("sync {path}: {}", reason(&error)))
@@ -194,9 +193,7 @@ pub fn keep(unverified: &str, path: &str) -> Result<(), String> {
     })?;
     // The new name is durable once the directory is.
     let directory = Path::new(path).parent().filter(|parent| !parent.as_os_str().is_empty());
-    if let Ok(directory) = File::open(directory.unwrap_or(Path::new("."))) {
-        let _ = directory.sync_all();
-    }
+    let _ = platform::files::sync(directory.unwrap_or(Path::new(".")));
     Ok(())
 }
 

@@ -1,7 +1,6 @@
 //! The commands about stored backups: `status` asks the leader, and `list`, `fetch` and `keygen` need no agent.
 
 use std::io::{Seek as _, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
@@ -152,7 +151,8 @@ fn candidates<'a>(invocation: &mut Invocation<'_>, stored: &'a [Stored]) -> Resu
 
 fn download(invocation: &mut Invocation<'_>, one: &Stored, path: &str) -> Result<(NamedTempFile, Contents), String> {
     let directory = Path::new(path).parent().unwrap_or(Path::new("."));
-    let mut file = NamedTempFile::new_in(directory).map_err(|error| opening(path, &error))?;
+    let create = |path: &Path| platform::files::private().read(true).write(true).create_new(true).open(path);
+    let mut file = tempfile::Builder::new().make_in(directory, create).map_err(|error| opening(path, &error))?;
     let fetched = invocation.block_on(async |_| one.target.fetch(&one.backup, &mut file).await);
     fetched.map_err(|error| error.text)?.map_err(|error| format!("Error fetching {}: {error}", one.backup.name))?;
     let contents = file.rewind().and_then(|()| backup::verify(&mut file));
@@ -188,7 +188,7 @@ fn fetch(invocation: &mut Invocation<'_>) -> Exit {
 fn keygen(invocation: &mut Invocation<'_>) -> Exit {
     let (path, (identity, public)) = (file_argument(invocation)?, backup::encryption::generate());
     // Replacing a key would make its backups unreadable.
-    let file = std::fs::OpenOptions::new().write(true).create_new(true).mode(FILE_MODE).open(&path);
+    let file = platform::files::with_mode(FILE_MODE).write(true).create_new(true).open(&path);
     let written = file.and_then(|mut file| file.write_all(identity.as_bytes()).and_then(|()| file.sync_all()));
     written.map_err(|error| format!("Error writing the key: {}", opening(&path, &error)))?;
     invocation.io.say(public);

@@ -118,10 +118,10 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
         };
         tokio::select! {
             code = following => Ok(code),
-            signal = child::interrupted_by() => {
+            signal = platform::signals::interrupted_by() => {
                 // The handler gets the signal, too, and may continue after we have exited.
                 if let Some(pid) = running.get() {
-                    let _ = child::send(pid, signal);
+                    let _ = platform::programs::forward(pid, signal);
                 }
                 Ok(0)
             }
@@ -206,7 +206,7 @@ pub(super) async fn handle(
     let (status, ()) = tokio::join!(child.wait(), feed);
     running.set(None);
     let status = status.map_err(|error| format!("Error executing handler: {error}"))?;
-    match child::ending(status) {
+    match platform::programs::ending(status) {
         Some(ending) => Err(format!("Error executing handler: {ending}")),
         None => Ok(()),
     }

@@ -94,7 +94,7 @@ fn start(
     index: u64,
     environment: &Environment,
 ) -> Result<Child, (&'static str, String)> {
-    let command = child::command_with(|program| agent::program::command(program), words, shell, environment);
+    let command = child::command_with(|program| platform::programs::command(program), words, shell, environment);
     let mut command = command.map_err(|error| ("Failed to setup watch", error))?;
     command.env("CONSUL_INDEX", index.to_string());
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -122,7 +122,7 @@ async fn execute(words: &[String], shell: bool, update: &WatchUpdate, environmen
     let tail = parking_lot::Mutex::new(Tail::new(OUTPUT_BYTES));
     let (status, (), (), ()) = tokio::join!(child.wait(), feed, drain(out, &tail), drain(err, &tail));
     let ending = match status {
-        Ok(status) => child::ending(status),
+        Ok(status) => platform::programs::ending(status),
         Err(error) => Some(go::reason(&error)),
     };
     if let Some(error) = ending {

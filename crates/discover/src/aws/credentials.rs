@@ -117,8 +117,8 @@ impl Chain<'_> {
         } else if profile.keys().any(|key| key.starts_with("sso_")) {
             self.of_single_sign_on(profile).await
         } else if let Some(command) = profile.get("credential_process") {
-            let mut shell = Command::new("sh");
-            shell.args(["-c", command]);
+            let mut shell = Command::new(platform::programs::shell(None));
+            platform::programs::pass_to_shell(&mut shell, command.as_ref());
             let printed = local::output("credential_process", shell).await?;
             Credentials::from_json("credential_process", &printed)
         } else {

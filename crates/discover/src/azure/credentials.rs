@@ -77,7 +77,7 @@ fn sources(caller: &ProviderClient<'_>) -> Result<&'static [Source], String> {
 }
 
 async fn of_command_line(caller: &ProviderClient<'_>, api: &str) -> Result<String, String> {
-    let mut az = Command::new("az");
+    let mut az = Command::new(format!("az{}", platform::programs::SCRIPT_SUFFIX));
     az.env("PATH", caller.variable("PATH").ok_or("az: PATH is not set")?);
     az.args(["account", "get-access-token", "--output", "json", "--resource", api]);
     access_token("az", &local::output("az", az).await?)

@@ -6,8 +6,8 @@
 //! Invariants: nothing is written, and a file that a running Consul holds is refused. Damage ends in an error, not in
 //! a loop or a panic.
 
+use platform::files::FileExt as _;
 use std::fs::{File, TryLockError};
-use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 const MAGIC: u32 = 0xED0C_DAED;

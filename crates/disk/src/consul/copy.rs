@@ -2,9 +2,9 @@
 //!
 //! The source is only read. The copy is built next to the target and renamed when it is complete and synced.
 
-use std::fs::{self, File, Metadata};
+use platform::files::{copy_owner, create_private_dir, symlink, sync};
+use std::fs::{self, Metadata};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, lchown, symlink};
 use std::path::{Path, PathBuf};
 
 use replica::StoreError;
@@ -28,7 +28,7 @@ pub fn copy_without_raft(
         return Err(StoreError::Broken(format!("{} is not empty", target.display())));
     }
     let staging = target.with_added_extension("importing");
-    fs::DirBuilder::new().mode(0o700).create(&staging).map_err(|error| broken(&staging, "cannot create", &error))?;
+    create_private_dir(&staging).map_err(|error| broken(&staging, "cannot create", &error))?;
     let filled = add_raft(&staging).and_then(|()| copy_entries(&source, &staging, &raft_dir(&source)));
     let published = filled
         .and_then(|()| node_id.map_or(Ok(()), |id| write_node_id(&source, &staging, id)))
@@ -80,9 +80,9 @@ pub(crate) fn copy_entries(from: &Path, to: &Path, except: &Path) -> Result<(), 
             copy_entries(&from, &to, except)?;
             fs::set_permissions(&to, metadata.permissions()).map_err(failed)?;
         } else if metadata.is_symlink() {
-            fs::read_link(&from).and_then(|link| symlink(link, &to)).map_err(failed)?;
+            fs::read_link(&from).and_then(|link| symlink(&link, &to)).map_err(failed)?;
         } else if metadata.is_file() {
-            fs::copy(&from, &to).and_then(|_| File::open(&to)?.sync_all()).map_err(failed)?;
+            fs::copy(&from, &to).and_then(|_| sync(&to)).map_err(failed)?;
         } else {
             continue;
         }
@@ -111,7 +111,7 @@ fn set_owner_below(path: &Path, like: &Metadata) -> io::Result<()> {
 
 /// Operators import as root, but the agent runs as another user. Only root can give files away; other users keep them.
 fn set_owner(path: &Path, like: &Metadata) -> io::Result<()> {
-    match lchown(path, Some(like.uid()), Some(like.gid())) {
+    match copy_owner(path, like) {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
         result => result,
     }

@@ -66,6 +66,6 @@ pub fn forget_members(data_dir: &Path, names: &[String]) -> Result<(), StoreErro
         return Ok(());
     }
     fs::write(&path, kept)
-        .and_then(|()| File::open(&path)?.sync_all())
+        .and_then(|()| platform::files::sync(&path))
         .map_err(|error| broken(&path, "cannot write", &error))
 }

@@ -13,7 +13,7 @@ const READ_AT_ONCE: u64 = 256 << 10;
 /// Checks that the first `length` bytes are intact records. They are read from the disk, not from the kernel's cache.
 pub(crate) fn verify_segment(path: &Path, length: u64) -> Result<(), StoreError> {
     let file = files::open_to_read(path).map_err(|error| unreadable(path, &error))?;
-    files::forget_cached(&file, length);
+    platform::files::forget_cached(&file, length);
     let (mut rest, mut bytes, mut base) = (file.take(length), Vec::new(), 0);
     while (base as u64) < length {
         let read = (&mut rest).take(READ_AT_ONCE.max(bytes.len() as u64)).read_to_end(&mut bytes);

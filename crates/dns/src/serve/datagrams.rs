@@ -6,15 +6,12 @@
 //!
 //! Invariants: this takes no additional system call.
 
-use std::io::{self, IoSlice, IoSliceMut};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6, UdpSocket};
-use std::os::fd::AsRawFd;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use nix::libc::{in_pktinfo, in6_pktinfo};
-use nix::sys::socket::{
-    ControlMessage, ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg, sendmsg, setsockopt, sockopt,
-};
+pub(super) use platform::sockets::control_buffer;
+use platform::sockets::{self, Destination};
 
 /// A burst of requests should not be lost while answers are being made.
 const BUFFER_BYTES: usize = 4 << 20;
@@ -33,16 +30,8 @@ pub struct Datagrams {
 pub(super) struct Client {
     /// As reported by the socket: may be an IPv4-mapped IPv6 address.
     address: SocketAddr,
-    asked: Destination,
-}
-
-/// The destination address of a packet, in the form that the kernel needs for the reply.
-#[derive(Debug, Clone, Copy)]
-enum Destination {
-    /// The address that the socket is bound to.
-    Own,
-    V4(in_pktinfo),
-    V6(in6_pktinfo),
+    /// `None` if the system chooses the source of the reply.
+    asked: Option<Destination>,
 }
 
 impl Client {
@@ -59,7 +48,7 @@ impl Datagrams {
         let socket = net::listen::udp(address, |socket| {
             // Without `is_shared`, no other process may bind this port, or it would get some of our packets.
             if is_shared {
-                socket.set_reuse_port(true)?;
+                sockets::share_port(socket)?;
             }
             Ok(())
         })?;
@@ -68,15 +57,12 @@ impl Datagrams {
 
     pub(super) fn of(socket: UdpSocket) -> io::Result<Self> {
         // The kernel may grant less.
-        let _ = setsockopt(&socket, sockopt::RcvBuf, &BUFFER_BYTES);
+        let _ = socket2::SockRef::from(&socket).set_recv_buffer_size(BUFFER_BYTES);
         socket.set_nonblocking(false)?;
         socket.set_read_timeout(Some(RECEIVE_TIMEOUT))?;
         let is_wildcard = socket.local_addr()?.ip().is_unspecified();
         if is_wildcard {
-            match socket.local_addr()? {
-                SocketAddr::V4(_) => setsockopt(&socket, sockopt::Ipv4PacketInfo, &true)?,
-                SocketAddr::V6(_) => setsockopt(&socket, sockopt::Ipv6RecvPacketInfo, &true)?,
-            }
+            sockets::report_destinations(&socket)?;
         }
         Ok(Datagrams { socket, is_wildcard })
     }
@@ -89,36 +75,20 @@ impl Datagrams {
 
     /// Waits for a packet, for [`RECEIVE_TIMEOUT`] at most. `control` is a buffer for the packet's metadata.
     pub(super) fn receive(&self, packet: &mut [u8], control: &mut [u8]) -> io::Result<(usize, Client)> {
-        if !self.is_wildcard {
-            let (length, address) = self.socket.recv_from(packet)?;
-            return Ok((length, Client { address, asked: Destination::Own }));
-        }
-        let mut packet = [IoSliceMut::new(packet)];
-        let received =
-            recvmsg::<SockaddrStorage>(self.socket.as_raw_fd(), &mut packet, Some(control), MsgFlags::empty())?;
-        let address = received.address.as_ref().and_then(socket_address);
-        let address = address.ok_or_else(|| io::Error::other("packet has no source address"))?;
-        let asked = received.cmsgs()?.find_map(|message| match message {
-            ControlMessageOwned::Ipv4PacketInfo(info) => Some(Destination::V4(from_there_v4(info))),
-            ControlMessageOwned::Ipv6PacketInfo(info) => Some(Destination::V6(from_there_v6(info))),
-            _ => None,
-        });
-        Ok((received.bytes, Client { address, asked: asked.unwrap_or(Destination::Own) }))
+        let (length, address, asked) = if self.is_wildcard {
+            sockets::receive(&self.socket, packet, control)?
+        } else {
+            self.socket.recv_from(packet).map(|(length, address)| (length, address, None))?
+        };
+        Ok((length, Client { address, asked }))
     }
 
     /// Sends a reply from the address that the client queried.
     pub(super) fn reply(&self, reply: &[u8], client: &Client) -> io::Result<()> {
-        let control = match &client.asked {
-            Destination::Own => {
-                self.socket.send_to(reply, client.address)?;
-                return Ok(());
-            }
-            Destination::V4(info) => ControlMessage::Ipv4PacketInfo(info),
-            Destination::V6(info) => ControlMessage::Ipv6PacketInfo(info),
-        };
-        let to = SockaddrStorage::from(client.address);
-        sendmsg(self.socket.as_raw_fd(), &[IoSlice::new(reply)], &[control], MsgFlags::empty(), Some(&to))?;
-        Ok(())
+        match &client.asked {
+            Some(asked) => sockets::send_from(&self.socket, reply, asked, client.address),
+            None => self.socket.send_to(reply, client.address).map(drop),
+        }
     }
 
     /// Sends an empty packet to this socket, so that [`Datagrams::receive`] returns.
@@ -137,29 +107,6 @@ impl Datagrams {
     pub(super) fn port(&self) -> u16 {
         self.socket.local_addr().unwrap().port()
     }
-}
-
-/// A buffer for the metadata of one packet.
-pub(super) fn control_buffer() -> Vec<u8> {
-    nix::cmsg_space!(in6_pktinfo, in_pktinfo)
-}
-
-/// Replies from the address that was queried, over any interface that leads to the client.
-fn from_there_v4(info: in_pktinfo) -> in_pktinfo {
-    in_pktinfo { ipi_ifindex: 0, ipi_spec_dst: info.ipi_spec_dst, ipi_addr: info.ipi_addr }
-}
-
-/// The same for IPv6. A link-local address also needs its interface.
-fn from_there_v6(info: in6_pktinfo) -> in6_pktinfo {
-    let is_link_local = Ipv6Addr::from(info.ipi6_addr.s6_addr).is_unicast_link_local();
-    in6_pktinfo { ipi6_ifindex: if is_link_local { info.ipi6_ifindex } else { 0 }, ..info }
-}
-
-fn socket_address(address: &SockaddrStorage) -> Option<SocketAddr> {
-    if let Some(v4) = address.as_sockaddr_in() {
-        return Some(SocketAddrV4::from(*v4).into());
-    }
-    address.as_sockaddr_in6().map(|v6| SocketAddrV6::from(*v6).into())
 }
 
 #[cfg(test)]

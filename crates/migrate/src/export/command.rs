@@ -3,7 +3,6 @@
 //! Consul has no such command. It works without an agent and prints no secrets.
 
 use std::fs;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use cli::{Command, Exit, Invocation, text};
@@ -78,7 +77,7 @@ fn export_archive(invocation: &mut Invocation<'_>, release: Release, source: &Pa
     let exported = Exported::of_archive(&fs::read(source).map_err(|error| failed("open", source, &error))?, release)?;
     report(invocation, release, Vec::new(), &exported.report)?;
     let Some(target) = target else { return Ok(0) };
-    let file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(target);
+    let file = platform::files::private().write(true).create_new(true).open(target);
     let mut file = file.map_err(|error| failed("create", target, &error))?;
     if let Err(error) = exported.write_archive(&mut file).and_then(|()| file.sync_all()) {
         // The first error is the one to report.

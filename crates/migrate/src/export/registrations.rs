@@ -4,7 +4,6 @@
 //! Invariants: a check of a kind that the release lacks stays, and is critical.
 
 use std::collections::BTreeSet;
-use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -71,7 +70,7 @@ impl Registrations {
             let path = data_dir.join(path);
             let before = path.metadata()?;
             write_private(&path, content.to_string().as_bytes())?;
-            lchown(&path, Some(before.uid()), Some(before.gid()))?;
+            platform::files::copy_owner(&path, &before)?;
         }
         self.names.apply(data_dir)
     }

@@ -140,7 +140,7 @@ fn perform(
 ) -> Result<Status, CommandError> {
     let request = Request::put(cli::client::Path::to("/v1/operator/migration/", action.word()));
     let request = flags.iter().fold(request, |request, flag| request.with_if(invocation.parsed.bool(flag), flag));
-    let (mut signal,) = invocation.block_on(async |_| (Box::pin(cli::child::ended_by()),))?;
+    let (mut signal,) = invocation.block_on(async |_| (platform::signals::ended_by(),))?;
     let mut ask = |invocation: &mut Invocation<'_>, pause, request| {
         let asked = invocation.block_on(async |client| {
             tokio::select! {

@@ -39,7 +39,7 @@ impl Dialer {
         }
         let mut socket = self.connect(address).await?;
         if kind == FirstByte::Raft {
-            socket2::SockRef::from(&socket).set_tcp_user_timeout(Some(RAFT_UNACKNOWLEDGED))?;
+            platform::sockets::limit_unacknowledged(&socket, RAFT_UNACKNOWLEDGED)?;
         }
         let mut stream: BoxedStream = match self.tls.caller() {
             Some(caller) => {

@@ -21,11 +21,12 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("replica", &["acl", "bridge", "state", "wire"]),
     ("xds", &["go", "acl", "ca", "filter", "state", "wire"]),
     // I/O.
-    ("disk", &["replica", "state", "wire"]),
-    ("net", &["go", "gossip", "wire"]),
-    ("discover", &["net", "wire"]),
-    ("backup", &["go", "discover", "net", "replica", "state", "wire"]),
-    ("server", &["go", "acl", "bridge", "disk", "net", "replica", "state", "wire"]),
+    ("platform", &["go"]),
+    ("disk", &["platform", "replica", "state", "wire"]),
+    ("net", &["platform", "go", "gossip", "wire"]),
+    ("discover", &["platform", "net", "wire"]),
+    ("backup", &["platform", "go", "discover", "net", "replica", "state", "wire"]),
+    ("server", &["platform", "go", "acl", "bridge", "disk", "net", "replica", "state", "wire"]),
     (
         "cluster",
         &[
@@ -36,32 +37,50 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "agent",
         &[
-            "go", "acl", "ca", "cluster", "discover", "doctor", "filter", "gossip", "local", "net", "server", "state",
-            "wire",
+            "platform", "go", "acl", "ca", "cluster", "discover", "doctor", "filter", "gossip", "local", "net",
+            "server", "state", "wire",
         ],
     ),
     // Interfaces.
     ("ui", &[]),
-    ("api", &["go", "acl", "ca", "agent", "cluster", "filter", "local", "net", "server", "state", "ui", "wire", "xds"]),
+    (
+        "api",
+        &[
+            "platform", "go", "acl", "ca", "agent", "cluster", "filter", "local", "net", "server", "state", "ui",
+            "wire", "xds",
+        ],
+    ),
     // A client of the HTTP API. It compiles beside `server` and `agent`.
-    ("cli", &["go", "acl", "backup", "discover", "doctor", "filter", "hcl", "net", "replica", "state", "wire", "xds"]),
-    ("migrate", &["go", "acl", "ca", "agent", "cli", "cluster", "disk", "replica", "server", "state", "wire", "xds"]),
-    ("proxy", &["go", "acl", "agent", "ca", "cli", "net", "state"]),
-    ("dns", &["acl", "agent", "cluster", "net", "server", "state", "wire"]),
+    (
+        "cli",
+        &[
+            "platform", "go", "acl", "backup", "discover", "doctor", "filter", "hcl", "net", "replica", "state",
+            "wire", "xds",
+        ],
+    ),
+    (
+        "migrate",
+        &[
+            "platform", "go", "acl", "ca", "agent", "cli", "cluster", "disk", "replica", "server", "state", "wire",
+            "xds",
+        ],
+    ),
+    ("proxy", &["platform", "go", "acl", "agent", "ca", "cli", "net", "state"]),
+    ("dns", &["platform", "acl", "agent", "cluster", "net", "server", "state", "wire"]),
     ("ads", &["acl", "agent", "cluster", "net", "server", "state", "wire", "xds"]),
     // Assembly.
-    ("config", &["go", "acl", "hcl", "wire"]),
+    ("config", &["platform", "go", "acl", "hcl", "wire"]),
     (
         "curule",
         &[
-            "go", "acl", "ads", "ca", "agent", "api", "backup", "cli", "cluster", "config", "discover", "dns",
-            "gossip", "local", "migrate", "net", "proxy", "server", "state", "wire", "xds",
+            "platform", "go", "acl", "ads", "ca", "agent", "api", "backup", "cli", "cluster", "config", "discover",
+            "dns", "gossip", "local", "migrate", "net", "proxy", "server", "state", "wire", "xds",
         ],
     ),
 ];
 
 /// The crates for tests and measurements. Crates that ship may use them only in their tests.
-const TEST_CRATES: &[(&str, &[&str])] = &[
+pub(crate) const TEST_CRATES: &[(&str, &[&str])] = &[
     ("bench", &["acl", "agent", "api", "cluster", "gossip", "net", "server", "state", "wire", "xds"]),
     // It uses no crate of ours, so that it tests Consul in the same way.
     ("conformance", &[]),
@@ -77,9 +96,9 @@ const TEST_CRATES: &[(&str, &[&str])] = &[
 ];
 
 /// The tests of the program falsify a log and replay a recorded migration, which needs their formats. They also
-/// compare the kinds of findings with the manual.
-const ONLY_IN_TESTS: [(&str, &str); 4] =
-    [("curule", "bridge"), ("curule", "disk"), ("curule", "doctor"), ("curule", "replica")];
+/// compare the kinds of findings with the manual. `platform` compares its facts in Go's JSON.
+const ONLY_IN_TESTS: [(&str, &str); 5] =
+    [("platform", "wire"), ("curule", "bridge"), ("curule", "disk"), ("curule", "doctor"), ("curule", "replica")];
 
 #[test]
 fn crates_use_only_what_lies_below_them() {

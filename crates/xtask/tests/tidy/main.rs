@@ -7,6 +7,7 @@ mod arrows;
 mod dependencies;
 mod grid;
 mod links;
+mod platform;
 mod purity;
 mod queries;
 mod sources;

@@ -7,11 +7,11 @@ use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use ::agent::Agent;
-use ::agent::host::Host;
 use ::agent::logbook;
 use acl::{Access, Secret};
 use bytes::Bytes;
 use net::blocking::Lane;
+use platform::host::Host;
 use tokio::sync::mpsc;
 
 use crate::Api;

@@ -14,9 +14,13 @@ use nix::unistd::Pid;
 /// A shell reports a process that a signal has ended as this plus the signal's number.
 const SIGNALED: i32 = 128;
 
-/// Returns the agent's exit code.
-#[expect(clippy::disallowed_methods, reason = "this process has no runtime")]
-pub(crate) fn supervise_agent() -> io::Result<u8> {
+/// Returns the agent's exit code, or `None` at once unless this is process 1.
+#[must_use]
+pub fn supervise_as_init() -> Option<io::Result<u8>> {
+    (std::process::id() == 1).then(supervise)
+}
+
+fn supervise() -> io::Result<u8> {
     let mut arguments = std::env::args_os();
     // In a group of its own, the agent does not get a terminal's Ctrl-C a second time.
     let mut command = Command::new(std::env::current_exe()?);

@@ -7,32 +7,11 @@ use std::fs;
 use std::io;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use serde::Serialize;
-
-use super::Root;
-
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Platform {
-    pub hostname: String,
-    /// Seconds.
-    pub uptime: u64,
-    /// Seconds since the epoch.
-    pub boot_time: u64,
-    pub procs: u64,
-    pub os: String,
-    pub platform: String,
-    pub platform_family: String,
-    pub platform_version: String,
-    pub kernel_version: String,
-    pub kernel_arch: String,
-    pub virtualization_system: String,
-    pub virtualization_role: String,
-    pub host_id: String,
-}
+use super::Machine;
+use crate::host::Platform;
 
 impl Platform {
-    pub(super) fn read(root: &Root, now: SystemTime) -> io::Result<Platform> {
+    pub(super) fn read(root: &Machine, now: SystemTime) -> io::Result<Platform> {
         let (platform, platform_version) = distribution(root);
         let (system, role) = virtualization(root);
         let uptime = uptime(root);
@@ -54,11 +33,11 @@ impl Platform {
     }
 }
 
-pub(super) fn uptime(root: &Root) -> f64 {
+pub(super) fn uptime(root: &Machine) -> f64 {
     root.text("proc/uptime").split_whitespace().next().and_then(|text| text.parse().ok()).unwrap_or(0.0)
 }
 
-fn boot_time(root: &Root, system: &str, uptime: f64, now: SystemTime) -> io::Result<u64> {
+fn boot_time(root: &Machine, system: &str, uptime: f64, now: SystemTime) -> io::Result<u64> {
     if system == "lxc" || system == "docker" {
         // In a container, uptime counts from the container's start, not the kernel's.
         let now = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
@@ -70,7 +49,7 @@ fn boot_time(root: &Root, system: &str, uptime: f64, now: SystemTime) -> io::Res
         .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "could not find btime"))
 }
 
-fn processes(root: &Root) -> io::Result<u64> {
+fn processes(root: &Machine) -> io::Result<u64> {
     let entries = fs::read_dir(root.path("proc"))?;
     let is_number = |name: &str| name.bytes().all(|byte| byte.is_ascii_digit());
     let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
@@ -78,7 +57,7 @@ fn processes(root: &Root) -> io::Result<u64> {
 }
 
 /// The machine's hardware id if it can be read, else the id of the installation, else that of this boot.
-fn host_id(root: &Root) -> String {
+fn host_id(root: &Machine) -> String {
     if let Some(id) = root.first_line("sys/class/dmi/id/product_uuid") {
         return id.to_lowercase();
     }
@@ -89,7 +68,7 @@ fn host_id(root: &Root) -> String {
 }
 
 /// The name and version of the distribution, by the file that it leaves in `/etc`.
-fn distribution(root: &Root) -> (String, String) {
+fn distribution(root: &Machine) -> (String, String) {
     let has_text = |path: &str| !root.text(path).is_empty();
     let release = |path: &str| release_number(&root.text(path));
     for path in ["etc/oracle-release", "etc/enterprise-release"] {
@@ -138,7 +117,7 @@ fn distribution(root: &Root) -> (String, String) {
     }
 }
 
-fn lsb(root: &Root) -> (String, String) {
+fn lsb(root: &Machine) -> (String, String) {
     let text = root.text("etc/lsb-release");
     (assigned(&text, "DISTRIB_ID"), assigned(&text, "DISTRIB_RELEASE"))
 }
@@ -202,7 +181,7 @@ const SIGNS: [(&str, &[&str], &str, &str); 10] = [
 ];
 
 /// The virtualization system, and whether this machine is a guest or a host of it.
-fn virtualization(root: &Root) -> (String, String) {
+fn virtualization(root: &Machine) -> (String, String) {
     let (mut system, mut role) = ("", "");
     if root.exists("proc/xen") {
         let controls = root.text("proc/xen/capabilities").contains("control_d");

@@ -3,13 +3,11 @@
 //! Invariants: a value that cannot be read is left out, never shown as zero.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use metrics::gauge;
+use platform::host::{Disk, Machine};
 
-use super::{Disk, Memory, Root, platform};
-
-/// A line of `/proc/stat`, in clock ticks: user, nice, system, idle, iowait, irq, softirq, steal.
+/// The times of a CPU, in clock ticks: user, nice, system, idle, iowait, irq, softirq, steal.
 type Ticks = [u64; 8];
 
 /// Reports the load of this machine.
@@ -28,15 +26,16 @@ impl HostMeter {
     }
 
     /// Sets the gauges. This reads files: call it where blocking is allowed.
+    #[expect(clippy::disallowed_methods, reason = "its caller uses a lane")]
     pub fn report(&mut self) {
-        let root = Root::new(Path::new("/"));
-        if let Ok(memory) = Memory::read(&root) {
+        let machine = Machine::this();
+        if let Ok(memory) = machine.memory() {
             gauge!("consul.host.memory.total").set(memory.total as f64);
             gauge!("consul.host.memory.available").set(memory.available as f64);
             gauge!("consul.host.memory.free").set(memory.free as f64);
             gauge!("consul.host.memory.used").set(memory.used as f64);
             gauge!("consul.host.memory.used_percent").set(memory.used_percent);
-            gauge!("consul.host.uptime").set(platform::uptime(&root).floor());
+            gauge!("consul.host.uptime").set(machine.uptime().floor());
         }
         if let Ok(disk) = Disk::of(&self.data_dir) {
             let labels = [("path", disk.path)];
@@ -46,7 +45,7 @@ impl HostMeter {
             gauge!("consul.host.disk.used_percent", &labels).set(disk.used_percent);
             gauge!("consul.host.disk.inodes_percent", &labels).set(disk.inodes_used_percent);
         }
-        for (cpu, ticks) in root.text("proc/stat").lines().filter_map(parse_cpu) {
+        for (cpu, ticks) in machine.cpu_times().lines().filter_map(parse_cpu) {
             let before = self.cpus.insert(cpu.to_owned(), ticks).unwrap_or_default();
             for (name, percent) in percentages(before, ticks).into_iter().flatten() {
                 gauge!(format!("consul.host.cpu.{name}"), "cpu" => cpu.to_owned()).set(percent);

@@ -6,23 +6,9 @@
 use std::io;
 
 use nix::sys::statfs::statfs;
-use serde::Serialize;
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Disk {
-    pub path: String,
-    /// Empty if the type is unknown.
-    pub fstype: String,
-    pub total: u64,
-    pub free: u64,
-    pub used: u64,
-    pub used_percent: f64,
-    pub inodes_total: u64,
-    pub inodes_used: u64,
-    pub inodes_free: u64,
-    pub inodes_used_percent: f64,
-}
+use crate::host::Disk;
+use crate::host::facts::percent;
 
 /// Magic numbers of common root file systems (`statfs(2)`) and Consul's names for them.
 const TYPES: [(i64, &str); 16] = [
@@ -45,7 +31,7 @@ const TYPES: [(i64, &str); 16] = [
 ];
 
 impl Disk {
-    pub(super) fn of(path: &str) -> io::Result<Disk> {
+    pub fn of(path: &str) -> io::Result<Disk> {
         let found = statfs(path)?;
         let block = u64::try_from(found.block_size()).unwrap_or(0);
         let size = |blocks: u64| blocks.saturating_mul(block);
@@ -69,8 +55,4 @@ impl Disk {
         }
         Ok(disk)
     }
-}
-
-fn percent(part: u64, whole: u64) -> f64 {
-    if whole == 0 { 0.0 } else { part as f64 / whole as f64 * 100.0 }
 }

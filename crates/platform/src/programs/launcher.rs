@@ -1,36 +1,30 @@
-//! Programs that the agent starts: script checks, watch handlers, remote execution jobs, `systemctl`.
+//! The settings of an agent's process, and those of the programs that it starts.
 //!
 //! The agent raises its limit of open files and turns huge pages off. Programs would inherit both, and some cannot
 //! cope: `select` supports only 1024 descriptors, others close every file up to the limit. So a program is started
-//! through this binary again ([`launch`]), which restores the original settings and then executes the program. Doing
+//! through this binary again ([`run_as_launcher`]), which restores the original settings and then executes the program. Doing
 //! that between `fork` and `exec` would need unsafe code, and a fork, which is slow for a server with a large state.
 //!
 //! Invariants: `NOTIFY_SOCKET` is removed from a program's environment, or it could send messages to systemd in the
 //! agent's name; starting a program that does not exist fails with the system's own error.
-//! Finding and starting a program reads its file, so call these functions in the lane `net::blocking::PROGRAMS`.
 //! Not here: programs started by the command line (`lock`, `watch`): that process does not change its own settings.
-
-#![expect(clippy::disallowed_methods, reason = "its callers use a lane")]
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
-use std::path::Path;
-use std::process::Stdio;
+use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use nix::sys::prctl::{get_thp_disable, set_thp_disable};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::unistd::{AccessFlags, access};
-use tokio::net::unix::pipe;
-use tokio::process::{Child, Command};
+use tokio::process::Command;
 
-/// Where systemd listens for the agent's messages.
-pub const NOTIFY_SOCKET: &str = "NOTIFY_SOCKET";
+use crate::service::NOTIFY_SOCKET;
+
 /// The name (`argv[0]`) under which this binary is to call [`launch`].
-pub const LAUNCHER: &str = "curule: starting a program";
-/// The binary of this process, also after an upgrade has replaced its file.
-const OWN_BINARY: &str = "/proc/self/exe";
+const LAUNCHER: &str = "curule: starting a program";
+/// macOS may refuse a higher limit of open files (`OPEN_MAX`).
+const OPEN_FILES_MAX: Option<u64> = if cfg!(target_os = "macos") { Some(10240) } else { None };
 /// The search path if `PATH` is not set.
 const DEFAULT_PATH: &str = "/bin:/usr/bin";
 /// The exit code that shells use for a file that cannot be executed.
@@ -45,23 +39,26 @@ struct Inherited {
 
 static INHERITED: OnceLock<Inherited> = OnceLock::new();
 
-/// Raises the soft limit of open files to the hard one, as every Go program does. Returns the former one.
-pub fn raise_open_files() -> u64 {
-    let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return 0 };
-    if soft < hard {
+/// How many files this process may have open.
+#[must_use]
+pub fn open_files_limit() -> Option<u64> {
+    getrlimit(Resource::RLIMIT_NOFILE).ok().map(|(soft, _)| soft)
+}
+
+/// Raises the soft limit of open files to the hard one, as every Go program does.
+pub fn raise_open_files() {
+    if let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) {
         // The agent also works with the lower limit.
-        let _ = setrlimit(Resource::RLIMIT_NOFILE, hard, hard);
+        let _ = setrlimit(Resource::RLIMIT_NOFILE, OPEN_FILES_MAX.unwrap_or(hard).clamp(soft, hard), hard);
     }
-    soft
 }
 
 /// Changes the settings of this process to what an agent needs. Programs are started with the original ones.
 pub fn prepare_process() {
-    let are_huge_pages_off = get_thp_disable().unwrap_or(false);
-    // Huge pages would make each of the allocator's arenas fully resident: 40 MiB for an idle agent that uses 5. If the
-    // kernel does not support this, the only cost is memory.
-    let _ = set_thp_disable(true);
-    let _ = INHERITED.set(Inherited { open_files: raise_open_files(), are_huge_pages_off });
+    // Huge pages would make each of the allocator's arenas fully resident: 40 MiB for an idle agent that uses 5.
+    let are_huge_pages_off = turn_huge_pages_off(true);
+    let _ = INHERITED.set(Inherited { open_files: open_files_limit().unwrap_or(0), are_huge_pages_off });
+    raise_open_files();
 }
 
 /// A command that runs a program with the settings that this process was started with.
@@ -69,8 +66,8 @@ pub fn prepare_process() {
 pub fn command(program: impl AsRef<OsStr>) -> Command {
     let program = program.as_ref();
     let Some(inherited) = INHERITED.get() else { return Command::new(program) };
-    let mut command = if is_startable(program) && Path::new(OWN_BINARY).exists() {
-        let mut launcher = Command::new(OWN_BINARY);
+    let mut command = if let Some(own) = own_binary().filter(|own| is_startable(program) && own.exists()) {
+        let mut launcher = Command::new(own);
         launcher.arg0(LAUNCHER).arg(inherited.open_files.to_string());
         launcher.arg(inherited.are_huge_pages_off.to_string()).arg(program);
         launcher
@@ -81,14 +78,22 @@ pub fn command(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
-/// Starts a program without input, in a process group of its own. Its stdout and stderr go to the returned pipe.
-///
-/// The command is consumed because it holds the write ends of the pipe: until it is dropped, the output never ends.
-pub(crate) fn spawn_with_output(mut command: Command) -> std::io::Result<(Child, pipe::Receiver)> {
-    let (reader, writer) = std::io::pipe()?;
-    let output = pipe::Receiver::from_owned_fd(reader.into())?;
-    let child = command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer).process_group(0).spawn()?;
-    Ok((child, output))
+/// On Linux, it is this binary also after an upgrade has replaced its file.
+fn own_binary() -> Option<PathBuf> {
+    if cfg!(target_os = "linux") { Some("/proc/self/exe".into()) } else { std::env::current_exe().ok() }
+}
+
+/// Returns the former setting. If the kernel does not support this, the only cost is memory.
+#[cfg(target_os = "linux")]
+fn turn_huge_pages_off(off: bool) -> bool {
+    let before = nix::sys::prctl::get_thp_disable().unwrap_or(false);
+    let _ = nix::sys::prctl::set_thp_disable(off);
+    before
+}
+
+#[cfg(target_os = "macos")]
+fn turn_huge_pages_off(_: bool) -> bool {
+    false
 }
 
 fn is_startable(program: &OsStr) -> bool {
@@ -100,10 +105,15 @@ fn is_startable(program: &OsStr) -> bool {
     std::env::split_paths(&path).any(|directory| is_executable(&directory.join(program)))
 }
 
-/// Replaces this process with the program that [`command`] was given. `arguments` are those of this process. Returns an
-/// exit code if the program cannot be started.
-#[expect(clippy::disallowed_macros, reason = "runs in another process")]
-pub fn launch(mut arguments: impl Iterator<Item = OsString>) -> u8 {
+/// If [`command`] has started this process, replaces it with the program. Returns an exit code if that fails, and `None`
+/// in any other process.
+#[must_use]
+pub fn run_as_launcher() -> Option<u8> {
+    let mut arguments = std::env::args_os();
+    (arguments.next()? == LAUNCHER).then(|| launch(arguments))
+}
+
+fn launch(mut arguments: impl Iterator<Item = OsString>) -> u8 {
     let mut setting = || arguments.next()?.into_string().ok();
     let (open_files, are_huge_pages_off) = (setting(), setting());
     if let (Some(Ok(soft)), Ok((_, hard))) =
@@ -111,7 +121,7 @@ pub fn launch(mut arguments: impl Iterator<Item = OsString>) -> u8 {
     {
         let _ = setrlimit(Resource::RLIMIT_NOFILE, soft.min(hard), hard);
     }
-    let _ = set_thp_disable(are_huge_pages_off.as_deref() == Some("true"));
+    turn_huge_pages_off(are_huge_pages_off.as_deref() == Some("true"));
     let program = arguments.next().unwrap_or_default();
     let error = std::process::Command::new(&program).args(arguments).exec();
     eprint!("fork/exec {}: {}", program.display(), go::reason(&error));

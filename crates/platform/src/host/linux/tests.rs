@@ -3,17 +3,18 @@
 use std::fs;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use super::{Host, Root};
+use super::Machine;
+use crate::host::Host;
 
 /// Creates a fake root directory with these files.
-fn machine(files: &[(&str, &str)]) -> (tempfile::TempDir, Root) {
+fn machine(files: &[(&str, &str)]) -> (tempfile::TempDir, Machine) {
     let directory = tempfile::tempdir().unwrap();
     for (path, text) in files {
         let path = directory.path().join(path);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, text).unwrap();
     }
-    let root = Root::new(directory.path());
+    let root = Machine::new(directory.path());
     (directory, root)
 }
 

@@ -5,31 +5,8 @@
 
 use std::io;
 
-use serde::Serialize;
-
-use super::Root;
-
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Cpu {
-    pub cpu: i32,
-    pub vendor_id: String,
-    pub family: String,
-    pub model: String,
-    pub stepping: i32,
-    pub physical_id: String,
-    pub core_id: String,
-    /// Compat: always 1, because each entry is one logical processor.
-    pub cores: i32,
-    pub model_name: String,
-    /// The maximum frequency if the kernel reports it, else the current one.
-    pub mhz: f64,
-    /// In KB.
-    pub cache_size: i32,
-    /// Null where the kernel lists none.
-    pub flags: Option<Vec<String>>,
-    pub microcode: String,
-}
+use super::Machine;
+use crate::host::Cpu;
 
 /// Vendors of ARM processors, by the number that the kernel prints.
 const IMPLEMENTERS: [(&str, &str); 15] = [
@@ -51,7 +28,7 @@ const IMPLEMENTERS: [(&str, &str); 15] = [
 ];
 
 /// `None` when no processor is listed, which Consul reports as null.
-pub(super) fn read(root: &Root) -> io::Result<Option<Vec<Cpu>>> {
+pub(super) fn read(root: &Machine) -> io::Result<Option<Vec<Cpu>>> {
     let mut cpus: Vec<Cpu> = Vec::new();
     // Old ARM kernels name the processor once, before the first entry.
     let mut common_name = String::new();
@@ -110,7 +87,7 @@ impl Cpu {
     }
 
     /// Fills in values that `/proc/cpuinfo` lacks from `/sys`.
-    fn complete(&mut self, root: &Root) {
+    fn complete(&mut self, root: &Machine) {
         let of_this = |file: &str| root.first_line(&format!("sys/devices/system/cpu/cpu{}/{file}", self.cpu));
         if self.core_id.is_empty()
             && let Some(id) = of_this("topology/core_id")

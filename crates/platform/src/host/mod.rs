@@ -2,28 +2,20 @@
 //!
 //! Invariants: unknown values are zero, as in Consul. If a whole part cannot be read, it is null, and `Errors`
 //! has an entry for it.
-//! Not here: other systems than Linux.
 
-#![expect(clippy::disallowed_methods, reason = "its callers use a lane")]
+mod facts;
+pub mod network;
+#[cfg_attr(target_os = "linux", path = "linux/mod.rs")]
+#[cfg_attr(not(target_os = "linux"), path = "others.rs")]
+mod system;
 
-mod cpu;
-mod disk;
-mod memory;
-mod meter;
-mod platform;
-
-pub use cpu::Cpu;
-pub use disk::Disk;
-pub use memory::Memory;
-pub use meter::HostMeter;
-pub use platform::Platform;
-
-use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::Serialize;
+
+pub use self::facts::{Cpu, Disk, Memory, Platform, Process};
+pub use self::system::Machine;
 
 /// The path whose file system is described.
 const DISK_PATH: &str = "/";
@@ -51,57 +43,22 @@ impl Host {
     /// Describes this machine.
     #[must_use]
     pub fn collect() -> Host {
-        Host::collect_from(&Root::new(Path::new("/")), SystemTime::now())
+        Host::collect_from(&Machine::this(), SystemTime::now())
     }
 
-    fn collect_from(root: &Root, now: SystemTime) -> Host {
+    fn collect_from(machine: &Machine, now: SystemTime) -> Host {
         let mut errors = Vec::new();
         let mut note = |part: &str, error: io::Error| {
             tracing::debug!(part, %error, "failed to read host information");
             errors.push(OpaqueError {});
         };
         // Errors are listed in Consul's order, so the parts are read in that order.
-        let host = Platform::read(root, now).map_err(|error| note("host", error)).ok();
-        let memory = Memory::read(root).map_err(|error| note("memory", error)).ok();
+        let host = machine.platform(now).map_err(|error| note("host", error)).ok();
+        let memory = machine.memory().map_err(|error| note("memory", error)).ok();
         let disk = Disk::of(DISK_PATH).map_err(|error| note("disk", error)).ok();
-        let cpu = cpu::read(root).map_err(|error| note("cpu", error)).ok().flatten();
+        let cpu = machine.cpus().map_err(|error| note("cpu", error)).ok().flatten();
         let since = now.duration_since(UNIX_EPOCH).unwrap_or_default();
         let collection_time = i64::try_from(since.as_nanos()).unwrap_or(i64::MAX);
         Host { memory, cpu, host, disk, collection_time, errors: (!errors.is_empty()).then_some(errors) }
     }
 }
-
-/// The directory above `/proc`, `/etc` and `/sys`. Tests use their own.
-#[derive(Debug)]
-struct Root(PathBuf);
-
-impl Root {
-    fn new(path: &Path) -> Root {
-        Root(path.to_owned())
-    }
-
-    fn path(&self, path: &str) -> PathBuf {
-        self.0.join(path)
-    }
-
-    fn exists(&self, path: &str) -> bool {
-        self.path(path).exists()
-    }
-
-    fn read(&self, path: &str) -> io::Result<String> {
-        fs::read(self.path(path)).map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
-    }
-
-    /// The text of a file; empty if it cannot be read.
-    fn text(&self, path: &str) -> String {
-        self.read(path).unwrap_or_default()
-    }
-
-    /// The first line, when it is not empty.
-    fn first_line(&self, path: &str) -> Option<String> {
-        self.text(path).lines().next().map(str::to_owned).filter(|line| !line.is_empty())
-    }
-}
-
-#[cfg(test)]
-mod tests;

@@ -6,55 +6,11 @@
 use std::collections::HashMap;
 use std::io;
 
-use serde::Serialize;
-
-use super::Root;
-
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Memory {
-    pub total: u64,
-    pub available: u64,
-    pub used: u64,
-    pub used_percent: f64,
-    pub free: u64,
-    pub active: u64,
-    pub inactive: u64,
-    pub wired: u64,
-    pub laundry: u64,
-    pub buffers: u64,
-    pub cached: u64,
-    pub write_back: u64,
-    pub dirty: u64,
-    pub write_back_tmp: u64,
-    pub shared: u64,
-    pub slab: u64,
-    pub sreclaimable: u64,
-    pub sunreclaim: u64,
-    pub page_tables: u64,
-    pub swap_cached: u64,
-    pub commit_limit: u64,
-    #[serde(rename = "committedAS")]
-    pub committed_as: u64,
-    pub high_total: u64,
-    pub high_free: u64,
-    pub low_total: u64,
-    pub low_free: u64,
-    pub swap_total: u64,
-    pub swap_free: u64,
-    pub mapped: u64,
-    pub vmalloc_total: u64,
-    pub vmalloc_used: u64,
-    pub vmalloc_chunk: u64,
-    pub huge_pages_total: u64,
-    pub huge_pages_free: u64,
-    pub huge_pages_rsvd: u64,
-    pub huge_pages_surp: u64,
-    pub huge_page_size: u64,
-}
+use super::Machine;
+use crate::host::Memory;
 
 impl Memory {
-    pub(super) fn read(root: &Root) -> io::Result<Memory> {
+    pub(super) fn read(root: &Machine) -> io::Result<Memory> {
         let text = root.read("proc/meminfo")?;
         let mut numbers = HashMap::new();
         for line in text.lines() {
