@@ -19,12 +19,14 @@ pub mod print;
 mod quota;
 mod scan;
 pub mod tree;
+mod untyped;
 
 use std::fmt;
 
 pub use decode::decode;
 use quota::Quota;
 pub use tree::{Entry, Kind, Object, Position, Value};
+pub use untyped::untyped;
 
 /// The maximum input size: far above any real configuration file, but small enough to be safe.
 pub const MAX_TEXT_BYTES: usize = 16 * 1024 * 1024;

@@ -6,7 +6,6 @@
 use filter::{Filter, Record, Shape};
 use go::flags::{Flag, Kind};
 use go::quote;
-use hcl::Kind as Hcl;
 use serde::Deserialize;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use serde_json::Value;
@@ -144,7 +143,7 @@ fn parse(text: &str) -> Result<Loaded, String> {
     }
     // Compat: Consul repeats this prefix.
     let object = hcl::parse(text).map_err(|error| format!("Failed to decode config entry input: {error}"))?;
-    let mut tree = tree(&object);
+    let mut tree = hcl::untyped(&object);
     // Compat: `Entry` does not have these fields, but the agent receives and validates them.
     let mut tenancy = serde_json::Map::new();
     if let Value::Object(members) = &mut tree {
@@ -154,59 +153,6 @@ fn parse(text: &str) -> Result<Loaded, String> {
         }
     }
     Ok(Loaded { entry: Entry::from_tree(&tree)?, tenancy })
-}
-
-/// Converts HCL to an untyped tree. A repeated block becomes a list.
-pub(crate) fn tree(object: &hcl::Object) -> Value {
-    let mut members = serde_json::Map::new();
-    for entry in &object.entries {
-        let value = value(&entry.value);
-        let is_block = value.is_object();
-        match members.get_mut(&entry.key) {
-            Some(Value::Array(items)) if is_block => items.push(value),
-            Some(earlier) if is_block && earlier.is_object() => {
-                let first = earlier.take();
-                *earlier = Value::Array(vec![first, value]);
-            }
-            _ => {
-                members.insert(entry.key.clone(), value);
-            }
-        }
-    }
-    for (_, arguments) in members.iter_mut().filter(|(key, _)| key.eq_ignore_ascii_case("Arguments")) {
-        let lists = arguments.as_object_mut().into_iter().flatten().filter_map(|(_, value)| value.as_array_mut());
-        lists.filter(|items| items.len() > 1).flatten().for_each(wrap_blocks);
-    }
-    Value::Object(members)
-}
-
-/// Compat: where an argument of an extension lists several objects, Consul stores each block in them as a list of one.
-/// The HCL parser limits the depth.
-fn wrap_blocks(value: &mut Value) {
-    match value {
-        Value::Array(items) => items.iter_mut().for_each(wrap_blocks),
-        Value::Object(members) => {
-            for member in members.values_mut() {
-                wrap_blocks(member);
-                if member.is_object() {
-                    *member = Value::Array(vec![member.take()]);
-                }
-            }
-        }
-        _ => {}
-    }
-}
-
-fn value(value: &hcl::Value) -> Value {
-    match &value.kind {
-        Hcl::Null => Value::Null,
-        Hcl::Bool(it) => Value::Bool(*it),
-        Hcl::Integer(it) => Value::from(*it),
-        Hcl::Float(it) => Value::from(*it),
-        Hcl::Text(it) => Value::String(it.clone()),
-        Hcl::List(items) => Value::Array(items.iter().map(self::value).collect()),
-        Hcl::Object(object) => tree(object),
-    }
 }
 
 fn delete(invocation: &mut Invocation<'_>) -> Exit {

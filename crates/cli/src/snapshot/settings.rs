@@ -167,7 +167,7 @@ fn block_in(path: &Path) -> Result<Option<Value>, String> {
     let bytes = std::fs::read(path).map_err(|error| super::opening(&name, &error))?;
     let text = hcl::decode(&bytes).map_err(|error| format!("{name}: {error}"))?;
     let object = hcl::parse(&text).map_err(|error| format!("{name}: {error}"))?;
-    Ok(crate::config_entry::tree(&object).get_mut("snapshot_agent").map(Value::take))
+    Ok(hcl::untyped(&object).get_mut("snapshot_agent").map(Value::take))
 }
 
 fn written(invocation: &Invocation<'_>) -> Result<Value, String> {
