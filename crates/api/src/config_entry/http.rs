@@ -16,6 +16,9 @@ use crate::http::{
     Caller, Facts, Failure, Filtering, Guard, Rendered, Reply, Request, Route, decode, read_options, serve_query,
 };
 
+/// Anybody may have a text parsed, so it must be small.
+const PARSED_BYTES_MAX: usize = 64 << 10;
+
 /// The routes of this module.
 #[must_use]
 pub fn routes() -> Vec<Route> {
@@ -33,6 +36,13 @@ pub fn routes() -> Vec<Route> {
             guard: Guard::Executed,
             facts: Facts::PLAIN,
             handler: |api, req, caller| Box::pin(put(api, req, caller)),
+        },
+        Route {
+            pattern: "/v1/config-parse",
+            methods: &["POST"],
+            guard: Guard::Open("it returns only what the caller has sent"),
+            facts: Facts::AGENT.only_reading(),
+            handler: |_, req, _| Box::pin(parse(req)),
         },
         Route {
             pattern: "/v1/config/",
@@ -124,6 +134,12 @@ async fn put(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Fai
     });
     let entry = entry.map_err(refused)?;
     write(api, req, caller, (Op::Upsert, Op::UpsertCas), entry).await
+}
+
+/// Returns an entry in HCL as the JSON that `config write` would send. A Curule extension.
+async fn parse(req: &mut Request) -> Result<Reply, Failure> {
+    let body = decode::at_most(req, PARSED_BYTES_MAX).await?;
+    Ok(Reply::json(&decode::hcl(&body, Entry::from_tree).map_err(Failure::bad_request)?))
 }
 
 async fn delete(api: &Api, req: &Request, caller: &Caller) -> Result<Reply, Failure> {

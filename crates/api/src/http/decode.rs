@@ -7,13 +7,15 @@ use std::fmt::Display;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use wire::budget::Budget;
+use wire::budget::{Budget, Exceeded};
 use wire::json::{Mode, Options, Value as Document};
 
 use super::{Failure, Request};
 
 /// The size limit of bodies that have no limit of their own.
 pub const BODY_MAX: usize = 4 * 1024 * 1024;
+/// A block can take two bytes in HCL, and takes about 600 in an untyped tree.
+const HCL_BLOCKS_MAX: usize = 8192;
 
 /// Unknown fields are errors.
 pub fn strict<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
@@ -42,6 +44,25 @@ pub fn weakly<T>(body: &[u8], decode: impl FnOnce(&Value) -> Result<T, String>) 
     within(Budget::for_value(body), || decode(&tree))
 }
 
+/// Like [`weakly`], for a body in HCL or JSON.
+pub fn hcl<T>(body: &[u8], decode: impl FnOnce(&Value) -> Result<T, String>) -> Result<T, String> {
+    let text = hcl::decode(body).map_err(|error| error.to_string())?;
+    let object = hcl::parse_limited(&text).map_err(|error| error.to_string())?;
+    if object.entries.iter().map(|entry| blocks(&entry.value)).sum::<usize>() > HCL_BLOCKS_MAX {
+        return Err(Exceeded.to_string());
+    }
+    within(Budget::for_value(body), || decode(&hcl::untyped(&object)))
+}
+
+/// The parser limits the depth.
+fn blocks(value: &hcl::Value) -> usize {
+    match &value.kind {
+        hcl::Kind::Object(object) => 1 + object.entries.iter().map(|entry| blocks(&entry.value)).sum::<usize>(),
+        hcl::Kind::List(items) => items.iter().map(blocks).sum(),
+        _ => 0,
+    }
+}
+
 fn within<T, E: Display>(budget: Budget, decode: impl FnOnce() -> Result<T, E>) -> Result<T, String> {
     budget.decode(decode).map_err(|error| error.to_string())?.map_err(|error| error.to_string())
 }
@@ -52,7 +73,7 @@ pub async fn whole(req: &mut Request) -> Result<Bytes, Failure> {
 }
 
 /// Reads a body, or fails with 413 if it has more than `limit` bytes.
-pub(super) async fn at_most(req: &mut Request, limit: usize) -> Result<Bytes, Failure> {
+pub async fn at_most(req: &mut Request, limit: usize) -> Result<Bytes, Failure> {
     req.body(limit, |size| {
         Failure::new(
             http::StatusCode::PAYLOAD_TOO_LARGE,

@@ -102,6 +102,10 @@ const FIELDS: &[(&str, &[(&str, &str)])] = &[
         (r#"{"Kind":"api-gateway","Name":"i","Listeners":[@]}"#, r#"{"Name":"l#","Port":1,"Protocol":"tcp"}"#),
         (r#"{"Kind":"http-route","Name":"j","Rules":[@]}"#, r#"{"Services":[{"Name":"s#"}]}"#),
     ]),
+    ("/v1/config-parse", &[
+        (r#"Kind="service-intentions" Name="a" @"#, r#"Sources{Name="s#"} "#),
+        (r#"Kind="proxy-defaults" Name="global" Config{@ }"#, "a b c d e f g h{} "),
+    ]),
     ("/v1/discovery-chain/", &[
         (r#"{"OverrideMeshGateway":{@}}"#, r#""k#":0"#),
     ]),
@@ -191,7 +195,7 @@ pub(super) fn request(route: &str, body: &[u8]) -> Vec<u8> {
     let (method, rest) = match route {
         "/v1/query" | "/v1/watch" | "/v1/connect/intentions" | "/v1/agent/connect/authorize" => ("POST", ""),
         "/v1/acl/login" | "/v1/acl/rules/translate" | "/v1/internal/acl/authorize" => ("POST", ""),
-        "/v1/acl/oidc/auth-url" | "/v1/acl/oidc/callback" => ("POST", ""),
+        "/v1/acl/oidc/auth-url" | "/v1/acl/oidc/callback" | "/v1/config-parse" => ("POST", ""),
         "/v1/discovery-chain/" | "/v1/acl/templated-policy/preview/" => ("POST", "x"),
         "/v1/connect/intentions/exact" => ("PUT", "?source=a&destination=k"),
         "/v1/acl/explain" => ("PUT", "?resource=key&segment=a&access=read"),

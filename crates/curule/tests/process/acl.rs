@@ -153,6 +153,7 @@ fn sample_request(method: &str, pattern: &str, known: &CreatedIds) -> SampleRequ
         ("PUT", "/v1/catalog/heartbeat/") => ask("/v1/catalog/heartbeat/*?node=*", "", Refused),
         ("GET", "/v1/config/") => ask("/v1/config/service-defaults", "", ProtectedData),
         ("PUT", "/v1/config") => ask(pattern, r#"{"Kind": "service-defaults", "Name": "*-new"}"#, Refused),
+        ("POST", "/v1/config-parse") => ask(pattern, r#"Kind = "mesh""#, OtherData),
         ("DELETE", "/v1/config/") => ask("/v1/config/service-defaults/*-new", "", Refused),
         ("GET", "/v1/connect/ca/roots" | "/v1/agent/connect/ca/roots") => ask(pattern, "", OtherData),
         ("GET" | "PUT", "/v1/connect/ca/configuration") => ask(pattern, r#"{"Provider": "consul"}"#, Refused),

@@ -74,3 +74,24 @@ fn a_directory_replaces_the_page() {
     std::fs::remove_file(dir.join("index.html")).expect("it is there");
     get(&agent, "/ui/").status(404);
 }
+
+#[test]
+fn a_config_entry_in_hcl_is_returned_as_json_and_not_stored() {
+    let agent = Home::dev().start();
+    let parse = |text: &str| agent.call("POST", "/v1/config-parse").body(text);
+    let text = r#"kind = "service-intentions"  name = "db"  sources { name = "a" }  sources { name = "b" }"#;
+    let entry = parse(text).send().status(200).json();
+    assert_eq!([&entry["Name"], &entry["Sources"][0]["Name"], &entry["Sources"][1]["Name"]], ["db", "a", "b"]);
+    agent.get("/v1/config/service-intentions/db").status(404);
+    for (text, status, error) in [
+        ("Kind = \"mesh\"\nName = = 1", 400, "At 2:"),
+        (r#"Kind = "service-defaults"  Protocl = "http""#, 400, "Protocl"),
+        ("", 400, "kind"),
+        (&"a{".repeat(10_000), 400, "At 1:"),
+        (&"a b c d{} ".repeat(3000), 400, "too many values"),
+        (&" ".repeat((64 << 10) + 1), 413, "too large"),
+    ] {
+        let answer = parse(text).send().status(status).text();
+        assert!(answer.contains(error), "{answer}");
+    }
+}

@@ -42,7 +42,13 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ),
     // Interfaces.
     ("ui", &[]),
-    ("api", &["go", "acl", "ca", "agent", "cluster", "filter", "local", "net", "server", "state", "ui", "wire", "xds"]),
+    (
+        "api",
+        &[
+            "go", "acl", "ca", "agent", "cluster", "filter", "hcl", "local", "net", "server", "state", "ui", "wire",
+            "xds",
+        ],
+    ),
     // A client of the HTTP API. It compiles beside `server` and `agent`.
     ("cli", &["go", "acl", "backup", "discover", "doctor", "filter", "hcl", "net", "replica", "state", "wire", "xds"]),
     ("migrate", &["go", "acl", "ca", "agent", "cli", "cluster", "disk", "replica", "server", "state", "wire", "xds"]),
