@@ -8,9 +8,12 @@ use serde_json::{Map, Value, json};
 use super::assert_current;
 use super::routes::{Operation, operations};
 use crate::harness::Home;
+use crate::streams::Stream;
 
 const JSON: &str = "application/json";
 const TYPES: &str = "#/components/schemas/";
+const EVENTS: &str = "Server-sent events without an end. The data of an event is JSON. Its schema is KeyEvent, ServiceEvent, \
+                      CheckEvent, SyncedEvent, ResetEvent or ErrorEvent, by the name of the event.";
 const OF_EVERY_READ: &str = "dc index wait stale consistent";
 
 fn lines(file: &'static str) -> impl Iterator<Item = &'static str> {
@@ -36,6 +39,7 @@ fn schema(shape: &str) -> Value {
         ("bool" | "flag", ..) => json!({"type": "boolean"}),
         ("bytes", ..) => json!({"type": "string", "format": "byte"}),
         ("raw", ..) => json!({"type": "string", "format": "binary"}),
+        ("events", ..) => json!({"type": "string", "description": EVENTS}),
         ("object", ..) => json!({"type": "object"}),
         _ if shape.contains('/') => json!({"type": "string", "enum": shape.split('/').collect::<Vec<_>>()}),
         _ => json!({"$ref": format!("{TYPES}{shape}")}),
@@ -98,6 +102,7 @@ fn content<'a>(shapes: impl IntoIterator<Item = &'a str>) -> Value {
         let kind = match shape {
             "raw" => "application/octet-stream",
             "text" => "text/plain",
+            "events" => "text/event-stream",
             _ => JSON,
         };
         media.entry(kind).or_default().push(schema(shape));
@@ -254,4 +259,30 @@ fn an_agent_answers_as_the_document_says() {
         }
     }
     assert!(faults.is_empty(), "{faults:#?}");
+}
+
+#[test]
+fn a_stream_has_the_parameters_and_events_of_the_document() {
+    let agent = Home::dev().start();
+    let service = json!({"Node": "a", "Address": "127.0.0.2", "Service": {"Service": "a"}, "Check": {"Name": "a"}});
+    agent.put("/v1/catalog/register", service.to_string()).status(200);
+    agent.put("/v1/kv/a", "1").status(200);
+    let (paths, types, parameters) = (paths(), types(), parameters());
+    let listed = paths["/v1/watch"]["get"]["parameters"].as_array().expect("a list").iter();
+    let listed = listed.filter_map(|one| parameters.get(one["$ref"].as_str()?.rsplit('/').next()?));
+    let selectors = listed.filter(|one| one["schema"]["type"] == "array").filter_map(|one| one["name"].as_str());
+    // The history does not have this index, so the stream begins with a reset.
+    let query = selectors.fold("index=1000000".to_owned(), |query, name| query + "&" + name + "=a");
+    let fields = types["Selectors"]["properties"].as_object().expect("it has fields");
+    let body: Value = fields.keys().map(|field| (field.clone(), json!(["a"]))).collect();
+    let streams = [Stream::request(&agent, &query, "", ""), Stream::request(&agent, "", "1000000", &body.to_string())];
+    agent.call("DELETE", "/v1/kv/a").status(200);
+    for mut stream in streams {
+        for name in ["Reset", "Key", "Service", "Check", "Synced", "Key"] {
+            let mut data = stream.event();
+            let event = data.as_object_mut().and_then(|fields| fields.remove("Event"));
+            assert_eq!(event, Some(name.to_lowercase().into()));
+            assert_eq!(check(&data, &types[&format!("{name}Event")], &types), Ok(()), "{name}");
+        }
+    }
 }

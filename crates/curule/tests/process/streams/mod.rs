@@ -17,7 +17,7 @@ use crate::harness::WAIT_TIMEOUT;
 /// Heartbeats keep a connection alive, so waiting for an event is limited by their number.
 const LINES_PER_EVENT_MAX: usize = 40;
 
-struct Stream {
+pub(crate) struct Stream {
     input: BufReader<Box<dyn Read>>,
     last_id: String,
 }
@@ -29,7 +29,7 @@ impl Stream {
 
     /// Uses HTTP/1.0, which has no chunks.
     #[track_caller]
-    fn request(agent: &Agent, query: &str, last_id: &str, body: &str) -> Stream {
+    pub(crate) fn request(agent: &Agent, query: &str, last_id: &str, body: &str) -> Stream {
         let mut socket = TcpStream::connect(agent.http).expect("the agent listens");
         socket.set_read_timeout(Some(WAIT_TIMEOUT)).expect("the timeout is not zero");
         let method = if body.is_empty() { "GET" } else { "POST" };
@@ -59,7 +59,7 @@ impl Stream {
 
     /// The data of the next event, with its name as `Event`.
     #[track_caller]
-    fn event(&mut self) -> Value {
+    pub(crate) fn event(&mut self) -> Value {
         let mut name = String::new();
         for _ in 0..LINES_PER_EVENT_MAX {
             match self.line().split_once(": ") {
