@@ -19,6 +19,8 @@ from playwright.sync_api import Browser, ConsoleMessage, Locator, Page, Playwrig
 SECTIONS = ["overview", "intentions", "config", "gateways", "peers", "certificates", "services", "nodes", "queries", "kv", "history", "sessions", "events", "servers", "logs", "audit", "snapshots", "acls"]
 # Slow machines draw slowly; a condition that never becomes true fails all the same.
 PATIENCE_MS = 30_000
+LONG_NODE = "ip-10-120-33-38.eu-central-1.compute.internal"
+LONG_ID = "_nomad-task-5f1c2d3e-8a9b-4c7d-9e0f-1a2b3c4d5e6f-group-payments-payments-http"
 ACLS = f'-hcl=acl {{ enabled = true default_policy = "deny" tokens {{ initial_management = "{ROOT}" }} }}'
 
 
@@ -95,6 +97,13 @@ class Tests(unittest.TestCase):
         self.page.get_by_role("button", name=re.compile("^(Log in|Change token|Use another token)$")).first.click()
         self.page.get_by_label("Token", exact=True).fill(secret)
         self.confirm("Log in")
+
+    def assert_fits_a_phone(self) -> None:
+        """Neither the page nor a table or picture in it scrolls sideways."""
+        self.page.set_viewport_size({"width": 390, "height": 800})
+        self.assertLessEqual(self.page.evaluate("document.documentElement.scrollWidth"), 390)
+        hidden = "all => all.filter(one => one.scrollWidth > one.clientWidth).map(one => one.className)"
+        self.assertEqual(self.view.locator(".scroll, .graph, .tabs").evaluate_all(hidden), [])
 
     def assert_accessible(self) -> None:
         """No serious problem, by the checker's rules."""

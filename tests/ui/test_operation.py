@@ -35,6 +35,7 @@ class Operation(Tests):
         self.button("Search").click()
         expect(self.view.locator("td > code")).to_have_text(["DELETE /v1/kv/app/?recurse="])
         self.assert_accessible()
+        self.assert_fits_a_phone()
 
     def test_each_destination_shows_its_state(self) -> None:
         self.go("snapshots")

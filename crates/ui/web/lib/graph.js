@@ -17,13 +17,13 @@ function curve({ from, to, kind = "" }) {
   return svg`<path class=${kind} d="M0 ${start}C${GAP / 2} ${start} ${GAP / 2} ${end} ${GAP - 6} ${end}h5m-5 -4l5 4l-5 4" />`;
 }
 
-/** @param {Column[]} columns */
-export function graph(columns) {
+/** @param {Column[]} columns @param {"" | "stacked"} [kind] `stacked`: a phone shows the columns below each other, without lines */
+export function graph(columns, kind = "") {
   const height = ROW * Math.max(1, ...columns.map(({ cards }) => cards.length));
   const column = (/** @type {Column} */ { title, cards, lines }) => html`<section aria-label=${title}>
       <h2>${title}</h2>
       ${cards.length ? html`<ul>${cards.map((card) => html`<li>${card}</li>`)}</ul>` : html`<p class="quiet">None</p>`}
     </section>
     ${lines ? html`<svg class="lines" width=${GAP} height=${height} aria-hidden="true">${lines.map(curve)}</svg>` : null}`;
-  return html`<div class="graph" tabindex="0">${columns.map(column)}</div>`;
+  return html`<div class="graph ${kind}" tabindex="0">${columns.map(column)}</div>`;
 }

@@ -119,17 +119,18 @@ export const when = (time) =>
  * @param {T[]} items
  * @param {(item: T) => unknown} key
  * @param {(item: T) => unknown[]} cells
+ * @param {"" | "wrapped"} [kind] `wrapped`: long cells wrap, and on a phone each cell has its own line
  */
-export const table = (titles, items, key, cells) => html`
+export const table = (titles, items, key, cells, kind = "") => html`
   <div class="panel scroll" tabindex="0">
-    <table>
+    <table class=${kind}>
       <thead>
         <tr>
           ${titles.map((title) => html`<th>${title}</th>`)}
         </tr>
       </thead>
       <tbody>
-        ${repeat(items, key, (item) => html`<tr>${cells(item).map((cell) => html`<td>${cell}</td>`)}</tr>`)}
+        ${repeat(items, key, (item) => html`<tr>${cells(item).map((cell, at) => html`<td data-title=${cell ? titles[at] : ""}>${cell}</td>`)}</tr>`)}
       </tbody>
     </table>
   </div>

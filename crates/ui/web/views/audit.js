@@ -1,8 +1,9 @@
 /** The newest requests in the audit log of the agent that serves this page. */
 
 import { path } from "../lib/api.js";
+import { Authors } from "../lib/authors.js";
 import { html } from "../lib/lit.js";
-import { header, search, shortId, table, when } from "../lib/parts.js";
+import { header, search, table, when } from "../lib/parts.js";
 import { remember } from "../lib/router.js";
 import { View, nothing } from "../lib/view.js";
 
@@ -15,6 +16,8 @@ import { View, nothing } from "../lib/view.js";
 const EVENTS_MAX = 200;
 
 class Audit extends View {
+  authors = new Authors();
+
   get heading() {
     return "Audit log";
   }
@@ -27,6 +30,10 @@ class Audit extends View {
   start() {
     const params = { dc: null, search: this.text || null, limit: EVENTS_MAX };
     this.watch("events", path("agent", "audit"), { params, optional: true, everyMs: Infinity });
+  }
+
+  loaded() {
+    void this.authors.read((this.data["events"] ?? []).map((/** @type {AuditEvent} */ event) => event.auth.accessor_id), () => this.update());
   }
 
   /** @param {SubmitEvent} event */
@@ -51,18 +58,18 @@ class Audit extends View {
         <span class="quiet">The newest requests to this agent.</span>
       </form>
       ${events.length
-        ? table(["When", "Token", "From", "Request", "Result"], events, (event) => event.id, cells)
+        ? table(["When", "Token", "From", "Request", "Result"], events, (event) => event.id, (event) => cells(event, this.authors), "wrapped")
         : nothing({ what: "requests", isSearch: this.text !== "" })}
     `;
   }
 }
 
-/** @param {AuditEvent} event */
-function cells({ timestamp, auth, request, response, objects = [] }) {
+/** @param {AuditEvent} event @param {Authors} authors */
+function cells({ timestamp, auth, request, response, objects = [] }, authors) {
   const query = String(new URLSearchParams(request.query_params));
   return [
     when(Date.parse(timestamp)),
-    auth.accessor_id ? html`${shortId(auth.accessor_id)} ${auth.subject}` : "unknown",
+    auth.accessor_id ? html`${authors.name(auth.accessor_id)} ${auth.subject}` : "unknown",
     request.remote_addr,
     html`<code>${request.operation} ${request.endpoint}${query ? `?${query}` : ""}</code>
       ${objects.map(({ action, kind, name }) => html`<div class="quiet">${action} ${kind} ${name}</div>`)}`,

@@ -2,10 +2,11 @@
 
 import { call, path } from "../lib/api.js";
 import { confirmed, report, reportFailure } from "../lib/ask.js";
+import { Authors } from "../lib/authors.js";
 import { diff } from "../lib/diff.js";
 import { counted, fromBase64, size, textOf } from "../lib/format.js";
 import { html, repeat } from "../lib/lit.js";
-import { header, shortId, table, when } from "../lib/parts.js";
+import { header, table, when } from "../lib/parts.js";
 import { to } from "../lib/router.js";
 import { View, nothing } from "../lib/view.js";
 import { toKey } from "./keys.js";
@@ -25,6 +26,8 @@ const CHARACTERS_MAX = 20_000;
 const CAUSES = { rollback: "in a rollback", expiry: "by its TTL", session: "by the end of a session" };
 
 class KeyHistory extends View {
+  authors = new Authors();
+
   get isPrefix() {
     return this.place.query.has("prefix");
   }
@@ -44,6 +47,10 @@ class KeyHistory extends View {
   start() {
     const params = this.isPrefix ? { recurse: true, limit: PAGE, before: this.place.query.get("before") } : {};
     this.watch("changes", path("kv-history", this.key), { params });
+  }
+
+  loaded() {
+    void this.authors.read(this.data["changes"].map((/** @type {Change} */ change) => change.AccessorID), () => this.update());
   }
 
   /** Returns to what was there at an index. @param {number} index */
@@ -105,13 +112,13 @@ class KeyHistory extends View {
     const cells = (/** @type {Row} */ row) => [
       row.Index,
       time(row),
-      author(row),
+      author(row, this.authors),
       (row.Partial ? "at least " : "") + [row.Set ? `${row.Set} set` : "", row.Deleted ? `${row.Deleted} deleted` : ""].filter(Boolean).join(", "),
       html`${row.Keys.map((key, at) => html`${at ? ", " : ""}<a href=${toHistory("key", key)}>${key}</a>`)}${row.Set + row.Deleted > row.Keys.length ? " …" : ""}`,
       html`<button type="button" aria-label="Return to before ${row.Index}" @click=${() => this.rollBack(row.Index - 1)}>Return to before…</button>`,
     ];
     const older = `${toHistory("prefix", this.key)}&before=${rows.at(-1)?.Index}`;
-    return html`${table(["Index", "When", "Who", "Change", "Keys", "Rollback"], rows, (row) => row.Index, cells)}
+    return html`${table(["Index", "When", "Who", "Change", "Keys", "Rollback"], rows, (row) => row.Index, cells, "wrapped")}
     ${rows.length === PAGE ? html`<p class="center"><a href=${older}>Older changes</a></p>` : null}`;
   }
 
@@ -120,7 +127,7 @@ class KeyHistory extends View {
     const section = (/** @type {Version} */ version, /** @type {number} */ at) => html`<section class="padded">
       <div class="bar">
         <h2>Index ${version.Index}</h2>
-        <span class="quiet">${version.Deleted ? "deleted" : "set"} ${time(version)} ${author(version)}</span>
+        <span class="quiet">${version.Deleted ? "deleted" : "set"} ${time(version)} ${author(version, this.authors)}</span>
         ${at === 0
           ? html`<span class="tag">current</span>`
           : html`<button type="button" aria-label="Restore ${version.Index}" @click=${() => this.rollBack(version.Index)}>Restore…</button>`}
@@ -134,9 +141,9 @@ class KeyHistory extends View {
 /** A version from before the history began has no time. @param {Change} change */
 const time = ({ Time }) => (Time && Date.parse(Time) > 0 ? when(Date.parse(Time)) : null);
 
-/** @param {Change} change */
-const author = ({ AccessorID, Subject, Cause }) =>
-  html`${CAUSES[Cause] ?? ""} ${AccessorID ? html`by ${Subject ? `${Subject} with ` : ""}token ${shortId(AccessorID)}` : null}`;
+/** @param {Change} change @param {Authors} authors */
+const author = ({ AccessorID, Subject, Cause }, authors) =>
+  html`${CAUSES[Cause] ?? ""} ${AccessorID ? html`by ${Subject ? `${Subject} with ` : ""}token ${authors.name(AccessorID)}` : null}`;
 
 /** Only texts of several lines need it. @param {Version | undefined} earlier @param {Version} version */
 function changesSince(earlier, version) {

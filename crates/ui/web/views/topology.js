@@ -65,7 +65,7 @@ class Topology extends View {
       },
       { title: "Service", cards: [self], lines: called.map((one, at) => ({ from: 0, to: at, kind: kind(one) })) },
       { title: "Upstreams", cards: called.map((one) => card(one, toIntention(own, one.Name))) },
-    ])}
+    ], "stacked")}
     <p class="quiet">
       Calls are known from the upstreams of proxies, and for transparent proxies from intentions.
       ${Math.max(Downstreams.length, Upstreams.length) > CARDS_MAX ? `Each side shows ${CARDS_MAX} services at most.` : null}
