@@ -12,6 +12,7 @@ import "./views/acl.js";
 import "./views/acls.js";
 import "./views/audit.js";
 import "./views/certificates.js";
+import "./views/changes.js";
 import "./views/config_entries.js";
 import "./views/config_entry.js";
 import "./views/events.js";
@@ -96,7 +97,7 @@ function viewOf(place) {
   const [one = "", page = ""] = place.parts;
   switch (place.section) {
     case "services":
-      if (["topology", "intentions", "routing"].includes(page)) return `${page}-view`;
+      if (["changes", "topology", "intentions", "routing"].includes(page)) return `${page}-view`;
       // The others are pages of Consul's UI.
       if (!["", "instances", "tags", "upstreams", "services"].includes(page)) return "unknown-view";
       return one ? "service-view" : "services-view";

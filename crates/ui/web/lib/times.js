@@ -33,8 +33,14 @@ export async function date(indexes, done) {
   }
 }
 
+/** "2 minutes ago", or nothing where that isn't known. @param {number} index */
+export function timeOf(index) {
+  const time = times.get(index);
+  return time ? when(time) : null;
+}
+
 /** "changed 2 minutes ago", or nothing where that isn't known. @param {number} index */
 export function changed(index) {
-  const time = times.get(index);
-  return time ? html`<span class="changed">changed ${when(time)}</span>` : null;
+  const time = timeOf(index);
+  return time ? html`<span class="changed">changed ${time}</span>` : null;
 }

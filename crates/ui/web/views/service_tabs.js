@@ -5,7 +5,7 @@ import { header, tabs } from "../lib/parts.js";
 import { to } from "../lib/router.js";
 
 /** @type {[string, string][]} */
-const PAGES = [["instances", "Instances"], ["topology", "Topology"], ["intentions", "Intentions"], ["routing", "Routing"]];
+const PAGES = [["instances", "Instances"], ["changes", "Changes"], ["topology", "Topology"], ["intentions", "Intentions"], ["routing", "Routing"]];
 
 /** @param {string} service @param {string} open */
 const serviceTabs = (service, open) => tabs("Service", PAGES.map(([page, title]) => [to("services", service, page), title, page === open]));
