@@ -10,7 +10,7 @@ import { nothing, partly } from "../lib/view.js";
 import { address } from "./service.js";
 
 /**
- * @typedef {{ ID: string, Name: string, Template: { Type: string }, Service: { Service: string, OnlyPassing: boolean,
+ * @typedef {{ ID: string, Name: string, Token: string, Template: { Type: string }, Service: { Service: string, OnlyPassing: boolean,
  *   Near: string, Tags: string[] | null, Failover: { NearestN: number, Datacenters: string[] | null } },
  *   DNS: { TTL: string } }} Query
  */
@@ -80,6 +80,7 @@ class Queries extends Filtered {
       Service.Near && `near ${Service.Near}`,
       failover.length && `fails over to ${failover.join(", ")}`,
       DNS.TTL && `DNS TTL ${DNS.TTL}`,
+      query.Token && "runs with its own token, not the caller's",
     ];
     const results = this.results[query.ID];
     return html`<article class="padded">
