@@ -5,11 +5,9 @@ from __future__ import annotations
 import base64
 
 from agent import ROOT, Agent, free_port
-from browser import ACLS, Tests
+from browser import ACLS, LONG_ID, LONG_NODE, Tests
 from deployment import wait_until
 from playwright.sync_api import expect
-
-LONG_NODE = "ip-10-120-33-38.eu-central-1.compute.internal"
 
 
 class Truth(Tests):
@@ -22,10 +20,6 @@ class Truth(Tests):
 
     def write(self, kind: str, name: str, **fields: object) -> None:
         self.agent.call("PUT", "/v1/config", {"Kind": kind, "Name": name, **fields})
-
-    def assert_fits_a_phone(self) -> None:
-        self.page.set_viewport_size({"width": 390, "height": 800})
-        self.assertLessEqual(self.page.evaluate("document.documentElement.scrollWidth"), 390)
 
     def changes(self) -> list[str]:
         expect(self.view.locator(".diff").first).to_be_visible()
@@ -69,7 +63,9 @@ class Truth(Tests):
         rules = 'key "payroll/" { policy = "write" }'
         self.agent.call("PUT", "/v1/acl/create", {"Name": "old deploy token", "Type": "client", "Rules": rules})
         [token] = [one for one in self.agent.call("GET", "/v1/acl/tokens") if one["Description"] == "old deploy token"]
-        self.go(f"acls/tokens/{token['AccessorID']}")
+        self.go("acls/tokens?filter=deploy")
+        expect(self.view.get_by_text("legacy rules")).to_be_visible()
+        self.link("old deploy token").click()
         expect(self.view.get_by_role("group", name="Other fields")).to_contain_text(rules)
         self.page.get_by_label("Description").fill("renamed")
         self.button("Save").click()
@@ -158,3 +154,67 @@ class Truth(Tests):
         editor = self.page.get_by_label("Definition")
         editor.fill(editor.input_value().replace('"http"', '"grpc"'))
         self.assertEqual(self.changes(), ['-   "Protocol": "http",', '+   "Protocol": "grpc",'])
+
+    def test_a_config_entry_is_written_in_hcl(self) -> None:
+        self.write("service-defaults", LONG_ID, Protocol="http")
+        self.go(f"config/service-defaults/{LONG_ID}")
+        editor, start = self.page.get_by_label("Definition"), f'Kind = "service-defaults"\nName = "{LONG_ID}"\n'
+        editor.fill(f'{start}Protocl = "<b>grpc</b>"')
+        expect(self.view.get_by_role("status")).to_contain_text("Protocl")
+        editor.fill(f'{start}Protocol = "grpc" # A comment.')
+        expect(self.view.locator(".diff").locator("del, ins")).to_have_text(['- "Protocol": "http",', '+ "Protocol": "grpc",'])
+        self.assert_accessible()
+        self.assert_fits_a_phone()
+        self.button("Save").click()
+        self.reported("The entry is saved.")
+        self.assertEqual(self.agent.call("GET", f"/v1/config/service-defaults/{LONG_ID}")["Protocol"], "grpc")
+        self.page.reload()
+        editor.fill(start.replace(LONG_ID, "other"))
+        self.button("Save").click()
+        self.reported("Kind and Name must stay as they are")
+
+    def test_an_intention_is_added_beside_one_with_metadata(self) -> None:
+        old = {"SourceName": "old", "DestinationName": "ledger", "Action": "allow", "Meta": {"team": "a"}}
+        self.agent.call("POST", "/v1/connect/intentions", old)
+        self.go("intentions/new?source=new&destination=ledger")
+        self.button("By HTTP request").click()
+        self.button("Save").click()
+        self.reported("Remove the Legacy fields")
+        self.button("Deny").click()
+        self.button("Save").click()
+        self.reported("The intention is saved.")
+        stored = self.agent.call("GET", "/v1/config/service-intentions/ledger")["Sources"]
+        found = {one["Name"]: (one["Action"], one.get("LegacyMeta")) for one in stored}
+        self.assertEqual(found, {"old": ("allow", {"team": "a"}), "new": ("deny", None)})
+
+    def test_the_history_describes_its_authors_and_fits_a_phone(self) -> None:
+        token = self.agent.call("PUT", "/v1/acl/token", {"Description": "<b>deploy</b>", "Policies": [{"Name": "global-management"}]})
+        self.agent.call("PUT", "/v1/kv-retention/long/")
+        self.agent.token = token["SecretID"]
+        self.addCleanup(setattr, self.agent, "token", ROOT)
+        self.agent.call("PUT", f"/v1/kv/long/{LONG_ID}", "1")
+        self.go("history?prefix=long/")
+        expect(self.view.get_by_role("row").filter(has_text=LONG_ID)).to_contain_text("<b>deploy</b>")
+        self.assert_fits_a_phone()
+
+    def test_the_topology_fits_a_phone(self) -> None:
+        proxy = {"Upstreams": [{"DestinationName": LONG_NODE, "LocalBindPort": free_port()}]}
+        self.agent.register(LONG_NODE)
+        self.agent.register("caller", Connect={"SidecarService": {"Port": free_port(), "Proxy": proxy}})
+        self.go("services/caller/topology")
+        expect(self.link(LONG_NODE)).to_be_visible()
+        self.assert_fits_a_phone()
+
+    def test_an_instance_says_where_dns_and_the_mesh_differ(self) -> None:
+        self.agent.register("mail", 1, "warning")
+        self.agent.register("mail", 2, Connect={"SidecarService": {"Port": free_port(), "Check": {"TTL": "1h"}}})
+        self.agent.register("mail", 3, "critical")
+        self.agent.register("mail", 4)
+        self.go("services/mail")
+        for number, why in enumerate([
+            'Left out: check "mail check" is warning. DNS returns it, unless only_passing is set',
+            "Returned: all its checks pass. The mesh leaves it out: its sidecar is critical",
+            'Left out: check "mail check" is critical',
+            "Returned: all its checks pass",
+        ], 1):
+            expect(self.view.locator(f"[data-instance=mail-{number}] .why")).to_have_text(why)

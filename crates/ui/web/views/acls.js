@@ -76,6 +76,7 @@ const identities = (row) => [
   ...(row["ServiceIdentities"] ?? []).map((/** @type {Row} */ link) => `service ${link["ServiceName"]}`),
   ...(row["NodeIdentities"] ?? []).map((/** @type {Row} */ link) => `node ${link["NodeName"]}`),
   ...(row["TemplatedPolicies"] ?? []).map((/** @type {Row} */ link) => link["TemplateName"]),
+  ...(row["Legacy"] ? ["legacy rules"] : []),
 ];
 
 /** An object's display name. @param {Row} row */

@@ -16,6 +16,12 @@ const KNOWN = [
 ];
 const EXAMPLE = [{ Action: "allow", HTTP: { PathPrefix: "/", Methods: ["GET"] } }];
 
+/** Whether another intention to this destination has metadata. All of them then need an ID. @param {{ source: string, destination: string }} names */
+async function hasMetadata({ source, destination }) {
+  const { data } = await find(path("config", "service-intentions", destination));
+  return (data?.Sources ?? []).some((/** @type {{ Name: string, LegacyMeta?: object }} */ other) => other.Name !== source && other.LegacyMeta);
+}
+
 class Intention extends Form {
   get isNew() {
     return this.place.parts[0] === "new";
@@ -56,9 +62,10 @@ class Intention extends Form {
       // An intention with an ID has metadata, which only that route keeps.
       const { ID, Meta } = this.base;
       const withId = { ...body, Meta, SourceName: names.source, DestinationName: names.destination };
-      await (ID && action !== "rules"
-        ? call(path("connect", "intentions", ID), { method: "PUT", body: withId })
-        : call(EXACT, { method: "PUT", params: names, body }));
+      if (action !== "rules" && ID) return call(path("connect", "intentions", ID), { method: "PUT", body: withId });
+      if (!(await hasMetadata(names))) return call(EXACT, { method: "PUT", params: names, body });
+      if (action !== "rules") return call(path("connect", "intentions"), { method: "POST", body: withId });
+      throw new Error(`Not saved: an intention to ${names.destination} has metadata, so none can have HTTP rules. Remove the Legacy fields from its config entry first.`);
     });
     if (isDone && this.isNew) go(toIntention(names.source, names.destination), { replace: true });
   }

@@ -195,12 +195,21 @@ class Service extends Filtered {
           ${this.peer ? html`<span class="node">${Node.Node}</span>` : html`<a href=${to("nodes", Node.Node)} class="node" title=${Node.Node}>${Node.Node}</a>`}
           ${copyable(address(instance))} ${tags(Service.Tags, 1)}
           <span class=${instance.Returned ? "why" : "why out"}>
-            ${instance.Returned ? "Returned: " : "Left out: "}${instance.Reasons.join("; ")}
+            ${instance.Returned ? "Returned: " : "Left out: "}${instance.Reasons.join("; ")}${this.exception(instance)}
           </span>
         </header>
         ${isOpen ? this.details(instance) : null}
       </article>
     `;
+  }
+
+  /** Where DNS or the mesh decide otherwise than a query for passing instances. @param {Instance} instance */
+  exception(instance) {
+    const own = worst(instance.Checks);
+    if (own === "warning") return ". DNS returns it, unless only_passing is set";
+    const sidecar = worst(this.sidecars.get(idOf(instance))?.Checks ?? []);
+    const isOut = own === "passing" && (sidecar === "critical" || sidecar === "maintenance");
+    return isOut ? html`. <span class="critical">The mesh leaves it out: its sidecar is ${sidecar === "critical" ? sidecar : "in maintenance mode"}</span>` : null;
   }
 
   /** @param {Instance} instance */
