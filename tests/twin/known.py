@@ -119,7 +119,7 @@ def _streams(d: Difference) -> bool:
 
 
 DELIBERATE = [
-    # docs/consul/compatibility.md, "Different on purpose". The prefix `rpc error making call: ` is dropped in side.py.
+    # docs/consul/compatibility.md, "What an application may notice". The prefix `rpc error making call: ` is dropped in side.py.
     Rule("a plain write keeps LockIndex", lambda d: d.key == "LockIndex" and d.reference < d.subject),
     Rule(
         "a write that changes nothing moves no index",
