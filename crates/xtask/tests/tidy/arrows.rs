@@ -46,8 +46,8 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "api",
         &[
-            "platform", "go", "acl", "ca", "agent", "cluster", "filter", "local", "net", "server", "state", "ui",
-            "wire", "xds",
+            "platform", "go", "acl", "ca", "agent", "cluster", "filter", "hcl", "local", "net", "server", "state",
+            "ui", "wire", "xds",
         ],
     ),
     // A client of the HTTP API. It compiles beside `server` and `agent`.
