@@ -49,13 +49,14 @@ fn programs_and_servers_are_told_what_changed() {
     let agent = home.start();
     home.logged("The 'handler' field in watches has been deprecated");
 
+    // Compat: a key that does not exist yet also triggers the handler.
+    eventually("the first run has ended", || fs::read_to_string(&out).ok().filter(|text| text.contains("\nnull\n")));
     agent.put("/v1/kv/w/script", "one").expect(200, "true");
     let index = agent.get("/v1/kv/w/script").send().header("X-Consul-Index").to_owned();
     let text = eventually("the script has run", || {
         fs::read_to_string(&out).ok().filter(|text| text.contains("b25l") && text.ends_with('\n'))
     });
-    // Compat: a key that does not exist yet also triggers the handler.
-    assert!(text.contains("\nnull\n") && text.contains(&format!("index {index}\n{{")), "{text}");
+    assert!(text.contains(&format!("index {index}\n{{")), "{text}");
 
     agent.put("/v1/kv/w/args", "two").expect(200, "true");
     let arguments = home.path().join("out.args");
