@@ -51,6 +51,12 @@ pub fn hcl<T>(body: &[u8], decode: impl FnOnce(&Value) -> Result<T, String>) -> 
     if object.entries.iter().map(|entry| blocks(&entry.value)).sum::<usize>() > HCL_BLOCKS_MAX {
         return Err(Exceeded.to_string());
     }
+    // Two entries in one text would become one.
+    let mut seen = std::collections::BTreeSet::new();
+    let mut values = object.entries.iter().filter(|entry| !matches!(entry.value.kind, hcl::Kind::Object(_)));
+    if let Some(repeated) = values.find(|entry| !seen.insert(entry.key.to_lowercase())) {
+        return Err(format!("{} is set twice; the text must have one entry", go::quote(&repeated.key)));
+    }
     within(Budget::for_value(body), || decode(&hcl::untyped(&object)))
 }
 

@@ -87,6 +87,7 @@ fn a_config_entry_in_hcl_is_returned_as_json_and_not_stored() {
         ("Kind = \"mesh\"\nName = = 1", 400, "At 2:"),
         (r#"Kind = "service-defaults"  Protocl = "http""#, 400, "Protocl"),
         ("", 400, "kind"),
+        (r#"Kind = "service-defaults"  Name = "a"  kind = "service-defaults"  Name = "b""#, 400, "set twice"),
         (&"a{".repeat(10_000), 400, "At 1:"),
         (&"a b c d{} ".repeat(3000), 400, "too many values"),
         (&" ".repeat((64 << 10) + 1), 413, "too large"),
