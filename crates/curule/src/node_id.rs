@@ -23,7 +23,7 @@ pub(crate) fn determine(configured: &str, data_dir: Option<&Path>, fresh: fn() -
     let Some(dir) = data_dir else {
         return Ok(if configured.is_empty() { fresh() } else { configured.to_lowercase() });
     };
-    fs::create_dir_all(dir)
+    platform::files::create_own_dirs(dir)
         .map_err(|error| io::Error::other(format!("mkdir {}: {}", dir.display(), go::reason(&error))))?;
     let path = dir.join("node-id");
     let fault =

@@ -35,7 +35,7 @@ impl Record {
     fn read(path: PathBuf, rejoin_after_leave: bool) -> Result<Record, String> {
         let fail = |error: &io::Error| format!("failed to open snapshot {}: {error}", path.display());
         if let Some(parent) = path.parent() {
-            fs::create_dir_all(parent).map_err(|error| fail(&error))?;
+            platform::files::create_own_dirs(parent).map_err(|error| fail(&error))?;
         }
         let replayed = match fs::read(&path) {
             Ok(bytes) => replay(&bytes, rejoin_after_leave),

@@ -151,8 +151,3 @@ pub fn is_bad_block(error: &io::Error) -> bool {
 fn errno(error: &io::Error) -> Option<Errno> {
     error.raw_os_error().map(Errno::from_raw)
 }
-
-#[cfg(test)]
-pub(super) fn is_private(path: &Path) -> bool {
-    path.metadata().unwrap().mode() & 0o077 == 0
-}

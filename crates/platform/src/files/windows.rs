@@ -172,13 +172,3 @@ pub fn is_out_of_descriptors(error: &io::Error) -> bool {
 pub fn is_bad_block(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(ERROR_CRC | ERROR_FILE_CORRUPT))
 }
-
-#[cfg(test)]
-pub(super) fn is_private(path: &Path) -> bool {
-    let found = wrappers::GetNamedSecurityInfo(path, SeObjectType::SE_FILE_OBJECT, SecurityInformation::Dacl).unwrap();
-    let (list, own) = (found.dacl().unwrap(), current_process_sid().unwrap());
-    // Wine always adds the system's account.
-    let is_own =
-        |at| [own.to_string(), "S-1-5-18".to_owned()].contains(&list.get_ace(at).unwrap().sid().unwrap().to_string());
-    list.len() > 0 && (0..list.len()).all(is_own)
-}
