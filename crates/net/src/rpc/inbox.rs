@@ -4,22 +4,25 @@
 //! all inboxes that share a [`Budget`] hold no more than it allows.
 //! Not here: decoding a message's header and body.
 
+use std::future::poll_fn;
 use std::io;
 use std::net::IpAddr;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Poll, ready};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncReadExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, ReadBuf};
 use tokio::time::{Instant, timeout_at};
 use wire::msgpack::ValueScanner;
 use wire::rpc::{Extent, MessageScanner};
 
 use crate::shares::Shares;
 
-/// Buffer size for a new message: most calls fit.
-const ROOM_FIRST: usize = 512;
+/// The start of a message is read onto the stack, so a stream that waits has no buffer. Most messages fit.
+const ROOM_FIRST: usize = 4 * 1024;
 /// By how much the buffer grows while a message arrives.
 const ROOM_MORE: usize = 16 * 1024;
 /// Maximum number of bytes that are read ahead while a call is answered. Only reading shows that the other side is
@@ -166,7 +169,8 @@ impl Inbox {
             }
             let limit = patience.zip(begun).map(|(patience, begun)| patience.until(begun, self.buffer.len()));
             let read = match limit {
-                Some(limit) => timeout_at(limit, self.read(stream)).await.map_err(|_| ReceiveError::Late)?,
+                // Boxed, so that a stream that waits does not keep room for a timer.
+                Some(limit) => Box::pin(timeout_at(limit, self.read(stream))).await.map_err(|_| ReceiveError::Late)?,
                 None => self.read(stream).await,
             };
             match read.map_err(ReceiveError::Io)? {
@@ -191,8 +195,18 @@ impl Inbox {
     }
 
     async fn read<S: AsyncRead + Unpin>(&mut self, stream: &mut S) -> io::Result<usize> {
-        self.buffer.reserve(if self.buffer.is_empty() { ROOM_FIRST } else { ROOM_MORE });
-        stream.read_buf(&mut self.buffer).await
+        if !self.buffer.is_empty() {
+            self.buffer.reserve(ROOM_MORE);
+            return stream.read_buf(&mut self.buffer).await;
+        }
+        poll_fn(|cx| {
+            let mut room = [0; ROOM_FIRST];
+            let mut start = ReadBuf::new(&mut room);
+            ready!(Pin::new(&mut *stream).poll_read(cx, &mut start))?;
+            self.buffer.extend_from_slice(start.filled());
+            Poll::Ready(Ok(start.filled().len()))
+        })
+        .await
     }
 
     fn take(&mut self, extent: Extent) -> Message {
@@ -204,5 +218,28 @@ impl Inbox {
             self.buffer = BytesMut::new();
         }
         Message { header, body }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+    use tokio::io::AsyncWriteExt as _;
+    use wire::msgpack;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_inbox_has_no_buffer_while_it_waits_for_a_message() {
+        let (mut sender, mut stream) = tokio::io::duplex(1 << 20);
+        let mut inbox = Inbox::new(Budget::new(usize::MAX));
+        for size in [0, ROOM_FIRST - 5, ROOM_FIRST - 4, ROOM_FIRST + 3 * ROOM_MORE] {
+            assert!(inbox.next(&mut stream, None).now_or_never().is_none());
+            assert_eq!(inbox.buffer.capacity(), 0);
+            let [header, body] = ["h".to_owned(), "b".repeat(size)].map(|text| msgpack::to_vec(&text).unwrap());
+            sender.write_all(&[&header[..], &body].concat()).await.unwrap();
+            let message = inbox.next(&mut stream, None).await.unwrap();
+            assert_eq!((message.header, message.body), (header.into(), body.into()));
+        }
     }
 }

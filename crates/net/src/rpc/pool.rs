@@ -23,7 +23,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt as _;
 
-use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::debug;
@@ -198,26 +198,43 @@ impl Pool {
         timeout: Duration,
     ) -> Result<Bytes, CallError> {
         let deadline = Instant::now() + timeout.min(TIMEOUT_MAX);
-        // Retry once, since the session may have died while idle. A second failure points to the server.
-        match self.call_once(address, method, &args, deadline).await {
-            Err(CallError::Closed { never_sent: true }) => self.call_once(address, method, &args, deadline).await,
-            answered => answered,
-        }
+        // A blocking call waits for minutes. Meanwhile it keeps neither its arguments nor the room for sending them.
+        let mut lease = Box::pin(self.send(address, method, args, deadline)).await?;
+        let conversation = lease.conversation.as_mut().expect("a call was sent on it");
+        let answer = timeout_at(deadline, conversation.answer()).await.map_err(|_| CallError::TimedOut)??;
+        lease.link.proven(&self.shared, address);
+        answer.map_err(CallError::Remote)
     }
 
-    async fn call_once(
+    /// Tries twice, since the session may have died while idle. A second failure points to the server.
+    async fn send(
+        &self,
+        address: SocketAddr,
+        method: &str,
+        args: Vec<u8>,
+        deadline: Instant,
+    ) -> Result<Lease, CallError> {
+        match self.send_once(address, method, &args, deadline).await {
+            Err(CallError::Closed { never_sent: true }) => {}
+            sent => return sent,
+        }
+        self.send_once(address, method, &args, deadline).await
+    }
+
+    async fn send_once(
         &self,
         address: SocketAddr,
         method: &str,
         args: &[u8],
         deadline: Instant,
-    ) -> Result<Bytes, CallError> {
+    ) -> Result<Lease, CallError> {
         let busy = || CallError::Unreachable("session is busy: i/o timeout".to_owned());
         let mut lease = self.lease(address, deadline).await?;
         let room = Arc::clone(&lease.link.room).acquire_owned();
-        let Ok(_room) = timeout_at(deadline, room).await.map_err(|_| busy())? else {
+        let Ok(room) = timeout_at(deadline, room).await.map_err(|_| busy())? else {
             return Err(CallError::Closed { never_sent: true });
         };
+        lease.room = Some(room);
         let conversation = match lease.link.reusable(self.shared.limits.stream_reuse) {
             Some(conversation) => conversation,
             None => match timeout_at(deadline, lease.link.open()).await.map_err(|_| busy())? {
@@ -227,9 +244,7 @@ impl Pool {
         };
         let conversation = lease.conversation.insert(conversation);
         timeout_at(deadline, conversation.ask(method, args)).await.map_err(|_| busy())??;
-        let answer = timeout_at(deadline, conversation.answer()).await.map_err(|_| CallError::TimedOut)??;
-        lease.link.proven(&self.shared, address);
-        answer.map_err(CallError::Remote)
+        Ok(lease)
     }
 
     /// Opens a snapshot connection and sends the request. Shutting it down closes only the write half, so the server
@@ -535,7 +550,7 @@ impl Link {
             return None;
         }
         state.calls += 1;
-        Some(Lease { link: Arc::clone(self), conversation: None, idle_streams: limits.idle_streams })
+        Some(Lease { link: Arc::clone(self), room: None, conversation: None, idle_streams: limits.idle_streams })
     }
 
     /// A new stream; `None` if the session is over.
@@ -557,6 +572,8 @@ impl Link {
 /// A session slot reserved for one call. Dropping it returns its stream to the session.
 struct Lease {
     link: Arc<Link>,
+    /// One of the call slots of the link.
+    room: Option<OwnedSemaphorePermit>,
     conversation: Option<Conversation>,
     idle_streams: usize,
 }
@@ -626,11 +643,11 @@ impl Conversation {
 
     /// Waits for the response: a body or an error message.
     async fn answer(&mut self) -> Result<Result<Bytes, Fault>, CallError> {
-        let broken = CallError::Closed { never_sent: false };
-        let Ok(Message { header, body }) = self.inbox.next(&mut self.stream, None).await else { return Err(broken) };
-        let Ok(header) = msgpack::from_slice::<ResponseHeader>(&header) else { return Err(broken) };
+        const BROKEN: CallError = CallError::Closed { never_sent: false };
+        let Ok(Message { header, body }) = self.inbox.next(&mut self.stream, None).await else { return Err(BROKEN) };
+        let Ok(header) = msgpack::from_slice::<ResponseHeader>(&header) else { return Err(BROKEN) };
         if header.seq != self.calls {
-            return Err(broken);
+            return Err(BROKEN);
         }
         if header.error.is_empty() {
             self.at = StreamState::Idle;
