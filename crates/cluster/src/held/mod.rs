@@ -3,6 +3,7 @@
 //! Three modules keep entries in it, and share its responses: `reuse` for the next read, `cache` for `?cached`, and
 //! `outage` for the time without servers.
 
+mod bodies;
 pub(crate) mod chunks;
 mod response;
 mod store;

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use server::{AnyAnswer, QueryMeta, QueryResult};
 
+use super::bodies::Bodies;
 use super::chunks::{Chunked, Digest};
 use super::store::{Account, Store};
 use crate::Error;
@@ -27,7 +28,9 @@ pub(crate) struct Response {
     pub digest: Digest,
     pub body: Bytes,
     /// Only a large response keeps its chunks. Its next version is sent as the changes to them.
-    chunks: Option<Chunked>,
+    chunks: Option<Box<Chunked>>,
+    /// Set if other responses may have the same body.
+    bodies: Option<Bodies>,
     renderings: Mutex<VecDeque<Rendered>>,
     charge: Mutex<Charge>,
 }
@@ -49,9 +52,17 @@ struct Charge {
 }
 
 impl Response {
-    pub(crate) fn new(chunked: Chunked) -> Self {
-        let (digest, plain) = (chunked.digest, Response::plain(chunked.bytes.clone()));
-        Response { digest, chunks: Some(chunked).filter(Chunked::is_large), ..plain }
+    pub(super) fn new(chunked: Chunked) -> Self {
+        let mut response = Response::plain(chunked.bytes.clone());
+        (response.digest, response.chunks) = (chunked.digest, chunked.is_large().then(|| Box::new(chunked)));
+        response
+    }
+
+    pub(super) fn sharing(mut chunked: Chunked, bodies: &Bodies) -> Self {
+        chunked.bytes = bodies.share(chunked.digest, &chunked.bytes);
+        let mut response = Response::new(chunked);
+        response.bodies = Some(bodies.clone());
+        response
     }
 
     pub(crate) fn plain(body: Bytes) -> Self {
@@ -59,13 +70,14 @@ impl Response {
             digest: Digest::default(),
             body,
             chunks: None,
+            bodies: None,
             renderings: Mutex::default(),
             charge: Mutex::default(),
         }
     }
 
     pub(crate) fn chunks(&self) -> Option<&Chunked> {
-        self.chunks.as_ref()
+        self.chunks.as_deref()
     }
 
     fn recharge(&self, change: impl FnOnce(&mut Charge)) {
@@ -74,6 +86,14 @@ impl Response {
         if let Some(account) = &charge.account {
             let bytes = if charge.entries == 0 { 0 } else { self.body.len() + charge.rendered_bytes };
             charge.charged_bytes = account.replace(charge.charged_bytes, bytes);
+        }
+    }
+}
+
+impl Drop for Response {
+    fn drop(&mut self) {
+        if let Some(bodies) = &self.bodies {
+            bodies.release(self.digest);
         }
     }
 }
@@ -152,6 +172,8 @@ impl Rendering<'_> {
         {
             others -= oldest.bytes;
         }
+        // Most responses have one form.
+        self.renderings.reserve_exact(1);
         self.renderings.push_back(Rendered { form: self.form.into(), content: Box::new(content), bytes });
         response.recharge(|charge| charge.rendered_bytes = others + bytes);
         // This makes room.

@@ -12,7 +12,8 @@ use lru::LruCache;
 use parking_lot::{Mutex, MutexGuard};
 use server::QueryMeta;
 
-use super::chunks::Digest;
+use super::bodies::Bodies;
+use super::chunks::{Chunked, Digest};
 use super::response::{Held, RESPONSE_BYTES_MAX, Response, Stored};
 
 /// The limits of the classes.
@@ -75,7 +76,12 @@ impl List {
 
 /// Clones share the same entries.
 #[derive(Clone)]
-pub(crate) struct Store(Arc<Mutex<[List; 2]>>);
+pub(crate) struct Store(Arc<Shared>);
+
+struct Shared {
+    lists: Mutex<[List; 2]>,
+    bodies: Bodies,
+}
 
 impl std::fmt::Debug for Store {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -96,12 +102,20 @@ impl Store {
             counts: HashMap::new(),
             account: Arc::new(Account { bytes: AtomicUsize::new(0), bytes_max }),
         };
-        Store(Arc::new(Mutex::new(bytes_max.map(list))))
+        Store(Arc::new(Shared { lists: Mutex::new(bytes_max.map(list)), bodies: Bodies::default() }))
     }
 
     /// Each access is a look-up or a short change.
     pub(crate) fn lock(&self) -> Entries<'_> {
-        Entries(self.0.lock())
+        Entries(self.0.lists.lock())
+    }
+
+    /// Takes a response that has arrived. Those of keys and checks are hardly ever equal, so they share no bodies.
+    pub(crate) fn response(&self, class: Class, chunked: Chunked) -> Arc<Response> {
+        Arc::new(match class {
+            Class::Lasting => Response::sharing(chunked, &self.0.bodies),
+            Class::Bulk => Response::new(chunked),
+        })
     }
 
     pub(crate) fn held(&self, response: Arc<Response>, meta: QueryMeta) -> Held {
@@ -142,7 +156,7 @@ impl Entries<'_> {
     }
 
     /// In each class, the least recently used entry comes first.
-    pub(crate) fn all<T: Entry>(&self) -> impl Iterator<Item = (Key, &T)> {
+    pub(crate) fn all<T: Entry>(&self) -> impl DoubleEndedIterator<Item = (Key, &T)> {
         [Class::Lasting, Class::Bulk].into_iter().flat_map(|class| {
             let slots = self.0[class as usize].slots.iter().rev();
             slots.filter_map(move |((_, id), slot)| Some((Key { class, id: *id }, slot.entry.downcast_ref()?)))
@@ -193,7 +207,7 @@ mod tests {
     }
 
     fn bytes(store: &Store, class: Class) -> usize {
-        store.0.lock()[class as usize].account.bytes.load(Ordering::Relaxed)
+        store.0.lists.lock()[class as usize].account.bytes.load(Ordering::Relaxed)
     }
 
     #[test]

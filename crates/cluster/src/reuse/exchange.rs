@@ -116,8 +116,8 @@ impl Received<'_> {
             return Some(Arc::clone(response));
         }
         let body = self.reply.bodies.iter().find(|body| *body.digest.0 == *digest)?;
-        let response =
-            Arc::new(Response::new(Chunked::join(&body.pieces, self.old).filter(|new| new.digest == *digest)?));
+        let chunked = Chunked::join(&body.pieces, self.old).filter(|new| new.digest == *digest)?;
+        let response = self.store.response(question.key.class, chunked);
         versions::put(self.store, question, &response, index);
         self.joined.push((Arc::clone(question), Arc::clone(&response)));
         Some(response)

@@ -66,7 +66,12 @@ mod tests {
     fn a_few_responses_are_held_for_one_index() {
         let (store, question) = (Store::default(), Question::of(&KvGet(KeyQuery::default())).unwrap());
         let held = |(byte, index)| {
-            put(&store, &question, &Arc::new(Response::new(Chunked::split(&vec![byte].into()))), Index(index));
+            put(
+                &store,
+                &question,
+                &store.response(question.key.class, Chunked::split(&vec![byte].into())),
+                Index(index),
+            );
             digests(&store, &question).len()
         };
         assert_eq!([(1, 5), (2, 5), (3, 5), (4, 5), (5, 5), (6, 9)].map(held), [1, 2, 3, 4, 4, 1]);
