@@ -2,13 +2,12 @@
 //!
 //! Not here: when that is allowed and worthwhile (`busy.rs`).
 
-use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use acl::Authorizer;
 use server::{QueryMeta, ReadMode, ReadOptions};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -16,6 +15,7 @@ use super::Outage;
 use super::busy::{Demand, Moment};
 use super::last::{Expiry, Subject};
 use crate::call::Remote;
+use crate::handle::{Holdings, Role};
 use crate::held::Digest;
 use crate::rpc::AnyRpcQuery;
 use crate::{Cluster, Error, Held, Read};
@@ -90,34 +90,44 @@ impl Cluster {
         // The response to a plain call has no digest.
         let digest = answer.response.digest;
         let Some(outage) = self.outage().filter(|_| digest != Digest::default()) else { return };
-        let follow = |server| {
-            let permit = Arc::clone(&outage.followers).try_acquire_owned().ok()?;
-            let (cluster, query, may) = (self.clone(), read.query.boxed(), Arc::clone(read.may));
-            Some(AbortOnDropHandle::new(tokio::spawn(async move {
-                cluster.follow(server, query, may, digest).await;
-                drop(permit);
-            })))
+        let Role::Client { holdings: Some(holdings), .. } = &self.role else { return };
+        let follow = |address| {
+            let following = Box::new(Following {
+                _permit: Arc::clone(&outage.followers).try_acquire_owned().ok()?,
+                holdings: Arc::clone(holdings),
+                remote: Remote { client: self.client.clone(), address, may: Arc::clone(read.may) },
+                query: read.query.boxed(),
+                digest,
+            });
+            Some(AbortOnDropHandle::new(tokio::spawn(following.run())))
         };
         outage.with_last(subject, |last| {
             last.demand.count(&digest, moment, follow);
             Some(())
         });
     }
+}
 
+/// The state of a [`Follower`].
+struct Following {
+    _permit: OwnedSemaphorePermit,
+    holdings: Arc<Holdings>,
     /// It stays with one server, since only contact with that one shows that no change was missed.
-    async fn follow(
-        self,
-        address: SocketAddr,
-        query: Box<dyn AnyRpcQuery>,
-        may: Arc<dyn Authorizer>,
-        mut digest: Digest,
-    ) {
-        let (Some(holdings), Some(outage)) = (self.holdings(), self.outage()) else { return };
-        let Some(subject) = Subject::of(&*query, may.secret()) else { return };
-        let remote = Remote { client: self.client.clone(), address, may };
+    remote: Remote,
+    query: Box<dyn AnyRpcQuery>,
+    /// That of the last response.
+    digest: Digest,
+}
+
+impl Following {
+    /// It takes a box, because the future stores its arguments twice.
+    async fn run(mut self: Box<Self>) {
+        let Following { holdings, remote, query, digest, .. } = &mut *self;
+        let Some(outage) = &holdings.outage else { return };
+        let Some(subject) = Subject::of(&**query, remote.may.secret()) else { return };
         let failure = loop {
             let held = tokio::select! {
-                next = holdings.reuse.next_after(&remote, &*query, &digest, WAIT) => match next {
+                next = holdings.reuse.next_after(remote, &**query, digest, WAIT) => match next {
                     Ok(Some(held)) => held,
                     other => break other.err(),
                 },
@@ -126,9 +136,9 @@ impl Cluster {
                     return;
                 }
             };
-            digest = held.response.digest;
+            *digest = held.response.digest;
             // From now on, reads ask a server unless the last answer is this one.
-            if outage.as_follower(&subject, |demand| demand.renew(&digest)) != Some(true) {
+            if outage.as_follower(&subject, |demand| demand.renew(digest)) != Some(true) {
                 return;
             }
             // A read may have got a newer answer meanwhile, so this one counts only if its index is higher.

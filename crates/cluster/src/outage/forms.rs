@@ -8,7 +8,7 @@ use std::collections::HashSet;
 use serde::{Deserialize, Serialize};
 use state::catalog::{CheckServiceNode, ServiceQuery, meta_matches};
 use state::kv::Octets;
-use wire::msgpack;
+use wire::msgpack::{self, RawValue};
 
 use super::queries::INSTANCES;
 use crate::held::{Digest, Entry};
@@ -16,9 +16,9 @@ use crate::rpc::Fields;
 
 const FORMS_MAX: usize = 16;
 
-/// The keys of the last answers, and their queries. The newest is last.
+/// The keys of the last answers, and their queries. The newest is last. An encoded query is much smaller.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(super) struct Forms(Vec<(Octets, ServiceQuery)>);
+pub(super) struct Forms(Vec<(Octets, RawValue)>);
 
 impl Entry for Forms {
     const BYTES: usize = 1024;
@@ -26,13 +26,16 @@ impl Entry for Forms {
 
 impl Forms {
     pub(super) fn add(&mut self, key: &Digest, query: &ServiceQuery) {
+        let Ok(query) = RawValue::encode(query) else { return };
         self.0.retain(|(known, _)| *known.0 != *key);
         self.0.drain(..(self.0.len() + 1).saturating_sub(FORMS_MAX));
-        self.0.push((Octets::copied(key), query.clone()));
+        // Most services have one or two forms.
+        self.0.reserve_exact(1);
+        self.0.push((Octets::copied(key), query));
     }
 
-    pub(super) fn all(&self) -> impl Iterator<Item = (Digest, &ServiceQuery)> {
-        self.0.iter().filter_map(|(key, query)| Some((Digest::try_from(&*key.0).ok()?, query)))
+    pub(super) fn all(&self) -> impl Iterator<Item = (Digest, ServiceQuery)> {
+        self.0.iter().filter_map(|(key, query)| Some((Digest::try_from(&*key.0).ok()?, query.decode().ok()?)))
     }
 }
 
@@ -76,4 +79,20 @@ pub(super) fn overlay<'a>(body: &[u8], newer: impl Iterator<Item = Newer<'a>>) -
     }
     rows.sort_by_cached_key(name);
     fields.and(Fields::of(INSTANCES, &rows)?).encode()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn forms_are_saved_as_pairs_of_a_key_and_a_query() {
+        let query = ServiceQuery { service_name: "web".into(), service_tags: vec!["v2".into()], ..Default::default() };
+        let saved = msgpack::to_vec(&[(Octets::copied(&[7; 32]), &query)]).unwrap();
+        let mut forms = Forms::default();
+        forms.add(&[7; _], &query);
+        assert_eq!(msgpack::to_vec(&forms).unwrap(), saved);
+        let loaded: Forms = msgpack::from_slice(&saved).unwrap();
+        assert_eq!(loaded.all().collect::<Vec<_>>(), [([7; _], query)]);
+    }
 }

@@ -35,7 +35,7 @@ pub(super) struct Last {
     /// Higher for an answer that a server has given later.
     pub arrival: u64,
     pub shown: Option<Shown>,
-    pub view: Option<View>,
+    pub view: Option<Box<View>>,
     pub demand: Demand<Follower>,
     /// The key of the forms of its service, once that has been needed.
     pub forms: OnceCell<Option<Key>>,
@@ -291,12 +291,8 @@ impl Outage {
                 if std::mem::replace(&mut last.shown, shown) != shown {
                     self.unsaved.notify_one();
                 }
-                last.view = Some(View {
-                    source: Arc::downgrade(&held.response),
-                    response: stored?,
-                    nodes,
-                    version: new.version,
-                });
+                let source = Arc::downgrade(&held.response);
+                last.view = Some(Box::new(View { source, response: stored?, nodes, version: new.version }));
             }
             last.presented(self, &held)
         });
@@ -353,7 +349,7 @@ impl Last {
     }
 
     fn view_of(&self, held: &Held) -> Option<&View> {
-        self.view.as_ref().filter(|view| view.source.as_ptr() == Arc::as_ptr(&held.response))
+        self.view.as_deref().filter(|view| view.source.as_ptr() == Arc::as_ptr(&held.response))
     }
 
     fn presented(&self, outage: &Outage, held: &Held) -> Option<Presented> {
