@@ -31,20 +31,23 @@ const FORMAT: &[u8] = b"curule answers 2\n";
 const FORMAT_1: &[u8] = b"curule answers 1\n";
 /// Further responses are left out, the least recently read first.
 const BODY_BYTES_MAX: usize = 24 << 20;
+/// The usual size of an encoded answer, or of the forms of a service. With this room, the buffer rarely has to grow.
+const ROW_BYTES: usize = 200;
 
+/// The fields are in alphabetical order. Otherwise the encoder would copy them all to sort them.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Saved {
-    datacenter: String,
+    /// The most recently read first.
+    answers: Vec<Answer>,
     /// In seconds since 1970.
     at: i64,
     /// Only in format 1.
     bodies: Vec<Octets>,
+    datacenter: String,
+    forms: Vec<(Octets, Forms)>,
     /// Those of the responses that follow this value.
     lengths: Vec<usize>,
-    /// The most recently read first.
-    answers: Vec<Answer>,
-    forms: Vec<(Octets, Forms)>,
     sightings: Sightings,
 }
 
@@ -70,16 +73,13 @@ impl Outage {
         let mut saved = Saved { datacenter: self.datacenter.clone(), at: now, sightings, ..Saved::default() };
         let entries = self.store.lock();
         let tokens: BTreeMap<Digest, Expiry> = entries.all().map(|(key, expiry)| (key.id, *expiry)).collect();
-        let copy = |(key, last): (crate::held::Key, &Last)| {
-            (key.id, last.token, Arc::clone(&last.response), last.meta, last.at, last.arrival, last.shown)
-        };
-        let all: Vec<_> = entries.all().map(copy).collect();
-        saved.forms = entries.all().map(|(key, forms)| (Octets::copied(&key.id), Forms::clone(forms))).collect();
-        drop(entries);
-        let (mut positions, mut bodies, mut bytes) = (HashMap::new(), Vec::new(), 0);
-        for (key, token, response, meta, at, arrival, shown) in all.iter().rev() {
+        saved.forms.reserve_exact(entries.count::<Forms>());
+        saved.forms.extend(entries.all().map(|(key, forms)| (Octets::copied(&key.id), Forms::clone(forms))));
+        saved.answers.reserve_exact(entries.count::<Last>());
+        let (mut positions, mut bodies, mut bytes, began) = (HashMap::new(), Vec::new(), 0, Instant::now());
+        for (key, Last { token, response, meta, at, arrival, shown, .. }) in entries.all().rev() {
             let Some(Expiry::At(expires)) = tokens.get(token).copied() else { continue };
-            let body = *positions.entry(Arc::as_ptr(response)).or_insert_with(|| {
+            let body = *positions.entry(response.body.as_ptr_range()).or_insert_with(|| {
                 (bytes + response.body.len() <= BODY_BYTES_MAX).then(|| {
                     bytes += response.body.len();
                     bodies.push(response.body.clone());
@@ -87,17 +87,18 @@ impl Outage {
                 })
             });
             saved.answers.extend(body.map(|body| Answer {
-                key: Octets::copied(key),
+                key: Octets::copied(&key.id),
                 token: Octets::copied(token),
                 expires,
                 body,
                 index: meta.index,
                 is_filtered: meta.filtered,
-                age_s: meta.last_contact.saturating_add(at.elapsed()).as_secs(),
+                age_s: meta.last_contact.saturating_add(began.saturating_duration_since(*at)).as_secs(),
                 arrival: *arrival,
                 shown: *shown,
             }));
         }
+        drop(entries);
         saved.lengths = bodies.iter().map(Bytes::len).collect();
         pieces(&saved, bodies)
     }
@@ -160,7 +161,9 @@ fn checksum<'a>(pieces: impl Iterator<Item = &'a [u8]> + Clone) -> Digest {
 }
 
 fn pieces(saved: &Saved, mut bodies: Vec<Bytes>) -> Vec<Bytes> {
-    bodies.insert(0, msgpack::to_vec(saved).expect("the answers are smaller than 4 GiB").into());
+    let mut value = Vec::with_capacity(ROW_BYTES * (saved.answers.len() + saved.forms.len()));
+    msgpack::write_to(&mut value, saved).expect("the answers are smaller than 4 GiB");
+    bodies.insert(0, value.into());
     let head = [FORMAT, &checksum(bodies.iter().map(|piece| &piece[..]))].concat();
     bodies.insert(0, head.into());
     bodies
@@ -181,7 +184,35 @@ fn read(file: &[u8]) -> Result<Saved, String> {
 
 #[cfg(test)]
 mod tests {
+    use state::catalog::{CheckServiceNode, ServiceQuery};
+    use state::health::{HealthFilter, HealthServiceNodes};
+
     use super::*;
+    use crate::held::Store;
+    use crate::held::chunks::Chunked;
+    use crate::outage::last::Subject;
+    use crate::outage::queries::INSTANCES;
+    use crate::rpc::Fields;
+
+    #[test]
+    fn an_equal_response_to_two_queries_is_saved_once_and_loaded_for_both() {
+        let [outage, restarted] = [(); 2].map(|()| Outage::new(Store::default(), "dc1"));
+        let body = Fields::of(INSTANCES, &[CheckServiceNode::default()]).unwrap().encode().unwrap();
+        let queries = [HealthFilter::OnlyPassing, HealthFilter::NotCritical]
+            .map(|health_filter_type| HealthServiceNodes(ServiceQuery { health_filter_type, ..Default::default() }));
+        let subjects = queries.each_ref().map(|query| Subject::of(query, None).unwrap());
+        for subject in &subjects {
+            let response = outage.store.response(Class::Lasting, Chunked::split(&body.clone().into()));
+            outage.remember(subject, &outage.store.held(response, QueryMeta::default()), Instant::now(), true);
+            outage.set_expiry(&subject.token, Some(Expiry::NEVER));
+        }
+        let file = outage.save(0).concat();
+        assert_eq!(read(&file).unwrap().lengths, [body.len()]);
+        restarted.load(&file, 0).unwrap();
+        for subject in &subjects {
+            assert_eq!(restarted.with_last(subject, |last| Some(last.response.body.to_vec())).as_ref(), Some(&body));
+        }
+    }
 
     #[test]
     fn both_formats_have_the_same_responses() {
