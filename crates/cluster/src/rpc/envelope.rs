@@ -66,6 +66,13 @@ impl Fields {
         msgpack::from_slice(&self.encode()?)
     }
 
+    /// The fields of the metadata are short. The others are left out, so that the answer is not copied.
+    fn meta(&self) -> Result<Meta, msgpack::Error> {
+        const VALUE_BYTES_MAX: usize = 64;
+        let short = self.0.iter().filter(|(_, value)| value.as_bytes().len() <= VALUE_BYTES_MAX);
+        msgpack::from_slice(&msgpack::to_vec(&short.collect::<BTreeMap<_, _>>())?)
+    }
+
     /// Like `get`, but also removes the field.
     pub fn take<T: DeserializeOwned + Default>(&mut self, name: &str) -> Result<T, msgpack::Error> {
         self.0.remove(name).map_or_else(|| Ok(T::default()), |value| value.decode())
@@ -158,12 +165,12 @@ impl<Q: RpcQuery> AnyRpcQuery for Q {
 
     fn decode_result(&self, body: &[u8], mode: ReadMode) -> Result<QueryResult<AnyAnswer>, msgpack::Error> {
         let fields = self.open(body)?;
-        let meta = fields.read::<Meta>()?.facts(mode);
+        let meta = fields.meta()?.facts(mode);
         Ok(QueryResult { answer: AnyAnswer::new(self.unpack(&fields)?), meta })
     }
 
     fn decode_meta(&self, body: &[u8], mode: ReadMode) -> Result<QueryMeta, msgpack::Error> {
-        Ok(self.open(body)?.read::<Meta>()?.facts(mode))
+        Ok(self.open(body)?.meta()?.facts(mode))
     }
 
     fn discovery(&self) -> Option<&dyn Discovery> {
