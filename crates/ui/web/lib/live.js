@@ -113,13 +113,18 @@ export class Live {
 
   async run() {
     while (!this.stopped.signal.aborted) {
-      if (document.hidden && this.isAnswered) {
+      if (document.hidden && (this.isAnswered || this.error)) {
         await this.pause(Infinity);
         continue;
       }
       const isDone = await this.once();
       if (!this.stopped.signal.aborted) await this.pause(isDone ? this.rest : 0);
     }
+  }
+
+  /** Whether the agent answers this query as soon as its data changes. */
+  get isBlocking() {
+    return this.index > 0 && !this.everyMs;
   }
 
   /** How long to wait until the next request. */
@@ -136,7 +141,7 @@ export class Live {
       isLate = true;
       request.abort();
     }, PATIENCE_MS);
-    const blocking = this.index > 0 && !this.everyMs ? { index: this.index, wait: WAIT } : {};
+    const blocking = this.isBlocking ? { index: this.index, wait: WAIT } : {};
     try {
       const { data, index, filtered, headers, size } = await this.ask(this.address, {
         params: { ...this.params, ...blocking },

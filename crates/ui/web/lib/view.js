@@ -6,6 +6,7 @@ import { call, token } from "./api.js";
 import { html, render } from "./lit.js";
 import { Live } from "./live.js";
 import { header, icon } from "./parts.js";
+import { causeOf, probe } from "./probe.js";
 
 /** @typedef {import("./api.js").ApiError} ApiError */
 
@@ -28,14 +29,36 @@ export class View extends HTMLElement {
   }
 
   connectedCallback() {
+    probe.follow();
+    addEventListener("probed", this.probed);
     this.start();
     this.update();
   }
 
   disconnectedCallback() {
+    removeEventListener("probed", this.probed);
     for (const live of [...this.lives, ...this.parts.values()]) live.stop();
     this.lives = [];
     this.parts.clear();
+  }
+
+  probed = () => {
+    // After an outage, a query may still wait on a dead connection, or for its next try.
+    if (!probe.trouble) this.refresh();
+    this.update();
+  };
+
+  /** Why the shown data may be old; empty if no reason is known. */
+  get doubt() {
+    const error = this.lives.find((live) => live.error)?.error;
+    return probe.trouble || (error ? causeOf(error) : "");
+  }
+
+  /** The last time at which all shown data was current; 0 if there is none. */
+  get lastCurrent() {
+    const parts = [...this.parts.values()].filter((live) => !live.error);
+    const times = [...this.lives, ...parts].map((live) => (live.isBlocking ? Math.max(live.updated, probe.confirmed) : live.updated)).filter(Boolean);
+    return times.length ? Math.min(...times) : 0;
   }
 
   /** Begins to watch; views override it. */
@@ -110,6 +133,7 @@ export class View extends HTMLElement {
       this.isScheduled = false;
       if (!this.isConnected) return;
       document.title = this.heading ? `${this.heading} · Curule` : "Curule";
+      this.classList.toggle("old", this.doubt !== "");
       render(this.shown(), this);
       const field = this.isFocused ? null : this.querySelector("[autofocus]");
       if (field instanceof HTMLElement) {
@@ -124,9 +148,9 @@ export class View extends HTMLElement {
   shown() {
     const failed = this.lives.find((live) => live.error && (!live.updated || live.error.isForbidden));
     if (failed?.error) return html`${header(this.heading, null, this.above)}${problem(failed.error)}`;
-    if (this.lives.some((live) => !live.updated)) return html`${header(this.heading, null, this.above)}${loading()}`;
-    const stale = this.lives.find((live) => live.error);
-    return html`${stale ? staleNote(stale) : null}${this.content()}`;
+    const { doubt } = this;
+    if (this.lives.some((live) => !live.updated)) return html`${doubt ? warning(`${doubt}.`) : null}${header(this.heading, null, this.above)}${loading()}`;
+    return html`${doubt ? staleNote(doubt, this.lastCurrent) : null}${this.content()}`;
   }
 
   /** Refetches all data of this view. */
@@ -138,16 +162,11 @@ export class View extends HTMLElement {
 /** Appears only after a moment: most responses are faster. */
 const loading = () => html`<p class="state late" role="status"><span class="spinner"></span> Loading…</p>`;
 
-/** @param {Live} live */
-const staleNote = (live) => html`
-  <p class="note warning" role="status">
-    ${icon("warning")}
-    <span>
-      ${live.error?.status ? `The agent can't answer now: ${live.error.message}` : "The connection to the agent is interrupted"}.
-      This is the state of ${new Date(live.updated).toLocaleTimeString()}. Trying again…
-    </span>
-  </p>
-`;
+/** @param {string} text */
+const warning = (text) => html`<p class="note warning" role="status">${icon("warning")} <span>${text} Trying again…</span></p>`;
+
+/** @param {string} cause @param {number} time of the shown state; 0 if it is unknown */
+const staleNote = (cause, time) => warning(`${cause}. This page may be out of date${time ? `: it shows the state of ${new Date(time).toLocaleTimeString()}` : ""}.`);
 
 /** Renders an error in place of the content. @param {ApiError} error */
 export function problem(error) {

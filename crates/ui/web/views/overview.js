@@ -72,7 +72,9 @@ class Overview extends View {
     const error = this.parts.get(name)?.error;
     // A missing permission is not a fault of the cluster.
     if (error) return [error.isForbidden ? "unknown" : "critical", this.shownPart(name, () => null)];
-    return name in this.data ? describe(this.data[name]) : ["unknown", "Loading…"];
+    if (!(name in this.data)) return ["unknown", "Loading…"];
+    const [status, text] = describe(this.data[name]);
+    return this.doubt ? [status === "passing" ? "unknown" : status, html`Last known: ${text}`] : [status, text];
   }
 
   content() {
@@ -86,7 +88,7 @@ class Overview extends View {
       ["Servers", "servers", this.line("servers", servers)],
       ["Cluster", "", this.line("doctor", cluster)],
     ];
-    const [worst = ""] = subjects.map(([, , [status]]) => status).sort(urgency);
+    const [worst = ""] = this.doubt ? ["critical"] : subjects.map(([, , [status]]) => status).sort(urgency);
     const verdict = { critical: "Something is wrong", warning: "Something needs attention", passing: "All is well" }[worst] ?? "Not everything is known";
     const name = (/** @type {string} */ title, /** @type {string} */ section) => (section ? html`<a class="name" href=${to(section)}>${title}</a>` : html`<b>${title}</b>`);
     return html`${header(html`Overview ${badge(worst, verdict)}`)}
