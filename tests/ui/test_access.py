@@ -92,6 +92,19 @@ class On(Tests):
         self.agent.call("DELETE", f"/v1/acl/token/{made['AccessorID']}")
         expect(self.view.get_by_text("Your token has ended")).to_be_visible()
 
+    def test_a_missing_token_is_not_mistaken_for_the_own_one(self) -> None:
+        own, other = (self.agent.call("PUT", "/v1/acl/token", {"Policies": [{"Name": "global-management"}]}) for _ in range(2))
+        self.go(f"acls/tokens/{other['AccessorID']}")
+        self.log_in(own["SecretID"])
+        self.page.get_by_label("Description").fill("a draft")
+        self.agent.call("DELETE", f"/v1/acl/token/{other['AccessorID']}")
+        expect(self.view).to_contain_text("Somebody else has deleted this")
+        self.button("Discard my changes").click()
+        self.page.reload()
+        expect(self.view).to_contain_text("This token does not exist")
+        self.agent.call("DELETE", f"/v1/acl/token/{own['AccessorID']}")
+        expect(self.view).to_contain_text("Your token has ended")
+
     def test_a_login_lasts_for_the_open_tabs_unless_it_is_remembered(self) -> None:
         self.go("services")
         self.log_in("00000000-dead-dead-dead-000000000000")

@@ -43,6 +43,11 @@ export class ApiError extends Error {
     return this.status === 403;
   }
 
+  /** Whether a token does not exist or has expired: the caller's, or the one that it has asked for. */
+  get isUnknownToken() {
+    return this.isForbidden && this.message.includes("ACL not found");
+  }
+
   /** Whether the agent has no access control at all. */
   get isWithoutAcls() {
     return this.status === 401 && this.message.includes("ACL support disabled");
@@ -217,8 +222,11 @@ function statusText(status) {
   return `The agent answered with status ${status}.`;
 }
 
+/** The ID of a policy that always exists. */
+const MANAGEMENT_POLICY = "00000000-0000-0000-0000-000000000001";
+
 /**
- * Reads an object that may not exist: a 404 gives `null`.
+ * Reads an object that may not exist. A missing one gives `null`.
  * @param {string} address
  * @param {Options} [options]
  * @returns {Promise<Reply>}
@@ -227,8 +235,12 @@ export async function find(address, options) {
   try {
     return await call(address, options);
   } catch (error) {
-    if (error instanceof ApiError && error.status === 404 && !isFromProxy(error.headers)) return replied(null, error.headers);
-    throw error;
+    if (!(error instanceof ApiError) || isFromProxy(error.headers)) throw error;
+    if (error.status === 404) return replied(null, error.headers);
+    if (!error.isUnknownToken || !address.startsWith(path("acl", "token", ""))) throw error;
+    // Compat: a missing token gives a 403, as the caller's own does when it has ended. Only in that case does this read fail too.
+    await call(path("acl", "policy", MANAGEMENT_POLICY), options);
+    return replied(null, error.headers);
   }
 }
 

@@ -167,7 +167,8 @@ class Acl extends Form {
   }
 
   content() {
-    if (this.isMissing) return html`${header(this.heading, null, this.above)} ${nothing({ what: `such ${this.kind.one}` })}`;
+    const hint = this.name === "tokens" ? "This token does not exist. It may have expired or been deleted." : null;
+    if (this.isMissing) return html`${header(this.heading, null, this.above)} ${nothing({ what: `such ${this.kind.one}`, hint })}`;
     const row = this.base;
     const isBuiltIn = this.name === "policies" && this.objectId.startsWith("00000000-0000-0000-0000-0000000000");
     const remove = this.isNew || isBuiltIn ? null : html`<button type="button" class="danger" @click=${() => this.discard()}>Delete…</button>`;
