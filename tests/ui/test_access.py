@@ -46,6 +46,7 @@ class On(Tests):
         expected = {
             "services": "service:read and node:read",
             "services/web": "node:read and service:read on web",
+            "services/web/changes": "node:read and service:read on web",
             "nodes": "node:read",
             "nodes/here": "node:read on here",
             "kv": "key:read",
@@ -83,6 +84,19 @@ class On(Tests):
         self.button("Deregister…").click()
         self.confirm("Deregister")
         self.reported("Not allowed: this requires service:write on web")
+
+    def test_hidden_entries_are_blamed_on_the_right_permission(self) -> None:
+        self.agent.register("invoice")
+        self.agent.register("Invoice", 2)
+        self.agent.call("PUT", "/v1/kv-retention/hidden/")
+        self.agent.call("PUT", "/v1/kv/hidden/key", "x")
+        self.go("services/invoice")
+        self.log_in(self.secret('service "invoice" { policy = "read" } node_prefix "" { policy = "read" }'))
+        expect(self.view).to_contain_text("your token lacks service:read or node:read")
+        self.go("nodes/here")
+        expect(self.view).to_contain_text("your token lacks service:read for them")
+        self.go("history?prefix=hidden/")
+        expect(self.view).to_contain_text("This requires key:read on hidden/")
 
     def test_a_token_that_ends_is_noticed_at_once(self) -> None:
         made = self.agent.call("PUT", "/v1/acl/token", {"Policies": [{"Name": "builtin/global-read-only"}]})

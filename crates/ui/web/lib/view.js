@@ -230,10 +230,10 @@ export function nothing({ what, permission = "", isFiltered = false, isSearch = 
   `;
 }
 
-/** @param {string} permission */
-export const partly = (permission) => html`
+/** The agent does not say which permission is missing, so callers name each that can be. @param {string[]} permissions */
+export const partly = (...permissions) => html`
   <p class="note">
     ${icon("lock")}
-    <span>Some entries are left out: your token lacks <code>${permission}</code> for them.</span>
+    <span>Some entries are left out: your token lacks ${permissions.map((one, at) => html`${at ? " or " : ""}<code>${one}</code>`)} for them.</span>
   </p>
 `;

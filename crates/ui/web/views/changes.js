@@ -5,7 +5,7 @@ import { html } from "../lib/lit.js";
 import { badge, table, worst } from "../lib/parts.js";
 import { longestReplay, replay } from "../lib/replay.js";
 import { date, timeOf } from "../lib/times.js";
-import { View, nothing, partly } from "../lib/view.js";
+import { View, forbidden, nothing, partly } from "../lib/view.js";
 import { serviceHeader, toServices } from "./service_tabs.js";
 
 /** @typedef {{ index: number, node: string, id: string, from: string, to: string, reasons: string[] }} Row `from` is empty if it is unknown */
@@ -119,8 +119,12 @@ class Changes extends View {
 
   content() {
     const { rows, failure } = this;
+    const hasNone = rows ? rows.length === 0 : failure !== "";
+    if (hasNone && this.filtered.has("instances") && !this.data["instances"]?.length) {
+      return html`${serviceHeader(this.heading, "changes")} ${forbidden(`node:read and service:read on ${this.heading}`)}`;
+    }
     const top = html`${serviceHeader(this.heading, "changes")}
-    ${this.filtered.has("instances") ? partly("service:read and node:read") : null}
+    ${this.filtered.has("instances") ? partly("service:read", "node:read") : null}
     ${failure ? html`<p class="note warning" role="status"><span>The newest changes can't be shown: ${failure}</span></p>` : null}`;
     if (!rows) return top;
     const start = this.since > 1 ? html`The list starts ${timeOf(this.since) ?? `after index ${this.since}`}.` : null;

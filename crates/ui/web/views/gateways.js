@@ -85,7 +85,7 @@ class Gateways extends View {
     const { gateways } = this;
     const item = (/** @type {Summary} */ gateway) => html`<section class="padded">${this.head(gateway)} ${this.behind(gateway)}</section>`;
     const [isFiltered, permission] = [this.filtered.has("services"), "service:read and node:read"];
-    return html`${header(this.heading)} ${isFiltered && gateways.length ? partly(permission) : null}
+    return html`${header(this.heading)} ${isFiltered && gateways.length ? partly("service:read", "node:read") : null}
     ${gateways.length
       ? html`<div class="panel">${repeat(gateways, (gateway) => gateway.Name, item)}</div>`
       : nothing({ what: "gateways", permission, isFiltered, hint: "Gateways let traffic into the mesh, out of it, and to other datacenters." })}`;

@@ -104,7 +104,7 @@ class KeyHistory extends View {
       <a class="button" href=${toKey(this.isPrefix ? folder : this.key)}>${this.isPrefix ? "Show the keys" : "Show the key"}</a>`;
     const list = () => (this.isPrefix ? this.timeline(changes) : this.versions(changes));
     return html`${header(this.heading, actions, this.above)}
-    ${changes.length ? list() : nothing({ what: "changes", hint: "Changes appear here as they happen." })}`;
+    ${changes.length ? list() : nothing({ what: "changes", permission: `key:read on ${this.key}`, isFiltered: this.filtered.has("changes"), hint: "Changes appear here as they happen." })}`;
   }
 
   /** @param {Row[]} rows */

@@ -6,7 +6,7 @@ import { html } from "../lib/lit.js";
 import { copyable, facts, header, mark, shortId, tags, urgency, worst } from "../lib/parts.js";
 import { address } from "./service.js";
 import { go, to } from "../lib/router.js";
-import { View, nothing } from "../lib/view.js";
+import { View, nothing, partly } from "../lib/view.js";
 import { checks, dated } from "./checks.js";
 
 /** @typedef {import("./checks.js").Check} Check */
@@ -108,6 +108,7 @@ class Node extends View {
       </dl>
       ${facts(node.Meta)}
       <h2>Services</h2>
+      ${this.filtered.has("node") ? partly("service:read") : null}
       ${services.length
         ? html`<ul class="panel on-node">
             ${services.map(
@@ -120,7 +121,7 @@ class Node extends View {
               </li>`,
             )}
           </ul>`
-        : html`<p class="quiet">No services on this node.</p>`}
+        : html`<p class="quiet">No services on this node${this.filtered.has("node") ? " that your token may read" : ""}.</p>`}
       <h2>Node checks</h2>
       <div class="panel padded">${checks(own)}</div>
       <p><a href=${`${to("sessions")}?filter=${encodeURIComponent(this.heading)}`}>Sessions of this node</a></p>

@@ -161,7 +161,7 @@ class Service extends Filtered {
           : null}
       </p>
       ${this.bar("Instance, node, address, tag or metadata", all.map(status))}
-      ${this.filtered.has("instances") ? partly("node:read") : null}
+      ${this.filtered.has("instances") ? partly("service:read", "node:read") : null}
       ${shown.length
         ? html`<div class="panel instances">${repeat(shown, idOf, (instance, at) => this.item(instance, at))}</div>`
         : nothing({ what: "instances", isSearch: true })}

@@ -15,7 +15,6 @@ import { nothing, partly } from "../lib/view.js";
  */
 
 /** An instance is hidden if its service or its node is. */
-const PERMISSIONS = "service:read and node:read";
 /** A browser opens few connections, so the services of peers are polled. */
 const PEERS_EVERY_MS = 10_000;
 const SIDECAR = "-sidecar-proxy";
@@ -67,12 +66,12 @@ class Services extends Filtered {
     const found = this.matching(all, texts, status);
     return html`
       ${header("Services")} ${all.length ? this.bar("Name, tag or metadata (key=value)", all.map(status)) : null}
-      ${this.filtered.has("services") && all.length ? partly(PERMISSIONS) : null}
+      ${this.filtered.has("services") && all.length ? partly("service:read", "node:read") : null}
       ${found.length
         ? rows(found, (service) => JSON.stringify([service.Peer, service.Name]), row, "Services", "services", ["", "Service", "Tags", "Instances", "Health"])
         : nothing({
             what: "services",
-            permission: PERMISSIONS,
+            permission: "service:read and node:read",
             isFiltered: this.filtered.has("services"),
             isSearch: this.isNarrowed && all.length > 0,
             hint: "Services appear here as soon as an agent registers them.",

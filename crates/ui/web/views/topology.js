@@ -56,7 +56,7 @@ class Topology extends View {
     const [callers, called, own] = [shown(Downstreams), shown(Upstreams), this.heading];
     const kind = (/** @type {Neighbor} */ neighbor) => verdict(neighbor).replace(" ", "-");
     const self = html`<b class="name">${own}</b> <span class="quiet">${Protocol || "tcp"}${TransparentProxy ? " · transparent proxy" : ""}</span>`;
-    return html`${serviceHeader(own, "topology")} ${FilteredByACLs ? partly("service:read and node:read") : null}
+    return html`${serviceHeader(own, "topology")} ${FilteredByACLs ? partly("service:read", "node:read") : null}
     ${graph([
       {
         title: "Callers",
