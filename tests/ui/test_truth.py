@@ -122,6 +122,18 @@ class Truth(Tests):
         assert box is not None
         self.assertLess(box["height"], 50)
 
+    def test_names_without_a_break_wrap_on_a_phone(self) -> None:
+        word = "w" * 120
+        self.agent.call("PUT", "/v1/acl/policy", {"Name": word})
+        checks = [{"CheckID": f"{word}{of}", "Name": word, "Notes": word, "Status": "critical", "ServiceID": of} for of in ("", "wide")]
+        self.agent.call("PUT", "/v1/catalog/register", {"Node": "wide", "Address": "192.0.2.1", "Service": {"Service": "wide"}, "Checks": checks})
+        self.addCleanup(self.agent.call, "PUT", "/v1/catalog/deregister", {"Node": "wide"})
+        for place in ("acls/tokens/new", "acls/roles/new", "services/wide", "nodes/wide"):
+            with self.subTest(place):
+                self.go(place)
+                expect(self.view).to_contain_text(word)
+                self.assert_fits_a_phone()
+
     def test_a_sidecar_is_shown_with_its_service(self) -> None:
         self.agent.register("cart", Connect={"SidecarService": {"Port": free_port()}})
         self.go("services?filter=cart")
