@@ -211,6 +211,25 @@ class On(Tests):
         self.reported("The token is deleted.")
         expect(self.link("for a test")).to_have_count(0)
 
+    def test_durations_take_days(self) -> None:
+        self.go("acls/tokens/new")
+        self.log_in(ROOT)
+        self.page.get_by_label("Ends after").fill("1w")
+        self.button("Save").click()
+        self.reported("Use the units d, h, m and s")
+        self.page.get_by_label("Ends after").fill("7d")
+        self.button("Save").click()
+        expect(self.button("Delete…")).to_be_visible()
+        made = self.agent.call("GET", "/v1/acl/token/" + self.page.url.rsplit("/", 1)[1])
+        start, end = (datetime.datetime.fromisoformat(made[field]) for field in ("CreateTime", "ExpirationTime"))
+        self.assertEqual(end - start, datetime.timedelta(days=7))
+        self.go("history")
+        self.button("Keep a history…").click()
+        self.page.get_by_label("Prefix").fill("days/")
+        self.page.get_by_label("Age", exact=True).fill("1.5d 2h")
+        self.confirm("Save")
+        expect(self.view.get_by_role("row").filter(has_text="days/")).to_contain_text("38h")
+
     def come_back(self) -> None:
         """Makes the view load its data again, as a return from another tab does."""
         self.page.evaluate("document.querySelector('acl-view').refresh()")

@@ -49,6 +49,15 @@ export function duration(nanoseconds) {
     .join("");
 }
 
+/** A typed duration as the API takes it. Go has no days, so they become hours. @param {string} typed */
+export function goDuration(typed) {
+  const text = typed.replace(/(?<=[a-z])\s+|\s+(?=[a-z])/g, "").trim();
+  if (text !== "0" && !/^((\d+(\.\d*)?|\.\d+)(d|h|m|s|ms|us|µs|ns))+$/.test(text)) {
+    throw new Error(`"${typed}" is not a duration. Use the units d, h, m and s, as in 7d or 1h30m.`);
+  }
+  return text.replace(/([\d.]+)d/g, (_all, days) => `${Number((days * 24).toFixed(9))}h`);
+}
+
 /** Shortens a Go duration: "7.3s" for "7.337658837s". @param {string} text */
 export const brief = (text) => text.replace(/(\.\d)\d+/, "$1");
 

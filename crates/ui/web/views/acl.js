@@ -8,6 +8,7 @@
 import { call, path } from "../lib/api.js";
 import { confirmed } from "../lib/ask.js";
 import { Form, OF_SERVERS } from "../lib/form.js";
+import { goDuration } from "../lib/format.js";
 import { html, live, repeat } from "../lib/lit.js";
 import { badge, copyable, header, search } from "../lib/parts.js";
 import { go, to } from "../lib/router.js";
@@ -67,6 +68,7 @@ const LINES = {
 function valueOf(field, typed) {
   const lines = LINES[field];
   if (lines) return String(typed).split("\n").filter((line) => line.trim()).map((line) => lines.item(line.split(":").map((part) => part.trim())));
+  if (field === "ExpirationTTL") return ["", "never"].includes(typed.trim()) ? "" : goDuration(typed);
   return field === "Datacenters" ? names(typed) : typed;
 }
 
@@ -199,7 +201,7 @@ class Acl extends Form {
       ${name === "policies" ? this.rules() : this.links()}
       ${this.otherFields([...(SHOWN[name] ?? []), ...(name === "policies" ? [] : Object.keys(LINES))])}
       ${name === "tokens" && this.isNew
-        ? html`${this.input("ExpirationTTL", "Ends after", { hint: "never, or a time such as 24h" })}
+        ? html`${this.input("ExpirationTTL", "Ends after", { hint: "never, or a time such as 12h or 7d" })}
             <label class="line">
               <input type="checkbox" .checked=${live(this.draft.changes["Local"] === true)} @change=${local} /> Only in this datacenter
             </label>`

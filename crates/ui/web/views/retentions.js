@@ -2,7 +2,7 @@
 
 import { call, path } from "../lib/api.js";
 import { confirmed } from "../lib/ask.js";
-import { number, size } from "../lib/format.js";
+import { goDuration, number, size } from "../lib/format.js";
 import { html } from "../lib/lit.js";
 import { header, table } from "../lib/parts.js";
 import { to } from "../lib/router.js";
@@ -39,7 +39,7 @@ class Retentions extends View {
         title: stored ? `Limits of ${Prefix || "all keys"}` : "Keep a history",
         body: html`${stored ? null : html`<label>Prefix <input name="prefix" autocomplete="off" placeholder="Empty for all keys" /></label>`}
           <label>Versions of each key <input name="versions" type="number" min="1" required .value=${String(MaxVersions)} /></label>
-          <label>Age <input name="age" required autocomplete="off" .value=${MaxAge} /></label>
+          <label>Age <input name="age" placeholder="A time such as 12h or 7d" required autocomplete="off" .value=${MaxAge} /></label>
           <label>Bytes of all versions <input name="bytes" type="number" min="1" required .value=${String(MaxBytes)} /></label>
           <p class="quiet">Versions beyond a limit are dropped at once.</p>`,
         action: "Save",
@@ -51,7 +51,7 @@ class Retentions extends View {
         if (limits(all.find((one) => one.Prefix === prefix)) !== limits(stored)) {
           throw new Error(stored ? "Not saved: somebody else has changed these limits." : "This prefix has a history already.");
         }
-        const body = { MaxVersions: Number(form.get("versions")), MaxAge: form.get("age"), MaxBytes: Number(form.get("bytes")) };
+        const body = { MaxVersions: Number(form.get("versions")), MaxAge: goDuration(String(form.get("age"))), MaxBytes: Number(form.get("bytes")) };
         await call(path("kv-retention", prefix), { method: "PUT", body });
       },
     );
