@@ -46,6 +46,7 @@ class On(Tests):
         expected = {
             "services": "service:read and node:read",
             "services/web": "node:read and service:read on web",
+            "services/web/changes": "node:read and service:read on web",
             "nodes": "node:read",
             "nodes/here": "node:read on here",
             "kv": "key:read",
@@ -84,6 +85,19 @@ class On(Tests):
         self.confirm("Deregister")
         self.reported("Not allowed: this requires service:write on web")
 
+    def test_hidden_entries_are_blamed_on_the_right_permission(self) -> None:
+        self.agent.register("invoice")
+        self.agent.register("Invoice", 2)
+        self.agent.call("PUT", "/v1/kv-retention/hidden/")
+        self.agent.call("PUT", "/v1/kv/hidden/key", "x")
+        self.go("services/invoice")
+        self.log_in(self.secret('service "invoice" { policy = "read" } node_prefix "" { policy = "read" }'))
+        expect(self.view).to_contain_text("your token lacks service:read or node:read")
+        self.go("nodes/here")
+        expect(self.view).to_contain_text("your token lacks service:read for them")
+        self.go("history?prefix=hidden/")
+        expect(self.view).to_contain_text("This requires key:read on hidden/")
+
     def test_a_token_that_ends_is_noticed_at_once(self) -> None:
         made = self.agent.call("PUT", "/v1/acl/token", {"Policies": [{"Name": "builtin/global-read-only"}]})
         self.go("services")
@@ -91,6 +105,19 @@ class On(Tests):
         expect(self.link("consul")).to_be_visible()
         self.agent.call("DELETE", f"/v1/acl/token/{made['AccessorID']}")
         expect(self.view.get_by_text("Your token has ended")).to_be_visible()
+
+    def test_a_missing_token_is_not_mistaken_for_the_own_one(self) -> None:
+        own, other = (self.agent.call("PUT", "/v1/acl/token", {"Policies": [{"Name": "global-management"}]}) for _ in range(2))
+        self.go(f"acls/tokens/{other['AccessorID']}")
+        self.log_in(own["SecretID"])
+        self.page.get_by_label("Description").fill("a draft")
+        self.agent.call("DELETE", f"/v1/acl/token/{other['AccessorID']}")
+        expect(self.view).to_contain_text("Somebody else has deleted this")
+        self.button("Discard my changes").click()
+        self.page.reload()
+        expect(self.view).to_contain_text("This token does not exist")
+        self.agent.call("DELETE", f"/v1/acl/token/{own['AccessorID']}")
+        expect(self.view).to_contain_text("Your token has ended")
 
     def test_a_login_lasts_for_the_open_tabs_unless_it_is_remembered(self) -> None:
         self.go("services")
@@ -183,6 +210,25 @@ class On(Tests):
         self.confirm("Delete")
         self.reported("The token is deleted.")
         expect(self.link("for a test")).to_have_count(0)
+
+    def test_durations_take_days(self) -> None:
+        self.go("acls/tokens/new")
+        self.log_in(ROOT)
+        self.page.get_by_label("Ends after").fill("1w")
+        self.button("Save").click()
+        self.reported("Use the units d, h, m and s")
+        self.page.get_by_label("Ends after").fill("7d")
+        self.button("Save").click()
+        expect(self.button("Delete…")).to_be_visible()
+        made = self.agent.call("GET", "/v1/acl/token/" + self.page.url.rsplit("/", 1)[1])
+        start, end = (datetime.datetime.fromisoformat(made[field]) for field in ("CreateTime", "ExpirationTime"))
+        self.assertEqual(end - start, datetime.timedelta(days=7))
+        self.go("history")
+        self.button("Keep a history…").click()
+        self.page.get_by_label("Prefix").fill("days/")
+        self.page.get_by_label("Age", exact=True).fill("1.5d 2h")
+        self.confirm("Save")
+        expect(self.view.get_by_role("row").filter(has_text="days/")).to_contain_text("38h")
 
     def come_back(self) -> None:
         """Makes the view load its data again, as a return from another tab does."""

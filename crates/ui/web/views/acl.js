@@ -8,6 +8,7 @@
 import { call, path } from "../lib/api.js";
 import { confirmed } from "../lib/ask.js";
 import { Form, OF_SERVERS } from "../lib/form.js";
+import { goDuration } from "../lib/format.js";
 import { html, live, repeat } from "../lib/lit.js";
 import { badge, copyable, header, search } from "../lib/parts.js";
 import { go, to } from "../lib/router.js";
@@ -67,6 +68,7 @@ const LINES = {
 function valueOf(field, typed) {
   const lines = LINES[field];
   if (lines) return String(typed).split("\n").filter((line) => line.trim()).map((line) => lines.item(line.split(":").map((part) => part.trim())));
+  if (field === "ExpirationTTL") return ["", "never"].includes(typed.trim()) ? "" : goDuration(typed);
   return field === "Datacenters" ? names(typed) : typed;
 }
 
@@ -167,7 +169,8 @@ class Acl extends Form {
   }
 
   content() {
-    if (this.isMissing) return html`${header(this.heading, null, this.above)} ${nothing({ what: `such ${this.kind.one}` })}`;
+    const hint = this.name === "tokens" ? "This token does not exist. It may have expired or been deleted." : null;
+    if (this.isMissing) return html`${header(this.heading, null, this.above)} ${nothing({ what: `such ${this.kind.one}`, hint })}`;
     const row = this.base;
     const isBuiltIn = this.name === "policies" && this.objectId.startsWith("00000000-0000-0000-0000-0000000000");
     const remove = this.isNew || isBuiltIn ? null : html`<button type="button" class="danger" @click=${() => this.discard()}>Delete…</button>`;
@@ -198,7 +201,7 @@ class Acl extends Form {
       ${name === "policies" ? this.rules() : this.links()}
       ${this.otherFields([...(SHOWN[name] ?? []), ...(name === "policies" ? [] : Object.keys(LINES))])}
       ${name === "tokens" && this.isNew
-        ? html`${this.input("ExpirationTTL", "Ends after", { hint: "never, or a time such as 24h" })}
+        ? html`${this.input("ExpirationTTL", "Ends after", { hint: "never, or a time such as 12h or 7d" })}
             <label class="line">
               <input type="checkbox" .checked=${live(this.draft.changes["Local"] === true)} @change=${local} /> Only in this datacenter
             </label>`
