@@ -134,6 +134,7 @@ impl Outage {
                     meta,
                     at,
                     arrival: answer.arrival,
+                    assembled_before: None,
                     shown: answer.shown,
                     view: None,
                     demand: Demand::Unknown,

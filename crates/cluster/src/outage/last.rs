@@ -34,6 +34,8 @@ pub(super) struct Last {
     pub at: Instant,
     /// Higher for an answer that a server has given later.
     pub arrival: u64,
+    /// The number of the next arrival when the other forms were applied. Any later answer may overrule this one.
+    pub assembled_before: Option<u64>,
     pub shown: Option<Shown>,
     pub view: Option<Box<View>>,
     pub demand: Demand<Follower>,
@@ -224,7 +226,8 @@ impl Outage {
     pub(super) fn recall(&self, subject: &Subject<'_>) -> Option<(Held, Instant, i64)> {
         let mut entries = self.store.lock();
         let Expiry::At(expires) = *entries.get::<Expiry>(&subject.token)? else { return None };
-        let settled = subject.last(&mut entries).filter(|last| last.is_settled()).map(|last| last.known());
+        let next = Some(self.arrivals.load(Ordering::Relaxed));
+        let settled = subject.last(&mut entries).filter(|last| last.assembled_before == next).map(|last| last.known());
         drop(entries);
         let Known { response, meta, at, .. } = settled.or_else(|| self.assemble(subject))?;
         let last_contact = meta.last_contact.saturating_add(at.elapsed());
@@ -237,6 +240,7 @@ impl Outage {
         let wider = subject.discovery.wider();
         let wider: Vec<Key> = wider.iter().filter_map(|query| key_of(&**query, &subject.token)).collect();
         let (forms, mut entries) = (subject.key_of_forms(), self.store.lock());
+        let next = self.arrivals.load(Ordering::Relaxed);
         let forms = forms.and_then(|key| entries.get::<Forms>(&key).cloned()).unwrap_or_default();
         let mut find = |key: &Key| entries.peek::<Last>(key).map(|last| last.known());
         let own = find(&subject.key);
@@ -266,6 +270,9 @@ impl Outage {
             entries.peek::<Last>(&subject.key).map(|last| last.arrival) == own.as_ref().map(|own| own.arrival);
         if is_unchanged && own.is_none_or(|own| !Arc::ptr_eq(&own.response, &known.response)) {
             replace(&mut entries, subject, &known);
+        }
+        if let Some(last) = entries.peek::<Last>(&subject.key).filter(|_| is_unchanged) {
+            last.assembled_before = Some(next);
         }
         Some(known)
     }
@@ -341,13 +348,6 @@ impl Last {
         Known { response: Arc::clone(&self.response), meta: self.meta, at: self.at, arrival: self.arrival }
     }
 
-    /// Whether this response has been corrected already, so that no wider one needs to be looked for.
-    fn is_settled(&self) -> bool {
-        self.view
-            .as_ref()
-            .is_some_and(|view| view.version.is_some() && view.source.as_ptr() == Arc::as_ptr(&self.response))
-    }
-
     fn view_of(&self, held: &Held) -> Option<&View> {
         self.view.as_deref().filter(|view| view.source.as_ptr() == Arc::as_ptr(&held.response))
     }
@@ -364,17 +364,46 @@ fn replace(entries: &mut Entries<'_>, subject: &Subject<'_>, known: &Known) {
     let (shown, demand, forms) =
         entries.remove::<Last>(&subject.key).map(|last| (last.shown, last.demand, last.forms)).unwrap_or_default();
     if let Some(response) = entries.store(Class::Lasting, &known.response) {
-        entries.insert(&subject.key, Last { token, response, meta, at, arrival, shown, view: None, demand, forms });
+        let last =
+            Last { token, response, meta, at, arrival, assembled_before: None, shown, view: None, demand, forms };
+        entries.insert(&subject.key, last);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use state::catalog::{CheckServiceNode, ServiceQuery};
+    use state::health::HealthFilter;
 
     use super::*;
     use crate::held::Store;
     use crate::outage::queries::INSTANCES;
+
+    #[test]
+    fn an_answer_that_was_corrected_once_still_gives_way_to_wider_and_newer_ones() {
+        let outage = Outage::new(Store::default(), "dc1");
+        let [all, passing] = [HealthFilter::default(), HealthFilter::OnlyPassing]
+            .map(|health_filter_type| HealthServiceNodes(ServiceQuery { health_filter_type, ..Default::default() }));
+        let [all, passing] = [&all, &passing].map(|query| Subject::of(query, None).unwrap());
+        let arrive = |subject, index, count| {
+            let body = Fields::of(INSTANCES, &vec![CheckServiceNode::default(); count]).unwrap().encode().unwrap();
+            let meta = QueryMeta { index: state::Index(index), ..QueryMeta::default() };
+            let held = outage.store.held(Arc::new(Response::plain(body.into())), meta);
+            outage.remember(subject, &held, Instant::now(), true);
+            outage.set_expiry(&subject.token, Some(Expiry::NEVER));
+            // For a while after an outage, the servers' answers are corrected too.
+            outage.present(subject, held, true).unwrap();
+        };
+        let recalled = || {
+            let held = outage.present(&passing, outage.recall(&passing).unwrap().0, true).unwrap().held;
+            Fields::decode(&held.response.body).unwrap().get::<Vec<CheckServiceNode>>(INSTANCES).unwrap().len()
+        };
+        arrive(&all, 5, 1);
+        arrive(&passing, 5, 0);
+        assert_eq!([recalled(), recalled()], [1, 1], "the wider answer has the instance that may recover");
+        arrive(&all, 6, 0);
+        assert_eq!(recalled(), 0, "the servers have removed it between two outages");
+    }
 
     #[test]
     fn the_forms_of_a_service_stay_as_long_as_its_answers() {
