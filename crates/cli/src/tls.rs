@@ -258,9 +258,9 @@ fn create_certificate(invocation: &mut Invocation<'_>) -> Exit {
 
     let read = |flag: &str, what: &str| {
         let path = parsed.text(flag).replacen("#DOMAIN#", domain, 1);
-        let text = std::fs::read_to_string(&path)
-            .map_err(|error| format!("Error reading {what}: open {path}: {}", reason(&error)))?;
-        Ok::<_, String>((path, text))
+        let text =
+            std::fs::read(&path).map_err(|error| format!("Error reading {what}: open {path}: {}", reason(&error)))?;
+        Ok::<_, String>((path, net::tls::pem_text(&text)))
     };
     let ((authority_path, authority), (key_path, authority_key)) = (read("ca", "CA")?, read("key", "CA key")?);
     if is_server {

@@ -273,7 +273,14 @@ fn open_error(path: &Path, error: &io::Error) -> String {
 fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     io::Read::read_to_end(&mut io::Read::take(fs::File::open(path)?, PEM_BYTES_MAX), &mut bytes)?;
-    Ok(bytes)
+    Ok(pem_text(&bytes).into_bytes())
+}
+
+/// The text of a PEM file. PEM is ASCII, so dropping all other bytes decodes UTF-16 and removes byte-order marks, also
+/// those between joined files.
+#[must_use]
+pub fn pem_text(file: &[u8]) -> String {
+    file.iter().filter(|byte| (1..0x80).contains(*byte)).map(|byte| char::from(*byte)).collect()
 }
 
 fn certificates(pem: &[u8]) -> Vec<CertificateDer<'static>> {

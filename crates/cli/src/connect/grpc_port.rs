@@ -66,7 +66,7 @@ pub(super) fn authorities(path: &str) -> Result<String, String> {
     let mut pem = String::new();
     for file in files {
         let bytes = std::fs::read(&file).map_err(|error| format!("open {}: {}", file.display(), go::reason(&error)))?;
-        for part in String::from_utf8_lossy(&bytes).split_inclusive(END).filter(|part| part.ends_with(END)) {
+        for part in net::tls::pem_text(&bytes).split_inclusive(END).filter(|part| part.ends_with(END)) {
             pem.extend(part.rfind("-----BEGIN").map(|start| format!("{}\n", &part[start..])));
         }
     }

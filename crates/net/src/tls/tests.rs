@@ -268,3 +268,15 @@ fn ca_certificates_may_be_x509_v1() {
     assert_eq!(check_certificates(&damaged), Err("x509: malformed certificate"));
     assert!(check_certificates("nothing").is_err());
 }
+
+#[test]
+fn every_certificate_of_a_file_from_windows_is_read() {
+    let pems = [(); 2].map(|()| format!("\u{feff}{}", made(|_| {}).0.pem().replace('\n', "\r\n"))).concat();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let utf16 = |bytes: fn(u16) -> [u8; 2]| pems.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
+    for bytes in [pems.clone().into_bytes(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
+        std::fs::write(&file, bytes).unwrap();
+        let settings = Settings { ca_file: Some(file.path().to_owned()), ..Settings::default() };
+        assert_eq!(settings.roots().unwrap().len(), 2);
+    }
+}
