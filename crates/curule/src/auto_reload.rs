@@ -96,7 +96,9 @@ impl Watched {
     }
 
     fn is_read(&self, file: &Path) -> bool {
-        self.any_extension || file.is_symlink() || file.extension().is_some_and(|end| end == "hcl" || end == "json")
+        self.any_extension
+            || file.is_symlink()
+            || file.extension().is_some_and(|end| end.eq_ignore_ascii_case("hcl") || end.eq_ignore_ascii_case("json"))
     }
 }
 
@@ -112,7 +114,7 @@ mod tests {
     #[tokio::test]
     async fn a_file_that_is_removed_before_the_watch_starts_causes_a_reload() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let file = directory.path().join("web.hcl");
+        let file = directory.path().join("WEB.HCL");
         fs::write(&file, "").expect("it is writable");
         let flags = Flags::parse(&[format!("-config-dir={}", directory.path().display())]).expect("valid flags");
         let files = Files::of_configuration(&flags);

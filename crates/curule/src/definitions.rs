@@ -85,6 +85,7 @@ pub(crate) fn checked(mut loaded: Loaded) -> Result<Loaded, String> {
     if !crate::backups::settings(runtime)?.targets.is_empty() && !runtime.server {
         warnings.push("config key \"backups\" has no effect on a client agent".to_owned());
     }
+    warnings.extend(files::lost_backslashes(runtime));
     let Definitions { services, checks } = Definitions::of(runtime)?;
     for (mut definition, written) in services.into_iter().zip(&runtime.service_definitions) {
         let name = definition.name.clone();
@@ -181,6 +182,15 @@ mod tests {
           name = "proxy" kind = "connect-proxy" port = 1
           proxy { destination_service_name = "web" config { a = 1 } upstreams = [{ destination_name = "db" local_bind_port = 5 }] }
         }"#;
+
+    #[test]
+    fn a_backslash_that_was_not_doubled_is_reported() {
+        let file = tempfile::Builder::new().suffix(".hcl").tempfile().unwrap();
+        std::fs::write(&file, r#"log_file = "C:\temp\agent.log"  pid_file = "C:\\temp\\agent.pid""#).unwrap();
+        let warnings = read_services(&[file.path().display().to_string()]).unwrap().warnings;
+        let expected = r#"the path "C:\temp\agent.log" has a control character. Double each backslash, or use /"#;
+        assert_eq!(warnings.iter().filter(|warning| warning.contains("control")).collect::<Vec<_>>(), [expected]);
+    }
 
     #[test]
     fn definitions_of_files_become_bodies() {

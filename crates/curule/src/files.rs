@@ -2,7 +2,9 @@
 //!
 //! Invariants: an error names the setting, the file and the reason.
 
+use std::collections::BTreeSet;
 use std::fs;
+use std::path::{Path, PathBuf};
 
 use config::runtime::{Runtime, Tls};
 use go::reason;
@@ -79,6 +81,20 @@ pub(crate) fn faults(runtime: &Runtime) -> Vec<String> {
     ];
     let faults = faults.into_iter().filter_map(Result::err);
     faults.map(|fault| format!("an agent would not start on this machine: {fault}")).collect()
+}
+
+/// In `"C:\temp"`, `\t` is a tab.
+pub(crate) fn lost_backslashes(runtime: &Runtime) -> Vec<String> {
+    let tls = [&runtime.tls.grpc, &runtime.tls.https, &runtime.tls.internal_rpc];
+    let certificates = tls.into_iter().flat_map(|tls| {
+        tls.identity.iter().flat_map(|(certificate, key)| [certificate, key]).chain(&tls.ca_file).chain(&tls.ca_path)
+    });
+    let paths = [&runtime.logging.file, &runtime.pid_file].map(Path::new);
+    let paths = paths.into_iter().chain(certificates.chain([&runtime.data_dir]).map(PathBuf::as_path));
+    let odd: BTreeSet<_> = paths.map(Path::to_string_lossy).filter(|path| path.contains(char::is_control)).collect();
+    odd.iter()
+        .map(|path| format!("the path {} has a control character. Double each backslash, or use /", go::quote(path)))
+        .collect()
 }
 
 /// Refuses settings that this system does not support.
