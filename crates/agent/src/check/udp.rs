@@ -8,10 +8,13 @@
 use std::time::Duration;
 
 use net::dial;
+use tokio::time::{Instant, timeout_at};
 
 use super::Verdict;
 
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
+/// On Windows, a packet that does not fit is an error.
+const PACKET_BYTES_MAX: usize = 65535;
 
 #[derive(Clone, Debug)]
 pub struct Udp {
@@ -21,21 +24,27 @@ pub struct Udp {
 
 impl Udp {
     pub async fn run(&self) -> Verdict {
-        match tokio::time::timeout(self.timeout, self.exchange()).await {
-            Ok(Err(text)) => Verdict::critical(text),
-            Ok(Ok(())) | Err(_) => Verdict::passing(format!("UDP connect {}: Success", self.address)),
+        match self.exchange().await {
+            Err(text) => Verdict::critical(text),
+            Ok(()) => Verdict::passing(format!("UDP connect {}: Success", self.address)),
         }
     }
 
     /// Sends an empty datagram and waits for anything to come back.
     async fn exchange(&self) -> Result<(), String> {
-        let socket = dial::udp(&self.address, None).await.map_err(|error| error.to_string())?;
+        let deadline = Instant::now() + self.timeout;
+        let Ok(socket) = timeout_at(deadline, dial::udp(&self.address, None)).await else { return Ok(()) };
+        let socket = socket.map_err(|error| error.to_string())?;
         let end = |address: std::io::Result<std::net::SocketAddr>| address.map(|a| a.to_string()).unwrap_or_default();
         let route = format!("udp {}->{}", end(socket.local_addr()), end(socket.peer_addr()));
         socket.send(&[]).await.map_err(|error| dial::operation_error("write", &route, error).to_string())?;
-        let mut byte = [0];
-        socket.recv(&mut byte).await.map_err(|error| dial::operation_error("read", &route, error).to_string())?;
-        Ok(())
+        let mut answer = vec![0; PACKET_BYTES_MAX];
+        let read = match timeout_at(deadline, socket.recv(&mut answer)).await {
+            Ok(read) => read.map(drop),
+            // Not every system wakes a reader for an error.
+            Err(_) => socket.take_error().and_then(|error| error.map_or(Ok(()), Err)),
+        };
+        read.map_err(|error| dial::operation_error("read", &route, error).to_string())
     }
 }
 
