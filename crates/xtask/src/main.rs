@@ -3,12 +3,14 @@
 //! `test` is for every change, and installs nothing outside of the checkout. `.ci/run` calls `tools`, `test` and `ci`.
 
 mod cargo_install;
+mod cross;
 mod deny;
 mod fuzz;
 mod install;
 mod manual;
 mod moving;
 mod package;
+mod platforms;
 mod proof;
 mod properties;
 mod python;
@@ -36,6 +38,9 @@ const USAGE: &str = "Usage: cargo xtask <command>
   lint                      format, Clippy, types and lints of Python, and the dependencies
   fix                       formats, and applies what clippy can fix by itself
   package [binary]          builds a tarball, a Debian package and a container image into target/packages
+  package --for <system> [binary]
+                            the archive for linux_arm64 (with its package), windows_amd64, darwin_arm64 or darwin_amd64
+  platforms [system]        checks arm under QEMU and windows under Wine, and links for macos; takes long
   manual [page]             the commands of the manual, which also test the packages
   moving [test]             moves from real Consul and back; set CONSUL_ORACLE or CONSUL_1_7
   fuzz [target] [seconds]   fuzzes one target (default: each in turn), 60 seconds unless told
@@ -73,6 +78,10 @@ fn main() -> ExitCode {
         ["moving"] => proof::moving_only(""),
         ["moving", test] => proof::moving_only(test),
         ["package"] => package::package(None),
+        ["package", "--for", system] => package::for_other(cross::Target::named(system)?, None),
+        ["package", "--for", system, binary] => package::for_other(cross::Target::named(system)?, Some(binary)),
+        ["platforms"] => platforms::check(None),
+        ["platforms", system] => platforms::check(Some(system)),
         ["package", binary] => package::package(Some(binary)),
         ["upgrade", commit] => upgrade::from_commit(commit),
         ["fix"] => fix(),

@@ -127,8 +127,10 @@ pub(crate) fn lint() -> Result<()> {
     module("mypy --strict --ignore-missing-imports crates/xds/api tests/upgrades")?;
     module("mypy --strict tests/twin")?;
     module("mypy --strict --exclude tests/storm/unit tests/storm")?;
-    module("ruff check --no-cache tests/twin tests/storm tests/python/bad_disk tests/python/proxyless")?;
-    module("ruff format --no-cache --check tests/twin tests/storm")
+    module(
+        "ruff check --no-cache tests/twin tests/storm tests/python/bad_disk tests/python/proxyless tests/platforms",
+    )?;
+    module("ruff format --no-cache --check tests/twin tests/storm tests/platforms")
 }
 
 /// The interpreter of an environment that holds these packages; `modules` are what they provide.

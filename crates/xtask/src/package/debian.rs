@@ -11,13 +11,13 @@ use super::tree::{FILE, MODIFIED, PROGRAM, Tree};
 use crate::step::output;
 
 /// Adds the control files to `root`, and packs it.
-pub(super) fn build(root: &Tree, architecture: &str, package: &Path) -> Result<()> {
+pub(super) fn build(root: &Tree, architecture: &str, libraries: &str, package: &Path) -> Result<()> {
     let size = output(Command::new("du").args(["-sk", "--apparent-size"]).arg(root.path("")))?;
     let control = fs::read_to_string("packaging/debian/control")?
         .replace("@VERSION@", VERSION)
         .replace("@ARCHITECTURE@", architecture)
         .replace("@SIZE@", size.split('\t').next().unwrap_or_default())
-        .replace("@LIBRARIES@", &libraries(&root.path("usr/bin/curule"))?);
+        .replace("@LIBRARIES@", libraries);
     root.write("DEBIAN/control", control, FILE)?;
     for (name, mode) in
         [("conffiles", FILE), ("preinst", PROGRAM), ("postinst", PROGRAM), ("prerm", PROGRAM), ("postrm", PROGRAM)]
@@ -30,7 +30,7 @@ pub(super) fn build(root: &Tree, architecture: &str, package: &Path) -> Result<(
 }
 
 /// The packages of the shared libraries that `binary` needs, with their minimum versions.
-fn libraries(binary: &Path) -> Result<String> {
+pub(super) fn libraries(binary: &Path) -> Result<String> {
     // dpkg-shlibdeps only runs in a source package.
     let source = Tree::new()?;
     source.write("debian/control", "Source: curule\n", FILE)?;

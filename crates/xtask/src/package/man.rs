@@ -12,11 +12,12 @@ use crate::step::output;
 const COMMAND_LISTS: [&str; 2] = ["Available commands are:", "Subcommands:"];
 
 /// The name and the roff source of every page.
-pub(super) fn pages(binary: &Path) -> Result<Vec<(String, String)>> {
+pub(super) fn pages(emulator: &[&str], binary: &Path) -> Result<Vec<(String, String)>> {
     let mut pages = Vec::new();
     let mut pending = vec![("curule".to_owned(), "A drop-in replacement for HashiCorp Consul".to_owned())];
     while let Some((command, summary)) = pending.pop() {
-        let help = output(Command::new(binary).args(command.split(' ').skip(1)).arg("-help"))?;
+        let help =
+            output(Command::new("env").args(emulator).arg(binary).args(command.split(' ').skip(1)).arg("-help"))?;
         pending.extend(subcommands(&help).map(|(name, summary)| (format!("{command} {name}"), summary.to_owned())));
         let name = command.replace(' ', "-");
         let text = page(&name, &summary, &help);

@@ -5,6 +5,7 @@
 mod debian;
 mod image;
 mod man;
+mod others;
 mod tree;
 
 use std::fs;
@@ -13,6 +14,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result};
 
+pub(crate) use self::others::for_other;
 use self::tree::{FILE, PROGRAM, Tree};
 use crate::install::debian_packages;
 use crate::step::{Steps, cargo, output, run};
@@ -43,15 +45,15 @@ pub(crate) fn build(binary: &Path, dir: &Path) -> Result<[PathBuf; 3]> {
     let architecture = output(Command::new("dpkg").arg("--print-architecture"))?;
     let name = format!("curule_{VERSION}_{architecture}");
     let [tarball, deb, oci] = ["tar.gz", "deb", "oci.tar"].map(|extension| dir.join(format!("{name}.{extension}")));
-    let root = installed_files(binary)?;
-    run(root.tar(&tarball).args(["--gzip", &format!("--transform=s,^\\.,{name},S"), "."]))?;
-    debian::build(&root, &architecture, &deb)?;
+    let root = installed_files(binary, &[])?;
+    root.tarball(&name, &tarball)?;
+    debian::build(&root, &architecture, &debian::libraries(&root.path("usr/bin/curule"))?, &deb)?;
     image::build(&root.path("usr/bin/curule"), &architecture, &oci)?;
     Ok([tarball, deb, oci])
 }
 
-/// The files of the tarball and the Debian package.
-fn installed_files(binary: &Path) -> Result<Tree> {
+/// The files of the tarball and the Debian package. `emulator` has the words that run a binary for another machine.
+fn installed_files(binary: &Path, emulator: &[&str]) -> Result<Tree> {
     let root = Tree::new()?;
     root.copy(binary, "usr/bin/curule", PROGRAM)?;
     for (source, target) in [
@@ -67,14 +69,8 @@ fn installed_files(binary: &Path) -> Result<Tree> {
     ] {
         root.copy(source, target, FILE)?;
     }
-    // The manual links to all of these.
-    let pages = ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "SECURITY.md", "LICENSE", "docs", "examples"];
-    for page in
-        output(Command::new("find").args(pages).args(["-type", "f", "-not", "-path", "*/__pycache__/*"]))?.lines()
-    {
-        root.copy(page, &format!("usr/share/doc/curule/{page}"), FILE)?;
-    }
-    for (name, text) in man::pages(&root.path("usr/bin/curule"))? {
+    add_manual(&root, "usr/share/doc/curule/")?;
+    for (name, text) in man::pages(emulator, &root.path("usr/bin/curule"))? {
         root.write(&format!("usr/share/man/man1/{name}.1"), text, FILE)?;
     }
     run(Command::new("gzip").args(["--best", "--no-name", "--recursive"]).arg(root.path("usr/share/man")))?;
@@ -87,4 +83,16 @@ fn installed_files(binary: &Path) -> Result<Tree> {
         root.link(link, target)?;
     }
     Ok(root)
+}
+
+/// `prefix` is empty, or ends with a slash.
+fn add_manual(root: &Tree, prefix: &str) -> Result<()> {
+    // The manual links to all of these.
+    let pages = ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "SECURITY.md", "LICENSE", "docs", "examples"];
+    for page in
+        output(Command::new("find").args(pages).args(["-type", "f", "-not", "-path", "*/__pycache__/*"]))?.lines()
+    {
+        root.copy(page, &format!("{prefix}{page}"), FILE)?;
+    }
+    Ok(())
 }

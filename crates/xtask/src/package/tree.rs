@@ -48,6 +48,11 @@ impl Tree {
         Ok(fs::set_permissions(path, Permissions::from_mode(mode))?)
     }
 
+    /// Packs all files into a compressed archive, below the directory `name`.
+    pub(super) fn tarball(&self, name: &str, archive: &Path) -> Result<()> {
+        crate::step::run(self.tar(archive).args(["--gzip", &format!("--transform=s,^\\.,{name},S"), "."]))
+    }
+
     /// A `tar` command that creates `archive`. The caller adds the names of the members.
     pub(super) fn tar(&self, archive: &Path) -> Command {
         let mut tar = Command::new("tar");

@@ -55,6 +55,8 @@ mod tests {
         assert!(!host_name().is_empty());
         let loopback = interfaces().into_iter().find(|one| one.address.is_loopback() && one.address.is_ipv4()).unwrap();
         assert!(loopback.flags.loopback && loopback.flags.up);
+        // Wine lists no subnet for the loopback.
+        #[cfg(unix)]
         assert_eq!(loopback.prefix_length, 8);
     }
 }

@@ -1,0 +1,95 @@
+//! Builds for other systems, on Debian or Ubuntu for x86-64. The missing tools are installed.
+
+use std::path::{Path, PathBuf, absolute};
+use std::process::Command;
+
+use anyhow::{Context as _, Result};
+
+use crate::install::debian_packages;
+use crate::python;
+use crate::step::{cargo, output, run};
+
+const DIR: &str = "target/platforms";
+/// Where Debian puts the C library for ARM.
+pub(crate) const ARM_ROOT: &str = "/usr/aarch64-linux-gnu";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Target {
+    LinuxArm,
+    Windows,
+    MacArm,
+    MacIntel,
+}
+
+impl Target {
+    const ALL: [Target; 4] = [Target::LinuxArm, Target::Windows, Target::MacArm, Target::MacIntel];
+
+    pub(crate) fn named(name: &str) -> Result<Target> {
+        let known = Target::ALL.map(Target::name).join(", ");
+        let found = Target::ALL.into_iter().find(|target| target.name() == name);
+        found.with_context(|| format!("no such system: {name:?}. These are known: {known}"))
+    }
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Target::LinuxArm => "linux_arm64",
+            Target::Windows => "windows_amd64",
+            Target::MacArm => "darwin_arm64",
+            Target::MacIntel => "darwin_amd64",
+        }
+    }
+
+    fn triple(self) -> &'static str {
+        match self {
+            Target::LinuxArm => "aarch64-unknown-linux-gnu",
+            Target::Windows => "x86_64-pc-windows-gnu",
+            Target::MacArm => "aarch64-apple-darwin",
+            Target::MacIntel => "x86_64-apple-darwin",
+        }
+    }
+
+    /// Builds the binary with the profile `dev` or `dist`, and returns its path.
+    pub(crate) fn build(self, profile: &str) -> Result<PathBuf> {
+        let mut build = if matches!(self, Target::MacArm | Target::MacIntel) {
+            let mut build = self.cargo("rustc")?;
+            // Apple's SDK may be used only on its machines. These files name the few functions that the linker needs.
+            build.args(["--profile", profile, "-p", "curule", "--"]);
+            let stubs = absolute("packaging/macos")?;
+            build.args(["framework", "native"].map(|kind| format!("-L{kind}={}", stubs.display())));
+            build
+        } else {
+            let mut build = self.cargo("build")?;
+            build.args(["--profile", profile]);
+            build
+        };
+        run(&mut build)?;
+        let name = if self == Target::Windows { "curule.exe" } else { "curule" };
+        let dir = Path::new(DIR).join(self.triple()).join(if profile == "dev" { "debug" } else { profile });
+        Ok(absolute(dir.join(name))?)
+    }
+
+    /// A subcommand of Cargo for this target.
+    pub(crate) fn cargo(self, subcommand: &str) -> Result<Command> {
+        let triple = self.triple();
+        if !Path::new(&output(Command::new("rustc").args(["--print=target-libdir", "--target", triple]))?).exists() {
+            run(Command::new("rustup").args(["target", "add", triple]))?;
+        }
+        let mut command = cargo(subcommand);
+        match self {
+            Target::LinuxArm => {
+                debian_packages(&["gcc-aarch64-linux-gnu", "libc6-dev-arm64-cross", "qemu-user"], "ARM needs it")?;
+                command.env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER", "aarch64-linux-gnu-gcc");
+                command.env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER", format!("qemu-aarch64 -L {ARM_ROOT}"));
+            }
+            Target::Windows => debian_packages(&["gcc-mingw-w64-x86-64", "nasm"], "Windows needs it")?,
+            Target::MacArm | Target::MacIntel => {
+                let python =
+                    absolute(python::environment("zig", &["cargo-zigbuild==0.24.1", "ziglang==0.17.1"], "ziglang")?)?;
+                command = Command::new(python.with_file_name("cargo-zigbuild"));
+                command.arg(subcommand).env("CARGO_ZIGBUILD_PYTHON_PATH", python);
+            }
+        }
+        command.args(["--locked", "--target", triple, "--target-dir", DIR]);
+        Ok(command)
+    }
+}

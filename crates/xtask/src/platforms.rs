@@ -1,0 +1,108 @@
+//! `platforms`: checks Linux on ARM under QEMU, and Windows under Wine. For macOS, it only compiles and links.
+
+use std::path::{Path, absolute};
+use std::process::Command;
+
+use anyhow::{Result, bail, ensure};
+
+use crate::cross::{ARM_ROOT, Target};
+use crate::install::debian_packages;
+use crate::moving::in_own_network;
+use crate::python;
+use crate::step::{Steps, cargo, run, succeeds};
+
+/// The crates that do not ship. Their simulations would take hours under QEMU.
+const NOT_SHIPPED: [&str; 5] = ["bench", "conformance", "fuzzing", "sim", "xtask"];
+
+/// These conformance tests expect the words of Linux for a refused connection.
+const WITH_ERRORS_OF_LINUX: [&str; 6] = [
+    "agent::refusals",
+    "checks::failures_apply_only_at_the_threshold",
+    "checks::http_refused",
+    "checks::tcp",
+    "checks::the_first_result_counts_at_once",
+    "checks::udp",
+];
+
+type Check = fn(&mut Steps) -> Result<()>;
+/// Each system with its number of steps.
+const SYSTEMS: [(&str, Check, usize); 3] = [("windows", windows, 5), ("macos", macos, 2), ("arm", arm, 4)];
+
+/// Checks one system, or all.
+pub(crate) fn check(only: Option<&str>) -> Result<()> {
+    let chosen: Vec<_> = SYSTEMS.into_iter().filter(|(name, ..)| only.is_none_or(|only| only == *name)).collect();
+    if chosen.is_empty() {
+        bail!("no such system; choose windows, macos or arm");
+    }
+    ensure!(succeeds(in_own_network().arg("true")), "these checks need root, or user namespaces");
+    let mut steps = Steps::new(chosen.iter().map(|(.., count)| count).sum());
+    chosen.into_iter().try_for_each(|(_, check, _)| check(&mut steps))?;
+    steps.done();
+    Ok(())
+}
+
+fn windows(steps: &mut Steps) -> Result<()> {
+    steps.announce("building for Windows");
+    debian_packages(&["wine", "wine64", "dig:bind9-dnsutils"], "Windows programs are tested with it")?;
+    let binary = Target::Windows.build("dev")?;
+    let wine = absolute("tests/platforms/wine.sh")?;
+    steps.run(&mut lint(Target::Windows)?)?;
+    let mut units = Target::Windows.cargo("test")?;
+    steps.run(units.args(["-p", "platform"]).env("CARGO_TARGET_X86_64_PC_WINDOWS_GNU_RUNNER", &wine))?;
+    let start = format!("'{}' '{}'", wine.display(), binary.display());
+    conformance(steps, &start, &WITH_ERRORS_OF_LINUX)?;
+    with_real_agents(steps, "test_windows.py", &start, &binary)
+}
+
+fn macos(steps: &mut Steps) -> Result<()> {
+    steps.announce("building for macOS");
+    Target::MacArm.build("dev")?;
+    steps.run(&mut lint(Target::MacArm)?)
+}
+
+fn arm(steps: &mut Steps) -> Result<()> {
+    steps.announce("building for Linux on ARM");
+    let binary = Target::LinuxArm.build("dev")?;
+    let start = format!("qemu-aarch64 -L {ARM_ROOT} '{}'", binary.display());
+    conformance(steps, &start, &[])?;
+    with_real_agents(steps, "test_arm.py", &start, &binary)?;
+    let mut units = Target::LinuxArm.cargo("test")?;
+    units.args(["--quiet", "--no-fail-fast", "--workspace", "--lib", "--bins", "--test=recorded_logs"]);
+    steps.run(units.args(NOT_SHIPPED.map(|name| format!("--exclude={name}"))))
+}
+
+/// The other crates have the same code on all systems.
+fn lint(target: Target) -> Result<Command> {
+    let mut clippy = target.cargo("clippy")?;
+    clippy.args(["-p", "platform", "--all-targets", "--", "-D", "warnings"]);
+    Ok(clippy)
+}
+
+/// The tests run on this machine. Only the agent is the other system's.
+fn conformance(steps: &mut Steps, start: &str, skipped: &[&str]) -> Result<()> {
+    let (mut tests, script) = (cargo("test --quiet --workspace --test api -- --exact"), script_for(start)?);
+    steps.run(tests.args(skipped.iter().map(|name| format!("--skip={name}"))).env("CURULE_BIN", &script))
+}
+
+fn with_real_agents(steps: &mut Steps, file: &str, start: &str, binary: &Path) -> Result<()> {
+    steps.announce(&format!("tests/platforms/{file}"));
+    run(&mut cargo("build --quiet"))?;
+    let ([_, (client, packages)], script) = (python::CLIENTS, script_for(start)?);
+    let mut tests = in_own_network();
+    tests.arg(python::environment(client, packages, "consul, requests")?);
+    tests.args(["-B", "-m", "unittest", "discover", "-v", "-s", "tests/platforms", "-p", file]);
+    tests
+        .env("CURULE_BINARY", absolute("target/debug/curule")?)
+        .env("OTHER_BINARY", binary)
+        .env("START_OTHER", &script);
+    run(tests.env("PYTHONPATH", "tests/upgrades").env("no_proxy", "*").env_remove("CONSUL_HTTP_ADDR"))
+}
+
+/// A script that passes its arguments to this command line.
+fn script_for(start: &str) -> Result<tempfile::TempPath> {
+    use std::os::unix::fs::PermissionsExt as _;
+    let script =
+        tempfile::Builder::new().permissions(std::fs::Permissions::from_mode(0o700)).tempfile()?.into_temp_path();
+    std::fs::write(&script, format!("#!/bin/sh\nexec {start} \"$@\"\n"))?;
+    Ok(script)
+}
