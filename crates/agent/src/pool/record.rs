@@ -3,7 +3,7 @@
 //! Invariants: a line that must not be lost is on disk before the next one is written; write errors are logged and do
 //! not end the pool.
 
-use std::fs::{self};
+use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
