@@ -373,7 +373,7 @@ fn replace(entries: &mut Entries<'_>, subject: &Subject<'_>, known: &Known) {
 #[cfg(test)]
 mod tests {
     use state::catalog::{CheckServiceNode, ServiceQuery};
-    use state::health::HealthFilter;
+    use state::health::{CRITICAL, HealthCheck, HealthFilter};
 
     use super::*;
     use crate::held::Store;
@@ -386,7 +386,9 @@ mod tests {
             .map(|health_filter_type| HealthServiceNodes(ServiceQuery { health_filter_type, ..Default::default() }));
         let [all, passing] = [&all, &passing].map(|query| Subject::of(query, None).unwrap());
         let arrive = |subject, index, count| {
-            let body = Fields::of(INSTANCES, &vec![CheckServiceNode::default(); count]).unwrap().encode().unwrap();
+            let checks = vec![Arc::new(HealthCheck { status: CRITICAL.into(), ..HealthCheck::default() })];
+            let failing = CheckServiceNode { checks, ..CheckServiceNode::default() };
+            let body = Fields::of(INSTANCES, &vec![failing; count]).unwrap().encode().unwrap();
             let meta = QueryMeta { index: state::Index(index), ..QueryMeta::default() };
             let held = outage.store.held(Arc::new(Response::plain(body.into())), meta);
             outage.remember(subject, &held, Instant::now(), true);
@@ -395,7 +397,8 @@ mod tests {
             outage.present(subject, held, true).unwrap();
         };
         let recalled = || {
-            let held = outage.present(&passing, outage.recall(&passing).unwrap().0, true).unwrap().held;
+            let held = outage.recall(&passing).unwrap().0;
+            outage.present(&passing, held.clone(), true).unwrap();
             Fields::decode(&held.response.body).unwrap().get::<Vec<CheckServiceNode>>(INSTANCES).unwrap().len()
         };
         arrive(&all, 5, 1);
