@@ -51,6 +51,7 @@ fn a_member_that_leaves_is_deregistered() {
     let first = Home::dev().config(QUICK).flag("-node=first").start();
     let (home, mut second) = joins(Home::durable(), "second", &first);
     wait_until("the second is registered", || is_health(&first, "second", Some("passing")));
+    wait_until("and knows whom to tell", || is_health(&second, "first", Some("passing")));
     second.put("/v1/agent/leave", "").status(200);
     assert_eq!(second.wait(), 0);
     wait_until("it is out of the catalog", || is_health(&first, "second", None));
