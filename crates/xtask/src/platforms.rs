@@ -24,6 +24,15 @@ const WITH_ERRORS_OF_LINUX: [&str; 6] = [
     "checks::udp",
 ];
 
+/// Under QEMU, a program cannot start itself, and does not learn why another one has not started.
+const BEYOND_QEMU: [&str; 5] = [
+    "check::os_service::tests::a_machine_without_systemd_says_so",
+    "check::script::tests::spawn_errors_are_reported",
+    "logbook::tests::a_panic_is_reported_after_the_queued_lines",
+    "lock::tests::the_child_exit_status_is_reported",
+    "watch::tests::a_program_runs_on_every_change_until_it_fails",
+];
+
 type Check = fn(&mut Steps) -> Result<()>;
 /// Each system with its number of steps.
 const SYSTEMS: [(&str, Check, usize); 3] = [("windows", windows, 5), ("macos", macos, 2), ("arm", arm, 4)];
@@ -68,7 +77,8 @@ fn arm(steps: &mut Steps) -> Result<()> {
     with_real_agents(steps, "test_arm.py", &start, &binary)?;
     let mut units = Target::LinuxArm.cargo("test")?;
     units.args(["--quiet", "--no-fail-fast", "--workspace", "--lib", "--bins", "--test=recorded_logs"]);
-    steps.run(units.args(NOT_SHIPPED.map(|name| format!("--exclude={name}"))))
+    units.args(NOT_SHIPPED.map(|name| format!("--exclude={name}"))).args(["--", "--exact"]);
+    steps.run(units.args(BEYOND_QEMU.map(|name| format!("--skip={name}"))))
 }
 
 /// The other crates have the same code on all systems.
