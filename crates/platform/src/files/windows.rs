@@ -25,7 +25,7 @@ pub(super) fn open(mut options: OpenOptions, path: &Path, mode: u32) -> io::Resu
     if mode & 0o077 != 0 || path.try_exists()? {
         return options.open(path);
     }
-    // While the new file is not shared, nobody can open it with the rights that it has inherited.
+    // The new file inherits the directory's access list. This handle locks other accounts out until that is replaced.
     let unshared = options.clone().share_mode(0).open(path)?;
     let restricted = restrict(path, "");
     drop(unshared);

@@ -81,7 +81,7 @@ fn report(state: ServiceState, code: u8) {
         wait_hint: if state == ServiceState::StopPending { STOP_WAIT } else { Duration::ZERO },
         process_id: None,
     };
-    // If the manager is gone, nobody needs to know.
+    // The agent goes on even if the service manager does not take the report.
     let _ = HANDLE.get().map(|handle| handle.set_service_status(status));
 }
 

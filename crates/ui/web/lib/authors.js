@@ -1,4 +1,4 @@
-/** Names the token that has done something. Its description is shown to those who may read tokens. */
+/** Shows which token made a change or a request. Users with `acl:read` also see the token's description. */
 
 import { ApiError, asker, call, hasAcls, path } from "./api.js";
 import { html } from "./lit.js";
