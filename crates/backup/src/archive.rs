@@ -1,11 +1,11 @@
 //! Writes an archive to a file with a label, loads it, and verifies it.
 
-use platform::files::FileExt as _;
 use std::fs::File;
 use std::io::{self, BufWriter, PipeReader, Read, Seek as _, Write};
 
 use age::x25519::{Identity, Recipient};
 use bytes::{Buf as _, Bytes};
+use platform::files::FileExt as _;
 use replica::codec;
 use state::snapshot::{Record, Restore};
 use state::{Index, Limits};

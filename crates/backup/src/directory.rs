@@ -24,9 +24,7 @@ pub(crate) fn failed(what: &str, path: &Path) -> impl FnOnce(io::Error) -> Strin
 pub(crate) fn partial(directory: &Path) -> Result<NamedTempFile, String> {
     platform::files::create_private_dirs(directory).map_err(failed("mkdir", directory))?;
     remove_abandoned(directory);
-    let create = |path: &Path| platform::files::private().read(true).write(true).create_new(true).open(path);
-    let partial =
-        tempfile::Builder::new().prefix(PARTIAL).make_in(directory, create).map_err(failed("write to", directory))?;
+    let partial = platform::files::private_temporary(directory, PARTIAL).map_err(failed("write to", directory))?;
     // Without locks, abandoned files stay. That is no reason to make no backup.
     let _ = partial.as_file().try_lock();
     Ok(partial)

@@ -5,9 +5,10 @@
 //! Invariants: it is written after the entry was synced, and is not synced itself. So it may be behind the log, but
 //! never ahead of it. A file that cannot be read says nothing.
 
-use platform::files::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
+
+use platform::files::FileExt as _;
 
 use crate::{files, private, raft_dir, repair};
 

@@ -18,12 +18,12 @@ mod shortage_tests;
 mod tests;
 mod verify;
 
-use platform::files::FileExt;
 use std::collections::VecDeque;
 use std::fs;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use platform::files::FileExt;
 use protobuf::Message;
 use raft::eraftpb::{Entry, HardState};
 use replica::{LogStore, Recovered, SnapshotMeta, StoreError};

@@ -9,6 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
+use platform::files::Space;
 use replica::Room;
 
 use crate::{files, private, raft_dir};
@@ -23,24 +24,14 @@ pub(crate) const FOR_ELECTIONS: u64 = 128 * KIB;
 /// The log and a snapshot may both take from the file.
 static RESIZING: Mutex<()> = Mutex::new(());
 
-/// The size of a file system, and what this process may still write to it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Space {
-    pub total: u64,
-    pub free: u64,
+/// `None` if the file system does not tell.
+pub(crate) fn space(data_dir: &Path) -> Option<Space> {
+    platform::files::space(data_dir).ok().filter(|space| space.total > 0)
 }
 
-impl Space {
-    /// `None` if the file system does not tell.
-    pub(crate) fn of(data_dir: &Path) -> Option<Self> {
-        let space = platform::files::space(data_dir).ok().filter(|space| space.total > 0)?;
-        Some(Space { total: space.total, free: space.free })
-    }
-
-    /// The part of the reserve that is kept for the log. The rest is for one snapshot.
-    pub(crate) fn log_reserve(self) -> u64 {
-        (self.total / 16).clamp(512 * KIB, 8 * MIB)
-    }
+/// The part of the reserve that is kept for the log. The rest is for one snapshot.
+pub(crate) fn for_log(space: Space) -> u64 {
+    (space.total / 16).clamp(512 * KIB, 8 * MIB)
 }
 
 /// How the space of a disk is divided.
@@ -59,7 +50,7 @@ pub(crate) struct Budget {
 impl Budget {
     /// `held` is the size of the reserve, and `state` that of a snapshot.
     pub(crate) fn of(space: Space, held: u64, state: u64, log: u64) -> Self {
-        let (usable, for_log) = (space.free.saturating_add(held), space.log_reserve());
+        let (usable, for_log) = (space.free.saturating_add(held), for_log(space));
         // Writes that are under way when the room becomes low must not use the reserve up.
         let headroom = (space.total / 16).clamp(2 * STEP, 32 * MIB);
         let wanted = for_log.saturating_add(state);

@@ -1,14 +1,14 @@
 //! Snapshots: whole states as `state.bin`, each in a directory with its checksum.
 
-use platform::files::{FileExt as _, Syncable, create_private_dir};
 use std::fs;
 use std::io::{self, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 
+use platform::files::{FileExt as _, Syncable, create_private_dir};
 use replica::{SnapshotMeta, StoreError};
 use serde::{Deserialize, Serialize};
 
-use crate::reserve::{self, Space};
+use crate::reserve;
 use crate::{broken, consul, failed, files, make_dir, private, raft_dir, repair, sync_dir, unreadable};
 
 /// How many snapshots are kept: the newest, and one to fall back on by hand.
@@ -70,7 +70,7 @@ fn with_room<T>(data_dir: &Path, bytes: u64, mut write: impl FnMut() -> io::Resu
         match write() {
             Err(error) if files::is_shortage(&error) => {
                 make_room(data_dir);
-                reserve::release(data_dir, bytes, Space::of(data_dir).map_or(0, |space| space.log_reserve() / 2));
+                reserve::release(data_dir, bytes, reserve::space(data_dir).map_or(0, reserve::for_log) / 2);
             }
             written => return written,
         }

@@ -12,13 +12,14 @@ use std::fs;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use platform::files::Space;
 use raft::eraftpb::{Entry, HardState};
 use replica::{Configuration, LogStore, Recovered, Room, SnapshotMeta, StoreError, Upkeep, Verification};
 use state::{Limits, State};
 
 use crate::files::{self, RealFiles};
 use crate::log::{self, DiskLog};
-use crate::reserve::{self, Budget, FOR_ELECTIONS, STEP, Space};
+use crate::reserve::{self, Budget, FOR_ELECTIONS, STEP};
 use crate::{Activity, applied, configuration, raft_dir, repair, snapshot};
 
 /// An append of at most this size may use the last bytes of the reserve.
@@ -133,7 +134,7 @@ impl Store {
     /// Divides the space, and gives the reserve its size. `None` if the file system does not tell its size.
     fn budget(&self, state_bytes: u64, log_bytes: u64) -> Option<Budget> {
         let dir = &self.data_dir;
-        let look = || Some(Budget::of(Space::of(dir)?, reserve::held(dir), state_bytes, log_bytes));
+        let look = || Some(Budget::of(reserve::space(dir)?, reserve::held(dir), state_bytes, log_bytes));
         let mut budget = look()?;
         if budget.room > Room::Ample {
             snapshot::make_room(dir);
@@ -145,7 +146,7 @@ impl Store {
             && error.kind() == std::io::ErrorKind::QuotaExceeded
         {
             // A quota does not show in the free space.
-            budget = Budget::of(Space { free: 0, ..Space::of(dir)? }, reserve::held(dir), state_bytes, log_bytes);
+            budget = Budget::of(Space { free: 0, ..reserve::space(dir)? }, reserve::held(dir), state_bytes, log_bytes);
         }
         Some(budget)
     }

@@ -151,8 +151,7 @@ fn candidates<'a>(invocation: &mut Invocation<'_>, stored: &'a [Stored]) -> Resu
 
 fn download(invocation: &mut Invocation<'_>, one: &Stored, path: &str) -> Result<(NamedTempFile, Contents), String> {
     let directory = Path::new(path).parent().unwrap_or(Path::new("."));
-    let create = |path: &Path| platform::files::private().read(true).write(true).create_new(true).open(path);
-    let mut file = tempfile::Builder::new().make_in(directory, create).map_err(|error| opening(path, &error))?;
+    let mut file = platform::files::private_temporary(directory, ".tmp").map_err(|error| opening(path, &error))?;
     let fetched = invocation.block_on(async |_| one.target.fetch(&one.backup, &mut file).await);
     fetched.map_err(|error| error.text)?.map_err(|error| format!("Error fetching {}: {error}", one.backup.name))?;
     let contents = file.rewind().and_then(|()| backup::verify(&mut file));

@@ -6,9 +6,10 @@
 //! Invariants: nothing is written, and a file that a running Consul holds is refused. Damage ends in an error, not in
 //! a loop or a panic.
 
-use platform::files::FileExt as _;
 use std::fs::{File, TryLockError};
 use std::path::Path;
+
+use platform::files::FileExt as _;
 
 const MAGIC: u32 = 0xED0C_DAED;
 const VERSION: u32 = 2;

@@ -2,11 +2,11 @@
 //!
 //! The source is only read. The copy is built next to the target and renamed when it is complete and synced.
 
-use platform::files::{copy_owner, create_private_dir, symlink, sync};
 use std::fs::{self, Metadata};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
+use platform::files::{copy_owner, create_private_dir, symlink, sync};
 use replica::StoreError;
 
 use crate::{broken, private, raft_dir, sync_dir};

@@ -14,6 +14,8 @@ use std::fs::{File, OpenOptions};
 use std::io;
 use std::path::Path;
 
+use tempfile::NamedTempFile;
+
 pub use self::system::{
     FileExt, NULL_DEVICE, Syncable, allocate, change_stamp, copy_owner, create_private_dir, forget_cached, identity,
     identity_at, is_bad_block, is_out_of_descriptors, is_socket, is_system_directory, link_count, set_mode, set_owner,
@@ -74,6 +76,12 @@ impl Options {
     pub fn open(&self, path: impl AsRef<Path>) -> io::Result<File> {
         system::open(self.options.clone(), path.as_ref(), self.mode)
     }
+}
+
+/// Creates a private file with a random name that begins with `prefix`. It is removed if it is dropped.
+pub fn private_temporary(directory: &Path, prefix: &str) -> io::Result<NamedTempFile> {
+    let create = |path: &Path| private().read(true).write(true).create_new(true).open(path);
+    tempfile::Builder::new().prefix(prefix).make_in(directory, create)
 }
 
 /// Creates a directory and its missing parents. Only the owner may enter the new ones.
