@@ -125,7 +125,7 @@ impl Agent {
         let opened = settings.data_dir.as_deref().map(Writer::start).transpose();
         let (writer, loaded) = opened.map_err(|error| format!("Failed to load services and checks: {error}"))?.unzip();
         let (runners, started) = (Runners::new(&settings), Instant::now());
-        let rules = settings.of_local(&reloadable, &cluster, runners.docker_fault());
+        let rules = settings.of_local(&reloadable, &cluster, runners.unavailable());
         let owner = Owner::new(rules, loaded.unwrap_or_default(), owner::now(started));
         let (inbox, messages) = mpsc::channel(owner::INBOX_MAX);
         let shared = Shared {

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use cluster::Cluster;
+use local::check::definition::Kind;
 use state::catalog::{Locality, Node};
 
 use crate::OwnTokens;
@@ -69,7 +70,7 @@ impl Settings {
         &self,
         reloadable: &Reloadable,
         cluster: &Cluster,
-        docker_fault: Option<String>,
+        unavailable: Vec<(Kind, String)>,
     ) -> local::Settings {
         local::Settings {
             node: self.node(reloadable.node_meta.clone()),
@@ -84,7 +85,7 @@ impl Settings {
             check_reap_interval: self.check_reap_interval.min(REAP_INTERVAL_MAX),
             enable_local_script_checks: self.enable_local_script_checks,
             enable_remote_script_checks: self.enable_remote_script_checks,
-            docker_fault,
+            unavailable,
             sidecar_ports: self.sidecar_ports.clone(),
             expose_ports: self.expose_ports.clone(),
         }

@@ -28,8 +28,8 @@ pub struct Settings {
     pub check_reap_interval: Duration,
     pub enable_local_script_checks: bool,
     pub enable_remote_script_checks: bool,
-    /// Why Docker checks cannot run on this machine.
-    pub docker_fault: Option<String>,
+    /// The kinds of checks that cannot run on this machine, and why.
+    pub unavailable: Vec<(Kind, String)>,
     pub sidecar_ports: RangeInclusive<i64>,
     pub expose_ports: RangeInclusive<i64>,
 }
@@ -50,7 +50,7 @@ impl Default for Settings {
             check_reap_interval: Duration::from_secs(30),
             enable_local_script_checks: false,
             enable_remote_script_checks: false,
-            docker_fault: None,
+            unavailable: Vec::new(),
             sidecar_ports: 21000..=21255,
             expose_ports: 21500..=21755,
         }
@@ -74,11 +74,9 @@ impl Settings {
             }
             Source::Config | Source::Api => {}
         }
-        match (check.kind(), &self.docker_fault) {
-            (None, _) => Err(Error::failed("Check type is not valid")),
-            (Some(Kind::Docker), Some(fault)) => Err(Error::failed(fault.clone())),
-            _ => Ok(()),
-        }
+        let kind = check.kind().ok_or_else(|| Error::failed("Check type is not valid"))?;
+        let fault = self.unavailable.iter().find(|(unavailable, _)| *unavailable == kind);
+        fault.map_or(Ok(()), |(_, fault)| Err(Error::failed(fault.clone())))
     }
 }
 
@@ -86,7 +84,7 @@ impl Settings {
 mod tests {
     use wire::duration::GoDuration;
 
-    use super::{CheckType, Settings, Source};
+    use super::{CheckType, Kind, Settings, Source};
 
     #[test]
     fn scripts_need_the_setting_for_their_source() {
@@ -100,5 +98,14 @@ mod tests {
         assert_eq!(refusal(Source::Api, true, true), "");
         assert!(refusal(Source::Api, true, false).starts_with("Scripts are disabled on this agent from remote calls;"));
         assert!(refusal(Source::Config, false, true).starts_with("Scripts are disabled on this agent;"));
+    }
+
+    #[test]
+    fn a_kind_that_the_machine_lacks_is_refused() {
+        let settings = Settings { unavailable: vec![(Kind::OsService, "not here".into())], ..Settings::default() };
+        let every_second = CheckType { interval: GoDuration::from_secs(1), ..CheckType::default() };
+        let service = CheckType { os_service: "cron".into(), ..every_second.clone() };
+        assert_eq!(settings.admit(&service, Source::Api).unwrap_err().to_string(), "not here");
+        settings.admit(&CheckType { tcp: "db:1".into(), ..every_second }, Source::Api).unwrap();
     }
 }

@@ -6,8 +6,10 @@ use std::time::Instant;
 use cluster::Error;
 use cluster::follow::Follow;
 use local::check::alias::{Alias, TargetCheck};
+use local::check::definition::Kind;
 use local::owner::Run;
 use net::http_client::Proxies;
+use platform::Feature;
 use server::{ReadMode, ReadOptions};
 use state::Index;
 use state::catalog::{CatalogNodeServices, NodeQuery};
@@ -45,9 +47,13 @@ impl Runners {
         }
     }
 
-    /// Why Docker checks cannot run here.
-    pub(crate) fn docker_fault(&self) -> Option<String> {
-        Engine::parse(&self.context.docker_host).err()
+    /// The kinds of checks that cannot run here, and why.
+    pub(crate) fn unavailable(&self) -> Vec<(Kind, String)> {
+        let faults = [
+            (Kind::Docker, Engine::parse(&self.context.docker_host).err()),
+            (Kind::OsService, Feature::ServiceChecks.require().err().map(|error| error.to_string())),
+        ];
+        faults.into_iter().filter_map(|(kind, fault)| Some((kind, fault?))).collect()
     }
 
     /// Lets the checks probe their targets. Call it once.
