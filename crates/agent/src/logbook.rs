@@ -306,10 +306,18 @@ impl Logbook {
 }
 
 fn file_outlet(config: FileConfig, notice: impl Fn(u64) -> Bytes + Send + 'static) -> io::Result<Outlet> {
-    let mut file = LogFile::open(config)?;
+    let (mut file, mut has_warned) = (LogFile::open(config)?, false);
     let write = move |line: &[u8]| {
         // A file that cannot be rotated is still written to, so no line is lost.
-        let _ = file.rotate_if_due(SystemTime::now());
+        match file.rotate_if_due(SystemTime::now()) {
+            Ok(has_rotated) => has_warned &= !has_rotated,
+            // The warning is a line too, and may cause the next failure.
+            Err(_) if has_warned => {}
+            Err(error) => {
+                has_warned = true;
+                tracing::warn!(target: "agent", error = go::reason(&error), "cannot rotate the log file, or remove an old one");
+            }
+        }
         file.append(line)
     };
     Outlet::start("file", write, notice)

@@ -53,3 +53,17 @@ fn the_agent_serves_counts_dropped_lines_and_stops() {
     assert_eq!(agent.end(Signal::SIGTERM), 1);
     assert!(fs::read_to_string(&file).unwrap().ends_with("Exit code: code=1\n"));
 }
+
+#[test]
+fn a_failed_rotation_is_reported_once() {
+    let home = Home::dev().flag("-log-rotate-bytes=1").flag("-log-rotate-max-files=1");
+    // A directory cannot be removed like a file.
+    home.write("logs/agent-1000000000000000000.log/inside", "");
+    let file = home.path().join("logs/agent.log");
+    let home = home.flag(format!("-log-file={}", file.display()));
+    let agent = home.start();
+    fail(&agent, 3);
+    home.logged("cannot rotate the log file");
+    agent.end(Signal::SIGTERM);
+    assert_eq!(home.log().matches("cannot rotate the log file").count(), 1);
+}
