@@ -1,5 +1,6 @@
 //! `agent`: starts an agent step by step, and stops it in reverse order.
 
+use std::fs::File;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::SystemTime;
@@ -28,8 +29,8 @@ use crate::pid_file::PidFile;
 use crate::role::Role;
 use crate::systemd::Systemd;
 use crate::{
-    COMPATIBLE_VERSION, auto_reload, banner, definitions, initial_config, node_id, rate_limits, settings, usage,
-    watches,
+    COMPATIBLE_VERSION, auto_reload, banner, data_lock, definitions, initial_config, node_id, rate_limits, settings,
+    usage, watches,
 };
 
 /// Runs an agent until it is told to stop; returns the exit code.
@@ -153,6 +154,7 @@ enum Trigger {
 /// A running agent: its parts, in the order in which they are started.
 struct Running {
     pid_file: PidFile,
+    _data_lock: Option<File>,
     role: Role,
     grpc: Grpc,
     api: Arc<Api>,
@@ -176,6 +178,7 @@ impl Running {
         let Prepared { arguments, mut runtime, node_id, mut identities, started, files, logbook, telemetry, .. } =
             prepared;
         let pid_file = PidFile::create(&runtime.pid_file)?;
+        let data_lock = settings::data_dir(&runtime).filter(|_| !runtime.server).and_then(|dir| data_lock::take(&dir));
         if runtime.is_enrolled() {
             identities.enroll(&runtime, &node_id).await?;
             runtime = load_again(&arguments, &identities)?.runtime;
@@ -221,6 +224,7 @@ impl Running {
         }
         let running = Running {
             pid_file,
+            _data_lock: data_lock,
             role,
             grpc,
             api,

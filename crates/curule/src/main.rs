@@ -10,6 +10,7 @@ mod backups;
 mod banner;
 mod commands;
 mod completion;
+mod data_lock;
 mod definitions;
 mod enrollment;
 mod exec_command;

@@ -134,3 +134,15 @@ fn a_persisted_token_overriding_the_configured_one_is_logged() {
     let log = home.logged("token present in both the configuration and persisted token store");
     assert!(log.contains("\"agent\"") && !log.contains("22222222-2222"), "{log}");
 }
+
+#[test]
+fn a_second_client_agent_in_a_data_directory_warns() {
+    const WARNING: &str = "another agent uses this data directory";
+    let home = crate::cluster::client_home("c1", "", &[]);
+    home.start_alone().crash();
+    let _first = home.start_alone();
+    let other = Home::bare().flag(format!("-data-dir={}", home.data_dir().display()));
+    let _second = other.start_alone();
+    other.logged(WARNING);
+    assert!(!home.log().contains(WARNING));
+}
