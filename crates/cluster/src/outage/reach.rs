@@ -26,6 +26,8 @@ const SPREAD_PER_MEMBER: Duration = Duration::from_millis(2);
 /// When a server has failed, the others may name it as their leader for some seconds. So they are probed again.
 const RECHECKS: u32 = 5;
 const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
+/// Slow lookups make an agent leave its server at most this often, because all servers may be overloaded.
+const MOVE_INTERVAL_MIN: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Reach {
@@ -119,6 +121,7 @@ impl Cluster {
         let (mut reaches, mut changes) = (outage.reach.subscribe(), servers.changes());
         let spread = || SPREAD_PER_MEMBER.mul_f64(members() as f64 * rand::random::<f64>());
         let (mut rechecks, mut known, mut leaderless_since) = (0, 0, None);
+        let mut may_move_at = Instant::now();
         loop {
             let reach = *reaches.borrow_and_update();
             let due = match reach {
@@ -126,9 +129,10 @@ impl Cluster {
                 Reach::Recovering { until } => Some(until),
                 _ => (rechecks > 0).then(|| Instant::now() + RECHECK_INTERVAL + spread()),
             };
+            let mut is_doubted = false;
             tokio::select! {
                 _ = reaches.changed() => continue,
-                () = outage.doubt.notified(), if !reach.is_down() => {}
+                () = outage.doubt.notified(), if !reach.is_down() => is_doubted = true,
                 _ = changes.changed() => {
                     if std::mem::replace(&mut known, servers.with(<[_]>::len)) > known {
                         rechecks = RECHECKS;
@@ -143,7 +147,11 @@ impl Cluster {
                 leaderless_since = None;
                 continue;
             }
-            let heard = self.probe_servers(servers).await;
+            let (heard, is_outrun) = self.probe_servers(servers).await;
+            if is_doubted && is_outrun && may_move_at <= Instant::now() {
+                may_move_at = Instant::now() + MOVE_INTERVAL_MIN;
+                servers.doubt_first();
+            }
             leaderless_since = (heard == Heard::NoLeader).then(|| leaderless_since.unwrap_or_else(Instant::now));
             if reach.is_down() || leaderless_since.is_none_or(|since| since.elapsed() >= ELECTION_MAX) {
                 outage.note(heard);
@@ -152,23 +160,24 @@ impl Cluster {
         }
     }
 
-    async fn probe_servers(&self, servers: &Servers) -> Heard {
+    /// Also returns whether another server has named a leader before the one in use.
+    async fn probe_servers(&self, servers: &Servers) -> (Heard, bool) {
         let probe = |(at, address): (usize, SocketAddr)| async move {
             let delay = if at == 0 { Duration::ZERO } else { PROBE_HEAD_START };
             sleep(delay).await;
             let leader = self.client.probe(address, &rpc::LEADER, PROBE_TIMEOUT.saturating_sub(delay)).await?;
-            Some(wire::msgpack::from_slice::<String>(&leader).is_ok_and(|leader| !leader.is_empty()))
+            Some((at, wire::msgpack::from_slice::<String>(&leader).is_ok_and(|leader| !leader.is_empty())))
         };
         let mut probes: FuturesUnordered<_> = servers.addresses(|_| true).into_iter().enumerate().map(probe).collect();
         let mut heard = Heard::Nothing;
-        while let Some(has_leader) = probes.next().await {
-            match has_leader {
-                Some(true) => return Heard::Leader,
-                Some(false) => heard = Heard::NoLeader,
+        while let Some(answer) = probes.next().await {
+            match answer {
+                Some((at, true)) => return (Heard::Leader, at > 0),
+                Some((_, false)) => heard = Heard::NoLeader,
                 None => {}
             }
         }
-        heard
+        (heard, false)
     }
 }
 

@@ -71,6 +71,11 @@ impl Servers {
     /// Call this when gossip announces a new leader. The old one may be our server, and frozen or cut off.
     pub fn note_election(&self) {
         self.reorder(|order| order.set_leader(None));
+        self.doubt_first();
+    }
+
+    /// Has the server in use probed. If it names no leader in time, the running reads move to another one.
+    pub(crate) fn doubt_first(&self) {
         self.0.doubt.notify_one();
     }
 
@@ -122,7 +127,7 @@ impl Cluster {
         if let Some(servers) = self.servers() {
             tokio::join!(
                 self.rebalance(servers, &members),
-                self.check_after_elections(servers),
+                self.check_doubted(servers),
                 self.follow_leader(servers),
                 self.watch_reach(servers, &members)
             );
@@ -146,10 +151,10 @@ impl Cluster {
         }
     }
 
-    /// Gossip needs several seconds to notice a frozen server. Its announcement of the next leader comes sooner.
+    /// Gossip needs several seconds to notice a frozen server. An election or a slow lookup tells it sooner.
     ///
-    /// The server in use is asked once for each election, so that agents do not keep moving between overloaded servers.
-    async fn check_after_elections(&self, servers: &Servers) {
+    /// The server in use is asked once for each doubt, so that agents do not keep moving between overloaded servers.
+    async fn check_doubted(&self, servers: &Servers) {
         loop {
             let mut changes = servers.changes();
             let silent = servers.addresses(|server| server.contact == Contact::Silent);

@@ -8,7 +8,7 @@ use conformance::{Agent, Answer, free_port, json};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use crate::cluster::{RECOVERY, client, client_home, leading, server_home, three};
+use crate::cluster::{RECOVERY, all_know_the_leader, client, client_home, leading, server, server_home, three};
 use crate::harness::{Home, Process, wait_until, wait_within};
 use crate::wrong_clock::WrongClock;
 
@@ -269,6 +269,56 @@ fn frozen_servers_and_servers_without_a_leader_are_down_too() {
     set_check(&one, "fail");
     await_instances(&asker, "2");
     assert_eq!(of_rows(&survivor.1.get(WEB).status(200).json()), "12");
+}
+
+#[test]
+fn a_slow_lookup_leaves_a_frozen_server_that_gossip_has_not_noticed() {
+    const SLOW_TO_JUDGE: &str = "gossip_lan { suspicion_mult = 10000 }";
+    let mut servers = lone_server(SLOW_TO_JUDGE);
+    // It stays with the server that it has known first.
+    let (home, asker) = client("asker", SLOW_TO_JUDGE, &servers);
+    let path = "/v1/health/service/consul?stale";
+    wait_until("the asker has joined", || asker.get(path).send().code == 200);
+    for name in ["s2", "s3"] {
+        servers.push(server(name, SLOW_TO_JUDGE, &[], &[&servers[0].1]));
+    }
+    let first = &servers[0].1;
+    wait_until("all vote", || {
+        first.get("/v1/operator/raft/configuration").send().text().matches(r#""Voter":true"#).count() == 3
+    });
+    wait_until("another server leads", || {
+        first.post("/v1/operator/raft/transfer-leader", "").send();
+        leading(&servers) != 0
+    });
+    all_know_the_leader(&servers);
+    wait_until("the asker knows all", || asker.get("/v1/agent/members").json().as_array().unwrap().len() == 4);
+    // After an election, it probes its server anyway. That probe must be over.
+    home.logged(&format!("New leader elected: payload=s{}", leading(&servers) + 1));
+    std::thread::sleep(Duration::from_secs(1));
+    first.signal(Signal::SIGSTOP);
+    assert_eq!(by_dns(&asker, "consul.service.consul"), "1");
+    assert_eq!(asker.get(path).status(200).header("X-Consul-Knownleader"), "true");
+}
+
+#[test]
+fn a_second_outage_starts_from_what_the_servers_said_after_the_first() {
+    let servers = lone_server("");
+    let ((_home, asker), [one, _two]) = asker_and_hosts(&servers);
+    let all = || of_rows(&asker.get("/v1/health/service/web?stale").status(200).json());
+    assert_eq!(all(), "12");
+    let homes = kill(servers);
+    set_check(&one, "fail");
+    await_instances(&asker, "2");
+    let server = homes[0].start();
+    wait_until("the servers have the failure", || {
+        of_rows(&server.get("/v1/health/service/web?passing").send().json()) == "2"
+    });
+    wait_until("the servers answer again", || asker.get(WEB).send().header("X-Consul-Knownleader") == "true");
+    await_instances(&asker, "2");
+    assert_eq!(all(), "12");
+    server.crash();
+    set_check(&one, "pass");
+    await_instances(&asker, "12");
 }
 
 #[test]
