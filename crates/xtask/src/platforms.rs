@@ -9,7 +9,7 @@ use crate::cross::{ARM_ROOT, Target};
 use crate::install::debian_packages;
 use crate::moving::in_own_network;
 use crate::python;
-use crate::step::{Steps, cargo, run, succeeds};
+use crate::step::{Steps, cargo, output, run, succeeds};
 
 /// The crates that do not ship. Their simulations would take hours under QEMU.
 const NOT_SHIPPED: [&str; 5] = ["bench", "conformance", "fuzzing", "sim", "xtask"];
@@ -35,7 +35,7 @@ const BEYOND_QEMU: [&str; 5] = [
 
 type Check = fn(&mut Steps) -> Result<()>;
 /// Each system with its number of steps.
-const SYSTEMS: [(&str, Check, usize); 3] = [("windows", windows, 5), ("macos", macos, 2), ("arm", arm, 4)];
+const SYSTEMS: [(&str, Check, usize); 3] = [("windows", windows, 5), ("macos", macos, 2), ("arm", arm, 5)];
 
 /// Checks one system, or all.
 pub(crate) fn check(only: Option<&str>) -> Result<()> {
@@ -75,10 +75,18 @@ fn arm(steps: &mut Steps) -> Result<()> {
     let start = format!("qemu-aarch64 -L {ARM_ROOT} '{}'", binary.display());
     conformance(steps, &start, &[])?;
     with_real_agents(steps, "test_arm.py", &start, &binary)?;
-    let mut units = Target::LinuxArm.cargo("test")?;
-    units.args(["--quiet", "--no-fail-fast", "--workspace", "--lib", "--bins", "--test=recorded_logs"]);
-    units.args(NOT_SHIPPED.map(|name| format!("--exclude={name}"))).args(["--", "--exact"]);
-    steps.run(units.args(BEYOND_QEMU.map(|name| format!("--skip={name}"))))
+    let tests = |selection: &[&str]| -> Result<Command> {
+        let mut tests = Target::LinuxArm.cargo("test")?;
+        tests
+            .args(["--quiet", "--no-fail-fast", "--workspace"])
+            .args(NOT_SHIPPED.map(|name| format!("--exclude={name}")));
+        tests.args(selection);
+        Ok(tests)
+    };
+    // Some tests watch the memory of their process. QEMU's grows while it translates the code of another test.
+    let mut units = tests(&["--lib", "--bins", "--", "--test-threads=1", "--exact"])?;
+    steps.run(units.args(BEYOND_QEMU.map(|name| format!("--skip={name}"))))?;
+    steps.run(&mut tests(&["--test=recorded_logs"])?)
 }
 
 /// The other crates have the same code on all systems.
@@ -89,9 +97,19 @@ fn lint(target: Target) -> Result<Command> {
 }
 
 /// The tests run on this machine. Only the agent is the other system's.
+///
+/// Each module has an agent that runs until the test program ends. Under QEMU, all of them together would use two cores
+/// while idle. So each module gets its own run.
 fn conformance(steps: &mut Steps, start: &str, skipped: &[&str]) -> Result<()> {
-    let (mut tests, script) = (cargo("test --quiet --workspace --test api -- --exact"), script_for(start)?);
-    steps.run(tests.args(skipped.iter().map(|name| format!("--skip={name}"))).env("CURULE_BIN", &script))
+    steps.announce("conformance");
+    let (tests, script) = (|| cargo("test --quiet --workspace --test api -- --exact"), script_for(start)?);
+    let list = output(tests().arg("--list"))?;
+    let names = list.lines().filter_map(|line| line.strip_suffix(": test"));
+    let names: Vec<&str> = names.filter(|name| !skipped.contains(name)).collect();
+    ensure!(!names.is_empty(), "no conformance tests were found");
+    names
+        .chunk_by(|one, next| one.split("::").next() == next.split("::").next())
+        .try_for_each(|module| run(tests().args(module).env("CURULE_BIN", &script)))
 }
 
 fn with_real_agents(steps: &mut Steps, file: &str, start: &str, binary: &Path) -> Result<()> {
