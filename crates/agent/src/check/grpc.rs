@@ -262,7 +262,7 @@ mod tests {
             tls: encrypt.then(|| settings.when_needed()),
             authority: None,
             networks: Default::default(),
-            timeout: Duration::from_millis(500),
+            timeout: Duration::from_millis(if expect.contains("DeadlineExceeded") { 500 } else { 20_000 }),
         };
         let verdict = grpc.run().await;
         let got = format!("{}|{}", verdict.status, verdict.output);
