@@ -46,7 +46,7 @@ class Architectures(unittest.TestCase):
         for server, binary in zip(servers, [X86, ARM, X86], strict=True):
             server.start(binary)
         wait_until("there is a leader", lambda: servers[1].put("kv/a", b"1"))
-        wait_until("it has the token", lambda: servers[1].get("agent/self"))
+        wait_until("it accepts the token", lambda: servers[1].get("agent/self"))
         self.assertEqual(
             servers[1].send("PUT", "agent/service/register", {"Name": "web", "Check": {"TTL": "1h"}}), (200, b"")
         )

@@ -2,6 +2,7 @@
 
 use std::path::{Path, absolute};
 use std::process::Command;
+use std::thread;
 
 use anyhow::{Result, bail, ensure};
 
@@ -35,7 +36,7 @@ const BEYOND_QEMU: [&str; 5] = [
 
 type Check = fn(&mut Steps) -> Result<()>;
 /// Each system with its number of steps.
-const SYSTEMS: [(&str, Check, usize); 3] = [("windows", windows, 5), ("macos", macos, 2), ("arm", arm, 5)];
+const SYSTEMS: [(&str, Check, usize); 3] = [("windows", windows, 5), ("macos", macos, 2), ("arm", arm, 4)];
 
 /// Checks one system, or all.
 pub(crate) fn check(only: Option<&str>) -> Result<()> {
@@ -83,10 +84,15 @@ fn arm(steps: &mut Steps) -> Result<()> {
         tests.args(selection);
         Ok(tests)
     };
+    steps.announce("unit tests and recorded logs, for about half an hour");
     // Some tests watch the memory of their process. QEMU's grows while it translates the code of another test.
     let mut units = tests(&["--lib", "--bins", "--", "--test-threads=1", "--exact"])?;
-    steps.run(units.args(BEYOND_QEMU.map(|name| format!("--skip={name}"))))?;
-    steps.run(&mut tests(&["--test=recorded_logs"])?)
+    units.args(BEYOND_QEMU.map(|name| format!("--skip={name}")));
+    let mut logs = tests(&["--test=recorded_logs", "--", "--test-threads=1"])?;
+    thread::scope(|scope| {
+        let logs = scope.spawn(|| run(&mut logs));
+        run(&mut units).and(logs.join().expect("running a command does not panic"))
+    })
 }
 
 /// The other crates have the same code on all systems.
