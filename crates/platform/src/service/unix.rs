@@ -6,14 +6,12 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
 use super::Query;
-use crate::Feature;
 
 /// systemd reads its socket at once. If something else owns the socket, it must not block the agent.
 const SEND_WAIT: Duration = Duration::from_secs(1);
 
-/// `None` if the caller is to run `systemctl`.
-pub const QUERY: Option<Query> =
-    if cfg!(target_os = "linux") { None } else { Some(|_| Err(Feature::ServiceChecks.refusal())) };
+/// `None` if the caller is to run `systemctl`. macOS refuses these checks when they are registered.
+pub const QUERY: Option<Query> = None;
 
 /// Runs the agent, as a service if the system has started it as one. Returns its exit code.
 pub fn run(agent: fn() -> u8) -> u8 {
