@@ -166,6 +166,10 @@ impl Cluster {
             let check = |address| async move {
                 let has_leader = self.leader_named_by(address).await.is_some_and(|leader| !leader.is_empty());
                 if !has_leader {
+                    if servers.pick() == Some(address) && servers.addresses(KnownServer::is_healthy).contains(&address)
+                    {
+                        tracing::info!(target: "agent", %address, "the server in use names no leader in time; trying the others first");
+                    }
                     servers.failed(address);
                 }
                 servers.set_contact(address, has_leader);
