@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use acl::Authorizer;
 use cluster::Error;
+use cluster::outage::Outage;
+use futures_util::future::OptionFuture;
 use local::Source;
 use local::owner::Input;
 use local::sync::{Action, Call, Listing, Outcome, Token};
@@ -34,6 +36,8 @@ pub(crate) async fn run(agent: Agent) {
             let input = tokio::select! {
                 () = agent.shared.compare.notified() => Input::CompareSoon,
                 () = agent.shared.server_up.notified() => Input::ServerUp,
+                // The servers may have lost their data, and returned before gossip missed them.
+                Some(()) = OptionFuture::from(agent.cluster().outage().map(Outage::ended)) => Input::ServerUp,
                 () = touched(restore.as_ref()) => {
                     // A snapshot was restored: our writes may be gone, and the catalog may hold outdated records.
                     restore = agent.cluster().watch_restore();

@@ -55,6 +55,8 @@ pub struct Outage {
     wanted: Notify,
     /// Notified when something has changed that is worth saving.
     unsaved: Notify,
+    /// Notified when an outage ends.
+    ended: Notify,
 }
 
 impl Outage {
@@ -71,6 +73,7 @@ impl Outage {
             news: watch::Sender::default(),
             wanted: Notify::new(),
             unsaved: Notify::new(),
+            ended: Notify::new(),
         }
     }
 
@@ -101,6 +104,11 @@ impl Outage {
     /// Returns when the nodes to observe may have changed.
     pub async fn nodes_changed(&self) {
         self.wanted.notified().await;
+    }
+
+    /// Returns when an outage has ended. Only one task may wait for this.
+    pub async fn ended(&self) {
+        self.ended.notified().await;
     }
 
     /// Returns when there is something new to [save](Outage::save).

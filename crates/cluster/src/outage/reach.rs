@@ -109,6 +109,7 @@ impl Outage {
                 tracing::warn!(target: "agent.offline", "no leader can be reached; discovery is answered from what this agent last saw");
             } else {
                 tracing::info!(target: "agent.offline", "a leader can be reached again");
+                self.ended.notify_one();
             }
         }
     }
@@ -121,7 +122,7 @@ impl Cluster {
         let (mut reaches, mut changes) = (outage.reach.subscribe(), servers.changes());
         let spread = || SPREAD_PER_MEMBER.mul_f64(members() as f64 * rand::random::<f64>());
         let (mut rechecks, mut known, mut leaderless_since) = (0, 0, None);
-        let mut may_move_at = Instant::now();
+        let mut doubted: Option<(Option<SocketAddr>, Instant)> = None;
         loop {
             let reach = *reaches.borrow_and_update();
             let due = match reach {
@@ -129,10 +130,10 @@ impl Cluster {
                 Reach::Recovering { until } => Some(until),
                 _ => (rechecks > 0).then(|| Instant::now() + RECHECK_INTERVAL + spread()),
             };
-            let mut is_doubted = false;
+            let mut is_slow = false;
             tokio::select! {
                 _ = reaches.changed() => continue,
-                () = outage.doubt.notified(), if !reach.is_down() => is_doubted = true,
+                () = outage.doubt.notified(), if !reach.is_down() => is_slow = true,
                 _ = changes.changed() => {
                     if std::mem::replace(&mut known, servers.with(<[_]>::len)) > known {
                         rechecks = RECHECKS;
@@ -148,8 +149,10 @@ impl Cluster {
                 continue;
             }
             let (heard, is_outrun) = self.probe_servers(servers).await;
-            if is_doubted && is_outrun && may_move_at <= Instant::now() {
-                may_move_at = Instant::now() + MOVE_INTERVAL_MIN;
+            let has_just_moved =
+                doubted.is_some_and(|(server, at)| server != servers.pick() && at.elapsed() < MOVE_INTERVAL_MIN);
+            if is_slow && is_outrun && !has_just_moved {
+                doubted = Some((servers.pick(), Instant::now()));
                 servers.doubt_first();
             }
             leaderless_since = (heard == Heard::NoLeader).then(|| leaderless_since.unwrap_or_else(Instant::now));

@@ -48,11 +48,14 @@ impl Cluster {
         }
     }
 
-    /// Takes the result of a read that the cache has made in the background. `last` was current until now.
+    /// Takes the result of a read that the cache has made in the background. `last` is its newest answer.
     pub(crate) fn note_refresh(&self, read: &Read<'_>, last: Option<&Held>, error: Option<&Error>) {
         let Some((outage, subject)) = self.outage().zip(Subject::of(read.query, read.may.secret())) else { return };
         let lookup = Lookup { cluster: self, outage, read, caching: None, subject };
-        if let Some(last) = last {
+        // If a server has closed the connection, the answer was current until now. If gossip has given up on all of
+        // them, they may have been frozen for long.
+        let has_server = || self.servers().is_some_and(|all| all.with(|all| all.iter().any(|server| server.is_alive)));
+        if let Some(last) = last.filter(|_| error.is_none() || has_server()) {
             lookup.remember(last, error.map(|_| Duration::ZERO));
         }
         match error {

@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use conformance::{Agent, Answer, free_port, json};
 use nix::sys::signal::Signal;
@@ -19,6 +19,7 @@ const STALE_ANSWER: [u8; 6] = [0, 15, 0, 2, 0, 3];
 const ROOT: &str = "11111111-2222-3333-4444-555555555555";
 /// Much gossip goes to the dead servers. These tests should not have to wait for a full sync.
 const PERSISTENT: &str = "gossip_lan { retransmit_mult = 12 }";
+const SLOW_TO_JUDGE: &str = "gossip_lan { suspicion_mult = 10000 }";
 
 type Node = (Home, Process);
 
@@ -273,7 +274,6 @@ fn frozen_servers_and_servers_without_a_leader_are_down_too() {
 
 #[test]
 fn a_slow_lookup_leaves_a_frozen_server_that_gossip_has_not_noticed() {
-    const SLOW_TO_JUDGE: &str = "gossip_lan { suspicion_mult = 10000 }";
     let mut servers = lone_server(SLOW_TO_JUDGE);
     // It stays with the server that it has known first.
     let (home, asker) = client("asker", SLOW_TO_JUDGE, &servers);
@@ -319,6 +319,43 @@ fn a_second_outage_starts_from_what_the_servers_said_after_the_first() {
     server.crash();
     set_check(&one, "pass");
     await_instances(&asker, "12");
+}
+
+#[test]
+fn an_answer_does_not_get_younger_when_gossip_gives_up_on_a_frozen_server() {
+    let servers = lone_server("");
+    let _host = host(1, &servers);
+    let (home, asker) = client("asker", r#"offline_discovery { services = ["web"] }"#, &servers);
+    await_saved(&home, 1);
+    servers[0].1.signal(Signal::SIGSTOP);
+    let frozen_at = Instant::now();
+    home.logged("EventMemberFailed: s1");
+    // Its last answer may still have been on its way.
+    let least = frozen_at.elapsed() / 2;
+    for _ in 0..20 {
+        let age = asker.get(WEB).status(200).header("X-Consul-Lastcontact").parse().unwrap();
+        assert!(Duration::from_millis(age) >= least, "{age} ms");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+#[test]
+fn an_agent_registers_again_at_a_server_that_returns_without_its_data() {
+    let servers = lone_server("");
+    let config = format!(r#"{SLOW_TO_JUDGE} service {{ name = "web" address = "10.0.0.1" }}"#);
+    let (home, asker) = client("asker", &config, &servers);
+    wait_until("it is registered", || {
+        Some(asker.get(WEB).send()).is_some_and(|own| own.code == 200 && of_rows(&own.json()) == "1")
+    });
+    await_instances(&asker, "1");
+    await_saved(&home, 1);
+    // The comparison that follows its start must be over.
+    std::thread::sleep(Duration::from_secs(4));
+    let homes = kill(servers);
+    await_instances(&asker, "1");
+    std::fs::remove_dir_all(homes[0].data_dir()).unwrap();
+    let server = homes[0].start();
+    wait_until("it is registered again", || of_rows(&server.get(WEB).status(200).json()) == "1");
 }
 
 #[test]
