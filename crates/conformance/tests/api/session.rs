@@ -49,16 +49,9 @@ fn every_member_is_kept() {
 #[test]
 fn checks_have_an_old_name_and_a_new_one() {
     let check = unique("session-old-check");
-    let node = agent().node();
-    agent()
-        .put_json(
-            "/v1/catalog/register",
-            &json!({"Node": node, "SkipNodeUpdate": true, "Check": {"CheckID": check, "Name": check, "Status": "passing"}}),
-        )
-        .expect(200, "true");
-    let _gone = cleanup(|| {
-        drop(agent().put_json("/v1/catalog/deregister", &json!({"Node": node, "CheckID": check})).send());
-    });
+    // The agent would remove a check that only the catalog has.
+    agent().put_json("/v1/agent/check/register", &json!({"Name": check, "TTL": "1h", "Status": "passing"})).status(200);
+    let _gone = cleanup(|| drop(agent().put(format!("/v1/agent/check/deregister/{check}"), "").send()));
     // `Checks` is the old name of `NodeChecks`. Alone, it leaves that at its default; an empty list means no checks.
     for (body, old, new) in [
         (json!({"Checks": [check]}), json!([check]), json!(["serfHealth"])),
