@@ -311,7 +311,7 @@ fn file_outlet(config: FileConfig, notice: impl Fn(u64) -> Bytes + Send + 'stati
         // A file that cannot be rotated is still written to, so no line is lost.
         match file.rotate_if_due(SystemTime::now()) {
             Ok(has_rotated) => has_warned &= !has_rotated,
-            // The warning is a line too, and may cause the next failure.
+            // Writing the warning may start another rotation. A warning for each failure could repeat forever.
             Err(_) if has_warned => {}
             Err(error) => {
                 has_warned = true;

@@ -36,7 +36,7 @@ pub(crate) async fn run(agent: Agent) {
             let input = tokio::select! {
                 () = agent.shared.compare.notified() => Input::CompareSoon,
                 () = agent.shared.server_up.notified() => Input::ServerUp,
-                // The servers may have lost their data, and returned before gossip missed them.
+                // The servers may have restarted without their data before gossip noticed that they were down.
                 Some(()) = OptionFuture::from(agent.cluster().outage().map(Outage::ended)) => Input::ServerUp,
                 () = touched(restore.as_ref()) => {
                     // A snapshot was restored: our writes may be gone, and the catalog may hold outdated records.

@@ -7,7 +7,7 @@
 use std::fs::{File, TryLockError};
 use std::path::Path;
 
-/// The directory is marked as in use while the file is open. `None` if it cannot be marked.
+/// Locks `client.lock` until the returned file is closed. `None` if the file cannot be opened.
 pub(crate) fn take(data_dir: &Path) -> Option<File> {
     let file = platform::files::private().write(true).create(true).open(data_dir.join("client.lock")).ok()?;
     if matches!(file.try_lock(), Err(TryLockError::WouldBlock)) {

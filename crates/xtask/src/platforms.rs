@@ -85,7 +85,7 @@ fn arm(steps: &mut Steps) -> Result<()> {
         Ok(tests)
     };
     steps.announce("unit tests and recorded logs, for about half an hour");
-    // Some tests watch the memory of their process. QEMU's grows while it translates the code of another test.
+    // Some tests measure the memory of their process. QEMU's translation of a parallel test would add to it.
     let mut units = tests(&["--lib", "--bins", "--", "--test-threads=1", "--exact"])?;
     units.args(BEYOND_QEMU.map(|name| format!("--skip={name}")));
     let mut logs = tests(&["--test=recorded_logs", "--", "--test-threads=1"])?;

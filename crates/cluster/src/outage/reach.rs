@@ -122,6 +122,7 @@ impl Cluster {
         let (mut reaches, mut changes) = (outage.reach.subscribe(), servers.changes());
         let spread = || SPREAD_PER_MEMBER.mul_f64(members() as f64 * rand::random::<f64>());
         let (mut rechecks, mut known, mut leaderless_since) = (0, 0, None);
+        // The server that was last probed because of a slow lookup, and when.
         let mut doubted: Option<(Option<SocketAddr>, Instant)> = None;
         loop {
             let reach = *reaches.borrow_and_update();

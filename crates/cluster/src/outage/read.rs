@@ -52,8 +52,8 @@ impl Cluster {
     pub(crate) fn note_refresh(&self, read: &Read<'_>, last: Option<&Held>, error: Option<&Error>) {
         let Some((outage, subject)) = self.outage().zip(Subject::of(read.query, read.may.secret())) else { return };
         let lookup = Lookup { cluster: self, outage, read, caching: None, subject };
-        // If a server has closed the connection, the answer was current until now. If gossip has given up on all of
-        // them, they may have been frozen for long.
+        // A read fails at once if its server closes the connection, so the answer was current until now. At a frozen
+        // server, it fails only when gossip declares that server failed. Then the answer keeps its age.
         let has_server = || self.servers().is_some_and(|all| all.with(|all| all.iter().any(|server| server.is_alive)));
         if let Some(last) = last.filter(|_| error.is_none() || has_server()) {
             lookup.remember(last, error.map(|_| Duration::ZERO));

@@ -74,7 +74,7 @@ impl Servers {
         self.doubt_first();
     }
 
-    /// Has the server in use probed. If it names no leader in time, the running reads move to another one.
+    /// Asks for a probe of the server in use. If that server names no leader in time, running reads move to another one.
     pub(crate) fn doubt_first(&self) {
         self.0.doubt.notify_one();
     }
@@ -151,9 +151,9 @@ impl Cluster {
         }
     }
 
-    /// Gossip needs several seconds to notice a frozen server. An election or a slow lookup tells it sooner.
+    /// Gossip needs several seconds to notice a frozen server. So the agent probes its server after an election or a slow lookup.
     ///
-    /// The server in use is asked once for each doubt, so that agents do not keep moving between overloaded servers.
+    /// Each such event causes one probe, so that agents do not keep moving between overloaded servers.
     async fn check_doubted(&self, servers: &Servers) {
         loop {
             let mut changes = servers.changes();

@@ -330,7 +330,7 @@ fn an_answer_does_not_get_younger_when_gossip_gives_up_on_a_frozen_server() {
     servers[0].1.signal(Signal::SIGSTOP);
     let frozen_at = Instant::now();
     home.logged("EventMemberFailed: s1");
-    // Its last answer may still have been on its way.
+    // The server's last response may have arrived just after the freeze.
     let least = frozen_at.elapsed() / 2;
     for _ in 0..20 {
         let age = asker.get(WEB).status(200).header("X-Consul-Lastcontact").parse().unwrap();
@@ -349,7 +349,7 @@ fn an_agent_registers_again_at_a_server_that_returns_without_its_data() {
     });
     await_instances(&asker, "1");
     await_saved(&home, 1);
-    // The comparison that follows its start must be over.
+    // The agent compares the catalog soon after its start. That comparison must be over.
     std::thread::sleep(Duration::from_secs(4));
     let homes = kill(servers);
     await_instances(&asker, "1");
