@@ -67,6 +67,7 @@ fn server_config(management: Option<&str>) -> server::Config {
         acls: management.map(|_| acl::DefaultPolicy::Allow),
         key_list_policy: false,
         bootstrap: true,
+        joins_others: false,
         dialer: Default::default(),
         tasks: server::leader::Settings { acls: management.map(acl::Secret::new), ..Default::default() },
     }

@@ -27,6 +27,7 @@ pub(crate) fn config() -> Config {
         acls: None,
         key_list_policy: false,
         bootstrap: true,
+        joins_others: false,
         dialer: Default::default(),
         tasks: Default::default(),
     }

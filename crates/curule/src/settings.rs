@@ -54,6 +54,7 @@ pub(crate) fn server(runtime: &Runtime, node_id: &str, tls: Policy) -> server::C
         acls: acls(runtime),
         key_list_policy: runtime.acl.enable_key_list_policy,
         bootstrap: runtime.dev_mode || runtime.bootstrap || runtime.bootstrap_expect == 1,
+        joins_others: !runtime.dev_mode && !runtime.joining.lan.addresses.is_empty(),
         dialer: dialer(runtime, tls),
         tasks: Default::default(),
     }

@@ -26,6 +26,7 @@ pub fn raft_messages(data: &[u8]) {
         timing: Timing::of_multiplier(1),
         seed: 1,
         founding: Some(configuration().clone()),
+        asks_first: false,
     };
     let store: Box<dyn LogStore> = Box::new(MemoryLog::default());
     let opened = Replica::open(store, settings, Moment(1), Box::new(NoProbe), Box::new(Unconnected));
@@ -60,7 +61,7 @@ pub fn message_seeds() -> Vec<(&'static str, &'static str, Vec<u8>)> {
         let mut bytes = Vec::new();
         let cluster = 7;
         assert!(
-            message::encode(&RaftMessage { cluster, message, configuration }, &mut bytes),
+            message::encode(&RaftMessage { cluster, message, configuration, history: None }, &mut bytes),
             "it is one that travels"
         );
         let length = u16::try_from(bytes.len()).expect("seeds are short").to_le_bytes();

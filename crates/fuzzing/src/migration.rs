@@ -30,6 +30,7 @@ impl Migrating {
             timing: Timing::of_multiplier(1),
             seed: 1,
             founding,
+            asks_first: false,
         };
         let opened = Replica::open(
             Box::new(MemoryLog::default()),

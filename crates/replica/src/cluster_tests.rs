@@ -85,6 +85,7 @@ impl Pool {
             timing: Timing::of_multiplier(1),
             seed: 3,
             founding,
+            asks_first: false,
         };
         let post = Box::new(TestOutbox(Arc::clone(&self.wire)));
         let (replica, _) = Replica::open(store, settings, self.now, Box::new(NoProbe), post).unwrap();
@@ -403,7 +404,7 @@ fn an_append_that_a_snapshot_has_overtaken_contradicts_nothing() {
         let entries = (index + 1..=last).map(|index| Entry { index, term: 2, ..Entry::default() });
         let mut append = Message { index, log_term: index.min(2), ..message(MessageType::MsgAppend) };
         append.set_entries(entries.collect::<Vec<_>>().into());
-        RaftMessage { cluster: 7, message: append, configuration: None }
+        RaftMessage { cluster: 7, message: append, configuration: None, history: None }
     };
     let replica = pool.replica("b");
     replica.step(append(0, 3), None, now).unwrap();
@@ -412,7 +413,7 @@ fn an_append_that_a_snapshot_has_overtaken_contradicts_nothing() {
     let meta = snapshot.mut_snapshot().mut_metadata();
     (meta.index, meta.term) = (10, 2);
     meta.set_conf_state(configuration.conf_state());
-    let snapshot = RaftMessage { cluster: 7, message: snapshot, configuration: Some(configuration) };
+    let snapshot = RaftMessage { cluster: 7, message: snapshot, configuration: Some(configuration), history: None };
     // Both wait for the same turn; the append was sent first.
     replica.step(snapshot, Some(State::default()), now).unwrap();
     replica.step(append(3, 5), None, now).unwrap();

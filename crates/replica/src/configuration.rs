@@ -9,6 +9,7 @@ use raft::eraftpb::{ConfChange, ConfChangeType, ConfState};
 use serde::{Deserialize, Serialize};
 use wire::msgpack;
 
+use crate::history::Lineage;
 use crate::recovery::{FORMER_MAX, Recovery};
 
 /// Maximum number of servers in a cluster.
@@ -55,6 +56,9 @@ pub struct Configuration {
     /// `None` unless the cluster was recovered with `peers.json`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recovery: Option<Recovery>,
+    /// The committed entries. On the disk it lags behind the log, and older releases drop it.
+    #[serde(skip_serializing_if = "Lineage::is_empty")]
+    pub lineage: Lineage,
 }
 
 fn is_zero(number: &u64) -> bool {
@@ -84,7 +88,19 @@ impl Configuration {
     /// The number of voters.
     #[must_use]
     pub fn voters(&self) -> usize {
-        self.peers.values().filter(|peer| peer.voter).count()
+        self.voter_numbers().count()
+    }
+
+    pub(crate) fn voter_numbers(&self) -> impl Iterator<Item = u64> {
+        self.peers.iter().filter(|(_, peer)| peer.voter).map(|(number, _)| *number)
+    }
+
+    pub(crate) fn is_sole_voter(&self, number: u64) -> bool {
+        self.voter_numbers().eq([number])
+    }
+
+    pub(crate) fn has_voters_of(&self, other: &Configuration) -> bool {
+        self.voter_numbers().eq(other.voter_numbers())
     }
 
     /// The server with this node id.
@@ -111,6 +127,7 @@ impl Configuration {
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let configuration: Configuration = msgpack::from_slice(bytes).ok()?;
         let fits = configuration.peers.len() <= PEERS_MAX
+            && configuration.lineage.is_sound()
             && configuration.recovery.as_ref().is_none_or(|recovery| recovery.former.len() <= FORMER_MAX)
             && configuration.peers.iter().all(|(number, peer)| peer.is_sound() && *number == number_of(&peer.id));
         fits.then_some(configuration)

@@ -158,6 +158,12 @@ impl Replica {
         self.drive(now, turn)
     }
 
+    /// A server without peers has no ticks, so no election timeout makes it the leader.
+    pub(crate) fn campaign_if_alone(&mut self, now: Moment, turn: &mut Turn) -> Result<(), Error> {
+        let is_due = self.is_alone() && self.node.raft.state != StateRole::Leader;
+        if is_due && self.repair.is_none() && !self.holds_back() { self.campaign(now, turn) } else { Ok(()) }
+    }
+
     /// Advances the clock of raft, and starts rounds of heartbeats on a leader.
     pub(crate) fn tick(&mut self, now: Moment) {
         if self.is_alone() {
@@ -168,7 +174,7 @@ impl Replica {
             // Tick only once after a pause: messages that peers sent meanwhile may still be unread.
             self.next_tick = now.after_ns(self.settings.timing.tick_ns());
             self.ticks += 1;
-            if self.repair.is_some() {
+            if self.repair.is_some() || self.holds_back() && self.node.raft.state != StateRole::Leader {
                 // It starts no election, but must notice that its leader is gone.
                 self.node.raft.election_elapsed += 1;
                 if self.ticks.is_multiple_of(self.settings.timing.election_ticks() as u64) {
@@ -237,7 +243,7 @@ impl Replica {
         let raft = &self.node.raft;
         let alone = self.is_alone();
         let is_ready = raft.state == StateRole::Leader && raft.commit_to_current_term() && raft.apply_to_current_term();
-        let leads = is_ready || (alone && self.outage.is_some());
+        let leads = is_ready || (alone && self.outage.is_some() && !self.holds_back());
         // A server without a vote starts no election, so the library never forgets a leader that is gone.
         let campaigns = raft.promotable() && self.repair.is_none();
         let is_abandoned = !campaigns && raft.election_elapsed > self.settings.timing.election_ticks_max();

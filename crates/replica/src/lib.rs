@@ -26,6 +26,7 @@ pub mod consul_log;
 pub mod digest;
 mod feature_level;
 pub mod founding;
+mod history;
 pub mod leader;
 mod leadership;
 mod lease;
@@ -57,6 +58,7 @@ use state::{Applied, Command, Index, Limits, Outcome, State, Touched};
 
 use crate::catch_up::CatchUp;
 pub use crate::configuration::{Change, Configuration, PEERS_MAX, Peer, number_of};
+pub use crate::history::{HistoryNote, Identity, Lineage, Side};
 pub use crate::leadership::Role;
 use crate::leadership::Rounds;
 pub use crate::lease::Lease;
@@ -195,6 +197,8 @@ pub struct Settings {
     pub seed: u64,
     /// The cluster to bootstrap if the store has none. With `None`, the server waits to be added to a cluster.
     pub founding: Option<Configuration>,
+    /// Other servers may exist. As a sole voter, this one looks for them for a few seconds before it leads.
+    pub asks_first: bool,
 }
 
 /// One server's raft node, state and leader tasks.
@@ -236,8 +240,7 @@ pub struct Replica {
     shortage: String,
     next_hand_over: Moment,
     started: Moment,
-    /// When the last message of each peer arrived.
-    heard_from: BTreeMap<u64, Moment>,
+    histories: history::Histories,
     fenced: Option<String>,
     lease: Lease,
     rounds: Rounds,
@@ -266,7 +269,7 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// Recovers from the store's snapshot and log. A sole voter campaigns immediately.
+    /// Recovers from the store's snapshot and log. A sole voter campaigns immediately, unless it asks first.
     pub fn open(
         store: Box<dyn LogStore>,
         settings: Settings,
@@ -301,7 +304,7 @@ impl Replica {
             shortage: String::new(),
             next_hand_over: now,
             started: now,
-            heard_from: BTreeMap::new(),
+            histories: history::Histories::new(settings.asks_first, now),
             fenced: None,
             lease: Lease::default(),
             rounds: Rounds::default(),
@@ -332,7 +335,7 @@ impl Replica {
         {
             return Err(Error::Fatal(error.to_string()));
         }
-        if replica.is_alone() && !replica.is_failing() {
+        if replica.is_alone() && !replica.is_failing() && !replica.holds_back() {
             replica.campaign(now, &mut turn)?;
         }
         replica.update_leadership(now, &mut turn);
@@ -410,7 +413,11 @@ impl Replica {
         }
         let mut turn = Turn::default();
         self.reread(now)?;
-        self.end_outage(now, &mut turn)?;
+        self.end_outage(now)?;
+        if self.outage.is_none() {
+            self.compare_histories(now)?;
+            self.campaign_if_alone(now, &mut turn)?;
+        }
         turn.take_news(&mut self.news);
         if self.outage.is_none() {
             self.tick(now);
@@ -444,7 +451,7 @@ impl Replica {
         // A sole voter needs no heartbeats, and followers have no tasks.
         let tick = (!self.is_alone()).then_some(self.next_tick);
         let task = self.tasks.deadline().into_iter().chain(self.restoring.deadline()).filter(|_| self.leads);
-        tick.into_iter().chain(task).min()
+        tick.into_iter().chain(task).chain(self.histories.deadline()).min()
     }
 
     /// Renews a session. Returns `None` if it does not exist or is being destroyed. No log entry is needed, because
@@ -563,6 +570,9 @@ impl Replica {
                 self.node.mut_store().before_restore = Some(Box::new(self.sendable()));
             }
             turn.changed = true;
+            let is_write = is_piece
+                || is_step
+                || command.as_ref().is_some_and(|command| history::is_clients_write(command, &self.state));
             let outcome = match command {
                 Some(command) if self.state.migration().is_some() => {
                     self.apply_for_consul(&entry.data, &command, now, turn)
@@ -578,6 +588,9 @@ impl Replica {
                     })
                 }
             };
+            let is_own = self.pending.get(&entry.index).is_some_and(|(term, id)| *term == entry.term && id.0 >= OWN);
+            let epoch = history::epoch_of(&self.state, entry.term);
+            self.node.mut_store().configuration.lineage.note(entry.index, epoch, is_write && !is_own);
             if is_change {
                 self.apply_change(&entry, turn)?;
             }

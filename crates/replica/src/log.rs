@@ -126,6 +126,12 @@ pub trait LogStore: Send + Sync {
         Ok(())
     }
 
+    /// Marks the files for the next [`LogStore::set_aside`]: they have writes that the cluster lacks, so only the
+    /// operator may delete them. The loss must be recorded first.
+    fn keep_discarded(&mut self, _description: &str) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     /// Begins again without entries, snapshots and hard state. The loss must be recorded first.
     fn set_aside(&mut self) -> Result<(), StoreError> {
         Err(StoreError::Broken("this store cannot be emptied".to_owned()))

@@ -117,11 +117,16 @@ impl Replica {
     pub(crate) fn mend_configuration(&mut self, sent: &Configuration, now: Moment) -> Result<(), Error> {
         let (own, applied) = (self.configuration(), self.node.store().applied.index);
         if sent.cluster == own.cluster && own.index < sent.index && sent.index <= applied && sent.peers != own.peers {
-            self.take_configuration(sent.clone())?;
-            self.restart_raft(now)?;
-            self.news.leadership_changed = true;
+            self.adopt_configuration(sent.clone(), now)?;
         }
         Ok(())
+    }
+
+    /// Goes on with the own log in another server's configuration.
+    pub(crate) fn adopt_configuration(&mut self, sent: Configuration, now: Moment) -> Result<(), Error> {
+        self.take_configuration(Configuration { lineage: self.configuration().lineage.clone(), ..sent })?;
+        self.news.leadership_changed = true;
+        self.restart_raft(now)
     }
 
     /// Promises to join a cluster that is being bootstrapped; this server must not belong to one yet. The promise is

@@ -6,9 +6,12 @@
 //! Not here: the meaning of messages, and a snapshot's state, which is sent after the message.
 
 use raft::eraftpb::{ConfChange, Entry, EntryType, Message, MessageType};
+use serde::{Deserialize, Serialize};
 use state::Level;
+use wire::msgpack;
 
 use crate::configuration::Configuration;
+use crate::history::HistoryNote;
 
 /// The version of the format.
 const VERSION: u8 = 1;
@@ -29,6 +32,37 @@ pub struct RaftMessage {
     pub message: Message,
     /// The configuration at the snapshot's index, or the current one for servers without a log.
     pub configuration: Option<Configuration>,
+    pub history: Option<HistoryNote>,
+}
+
+/// Compat: older servers refuse longer messages. So the note is one more key in the map of the configuration, where they
+/// ignore it. If it is the only key, they see the configuration of no cluster, and ignore that too.
+#[derive(Serialize, Deserialize)]
+struct NoteKey<T> {
+    #[serde(rename = "H")]
+    note: Option<T>,
+}
+
+/// The first byte of a msgpack map with one key. It counts up to 15 keys.
+const MAP_OF_ONE: u8 = 0x81;
+
+fn write_attachment(parcel: &RaftMessage) -> Option<Vec<u8>> {
+    let note = parcel.history.as_ref().and_then(|note| msgpack::to_vec(&NoteKey { note: Some(note) }).ok());
+    match (parcel.configuration.as_ref().map(Configuration::encode), note) {
+        (Some(mut map), Some(note)) => {
+            map[0] += 1;
+            map.extend_from_slice(&note[1..]);
+            Some(map)
+        }
+        (configuration, note) => configuration.or(note),
+    }
+}
+
+fn read_attachment(bytes: &[u8]) -> Option<(Option<Configuration>, Option<HistoryNote>)> {
+    let NoteKey { note } = msgpack::from_slice(bytes).ok()?;
+    let configuration =
+        if note.is_some() && bytes[0] == MAP_OF_ONE { None } else { Some(Configuration::decode(bytes)?) };
+    Some((configuration, note))
 }
 
 /// Tells the leader the highest feature level that the sender accepts, if this is a follower's response.
@@ -91,10 +125,10 @@ pub fn encode(parcel: &RaftMessage, out: &mut Vec<u8>) -> bool {
         out.extend_from_slice(&number.to_le_bytes());
     }
     put_bytes(out, &message.context);
-    match &parcel.configuration {
-        Some(configuration) => {
+    match write_attachment(parcel) {
+        Some(attachment) => {
             out.push(1);
-            put_bytes(out, &configuration.encode());
+            put_bytes(out, &attachment);
         }
         None => out.push(0),
     }
@@ -172,7 +206,7 @@ pub fn decode(bytes: &[u8]) -> Option<RaftMessage> {
     message.reject_hint = reader.number()?;
     message.priority = reader.number()?.cast_signed();
     message.context = reader.bytes().filter(|context| context.len() <= CONTEXT_MAX)?.to_vec().into();
-    let configuration = if reader.flag()? { Some(Configuration::decode(reader.bytes()?)?) } else { None };
+    let (configuration, history) = if reader.flag()? { read_attachment(reader.bytes()?)? } else { (None, None) };
     if let (Some(configuration), MessageType::MsgSnapshot) = (&configuration, kind) {
         let meta = message.mut_snapshot().mut_metadata();
         (meta.index, meta.term) = (reader.number()?, reader.number()?);
@@ -188,7 +222,7 @@ pub fn decode(bytes: &[u8]) -> Option<RaftMessage> {
         entries.push(read_entry(&mut reader)?);
     }
     message.set_entries(entries.into());
-    let parcel = RaftMessage { cluster, message, configuration };
+    let parcel = RaftMessage { cluster, message, configuration, history };
     (reader.0.is_empty() && is_sound(&parcel)).then_some(parcel)
 }
 
@@ -250,7 +284,7 @@ fn varint(reader: &mut Reader<'_>) -> Option<u64> {
 
 /// Checks everything that raft assumes about messages.
 fn is_sound(parcel: &RaftMessage) -> bool {
-    let RaftMessage { cluster, message, configuration } = parcel;
+    let RaftMessage { cluster, message, configuration, history } = parcel;
     let follows = |at: usize, entry: &Entry| {
         message.index.checked_add(1 + at as u64) == Some(entry.index) && entry.term <= message.term && entry.term > 0
     };
@@ -271,6 +305,7 @@ fn is_sound(parcel: &RaftMessage) -> bool {
         && in_order
         && follows_something
         && counts
+        && history.iter().all(HistoryNote::is_sound)
         // Election priorities are not used.
         && message.priority == 0
         && message.entries.iter().enumerate().all(|(at, entry)| follows(at, entry))
@@ -296,7 +331,7 @@ mod tests {
         message.set_msg_type(MessageType::MsgAppend);
         message.context = b"CampaignTransfer".to_vec().into();
         message.set_entries(vec![first, change].into());
-        RaftMessage { cluster: 5, message, configuration: None }
+        RaftMessage { cluster: 5, message, configuration: None, history: None }
     }
 
     fn bytes(parcel: &RaftMessage) -> Vec<u8> {
@@ -315,8 +350,18 @@ mod tests {
         let meta = message.mut_snapshot().mut_metadata();
         (meta.index, meta.term) = (5, 2);
         meta.set_conf_state(configuration.conf_state());
-        let parcel = RaftMessage { cluster: 5, message, configuration: Some(configuration) };
+        let parcel = RaftMessage { cluster: 5, message, configuration: Some(configuration), history: None };
         assert_eq!(decode(&bytes(&parcel)), Some(parcel));
+    }
+
+    #[test]
+    fn older_servers_read_the_attachment_as_a_configuration() {
+        for configuration in [None, Some(Configuration::founding(3, [("a".to_owned(), "b".to_owned())]))] {
+            let parcel = RaftMessage { configuration, history: Some(Default::default()), ..append() };
+            let attachment = super::write_attachment(&parcel).unwrap();
+            assert_eq!(Configuration::decode(&attachment), Some(parcel.configuration.clone().unwrap_or_default()));
+            assert_eq!(decode(&bytes(&parcel)), Some(parcel));
+        }
     }
 
     #[test]

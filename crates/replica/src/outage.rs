@@ -67,13 +67,10 @@ impl Replica {
     }
 
     /// Tries the store again, if that is due.
-    pub(crate) fn end_outage(&mut self, now: Moment, turn: &mut Turn) -> Result<(), Error> {
+    pub(crate) fn end_outage(&mut self, now: Moment) -> Result<(), Error> {
         let Some(outage) = self.outage.take_if(|outage| outage.retry_at <= now) else { return Ok(()) };
         if matches!(outage.error, Error::Failing(_)) {
             self.reopen(now)?;
-        }
-        if self.outage.is_none() && self.is_alone() {
-            self.campaign(now, turn)?;
         }
         Ok(())
     }
@@ -104,7 +101,8 @@ impl Replica {
         if lacks_configuration || found.hard_state.term < term || leads_to(&*view.store, applied) == Ok(false) {
             return self.lose_data("the raft log has lost entries that were stored".to_owned(), now);
         }
-        view.configuration = configuration.unwrap_or_default();
+        let lineage = std::mem::take(&mut view.configuration.lineage);
+        view.configuration = Configuration { lineage, ..configuration.unwrap_or_default() };
         self.news.leadership_changed = true;
         self.restart_raft(now)
     }

@@ -63,14 +63,9 @@ impl Replica {
 
     /// Handles what a message says about this server's cluster and data. Returns whether raft may see it.
     fn admit(&mut self, parcel: &RaftMessage, now: Moment) -> Result<bool, Error> {
-        let RaftMessage { cluster, message, configuration } = parcel;
-        let own = self.configuration();
-        if own.cluster != 0 && own.cluster != *cluster {
-            if !self.yields_to(parcel, now)? {
-                return Ok(false);
-            }
-        } else if own.peers.contains_key(&message.from) {
-            self.heard_from.insert(message.from, now);
+        let RaftMessage { message, configuration, .. } = parcel;
+        if !self.pass_gate(parcel, now) {
+            return Ok(false);
         }
         if self.configuration().peers.is_empty() && self.repair.is_none() {
             self.join(parcel, now)?;
@@ -201,7 +196,11 @@ impl Replica {
             self.add_note(&mut message);
             let number = message.to;
             let Some(peer) = self.peer_or_sender(number) else { continue };
-            let mut parcel = RaftMessage { cluster: self.configuration().cluster, message, configuration: None };
+            // A stalled server takes the sender of any heartbeat for its leader.
+            if !peer.voter && message.get_msg_type() == MessageType::MsgHeartbeat && self.histories.is_rival(number) {
+                continue;
+            }
+            let mut parcel = self.parcel(message);
             let mut state = None;
             if self.may_lack_configuration(number, parcel.message.get_msg_type()) {
                 parcel.configuration = Some(self.configuration().clone());

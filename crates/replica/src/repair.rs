@@ -13,7 +13,7 @@
 //!
 //! An empty server cannot know whether it is new or has lost its disk, so new servers take the same steps.
 //!
-//! Not here: the files (`disk`), and the servers of a history before `peers.json` (`recovery.rs`).
+//! Not here: the files (`disk`), and when a server gives up entries that the leader lacks (`history`).
 
 use raft::StateRole;
 use raft::eraftpb::{EntryType, HardState, Message, MessageType};
@@ -109,12 +109,13 @@ impl Replica {
             Loss::Proven(cause) => (Some(cause), never),
             Loss::Reported(cause) => (Some(cause), now.after_ns(pause_ns)),
         };
-        let is_only_voter = configuration.votes(self.me) && configuration.voters() == 1;
+        let is_only_voter = configuration.is_sole_voter(self.me);
         let would_bootstrap = configuration.peers.is_empty() && self.settings.founding.is_some();
         if let Some(cause) = cause.as_ref().filter(|_| is_only_voter || would_bootstrap) {
             return Err(self.fence(format!(
-                "{cause}. No other server has the data, so this one refuses to start. Move the directory `raft` out of \
-                 the data directory, start the server, and restore a backup with `curule snapshot restore`"
+                "{cause}. No other server has the data, as far as this one knows, so it refuses to start. Move the \
+                 directory `raft` out of the data directory. If the cluster has other servers, start this one with them \
+                 in `retry_join`. If not, start it and restore a backup with `curule snapshot restore`"
             )));
         }
         let view = LogView::new(Box::new(MemoryLog::default()), configuration, self.me, SnapshotMeta::default());
@@ -141,15 +142,22 @@ impl Replica {
         if store.reopen().is_err() || store.loss().is_some() {
             return Ok(());
         }
-        let store = std::mem::replace(store, Box::new(MemoryLog::default()));
-        self.repair = None;
+        let store = self.withdraw_store();
         self.load(store, now)
+    }
+
+    /// Takes the store from raft, or from a repair, which ends. The caller must start one of them again.
+    pub(crate) fn withdraw_store(&mut self) -> Box<dyn LogStore> {
+        match self.repair.take() {
+            Some(Repair { step: Step::Waiting { store, .. }, .. }) => store,
+            _ => self.node.mut_store().take_store(),
+        }
     }
 
     /// Handles a message while this server is under repair. Returns whether raft may see it.
     pub(crate) fn screen(&mut self, parcel: &RaftMessage, now: Moment) -> Result<bool, Error> {
         use MessageType as M;
-        let RaftMessage { cluster, message, configuration } = parcel;
+        let RaftMessage { cluster, message, configuration, .. } = parcel;
         let Some(repair) = &mut self.repair else { return Ok(true) };
         let kind = message.get_msg_type();
         let asks_for_vote = matches!(kind, M::MsgRequestVote | M::MsgRequestPreVote);
@@ -193,7 +201,7 @@ impl Replica {
         message.set_msg_type(MessageType::MsgHeartbeatResponse);
         FollowerNote { request: Some(nonce), ..FollowerNote::default() }.write(&mut message);
         let peer = self.configuration().peers.get(&number).cloned().unwrap_or_default();
-        let parcel = RaftMessage { cluster, message, configuration: None };
+        let parcel = RaftMessage { cluster, ..self.parcel(message) };
         self.outbox.send(Outgoing { peer, number, parcel, state: None });
     }
 
@@ -220,6 +228,7 @@ impl Replica {
         let Step::Waiting { store, .. } = step else { return Ok(false) };
         let emptied = store
             .set_loss(Some(cause.as_deref().unwrap_or("this server has not finished joining")))
+            .and_then(|()| self.histories.discarded().map_or(Ok(()), |about| store.keep_discarded(about)))
             .and_then(|()| store.set_aside())
             .and_then(|()| store.set_configuration(configuration.encode()))
             .and_then(|()| store.append(&[], Some(&HardState { term, ..HardState::default() })));
@@ -229,6 +238,7 @@ impl Replica {
         }
         let store = std::mem::replace(store, Box::new(MemoryLog::default()));
         *step = copying;
+        self.histories.copy_began();
         let view = LogView::new(store, configuration, self.me, SnapshotMeta::default());
         self.node = node(view, self.me, self.settings.timing)?;
         // The leader whose lease it may have supported is either the sender, or has lost its majority.
@@ -252,28 +262,18 @@ impl Replica {
         Ok(())
     }
 
-    /// Why a message of the leader proves that this server has lost data, if it does.
+    /// Why a heartbeat proves that this server has lost data, if it does. The leader is of its own history.
     pub(crate) fn proof_of_loss(&self, message: &Message) -> Option<String> {
-        if message.term < self.node.raft.term {
+        if message.get_msg_type() != MessageType::MsgHeartbeat || message.term < self.node.raft.term {
             return None;
         }
         let log = &self.node.raft.raft_log;
         // If a snapshot has arrived and is not installed yet, the log begins after it.
         let differs = |index, term| index >= log.first_index() && log.term(index).is_ok_and(|own| own != term);
-        match message.get_msg_type() {
-            MessageType::MsgAppend => {
-                let mut committed = message.entries.iter().filter(|entry| entry.index <= log.committed);
-                let index = committed.find(|entry| differs(entry.index, entry.term))?.index;
-                Some(format!("the leader's log entry {index} differs from the one committed here"))
-            }
-            MessageType::MsgHeartbeat => {
-                let (index, term) = (message.commit, LeaderNote::read(message)?.acknowledged_term);
-                (index > log.last_index() || term != 0 && differs(index, term)).then(|| {
-                    format!("this server has acknowledged log entry {index}, but no longer has it: its files are old")
-                })
-            }
-            _ => None,
-        }
+        let index = message.commit;
+        let term = LeaderNote::read(message)?.acknowledged_term;
+        (index > log.last_index() || term != 0 && differs(index, term))
+            .then(|| format!("this server has acknowledged log entry {index}, but no longer has it: its files are old"))
     }
 
     /// Whether a server without data may vote for this one. One of two voters has every committed entry, unless its

@@ -10,6 +10,7 @@ use state::{Index, Level, State};
 
 use crate::catch_up::CatchUp;
 use crate::configuration::Configuration;
+use crate::history::epoch_of;
 use crate::membership::recover_configuration;
 use crate::repair::Loss;
 use crate::view::{LogView, Sendable};
@@ -39,7 +40,9 @@ impl Replica {
             // The snapshot came from a leader, and the server crashed before resetting the log to follow it.
             store.reset_after(applied).map_err(fatal)?;
         }
-        let configuration = recover_configuration(&mut *store, &self.settings)?;
+        let mut configuration = recover_configuration(&mut *store, &self.settings)?;
+        configuration.lineage.truncate(store.last_index());
+        configuration.lineage.note(applied.index, epoch_of(&state, applied.term), true);
         // A server with no term yet cannot have supported a leader, so it may vote immediately.
         let is_new = store.recovered().hard_state.term == 0;
         self.silent_until = if is_new { now } else { now.after_ns(self.settings.timing.silence_ns()) };
@@ -94,6 +97,8 @@ impl Replica {
         if self.awaits_repair() || self.is_failing() {
             return Ok(());
         }
+        // A start will no longer read the entries that the lineage is made of.
+        self.save_lineage();
         let view = self.node.mut_store();
         if view.store.recovered().snapshot.is_some_and(|newest| newest.index > meta.index) {
             return Ok(());
@@ -121,10 +126,11 @@ impl Replica {
         if !self.is_alone() {
             return Err(Error::NoChange("cannot restore locally in a multi-server cluster".to_owned()));
         }
-        let configuration = self.configuration().clone();
+        let mut configuration = self.configuration().clone();
         let mut store = self.node.mut_store().take_store();
         let restarted = store.reset_after(meta);
         state.restored_at(Index(meta.index), self.state.level());
+        configuration.lineage.note(meta.index, epoch_of(&state, meta.term), true);
         self.ahead = state.applied().0.saturating_sub(meta.index);
         self.state = state;
         self.probe.replaced(&self.state, meta.term);
@@ -144,10 +150,15 @@ impl Replica {
     pub(crate) fn install(&mut self, snapshot: &Snapshot, now: Moment, turn: &mut Turn) -> Result<(), Error> {
         let meta = snapshot.get_metadata();
         let meta = SnapshotMeta { index: meta.index, term: meta.term };
-        let Some((_, configuration, mut state)) = self.incoming.take().filter(|(incoming, ..)| *incoming == meta)
+        let Some((_, mut configuration, mut state)) = self.incoming.take().filter(|(incoming, ..)| *incoming == meta)
         else {
             return Err(self.fence(format!("the state of the snapshot at index {} is missing", meta.index)));
         };
+        // Compat: an older leader sends no lineage.
+        if configuration.lineage.is_empty() {
+            configuration.lineage = self.configuration().lineage.clone();
+        }
+        configuration.lineage.note(meta.index, epoch_of(&state, meta.term), true);
         self.take_configuration(Configuration { index: meta.index, ..configuration })?;
         let view = self.node.mut_store();
         view.reset_after(meta).map_err(|error| view.fail(error))?;

@@ -50,6 +50,7 @@ fn open(store: Box<dyn LogStore>, now: Moment) -> Result<(Replica, Turn), Error>
         timing: Timing::of_multiplier(1),
         seed: 7,
         founding: Some(Configuration::founding(1, [("a".to_owned(), "127.0.0.1:8300".to_owned())])),
+        asks_first: false,
     };
     Replica::open(store, settings, now, Box::new(NoProbe), Box::new(Unconnected))
 }

@@ -56,6 +56,7 @@ impl Running {
             acls: None,
             key_list_policy: false,
             bootstrap: false,
+            joins_others: false,
             dialer: Default::default(),
             tasks: Default::default(),
         };

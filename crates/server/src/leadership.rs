@@ -2,8 +2,6 @@
 //!
 //! Not here: what the tasks decide (`replica::leader`).
 
-use std::sync::Arc;
-
 use replica::leader::{Admission, Member, Notice, Report};
 use replica::{Moment, Replica, Turn, founding::BootstrapRequest};
 use serde::{Deserialize, Serialize};
@@ -97,14 +95,13 @@ impl Server {
 
     /// Whether the server at this RPC address may join the cluster.
     pub async fn admission(&self, address: &str) -> Admission {
-        let position = Arc::clone(&self.shared.position.borrow());
-        let own = position.configuration.cluster;
+        let own = self.shared.position.borrow().configuration.cluster;
         match ask(&self.shared.config, address, BootstrapRequest::BootstrapStatus).await {
             Ok(other) if other.is_member && other.cluster == own => Admission::Returning,
             Ok(other) if other.cluster == 0 || other.cluster == own => Admission::New,
-            // It gives up its history when this leader contacts it.
-            Ok(other) if position.configuration.succeeds(other.cluster) => Admission::New,
-            Ok(other) if other.is_member => Admission::Refused("it belongs to another cluster".to_owned()),
+            Ok(other) if other.is_member => {
+                Admission::Refused("it belongs to another cluster, or has another history".to_owned())
+            }
             Ok(_) => Admission::Refused("it is promised to another cluster".to_owned()),
             Err(error) => Admission::Refused(format!("failed to query it: {error}")),
         }

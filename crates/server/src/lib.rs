@@ -79,7 +79,7 @@ pub use crate::restore::Upload;
 pub use replica::founding::BootstrapOutcome;
 pub use replica::leader;
 pub use replica::migration::Stage;
-pub use replica::{Peer, Role, Stats, number_of};
+pub use replica::{Identity, Peer, Role, Side, Stats, number_of};
 
 pub use crate::shared_body::SharedBody;
 pub use crate::tokens::{RemoteToken, wall_clock};
@@ -128,6 +128,8 @@ pub struct Config {
     pub key_list_policy: bool,
     /// Bootstraps a single-server cluster if this server has none yet (`-bootstrap`, `-bootstrap-expect=1`, `-dev`).
     pub bootstrap: bool,
+    /// It has addresses to join, so a cluster may exist. It looks for that before it leads alone.
+    pub joins_others: bool,
     /// Opens raft's connections to other servers.
     pub dialer: Dialer,
     /// Settings for the leader's tasks.
@@ -152,6 +154,7 @@ pub struct ClusterView {
     pub configuration: Configuration,
     /// `None` unless a migration is awaited or under way.
     pub stage: Option<Stage>,
+    pub identity: Identity,
 }
 
 impl ClusterView {
@@ -288,6 +291,16 @@ pub(crate) enum Request {
         state: Option<Box<State>>,
         bytes: usize,
     },
+    /// Asks whether the snapshot of this message may be stored.
+    OfferSnapshot {
+        parcel: Box<RaftMessage>,
+        answer: oneshot::Sender<bool>,
+    },
+    /// The operator's order to follow the history of the server at this address.
+    DiscardHistory {
+        follow: String,
+        answer: oneshot::Sender<Result<(), Error>>,
+    },
     /// A peer cannot be reached.
     Unreachable {
         number: u64,
@@ -384,12 +397,13 @@ fn replica_settings(config: &Config, founding: Option<Configuration>) -> replica
         timing: Timing::of_multiplier(config.raft_multiplier),
         seed: rand::random(),
         founding,
+        asks_first: config.joins_others,
     }
 }
 
 impl Server {
     /// Recovers the state from the data directory and starts the server. Returns once it accepts requests.
-    pub fn start(config: Config) -> Result<Self, Error> {
+    pub fn start(mut config: Config) -> Result<Self, Error> {
         let activity = disk::Activity::default();
         let store: Box<dyn LogStore> = match &config.data_dir {
             None => Box::new(MemoryLog::default()),
@@ -397,7 +411,7 @@ impl Server {
                 disk::refuse_consul_state(dir).map_err(|error| Error::CannotStart(error.to_string()))?;
                 import::finish(dir, &config.node_id, &config.address)
                     .map_err(|error| Error::CannotStart(error.to_string()))?;
-                recovery::recover(dir, &config.address, &replica_settings(&config, None))
+                config.joins_others |= recovery::recover(dir, &config.address, &replica_settings(&config, None))
                     .map_err(Error::CannotStart)?;
                 disk::open_store(dir, activity.clone()).map_err(|error| Error::CannotStart(error.to_string()))?
             }

@@ -17,7 +17,7 @@ use std::path::Path;
 use replica::{Configuration, LogStore, NoProbe, PEERS_MAX, Peer, Replica, Settings, Unconnected, codec, number_of};
 use serde::Deserialize;
 
-use crate::now;
+use crate::{Error, Request, Server, now};
 
 /// Explains `peers.json`. Compat: if `peers.info` is missing, an existing `peers.json` is from an old version and is
 /// ignored.
@@ -49,8 +49,8 @@ fn write_info(dir: &Path, file: &Path) -> io::Result<()> {
     file.write_all(INFO.as_bytes())
 }
 
-/// Applies `peers.json` if it exists. The data directory's store must not be open.
-pub(crate) fn recover(data_dir: &Path, address: &str, settings: &Settings) -> Result<(), String> {
+/// Applies `peers.json` if it exists. The data directory's store must not be open. Returns whether it did.
+pub(crate) fn recover(data_dir: &Path, address: &str, settings: &Settings) -> Result<bool, String> {
     let raft = data_dir.join("raft");
     let (file, info) = (raft.join("peers.json"), raft.join("peers.info"));
     if !info.exists() {
@@ -59,10 +59,10 @@ pub(crate) fn recover(data_dir: &Path, address: &str, settings: &Settings) -> Re
             delete(&file)?;
             tracing::info!(target: "agent.server", "deleted peers.json file (see peers.info for details)");
         }
-        return Ok(());
+        return Ok(false);
     }
     if !file.exists() {
-        return Ok(());
+        return Ok(false);
     }
     tracing::info!(target: "agent.server", "found peers.json file, recovering Raft configuration...");
     let peers = fs::read(&file).map_err(|error| error.to_string()).and_then(|text| parse(&text));
@@ -72,7 +72,17 @@ pub(crate) fn recover(data_dir: &Path, address: &str, settings: &Settings) -> Re
         .map_err(|fault| format!("recovery failed: {fault}. To start without a recovery, delete {}", file.display()))?;
     delete(&file)?;
     tracing::info!(target: "agent.server", "deleted peers.json file after successful recovery");
-    Ok(())
+    Ok(true)
+}
+
+impl Server {
+    /// Gives up this server's history for that of the server at this RPC address. The files are set aside when the other
+    /// history's leader begins the repair.
+    pub async fn discard_history(&self, follow: &str) -> Result<(), Error> {
+        let (answer, done) = tokio::sync::oneshot::channel();
+        self.inbox.send(Request::DiscardHistory { follow: follow.to_owned(), answer })?;
+        self.await_answer(done).await?
+    }
 }
 
 fn delete(file: &Path) -> Result<(), String> {
@@ -120,7 +130,9 @@ fn begin_with(data_dir: &Path, settings: &Settings, peers: BTreeMap<u64, Peer>) 
         return Err("refused to recover cluster with no initial state, this is probably an operator error".to_owned());
     };
     commit_everything(&mut *store, &known)?;
-    let opened = Replica::open(store, settings.clone(), now(), Box::new(NoProbe), Box::new(Unconnected));
+    // A sole voter must not begin a term here.
+    let settings = Settings { asks_first: true, ..settings.clone() };
+    let opened = Replica::open(store, settings, now(), Box::new(NoProbe), Box::new(Unconnected));
     let (mut replica, _) = opened.map_err(|error| error.to_string())?;
     replica.outage().map_or(Ok(()), |error| Err(error.to_string()))?;
     let (state, meta) = (replica.state().clone(), replica.snapshot_meta());
@@ -185,7 +197,9 @@ mod tests {
         server.shutdown().await;
         std::fs::write(&file, r#"[{"id": "a", "address": "127.0.0.1:1"}]"#).unwrap();
         let server = start(dir.path());
-        assert!(server.is_leader() && !file.exists());
+        let mut position = server.position();
+        let leads = tokio::time::timeout(std::time::Duration::from_secs(60), position.wait_for(|view| view.leads));
+        assert!(leads.await.is_ok() && !file.exists());
         assert_eq!(server.raft_configuration().len(), 1);
         assert_eq!(state::usage::keys(&server.state()), 1);
         put(&server, "l").await;
@@ -206,6 +220,7 @@ mod tests {
             timing: replica::Timing::of_multiplier(1),
             seed: 1,
             founding: None,
+            asks_first: false,
         };
         let fault = super::recover(dir.path(), "127.0.0.1:1", &settings).unwrap_err();
         assert!(fault.contains("no initial state"), "{fault}");

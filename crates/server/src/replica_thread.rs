@@ -145,6 +145,13 @@ impl ReplicaLoop {
                 let _ = answer.send(self.restore(*state, archive));
             }
             Request::Step { parcel, state, .. } => self.step(*parcel, state.map(|state| *state), at),
+            Request::OfferSnapshot { parcel, answer } => {
+                let _ = answer.send(self.replica.as_mut().is_some_and(|replica| replica.accepts_snapshot(&parcel)));
+            }
+            Request::DiscardHistory { follow, answer } => {
+                let replica = self.replica.as_mut().ok_or(replica::Error::NotLeader);
+                let _ = answer.send(replica.and_then(|replica| replica.discard_history(&follow, at)).map_err(failed));
+            }
             Request::Unreachable { number } => {
                 if let Some(replica) = &mut self.replica {
                     replica.unreachable(number);
@@ -508,7 +515,7 @@ impl ReplicaLoop {
 /// Publishes what the replica says about itself. Its position is read only if that has `moved`.
 fn stand(shared: &Shared, replica: &Replica, moved: bool) {
     shared.stand(|standing| {
-        if moved || standing.own.leads != replica.serves() {
+        if moved || standing.own.leads != replica.serves() || standing.own.identity != replica.identity() {
             standing.own = Arc::new(position(replica));
         }
         (standing.is_readable, standing.applied) = (is_readable(replica), replica.snapshot_meta().index);
@@ -532,6 +539,7 @@ fn position(replica: &Replica) -> ClusterView {
     ClusterView {
         leads: replica.serves(),
         stage: replica.stage(),
+        identity: replica.identity(),
         led_term: if replica.is_leader() { replica.stats().term } else { 0 },
         leader: replica.leader().cloned(),
         configuration: replica.configuration().clone(),

@@ -100,7 +100,8 @@ mod tests {
 
     fn leader_of(ids: &[&str]) -> Standing {
         let configuration = Configuration::founding(1, ids.iter().map(|id| ((*id).to_owned(), String::new())));
-        let own = ClusterView { leads: true, led_term: 2, leader: Some(peer("a")), configuration, stage: None };
+        let own =
+            ClusterView { leads: true, led_term: 2, leader: Some(peer("a")), configuration, ..ClusterView::default() };
         Standing { own: Arc::new(own), is_readable: true, applied: 10, ..Standing::default() }
     }
 

@@ -34,6 +34,7 @@ pub(crate) fn config(data_dir: Option<&std::path::Path>) -> Config {
         acls: None,
         key_list_policy: false,
         bootstrap: true,
+        joins_others: false,
         dialer: Default::default(),
         tasks: Default::default(),
     }

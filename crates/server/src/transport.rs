@@ -4,7 +4,7 @@
 //! prefixed with its length and CRC-32, both 32-bit little-endian. A snapshot uses a separate connection.
 //!
 //! Invariants: if a message cannot be sent at once, it is dropped; the result of sending a snapshot is always
-//! reported; connections, queues and message sizes are bounded; servers of another cluster are refused.
+//! reported; connections, queues and message sizes are bounded; a server of another cluster changes no address.
 //!
 //! Not here: the meaning of messages; access control (the listener).
 
@@ -365,7 +365,9 @@ impl RaftReceiver {
             return self.answer(stream, &greeting, standing).await.map(|()| None);
         }
         if greeting.purpose == Purpose::Snapshot {
-            self.admit(&greeting, standing().cluster, None)?;
+            if !self.admit(&greeting, standing().cluster) {
+                return Err(Error::Connection(format!("{} belongs to another cluster", greeting.id)));
+            }
             let started = std::time::Instant::now();
             self.receive_snapshot(stream, &greeting).await.map_err(broken)?;
             net::meter::record_ms("consul.raft.rpc.installSnapshot", started);
@@ -378,10 +380,11 @@ impl RaftReceiver {
             within(3 * IDLE, read_frame(&mut stream, &mut bytes, message::BYTES_MAX)).await.map_err(broken)?;
             let parcel = message::decode(&bytes).filter(|parcel| parcel.message.from == from);
             let parcel = parcel.ok_or_else(|| Error::Connection("invalid raft message".to_owned()))?;
-            if !std::mem::replace(&mut is_admitted, true) {
-                self.admit(&greeting, standing().cluster, Some(&parcel))?;
+            // The replica also hears other clusters, and may join one.
+            is_admitted = is_admitted || self.admit(&greeting, standing().cluster);
+            if is_admitted {
+                self.overhear(&greeting, &parcel);
             }
-            self.overhear(&greeting, &parcel);
             self.inbox.offer(Request::Step { parcel: Box::new(parcel), state: None, bytes: bytes.len() });
             if bytes.capacity() > WRITE_TOGETHER {
                 bytes = Vec::new();
@@ -389,14 +392,13 @@ impl RaftReceiver {
         }
     }
 
-    /// Refuses a server of another cluster, unless its first message shows that it was recovered from this one.
-    fn admit(&self, greeting: &Handshake, own: u64, first: Option<&RaftMessage>) -> Result<(), Error> {
-        let succeeds = first.and_then(|first| first.configuration.as_ref()).is_some_and(|sent| sent.succeeds(own));
-        if own != 0 && greeting.cluster != own && !succeeds {
-            return Err(Error::Connection(format!("{} belongs to another cluster", greeting.id)));
+    /// Notes the sender's address, unless it belongs to another cluster. Returns whether it did.
+    fn admit(&self, greeting: &Handshake, own: u64) -> bool {
+        let is_own = own == 0 || greeting.cluster == own;
+        if is_own {
+            self.acquaintances.note(&greeting.id, &greeting.address);
         }
-        self.acquaintances.note(&greeting.id, &greeting.address);
-        Ok(())
+        is_own
     }
 
     /// Notes heartbeats and their responses here, because the replica's thread may be blocked.
@@ -492,7 +494,7 @@ mod tests {
             );
             let peer = Peer { id: "b".into(), address: address.clone(), voter: true };
             let number = number_of(&peer.id);
-            let parcel = RaftMessage { cluster: 1, message: Default::default(), configuration: None };
+            let parcel = RaftMessage { cluster: 1, message: Default::default(), configuration: None, history: None };
             post.send(Outgoing { peer, number, parcel, state: Some(State::default()) });
             let reported = tokio::task::spawn_blocking(move || received.recv_timeout(Duration::from_secs(30)));
             match reported.await.unwrap() {

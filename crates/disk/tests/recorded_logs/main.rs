@@ -63,6 +63,7 @@ fn open_at(log: &dyn LogStore, index: u64) -> State {
         timing: Timing::of_multiplier(1),
         seed: 1,
         founding,
+        asks_first: false,
     };
     let opened = Replica::open(Box::new(store), settings, Moment(1), Box::new(NoProbe), Box::new(Unconnected));
     opened.expect("the log can be applied").0.state().clone()

@@ -33,8 +33,14 @@ impl StoppedServer {
         commit_everything(&mut *store, &known)?;
         // No server has this ID, so the replica neither starts an election nor writes entries.
         let id = "export".to_owned();
-        let settings =
-            Settings { id, limits: Limits::default(), timing: Timing::of_multiplier(1), seed: 0, founding: None };
+        let settings = Settings {
+            id,
+            limits: Limits::default(),
+            timing: Timing::of_multiplier(1),
+            seed: 0,
+            founding: None,
+            asks_first: false,
+        };
         let opened = Replica::open(store, settings, now(), Box::new(NoProbe), Box::new(Unconnected));
         let (replica, _) = opened.map_err(|error| error.to_string())?;
         let applied = replica.snapshot_meta();

@@ -85,7 +85,9 @@ fn acknowledgement_from_before_the_loss_does_not_stop_a_repair() {
         pool.leader().repairees.contains_key(&from)
     });
     let now = pool.now;
-    pool.leader().step(crate::RaftMessage { cluster: 7, message, configuration: None }, None, now).unwrap();
+    pool.leader()
+        .step(crate::RaftMessage { cluster: 7, message, configuration: None, history: None }, None, now)
+        .unwrap();
     pool.pass(2000);
     assert!(has_asked && pool.agree() && pool.replica(ids[1]).repair().is_none());
 }
@@ -130,7 +132,7 @@ fn forgotten_vote_elects_no_second_leader_of_five() {
     let term = pool.leader().stats().term;
     let mut message = Message { to: number_of(candidate), from: number_of(leader), term, ..Default::default() };
     message.set_msg_type(MessageType::MsgTimeoutNow);
-    let requests = deliver(&mut pool, crate::RaftMessage { cluster: 7, message, configuration: None });
+    let requests = deliver(&mut pool, crate::RaftMessage { cluster: 7, message, configuration: None, history: None });
     let request = |id| requests.iter().find(|parcel| parcel.message.to == number_of(id)).unwrap().clone();
     let forgotten = deliver(&mut pool, request(voter)).remove(0);
     assert!(!forgotten.message.reject);
@@ -173,7 +175,7 @@ fn one_of_two_voters_repairs_the_other() {
 }
 
 #[test]
-fn servers_from_before_a_recovery_give_up_their_history() {
+fn servers_from_before_a_recovery_keep_their_writes_until_the_operator_decides() {
     let (mut pool, ids) = Pool::started(&THREE);
     pool.write("before");
     pool.recover(ids[2], &ids[2..]);
@@ -186,8 +188,91 @@ fn servers_from_before_a_recovery_give_up_their_history() {
     pool.add_learner(ids[2], ids[0]);
     pool.add_learner(ids[2], ids[1]);
     pool.pass(8000);
+    assert_eq!((pool.leaders().len(), pool.keys(ids[0]), pool.keys(ids[1])), (2, 3, 3));
+
+    let now = pool.now;
+    assert!(pool.replica(ids[0]).discard_history(&format!("{}:8300", ids[1]), now).is_err());
+    pool.replica(ids[0]).discard_history(&format!("{}:8300", ids[2]), now).unwrap();
+    // The second server follows the majority of its voters.
+    pool.pass(8000);
     assert_eq!((pool.leaders(), pool.keys(ids[0])), (vec![number_of(ids[2])], 2));
     assert!(pool.agree());
+}
+
+/// Server `a` leads from an image of when it was alone. It has taken a write, and has added the others.
+fn grown_cluster_beside_an_image(starts: usize) -> Pool {
+    let (mut pool, _) = Pool::started(&["a"]);
+    let mut image = pool.image("a");
+    for peer in founding(&["b", "c"]).peers.into_values() {
+        pool.add(&peer.id, None);
+        pool.add_learner("a", &peer.id);
+        pool.pass(1000);
+        pool.leader().change(ProposalId(3), &crate::Change::Put(peer)).unwrap();
+        pool.pass(500);
+    }
+    pool.cut.insert(number_of("a"));
+    pool.pass(4000);
+    pool.write("k");
+
+    for _ in 0..starts {
+        pool.add_on("a", None, image);
+        pool.replica("a").settings.seed += 1;
+        pool.pass(50);
+        image = pool.image("a");
+    }
+    for number in 0..30 {
+        pool.replica("a").propose(ProposalId(1), set(&number.to_string())).unwrap();
+    }
+    pool.add_learner("a", "b");
+    pool.add_learner("a", "c");
+    pool.cut.clear();
+    pool
+}
+
+#[test]
+fn image_with_the_same_or_a_higher_term_changes_nothing_on_the_majority() {
+    // After many starts, the image has forgotten the epochs that the majority could compare.
+    for starts in [1, 3, 200] {
+        let mut pool = grown_cluster_beside_an_image(starts);
+        let before = ["b", "c"].map(|id| pool.replica(id).stats());
+        pool.pass(8000);
+        assert_eq!(["b", "c"].map(|id| pool.replica(id).stats()), before, "{starts}");
+        assert_eq!(THREE.map(|id| (pool.keys(id), pool.replica(id).rivals().len())), [(30, 2), (1, 1), (1, 1)]);
+
+        let [a, b, c] = THREE.map(|id| pool.replica(id).identity());
+        assert!(a.cluster == b.cluster && a.side != b.side && b == c);
+    }
+}
+
+#[test]
+fn snapshot_of_another_history_is_not_stored() {
+    let mut pool = grown_cluster_beside_an_image(3);
+    for (from, is_accepted) in [("a", false), ("c", true)] {
+        let mut message = Message { from: number_of(from), to: number_of("b"), term: 9, ..Message::default() };
+        message.set_msg_type(MessageType::MsgSnapshot);
+        let mut parcel = pool.replica(from).parcel(message);
+        parcel.configuration = Some(pool.replica(from).configuration().clone());
+        assert_eq!(pool.replica("b").accepts_snapshot(&parcel), is_accepted);
+
+        // An older release sends no lineage.
+        parcel.history = None;
+        parcel.configuration.as_mut().unwrap().lineage = Default::default();
+        assert_eq!(pool.replica("b").accepts_snapshot(&parcel), is_accepted);
+    }
+}
+
+#[test]
+fn server_takes_its_history_back_if_the_chosen_one_vanishes() {
+    let mut pool = grown_cluster_beside_an_image(1);
+    pool.pass(3000);
+    pool.cut.insert(number_of("a"));
+    let now = pool.now;
+    pool.replica("a").discard_history("b:8300", now).unwrap();
+    pool.pass(1000);
+    assert!(is_waiting(pool.replica("a")));
+
+    pool.pass(25_000);
+    assert_eq!((pool.replica("a").is_leader(), pool.keys("a")), (true, 30));
 }
 
 #[test]
@@ -200,8 +285,10 @@ fn recovered_copy_does_not_displace_its_original() {
         for id in &ids[..2] {
             let mut message = Message { to: number_of(id), from: number_of(ids[2]), term: 99, ..Default::default() };
             message.set_msg_type(MessageType::MsgHeartbeat);
-            let (parcel, now) =
-                (crate::RaftMessage { cluster: copy.cluster, message, configuration: Some(copy.clone()) }, pool.now);
+            let (parcel, now) = (
+                crate::RaftMessage { cluster: copy.cluster, message, configuration: Some(copy.clone()), history: None },
+                pool.now,
+            );
             pool.replica(id).step(parcel, None, now).unwrap();
         }
         pool.pass(150);
@@ -236,9 +323,9 @@ fn history_changes_only_if_a_server_is_left_out_and_all_can_follow() {
     assert_eq!(recovered(&known, &THREE, Level::REPAIR).cluster, known.cluster);
     assert_eq!(recovered(&known, &["a"], Level::FOLDED_IDS).cluster, known.cluster);
     let once = recovered(&known, &["a", "b"], Level::REPAIR);
-    assert!(once.succeeds(known.cluster) && once.cluster != known.cluster);
+    assert!(once.is_recovered_from(&known) && once.cluster != known.cluster);
     assert_eq!(recovered(&once, &["a", "b"], Level::REPAIR), once, "the file may be given twice");
-    assert!(recovered(&once, &["a"], Level::REPAIR).succeeds(known.cluster));
+    assert!(recovered(&once, &["a"], Level::REPAIR).is_recovered_from(&known));
     assert_eq!(Configuration::decode(&once.encode()), Some(once));
 }
 

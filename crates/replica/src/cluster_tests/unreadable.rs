@@ -134,6 +134,7 @@ fn a_start_does_not_serve_less_than_the_log_holds() {
             timing: Timing::of_multiplier(1),
             seed: 3,
             founding: Some(founding(&["a"])),
+            asks_first: false,
         };
         Replica::open(Box::new(store.clone()), settings, Moment(1), Box::new(NoProbe), Box::new(Unconnected))
     };

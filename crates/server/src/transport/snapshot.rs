@@ -15,7 +15,7 @@ use raft::eraftpb::MessageType;
 use replica::{RaftMessage, SnapshotMeta, codec, message};
 use state::State;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::{GREETING_MAX, Handshake, PeerConnection, RaftReceiver, connect, frame, read_frame, within, write_parcel};
@@ -140,12 +140,20 @@ impl RaftReceiver {
             (self.data_dir.clone(), self.limits, parcel.message.get_snapshot().get_metadata());
         let meta = SnapshotMeta { index: meta.index, term: meta.term };
         let (frames, received) = mpsc::channel(2);
+        let (answer, accepted) = oneshot::channel();
+        let offer = Request::OfferSnapshot { parcel: Box::new(parcel.clone()), answer };
+        let inbox = self.inbox.clone();
         let storing = tokio::task::spawn_blocking(move || {
             let _one = one;
             let mut frames = FrameReader { frames: received, piece: io::Cursor::default(), has_ended: false };
             let state = codec::read_state(&mut frames, limits).map_err(io::Error::other)?;
             if !frames.has_ended {
                 return Err(io::ErrorKind::InvalidData.into());
+            }
+            // The server may have changed its history during the transfer, so it is asked last.
+            inbox.force_send(offer);
+            if accepted.blocking_recv() != Ok(true) {
+                return Err(io::Error::other("it has another history, or waits for a repair"));
             }
             if let Some(dir) = &data_dir {
                 let write = &mut |out: &mut dyn Write| codec::write_snapshot(&state, out).map_err(io::Error::other);

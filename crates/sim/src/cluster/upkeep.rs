@@ -278,6 +278,7 @@ impl World {
             timing: Timing::of_multiplier(1),
             seed,
             founding,
+            asks_first: false,
         };
         machine.said = Arc::default();
         let post = Box::new(SimOutbox(Arc::clone(&machine.said)));

@@ -58,6 +58,7 @@ fn open(disk: &Disk) -> Replica {
         timing: Timing::of_multiplier(1),
         seed: 1,
         founding,
+        asks_first: false,
     };
     let opened = Replica::open(disk.open(), settings, Moment(0), Box::new(NoProbe), Box::new(Unconnected));
     opened.expect("the simulated disk has no faults").0

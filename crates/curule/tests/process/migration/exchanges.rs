@@ -212,6 +212,7 @@ pub(super) fn state_of_log(data_dir: &Path, index: u64) -> State {
         timing: Timing::of_multiplier(1),
         seed: 1,
         founding,
+        asks_first: false,
     };
     let (replica, _) =
         Replica::open(Box::new(store), settings, Moment(1), Box::new(NoProbe), Box::new(Unconnected)).unwrap();

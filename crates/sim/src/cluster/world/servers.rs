@@ -51,6 +51,7 @@ impl World {
             timing: Timing::of_multiplier(1),
             seed,
             founding: Some(founding).filter(|_| !server.is_replaced),
+            asks_first: false,
         };
         server.said = Arc::default();
         let post = SimOutbox { said: Arc::clone(&server.said), disk: server.disk.clone() };

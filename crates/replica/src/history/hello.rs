@@ -1,0 +1,98 @@
+//! What servers tell each other about their histories.
+//!
+//! Every message names the end of its sender's lineage. A *hello* is a message of its own with the whole account. Raft
+//! never sees it, so it can pass between histories.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::lineage::{Lineage, Tip};
+use crate::{Configuration, PEERS_MAX};
+
+/// The part of a message that is about its sender's history. Releases before 0.9.2 send none.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HistoryNote(pub(super) Tip, pub(super) Option<Box<Hello>>);
+
+impl HistoryNote {
+    pub(crate) fn is_sound(&self) -> bool {
+        self.1.iter().all(|hello| hello.followers.len() <= PEERS_MAX && hello.stored.iter().all(Lineage::is_sound))
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct Hello {
+    /// The receiver is to answer with its own hello.
+    pub asks: bool,
+    /// The sender leads, or has a leader.
+    pub serves: bool,
+    /// From a leader: itself and the servers that answer it.
+    pub followers: BTreeSet<u64>,
+    /// The sender is empty, or waits for a repair.
+    pub lacks_data: bool,
+    /// The sender stays out, because it has seen another history serve.
+    pub defers: bool,
+    pub last_term: u64,
+    /// The lineage of all stored entries. It is costly, so only servers of another history get it.
+    pub stored: Option<Lineage>,
+}
+
+/// One server's account of its history.
+#[derive(Debug, Clone)]
+pub(super) struct Account {
+    pub number: u64,
+    pub configuration: Configuration,
+    pub hello: Hello,
+}
+
+impl Account {
+    /// The entries that it has, committed or not.
+    pub(super) fn log(&self) -> &Lineage {
+        self.hello.stored.as_ref().unwrap_or(&self.configuration.lineage)
+    }
+
+    /// Whether both histories come from one cluster.
+    pub(super) fn is_related_to(&self, other: &Account) -> bool {
+        self.configuration.origin() == other.configuration.origin()
+    }
+
+    /// Whether its files may have a client's write that the other has not committed.
+    pub(super) fn has_writes_beyond(&self, other: &Account) -> bool {
+        let shared = if self.is_related_to(other) { &other.configuration.lineage } else { &Lineage::default() };
+        self.hello.lacks_data || self.log().has_writes_beyond(shared)
+    }
+
+    /// Whether it has had no leader since it was given a `peers.json`.
+    pub(super) fn is_just_recovered(&self) -> bool {
+        let recovery = self.configuration.recovery.as_ref();
+        !self.hello.lacks_data && recovery.is_some_and(|recovery| self.log().through == recovery.index)
+    }
+
+    /// Describes both histories for the operator.
+    pub(super) fn contrast(&self, other: &Account) -> String {
+        let parting = match self.log().common(other.log()) {
+            _ if !self.is_related_to(other) => "they are different clusters".to_owned(),
+            0 => "it is not known where the logs have parted".to_owned(),
+            common => format!("the logs are equal up to entry {common}"),
+        };
+        format!("{parting}. This server: {}. The other: {}", self.describe(other), other.describe(self))
+    }
+
+    fn describe(&self, other: &Account) -> String {
+        let Configuration { cluster, peers, recovery, .. } = &self.configuration;
+        let voters: BTreeSet<_> = peers.values().filter(|peer| peer.voter).map(|peer| peer.address.as_str()).collect();
+        let mut parts = vec![format!("ID {cluster:016x}"), format!("voters {}", Vec::from_iter(voters).join(" "))];
+
+        parts.extend(recovery.as_ref().map(|recovery| format!("peers.json at entry {}", recovery.index)));
+        parts.push(if self.hello.serves { "has a leader" } else { "has no leader" }.to_owned());
+        parts.push(if self.hello.lacks_data || self.log().is_empty() {
+            "its entries are not known".to_owned()
+        } else if self.has_writes_beyond(other) {
+            format!("has its own writes of clients up to entry {}", self.log().written)
+        } else {
+            "has no writes of clients that the other side lacks".to_owned()
+        });
+        parts.join(", ")
+    }
+}

@@ -1,0 +1,49 @@
+//! What a server tells agents about its cluster and its history.
+
+use crate::Replica;
+use crate::leadership::mix;
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Identity {
+    /// The ID from the bootstrap, which `peers.json` does not change. `None` while the server may still join any cluster.
+    pub cluster: Option<u64>,
+    pub side: Side,
+}
+
+/// Tells the servers of different histories apart.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Side {
+    /// It has no vote, or is under repair.
+    #[default]
+    Unknown,
+    /// It stays out because of another history.
+    Out,
+    /// The voters of one history have the same number.
+    Of(u64),
+}
+
+impl Replica {
+    #[must_use]
+    pub fn identity(&self) -> Identity {
+        let own = self.configuration();
+        let is_blank = own.peers.is_empty() || own.voters() == 1 && own.lineage.written == 0;
+
+        // An old image has the ID of the cluster that has outgrown it, but other voters.
+        let mut others = self.histories.rivals().map(|(_, rival)| &rival.account);
+        let is_outgrown = others.any(|other| {
+            other.hello.serves
+                && other.configuration.cluster == own.cluster
+                && other.configuration.voters() > own.voters()
+        });
+        let voters = own.voter_numbers().filter(|_| own.voters() == 1 || is_outgrown);
+
+        let side = if self.histories.stays_out {
+            Side::Out
+        } else if self.repair.is_some() || !own.votes(self.me) {
+            Side::Unknown
+        } else {
+            Side::Of(voters.fold(own.cluster, |side, voter| mix(side ^ voter)))
+        };
+        Identity { cluster: (!is_blank).then(|| own.origin()), side }
+    }
+}

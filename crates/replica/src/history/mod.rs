@@ -1,0 +1,382 @@
+//! Servers whose logs have parted: after `peers.json`, a start from an old image, or a second bootstrap.
+//!
+//! Each server knows the `lineage` of its log. The `gate` drops the messages of other histories, whose servers are its
+//! *rivals*. Rivals exchange a `hello` twice a second, and each applies the `rule`. A server that gives up its history is
+//! then repaired like one that has lost its data.
+//!
+//! Invariants: giving up a history changes no file until the other history begins the repair. If that history falls
+//! silent before, or the server restarts, the server is back in its own.
+//!
+//! Not here: the ID of a recovered cluster (`recovery.rs`), and the files that are set aside (`disk`).
+
+mod gate;
+mod hello;
+mod identity;
+mod lineage;
+mod rule;
+mod writes;
+
+use std::collections::BTreeMap;
+
+use raft::StateRole;
+use raft::eraftpb::{Message, MessageType};
+
+pub use self::hello::HistoryNote;
+use self::hello::{Account, Hello};
+pub use self::identity::{Identity, Side};
+pub use self::lineage::Lineage;
+use self::lineage::Tip;
+pub(crate) use self::lineage::epoch_of;
+use self::rule::{Decision, Footing, Meeting, Reason};
+pub(crate) use self::writes::is_clients_write;
+use crate::leader::{Admission, Status};
+use crate::repair::Loss;
+use crate::{Configuration, Error, Moment, Outgoing, PEERS_MAX, Peer, RaftMessage, Replica, StoreError, number_of};
+
+const HELLO_INTERVAL_NS: i64 = 500_000_000;
+/// A server acts only on an account that is newer than this.
+const CURRENT_NS: i64 = 2_000_000_000;
+/// A silent server is forgotten after this time.
+const FORGOTTEN_NS: i64 = 15_000_000_000;
+/// See [`crate::Settings::asks_first`]. It is time for a join and a few hellos.
+const ASKING_NS: i64 = 3_000_000_000;
+/// A server counts as gone from a history after this many election timeouts.
+const SILENT_ELECTIONS: i64 = 3;
+const CONTACTS_MAX: usize = 2 * PEERS_MAX;
+
+/// What this server knows about the histories of others.
+#[derive(Debug, Default)]
+pub(crate) struct Histories {
+    contacts: BTreeMap<u64, Contact>,
+    next_round: Moment,
+    /// The last round had a server to greet.
+    has_company: bool,
+    /// A sole voter does not lead before this time.
+    asks_until: Option<Moment>,
+    /// This server has led or had a leader since it started.
+    has_served: bool,
+    stays_out: bool,
+    departure: Option<Departure>,
+    /// The last epoch of the lineage on the disk.
+    saved_epoch: u64,
+    /// The last result of `stored_lineage`, and the position of the log that it is for.
+    stored: Option<([u64; 3], Lineage)>,
+}
+
+/// A server that has sent a message.
+#[derive(Debug, Default)]
+struct Contact {
+    peer: Peer,
+    heard_at: Moment,
+    /// When it last spoke as a server of this history.
+    present_at: Option<Moment>,
+    /// `None` if it runs an older release.
+    tip: Option<Tip>,
+    /// It has sent another entry for this committed index.
+    conflict: Option<u64>,
+    /// Its last message did not pass the gate.
+    is_refused: bool,
+    rival: Option<Rival>,
+}
+
+#[derive(Debug)]
+struct Rival {
+    account: Account,
+    told_at: Moment,
+    has_served: bool,
+    /// Both histories, for the operator. Empty until the next round.
+    description: String,
+}
+
+/// This server has given up its history, and still has its files.
+#[derive(Debug)]
+struct Departure {
+    began: Moment,
+    /// Describes the files, if they may have writes of clients that the new history lacks.
+    discarded: Option<String>,
+}
+
+impl Contact {
+    fn note_rival(&mut self, account: Account, now: Moment) {
+        let known = self.rival.take();
+        let has_served = account.hello.serves || known.as_ref().is_some_and(|known| known.has_served);
+        let description = known.map(|known| known.description).unwrap_or_default();
+        self.rival = Some(Rival { account, told_at: now, has_served, description });
+    }
+}
+
+impl Histories {
+    pub(crate) fn new(asks_first: bool, now: Moment) -> Self {
+        Histories { asks_until: asks_first.then(|| now.after_ns(ASKING_NS)), ..Histories::default() }
+    }
+
+    /// `None` if the table is full.
+    fn contact(&mut self, number: u64, now: Moment) -> Option<&mut Contact> {
+        if self.contacts.len() >= CONTACTS_MAX && !self.contacts.contains_key(&number) {
+            return None;
+        }
+        let contact = self.contacts.entry(number).or_default();
+        contact.heard_at = now;
+        Some(contact)
+    }
+
+    fn rivals(&self) -> impl Iterator<Item = (&Peer, &Rival)> {
+        self.contacts.values().filter_map(|contact| Some((&contact.peer, contact.rival.as_ref()?)))
+    }
+
+    pub(crate) fn is_rival(&self, number: u64) -> bool {
+        self.contacts.get(&number).is_some_and(|contact| contact.rival.is_some())
+    }
+
+    /// What to note beside the files, if they must be kept for the operator.
+    pub(crate) fn discarded(&self) -> Option<&str> {
+        self.departure.as_ref()?.discarded.as_deref()
+    }
+
+    /// Call it when the old files are set aside.
+    pub(crate) fn copy_began(&mut self) {
+        self.departure = None;
+        self.stored = None;
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Moment> {
+        (self.has_company || self.asks_until.is_some()).then_some(self.next_round)
+    }
+}
+
+impl Replica {
+    /// The servers of other histories, each with a description of both histories.
+    #[must_use]
+    pub fn rivals(&self) -> Vec<(Peer, String)> {
+        let described = self.histories.rivals().filter(|(_, rival)| !rival.description.is_empty());
+        described.map(|(peer, rival)| (peer.clone(), rival.description.clone())).collect()
+    }
+
+    /// The operator's order to give up this history, for that of the server with this RPC address.
+    pub fn discard_history(&mut self, follow: &str, now: Moment) -> Result<(), Error> {
+        if self.histories.departure.is_some() {
+            let text =
+                "this server has given up its history already, and waits for a leader. A restart takes that back";
+            return Err(Error::NoChange(text.to_owned()));
+        }
+        if let Some(error) = self.outage() {
+            return Err(error.clone());
+        }
+
+        let named = self.histories.rivals().find(|(peer, _)| peer.address == follow);
+        let Some(other) = named.map(|(_, rival)| rival.account.clone()) else {
+            let known: Vec<_> = self.histories.rivals().map(|(peer, _)| peer.address.as_str()).collect();
+            let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+            return Err(Error::NoChange(format!(
+                "{follow:?} is not a server with another history than this one. It knows of these: {known}"
+            )));
+        };
+        let own = self.account(true, now);
+        self.meet(&own, &other, true, now).map(drop)
+    }
+
+    /// Whether this server must not stand for election now.
+    pub(crate) fn holds_back(&self) -> bool {
+        self.histories.stays_out || self.histories.asks_until.is_some() && self.configuration().is_sole_voter(self.me)
+    }
+
+    /// Greets other servers and applies the rule, if a round is due.
+    pub(crate) fn compare_histories(&mut self, now: Moment) -> Result<(), Error> {
+        self.histories.has_served |= self.leads || self.heard.is_some();
+        if now < self.histories.next_round {
+            return Ok(());
+        }
+        self.histories.next_round = now.after_ns(HELLO_INTERVAL_NS);
+        self.histories.asks_until.take_if(|until| *until <= now);
+
+        if self.configuration().lineage.tip().1 != self.histories.saved_epoch {
+            self.save_lineage();
+        }
+        self.forget_silent_servers(now);
+        self.return_if_deserted(now)?;
+        self.face_rivals(now)?;
+        self.greet(now);
+        Ok(())
+    }
+
+    /// A full disk is no error, because a lineage may have gaps. The next turn deals with other errors.
+    pub(crate) fn save_lineage(&mut self) {
+        let view = self.node.mut_store();
+        match view.store.set_configuration(view.configuration.encode()) {
+            Ok(()) | Err(StoreError::Full(_)) => self.histories.saved_epoch = view.configuration.lineage.tip().1,
+            Err(error) => drop(view.fail(error)),
+        }
+    }
+
+    fn forget_silent_servers(&mut self, now: Moment) {
+        // A sole voter would begin to lead as soon as it is cut off.
+        let keeps_rivals = self.histories.stays_out && self.configuration().is_sole_voter(self.me);
+        let patience = FORGOTTEN_NS.max(self.silence_ns());
+
+        self.histories.contacts.retain(|_, contact| {
+            if contact.rival.take_if(|rival| !keeps_rivals && now.since_ns(rival.told_at) > patience).is_some() {
+                contact.conflict = None;
+            }
+            contact.rival.is_some() || now.since_ns(contact.heard_at) <= patience
+        });
+    }
+
+    fn silence_ns(&self) -> i64 {
+        SILENT_ELECTIONS * self.settings.timing.election_ns()
+    }
+
+    /// The servers that have spoken in this history within that time.
+    fn present(&self, within_ns: i64, now: Moment) -> Vec<u64> {
+        let is_present = |contact: &Contact| contact.present_at.is_some_and(|at| now.since_ns(at) < within_ns);
+        self.histories.contacts.iter().filter(|(_, contact)| is_present(contact)).map(|(number, _)| *number).collect()
+    }
+
+    /// Takes the own files into use again, if the history that this server waits for has fallen silent.
+    fn return_if_deserted(&mut self, now: Moment) -> Result<(), Error> {
+        let has_waited = self.histories.departure.as_ref().is_some_and(|own| now.since_ns(own.began) > FORGOTTEN_NS);
+        if !has_waited || !self.present(FORGOTTEN_NS, now).is_empty() {
+            return Ok(());
+        }
+        let store = self.withdraw_store();
+        self.histories = Histories::new(true, now);
+        self.started = now;
+        self.load(store, now)
+    }
+
+    fn face_rivals(&mut self, now: Moment) -> Result<(), Error> {
+        if self.histories.rivals().next().is_none() || self.configuration().peers.is_empty() {
+            self.histories.stays_out = false;
+            return Ok(());
+        }
+        let own = self.account(true, now);
+
+        let keeps_out = |(_, rival): (_, &Rival)| rule::stays_out(&own, &rival.account, rival.has_served);
+        let stays_out = !self.histories.has_served && self.histories.rivals().any(keeps_out);
+        self.histories.stays_out = stays_out;
+
+        let effect = if stays_out { ". This server stays out of elections" } else { "" };
+        for rival in self.histories.contacts.values_mut().filter_map(|contact| contact.rival.as_mut()) {
+            rival.description = own.contrast(&rival.account) + effect;
+        }
+
+        let current = self.histories.rivals().filter(|(_, rival)| now.since_ns(rival.told_at) < CURRENT_NS);
+        let mut others: Vec<Account> = current.map(|(_, rival)| rival.account.clone()).collect();
+        others
+            .sort_by_key(|other| (other.hello.followers.len(), other.log().written, other.log().through, other.number));
+        for other in others.iter().rev() {
+            if self.histories.departure.is_some() || self.meet(&own, other, false, now)? != Decision::StayApart {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies the rule, and carries out its decision.
+    fn meet(&mut self, own: &Account, other: &Account, is_ordered: bool, now: Moment) -> Result<Decision, Error> {
+        let has_waited = now.since_ns(self.heard.unwrap_or(self.started)) >= self.silence_ns();
+        let footing = match self.node.raft.state {
+            StateRole::Leader => Footing::Leads,
+            _ if has_waited || own.configuration.is_sole_voter(self.me) => Footing::Leaderless,
+            _ => Footing::Follows,
+        };
+        let present = self.present(self.silence_ns(), now);
+
+        let decision = rule::decide(Meeting { own, other, footing, present: &present, is_ordered });
+        match decision {
+            Decision::StayApart => {}
+            Decision::JoinRecovery => self.join_recovery(&other.configuration, now)?,
+            Decision::GiveUp(reason) => self.depart(own, other, reason, now)?,
+        }
+        Ok(decision)
+    }
+
+    fn join_recovery(&mut self, recovered: &Configuration, now: Moment) -> Result<(), Error> {
+        let index = recovered.index.max(self.node.store().applied.index);
+        self.histories.contacts.clear();
+        match self.adopt_configuration(Configuration { index, ..recovered.clone() }, now) {
+            // The turn begins an outage.
+            Err(Error::Full(_) | Error::Failing(_)) => Ok(()),
+            adopted => adopted,
+        }
+    }
+
+    /// Stops raft, and waits for a repair by the other history.
+    fn depart(&mut self, own: &Account, other: &Account, reason: Reason, now: Moment) -> Result<(), Error> {
+        let address = self.histories.contacts.get(&other.number).map_or("", |contact| &contact.peer.address);
+        let cause = format!("this server follows the history of {address}, because {}", reason.text());
+        let discarded = own.has_writes_beyond(other).then(|| format!("{cause}. At that time, {}", own.contrast(other)));
+
+        let store = self.withdraw_store();
+        self.histories = Histories { departure: Some(Departure { began: now, discarded }), ..Histories::default() };
+        self.await_repair(store, other.configuration.clone(), Loss::Proven(cause), now)
+    }
+
+    fn account(&mut self, is_for_rival: bool, now: Moment) -> Account {
+        let peers = self.configuration().peers.keys().copied();
+        let followers = peers.filter(|number| self.leads && (*number == self.me || self.answers(*number))).collect();
+        let hello = Hello {
+            asks: false,
+            serves: self.leads || self.has_leader(now),
+            followers,
+            lacks_data: self.awaits_repair() || self.configuration().peers.is_empty(),
+            defers: self.histories.stays_out && self.histories.rivals().any(|(_, rival)| rival.has_served),
+            last_term: self.node.raft.raft_log.last_term(),
+            stored: is_for_rival.then(|| self.stored_lineage()),
+        };
+        Account { number: self.me, configuration: self.configuration().clone(), hello }
+    }
+
+    fn has_leader(&self, now: Moment) -> bool {
+        self.heard.is_some_and(|heard| now.since_ns(heard) < self.settings.timing.election_ns())
+    }
+
+    /// Sends a hello to each server that may have another history. A follower searches only once it has met one.
+    fn greet(&mut self, now: Moment) {
+        let doubtful = self.histories.contacts.iter().filter(|(_, known)| known.is_refused || known.rival.is_some());
+        let mut servers: BTreeMap<u64, Peer> = doubtful.map(|(number, known)| (*number, known.peer.clone())).collect();
+
+        if self.leads || !self.has_leader(now) || !servers.is_empty() {
+            let present = self.present(self.settings.timing.election_ns(), now);
+            servers.extend(self.gossiping_servers().filter(|(number, _)| !present.contains(number)));
+        }
+        if self.histories.departure.is_some() {
+            servers.extend(self.configuration().peers.clone());
+        }
+        servers.retain(|number, _| *number != self.me && !self.configuration().peers.is_empty());
+
+        self.histories.has_company = !servers.is_empty();
+        for (number, peer) in servers {
+            let parcel = self.hello(number, true, now);
+            self.outbox.send(Outgoing { peer, number, parcel, state: None });
+        }
+    }
+
+    fn gossiping_servers(&self) -> impl Iterator<Item = (u64, Peer)> {
+        self.members.iter().filter(|member| member.status == Status::Alive).filter_map(|member| {
+            let server = member.server.as_ref()?;
+            let peer = Peer { id: member.id.clone(), address: server.address.to_string(), voter: false };
+            let runs_consul = matches!(server.admission, Admission::Consul | Admission::FormerConsul);
+            (!runs_consul).then(|| (number_of(&member.id), peer))
+        })
+    }
+
+    fn answer_hello(&mut self, question: &RaftMessage, now: Moment) {
+        let number = question.message.from;
+        let mut parcel = self.hello(number, false, now);
+        if parcel.cluster == 0 {
+            parcel.cluster = question.cluster;
+        }
+        let peer = self.histories.contacts.get(&number).map(|contact| contact.peer.clone()).unwrap_or_default();
+        self.outbox.send(Outgoing { peer, number, parcel, state: None });
+    }
+
+    fn hello(&mut self, to: u64, asks: bool, now: Moment) -> RaftMessage {
+        let Account { configuration, hello, .. } = self.account(self.histories.is_rival(to), now);
+        let note = HistoryNote(configuration.lineage.tip(), Some(Box::new(Hello { asks, ..hello })));
+
+        // Compat: older servers know no other types of messages. They ignore this one.
+        let mut message = Message { to, from: self.me, term: 1, ..Message::default() };
+        message.set_msg_type(MessageType::MsgRequestPreVoteResponse);
+        RaftMessage { cluster: configuration.cluster, message, configuration: Some(configuration), history: Some(note) }
+    }
+}

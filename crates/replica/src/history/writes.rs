@@ -1,0 +1,144 @@
+//! Tells the writes of clients from the entries that a cluster writes by itself.
+//!
+//! Servers that elect a leader commit entries even if no client uses them. Another history writes such entries again if
+//! it needs them, so giving them up loses nothing.
+//!
+//! Invariants: in doubt, an entry is a client's write.
+
+use raft::eraftpb::EntryType;
+use state::ca::CaCommand;
+use state::catalog::{RegisterRequest, SERF_HEALTH};
+use state::kv::history::Verb;
+use state::session::DESTROY;
+use state::{Command, Index, State};
+
+use super::lineage::{Lineage, epoch_of};
+use crate::{COMMITTED_BYTES_MAX, Replica, codec, migration, restore};
+
+/// The ID of the service that each server has.
+const SERVER_SERVICE: &str = "consul";
+
+/// `state` is from before the command.
+pub(crate) fn is_clients_write(command: &Command, state: &State) -> bool {
+    match command {
+        Command::CoordinateBatchUpdate(_)
+        | Command::FeatureLevel(_)
+        | Command::FederationState(_)
+        | Command::KeyExpiry(_)
+        | Command::SystemMetadata(_)
+        | Command::Tombstone(_)
+        | Command::Ca(CaCommand::Leaf(_)) => false,
+        Command::Ca(CaCommand::Change(_)) => !state.ca_index().is_zero(),
+        Command::Autopilot(_) => state.autopilot_config().is_some(),
+        Command::KeyHistory(request) => request.op != Verb::Upkeep,
+        Command::Register(request) => !is_from_agent(request, state),
+        Command::Deregister(request) => {
+            !(request.service_id.is_empty() && request.check_id.is_empty() && has_agent(&request.node, state))
+        }
+        // The session expires in the other history too.
+        Command::Session(request) if request.op == DESTROY => {
+            state.session_by_id(&request.session.id).is_some_and(|session| session.ttl_ns() == 0)
+        }
+        _ => true,
+    }
+}
+
+/// Whether gossip or anti-entropy would repeat it. A client agent's new service shows that the cluster is in use.
+fn is_from_agent(request: &RegisterRequest, state: &State) -> bool {
+    let has_service = |id| state.service_on(&request.node, id).is_some();
+    let is_about_member = request.check.as_ref().is_some_and(|check| check.check_id == SERF_HEALTH);
+    let adds_service = request.service.as_ref().is_some_and(|new| new.id != SERVER_SERVICE && !has_service(&new.id));
+
+    has_service(SERVER_SERVICE) || !adds_service && (is_about_member || has_agent(&request.node, state))
+}
+
+fn has_agent(node: &str, state: &State) -> bool {
+    state.check_on(node, SERF_HEALTH).is_some()
+}
+
+impl Replica {
+    /// The lineage of all stored entries. After a start, a server does not know which of them were acknowledged.
+    pub(super) fn stored_lineage(&mut self) -> Lineage {
+        let log = &self.node.raft.raft_log;
+        let key = [self.node.store().store.last_index(), log.last_term(), self.node.store().applied.index];
+        if let Some((_, known)) = self.histories.stored.as_ref().filter(|(known, _)| *known == key) {
+            return known.clone();
+        }
+
+        let mut lineage = self.configuration().lineage.clone();
+        if self.trace_unapplied(&mut lineage).is_none() {
+            lineage.note_unknown(key[0]);
+        }
+        self.histories.stored = Some((key, lineage.clone()));
+        lineage
+    }
+
+    /// Applies the rest of the log to a copy of the state. `None` if an entry cannot be read, or replaces the state.
+    fn trace_unapplied(&self, lineage: &mut Lineage) -> Option<()> {
+        let view = self.node.store();
+        let end = view.store.last_index() + 1;
+        let mut state = self.state.clone();
+        let mut next = view.applied.index + 1;
+
+        while next < end {
+            let entries = view.store.entries(next, end, COMMITTED_BYTES_MAX).ok()?;
+            next = entries.last()?.index + 1;
+            for entry in entries {
+                let has_data = entry.get_entry_type() == EntryType::EntryNormal && !entry.data.is_empty();
+                if has_data && (restore::is_piece(&entry.data) || migration::is_step(&entry.data)) {
+                    return None;
+                }
+
+                let command = if has_data { codec::decode(&entry.data).ok()? } else { None };
+                let is_write = command.as_ref().is_some_and(|command| is_clients_write(command, &state));
+                if let Some(command) = command {
+                    state.apply(Index(entry.index + self.ahead), command);
+                }
+                lineage.note(entry.index, epoch_of(&state, entry.term), is_write);
+            }
+        }
+        Some(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use state::catalog::{DeregisterRequest, NodeService, RegisterRequest, SERF_HEALTH};
+    use state::health::HealthCheck;
+    use state::{Command, Index, State};
+
+    use super::is_clients_write;
+
+    fn register(node: &str, service: Option<&str>, check: Option<&str>) -> Command {
+        let service = service.map(|id| NodeService { id: id.into(), service: id.into(), ..NodeService::default() });
+        let check = check.map(|id| HealthCheck { node: node.into(), check_id: id.into(), ..HealthCheck::default() });
+        let node = RegisterRequest { node: node.into(), address: "10.0.0.1".into(), ..RegisterRequest::default() };
+        Command::Register(RegisterRequest { service: service.map(Arc::new), check, ..node })
+    }
+
+    fn deregister(node: &str, service: &str) -> Command {
+        Command::Deregister(DeregisterRequest { node: node.into(), service_id: service.into(), ..Default::default() })
+    }
+
+    #[test]
+    fn only_what_agents_repeat_is_no_write() {
+        let steps = [
+            (register("server", Some("consul"), Some(SERF_HEALTH)), false),
+            (register("server", Some("exporter"), None), false),
+            (register("client", None, Some(SERF_HEALTH)), false),
+            (register("client", Some("web"), None), true),
+            (register("client", Some("web"), Some("alive")), false),
+            (deregister("client", "web"), true),
+            (deregister("client", ""), false),
+            (register("external", None, None), true),
+            (deregister("external", ""), true),
+        ];
+        let mut state = State::default();
+        for (index, (command, is_write)) in (1..).zip(steps) {
+            assert_eq!(is_clients_write(&command, &state), is_write, "step {index}");
+            state.apply(Index(index), command);
+        }
+    }
+}
