@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use sim::cluster::figures::{Outcome, run_seeds};
 use sim::cluster::plan::{Plan as ClusterPlan, Planted};
-use sim::cluster::{find_breach, founding, upkeep, world};
+use sim::cluster::{find_breach, founding, mistakes, upkeep, world};
 use sim::gossip::experiment::{
     Anomaly, Detection, FalsePositives, count_false_positives, detect, with_lifeguard, without_lifeguard,
 };
@@ -18,6 +18,7 @@ const USAGE: &str = "\
 Usage: sim detection [--seeds N] [--members N,N,...] [--loss PERCENT]
        sim lifeguard [--seeds N] [--members N]
        sim cluster [--seeds N] [--foundings N] [--first SEED] [--rules WORD]
+       sim mistakes [--seeds N] [--first SEED]
        sim migration [--seeds N] [--first SEED]
        sim local [--seeds N] [--first SEED]
        sim outage [--seeds N] [--members N,N,...] [--loss PERCENT]
@@ -28,6 +29,7 @@ without, beside what the paper on Lifeguard says.
 cluster: servers under crashes, partitions, pauses, drifting clocks and bad disks, and clusters that begin; which seeds break
 a promise. With `rules`, the rules whose names contain the word (`all`: every one) are broken on purpose, and the seed that
 notices is shown.
+mistakes: clusters that grow and shrink, with old images, empty disks and wrong peers.json files.
 migration: take-overs and roll-backs of a model of Consul, with crashes and partitions at every step. Then rules are
 broken on purpose.
 local: the services and checks of an agent, with overlapping requests, bad disks, crashes and lost replies. Then rules are
@@ -53,6 +55,9 @@ fn run(arguments: &[String]) -> Result<()> {
     }
     if experiment == "migration" {
         return migration(flags);
+    }
+    if experiment == "mistakes" {
+        return run_all("mistakes", flags, |seed| mistakes::run(seed, Planted::Nothing));
     }
     if experiment == "local" {
         return local(flags);

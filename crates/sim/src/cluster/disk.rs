@@ -77,6 +77,8 @@ struct Inner {
     lie: SilentFault,
     /// The server died during an append.
     died: bool,
+    /// Files were marked to be kept for the operator.
+    has_kept: bool,
 }
 
 impl Inner {
@@ -158,6 +160,17 @@ impl Disk {
     #[must_use]
     pub fn image(&self) -> Image {
         Image(Box::new(self.inner().content.clone()))
+    }
+
+    /// Whether files were kept for the operator since the last call.
+    pub fn take_kept(&self) -> bool {
+        std::mem::take(&mut self.inner().has_kept)
+    }
+
+    /// Makes the next start apply all entries.
+    pub fn commit_everything(&self) {
+        let last = self.last_index();
+        self.inner().content.hard_state.commit = last;
     }
 
     pub fn lose(&self, loss: Loss) {
@@ -320,6 +333,11 @@ impl LogStore for Disk {
 
     fn set_loss(&mut self, cause: Option<&str>) -> Result<(), StoreError> {
         self.inner().content.loss = cause.map(str::to_owned);
+        Ok(())
+    }
+
+    fn keep_discarded(&mut self, _description: &str) -> Result<(), StoreError> {
+        self.inner().has_kept = true;
         Ok(())
     }
 

@@ -59,6 +59,13 @@ pub enum Counter {
     Reinstallations,
     /// Machines that were replaced by others.
     Replacements,
+    /// Servers that were added.
+    Growths,
+    /// Starts with a wrong `peers.json`.
+    WrongFiles,
+    Recoveries,
+    /// Servers that the operator has told to discard their history.
+    Orders,
     /// Live members that gossip marked as failed.
     FalseAlarms,
     /// Periods in which a machine received no gossip.

@@ -5,6 +5,7 @@ pub mod disk;
 pub mod figures;
 pub mod founding;
 pub mod invariants;
+pub mod mistakes;
 pub mod plan;
 pub mod upkeep;
 pub mod world;
@@ -22,7 +23,7 @@ const FOUNDING_RULE_SEEDS: u64 = 1500;
 #[must_use]
 pub fn find_breach(planted: Planted) -> Option<(u64, String)> {
     let seeds = match planted.shows() {
-        RunKind::InLife => RULE_SEEDS,
+        RunKind::InLife | RunKind::InMistakes => RULE_SEEDS,
         RunKind::AtFounding => FOUNDING_RULE_SEEDS,
         RunKind::InUpkeep => UPKEEP_RULE_SEEDS,
     };
@@ -31,6 +32,7 @@ pub fn find_breach(planted: Planted) -> Option<(u64, String)> {
             RunKind::InLife => world::run(Plan::of_planted(planted, seed)),
             RunKind::AtFounding => founding::run(seed, planted),
             RunKind::InUpkeep => upkeep::run(seed, planted),
+            RunKind::InMistakes => mistakes::run(seed, planted),
         };
         Some((seed, outcome.breaches.into_iter().next()?))
     })

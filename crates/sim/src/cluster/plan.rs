@@ -72,6 +72,11 @@ pub enum Planted {
     MovesGoUnnoticed,
     /// Gossip reports live servers as left.
     LivingAreForcedOut,
+    // ---- histories ----
+    /// Messages say nothing about their sender's history.
+    HistoriesUntold,
+    /// The order to discard a history reaches the servers that should keep theirs.
+    OrdersGoAstray,
 }
 
 /// The kind of run that exposes a planted bug.
@@ -83,11 +88,13 @@ pub enum RunKind {
     AtFounding,
     /// While servers fail and return ([`crate::cluster::upkeep`]).
     InUpkeep,
+    /// While an operator makes mistakes ([`crate::cluster::mistakes`]).
+    InMistakes,
 }
 
 impl Planted {
     /// All bugs that must be detected.
-    pub const ALL: [Planted; 29] = [
+    pub const ALL: [Planted; 31] = [
         Planted::Unsynced,
         Planted::BitRot,
         Planted::SnapshotsLie,
@@ -117,11 +124,14 @@ impl Planted {
         Planted::ReinstalledAreStrangers,
         Planted::MovesGoUnnoticed,
         Planted::LivingAreForcedOut,
+        Planted::HistoriesUntold,
+        Planted::OrdersGoAstray,
     ];
 
     #[must_use]
     pub fn shows(self) -> RunKind {
         match self {
+            _ if self >= Planted::HistoriesUntold => RunKind::InMistakes,
             _ if self < Planted::PromisesForgotten => RunKind::InLife,
             _ if self < Planted::FailedLoseVotes => RunKind::AtFounding,
             _ => RunKind::InUpkeep,

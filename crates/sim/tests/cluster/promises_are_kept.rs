@@ -3,7 +3,7 @@
 
 use sim::cluster::figures::{Counter, run_seeds};
 use sim::cluster::plan::{Plan, Planted, Rates};
-use sim::cluster::{founding, upkeep, world};
+use sim::cluster::{founding, mistakes, upkeep, world};
 
 #[test]
 fn no_seed_breaks_a_promise() {
@@ -86,4 +86,16 @@ fn a_majority_that_runs_has_a_leader() {
     for what in all {
         assert!(figures.of(what) > 0, "{what:?}\n{figures}");
     }
+}
+
+#[test]
+fn nothing_done_to_a_minority_loses_an_acknowledged_write() {
+    let (wrong, figures) = run_seeds(1, 24, |seed| mistakes::run(seed, Planted::Nothing));
+    assert_eq!(wrong, [], "{figures}");
+    let changes = [Counter::Growths, Counter::Leaves, Counter::Replacements, Counter::Moves];
+    let faults = [Counter::OldDisks, Counter::LostDisks, Counter::WrongFiles, Counter::Recoveries, Counter::Orders];
+    for what in changes.into_iter().chain(faults) {
+        assert!(figures.of(what) >= 3, "{what:?}\n{figures}");
+    }
+    assert!(figures.of(Counter::Answered) > 300, "{figures}");
 }
