@@ -13,7 +13,7 @@ use state::Level;
 use crate::leadership::mix;
 use crate::{Configuration, Peer};
 
-/// How many earlier histories are remembered: the first one, and the latest.
+/// How many earlier histories are remembered. The first one always is.
 pub(crate) const FORMER_MAX: usize = 4;
 
 /// The last recovery of a cluster.
@@ -47,7 +47,9 @@ impl Configuration {
         if level >= Level::REPAIR && (leaves_out || !next.has_voters_of(self)) {
             former.push(Former { cluster: self.cluster, survivors: next.peers.keys().copied().collect() });
             if former.len() > FORMER_MAX {
-                former.remove(1);
+                // A history without a client's write is from a wrong file. No server is likely to return from it.
+                let is_unused = self.recovery.as_ref().is_some_and(|last| self.lineage.written <= last.index);
+                former.remove(if is_unused { FORMER_MAX } else { 1 });
             }
             next.cluster = next.peers.keys().fold(self.cluster, |id, number| mix(id ^ number)).max(1);
         }

@@ -133,6 +133,11 @@ fn is_needed_by_recovery(own: &Account, other: &Account) -> bool {
 
 /// Whether a server that has not served since its start must not stand for election, beside this one of another history.
 pub(super) fn stays_out(own: &Account, other: &Account, other_has_served: bool) -> bool {
+    if (have_same_file(own, other) || is_named_by_recovery(own, other)) && !own.has_writes_beyond(other) {
+        // This server is about to follow the other. It must not outvote its writes meanwhile.
+        return other.has_writes_beyond(own);
+    }
+
     // If the voters are the same, only one side can have a majority.
     let may_both_serve = own.is_related_to(other) && !own.configuration.has_voters_of(&other.configuration);
     may_both_serve && !other.hello.defers && (other_has_served || other.has_writes_beyond(own))
