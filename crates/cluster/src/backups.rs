@@ -56,6 +56,10 @@ impl Backups {
 impl Source for LocalServer {
     async fn origin(&self) -> Result<Origin, String> {
         let view = self.position().borrow().clone();
+        if view.identity.is_outgrown {
+            // Its backups would pass for those of the other history, and displace them.
+            return Err("more servers serve another history of this cluster: see `curule doctor`".to_owned());
+        }
         let servers = view.configuration.peers.keys().copied();
         Ok(Origin::new(view.configuration.cluster, servers, self.state().applied().0))
     }

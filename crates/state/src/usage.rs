@@ -56,6 +56,11 @@ pub fn keys(state: &State) -> usize {
     state.kv.len()
 }
 
+#[must_use]
+pub fn nodes(state: &State) -> usize {
+    state.catalog.node_count()
+}
+
 /// Number of config entries of each kind.
 pub fn config_entries(state: &State) -> impl Iterator<Item = (&'static str, usize)> {
     crate::config_entry::KINDS.iter().map(|kind| (*kind, state.config_entry.of_kind(kind).count()))

@@ -241,6 +241,7 @@ fn image_with_the_same_or_a_higher_term_changes_nothing_on_the_majority() {
 
         let [a, b, c] = THREE.map(|id| pool.replica(id).identity());
         assert!(a.cluster == b.cluster && a.side != b.side && b == c);
+        assert!(a.is_outgrown && !b.is_outgrown);
     }
 }
 

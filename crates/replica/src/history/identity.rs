@@ -1,5 +1,6 @@
 //! What a server tells agents about its cluster and its history.
 
+use super::writes::is_lone;
 use crate::Replica;
 use crate::leadership::mix;
 
@@ -8,6 +9,8 @@ pub struct Identity {
     /// The ID from the bootstrap, which `peers.json` does not change. `None` while the server may still join any cluster.
     pub cluster: Option<u64>,
     pub side: Side,
+    /// Another history with the same ID and more voters is serving. This one is probably from an old image.
+    pub is_outgrown: bool,
 }
 
 /// Tells the servers of different histories apart.
@@ -26,7 +29,7 @@ impl Replica {
     #[must_use]
     pub fn identity(&self) -> Identity {
         let own = self.configuration();
-        let is_blank = own.peers.is_empty() || own.voters() == 1 && own.lineage.written == 0;
+        let is_blank = own.peers.is_empty() || own.voters() == 1 && own.lineage.written == 0 && is_lone(&self.state);
 
         // An old image has the ID of the cluster that has outgrown it, but other voters.
         let mut others = self.histories.rivals().map(|(_, rival)| &rival.account);
@@ -44,6 +47,6 @@ impl Replica {
         } else {
             Side::Of(voters.fold(own.cluster, |side, voter| mix(side ^ voter)))
         };
-        Identity { cluster: (!is_blank).then(|| own.origin()), side }
+        Identity { cluster: (!is_blank).then(|| own.origin()), side, is_outgrown }
     }
 }

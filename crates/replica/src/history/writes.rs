@@ -7,10 +7,11 @@
 
 use raft::eraftpb::EntryType;
 use state::ca::CaCommand;
-use state::catalog::{RegisterRequest, SERF_HEALTH};
+use state::catalog::{NodeService, RegisterRequest, SERF_HEALTH};
+use state::health::{CRITICAL, external};
 use state::kv::history::Verb;
 use state::session::DESTROY;
-use state::{Command, Index, State};
+use state::{Command, Index, State, txn};
 
 use super::lineage::{Lineage, epoch_of};
 use crate::{COMMITTED_BYTES_MAX, Replica, codec, migration, restore};
@@ -39,17 +40,47 @@ pub(crate) fn is_clients_write(command: &Command, state: &State) -> bool {
         Command::Session(request) if request.op == DESTROY => {
             state.session_by_id(&request.session.id).is_some_and(|session| session.ttl_ns() == 0)
         }
+        Command::Txn(request) => !is_external_result(&request.ops, state),
         _ => true,
     }
 }
 
-/// Whether gossip or anti-entropy would repeat it. A client agent's new service shows that the cluster is in use.
-fn is_from_agent(request: &RegisterRequest, state: &State) -> bool {
-    let has_service = |id| state.service_on(&request.node, id).is_some();
-    let is_about_member = request.check.as_ref().is_some_and(|check| check.check_id == SERF_HEALTH);
-    let adds_service = request.service.as_ref().is_some_and(|new| new.id != SERVER_SERVICE && !has_service(&new.id));
+/// Whether it stores the status of an external check, and perhaps removes the service of a check that stays critical.
+fn is_external_result(ops: &[txn::Op], state: &State) -> bool {
+    let [first, rest @ ..] = ops else { return false };
+    let txn::Op { check: Some(update), kv: None, node: None, service: None, session: None } = first else {
+        return false;
+    };
+    let new = &update.check;
+    let Some((old, _)) = external::find(state, &new.node.as_str().into(), &new.check_id.as_str().into()) else {
+        return false;
+    };
 
-    has_service(SERVER_SERVICE) || !adds_service && (is_about_member || has_agent(&request.node, state))
+    let removes_service = |op: &txn::Op| {
+        let txn::Op { service: Some(removal), kv: None, node: None, check: None, session: None } = op else {
+            return false;
+        };
+        removal.verb == txn::Verb::Delete && removal.node == old.node && removal.service.id == old.service_id
+    };
+    update.verb == txn::Verb::Cas
+        && old.definition == new.definition
+        && rest.iter().all(|op| old.status == CRITICAL && removes_service(op))
+}
+
+/// Whether gossip or anti-entropy would repeat it. A new or changed service counts as a write all the same, because it
+/// shows that the cluster is in use. The services of a lone server do not: they may come from its configuration.
+fn is_from_agent(request: &RegisterRequest, state: &State) -> bool {
+    let is_about_member = request.check.as_ref().is_some_and(|check| check.check_id == SERF_HEALTH);
+    let is_known =
+        |new: &NodeService| state.service_on(&request.node, &new.id).is_some_and(|old| old.same_content(new));
+    let keeps_services = || request.service.as_ref().is_none_or(|new| new.id == SERVER_SERVICE || is_known(new));
+
+    (is_about_member || has_agent(&request.node, state)) && (keeps_services() || is_lone(state))
+}
+
+/// Whether the catalog has no second node.
+pub(super) fn is_lone(state: &State) -> bool {
+    state::usage::nodes(state) < 2
 }
 
 fn has_agent(node: &str, state: &State) -> bool {
@@ -107,6 +138,7 @@ mod tests {
 
     use state::catalog::{DeregisterRequest, NodeService, RegisterRequest, SERF_HEALTH};
     use state::health::HealthCheck;
+    use state::txn::{CheckOp, Op, TxnRequest, Verb};
     use state::{Command, Index, State};
 
     use super::is_clients_write;
@@ -123,11 +155,32 @@ mod tests {
     }
 
     #[test]
+    fn result_of_an_external_check_is_no_write_but_its_definition_is() {
+        let check = |tcp: &str| {
+            let mut check = HealthCheck { node: "db".into(), check_id: "up".into(), ..HealthCheck::default() };
+            check.definition.tcp = tcp.into();
+            check
+        };
+        let update = |tcp| Op { check: Some(CheckOp { verb: Verb::Cas, check: check(tcp) }), ..Op::default() };
+
+        let mut state = State::default();
+        let node_meta = Some([("external-node".into(), "true".into())].into());
+        let node = RegisterRequest { node: "db".into(), node_meta, check: Some(check("db:1")), ..Default::default() };
+        state.apply(Index(1), Command::Register(node));
+
+        let is_write = |ops| is_clients_write(&Command::Txn(TxnRequest { ops, ..TxnRequest::default() }), &state);
+        assert!(!is_write(vec![update("db:1")]));
+        assert!(is_write(vec![update("db:2")]));
+        assert!(is_write(vec![update("db:1"), Op { kv: Some(Default::default()), ..Op::default() }]));
+    }
+
+    #[test]
     fn only_what_agents_repeat_is_no_write() {
         let steps = [
             (register("server", Some("consul"), Some(SERF_HEALTH)), false),
             (register("server", Some("exporter"), None), false),
             (register("client", None, Some(SERF_HEALTH)), false),
+            (register("server", Some("web"), None), true),
             (register("client", Some("web"), None), true),
             (register("client", Some("web"), Some("alive")), false),
             (deregister("client", "web"), true),
