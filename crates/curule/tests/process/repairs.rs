@@ -200,9 +200,6 @@ fn servers_that_return_after_a_recovery_join_the_recovered_cluster() {
     let mut servers = three_with("");
     wait_until("the cluster has its feature level", || servers.iter().any(|(home, _)| home.log().contains("is now 9")));
     let survivor = stop_follower(&mut servers);
-    for _ in 0..30 {
-        put(&servers[0].1, "k", "lost");
-    }
     let id = fs::read_to_string(survivor.data_dir().join("node-id")).unwrap();
     let peers = json!([{"id": id, "address": "127.0.0.1:1"}]).to_string();
     // Without gossip's memory, it does not meet the others yet.
@@ -219,7 +216,47 @@ fn servers_that_return_after_a_recovery_join_the_recovered_cluster() {
     servers.push(rejoin(survivor.flag("-encrypt="), &servers));
     wait_until("all have the recovered data", || servers.iter().all(|(_, agent)| has(agent, "k", "recovered")));
     all_know_the_leader(&servers);
-    assert!(servers[..2].iter().all(|(home, _)| home.log().contains("recovered with peers.json")));
+    assert!(servers[..2].iter().all(|(home, _)| home.log().contains("follows the history of")));
+}
+
+/// The first server of a cluster of three is stopped. The directory `image` is from when it was alone.
+fn grown_from_one() -> (Home, Servers) {
+    let (home, first) = crate::cluster::server("s1", "", &["-bootstrap-expect=1"], &[]);
+    put(&first, "k", "alone");
+    let home = stop(home, first);
+    copy(&home.data_dir(), &home.data_dir().with_file_name("image"));
+
+    let first = home.start();
+    let others = Servers::from(["s2", "s3"].map(|node| crate::cluster::server(node, "", &[], &[&first])));
+    wait_until("all three vote", || {
+        first.get("/v1/operator/raft/configuration").send().text().matches(r#""Voter":true"#).count() == 3
+    });
+    put(&first, "k", "grown");
+    wait_until("all have the key", || others.iter().all(|(_, agent)| has(agent, "k", "grown")));
+
+    let home = stop(home, first);
+    put(&others[0].1, "kept", "v");
+    fs::remove_dir_all(home.data_dir()).expect("the directory is ours");
+    (home, others)
+}
+
+#[test]
+fn image_from_before_the_growth_follows_the_cluster() {
+    let (home, others) = grown_from_one();
+    copy(&home.data_dir().with_file_name("image"), &home.data_dir());
+
+    // Without `retry_join`, it leads before it hears of the others.
+    let first = home.start_alone();
+    first.put(format!("/v1/agent/join/{}", lan(&others[0].1)), "").send();
+    wait_until("the image has the cluster's data", || has(&first, "kept", "v"));
+    assert!(others.iter().all(|(home, _)| !home.log().contains("may have lost data")));
+}
+
+#[test]
+fn empty_server_that_would_bootstrap_joins_the_cluster() {
+    let (home, others) = grown_from_one();
+    let (_home, first) = rejoin(home.flag("-retry-interval=1s"), &others);
+    wait_until("it has the cluster's data", || has(&first, "kept", "v"));
 }
 
 fn on_small_disks(size: &str) -> Servers {
