@@ -184,7 +184,9 @@ impl Agent {
     #[must_use]
     pub fn server_names(&self) -> BTreeMap<String, String> {
         let members = self.lan_view().unwrap_or_default();
-        let servers = members.iter().filter_map(consul::any_server).map(|server| (server.id, server.name));
+        // The live name of a renamed server comes last, and replaces the old one.
+        let alive = members.iter().filter(|member| member.status == MemberStatus::Alive);
+        let servers = members.iter().chain(alive).filter_map(consul::any_server).map(|server| (server.id, server.name));
         let settings = self.settings();
         servers.chain([(settings.node_id.clone(), settings.node_name.clone())]).collect()
     }

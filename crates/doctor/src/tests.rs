@@ -323,3 +323,10 @@ fn neither_of_two_clusters_is_called_foreign() {
         server(facts, 2).leads = true;
     });
 }
+
+#[test]
+fn the_old_name_of_a_renamed_server_is_no_finding() {
+    for gossip in [Gossip::Failed, Gossip::Left] {
+        check("", |facts| facts.servers.insert(0, Server { name: "old".into(), gossip, ..facts.servers[0].clone() }));
+    }
+}

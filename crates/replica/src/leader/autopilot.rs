@@ -11,7 +11,7 @@ use wire::time::GoTime;
 
 use super::TaskContext;
 use super::feature_level::Offers;
-use super::member::{Admission, Member, ServerMember, Status};
+use super::member::{Admission, Member, ServerMember, Status, distinct_servers};
 use crate::digest::Comparison;
 use crate::{Moment, Peer, number_of};
 
@@ -39,6 +39,7 @@ pub(super) struct ServerFacts {
     pub peer: Option<Peer>,
     pub is_leader: bool,
     pub read_replica: bool,
+    pub expected_servers: usize,
     pub admission: Admission,
     pub progress: Progress,
     pub healthy: bool,
@@ -52,8 +53,8 @@ impl ServerFacts {
 
 /// The servers that gossip or raft's configuration know, in the order of their ids.
 pub(super) fn servers(look: &TaskContext<'_>, config: &Config) -> Vec<ServerFacts> {
-    let known = look.members.iter().filter_map(|member| Some((member, member.server.as_ref()?)));
-    let known = known.filter(|(_, server)| server.admission != Admission::Consul);
+    let members = distinct_servers(look.members, look.servers);
+    let known = members.iter().filter_map(|member| Some((*member, member.server.as_ref()?)));
     let bootstraps = known.clone().filter(|(member, server)| server.bootstrap && member.status == Status::Alive);
     let several_bootstrap = bootstraps.count() > 1;
     let mut servers: Vec<ServerFacts> =
@@ -80,7 +81,9 @@ pub(super) fn servers(look: &TaskContext<'_>, config: &Config) -> Vec<ServerFact
 
 fn of_member(look: &TaskContext<'_>, member: &Member, server: &ServerMember, several_bootstrap: bool) -> ServerFacts {
     let is_leader = number_of(&member.id) == look.leader;
-    let admission = if server.bootstrap && several_bootstrap {
+    // The setting does no harm unless the server has founded a cluster of its own.
+    let is_foreign = matches!(server.admission, Admission::Refused(_));
+    let admission = if server.bootstrap && several_bootstrap && is_foreign {
         let reason =
             "Two nodes are in bootstrap mode. Only one node should be in bootstrap mode, not adding Raft peer.";
         Admission::Refused(reason.to_owned())
@@ -101,6 +104,7 @@ fn of_member(look: &TaskContext<'_>, member: &Member, server: &ServerMember, sev
         peer: look.servers.peer(&member.id).cloned(),
         is_leader,
         read_replica: server.read_replica,
+        expected_servers: server.expected_servers,
         admission,
         progress: Progress::default(),
         healthy: false,
@@ -120,6 +124,7 @@ fn of_peer(look: &TaskContext<'_>, peer: &Peer) -> ServerFacts {
         peer: Some(peer.clone()),
         is_leader,
         read_replica: false,
+        expected_servers: 0,
         admission: Admission::Unknown,
         progress: Progress::default(),
         healthy: false,
@@ -226,7 +231,7 @@ pub(super) fn report(
     stability: &Stability,
     offers: &Offers,
 ) -> Report {
-    let gossiped = |id: &str| look.members.iter().find(|member| member.id == id)?.server.as_ref();
+    let gossiped = |name: &str| look.members.iter().find(|member| member.name == name)?.server.as_ref();
     let in_raft = servers.iter().filter_map(|server| Some((server, server.peer.as_ref()?)));
     let shown: Vec<ServerReport> = in_raft
         .map(|(server, peer)| ServerReport {
@@ -245,7 +250,7 @@ pub(super) fn report(
             stable_since: stability.wall(&server.id),
             meta: look.state.node_by_name(&server.name).and_then(|node| node.meta.clone()).unwrap_or_default(),
             curule: CuruleReport {
-                build: gossiped(&server.id).map(|server| server.build.clone()).unwrap_or_default(),
+                build: gossiped(&server.name).map(|server| server.build.clone()).unwrap_or_default(),
                 max_feature_level: offers.accepted_by(number_of(&peer.id), look),
                 state_digest: None,
             },

@@ -3,9 +3,12 @@
 //! The agent converts them, because this crate does not depend on gossip. Only Consul agents are listed: a plain Serf
 //! agent may be in the pool, but is not a node of the datacenter.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use state::Level;
+
+use crate::Configuration;
 
 /// The status of a member in gossip.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,6 +57,8 @@ pub struct ServerMember {
     pub read_replica: bool,
     /// It was started with `-bootstrap`.
     pub bootstrap: bool,
+    /// Its `bootstrap_expect`; zero if it advertises none.
+    pub expected_servers: usize,
     /// The highest feature level that its version supports.
     pub level: Level,
     /// Curule's own version and commit; empty if it advertises none.
@@ -84,4 +89,28 @@ pub enum Admission {
     Consul,
     /// It is a server of Consul outside of a migration. It never gets a leader, so it belongs in neither.
     FormerConsul,
+}
+
+/// One member for each node id of Curule's servers. Gossip also lists a renamed server under its old name.
+pub(super) fn distinct_servers<'a>(members: &'a [Member], configuration: &Configuration) -> Vec<&'a Member> {
+    let servers = members.iter().filter_map(|member| Some((member, member.server.as_ref()?)));
+    let mut servers: Vec<_> = servers.filter(|(_, server)| server.admission != Admission::Consul).collect();
+
+    servers.sort_by_cached_key(|(member, server)| {
+        // An old name that has left must not cost a server its vote while it restarts.
+        let presence = match member.status {
+            Status::Left => 0,
+            Status::Failed => 1,
+            Status::Leaving => 2,
+            Status::Alive => 3,
+        };
+        let is_in_place = configuration.peer(&member.id).is_some_and(|peer| peer.address == server.address.to_string());
+        (presence, is_in_place)
+    });
+
+    let mut best = BTreeMap::new();
+    for (member, _) in servers {
+        best.insert(member.id.to_ascii_lowercase(), member);
+    }
+    best.into_values().collect()
 }

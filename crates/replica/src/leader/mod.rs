@@ -311,6 +311,11 @@ impl Tasks {
         self.membership.meet(members, configuration);
     }
 
+    /// Call it in each turn, on followers, too.
+    pub(crate) fn count_voters(&mut self, configuration: &Configuration, now: Moment) {
+        self.membership.count_voters(configuration, now);
+    }
+
     /// Called when the gossip members have changed. `count` is the size of the pool.
     pub(crate) fn members_changed(&mut self, count: usize, now: Moment) {
         // Many agents may join at once, so avoid reconciling for each one.

@@ -10,12 +10,15 @@
 //!   or that replaces one, votes as soon as it has caught up.
 //! - The leader never removes itself. At most one change is under way.
 
+mod growth;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use state::autopilot::Config;
 
+use self::growth::Growth;
 use super::autopilot::{ServerFacts, Stability};
-use super::member::{Admission, Member, Status};
+use super::member::{Admission, Member, Status, distinct_servers};
 use crate::{Change, Configuration, Moment, Peer};
 
 /// A server that has not responded for this long is considered down.
@@ -59,6 +62,7 @@ pub(super) struct RaftMembership {
     joined: BTreeSet<String>,
     /// The ids of servers that rejoined the configuration after leaving, but that gossip still reports as left.
     returned: BTreeSet<String>,
+    growth: Growth,
 }
 
 impl RaftMembership {
@@ -75,6 +79,7 @@ impl RaftMembership {
         };
         self.names.retain(|id, _| is_known(id));
         self.voted.retain(is_known);
+        let members = distinct_servers(members, configuration);
         let has_left = |id: &String| {
             members.iter().any(|member| member.status == Status::Left && member.id.eq_ignore_ascii_case(id))
         };
@@ -89,6 +94,11 @@ impl RaftMembership {
         self.names.extend(servers.map(|member| (member.id.clone(), member.name.clone())));
         let voters = configuration.peers.values().filter(|peer| peer.voter);
         self.voted.extend(voters.map(|peer| peer.id.clone()));
+    }
+
+    /// Call this in each turn, on followers too.
+    pub(super) fn count_voters(&mut self, configuration: &Configuration, now: Moment) {
+        self.growth.note(configuration.voters(), now);
     }
 
     fn is_trusted(&self, id: &str) -> bool {
@@ -209,12 +219,24 @@ impl RaftMembership {
         Some(Step::Change(Change::Remove(server.id.clone())))
     }
 
+    /// Whether two voters are gone, and new ones have made up for them. Removing only one would gain nothing.
+    fn has_replaced_pair(&self, servers: &[ServerFacts], config: &Config, now: Moment) -> bool {
+        let voters = servers.iter().filter(|server| server.votes());
+        let healthy = voters.clone().filter(|server| server.healthy).count();
+        let expected = voters.clone().map(|server| server.expected_servers).max().unwrap_or(0);
+
+        let gone_since = voters.filter_map(|server| self.servers.get(&server.id)?.gone_since);
+        let gone = gone_since.filter(|since| now >= since.after_ns(config.server_stabilization_time.0)).count();
+
+        gone >= 2 && self.growth.former_size(expected, now).is_some_and(|size| healthy >= size)
+    }
+
     fn remove_dead(&mut self, servers: &[ServerFacts], config: &Config, patience_ns: i64, now: Moment) -> Option<Step> {
         let voters = servers.iter().filter(|server| server.votes()).count();
         // At most a minority is removed, and never so many that fewer than `min_quorum` are left.
         let a_voter_may_go = voters > 2 && u64::try_from(voters).unwrap_or(u64::MAX) > config.min_quorum;
         // With an even number of voters, a majority remains a majority after any one voter is removed.
-        let has_spare = voters.is_multiple_of(2);
+        let has_spare = voters.is_multiple_of(2) || self.has_replaced_pair(servers, config, now);
         for server in servers.iter().filter(|server| !server.is_leader) {
             let memory = self.servers.get(&server.id).cloned().unwrap_or_default();
             let Some(gone_since) = memory.gone_since else { continue };

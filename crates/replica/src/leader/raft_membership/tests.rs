@@ -31,6 +31,7 @@ impl Watch {
         let before = failure_tolerance(&facts);
         self.stability.note(&facts, at(seconds), GoTime::from_unix(seconds, 0));
         self.membership.meet(&self.scene.members, &self.scene.servers);
+        self.membership.count_voters(&self.scene.servers, at(seconds));
         let step = self.membership.decide(&facts, &self.stability, &self.config, PATIENCE * SECOND, at(seconds));
         let step = step?;
         let name = |id: &str| facts.iter().find(|server| server.id == id).map(|server| server.name.clone());
@@ -59,6 +60,32 @@ impl Watch {
             }
         }
         Some(said)
+    }
+
+    /// Another leader promotes these servers, and this one then takes over.
+    fn sees_promoted(&mut self, names: &[&str]) {
+        self.membership.count_voters(&self.scene.servers, at(0));
+        for name in names {
+            let peer = Peer { id: id(name), address: address(&server(name)), voter: true };
+            self.scene.members.push(server(name));
+            self.scene.progress.insert(number_of(&peer.id), Progress { last_index: 1000, silent_ns: Some(0) });
+            self.scene.servers.apply(1, &Change::Put(peer));
+            self.membership.count_voters(&self.scene.servers, at(0));
+        }
+        self.membership.lead();
+    }
+
+    /// The number of voters a minute after these servers have failed.
+    fn voters_without(&mut self, names: &[&str], seconds: i64) -> usize {
+        for name in names {
+            self.fails(name);
+        }
+        assert_eq!(self.look(seconds), None, "they may only restart");
+
+        for later in 1..60 {
+            self.look(seconds + later);
+        }
+        self.scene.servers.voters()
     }
 
     fn fails(&mut self, name: &str) {
@@ -112,7 +139,7 @@ fn a_server_that_may_not_join_is_left_out() {
     for member in &mut watch.scene.members {
         member.server.as_mut().unwrap().bootstrap = true;
     }
-    assert_eq!(watch.look(1), None, "two servers say that they found the cluster");
+    assert_eq!(watch.look(1), said("b learns"), "it is empty, so it has founded no cluster");
 }
 
 #[test]
@@ -336,4 +363,40 @@ fn a_running_server_that_was_removed_returns_after_a_pause() {
     watch.scene.servers.apply(1, &Change::Remove(id("b")));
     assert_eq!(watch.look(1), None);
     assert_eq!(watch.look(3), said("b learns"));
+}
+
+#[test]
+fn two_replaced_servers_lose_their_votes_under_the_next_leader_too() {
+    let grown = || {
+        let mut watch = Watch::over(&["a", "b", "c"]);
+        watch.sees_promoted(&["d", "e"]);
+        watch
+    };
+    assert_eq!(grown().voters_without(&["b", "c"], 100), 3);
+    assert_eq!(grown().voters_without(&["b"], 100), 5, "four voters tolerate no more failures");
+    assert_eq!(grown().voters_without(&["b", "c"], 3600), 5, "it has become a cluster of five");
+    assert_eq!(Watch::over(&["a", "b", "c", "d", "e"]).voters_without(&["b", "c"], 100), 5);
+}
+
+#[test]
+fn a_leader_that_has_joined_as_the_fifth_goes_by_bootstrap_expect() {
+    for (expected, voters) in [(3, 3), (5, 5), (0, 5)] {
+        let mut watch = Watch::over(&["a", "b", "c", "d"]);
+        watch.scene.members[1].server.as_mut().unwrap().expected_servers = expected;
+        watch.sees_promoted(&["e"]);
+        assert_eq!(watch.voters_without(&["b", "c"], 100), voters);
+    }
+}
+
+#[test]
+fn a_renamed_server_counts_once() {
+    for (status, place) in [(Status::Failed, 0), (Status::Failed, 3), (Status::Left, 0), (Status::Left, 3)] {
+        let mut watch = Watch::over(&["a", "b", "c"]);
+        let old = crate::leader::Member { name: "old".to_owned(), status, ..server("b") };
+        watch.scene.members.insert(place, old);
+
+        let facts = servers(&watch.scene.look(), &watch.config);
+        assert_eq!((facts.len(), failure_tolerance(&facts)), (3, 1));
+        assert_eq!(watch.voters_without(&["b"], 0), 3);
+    }
 }
