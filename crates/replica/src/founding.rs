@@ -19,13 +19,24 @@ use serde::{Deserialize, Serialize};
 
 use crate::configuration::{Configuration, number_of};
 
+/// The part of a cluster's id that names its founder.
+const FOUNDER_BITS: u64 = u64::MAX << u32::BITS;
+
 /// A promise to join a cluster that is about to be bootstrapped.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Promise {
-    /// The id of the cluster, the same in every attempt of a founder.
+    /// The id of the cluster, whose upper half names the founder. The lower half is drawn for each attempt.
     pub cluster: u64,
     /// The number of the attempt.
     pub attempt: u64,
+}
+
+impl Promise {
+    /// Whether the server with this node id has asked for it.
+    #[must_use]
+    pub fn is_to(&self, founder: &str) -> bool {
+        self.cluster != 0 && self.cluster & FOUNDER_BITS == cluster_of(founder, 0) & FOUNDER_BITS
+    }
 }
 
 /// The cluster that a server belongs to or is promised to.
@@ -47,7 +58,9 @@ impl BootstrapStatus {
         BootstrapStatus { is_member: !peers.is_empty(), cluster, attempt }
     }
 
-    fn promise(&self) -> Promise {
+    /// What a server that is no member has promised.
+    #[must_use]
+    pub fn promise(&self) -> Promise {
         Promise { cluster: self.cluster, attempt: self.attempt }
     }
 
@@ -56,7 +69,8 @@ impl BootstrapStatus {
     }
 
     /// Whether a founder with this status has bootstrapped the promised cluster or may still do so.
-    fn stands_by(&self, promise: Promise) -> bool {
+    #[must_use]
+    pub fn stands_by(&self, promise: Promise) -> bool {
         self.cluster == promise.cluster && (self.is_member || self.attempt == promise.attempt)
     }
 }
@@ -97,17 +111,17 @@ pub enum BootstrapOutcome {
     NotYet(String),
 }
 
-/// The id of the cluster that this server would bootstrap.
-fn cluster_of(id: &str) -> u64 {
-    number_of(&format!("cluster of {id}"))
+/// The id of the cluster that this server would bootstrap. Compat: older founders use the whole hash.
+fn cluster_of(id: &str, random: u32) -> u64 {
+    ((number_of(&format!("cluster of {id}")) & FOUNDER_BITS) | u64::from(random)).max(1)
 }
 
 #[derive(Debug)]
 enum Stage {
     /// All servers are asked for their status.
     Look,
-    /// This server is released from a promise whose founder has given up.
-    Leave(Promise),
+    /// The server at this position is released from a promise whose founder has given up.
+    Leave(Promise, usize),
     /// All servers are asked for a promise; this many have given it.
     Gather(Promise, usize),
     /// A server did not promise. Holds the number of servers left to release; this server is released last.
@@ -124,18 +138,20 @@ pub struct Attempt {
     /// The responses so far.
     stands: Vec<Result<BootstrapStatus, String>>,
     stage: Stage,
+    random: u32,
 }
 
 impl Attempt {
-    /// `servers` are all expected servers, with their RPC addresses; `id` is this one.
+    /// `servers` are all expected servers, with their RPC addresses; `id` is this one. `random` goes into the
+    /// cluster's id, so that a cluster which is rebuilt on the same servers is another one.
     #[must_use]
-    pub fn new(id: &str, mut servers: Vec<(String, String)>) -> Self {
+    pub fn new(id: &str, mut servers: Vec<(String, String)>, random: u32) -> Self {
         servers.sort();
         servers.dedup();
         let this = servers.iter().position(|(other, _)| other == id);
         let this = this.map_or_else(|| (id.to_owned(), String::new()), |at| servers.remove(at));
         servers.insert(0, this);
-        Attempt { servers, stands: Vec::new(), stage: Stage::Look }
+        Attempt { servers, stands: Vec::new(), stage: Stage::Look, random }
     }
 
     #[must_use]
@@ -146,7 +162,7 @@ impl Attempt {
         };
         match &self.stage {
             Stage::Look => ask(self.stands.len(), BootstrapRequest::BootstrapStatus),
-            Stage::Leave(promise) => ask(0, BootstrapRequest::Release(*promise)),
+            Stage::Leave(promise, at) => ask(*at, BootstrapRequest::Release(*promise)),
             Stage::Gather(promise, given) => ask(*given, BootstrapRequest::Promise(*promise)),
             Stage::GiveBack(promise, left, _) => ask(left - 1, BootstrapRequest::Release(*promise)),
             Stage::Found(promise) => {
@@ -166,10 +182,14 @@ impl Attempt {
                 match self.stands.len() < self.servers.len() {
                     _ if is_member => Stage::Over(BootstrapOutcome::Done),
                     true => Stage::Look,
-                    false => self.abandoned_promise().map_or_else(|| self.decide(), Stage::Leave),
+                    false => self.abandoned_promise().map_or_else(|| self.release_from(1), |own| Stage::Leave(own, 0)),
                 }
             }
-            (Stage::Leave(_), _) => self.decide(),
+            (Stage::Leave(_, 0), Ok(own)) if own.is_member => Stage::Over(BootstrapOutcome::Done),
+            (Stage::Leave(_, at), answer) => {
+                self.stands[at] = answer;
+                self.release_from(at + 1)
+            }
             (Stage::Gather(promise, given), Ok(standing)) if standing.has_promised(promise) => {
                 if given + 1 < self.servers.len() { Stage::Gather(promise, given + 1) } else { Stage::Found(promise) }
             }
@@ -190,9 +210,22 @@ impl Attempt {
     /// was interrupted.
     fn abandoned_promise(&self) -> Option<Promise> {
         let promise = self.stands[0].as_ref().ok()?.promise();
-        let founder = self.servers.iter().position(|(id, _)| cluster_of(id) == promise.cluster)?;
+        let founder = self.servers.iter().position(|(id, _)| promise.is_to(id))?;
         let stands_by = self.stands[founder].as_ref().map_or(true, |standing| standing.stands_by(promise));
         (founder == 0 || !stands_by).then_some(promise)
+    }
+
+    /// Releases the next server that still holds a promise from an earlier attempt of this one. Older releases cannot
+    /// tell the founder from the id, so they do not release themselves.
+    fn release_from(&self, first: usize) -> Stage {
+        let Ok(own) = &self.stands[0] else { return self.decide() };
+        let (this, _) = &self.servers[0];
+
+        let next = self.stands.iter().enumerate().skip(first).find_map(|(at, stands)| {
+            let promise = stands.as_ref().ok().filter(|other| !other.is_member)?.promise();
+            (promise.is_to(this) && !own.stands_by(promise)).then_some(Stage::Leave(promise, at))
+        });
+        next.unwrap_or_else(|| self.decide())
     }
 
     /// Decides what to do after all servers were asked.
@@ -211,7 +244,7 @@ impl Attempt {
             return Stage::Over(BootstrapOutcome::LeftTo(first.clone()));
         }
         let newest = self.stands.iter().flatten().map(|standing| standing.attempt).max().unwrap_or_default();
-        Stage::Gather(Promise { cluster: cluster_of(this), attempt: newest.saturating_add(1) }, 0)
+        Stage::Gather(Promise { cluster: cluster_of(this, self.random), attempt: newest.saturating_add(1) }, 0)
     }
 
     fn name(&self, at: usize, reason: &str) -> String {
@@ -225,9 +258,9 @@ mod tests {
 
     use super::{Attempt, BootstrapOutcome, BootstrapRequest, BootstrapStatus, Promise, Step, cluster_of};
 
-    /// Well-behaved servers; `a` to `c` are expected to form a cluster.
+    /// Well-behaved servers; `a` to `c` are expected to form a cluster. Founders draw the given number.
     #[derive(Default)]
-    struct Pool(BTreeMap<String, BootstrapStatus>);
+    struct Pool(BTreeMap<String, BootstrapStatus>, u32);
 
     impl Pool {
         fn stands(&mut self, id: &str) -> &mut BootstrapStatus {
@@ -237,7 +270,7 @@ mod tests {
         /// Runs an attempt, in which the server `cut` does not answer.
         fn run(&mut self, id: &str, cut: &str) -> BootstrapOutcome {
             let servers = ["c", "a", "b"].map(|id| (id.to_owned(), format!("{id}:8300")));
-            let mut attempt = Attempt::new(id, servers.to_vec());
+            let mut attempt = Attempt::new(id, servers.to_vec(), self.1);
             loop {
                 let answer = match attempt.step() {
                     Step::Ask { id, .. } if id == cut => Err("no answer".to_owned()),
@@ -274,10 +307,10 @@ mod tests {
         assert_eq!(pool.run("b", ""), BootstrapOutcome::LeftTo("a".to_owned()));
         assert_eq!(pool.run("a", "c"), BootstrapOutcome::NotYet("c:8300: no answer".to_owned()));
         assert_eq!(pool.run("a", ""), BootstrapOutcome::Done);
-        assert_eq!(pool.0["c"].cluster, cluster_of("a"));
+        assert_eq!(pool.0["c"].cluster, cluster_of("a", 0));
         assert_eq!(pool.run("a", ""), BootstrapOutcome::Done, "it belongs to one");
         assert_eq!(pool.run("c", ""), BootstrapOutcome::Exists("a".to_owned()));
-        assert_eq!(pool.0["c"].cluster, cluster_of("a"), "its founder stands by it");
+        assert_eq!(pool.0["c"].cluster, cluster_of("a", 0), "its founder stands by it");
     }
 
     #[test]
@@ -305,7 +338,7 @@ mod tests {
     #[test]
     fn a_promise_whose_founder_went_elsewhere_is_forgotten() {
         let mut pool = Pool::default();
-        *pool.stands("c") = BootstrapStatus { is_member: false, cluster: cluster_of("a"), attempt: 3 };
+        *pool.stands("c") = BootstrapStatus { is_member: false, cluster: cluster_of("a", 0), attempt: 3 };
         *pool.stands("a") = BootstrapStatus { is_member: true, cluster: 7, attempt: 0 };
         // Even if another server does not answer.
         assert_eq!(pool.run("c", "b"), BootstrapOutcome::Exists("a".to_owned()));
@@ -315,7 +348,7 @@ mod tests {
     #[test]
     fn promise_remains_while_the_founder_is_silent_or_active() {
         let mut pool = Pool::default();
-        let promised = BootstrapStatus { is_member: false, cluster: cluster_of("a"), attempt: 3 };
+        let promised = BootstrapStatus { is_member: false, cluster: cluster_of("a", 0), attempt: 3 };
         *pool.stands("c") = promised;
         pool.run("c", "a");
         assert_eq!(pool.0["c"], promised);
@@ -329,10 +362,36 @@ mod tests {
     }
 
     #[test]
+    fn the_same_servers_found_another_cluster_each_time() {
+        let founded = [1, 2].map(|random| {
+            let mut pool = Pool(BTreeMap::new(), random);
+            assert_eq!(pool.run("a", ""), BootstrapOutcome::Done);
+            pool.0["a"].cluster
+        });
+        assert_ne!(founded[0], founded[1]);
+    }
+
+    #[test]
+    fn founder_releases_a_server_that_does_not_release_itself() {
+        let mut pool = Pool::default();
+        *pool.stands("c") = BootstrapStatus { is_member: false, cluster: cluster_of("a", 9), attempt: 3 };
+        assert_eq!(pool.run("a", ""), BootstrapOutcome::Done);
+        assert_eq!(pool.0["c"].cluster, pool.0["a"].cluster);
+    }
+
+    #[test]
+    fn abandoned_promise_to_an_older_founder_is_released() {
+        let mut pool = Pool::default();
+        *pool.stands("c") = BootstrapStatus { is_member: false, cluster: crate::number_of("cluster of a"), attempt: 3 };
+        pool.run("c", "");
+        assert_eq!(pool.0["c"].cluster, 0);
+    }
+
+    #[test]
     fn interrupted_attempt_does_not_block_the_next() {
         let mut pool = Pool::default();
         for id in ["a", "c"] {
-            *pool.stands(id) = BootstrapStatus { is_member: false, cluster: cluster_of("a"), attempt: 3 };
+            *pool.stands(id) = BootstrapStatus { is_member: false, cluster: cluster_of("a", 0), attempt: 3 };
         }
         assert_eq!(pool.run("a", ""), BootstrapOutcome::Done);
         assert_eq!(pool.0["b"].attempt, 4);

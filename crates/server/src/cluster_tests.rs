@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 use acl::{AllowAll, Authorizer};
 use net::rpc::FirstByte;
 use replica::LogStore;
+use replica::founding::{BootstrapRequest, Promise};
+use replica::leader::Admission;
 use state::kv::{Entry, KeyQuery, KvGet, KvsRequest, Octets, Op};
 use state::{Command, Limits, Outcome};
 use tokio::io::AsyncReadExt;
@@ -294,4 +296,22 @@ async fn two_clusters_never_form_that_share_a_server() {
         .filter(|cluster| *cluster != 0)
         .collect();
     assert_eq!(clusters.len(), 1, "{clusters:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn leader_releases_a_promise_from_an_attempt_that_its_founder_has_abandoned() {
+    let servers = founded(2).await;
+    let leader = &servers[leader(&servers).await].server;
+    let cluster = leader.position().borrow().configuration.cluster;
+
+    // The lowest bit gives another attempt of the same founder, and the highest another founder.
+    for (bit, is_released) in [(0, true), (63, false)] {
+        let late = Running::start("late", "127.0.0.1:0", None).await;
+        let promise = BootstrapRequest::Promise(Promise { cluster: cluster ^ (1 << bit), attempt: 1 });
+        crate::transport::ask(leader.config(), &late.address, promise).await.unwrap();
+
+        assert!(matches!(leader.admission(&late.address).await, Admission::Refused(_)));
+        assert_eq!(leader.admission(&late.address).await == Admission::New, is_released);
+        late.stop().await;
+    }
 }

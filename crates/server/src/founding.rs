@@ -2,7 +2,7 @@
 //!
 //! Invariants: only one attempt runs at a time, so a promise to this server always refers to its latest attempt.
 
-use replica::founding::{Attempt, BootstrapOutcome, BootstrapRequest, BootstrapStatus, Step};
+use replica::founding::{Attempt, BootstrapOutcome, BootstrapRequest, BootstrapStatus, Promise, Step};
 use tokio::sync::oneshot;
 
 use crate::transport::ask;
@@ -18,7 +18,7 @@ impl Server {
     pub async fn try_bootstrap_cluster(&self, servers: Vec<(String, String)>) -> Result<BootstrapOutcome, Error> {
         let _one = self.shared.founding.lock().await;
         let config = &self.shared.config;
-        let mut attempt = Attempt::new(&config.node_id, servers);
+        let mut attempt = Attempt::new(&config.node_id, servers, rand::random());
         loop {
             let answer = match attempt.step() {
                 Step::Ask { id, wish, .. } if id == config.node_id => self.grant(wish).await,
@@ -31,6 +31,21 @@ impl Server {
                 Step::Over(founding) => return Ok(founding),
             };
             attempt.told(answer.map_err(|error| error.to_string()));
+        }
+    }
+
+    /// Releases the server at this address from its promise, if the founder has joined this cluster instead. Compat:
+    /// older releases cannot tell the founder from a random id, so they would wait for ever.
+    pub(crate) async fn release_if_abandoned(&self, address: &str, promise: Promise) {
+        let config = &self.shared.config;
+        let Some(founder) = self.raft_configuration().into_iter().find(|server| promise.is_to(&server.id)) else {
+            return;
+        };
+
+        let status = ask(config, &founder.address, BootstrapRequest::BootstrapStatus).await;
+        if status.is_ok_and(|status| status.cluster == self.standing().cluster && !status.stands_by(promise)) {
+            // The leader asks again as long as the server is not admitted.
+            let _ = ask(config, address, BootstrapRequest::Release(promise)).await;
         }
     }
 

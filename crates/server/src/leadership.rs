@@ -102,7 +102,10 @@ impl Server {
             Ok(other) if other.is_member => {
                 Admission::Refused("it belongs to another cluster, or has another history".to_owned())
             }
-            Ok(_) => Admission::Refused("it is promised to another cluster".to_owned()),
+            Ok(other) => {
+                self.release_if_abandoned(address, other.promise()).await;
+                Admission::Refused("it is promised to another cluster".to_owned())
+            }
             Err(error) => Admission::Refused(format!("failed to query it: {error}")),
         }
     }

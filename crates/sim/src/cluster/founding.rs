@@ -349,7 +349,7 @@ impl World {
             let seen = self.servers.iter().zip(&self.servers[at].sees).filter(|(_, sees)| **sees);
             let seen: Vec<_> = seen.map(|(server, _)| (server.id.clone(), server.id.clone())).collect();
             if seen.len() >= self.expect {
-                let attempt = Attempt::new(&self.servers[at].id, seen);
+                let attempt = Attempt::new(&self.servers[at].id, seen, self.now as u32);
                 self.servers[at].trying = Some(Trying { attempt, asked: None });
                 self.figures.count(Counter::Attempts);
             }
