@@ -12,13 +12,18 @@ use crate::{broken, failed, files, make_dir, private, raft_dir, sync_dir, unread
 
 /// Bytes of the checksum (CRC-32, little-endian) before the configuration.
 const CHECKSUM: usize = 4;
+pub(crate) const NAME: &str = "configuration";
 
 fn path(data_dir: &Path) -> PathBuf {
-    raft_dir(data_dir).join("configuration")
+    raft_dir(data_dir).join(NAME)
 }
 
 pub(crate) fn read(data_dir: &Path) -> Result<Option<Vec<u8>>, StoreError> {
-    let path = path(data_dir);
+    read_in(&raft_dir(data_dir))
+}
+
+pub(crate) fn read_in(home: &Path) -> Result<Option<Vec<u8>>, StoreError> {
+    let path = home.join(NAME);
     let bytes = match fs::read(&path) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -32,9 +37,22 @@ pub(crate) fn read(data_dir: &Path) -> Result<Option<Vec<u8>>, StoreError> {
 }
 
 pub(crate) fn write(data_dir: &Path, bytes: &[u8]) -> Result<(), StoreError> {
-    let home = raft_dir(data_dir);
-    make_dir(&home)?;
-    let (path, scratch) = (path(data_dir), home.join("configuration.tmp"));
+    write_in(&raft_dir(data_dir), bytes)
+}
+
+/// Puts a copy beside files that are set aside, unless the configuration is lost.
+pub(crate) fn copy_to(data_dir: &Path, dir: &Path) -> Result<(), StoreError> {
+    match read(data_dir) {
+        Ok(Some(bytes)) => write_in(dir, &bytes),
+        Ok(None) | Err(StoreError::Damaged(_)) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+fn write_in(home: &Path, bytes: &[u8]) -> Result<(), StoreError> {
+    make_dir(home)?;
+    let path = home.join(NAME);
+    let scratch = home.join("configuration.tmp");
     let written = (|| {
         let mut file = files::open(&scratch, private().create(true).truncate(true).write(true))?;
         file.write_all(&crc32fast::hash(bytes).to_le_bytes())?;
@@ -44,7 +62,7 @@ pub(crate) fn write(data_dir: &Path, bytes: &[u8]) -> Result<(), StoreError> {
     })();
     written.map_err(|error| failed(&path, "cannot write", &error))?;
     // The file has been replaced, so even a shortage leaves its state unknown.
-    sync_dir(&home).map_err(|error| StoreError::Broken(error.to_string()))
+    sync_dir(home).map_err(|error| StoreError::Broken(error.to_string()))
 }
 
 pub(crate) fn remove_if_damaged(data_dir: &Path) -> Result<(), StoreError> {

@@ -6,6 +6,7 @@
 //! raft/lock                                  held while the directory is in use
 //! raft/applied                               an index that the log has reached (see applied.rs)
 //! raft/configuration                         the cluster's servers, preceded by a checksum
+//! raft/discarding/, raft/set-aside-*/        files with writes that the cluster lacks (see discarded.rs)
 //! raft/import-*                              how an imported server starts (see import_note.rs)
 //! raft/log/<number>.log                      segments of the log, in the order of their numbers (see segment.rs)
 //! raft/repair/, raft/set-aside/              a repair that is under way, and the files that it replaced (see repair.rs)
@@ -28,6 +29,7 @@ mod activity;
 mod applied;
 mod configuration;
 mod consul;
+mod discarded;
 mod files;
 mod import_note;
 mod load;
@@ -35,6 +37,7 @@ mod log;
 mod repair;
 mod reserve;
 mod segment;
+mod set_aside;
 mod snapshot;
 mod store;
 
@@ -51,9 +54,11 @@ pub use crate::consul::{
     Extracted, copy_without_raft, extract_consul_state, missing_wal_segment, read_consul_log, refuse_consul_state,
     rehearse_consul_log,
 };
+pub use crate::discarded::{Discarded, list_discarded};
 use crate::files::RealFiles;
 pub use crate::import_note::ImportNote;
 use crate::log::DiskLog;
+pub use crate::set_aside::{copy_set_aside, is_set_aside};
 pub use crate::snapshot::{prune_snapshots, write_snapshot};
 
 /// Opens the store of a server, creating it if necessary. Damaged files are no error: see [`LogStore::loss`].

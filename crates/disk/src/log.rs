@@ -111,6 +111,8 @@ impl<F: Files> DiskLog<F> {
 
     /// Changes nothing if a file is damaged.
     pub(crate) fn open_locked(data_dir: &Path, files: F, lock: fs::File) -> Result<Self, StoreError> {
+        crate::discarded::resume(data_dir)?;
+
         let log_dir = raft_dir(data_dir).join("log");
         make_dir(&log_dir)?;
         let configuration = configuration::read(data_dir)?;

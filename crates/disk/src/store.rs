@@ -69,6 +69,8 @@ impl Store {
             compacts_to: None,
             noted: 0,
         };
+        store.with_room(0, |store| repair::preserve_old(&store.data_dir))?;
+
         let reached = known.and_then(|known| applied::read(data_dir, known.cluster)).unwrap_or(0);
         match store.reopen() {
             Ok(()) if store.repair.is_none() && store.last_index() < reached => {
@@ -240,6 +242,10 @@ impl LogStore for Store {
         })?;
         (self.repair, self.noted) = (cause.map(str::to_owned), 0);
         Ok(())
+    }
+
+    fn keep_discarded(&mut self, description: &str) -> Result<(), StoreError> {
+        self.with_room(0, |store| repair::keep_discarded(&store.data_dir, description))
     }
 
     fn set_aside(&mut self) -> Result<(), StoreError> {

@@ -163,3 +163,117 @@ fn snapshot_leaves_half_of_the_byte_limit() {
     let kept = store.log().unwrap().bytes_through(u64::MAX);
     assert!((400_000..=1 << 20).contains(&kept), "{kept}");
 }
+
+fn discard(store: &mut Store) {
+    store.set_loss(Some("another history")).unwrap();
+    store.keep_discarded("two histories").unwrap();
+    store.set_aside().unwrap();
+}
+
+/// Runs all that deletes files. Returns the last index of each discarded log that is left.
+fn survivors(dir: &Path) -> Vec<u64> {
+    for _ in 0..2 {
+        crate::snapshot::make_room(dir);
+        let mut store = open(dir);
+        store.set_loss(Some("old files")).unwrap();
+        store.set_aside().unwrap();
+        append(&mut store, 1, 10);
+        crate::snapshot::make_room(dir);
+        store.set_loss(None).unwrap();
+    }
+    let mut indexes: Vec<u64> = listed(dir).iter().map(|set| read_set(&set.path).0).collect();
+    indexes.sort_unstable();
+    indexes
+}
+
+fn listed(dir: &Path) -> Vec<crate::Discarded> {
+    crate::list_discarded(dir, &crate::Activity::default()).unwrap()
+}
+
+/// The last index, the index of the snapshot, and the cluster.
+fn read_set(set: &Path) -> (u64, Option<u64>, Option<u64>) {
+    let copy = tempfile::tempdir().unwrap();
+    let configuration = crate::copy_set_aside(set, copy.path()).unwrap();
+    let log = crate::open(copy.path()).unwrap();
+    (log.last_index(), log.recovered().snapshot.map(|meta| meta.index), configuration.map(|known| known.cluster))
+}
+
+#[test]
+fn each_discarded_log_is_kept_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut store = filled(dir.path());
+    discard(&mut store);
+    discard(&mut store);
+    assert_eq!(read_set(&listed(dir.path())[0].path), (10, Some(5), Some(7)));
+
+    append(&mut store, 3, 10);
+    discard(&mut store);
+    drop(store);
+    assert_eq!(survivors(dir.path()), [3, 10]);
+    assert_eq!(listed(dir.path())[0].description, "two histories");
+}
+
+#[test]
+fn discarded_files_stay_together_after_a_crash_at_any_step() {
+    for moved in [&[][..], &["log"], &["snapshots"], &["log", "snapshots"]] {
+        let dir = tempfile::tempdir().unwrap();
+        filled(dir.path()).keep_discarded("two histories").unwrap();
+        let raft = dir.path().join("raft");
+        for part in moved {
+            fs::rename(raft.join(part), raft.join("discarding").join(part)).unwrap();
+        }
+
+        assert_eq!(survivors(dir.path()), [10], "{moved:?}");
+        assert_eq!(read_set(&listed(dir.path())[0].path).1, Some(5), "{moved:?}");
+    }
+}
+
+#[test]
+fn discarding_during_a_repair_keeps_both_logs() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut store = filled(dir.path());
+    store.set_loss(Some("old files")).unwrap();
+    store.set_aside().unwrap();
+    assert_eq!(read_set(&dir.path().join("raft/repair")), (10, Some(5), Some(7)));
+
+    append(&mut store, 12, 10);
+    discard(&mut store);
+    drop(store);
+    assert_eq!(survivors(dir.path()), [10, 12]);
+}
+
+#[test]
+fn log_that_was_set_aside_gets_no_snapshot_of_a_later_attempt() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut store = open(dir.path());
+    append(&mut store, 3, 10);
+    for _ in 0..2 {
+        store.set_loss(Some("old files")).unwrap();
+        store.set_aside().unwrap();
+        append(&mut store, 8, 10);
+        take_snapshot(&mut store, dir.path());
+    }
+    assert_eq!(read_set(&dir.path().join("raft/repair")), (3, None, None));
+}
+
+#[test]
+fn files_of_an_older_release_are_judged_by_their_cause() {
+    let cases = [
+        ("the cluster was recovered with peers.json, without this server", &[10_u64][..]),
+        ("the leader's log entry 4 differs from the one committed here", &[10]),
+        ("", &[10]),
+        ("the raft log ends at entry 10, but had reached 12", &[]),
+    ];
+    for (name, (cause, kept)) in cases.into_iter().flat_map(|case| [("set-aside", case), ("repair", case)]) {
+        let dir = tempfile::tempdir().unwrap();
+        drop(filled(dir.path()));
+        let raft = dir.path().join("raft");
+        fs::create_dir(raft.join(name)).unwrap();
+        fs::write(raft.join(name).join("cause.txt"), cause).unwrap();
+        for part in ["log", "snapshots"] {
+            fs::rename(raft.join(part), raft.join(name).join(part)).unwrap();
+        }
+
+        assert_eq!(survivors(dir.path()), kept, "{name}: {cause}");
+    }
+}
