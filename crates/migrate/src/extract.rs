@@ -1,4 +1,5 @@
-//! `snapshot extract`: the state of a stopped Consul server, as an archive. Works without an agent. A Curule extension.
+//! `snapshot extract`: the state of a stopped Consul server or of files that were set aside, as an archive. Works
+//! without an agent. A Curule extension.
 //!
 //! Invariants: the archive is renamed to its final name only when it is complete and verified.
 
@@ -15,7 +16,8 @@ pub(super) const EXTRACT: Command = Command {
     shape: "[options] DATA_DIR FILE",
     about: "Reads the newest snapshot and the log after it from the data directory of a Consul server\nthat does not run, \
             and writes them to a file for `snapshot restore`. The directory is only\nread. Of several servers, take the \
-            one with the highest index.",
+            one with the highest index.\n\nDATA_DIR may also be a directory `raft/set-aside*` of a Curule server, \
+            which may be running.",
     flags: &[],
     run: Some(extract),
 };
@@ -52,7 +54,11 @@ fn extract(invocation: &mut Invocation<'_>) -> Exit {
 fn write(data_dir: &Path, path: &str) -> Result<Extracted, String> {
     let file = platform::files::with_mode(FILE_MODE).write(true).create(true).truncate(true).open(path);
     let mut out = BufWriter::new(file.map_err(|error| opening(path, &error))?);
-    let extracted = server::extract_consul_archive(data_dir, &mut out)?;
+    let extracted = if disk::is_set_aside(data_dir) {
+        crate::set_aside::extract(data_dir, &mut out)?
+    } else {
+        server::extract_consul_archive(data_dir, &mut out)?
+    };
     let written = out.flush().and_then(|()| out.get_ref().sync_all());
     written.map_err(|error| format!("write {path}: {error}"))?;
     Ok(extracted)

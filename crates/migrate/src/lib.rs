@@ -6,6 +6,7 @@ mod extract;
 mod import;
 mod live;
 mod rehearse;
+mod set_aside;
 
 use cli::Command;
 

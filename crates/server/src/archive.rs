@@ -56,6 +56,11 @@ pub struct Archive {
 
 impl Archive {
     #[must_use]
+    pub fn new(state: State, configuration: Configuration, term: u64) -> Self {
+        Archive { state: Arc::new(state), configuration, term }
+    }
+
+    #[must_use]
     pub fn index(&self) -> Index {
         self.state.applied()
     }

@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
-use replica::{Configuration, NoProbe, Peer, Replica, Settings, Timing, Unconnected};
+use replica::{Configuration, LogStore, NoProbe, Peer, Replica, Settings, Timing, Unconnected};
 use state::snapshot::Record;
 use state::{Limits, State};
 
@@ -26,11 +26,17 @@ impl StoppedServer {
     pub(crate) fn read(data_dir: &Path) -> Result<Self, String> {
         let copy = tempfile::tempdir().map_err(|error| format!("cannot create a temporary directory: {error}"))?;
         disk::copy_stopped_raft(data_dir, copy.path()).map_err(|error| error.to_string())?;
-        let mut store = disk::open(copy.path()).map_err(|error| error.to_string())?;
+        let store = disk::open(copy.path()).map_err(|error| error.to_string())?;
         let index = store.last_index();
         let known = store.configuration().and_then(|bytes| Configuration::decode(&bytes)).filter(|_| index > 0);
         let known = known.ok_or_else(|| format!("the server of {} has no state yet", data_dir.display()))?;
-        commit_everything(&mut *store, &known)?;
+        Self::replay(data_dir, store, &known)
+    }
+
+    /// `store` is a copy of the files in `data_dir`.
+    pub(crate) fn replay(data_dir: &Path, mut store: Box<dyn LogStore>, known: &Configuration) -> Result<Self, String> {
+        let index = store.last_index();
+        commit_everything(&mut *store, known)?;
         // No server has this ID, so the replica neither starts an election nor writes entries.
         let id = "export".to_owned();
         let settings = Settings {

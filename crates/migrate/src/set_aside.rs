@@ -1,0 +1,40 @@
+//! Makes an archive of the files that a repair has set aside.
+//!
+//! Invariants: the replay runs on a temporary copy. Every entry counts as committed, because the server may not have
+//! learned that a write was acknowledged.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::path::Path;
+
+use replica::Configuration;
+use server::{Archive, Extracted};
+
+use crate::export::StoppedServer;
+
+pub(crate) fn extract(dir: &Path, out: &mut dyn Write) -> Result<Extracted, String> {
+    let copy = tempfile::tempdir().map_err(|error| format!("cannot create a temporary directory: {error}"))?;
+    let known = disk::copy_set_aside(dir, copy.path()).map_err(|error| error.to_string())?;
+    let store = disk::open(copy.path()).map_err(|error| format!("cannot read a copy of {}: {error}", dir.display()))?;
+
+    let last = store.last_index();
+    if last == 0 {
+        return Err(format!("{} has no entries", dir.display()));
+    }
+    let snapshot = store.recovered().snapshot;
+
+    // The servers do not matter for the state, and older releases did not keep them. The index skips their changes.
+    let nobody = Configuration::founding(1, [("set-aside".to_owned(), String::new())]);
+    let replayed = StoppedServer::replay(dir, store, &Configuration { index: last, ..nobody })?;
+
+    let archive = Archive::new(replayed.state, known.unwrap_or_default(), replayed.term);
+    archive.write(out).map_err(|error| error.to_string())?;
+
+    Ok(Extracted {
+        index: archive.index().0,
+        snapshot: snapshot.map(|_| dir.join("snapshots")),
+        entries: last - snapshot.map_or(0, |meta| meta.index),
+        passed_over: BTreeMap::new(),
+        warning: None,
+    })
+}
