@@ -41,6 +41,8 @@ pub const ALL: &[&Kind] = &[
     &QUORUM_LOST,
     &NO_LEADER,
     &SEVERAL_LEADERS,
+    &HISTORIES_DIFFER,
+    &ENTRIES_DISCARDED,
     &TOO_FEW_SERVERS,
     &SERVER_DOWN,
     &SERVER_UNREACHABLE,
@@ -135,10 +137,30 @@ pub(crate) const SEVERAL_LEADERS: Kind = Kind {
     code: "several_leaders",
     severity: Critical,
     summary: "Several servers act as the leader",
-    remedy: "If this lasts, there are two clusters. Save a snapshot of each, stop the servers of one, and add them \
-             to the other with empty data directories.",
-    manual: "docs/cluster/clusters.md#add-replace-and-remove-servers",
+    remedy: "If this lasts, there are two clusters. Save a snapshot of each, and delete no data directory. Servers \
+             from 0.9.2 on report histories_differ, with the command that decides.",
+    manual: "docs/operate/disks.md#two-histories",
     is_logged_elsewhere: false,
+};
+
+pub(crate) const HISTORIES_DIFFER: Kind = Kind {
+    code: "histories_differ",
+    severity: Critical,
+    summary: "Servers have different histories, and stay apart",
+    remedy: "Decide which history stays. Run operator raft discard-history on each server of the other side, as the \
+             cause shows. Those servers set their files aside. Delete no data directory.",
+    manual: "docs/operate/disks.md#two-histories",
+    is_logged_elsewhere: true,
+};
+
+const ENTRIES_DISCARDED: Kind = Kind {
+    code: "entries_discarded",
+    severity: Critical,
+    summary: "A server has set aside writes that the cluster may lack",
+    remedy: "Make an archive with snapshot extract, compare it with snapshot diff, and restore what you need. Then \
+             move that directory out of raft, or delete it.",
+    manual: "docs/operate/disks.md#discarded-entries",
+    is_logged_elsewhere: true,
 };
 
 pub(crate) const TOO_FEW_SERVERS: Kind = Kind {
@@ -183,7 +205,8 @@ pub(crate) const SERVER_NOT_MEMBER: Kind = Kind {
     code: "server_not_member",
     severity: Warning,
     summary: "A server is not in the Raft configuration",
-    remedy: "The leader's log says why. A server with the data of another cluster needs an empty data directory.",
+    remedy: "The leader's log says why. If the server belongs to another cluster, it may be the one with the good \
+             data: look for histories_differ, and delete no data directory.",
     manual: "docs/cluster/clusters.md#add-replace-and-remove-servers",
     is_logged_elsewhere: false,
 };
@@ -261,7 +284,7 @@ const FILE_DAMAGED: Kind = Kind {
     is_logged_elsewhere: true,
 };
 
-const AWAITING_REPAIR: Kind = Kind {
+pub(crate) const AWAITING_REPAIR: Kind = Kind {
     code: "awaiting_repair",
     severity: Critical,
     summary: "A server has lost data and waits for a leader",

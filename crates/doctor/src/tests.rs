@@ -330,3 +330,21 @@ fn the_old_name_of_a_renamed_server_is_no_finding() {
         check("", |facts| facts.servers.insert(0, Server { name: "old".into(), gossip, ..facts.servers[0].clone() }));
     }
 }
+
+#[test]
+fn two_histories_come_first_and_replace_other_advice() {
+    let rivals = [trouble("histories_differ", "10.0.0.1:8300"), trouble("histories_differ", "10.0.0.2:8300")].concat();
+    let both_lead = check("histories_differ@s3 several_leaders", |facts| {
+        server(facts, 3).leads = true;
+        server(facts, 3).troubles.clone_from(&rivals);
+    });
+    let none_leads = check("histories_differ@s3 no_leader", |facts| {
+        depose(facts);
+        server(facts, 3).troubles.clone_from(&rivals);
+    });
+
+    for report in [both_lead, none_leads] {
+        assert_eq!(report.findings[0].severity, Status::Critical);
+        assert!(report.findings[1].remedy.starts_with("Deal with histories_differ first"));
+    }
+}

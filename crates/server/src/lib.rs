@@ -492,7 +492,7 @@ impl Server {
             thread: Mutex::new(None),
             config,
         });
-        let turning = replica_thread::ReplicaLoop::new(replica, Arc::clone(&shared));
+        let turning = replica_thread::ReplicaLoop::new(replica, Arc::clone(&shared), activity.clone());
         handle.spawn(watchdog::watch(Arc::downgrade(&shared), activity, links));
         let thread = std::thread::Builder::new()
             .name("replica".to_owned())

@@ -73,7 +73,7 @@ impl Drop for ReplicaLoop {
 }
 
 impl ReplicaLoop {
-    pub(crate) fn new(replica: Replica, shared: Arc<Shared>) -> Self {
+    pub(crate) fn new(replica: Replica, shared: Arc<Shared>, activity: disk::Activity) -> Self {
         stand(&shared, &replica, true);
         ReplicaLoop {
             replica: Some(replica),
@@ -86,7 +86,7 @@ impl ReplicaLoop {
             next_snapshot: Instant::now(),
             fenced: None,
             snapshot_failures: None,
-            upkeep: Upkeep::new(),
+            upkeep: Upkeep::new(activity),
             is_withholding: false,
             stall: tokio::runtime::Handle::try_current().ok().map(StallDetector::new),
         }

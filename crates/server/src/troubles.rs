@@ -43,10 +43,14 @@ pub enum TroubleKind {
     QuotaNear,
     /// The state has reached its quota.
     QuotaReached,
+    /// A peer has another history. The two stay apart.
+    HistoriesDiffer,
+    /// A directory has writes of clients that the cluster lacks.
+    EntriesDiscarded,
 }
 
 impl TroubleKind {
-    pub const ALL: [TroubleKind; 12] = [
+    pub const ALL: [TroubleKind; 14] = [
         TroubleKind::DiskSlow,
         TroubleKind::DiskHung,
         TroubleKind::DiskFailing,
@@ -59,6 +63,8 @@ impl TroubleKind {
         TroubleKind::SnapshotNotSent,
         TroubleKind::QuotaNear,
         TroubleKind::QuotaReached,
+        TroubleKind::HistoriesDiffer,
+        TroubleKind::EntriesDiscarded,
     ];
 
     /// The label of the gauge, and the log line.
@@ -79,6 +85,10 @@ impl TroubleKind {
             TroubleKind::SnapshotNotSent => ("snapshot_not_sent", "a snapshot could not be sent"),
             TroubleKind::QuotaNear => ("quota_near", "the state is close to its quota"),
             TroubleKind::QuotaReached => ("quota_reached", "the state has reached its quota: refusing new data"),
+            TroubleKind::HistoriesDiffer => ("histories_differ", "a server has another history: the two stay apart"),
+            TroubleKind::EntriesDiscarded => {
+                ("entries_discarded", "this server has set aside writes that the cluster may lack")
+            }
         }
     }
 }
@@ -133,6 +143,16 @@ impl Troubles {
             tracing::warn!(target: "agent.server", peer, trouble = name, cause, "{line}");
         }
         record.cause = Some(cause);
+    }
+
+    /// Sets the troubles of one kind by the other server's address, and ends those with all other servers.
+    pub(crate) fn set_all(&self, kind: TroubleKind, causes: BTreeMap<String, String>) {
+        for over in self.list().iter().filter(|known| known.kind == kind && !causes.contains_key(&known.peer)) {
+            self.set_for(kind, &over.peer, None);
+        }
+        for (peer, cause) in causes {
+            self.set_for(kind, &peer, Some(cause));
+        }
     }
 
     pub(crate) fn list(&self) -> Vec<Trouble> {

@@ -5,6 +5,8 @@
 //!
 //! Not here: writing snapshots (`replica_thread.rs`), and how the space is divided (`disk`).
 
+mod histories;
+
 use std::io::{self, Write};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -30,6 +32,7 @@ const VERIFIED_BYTES_PER_SECOND: u64 = 512 << 10;
 const QUOTA_WARNING: u64 = 80;
 
 pub(crate) struct Upkeep {
+    activity: disk::Activity,
     next: Instant,
     /// What the store reported last, and the bytes that were applied since.
     store: replica::Upkeep,
@@ -55,8 +58,9 @@ fn files_of(replica: &Replica) -> Files {
 }
 
 impl Upkeep {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(activity: disk::Activity) -> Self {
         Upkeep {
+            activity,
             next: Instant::now(),
             store: replica::Upkeep::default(),
             unreported: 0,
@@ -113,6 +117,8 @@ impl Upkeep {
             self.store = upkeep.unwrap_or(replica::Upkeep { wants_snapshot: false, ..self.store.clone() });
         }
         self.report(replica, shared);
+        histories::report_discarded(&self.activity, shared);
+        histories::report_rivals(replica, shared);
     }
 
     /// Starts a measurement if one is due. Returns whether one has ended.

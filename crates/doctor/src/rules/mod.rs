@@ -3,6 +3,7 @@
 mod agent;
 mod clients;
 mod clocks;
+mod histories;
 mod leader;
 mod servers;
 
@@ -35,6 +36,7 @@ pub fn examine(facts: &Facts) -> Report {
     servers::check_versions(facts, &mut report);
     clocks::check(facts, &mut report);
     clients::check(facts, &mut report);
+    histories::put_first(&mut report);
 
     report.findings.sort_by_key(|finding| Reverse(finding.severity));
     let without_findings = if report.unchecked.is_empty() { Status::Ok } else { Status::Unknown };
@@ -61,7 +63,7 @@ impl Report {
 
     /// Whether a finding says why this server may be behind.
     fn explains_lag_of(&self, node: &str) -> bool {
-        const CAUSES: [&str; 10] = [
+        const CAUSES: [&str; 11] = [
             "server_down",
             "server_unreachable",
             "gossip_blocked",
@@ -72,6 +74,7 @@ impl Report {
             "disk_full",
             "awaiting_repair",
             "repairing",
+            "histories_differ",
         ];
         self.findings.iter().any(|finding| finding.node == node && CAUSES.contains(&finding.code.as_str()))
     }

@@ -1,0 +1,42 @@
+//! Servers of two histories. The other rules take all servers for one cluster, so their advice could destroy a side.
+
+use std::collections::BTreeSet;
+
+use crate::Report;
+use crate::kinds::{
+    AWAITING_REPAIR, HISTORIES_DIFFER, Kind, NO_LEADER, PEER_UNREACHABLE, QUORUM_LOST, SERVER_BEHIND, SERVER_DOWN,
+    SERVER_NOT_MEMBER, SEVERAL_LEADERS, STATE_DIVERGED, TOO_FEW_SERVERS,
+};
+
+const MISLEADING: [&Kind; 10] = [
+    &AWAITING_REPAIR,
+    &NO_LEADER,
+    &PEER_UNREACHABLE,
+    &QUORUM_LOST,
+    &SERVER_BEHIND,
+    &SERVER_DOWN,
+    &SERVER_NOT_MEMBER,
+    &SEVERAL_LEADERS,
+    &STATE_DIVERGED,
+    &TOO_FEW_SERVERS,
+];
+const DECIDE_FIRST: &str =
+    "Deal with histories_differ first. Until then, remove no server and delete no data directory.";
+
+/// Call it after the other rules.
+pub(super) fn put_first(report: &mut Report) {
+    // A server has a trouble for each server of the other side. One of them says it all.
+    let mut apart = BTreeSet::new();
+    report.findings.retain(|finding| finding.code != HISTORIES_DIFFER.code || apart.insert(finding.node.clone()));
+    if apart.is_empty() {
+        return;
+    }
+
+    for finding in &mut report.findings {
+        if MISLEADING.iter().any(|kind| kind.code == finding.code) {
+            DECIDE_FIRST.clone_into(&mut finding.remedy);
+            HISTORIES_DIFFER.manual.clone_into(&mut finding.manual);
+        }
+    }
+    report.findings.sort_by_key(|finding| finding.code != HISTORIES_DIFFER.code);
+}

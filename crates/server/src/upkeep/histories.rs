@@ -1,0 +1,36 @@
+//! The troubles that wait for the operator's decision: another history, and entries that were discarded.
+//!
+//! Their causes name the commands, because the log and the `doctor` of older releases show no remedy for them.
+
+use disk::{Activity, Discarded};
+use replica::Replica;
+
+use crate::{Shared, TroubleKind};
+
+const DISCARD: &str = "curule operator raft discard-history";
+
+pub(super) fn report_rivals(replica: &Replica, shared: &Shared) {
+    let own = &shared.config.address;
+    let causes = replica.rivals().into_iter().map(|(peer, both)| {
+        let other = peer.address;
+        let cause = format!(
+            "{both}. Choose one. To keep this server's history, run `{DISCARD} -follow={own}` on {other} and the rest \
+             of its side. To keep the other, run `{DISCARD} -follow={other}` on {own} and the rest of its side"
+        );
+        (other, cause)
+    });
+    shared.troubles.set_all(TroubleKind::HistoriesDiffer, causes.collect());
+}
+
+pub(super) fn report_discarded(activity: &Activity, shared: &Shared) {
+    let Some(data_dir) = &shared.config.data_dir else { return };
+    // If the directory cannot be listed, the last answer stands.
+    let Ok(found) = disk::list_discarded(data_dir, activity) else { return };
+
+    let describe = |Discarded { path, description }: Discarded| {
+        let path = path.display();
+        format!("{path}: {description}. Save its data with `curule snapshot extract {path} discarded.snap`")
+    };
+    let causes: Vec<String> = found.into_iter().map(describe).collect();
+    shared.troubles.set(TroubleKind::EntriesDiscarded, (!causes.is_empty()).then(|| causes.join(". ")));
+}
