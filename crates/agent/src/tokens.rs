@@ -315,12 +315,18 @@ impl Agent {
 
     /// The permissions of a token for requests to this agent. Only this agent knows its recovery token.
     pub async fn authorizer(&self, token: &Secret) -> Result<Arc<dyn Authorizer>, Error> {
-        // With ACLs off every token may do everything, this one too.
-        let counts = self.cluster().acls_enabled() && !token.is_empty() && !token.is_placeholder();
-        if counts && self.with_own_tokens(|own| own.agent_recovery == *token) {
+        if self.is_recovery_token(token) {
             return Ok(Arc::new(recovery(&self.settings().node_name, token)));
         }
         self.cluster().authorizer(token).await
+    }
+
+    /// Whether this is the agent's `acl.tokens.agent_recovery`.
+    #[must_use]
+    pub fn is_recovery_token(&self, token: &Secret) -> bool {
+        // With ACLs off every token may do everything, this one too.
+        let counts = self.cluster().acls_enabled() && !token.is_empty() && !token.is_placeholder();
+        counts && self.with_own_tokens(|own| own.agent_recovery == *token)
     }
 
     /// The permissions for DNS queries. A token that this server does not know is undecided, so that lookups fail.

@@ -1,5 +1,6 @@
 //! `/v1/operator`: raft configuration, autopilot, usage and the gossip keyring.
 
+mod discard_history;
 mod keyring;
 
 use std::collections::BTreeMap;
@@ -31,6 +32,7 @@ use crate::http::{
 pub fn routes() -> Vec<Route> {
     vec![
         keyring::route(),
+        discard_history::route(),
         Route {
             pattern: "/v1/operator/raft/configuration",
             methods: &["GET"],

@@ -32,6 +32,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         "Provides cluster-level tools for operators",
         "Shows and changes the Raft configuration.",
     ),
+    raft::DISCARD_HISTORY,
     raft::LIST_PEERS,
     raft::REMOVE_PEER,
     raft::TRANSFER_LEADER,

@@ -1,4 +1,5 @@
-//! `operator raft`: lists the servers in the Raft configuration, removes one, and transfers leadership.
+//! `operator raft`: lists the servers in the Raft configuration, removes one, transfers leadership, and decides between
+//! two histories.
 
 use go::flags::{Flag, Kind};
 use go::quote;
@@ -7,6 +8,17 @@ use serde::Deserialize;
 use crate::client::{CLIENT, Request, SERVER};
 use crate::text::columns;
 use crate::{Command, Exit, Invocation};
+
+pub(super) const DISCARD_HISTORY: Command = Command {
+    path: "operator raft discard-history",
+    synopsis: "Makes a server give up its history for that of another",
+    shape: "[options] -follow=IP:PORT",
+    about: "Decides between two histories when `{name} doctor` reports histories_differ. Run it against\neach server \
+            that shall give up its history. That server sets its files aside, and copies the\ndata of the other \
+            side. If it has no leader and does not know your token, use its\nacl.tokens.agent_recovery.",
+    flags: &[&[Flag::new("follow", Kind::Text, "RPC address of a server whose history stays.")], CLIENT],
+    run: Some(discard_history),
+};
 
 pub(super) const LIST_PEERS: Command = Command {
     path: "operator raft list-peers",
@@ -67,6 +79,24 @@ struct RaftServer {
 #[serde(default, rename_all = "PascalCase")]
 struct Transferred {
     success: bool,
+}
+
+fn discard_history(invocation: &mut Invocation<'_>) -> Exit {
+    const ERROR_PREFIX: &str = "Error discarding the history";
+    // Flags after a stray argument are not read, and one of them may name the server.
+    invocation.at_most(0)?;
+    let follow = invocation.parsed.text("follow").to_owned();
+    if follow.is_empty() {
+        return Err(format!("{ERROR_PREFIX}: -follow must name a server whose history stays").into());
+    }
+
+    invocation.connect_with_prefix("Error initializing client")?;
+    invocation.ask(Request::put("/v1/operator/raft/discard-history").with("follow", follow.clone()), ERROR_PREFIX)?;
+
+    invocation
+        .io
+        .say(format_args!("The server follows the history of {follow}, and copies its data once it has a leader"));
+    Ok(0)
 }
 
 fn list_peers(invocation: &mut Invocation<'_>) -> Exit {

@@ -221,7 +221,9 @@ fn sample_request(method: &str, pattern: &str, known: &CreatedIds) -> SampleRequ
         ("GET", _) if pattern.starts_with("/v1/operator/") => ask(pattern, "", OtherData),
         ("PUT", "/v1/operator/autopilot/configuration") => ask(pattern, r#"{"CleanupDeadServers": true}"#, Refused),
         ("DELETE", "/v1/operator/raft/peer") => refused_only("/v1/operator/raft/peer?id=x", ""),
-        ("POST", "/v1/operator/raft/transfer-leader") => refused_only(pattern, ""),
+        ("POST", "/v1/operator/raft/transfer-leader") | ("PUT", "/v1/operator/raft/discard-history") => {
+            refused_only(pattern, "")
+        }
         ("GET", "/v1/query") => ask(pattern, "", ProtectedData),
         ("GET", "/v1/query/") => ask(&format!("/v1/query/{}", known.query), "", ProtectedData),
         ("POST", "/v1/query") => ask(pattern, r#"{"Name": "*-new", "Service": {"Service": "*"}}"#, Refused),

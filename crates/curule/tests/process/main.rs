@@ -34,6 +34,7 @@ mod dataplane;
 mod debug;
 mod deregistering;
 mod descriptors;
+mod discarding;
 mod doctor;
 mod early_answers;
 mod encodings;
