@@ -2,6 +2,7 @@
 
 mod feature_level;
 mod repair;
+mod replication;
 mod restore;
 mod unreadable;
 

@@ -25,6 +25,7 @@ mod configuration;
 pub mod consul_log;
 pub mod digest;
 mod feature_level;
+mod flow;
 pub mod founding;
 mod history;
 pub mod leader;
@@ -41,6 +42,7 @@ mod peers;
 mod probe;
 mod recovery;
 mod repair;
+mod replication;
 pub mod restore;
 mod room;
 mod storage;
@@ -70,6 +72,7 @@ pub use crate::peers::{Outbox, Outgoing, Unconnected};
 pub use crate::probe::{NoProbe, Probe};
 pub use crate::recovery::Recovery;
 pub use crate::repair::RepairStep;
+pub use crate::replication::Channel;
 pub use crate::room::Room;
 pub use crate::timing::Timing;
 use crate::view::LogView;
@@ -80,10 +83,6 @@ const COMMITTED_BYTES_MAX: u64 = 256 << 10;
 const OBSERVED_REPLAY_MAX: u64 = 16_384;
 /// The maximum total size of uncommitted entries.
 const UNCOMMITTED_BYTES_MAX: u64 = 256 << 20;
-/// The maximum number of unacknowledged append messages per follower.
-const INFLIGHT_MAX: usize = 256;
-/// The approximate maximum size of an append message.
-const MESSAGE_BYTES: u64 = 1 << 20;
 
 /// An error from a replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -244,6 +243,7 @@ pub struct Replica {
     fenced: Option<String>,
     lease: Lease,
     rounds: Rounds,
+    flows: replication::Flows,
     /// A snapshot received from the leader and not yet installed.
     incoming: Option<(SnapshotMeta, Configuration, State)>,
     next_tick: Moment,
@@ -308,6 +308,7 @@ impl Replica {
             fenced: None,
             lease: Lease::default(),
             rounds: Rounds::default(),
+            flows: replication::Flows::default(),
             incoming: None,
             next_tick: now.after_ns(settings.timing.tick_ns()),
             silent_until: now,
@@ -452,7 +453,7 @@ impl Replica {
         // A sole voter needs no heartbeats, and followers have no tasks.
         let tick = (!self.is_alone()).then_some(self.next_tick);
         let task = self.tasks.deadline().into_iter().chain(self.restoring.deadline()).filter(|_| self.leads);
-        tick.into_iter().chain(task).chain(self.histories.deadline()).min()
+        tick.into_iter().chain(task).chain(self.histories.deadline()).chain(self.flows.deadline()).min()
     }
 
     /// Renews a session. Returns `None` if it does not exist or is being destroyed. No log entry is needed, because
@@ -509,6 +510,7 @@ impl Replica {
         loop {
             self.settle();
             self.probe.role(self.role());
+            self.replicate(Vec::new(), now);
             if let Some(error) = self.node.store().failure().cloned() {
                 return Err(error.into());
             }
@@ -542,7 +544,7 @@ impl Replica {
             self.send(ready.take_persisted_messages());
             let mut light = self.node.advance(ready);
             self.settle();
-            self.send(light.take_messages());
+            self.replicate(light.take_messages(), now);
             let committed = light.take_committed_entries();
             self.apply(committed, now, turn)?;
             self.node.advance_apply();
@@ -671,8 +673,8 @@ fn node(view: LogView, me: u64, timing: Timing) -> Result<RawNode<LogView>, Erro
         pre_vote: true,
         check_quorum: true,
         // `batch_append` stays off: it appends entries to an empty message regardless of that message's index.
-        max_inflight_msgs: INFLIGHT_MAX,
-        max_size_per_msg: MESSAGE_BYTES,
+        // `replication.rs` sets the size of each append that is sent.
+        max_size_per_msg: 0,
         max_uncommitted_size: UNCOMMITTED_BYTES_MAX,
         max_committed_size_per_ready: COMMITTED_BYTES_MAX,
         ..Config::default()

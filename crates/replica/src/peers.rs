@@ -131,6 +131,7 @@ impl Replica {
             }
         }
         self.probe.received(&message);
+        self.note_flow(&mut message, now);
         // Errors only occur for peers that have been removed.
         let _ = self.node.step(message);
         self.settle();
@@ -186,7 +187,10 @@ impl Replica {
 
     /// Reports that messages to a peer were lost.
     pub fn unreachable(&mut self, peer: u64) {
-        self.node.report_unreachable(peer);
+        // Raft would repeat all entries under way. If some are lost, the peer rejects the next append.
+        if !self.is_receiving(peer) {
+            self.node.report_unreachable(peer);
+        }
     }
 
     pub(crate) fn send(&mut self, messages: Vec<Message>) {
@@ -239,6 +243,7 @@ impl Replica {
     fn may_lack_configuration(&self, number: u64, kind: MessageType) -> bool {
         let progress = self.node.raft.prs().get(number);
         match kind {
+            MessageType::MsgAppend | MessageType::MsgHeartbeat if self.is_receiving(number) => false,
             MessageType::MsgAppend => progress.is_some_and(|progress| progress.matched == 0),
             MessageType::MsgHeartbeat => {
                 progress.is_some_and(|progress| progress.matched == 0 || progress.state != ProgressState::Replicate)

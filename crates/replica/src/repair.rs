@@ -350,6 +350,7 @@ impl Replica {
             }
         }
         if is_due {
+            self.flows.hurry();
             self.node.ping();
         }
         is_due

@@ -3,6 +3,9 @@
 //! Invariants: a lease expires before any follower starts an election, provided that ticks are never faster than
 //! specified here.
 
+/// The interval of the regular heartbeats.
+pub(crate) const HEARTBEAT_TICKS: u64 = 2;
+
 /// The timeouts between servers, all derived from the length of a tick.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
@@ -27,12 +30,12 @@ impl Timing {
     }
 
     pub(crate) fn heartbeat_ticks(self) -> usize {
-        2
+        HEARTBEAT_TICKS as usize
     }
 
     /// A leader sends heartbeats this often.
     pub(crate) fn heartbeat_ns(self) -> i64 {
-        self.tick_ns * 2
+        self.tick_ns * HEARTBEAT_TICKS.cast_signed()
     }
 
     /// The maximum election timeout in ticks. The library allows up to twice the minimum.

@@ -1,0 +1,89 @@
+//! Appends and heartbeats that are lost, late or overtaken.
+
+use raft::eraftpb::MessageType;
+
+use super::{Pool, set};
+use crate::{Channel, ProposalId, RaftMessage};
+
+/// A settled cluster, and its followers.
+fn settled(ids: &[&str]) -> (Pool, Vec<u64>) {
+    let mut pool = Pool::new(ids);
+    pool.pass(3040);
+    let followers = pool.replicas.keys().copied().filter(|number| !pool.leaders().contains(number)).collect();
+    (pool, followers)
+}
+
+/// Exchanges messages while the time stands still. Returns those that `is_held` has kept from their receivers.
+fn exchange(pool: &mut Pool, is_held: impl Fn(&RaftMessage) -> bool) -> Vec<RaftMessage> {
+    let mut held = Vec::new();
+    for _ in 0..10 {
+        for (number, replica) in &mut pool.replicas {
+            pool.turns.entry(*number).or_default().push(replica.turn(pool.now).unwrap());
+        }
+        let said = std::mem::take(&mut *pool.wire.lock().unwrap());
+        for (to, parcel, state) in said {
+            if is_held(&parcel) {
+                held.push(parcel);
+            } else {
+                pool.replicas.get_mut(&to).unwrap().step(parcel, state, pool.now).unwrap();
+            }
+        }
+    }
+    held
+}
+
+#[test]
+fn lost_append_is_repeated_after_the_next_heartbeat() {
+    let (mut pool, followers) = settled(&["a", "b", "c"]);
+    for attempt in 0..3 {
+        pool.leader().propose(ProposalId(attempt), set(&format!("k{attempt}"))).unwrap();
+        exchange(&mut pool, |parcel| parcel.message.to == followers[0]);
+        assert!(!pool.agree());
+
+        pool.leader().confirm(ProposalId(9)).unwrap();
+        exchange(&mut pool, |_| false);
+        assert!(pool.agree());
+    }
+}
+
+#[test]
+fn overtaken_entries_are_sent_once_and_prove_no_loss() {
+    let (mut pool, followers) = settled(&["a", "b", "c"]);
+    let slow = followers[0];
+    let is_late = |parcel: &RaftMessage| parcel.message.to == slow && Channel::of(&parcel.message) == Channel::Entries;
+    for at in 0..500 {
+        pool.leader().propose(ProposalId(at), set(&format!("k{at}"))).unwrap();
+    }
+
+    let mut late = Vec::new();
+    for _ in 0..30 {
+        late.extend(exchange(&mut pool, is_late));
+        pool.leader().unreachable(slow);
+        pool.leader().confirm(ProposalId(999)).unwrap();
+        pool.now = pool.now.after_ns(75 * super::MILLISECOND);
+    }
+    let indexes = late.iter().flat_map(|parcel| parcel.message.entries.iter().map(|entry| entry.index));
+    assert!(indexes.is_sorted_by(|one, next| one < next));
+    assert_eq!(pool.replicas[&slow].repair(), None);
+    assert!(!pool.agree());
+
+    for parcel in late {
+        pool.replicas.get_mut(&slow).unwrap().step(parcel, None, pool.now).unwrap();
+    }
+    exchange(&mut pool, is_late);
+    assert!(pool.agree());
+}
+
+#[test]
+fn response_counts_for_earlier_rounds_but_not_for_later_ones() {
+    let (mut pool, followers) = settled(&["a", "b", "c", "d", "e"]);
+    for (read, reached) in [(1, followers[0]), (2, followers[1])] {
+        pool.leader().confirm(ProposalId(read)).unwrap();
+        exchange(&mut pool, |RaftMessage { message, .. }| {
+            message.get_msg_type() == MessageType::MsgHeartbeat && message.to != reached
+        });
+    }
+
+    let confirmed = pool.turns.values().flatten().flat_map(|turn| &turn.confirmed);
+    assert_eq!(confirmed.collect::<Vec<_>>(), [&ProposalId(1)]);
+}
