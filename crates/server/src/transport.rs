@@ -1,13 +1,14 @@
 //! Sends raft's messages between servers, over connections to the RPC port.
 //!
 //! A connection carries messages in one direction. It starts with a handshake, followed by frames. Each frame is
-//! prefixed with its length and CRC-32, both 32-bit little-endian. A snapshot uses a separate connection.
+//! prefixed with its length and CRC-32, both 32-bit little-endian. Each [`Channel`] has its own connection.
 //!
 //! Invariants: if a message cannot be sent at once, it is dropped; the result of sending a snapshot is always
 //! reported; connections, queues and message sizes are bounded; a server of another cluster changes no address.
 //!
 //! Not here: the meaning of messages; access control (the listener).
 
+mod line;
 mod links;
 mod snapshot;
 
@@ -22,30 +23,29 @@ use net::rpc::{BoxedStream, Dialer, FirstByte};
 use parking_lot::Mutex;
 use raft::eraftpb::MessageType;
 use replica::founding::{BootstrapRequest, BootstrapStatus, Promise};
-use replica::{LeaderNote, Outbox, Outgoing, Peer, RaftMessage, message};
+use replica::{Channel, LeaderNote, Outbox, Outgoing, Peer, RaftMessage, message};
 use serde::{Deserialize, Serialize};
 use state::{Limits, State};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::runtime::Handle;
-use tokio::sync::mpsc::{Receiver, Sender, channel};
+use tokio::sync::mpsc::{Sender, channel};
 use tokio_util::task::AbortOnDropHandle;
 
 pub(crate) use self::links::Links;
 use crate::standing::Heartbeat;
 use crate::{Config, Error, Inbox, Request};
 
-/// The queue of one connection; raft keeps at most half as many messages in flight.
-const QUEUE: usize = 512;
-/// Messages are written together up to this size.
-const WRITE_TOGETHER: usize = 1 << 20;
+/// The queue of one connection; a leader has at most a quarter as many appends with entries under way.
+const QUEUE: usize = 1024;
+/// A larger buffer is freed after its message.
+const BUFFER_KEPT: usize = 1 << 20;
 const GREETING_MAX: usize = 4 << 10;
 const FRAME_HEAD: usize = 8;
 /// The time limit for connecting, including the handshake.
 const CONNECT_WAIT: Duration = Duration::from_secs(2);
 /// A connection that was not used for this long is closed.
 const IDLE: Duration = Duration::from_secs(60);
-const BACK_OFF_MAX: Duration = Duration::from_millis(500);
-/// The time limit for writing [`WRITE_TOGETHER`] bytes.
+/// A connection that takes no bytes for this long is broken.
 const WRITE_WAIT: Duration = Duration::from_secs(20);
 /// The maximum number of connections, and of remembered server addresses.
 const CONNECTIONS_MAX: usize = 4 * replica::PEERS_MAX;
@@ -131,7 +131,8 @@ pub(crate) struct RaftSender {
     dialer: Dialer,
     acquaintances: PeerAddresses,
     inbox: Inbox,
-    lines: HashMap<u64, PeerQueue>,
+    lines: HashMap<(u64, Channel), PeerQueue>,
+    term: line::Term,
     links: Links,
     /// The snapshots that are being sent. A new one for the same peer ends the old one.
     transfers: HashMap<u64, AbortOnDropHandle<()>>,
@@ -154,6 +155,7 @@ impl RaftSender {
             acquaintances,
             inbox,
             lines: HashMap::new(),
+            term: line::Term::default(),
             links,
             transfers: HashMap::new(),
         }
@@ -166,18 +168,19 @@ impl RaftSender {
         PeerConnection { address, greeting, dialer: self.dialer.clone(), links: self.links.clone() }
     }
 
-    fn line(&mut self, number: u64, address: String, cluster: u64) -> &Sender<RaftMessage> {
+    fn line(&mut self, number: u64, kind: Channel, address: String, cluster: u64) -> &Sender<RaftMessage> {
         let fits = |line: &PeerQueue| line.address == address && line.cluster == cluster && !line.queue.is_closed();
-        if !self.lines.get(&number).is_some_and(fits) {
+        if !self.lines.get(&(number, kind)).is_some_and(fits) {
             if self.lines.len() >= CONNECTIONS_MAX {
                 self.lines.retain(|_, line| !line.queue.is_closed());
             }
             let (queue, parcels) = channel(QUEUE);
             let way = self.way(address.clone(), cluster, Purpose::Messages);
-            self.handle.spawn(carry(way, number, parcels, self.inbox.clone()));
-            self.lines.insert(number, PeerQueue { address, cluster, queue });
+            let line = line::Line { way, number, kind, term: self.term.clone(), inbox: self.inbox.clone() };
+            self.handle.spawn(line.carry(parcels));
+            self.lines.insert((number, kind), PeerQueue { address, cluster, queue });
         }
-        &self.lines[&number].queue
+        &self.lines[&(number, kind)].queue
     }
 
     fn send_snapshot(&mut self, number: u64, address: String, parcel: RaftMessage, state: State) {
@@ -213,7 +216,8 @@ impl Outbox for RaftSender {
         if parcel.message.get_msg_type() == MessageType::MsgHeartbeat {
             self.links.heartbeat_sent(number, &address);
         }
-        if self.line(number, address, parcel.cluster).try_send(parcel).is_err() {
+        self.term.note(&parcel.message);
+        if self.line(number, Channel::of(&parcel.message), address, parcel.cluster).try_send(parcel).is_err() {
             self.inbox.offer(Request::Unreachable { number });
         }
     }
@@ -238,6 +242,17 @@ async fn within<T>(limit: Duration, io: impl Future<Output = std::io::Result<T>>
     tokio::time::timeout(limit, io).await.map_err(timed_out)?
 }
 
+/// Writes all bytes, however long that takes. Fails if the peer stops taking them.
+async fn write_steadily<S: AsyncWrite + Unpin>(stream: &mut S, mut bytes: &[u8]) -> std::io::Result<()> {
+    while !bytes.is_empty() {
+        match within(WRITE_WAIT, stream.write(bytes)).await? {
+            0 => return Err(std::io::ErrorKind::WriteZero.into()),
+            written => bytes = &bytes[written..],
+        }
+    }
+    Ok(())
+}
+
 fn frame(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(&u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_le_bytes());
     out.extend_from_slice(&crc32fast::hash(bytes).to_le_bytes());
@@ -250,55 +265,6 @@ struct PeerConnection {
     greeting: Handshake,
     dialer: Dialer,
     links: Links,
-}
-
-/// Sends queued messages to a peer. Returns after [`IDLE`] without messages.
-async fn carry(way: PeerConnection, number: u64, mut parcels: Receiver<RaftMessage>, inbox: Inbox) {
-    let mut back_off = Duration::from_millis(20);
-    let mut stream = None;
-    let mut out = Vec::new();
-    while let Ok(Some(first)) = tokio::time::timeout(IDLE, parcels.recv()).await {
-        out.clear();
-        write_parcel(&mut out, &first);
-        while out.len() < WRITE_TOGETHER
-            && let Ok(parcel) = parcels.try_recv()
-        {
-            write_parcel(&mut out, &parcel);
-        }
-        let sent = async {
-            let mut open = match stream.take() {
-                Some(open) => open,
-                None => {
-                    let open = connect(&way.address, &way.greeting, &way.dialer).await?;
-                    way.links.sent(number, &way.address, None);
-                    open
-                }
-            };
-            let limit = WRITE_WAIT * u32::try_from(out.len().div_ceil(WRITE_TOGETHER)).unwrap_or(1);
-            within(limit, async {
-                open.write_all(&out).await?;
-                open.flush().await
-            })
-            .await?;
-            stream = Some(open);
-            Ok::<_, std::io::Error>(())
-        };
-        match sent.await {
-            Ok(()) => back_off = Duration::from_millis(20),
-            Err(error) => {
-                way.links.sent(number, &way.address, Some(error.to_string()));
-                inbox.offer(Request::Unreachable { number });
-                let pause = back_off.mul_f64(rand::random_range(0.5..1.5));
-                tokio::time::sleep(pause).await;
-                back_off = (back_off * 2).min(BACK_OFF_MAX);
-                // Messages that queued up meanwhile are outdated; raft sends them again.
-                while parcels.try_recv().is_ok() {}
-            }
-        }
-        if out.capacity() > 2 * WRITE_TOGETHER {
-            out = Vec::new();
-        }
-    }
 }
 
 fn write_parcel(out: &mut Vec<u8>, parcel: &RaftMessage) {
@@ -386,7 +352,7 @@ impl RaftReceiver {
                 self.overhear(&greeting, &parcel);
             }
             self.inbox.offer(Request::Step { parcel: Box::new(parcel), state: None, bytes: bytes.len() });
-            if bytes.capacity() > WRITE_TOGETHER {
+            if bytes.capacity() > BUFFER_KEPT {
                 bytes = Vec::new();
             }
         }

@@ -18,11 +18,18 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::{GREETING_MAX, Handshake, PeerConnection, RaftReceiver, connect, frame, read_frame, within, write_parcel};
+use super::{
+    GREETING_MAX, Handshake, PeerConnection, RaftReceiver, connect, frame, read_frame, within, write_parcel,
+    write_steadily,
+};
 use crate::Request;
 
-/// The size of a frame of the state.
+/// The state is encoded in pieces of this size. No frame may be larger.
 const PIECE: usize = 256 << 10;
+/// The size of the frames that are sent. One of them crosses a link of 16 kbit/s within [`STALL`].
+const FRAME: usize = 32 << 10;
+/// The longest time that is allowed for the network's buffers to drain.
+const DRAIN_MAX: Duration = Duration::from_secs(120);
 /// The time limit for one frame.
 const STALL: Duration = Duration::from_secs(20);
 /// The receiver must store a snapshot at least this fast.
@@ -39,6 +46,7 @@ pub(super) fn back_off(failures: u32) -> Duration {
 
 pub(super) async fn send(way: &PeerConnection, parcel: &RaftMessage, state: State) -> io::Result<()> {
     let mut stream = connect(&way.address, &way.greeting, &way.dialer).await?;
+    let began = tokio::time::Instant::now();
     let (frames, mut encoded) = mpsc::channel(2);
     let encoding = tokio::task::spawn_blocking(move || {
         let mut out = io::BufWriter::with_capacity(PIECE, FrameWriter(frames));
@@ -50,12 +58,14 @@ pub(super) async fn send(way: &PeerConnection, parcel: &RaftMessage, state: Stat
     within(STALL, stream.write_all(&out)).await?;
     while let Some(frame) = encoded.recv().await {
         bytes += frame.len() as u64;
-        within(STALL, stream.write_all(&frame)).await?;
+        write_steadily(&mut stream, &frame).await?;
     }
     encoding.await.map_err(io::Error::other)??;
     out.clear();
     frame(&mut out, &[]);
-    within(STALL + Duration::from_secs(bytes / STORED_BYTES_PER_SECOND), async {
+    // On a slow link, the last frames are still on their way.
+    let drain = began.elapsed().min(DRAIN_MAX);
+    within(STALL + drain + Duration::from_secs(bytes / STORED_BYTES_PER_SECOND), async {
         stream.write_all(&out).await?;
         stream.flush().await?;
         if stream.read_u8().await? == STORED {
@@ -139,7 +149,7 @@ impl RaftReceiver {
         let (data_dir, limits, meta) =
             (self.data_dir.clone(), self.limits, parcel.message.get_snapshot().get_metadata());
         let meta = SnapshotMeta { index: meta.index, term: meta.term };
-        let (frames, received) = mpsc::channel(2);
+        let (frames, received) = mpsc::channel(2 * PIECE / FRAME);
         let (answer, accepted) = oneshot::channel();
         let offer = Request::OfferSnapshot { parcel: Box::new(parcel.clone()), answer };
         let inbox = self.inbox.clone();
@@ -180,7 +190,7 @@ impl Write for FrameWriter {
         let (piece, mut out) = (&bytes[..bytes.len().min(PIECE)], Vec::new());
         // An empty frame would end the snapshot.
         if !piece.is_empty() {
-            frame(&mut out, piece);
+            piece.chunks(FRAME).for_each(|part| frame(&mut out, part));
             self.0.blocking_send(out).map_err(|_| io::ErrorKind::BrokenPipe)?;
         }
         Ok(piece.len())
@@ -212,7 +222,20 @@ impl Read for FrameReader {
 
 #[cfg(test)]
 mod tests {
-    use super::{Reception, back_off};
+    use std::io::Write;
+
+    use super::{FRAME, FrameWriter, PIECE, Reception, back_off, mpsc};
+    use crate::transport::{FRAME_HEAD, split_head};
+
+    #[test]
+    fn state_is_sent_in_small_frames() {
+        let (frames, mut encoded) = mpsc::channel(1);
+        FrameWriter(frames).write_all(&vec![7; PIECE]).unwrap();
+
+        let bytes = encoded.try_recv().unwrap();
+        let lengths = bytes.chunks(FRAME_HEAD + FRAME).map(|frame| split_head(*frame.first_chunk().unwrap()).0);
+        assert_eq!(lengths.collect::<Vec<_>>(), [FRAME; PIECE / FRAME]);
+    }
 
     #[test]
     fn later_leader_replaces_a_transfer_and_an_earlier_one_does_not() {
