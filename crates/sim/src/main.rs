@@ -88,6 +88,9 @@ fn cluster(flags: &[String]) -> Result<()> {
     let foundings = foundings.unwrap_or(3 * seeds);
     let (mut wrong, figures) = run_seeds(first, seeds, |seed| world::run(ClusterPlan::of_seed(seed)));
     println!("{seeds} seeds of clusters, from {first}:\n{figures}");
+    let (others, figures) = run_seeds(first, seeds, world::slow_link::run);
+    println!("{seeds} seeds of servers behind a slow link, from {first}:\n{figures}");
+    wrong.extend(others);
     let (others, figures) = run_seeds(first, foundings, |seed| founding::run(seed, Planted::Nothing));
     println!("{foundings} seeds of clusters that begin, from {first}:\n{figures}");
     wrong.extend(others);

@@ -78,6 +78,10 @@ pub enum Counter {
     /// Records of an agent that another client has removed from the catalog.
     RecordsLost,
     ServicesReaped,
+    /// Servers whose traffic was measured while they caught up over a slow link.
+    TransfersJudged,
+    BytesLacked,
+    BytesSent,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -85,7 +89,11 @@ pub struct Figures(BTreeMap<Counter, u64>);
 
 impl Figures {
     pub fn count(&mut self, what: Counter) {
-        *self.0.entry(what).or_default() += 1;
+        self.count_many(what, 1);
+    }
+
+    pub fn count_many(&mut self, what: Counter, count: u64) {
+        *self.0.entry(what).or_default() += count;
     }
 
     #[must_use]

@@ -2,6 +2,10 @@
 
 use crate::cluster::disk::SilentFault;
 
+/// 1 Gbit/s and 2 Mbit/s.
+const FAST_BYTES_PER_MS: u64 = 125_000;
+const SLOW_BYTES_PER_MS: u64 = 250;
+
 /// A deliberately planted bug, used to check that the invariants detect it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Planted {
@@ -236,6 +240,8 @@ pub struct Plan {
     pub rates: Rates,
     /// The maximum downtime of a server, in milliseconds.
     pub down_ms: u64,
+    /// The bandwidth of each link, in each direction.
+    pub bytes_per_ms: u64,
     pub planted: Planted,
     /// Whether clients also use the history and TTLs of keys.
     pub keeps_keys: bool,
@@ -263,9 +269,15 @@ impl Plan {
             seconds: 40,
             rates,
             down_ms,
+            bytes_per_ms: if seed % 7 == 4 { SLOW_BYTES_PER_MS } else { FAST_BYTES_PER_MS },
             planted: Planted::Nothing,
             keeps_keys: seed.is_multiple_of(2),
         }
+    }
+
+    /// Three servers on fast links, without faults.
+    pub(crate) fn calm(seed: u64) -> Self {
+        Plan::of_planted(Planted::Nothing, seed)
     }
 
     /// A plan with a planted bug and the faults that expose it.
@@ -296,6 +308,7 @@ impl Plan {
             clients,
             seconds: 15,
             down_ms: 3000,
+            bytes_per_ms: FAST_BYTES_PER_MS,
             keeps_keys: false,
             ..Plan::of_seed(seed)
         }

@@ -8,8 +8,10 @@ mod clients;
 mod ending;
 mod faults;
 mod kept_keys;
+mod links;
 mod losses;
 mod servers;
+pub mod slow_link;
 mod versions;
 
 use std::cmp::Reverse;
@@ -255,6 +257,7 @@ struct World {
     dice: StdRng,
     servers: Vec<Server>,
     clients: Vec<Client>,
+    links: BTreeMap<(usize, usize), links::Link>,
     due: BinaryHeap<Reverse<(u64, u64)>>,
     deliveries: BTreeMap<u64, Delivery>,
     next_delivery: u64,
@@ -308,6 +311,7 @@ impl World {
             dice,
             servers,
             clients: (0..plan.clients).map(|_| Client::default()).collect(),
+            links: BTreeMap::new(),
             due: BinaryHeap::new(),
             deliveries: BTreeMap::new(),
             next_delivery: 0,
@@ -375,6 +379,7 @@ impl World {
         if !self.quiet {
             self.make_trouble();
         }
+        self.transmit();
         self.deliver();
         for at in 0..self.servers.len() {
             self.run_server(at);

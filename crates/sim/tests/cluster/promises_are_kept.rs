@@ -45,6 +45,14 @@ fn servers_with_lost_damaged_and_old_disks_are_repaired() {
 }
 
 #[test]
+fn server_behind_a_slow_link_gets_the_data_once() {
+    let (wrong, figures) = run_seeds(1, world::slow_link::CASES, world::slow_link::run);
+    assert_eq!(wrong, [], "{figures}");
+    assert_eq!(figures.of(Counter::TransfersJudged), 24, "{figures}");
+    assert_eq!(figures.of(Counter::SnapshotsInstalled), 12, "{figures}");
+}
+
+#[test]
 fn history_is_exact_and_no_key_expires_early() {
     let plan = |seed: u64| {
         let usual = Plan { clients: 2, keeps_keys: true, ..Plan::of_seed(seed) };

@@ -13,6 +13,7 @@ pub mod recovery;
 pub mod sessions;
 pub mod stale;
 pub mod tolerance;
+pub mod traffic;
 pub mod watches;
 
 /// `Err` describes the violated guarantee.

@@ -67,7 +67,7 @@ impl World {
         }
     }
 
-    fn pass(&mut self, span: u64) {
+    pub(super) fn pass(&mut self, span: u64) {
         let end = self.now + span.max(SECOND);
         while self.now < end && self.breaches.is_empty() {
             self.step();

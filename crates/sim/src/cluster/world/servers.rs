@@ -330,18 +330,19 @@ impl World {
                 }
                 continue;
             }
-            let copies = if outgoing.state.is_none() && self.dice.random_bool(0.01) { 2 } else { 1 };
+
+            let size = bytes.len() + outgoing.state.as_ref().map_or(0, |state| bytes_of(state).len());
+            let link = self.links.entry((at, to)).or_default();
+            let may_repeat = outgoing.state.is_none() && link.delay_ms.is_none();
+            let copies = if may_repeat && self.dice.random_bool(0.01) { 2 } else { 1 };
             for _ in 0..copies {
                 let delay = match self.dice.random_range(0..100) {
                     0 => self.dice.random_range(50..400),
                     1..10 => self.dice.random_range(5..50),
                     _ => self.dice.random_range(0..4),
                 };
-                let due = self.now + later + delay * MILLISECOND;
-                self.next_delivery += 1;
                 let delivery = Delivery { to, from: at, parcel: parcel.clone(), state: outgoing.state.clone() };
-                self.deliveries.insert(self.next_delivery, delivery);
-                self.due.push(Reverse((due, self.next_delivery)));
+                link.push(delivery, size, later + link.delay_ms.unwrap_or(delay) * MILLISECOND);
             }
         }
     }
