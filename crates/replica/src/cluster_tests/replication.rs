@@ -1,9 +1,9 @@
 //! Appends and heartbeats that are lost, late or overtaken.
 
-use raft::eraftpb::MessageType;
+use raft::eraftpb::{Message, MessageType};
 
 use super::{Pool, set};
-use crate::{Channel, ProposalId, RaftMessage};
+use crate::{Channel, LeaderNote, ProposalId, RaftMessage};
 
 /// A settled cluster, and its followers.
 fn settled(ids: &[&str]) -> (Pool, Vec<u64>) {
@@ -72,6 +72,19 @@ fn overtaken_entries_are_sent_once_and_prove_no_loss() {
     }
     exchange(&mut pool, is_late);
     assert!(pool.agree());
+}
+
+#[test]
+fn heartbeat_that_contradicts_a_committed_entry_discards_nothing() {
+    let (mut pool, followers) = settled(&["a", "b", "c"]);
+    let mut message = Message { to: followers[0], from: followers[1], term: 9, commit: 1, ..Message::default() };
+    message.set_msg_type(MessageType::MsgHeartbeat);
+    LeaderNote { committed: 1, acknowledged_term: 8, grant: None }.write(&mut message);
+
+    let follower = pool.replicas.get_mut(&followers[0]).unwrap();
+    let before = follower.stats();
+    follower.step(RaftMessage { cluster: 7, message, ..RaftMessage::default() }, None, pool.now).unwrap();
+    assert_eq!(follower.stats(), before);
 }
 
 #[test]

@@ -8,10 +8,16 @@ use raft::eraftpb::{Message, MessageType};
 use super::hello::{Account, Hello, HistoryNote};
 use super::lineage::Relation;
 use super::rule;
-use crate::{Moment, RaftMessage, Replica};
+use crate::{Channel, LeaderNote, Moment, RaftMessage, Replica};
 
 fn is_from_leader(message: &Message) -> bool {
     matches!(message.get_msg_type(), MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot)
+}
+
+/// The index and the term of the entry that a heartbeat commits. After an empty probe, only this shows a conflict.
+fn acknowledged_entry(message: &Message) -> Option<(u64, u64)> {
+    let note = LeaderNote::read(message).filter(|_| message.get_msg_type() == MessageType::MsgHeartbeat)?;
+    (note.acknowledged_term != 0).then_some((message.commit, note.acknowledged_term))
 }
 
 impl Replica {
@@ -65,9 +71,10 @@ impl Replica {
         let log = &self.node.raft.raft_log;
         let committed =
             log.first_index()..=log.committed.max(self.configuration().lineage.through).min(log.last_index());
-        let entries = message.entries.iter().filter(|_| message.term >= self.node.raft.term);
-        let mut known = entries.filter(|entry| committed.contains(&entry.index));
-        known.find(|entry| log.term(entry.index).is_ok_and(|own| own != entry.term)).map(|entry| entry.index)
+        let entries = message.entries.iter().map(|entry| (entry.index, entry.term));
+        let named = acknowledged_entry(message).into_iter().chain(entries);
+        let mut known = named.filter(|(index, _)| message.term >= self.node.raft.term && committed.contains(index));
+        known.find(|(index, term)| log.term(*index).is_ok_and(|own| own != *term)).map(|(index, _)| index)
     }
 
     fn is_of_own_history(&mut self, parcel: &RaftMessage) -> bool {
@@ -116,6 +123,13 @@ impl Replica {
         let tip = own.lineage.tip();
         let contact = self.histories.contacts.get(&message.to);
         let lacks_epoch = contact.is_none_or(|known| known.tip.is_some_and(|its| its.0 < tip.0 && its.1 != tip.1));
+
+        // The lineage in each heartbeat would fill a slow link. The peer can only compare the part that it has anyway.
+        let is_brief = lacks_epoch && self.is_receiving(message.to) && Channel::of(&message) != Channel::Snapshot;
+        if let Some(its) = contact.and_then(|known| known.tip).filter(|_| is_brief) {
+            let history = Some(HistoryNote(own.lineage.tip_at(its.0), None));
+            return RaftMessage { cluster: own.cluster, message, configuration: None, history };
+        }
 
         let configuration = lacks_epoch.then(|| own.clone());
         RaftMessage { cluster: own.cluster, message, configuration, history: Some(HistoryNote(tip, None)) }

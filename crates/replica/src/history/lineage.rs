@@ -61,6 +61,11 @@ impl Lineage {
         Tip(self.through, self.spans.last().map_or(UNKNOWN, |(_, epoch)| *epoch))
     }
 
+    /// The tip that this lineage had at an earlier index.
+    pub(crate) fn tip_at(&self, index: u64) -> Tip {
+        Tip(index, self.epoch_at(index).unwrap_or(UNKNOWN))
+    }
+
     fn epoch_at(&self, index: u64) -> Option<u64> {
         let span = self.spans.partition_point(|(first, _)| *first <= index).checked_sub(1)?;
         Some(self.spans[span].1).filter(|epoch| *epoch != UNKNOWN && index <= self.through)
