@@ -7,7 +7,7 @@ use sim::cluster::{founding, mistakes, upkeep, world};
 
 #[test]
 fn no_seed_breaks_a_promise() {
-    let (wrong, figures) = run_seeds(1, 4, |seed| world::run(Plan { seconds: 15, ..Plan::of_seed(seed) }));
+    let (wrong, figures) = run_seeds(1, 6, |seed| world::run(Plan { seconds: 15, ..Plan::of_seed(seed) }));
     assert_eq!(wrong, [], "{figures}");
     // Make sure that the runs actually exercised these events.
     for what in [

@@ -20,6 +20,9 @@ const LAGGARDS: [Laggard; 4] = [Laggard::New, Laggard::Voter, Laggard::NeededVot
 pub const CASES: u64 = (2 * LINKS.len() * LAGGARDS.len()) as u64;
 /// The link needs this long for the data.
 const DATA_MS: u64 = 6000;
+/// The leadership moves away and back this often, so that the laggard lacks some epochs too.
+const RETURNS: usize = 4;
+const HAND_OVER_MS: u64 = 200;
 const WRITE_EVERY_MS: u64 = 200;
 
 /// The server that catches up.
@@ -107,6 +110,10 @@ impl World {
         }
         let pause = self.dice.random_range(SECOND..2 * SECOND);
         self.pass(pause);
+        for _ in 0..RETURNS {
+            self.pass_leadership(leader, (leader + 2) % 3)?;
+            self.pass_leadership((leader + 2) % 3, leader)?;
+        }
 
         if case.by_snapshot {
             let meta = self.running(leader)?.snapshot_meta();
@@ -157,6 +164,15 @@ impl World {
         let size = data.len() as u64;
         self.running(leader)?.propose(ProposalId(0), data)?;
         Ok(size)
+    }
+
+    fn pass_leadership(&mut self, leader: usize, heir: usize) -> Result<(), Error> {
+        let heir = self.servers[heir].id.clone();
+        self.running(leader)?.hand_over(&heir)?;
+        for _ in 0..HAND_OVER_MS {
+            self.step();
+        }
+        Ok(())
     }
 
     fn keep_down(&mut self, at: usize) {
