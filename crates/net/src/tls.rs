@@ -6,9 +6,11 @@
 
 mod any_certificate;
 mod cbc;
+mod configs;
 pub mod enrolled;
 mod error;
 mod identity;
+mod issuers;
 pub mod mesh;
 mod p521;
 pub mod rpc;
@@ -26,6 +28,7 @@ use any_certificate::AnyCertificate;
 use arc_swap::ArcSwap;
 use error::x509_text;
 use p521::P521;
+use rustls::client::ResolvesClientCert;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::{CryptoProvider, SupportedKxGroup, aws_lc_rs};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -148,24 +151,19 @@ impl Settings {
             provider.cipher_suites.extend(cbc::suites());
         }
         let provider = Arc::new(provider);
-        let versions: &[_] = if self.is_tls13_only { &[&rustls::version::TLS13] } else { rustls::DEFAULT_VERSIONS };
-        let builder =
-            rustls::ClientConfig::builder_with_provider(Arc::clone(&provider)).with_protocol_versions(versions)?;
         let verifier: Arc<dyn ServerCertVerifier> = if self.skip_verify {
             Arc::new(AnyCertificate)
         } else {
-            Arc::new(GoVerifier::new(self.roots()?, provider)?)
+            Arc::new(GoVerifier::new(self.roots()?, Arc::clone(&provider))?)
         };
-        let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
-        let config = match (&self.cert_file, &self.key_file) {
-            (None, None) => match &self.identity_pem {
-                Some(identity) => builder.with_client_cert_resolver(identity.parse()?),
-                None => builder.with_no_client_auth(),
-            },
-            (Some(cert), Some(key)) => builder.with_client_cert_resolver(read_identity(cert, key)?),
+        let identity: Option<Arc<dyn ResolvesClientCert>> = match (&self.cert_file, &self.key_file, &self.identity_pem)
+        {
+            (None, None, None) => None,
+            (None, None, Some(identity)) => Some(identity.parse()?),
+            (Some(cert), Some(key), _) => Some(read_identity(cert, key)?),
             _ => return Err(SettingsError::HalfIdentity),
         };
-        Ok(Arc::new(config))
+        Ok(Arc::new(configs::client(provider, versions(self.is_tls13_only), verifier, identity)?))
     }
 
     #[expect(clippy::disallowed_methods, reason = "runs at start-up, or in a lane")]

@@ -7,17 +7,15 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use rustls::client::Resumption;
 use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use super::identity::private_key;
 use super::rpc::AnyName;
-use super::verifier::GoVerifier;
-use super::{SettingsError, certificates, provider, versions};
+use super::verifier::{GoClientVerifier, GoVerifier};
+use super::{SettingsError, certificates, configs, provider, versions};
 
 /// The certificate of a service, and the roots that it trusts.
 #[derive(Clone)]
@@ -32,23 +30,19 @@ impl MeshTls {
         let (roots, chain, provider) =
             (certificates(roots.as_bytes()), certificates(chain.as_bytes()), provider(&[], &[]));
         let key = private_key(key.as_bytes()).map_err(|reason| SettingsError::Identity(reason.to_owned()))?;
-        let mut store = RootCertStore::empty();
-        store.add_parsable_certificates(roots.iter().cloned());
-        let clients = WebPkiClientVerifier::builder_with_provider(Arc::new(store), Arc::clone(&provider)).build();
-        let mut server = ServerConfig::builder_with_provider(Arc::clone(&provider))
-            .with_protocol_versions(versions(false))?
-            .with_client_cert_verifier(clients.map_err(|error| SettingsError::Identity(error.to_string()))?)
-            .with_single_cert(chain.clone(), key.clone_key())?;
-        let servers = AnyName::new(GoVerifier::new(roots, Arc::clone(&provider))?);
-        let mut client = ClientConfig::builder_with_provider(provider)
-            .with_protocol_versions(versions(false))?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(servers))
-            .with_client_auth_cert(chain, key)?;
-        // A resumed session could outlive the certificate that it began with.
-        server.session_storage = Arc::new(NoServerSessionStorage {});
-        server.send_tls13_tickets = 0;
-        client.resumption = Resumption::disabled();
+        let identity = Arc::new(SingleCertAndKey::from(CertifiedKey::from_der(chain, key, &provider)?));
+
+        let clients = Arc::new(GoClientVerifier::new(roots.clone(), Arc::clone(&provider))?);
+        let server = configs::server(
+            Arc::clone(&provider),
+            versions(false),
+            clients,
+            Arc::<SingleCertAndKey>::clone(&identity),
+        )?;
+
+        let servers = Arc::new(AnyName::new(GoVerifier::new(roots, Arc::clone(&provider))?));
+        let client = configs::client(provider, versions(false), servers, Some(identity))?;
+
         Ok(MeshTls { acceptor: Arc::new(server).into(), connector: Arc::new(client).into() })
     }
 

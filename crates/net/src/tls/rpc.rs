@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::client::{ResolvesClientCert, verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, RootCertStore, ServerConnection, SignatureScheme};
@@ -26,7 +26,9 @@ use super::enrolled::{Part, is_client_agent};
 use super::error::x509_text;
 use super::verifier::{GoVerifier, is_root, may_be_root};
 use super::version_1::Version1;
-use super::{SettingsError, TlsError, authorities, certificates, provider, read_identity, server, versions};
+use super::{
+    SettingsError, TlsError, authorities, certificates, configs, issuers, provider, read_identity, server, versions,
+};
 
 /// TLS settings for RPC.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -123,11 +125,7 @@ impl Settings {
             ecdh_curves: self.ecdh_curves.clone(),
             alpn: Vec::new(),
         };
-        // Sessions are few and long-lived, so resumption is disabled. Write-only peers such as raft would never read a
-        // session ticket, and closing a socket with unread data resets the connection.
-        let mut config = settings.read(part)?;
-        config.send_tls13_tickets = 0;
-        Ok(Some(TlsAcceptor::from(Arc::new(config))))
+        Ok(Some(TlsAcceptor::from(Arc::new(settings.read(part)?))))
     }
 
     fn connector(&self, checks_name: bool, part: &Part) -> Result<TlsConnector, SettingsError> {
@@ -145,15 +143,12 @@ impl Settings {
             // Compat: `auto_encrypt` works without a CA file. The configuration warns about this.
             None => Arc::new(AnyCertificate),
         };
-        let builder = rustls::ClientConfig::builder_with_provider(provider)
-            .with_protocol_versions(versions(self.is_tls13_only))?
-            .dangerous()
-            .with_custom_certificate_verifier(verifier);
-        let config = match (part, &self.identity) {
-            (Part::Client { identity, .. }, _) => builder.with_client_cert_resolver(Arc::new(identity.clone())),
-            (_, None) => builder.with_no_client_auth(),
-            (_, Some((cert, key))) => builder.with_client_cert_resolver(read_identity(cert, key)?),
+        let identity: Option<Arc<dyn ResolvesClientCert>> = match (part, &self.identity) {
+            (Part::Client { identity, .. }, _) => Some(Arc::new(identity.clone())),
+            (_, None) => None,
+            (_, Some((cert, key))) => Some(read_identity(cert, key)?),
         };
+        let config = configs::client(provider, versions(self.is_tls13_only), verifier, identity)?;
         Ok(TlsConnector::from(Arc::new(config)))
     }
 }
@@ -343,8 +338,7 @@ pub(super) struct AnyName {
 
 impl AnyName {
     pub(super) fn new(by_name: GoVerifier) -> AnyName {
-        let mut authorities = RootCertStore::empty();
-        authorities.add_parsable_certificates(by_name.roots.iter().cloned());
+        let authorities = issuers::anchors(&by_name.roots);
         AnyName { by_name, authorities }
     }
 }
@@ -359,6 +353,7 @@ impl ServerCertVerifier for AnyName {
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
         let (roots, algorithms) = (&self.authorities, self.by_name.algorithms.all);
+        let intermediates = &issuers::among(intermediates);
         let verdict = match Version1::parse(end_entity) {
             Some(old) => old.verify(KeyUsage::server_auth(), roots, intermediates, now, algorithms),
             None => {
@@ -368,7 +363,7 @@ impl ServerCertVerifier for AnyName {
         };
         if may_be_root(&verdict) {
             // As with name verification, a directly trusted certificate needs no issuer.
-            let is_trusted = is_root(&self.by_name.roots, end_entity, |purposes| purposes.server_auth);
+            let is_trusted = is_root(&self.by_name.roots, end_entity, now, |purposes| purposes.server_auth)?;
             return is_trusted.then(ServerCertVerified::assertion).ok_or(CertificateError::UnknownIssuer.into());
         }
         verdict.map(|()| ServerCertVerified::assertion())

@@ -9,13 +9,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoClientAuth, ResolvesServerCert};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::enrolled::{AgentVerifier, IssuedIdentity, Part};
 use super::verifier::GoClientVerifier;
-use super::{SettingsError, authorities, provider, read_identity, versions};
+use super::{SettingsError, authorities, configs, provider, read_identity, versions};
 
 /// The certificate of a listener, and what it requires of clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -50,22 +52,22 @@ impl Settings {
 
     pub(super) fn read(&self, part: &Part) -> Result<rustls::ServerConfig, SettingsError> {
         let provider = provider(&self.cipher_suites, &self.ecdh_curves);
-        let builder = rustls::ServerConfig::builder_with_provider(Arc::clone(&provider))
-            .with_protocol_versions(versions(self.is_tls13_only))?;
-        let builder = if self.verify_incoming {
+        let verifier: Arc<dyn ClientCertVerifier> = if self.verify_incoming {
             let roots = authorities(self.ca_file.as_deref(), self.ca_path.as_deref())?;
-            let configured = GoClientVerifier::new(roots, provider)?;
-            builder.with_client_cert_verifier(match part {
+            let configured = GoClientVerifier::new(roots, Arc::clone(&provider))?;
+            match part {
                 Part::Server(mesh) => Arc::new(AgentVerifier { configured, mesh: mesh.clone() }),
                 _ => Arc::new(configured),
-            })
+            }
         } else {
-            builder.with_no_client_auth()
+            Arc::new(NoClientAuth)
         };
-        let mut config = builder.with_cert_resolver(match part {
+        let identity: Arc<dyn ResolvesServerCert> = match part {
             Part::Client { identity, .. } => Arc::new(identity.clone()),
             _ => read_identity(&self.cert_file, &self.key_file)?,
-        });
+        };
+
+        let mut config = configs::server(provider, versions(self.is_tls13_only), verifier, identity)?;
         config.alpn_protocols.clone_from(&self.alpn);
         Ok(config)
     }

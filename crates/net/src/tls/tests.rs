@@ -1,5 +1,7 @@
 //! Handshakes with unusual peers: old certificates, old cipher suites, authorities as clients.
 
+mod trust;
+
 use std::sync::Arc;
 
 use rcgen::{

@@ -1,7 +1,8 @@
 //! Verifies certificates with rustls, and accepts the exceptions that Go's `crypto/x509` accepts.
 //!
 //! Invariants: a certificate that is itself among the authorities is trusted, even if it is marked as an authority,
-//! for the purposes that it names and as long as it is valid.
+//! for the purposes that it names and as long as it is valid. It vouches for others only if it may issue them
+//! (`issuers.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use rustls::server::{ParsedCertificate, VerifierBuilderError, WebPkiClientVerifier};
 use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, RootCertStore, SignatureScheme,
 };
@@ -20,14 +21,14 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::ExtendedKeyUsage;
 use x509_parser::time::ASN1Time;
 
-use super::SettingsError;
 use super::version_1::{Version1, readable};
+use super::{SettingsError, issuers};
 use crate::dial::is_domain_name;
 
 /// Verifies servers.
 #[derive(Debug)]
 pub(super) struct GoVerifier {
-    /// Absent when there is no root at all: then nothing can be trusted.
+    /// Absent if no root may issue certificates.
     webpki: Option<Arc<WebPkiServerVerifier>>,
     pub(super) roots: Vec<CertificateDer<'static>>,
     pub(super) algorithms: WebPkiSupportedAlgorithms,
@@ -38,8 +39,7 @@ impl GoVerifier {
         roots: Vec<CertificateDer<'static>>,
         provider: Arc<CryptoProvider>,
     ) -> Result<GoVerifier, SettingsError> {
-        let mut store = RootCertStore::empty();
-        store.add_parsable_certificates(roots.iter().cloned());
+        let store = issuers::anchors(&roots);
         let algorithms = provider.signature_verification_algorithms;
         let webpki = if store.is_empty() {
             None
@@ -63,9 +63,10 @@ impl ServerCertVerifier for GoVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         refuse_nameless(end_entity, server_name, now)?;
+        let intermediates = &issuers::among(intermediates);
         let verdict = match &self.webpki {
             Some(webpki) => webpki.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now),
-            None => Err(CertificateError::UnknownIssuer.into()),
+            None => Err(without_issuer(end_entity, now)),
         };
         // rustls refuses a certificate that is marked as an authority before it checks the name. Go checks the name
         // first, then the chain, and accepts a certificate that is itself a root.
@@ -73,7 +74,7 @@ impl ServerCertVerifier for GoVerifier {
             return verdict;
         }
         rustls::client::verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)?;
-        if is_root(&self.roots, end_entity, |purposes| purposes.server_auth) {
+        if is_root(&self.roots, end_entity, now, |purposes| purposes.server_auth)? {
             return Ok(ServerCertVerified::assertion());
         }
         verdict.map_err(as_unknown_issuer)
@@ -105,7 +106,10 @@ impl ServerCertVerifier for GoVerifier {
 /// Verifies clients (`verify_incoming`).
 #[derive(Debug)]
 pub(super) struct GoClientVerifier {
-    webpki: Arc<dyn ClientCertVerifier>,
+    /// Absent if no root may issue certificates.
+    webpki: Option<Arc<dyn ClientCertVerifier>>,
+    /// The names of all roots. A client chooses its certificate by them.
+    hints: Vec<DistinguishedName>,
     roots: Vec<CertificateDer<'static>>,
     store: Arc<RootCertStore>,
     algorithms: WebPkiSupportedAlgorithms,
@@ -116,19 +120,24 @@ impl GoClientVerifier {
         roots: Vec<CertificateDer<'static>>,
         provider: Arc<CryptoProvider>,
     ) -> Result<GoClientVerifier, SettingsError> {
-        let mut store = RootCertStore::empty();
-        store.add_parsable_certificates(roots.iter().cloned());
-        let (store, algorithms) = (Arc::new(store), provider.signature_verification_algorithms);
-        let webpki = WebPkiClientVerifier::builder_with_provider(Arc::clone(&store), provider)
-            .build()
-            .map_err(|error| SettingsError::Identity(error.to_string()))?;
-        Ok(GoClientVerifier { webpki, roots, store, algorithms })
+        let mut trusted = RootCertStore::empty();
+        trusted.add_parsable_certificates(roots.iter().cloned());
+
+        let store = Arc::new(issuers::anchors(&roots));
+        let algorithms = provider.signature_verification_algorithms;
+        let webpki = match WebPkiClientVerifier::builder_with_provider(Arc::clone(&store), provider).build() {
+            Ok(webpki) => Some(webpki),
+            Err(VerifierBuilderError::NoRootAnchors) if !trusted.is_empty() => None,
+            Err(error) => return Err(SettingsError::Identity(error.to_string())),
+        };
+
+        Ok(GoClientVerifier { webpki, hints: trusted.subjects(), roots, store, algorithms })
     }
 }
 
 impl ClientCertVerifier for GoClientVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.webpki.root_hint_subjects()
+        &self.hints
     }
 
     fn verify_client_cert(
@@ -137,16 +146,18 @@ impl ClientCertVerifier for GoClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verdict = match Version1::parse(end_entity) {
-            Some(old) => old
+        let intermediates = &issuers::among(intermediates);
+        let verdict = match (Version1::parse(end_entity), &self.webpki) {
+            (Some(old), _) => old
                 .verify(KeyUsage::client_auth(), &self.store, intermediates, now, self.algorithms.all)
                 .map(|()| ClientCertVerified::assertion()),
-            None => self.webpki.verify_client_cert(end_entity, intermediates, now),
+            (None, Some(webpki)) => webpki.verify_client_cert(end_entity, intermediates, now),
+            (None, None) => Err(without_issuer(end_entity, now)),
         };
         if !may_be_root(&verdict) {
             return verdict;
         }
-        if is_root(&self.roots, end_entity, |purposes| purposes.client_auth) {
+        if is_root(&self.roots, end_entity, now, |purposes| purposes.client_auth)? {
             return Ok(ClientCertVerified::assertion());
         }
         verdict.map_err(as_unknown_issuer)
@@ -158,7 +169,7 @@ impl ClientCertVerifier for GoClientVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.webpki.verify_tls12_signature(message, &readable(cert), dss)
+        rustls::crypto::verify_tls12_signature(message, &readable(cert), dss, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -167,34 +178,68 @@ impl ClientCertVerifier for GoClientVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.webpki.verify_tls13_signature(message, &readable(cert), dss)
+        rustls::crypto::verify_tls13_signature(message, &readable(cert), dss, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.webpki.supported_verify_schemes()
+        self.algorithms.supported_schemes()
     }
 }
 
-/// Whether a certificate may have been refused only because it is itself an authority. Its validity period is checked
-/// by then.
+/// Whether this refusal does not apply to a certificate that is itself trusted. Such a certificate may be an authority,
+/// and needs no issuer. Its signature seems wrong if another root has the name of its issuer.
 pub(super) fn may_be_root<T>(verdict: &Result<T, Error>) -> bool {
-    matches!(verdict, Err(Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::Other(_))))
+    matches!(
+        verdict,
+        Err(Error::InvalidCertificate(
+            CertificateError::UnknownIssuer
+                | CertificateError::BadSignature
+                | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. }
+                | CertificateError::Other(_)
+        ))
+    )
 }
 
 /// Whether a certificate is itself one of these roots and allows the given key usage. One that lists no usages allows
-/// all.
+/// all. Fails for a root that is not valid now.
 pub(super) fn is_root(
     roots: &[CertificateDer<'static>],
     certificate: &CertificateDer<'_>,
+    now: UnixTime,
     serves: impl Fn(&ExtendedKeyUsage<'_>) -> bool,
-) -> bool {
-    let is_known = roots.iter().any(|root| root.as_ref() == certificate.as_ref());
-    is_known
-        && parsed(certificate).is_some_and(|certificate| match certificate.extended_key_usage() {
-            Ok(None) => true,
-            Ok(Some(purposes)) => purposes.value.any || serves(purposes.value),
-            Err(_) => false,
-        })
+) -> Result<bool, Error> {
+    let known = roots.iter().find(|root| root.as_ref() == certificate.as_ref());
+    let Some(root) = known.and_then(parsed) else { return Ok(false) };
+    check_period(&root, now)?;
+
+    Ok(match root.extended_key_usage() {
+        Ok(None) => true,
+        Ok(Some(purposes)) => purposes.value.any || serves(purposes.value),
+        Err(_) => false,
+    })
+}
+
+/// The refusal if no root may issue certificates. Like Go, it names a wrong period first.
+fn without_issuer(certificate: &CertificateDer<'_>, now: UnixTime) -> Error {
+    let wrong_period = parsed(certificate).and_then(|certificate| check_period(&certificate, now).err());
+    wrong_period.unwrap_or_else(|| CertificateError::UnknownIssuer.into())
+}
+
+fn check_period(certificate: &X509Certificate<'_>, now: UnixTime) -> Result<(), Error> {
+    let moment = |time: ASN1Time| {
+        let seconds = u64::try_from(time.timestamp()).unwrap_or(0);
+        UnixTime::since_unix_epoch(Duration::from_secs(seconds))
+    };
+    let not_before = moment(certificate.validity().not_before);
+    let not_after = moment(certificate.validity().not_after);
+
+    if now < not_before {
+        return Err(CertificateError::NotValidYetContext { time: now, not_before }.into());
+    }
+    if now > not_after {
+        return Err(CertificateError::ExpiredContext { time: now, not_after }.into());
+    }
+    Ok(())
 }
 
 /// Go has this error for everything that is wrong with a chain.
@@ -213,17 +258,7 @@ fn refuse_nameless(end_entity: &CertificateDer<'_>, name: &ServerName<'_>, now: 
     if !matches!(certificate.subject_alternative_name(), Ok(None)) {
         return Ok(());
     }
-    let moment = |time: ASN1Time| {
-        let seconds = u64::try_from(time.timestamp()).unwrap_or(0);
-        UnixTime::since_unix_epoch(Duration::from_secs(seconds))
-    };
-    let (not_before, not_after) = (moment(certificate.validity().not_before), moment(certificate.validity().not_after));
-    if now < not_before {
-        return Err(CertificateError::NotValidYetContext { time: now, not_before }.into());
-    }
-    if now > not_after {
-        return Err(CertificateError::ExpiredContext { time: now, not_after }.into());
-    }
+    check_period(&certificate, now)?;
     let mut common_names = certificate.subject().iter_common_name().filter_map(|name| name.as_str().ok());
     if matches!(name, ServerName::DnsName(_)) && common_names.any(is_domain_name) {
         return Err(CertificateError::Other(OtherError(Arc::new(CommonNameOnly))).into());

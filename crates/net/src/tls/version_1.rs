@@ -106,4 +106,4 @@ fn sequence<'a>(elements: impl Iterator<Item = &'a Vec<u8>>) -> Vec<u8> {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

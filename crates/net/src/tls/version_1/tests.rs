@@ -29,7 +29,7 @@ fn authority(name: &str, parent: Option<&Authority>) -> Authority {
 }
 
 /// The certificate without its version and extensions, signed again, as PEM.
-fn as_version_1(certificate: &[u8], signer: &KeyPair) -> String {
+pub(in crate::tls) fn as_version_1(certificate: &[u8], signer: &KeyPair) -> String {
     let [signed, algorithm, _] = elements(certificate).unwrap();
     let [_version, fields @ .., _extensions] = elements::<{ FIELDS + 2 }>(&signed).unwrap();
     let signed = sequence(fields.iter());
