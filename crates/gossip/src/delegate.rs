@@ -1,5 +1,6 @@
 //! The interface between memberlist and the layer above it (Serf, or a test).
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -45,6 +46,14 @@ pub trait Delegate {
     fn allow_merge(&mut self, peers: &[Node]) -> Result<(), String>;
     /// Decides whether this member may be in the pool.
     fn allow_alive(&mut self, peer: &Node) -> Result<(), String>;
+    /// The members of a push/pull that belong to another pool, by name. Fails if the sender itself does.
+    fn foreign_members(&self, _peers: &[Node]) -> Result<BTreeSet<String>, String> {
+        Ok(BTreeSet::new())
+    }
+    /// Fails if a member that a packet reports as alive belongs to another pool.
+    fn allow_rumour(&self, _peer: &Node) -> Result<(), String> {
+        Ok(())
+    }
     fn joined(&mut self, now: Now, node: &Node, outputs: &mut Vec<Output>);
     /// Died (`NodeState::Dead`) or left (`NodeState::Left`).
     fn left(&mut self, now: Now, node: &Node, outputs: &mut Vec<Output>);

@@ -3,13 +3,13 @@
 //! Invariants: at most [`EXCHANGES_MAX`] of our exchanges are running, and at most as many join results are kept. The
 //! peers of a join are contacted one after another, so each gets what we learned from the ones before it.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::message::{Ack, PushPull, PushedNode, Stream};
+use super::message::{Ack, Ping, PushPull, PushedNode, Stream};
 use super::{Config, ExchangeId, Level, Memberlist, SendError, Turn, peer_of};
 use crate::delegate::{Delegate, Node, NodeState};
 use crate::io::{ExchangeError, Now, Output, Peer, StreamId};
@@ -246,6 +246,10 @@ impl Memberlist {
                 }
                 return;
             }
+            Ok(Stream::Ping(ping)) if self.is_from_stranger(turn.now, &ping) => {
+                turn.outputs.push(Output::Hangup { stream });
+                return;
+            }
             Ok(Stream::Ping(ping)) if ping.node.is_empty() || ping.node == self.config.name => {
                 let message = Stream::Ack(Ack { seq_no: ping.seq_no, ..Ack::default() }).encode();
                 turn.outputs.push(Output::Answer { stream, message });
@@ -326,17 +330,32 @@ impl Memberlist {
         }
     }
 
-    fn merge_state<D: Delegate>(&mut self, turn: &mut Turn<'_, D>, theirs: PushPull) -> Result<(), String> {
+    fn merge_state<D: Delegate>(&mut self, turn: &mut Turn<'_, D>, mut theirs: PushPull) -> Result<(), String> {
         self.verify_versions(&theirs.nodes)?;
+        let peers: Vec<Node> = theirs.nodes.iter().filter_map(|node| self.as_node(node)).collect();
         if theirs.join {
-            let peers: Vec<Node> = theirs.nodes.iter().filter_map(|node| self.as_node(node)).collect();
             turn.delegate.allow_merge(&peers)?;
         }
+
+        let foreign = turn.delegate.foreign_members(&peers).inspect_err(|_| self.note_strangers(turn.now, &peers))?;
+        theirs.nodes.retain(|node| !foreign.contains(&node.name));
+
         self.merge(turn, theirs.nodes);
         if !theirs.user_state.is_empty() {
             turn.delegate.merge_remote_state(turn.now, &theirs.user_state, theirs.join, turn.outputs);
         }
         Ok(())
+    }
+
+    fn note_strangers(&mut self, now: Now, peers: &[Node]) {
+        let own: BTreeSet<_> =
+            self.roster.iter().filter(|entry| !entry.gone()).map(|entry| entry.node.address).collect();
+        let live = peers.iter().filter(|peer| matches!(peer.state, NodeState::Alive | NodeState::Suspect));
+        self.strangers.add(now, live.map(|peer| peer.address).filter(|address| !own.contains(address)));
+    }
+
+    fn is_from_stranger(&self, now: Now, ping: &Ping) -> bool {
+        ping.source_addr.is_some_and(|ip| self.strangers.contains(now, (ip, ping.source_port).into()))
     }
 
     fn as_node(&self, node: &PushedNode) -> Option<Node> {

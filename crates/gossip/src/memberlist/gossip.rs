@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::broadcast::transmit_limit;
 use super::message::{self, Ack, Alive, Packet};
 use super::relay::answer_to;
+use super::rules::Source;
 use super::{Level, Memberlist, Turn, budget, peer_of};
 use crate::delegate::{Delegate, Node, NodeState};
 use crate::io::{Output, Peer};
@@ -20,6 +21,9 @@ pub(super) fn takes_checksum(node: &Node) -> bool {
 
 impl Memberlist {
     pub(super) fn take_packet<D: Delegate>(&mut self, turn: &mut Turn<'_, D>, from: SocketAddr, packet: Packet) {
+        if self.strangers.contains(turn.now, from) {
+            return;
+        }
         match packet {
             Packet::Ping(ping) => {
                 if !ping.node.is_empty() && ping.node != self.config.name {
@@ -44,7 +48,7 @@ impl Memberlist {
 
     fn take_alive_from<D: Delegate>(&mut self, turn: &mut Turn<'_, D>, from: SocketAddr, alive: Alive) {
         if self.config.allows(from.ip()) {
-            self.take_alive(turn, alive);
+            self.take_alive(turn, alive, Source::Packet);
         } else {
             self.complain(turn, Level::Debug, || format!("Blocked alive message: {} is not allowed", from.ip()));
         }

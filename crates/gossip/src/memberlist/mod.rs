@@ -26,6 +26,7 @@ mod probe;
 mod relay;
 mod roster;
 mod rules;
+mod strangers;
 mod suspicion;
 mod versions;
 
@@ -46,6 +47,7 @@ use self::message::{META_MAX, Packet};
 use self::probe::Probe;
 use self::relay::Relays;
 use self::roster::Roster;
+use self::strangers::Strangers;
 use self::suspicion::Suspicion;
 use crate::delegate::{Delegate, Node};
 use crate::io::{ExchangeId, Input, Level, Now, Output, Peer};
@@ -82,6 +84,7 @@ pub struct Memberlist {
     incarnation: u32,
     seq_no: u32,
     roster: Roster,
+    strangers: Strangers,
     suspicions: BTreeMap<String, Suspicion>,
     news: BroadcastQueue,
     tells: u64,
@@ -132,6 +135,7 @@ impl Memberlist {
             incarnation: 0,
             seq_no: 0,
             roster: Roster::default(),
+            strangers: Strangers::default(),
             suspicions: BTreeMap::new(),
             news: BroadcastQueue::default(),
             tells: 0,

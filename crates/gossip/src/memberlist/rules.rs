@@ -20,6 +20,14 @@ use super::{AnnouncementId, Level, Memberlist, Turn};
 use crate::delegate::{Delegate, Node, NodeState};
 use crate::io::Now;
 
+/// How news about a member has arrived.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Source {
+    Packet,
+    /// In a push/pull, which the delegate has checked as a whole.
+    List,
+}
+
 impl Memberlist {
     /// Announces that we are alive, with a new incarnation and our current metadata.
     pub(super) fn announce_alive<D: Delegate>(&mut self, turn: &mut Turn<'_, D>, tell: Option<AnnouncementId>) {
@@ -58,13 +66,22 @@ impl Memberlist {
         self.take_dead(turn, Dead { incarnation: self.incarnation, node: name.clone(), from: name }, Some(tell));
     }
 
-    pub(super) fn take_alive<D: Delegate>(&mut self, turn: &mut Turn<'_, D>, alive: Alive) {
+    pub(super) fn take_alive<D: Delegate>(&mut self, turn: &mut Turn<'_, D>, alive: Alive, source: Source) {
         let local = alive.node == self.config.name;
         // Older news may still be on its way, and would undo our leave.
         if local && self.leaving {
             return;
         }
         let Some(mut told) = self.admitted(turn, alive) else { return };
+        if source == Source::Packet
+            && let Err(refused) = turn.delegate.allow_rumour(&told.node)
+        {
+            // Not a warning: after a rebuild, each client agent has the old ID for a moment.
+            self.complain(turn, Level::Debug, || format!("ignoring alive message: {refused}"));
+            return;
+        }
+        self.strangers.remove(told.node.address);
+
         let now = turn.now;
         let Some(known) = self.roster.get(&told.node.name) else {
             if told.incarnation > 0 {
@@ -276,7 +293,7 @@ impl Memberlist {
             let PushedNode { name, addr, port, meta, incarnation, state, vsn } = node;
             match state {
                 Some(NodeState::Alive) => {
-                    self.take_alive(turn, Alive { incarnation, node: name, addr, port, meta, vsn });
+                    self.take_alive(turn, Alive { incarnation, node: name, addr, port, meta, vsn }, Source::List);
                 }
                 Some(NodeState::Left) => {
                     self.take_dead(turn, Dead { incarnation, node: name.clone(), from: name }, None);

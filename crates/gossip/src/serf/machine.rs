@@ -326,6 +326,12 @@ impl Serf {
         self.pool.standing
     }
 
+    /// Whether it is still trying the members from before a restart.
+    #[must_use]
+    pub fn is_rejoining(&self) -> bool {
+        self.joins.values().any(|joining| matches!(joining, Joining::Previous(_)))
+    }
+
     /// All known members, by name.
     pub fn members(&self) -> impl Iterator<Item = &Member> {
         self.pool.roster.members()

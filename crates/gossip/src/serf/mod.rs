@@ -5,7 +5,7 @@
 //!
 //! Reading order: `message`, `lamport`, `member`, `roster` (members and intents), `events` (deduplication), `broadcast`
 //! (rebroadcasting), `pool` (which combines them), `query`, `internal` and `key`, `machine` (which adds memberlist),
-//! `snapshot`, and `consul` for Consul's additions.
+//! `snapshot`, `consul` for Consul's additions, and `identity` for ours.
 //!
 //! Invariants: the three Lamport clocks never run backwards; no event is delivered twice; no remote input can grow a
 //! table or queue past its limit.
@@ -18,6 +18,7 @@ pub mod consul;
 mod coordinates;
 mod event;
 mod events;
+pub mod identity;
 mod internal;
 mod key;
 pub mod lamport;

@@ -18,6 +18,7 @@ use super::config::Config;
 use super::coordinates::Coordinates;
 use super::event::{Event, IncomingQueryId, MemberEvent, MemberEventKind, UserEvent};
 use super::events::{DedupResult, EVENT_SIZE_MAX, EventLog, QueryLog};
+use super::identity::{Identity, merge};
 use super::lamport::{LamportClock, LamportTime};
 use super::member::{Member, MemberStatus, Tags, decode_tags, encode_tags};
 use super::message::{DIRECT, Join, Leave, Message, PushPull, UserEventMessage};
@@ -658,6 +659,18 @@ impl Delegate for Pool {
 
     fn allow_alive(&mut self, peer: &Node) -> Result<(), String> {
         self.admission.admit(&[Member::candidate(peer)])
+    }
+
+    fn foreign_members(&self, peers: &[Node]) -> Result<BTreeSet<String>, String> {
+        let own = Identity::read(&self.config.tags).cluster;
+        let theirs: Vec<_> = peers.iter().map(Member::candidate).collect();
+        merge::check_list(own, self.roster.members(), &theirs).map_err(|other| other.to_string())
+    }
+
+    fn allow_rumour(&self, peer: &Node) -> Result<(), String> {
+        let own = Identity::read(&self.config.tags).cluster;
+        merge::check_rumour(own, self.roster.members(), self.roster.get(&peer.name), &Member::candidate(peer))
+            .map_err(|other| other.to_string())
     }
 
     fn joined(&mut self, now: Now, node: &Node, _outputs: &mut Vec<io::Output>) {

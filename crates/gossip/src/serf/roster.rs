@@ -91,7 +91,7 @@ impl Roster {
         self.entries.get(name).map(|entry| &entry.member)
     }
 
-    pub(super) fn members(&self) -> impl Iterator<Item = &Member> {
+    pub(super) fn members(&self) -> impl Iterator<Item = &Member> + Clone {
         self.entries.values().map(|entry| &entry.member)
     }
 

@@ -1,5 +1,7 @@
 //! Small in-memory pools with a lossy network and virtual time.
 
+mod clusters;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;

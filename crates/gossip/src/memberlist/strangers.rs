@@ -1,0 +1,37 @@
+//! The addresses of a pool that this member has refused to merge with.
+//!
+//! That pool may still list this member. If its probes were answered, it would do so for ever, and each probe and ack
+//! would carry news and events across.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use super::message::MEMBERS_MAX;
+use crate::io::Now;
+
+/// Long enough for a large pool to declare this member dead, and to stop gossiping to it.
+const LIFETIME: Duration = Duration::from_mins(3);
+
+/// Each address has the time until which it is ignored.
+#[derive(Debug, Default)]
+pub(super) struct Strangers(BTreeMap<SocketAddr, Now>);
+
+impl Strangers {
+    pub(super) fn add(&mut self, now: Now, addresses: impl Iterator<Item = SocketAddr>) {
+        self.0.retain(|_, until| now < *until);
+
+        let room = MEMBERS_MAX.saturating_sub(self.0.len());
+        self.0.extend(addresses.take(room).map(|address| (address, now + LIFETIME)));
+    }
+
+    pub(super) fn remove(&mut self, address: SocketAddr) {
+        self.0.remove(&address);
+    }
+
+    pub(super) fn contains(&self, now: Now, address: SocketAddr) -> bool {
+        // A socket that listens on `::` reports IPv4 senders as mapped addresses.
+        let address = SocketAddr::new(address.ip().to_canonical(), address.port());
+        self.0.get(&address).is_some_and(|until| now < *until)
+    }
+}

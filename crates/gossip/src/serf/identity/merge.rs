@@ -1,0 +1,96 @@
+//! Keeps the pools of two clusters apart.
+//!
+//! Invariants: a pool without a live server that has an ID merges with any other. So client agents follow servers that
+//! were rebuilt. News about a live member is always taken: client agents must learn that their server has changed.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use super::{Identity, is_live, is_live_server};
+use crate::serf::member::Member;
+
+/// Why two pools stay apart.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct OtherCluster {
+    member: String,
+    theirs: u64,
+    ours: u64,
+}
+
+impl fmt::Display for OtherCluster {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let OtherCluster { member, theirs, ours } = self;
+        write!(
+            f,
+            "refusing to merge two clusters: member '{member}' is in cluster {theirs:016x}, and this agent is in \
+             cluster {ours:016x}. Check retry_join. To move a client agent, run `curule leave` on it, delete \
+             serf/local.snapshot and offline/ in its data directory, and start it again"
+        )
+    }
+}
+
+/// Checks another member's whole list. Returns the names to leave out: an agent of Consul may list two clusters.
+/// `own` is the ID that this member announces.
+pub(crate) fn check_list<'m>(
+    own: Option<u64>,
+    ours: impl Iterator<Item = &'m Member> + Clone,
+    theirs: &[Member],
+) -> Result<BTreeSet<String>, OtherCluster> {
+    let their_servers: Vec<_> = identified(theirs.iter()).collect();
+    let Some(&(witness, their_id)) = their_servers.first() else { return Ok(BTreeSet::new()) };
+    let our_servers: Vec<_> = identified(ours.clone()).collect();
+    let Some(&(_, our_id)) = our_servers.first() else { return Ok(BTreeSet::new()) };
+
+    let our_ids: BTreeSet<_> = our_servers.iter().map(|(_, id)| *id).collect();
+    let their_ids: BTreeSet<_> = their_servers.iter().map(|(_, id)| *id).collect();
+    if their_ids.is_subset(&our_ids) {
+        return Ok(BTreeSet::new());
+    }
+
+    if our_ids.is_disjoint(&their_ids) {
+        // Servers that are rebuilt quickly never seem to fail. One list then has their old ID.
+        if are_among(&our_servers, theirs.iter()) || are_among(&their_servers, ours) {
+            return Ok(BTreeSet::new());
+        }
+        return Err(OtherCluster { member: witness.name.clone(), theirs: their_id, ours: our_id });
+    }
+
+    let known: BTreeSet<_> = ours.filter(|member| is_live(member)).map(|member| &member.name).collect();
+    let is_foreign = |id| their_ids.contains(&id) && !our_ids.contains(&id) && Some(id) != own;
+    let foreign = theirs.iter().filter(|member| cluster_of(member).is_some_and(is_foreign));
+    Ok(foreign.filter(|member| !known.contains(&member.name)).map(|member| member.name.clone()).collect())
+}
+
+/// Checks one member that a packet reports as alive. `known` is our member of that name.
+pub(crate) fn check_rumour<'m>(
+    own: Option<u64>,
+    ours: impl Iterator<Item = &'m Member>,
+    known: Option<&Member>,
+    told: &Member,
+) -> Result<(), OtherCluster> {
+    let Some(theirs) = cluster_of(told).filter(|id| Some(*id) != own) else { return Ok(()) };
+    if known.is_some_and(|known| is_live(known) && known.address == told.address) {
+        return Ok(());
+    }
+
+    let our_ids: BTreeSet<_> = identified(ours).map(|(_, id)| id).collect();
+    match our_ids.first() {
+        Some(&ours) if !our_ids.contains(&theirs) => Err(OtherCluster { member: told.name.clone(), theirs, ours }),
+        _ => Ok(()),
+    }
+}
+
+fn cluster_of(member: &Member) -> Option<u64> {
+    Identity::read(&member.tags).cluster
+}
+
+/// The live servers that announce an ID.
+fn identified<'m>(members: impl Iterator<Item = &'m Member>) -> impl Iterator<Item = (&'m Member, u64)> {
+    members.filter(|member| is_live_server(member)).filter_map(|server| Some((server, cluster_of(server)?)))
+}
+
+/// Whether the list has a live server at the address of each of these.
+fn are_among<'m>(servers: &[(&Member, u64)], list: impl Iterator<Item = &'m Member>) -> bool {
+    let addresses: BTreeSet<_> = list.filter(|member| is_live_server(member)).map(|server| server.address).collect();
+    servers.iter().all(|(server, _)| addresses.contains(&server.address))
+}

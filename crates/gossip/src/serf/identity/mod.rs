@@ -1,0 +1,77 @@
+//! The cluster that a member of the LAN pool belongs to, and the side that a server is on.
+//!
+//! Servers announce both. Client agents repeat the ID of their cluster, so that another cluster can tell them from its
+//! own. `merge` keeps the pools of two clusters apart, and `choice` picks a client agent's servers within one pool.
+//!
+//! Invariants: an ID binds only while a live server announces it. The WAN pool has none of these tags.
+
+mod choice;
+pub(super) mod merge;
+#[cfg(test)]
+pub(super) mod tests;
+
+pub use self::choice::{Allegiance, Choice};
+use super::PROTOCOL_MAX;
+use super::member::{Member, MemberStatus, TAGS_MAX, Tags, encode_tags};
+
+const CLUSTER_TAG: &str = "curule_cluster";
+const SIDE_TAG: &str = "curule_side";
+const OUT: &str = "out";
+
+/// What a member announces. Consul and older releases have the default.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Identity {
+    pub cluster: Option<u64>,
+    pub side: Side,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Side {
+    #[default]
+    Unknown,
+    /// The server has met another history, and does not serve.
+    Out,
+    /// The voters of one history have the same number.
+    Of(u64),
+}
+
+impl Identity {
+    #[must_use]
+    pub fn read(tags: &Tags) -> Identity {
+        let number = |tag: &str| u64::from_str_radix(tags.get(tag)?, 16).ok();
+        let is_out = tags.get(SIDE_TAG).is_some_and(|side| side == OUT);
+        let side = if is_out { Side::Out } else { number(SIDE_TAG).map_or(Side::Unknown, Side::Of) };
+
+        Identity { cluster: number(CLUSTER_TAG), side }
+    }
+
+    /// Replaces the identity in these tags. If it does not fit, they are left without one, and this returns `false`.
+    #[must_use]
+    pub fn write(self, tags: &mut Tags) -> bool {
+        tags.remove(CLUSTER_TAG);
+        tags.remove(SIDE_TAG);
+
+        let side = match self.side {
+            Side::Unknown => None,
+            Side::Out => Some(OUT.to_owned()),
+            Side::Of(side) => Some(format!("{side:016x}")),
+        };
+        let mut longer = tags.clone();
+        longer.extend(self.cluster.map(|cluster| (CLUSTER_TAG.to_owned(), format!("{cluster:016x}"))));
+        longer.extend(side.map(|side| (SIDE_TAG.to_owned(), side)));
+
+        let fits = encode_tags(PROTOCOL_MAX, &longer).len() <= TAGS_MAX;
+        if fits {
+            *tags = longer;
+        }
+        fits
+    }
+}
+
+fn is_live(member: &Member) -> bool {
+    !matches!(member.status, MemberStatus::Left | MemberStatus::Failed)
+}
+
+fn is_live_server(member: &Member) -> bool {
+    is_live(member) && member.tag("role") == "consul"
+}

@@ -1,0 +1,162 @@
+//! A member is written `name:cluster:side`. Servers have capital names, and `!` marks a failed member.
+
+use super::merge::{check_list, check_rumour};
+use super::{Allegiance, CLUSTER_TAG, Identity, SIDE_TAG, Side};
+use crate::serf::consul::{AgentTags, PoolKind, ServerTags, server_tags};
+use crate::serf::member::{Member, MemberStatus, Tags};
+
+pub(crate) fn member(text: &str) -> Member {
+    let mut parts = text.trim_start_matches('!').split(':');
+    let name = parts.next().unwrap();
+    let role = if name.starts_with(char::is_uppercase) { "consul" } else { "node" };
+    let tags = [CLUSTER_TAG, SIDE_TAG].into_iter().zip(parts).chain([("role", role)]);
+
+    Member {
+        name: name.to_owned(),
+        address: ([10, 0, 0, name.as_bytes()[0]], 8301).into(),
+        tags: tags.map(|(tag, value)| (tag.to_owned(), value.to_owned())).collect(),
+        status: if text.starts_with('!') { MemberStatus::Failed } else { MemberStatus::Alive },
+        versions: [1, 5, 2, 2, 5, 4],
+    }
+}
+
+fn pool(text: &str) -> Vec<Member> {
+    text.split_whitespace().map(member).collect()
+}
+
+#[test]
+fn only_live_servers_keep_two_pools_apart() {
+    for (one, other, merges) in [
+        ("A:1 a:1", "B:2 b:2", false),
+        ("A:1 !B:1", "B:2", false),
+        ("A:1 B:1", "B:2 C:2", false),
+        ("A:1", "B:1", true),
+        ("A:1", "B b", true),
+        ("A:1", "b:2", true),
+        ("!A:1 a:1", "B:2", true),
+        ("A:1 B:1 a:1", "A:2 B:2 C:2", true),
+        ("A:1 B:1 a:1", "A:2", true),
+    ] {
+        for (ours, theirs) in [(one, other), (other, one)] {
+            let left_out = check_list(None, pool(ours).iter(), &pool(theirs)).ok().map(|names| names.len());
+            assert_eq!(left_out, merges.then_some(0), "{ours} takes {theirs}");
+        }
+    }
+}
+
+#[test]
+fn a_list_of_two_clusters_is_taken_in_part() {
+    let left_out = |own| {
+        let names = check_list(own, pool("A:1 C:1").iter(), &pool("A:1 B:2 C:2 a:1 b:2 c:3 d"));
+        names.unwrap().into_iter().collect::<String>()
+    };
+    assert_eq!(left_out(Some(1)), "Bb");
+    assert_eq!(left_out(Some(2)), "");
+}
+
+#[test]
+fn a_packet_adds_no_member_of_another_cluster() {
+    for (ours, told, is_taken) in [
+        ("A:1", "B:2", false),
+        ("A:1", "b:2", false),
+        ("A:1 !B:1", "B:2", false),
+        ("A:1 B:1", "B:2", true),
+        ("A:1", "b:1", true),
+        ("A:1", "B", true),
+        ("!A:1 a:1", "B:2", true),
+    ] {
+        let members = pool(ours);
+        let known = members.iter().find(|known| told.starts_with(&known.name));
+        assert_eq!(check_rumour(None, members.iter(), known, &member(told)).is_ok(), is_taken, "{ours} hears {told}");
+    }
+}
+
+/// An agent without memory sees these pools in turn, and uses these servers.
+#[track_caller]
+fn follows(steps: &[(&str, &str)]) -> Allegiance {
+    let mut allegiance = Allegiance::default();
+    for (text, expected) in steps {
+        let members = pool(text);
+        let choice = allegiance.choose(&members);
+
+        assert_eq!(choice.servers.iter().map(|server| &*server.name).collect::<String>(), *expected, "{text}");
+        allegiance = choice.allegiance;
+    }
+    allegiance
+}
+
+#[test]
+fn an_agent_stays_with_its_side_while_a_live_server_has_it() {
+    let both = "A:1:5 B:1:6 C:1:6";
+    follows(&[("A:1:5", "A"), (both, "A"), ("", ""), ("D", "D"), (both, "A"), ("!A:1:5 B:1:6", "B"), (both, "BC")]);
+    follows(&[("A:1:5 B:1:5", "AB"), ("A:1:6 B:1:5", "B"), ("A:1:6 B:1:out", "A")]);
+}
+
+#[test]
+fn an_agent_without_a_side_takes_the_largest() {
+    follows(&[("A:1:5 B:1:5 C:1:6 !D:1:6 !E:1:6", "AB")]);
+    follows(&[("A:1:5 B::6", "A")]);
+    follows(&[("A:1:4", "A"), ("A:1:5 B:2:6 C:2:6", "A")]);
+}
+
+#[test]
+fn servers_without_a_side_are_used_unless_there_are_two() {
+    follows(&[("A B:1 C:1:out c:1", "AB"), ("A B:1 C:1:out D:1:5 E:2", "ABD"), ("A B:1 C:1:6 D:1:5", "D")]);
+    follows(&[("A:1:out", "")]);
+}
+
+#[test]
+fn an_agent_takes_the_id_of_rebuilt_servers() {
+    assert_eq!(follows(&[("A:1:5", "A"), ("!A:1:5 b:2", "")]), Allegiance { cluster: Some(1), side: Some(5) });
+    assert_eq!(follows(&[("A:1:5", "A"), ("A:2:6 b:1", "A")]), Allegiance { cluster: Some(2), side: Some(6) });
+}
+
+#[test]
+fn a_restarted_agent_returns_to_its_side_if_it_has_heard_of_the_other_first() {
+    let saved = follows(&[("A:1:5", "A")]);
+    let early = saved.choose_after_restart(saved, &pool("B:1:6")).allegiance;
+    assert_eq!(early.side, Some(6));
+
+    assert_eq!(early.choose_after_restart(saved, &pool("A:1:5 B:1:6")).allegiance, saved);
+    assert_eq!(early.choose_after_restart(saved, &pool("B:1:6 C:1:7 D:1:7")).allegiance, early);
+}
+
+fn longest_tags(datacenter_length: usize) -> Tags {
+    let extra =
+        [("curule", "10.10.10+0a1b2c3d"), ("curule_level", "10"), ("curule_reuse", "1"), ("curule_reports", "1")];
+    let agent = AgentTags {
+        datacenter: "d".repeat(datacenter_length),
+        segment: String::new(),
+        node_id: "i".repeat(36),
+        protocol: 2,
+        build: "2.10.10:0a1b2c3d".to_owned(),
+        extra: extra.map(|(tag, value)| (tag.to_owned(), value.to_owned())).into(),
+    };
+    let server = ServerTags {
+        rpc_port: u16::MAX,
+        wan_serf_port: Some(u16::MAX),
+        grpc_port: Some(u16::MAX),
+        grpc_tls_port: Some(u16::MAX),
+        raft_protocol: 3,
+        bootstrap: true,
+        bootstrap_expect: 11,
+        read_replica: true,
+        use_tls: true,
+        acls_enabled: true,
+    };
+    server_tags(&agent, &server, PoolKind::Lan)
+}
+
+#[test]
+fn the_tags_fit_or_are_left_out() {
+    let mut tags = longest_tags(63);
+    for side in [Side::Of(u64::MAX), Side::Out, Side::Unknown] {
+        let identity = Identity { cluster: Some(7), side };
+        assert!(identity.write(&mut tags));
+        assert_eq!(Identity::read(&tags), identity);
+    }
+
+    let mut tags = longest_tags(150);
+    assert!(!Identity { cluster: Some(7), side: Side::Of(1) }.write(&mut tags));
+    assert_eq!(tags, longest_tags(150));
+}

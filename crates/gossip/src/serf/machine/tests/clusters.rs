@@ -1,0 +1,68 @@
+//! Two clusters on one network. Members are written as in `identity/tests.rs`.
+
+use super::{Network, S};
+use crate::serf::identity::tests::member;
+use crate::serf::member::MemberStatus;
+use crate::serf::{Config, Open};
+
+impl Network {
+    fn start_member(&mut self, text: &str) {
+        let member = member(text);
+        self.start(Config::consul(&member.name, member.tags), Box::new(Open), None);
+    }
+
+    fn alive_at(&self, name: &str) -> String {
+        let alive = self.members[name].serf.members().filter(|member| member.status == MemberStatus::Alive);
+        alive.map(|member| &*member.name).collect()
+    }
+}
+
+fn two_clusters() -> Network {
+    let mut network = Network { now: S, ..Network::default() };
+    for text in ["A:1", "a:1", "B:2", "b:2", "m:1"] {
+        network.start_member(text);
+    }
+
+    network.join("a", "A");
+    network.join("b", "B");
+    network.run(5 * S);
+    network
+}
+
+#[test]
+fn an_agent_that_joins_two_clusters_at_once_stays_in_one() {
+    let mut network = two_clusters();
+    network.join("m", "a");
+    network.join("m", "B");
+
+    network.run(600 * S);
+    assert_eq!(["A", "m", "B"].map(|name| network.alive_at(name)), ["Aam", "Aam", "Bb"]);
+}
+
+#[test]
+fn a_cluster_loses_an_agent_that_has_moved_without_leaving() {
+    let mut network = two_clusters();
+    network.join("m", "A");
+    network.run(5 * S);
+
+    network.start_member("m");
+    network.join("m", "B");
+    network.run(600 * S);
+    assert_eq!(["A", "m", "B"].map(|name| network.alive_at(name)), ["Aa", "Bbm", "Bbm"]);
+}
+
+#[test]
+fn a_refused_agent_joins_once_its_servers_are_gone() {
+    let mut network = two_clusters();
+    network.join("a", "B");
+    network.run(S);
+    assert_eq!(network.alive_at("a"), "Aa");
+
+    network.members.remove("A");
+    network.until(60 * S, |network| network.alive_at("a") == "a");
+    network.join("a", "B");
+    for _ in 0..100 {
+        network.run(S);
+        assert_eq!(["a", "B"].map(|name| network.alive_at(name)), ["Bab", "Bab"]);
+    }
+}
