@@ -309,9 +309,21 @@ impl Pool {
         self.stop();
     }
 
-    pub(super) async fn set_tags(&self, tags: gossip::serf::member::Tags) -> Result<(), String> {
-        let change = move |serf: &mut Serf, now, out: &mut Vec<Output>| serf.set_tags(now, tags, out);
+    /// Gossips the tags only if `edit` changes them.
+    pub(super) async fn edit_tags(
+        &self,
+        edit: impl FnOnce(&mut gossip::serf::member::Tags) + Send + 'static,
+    ) -> Result<(), String> {
+        let change = move |serf: &mut Serf, now, out: &mut Vec<Output>| {
+            let mut tags = serf.tags().clone();
+            edit(&mut tags);
+            if tags == *serf.tags() { Ok(()) } else { serf.set_tags(now, tags, out) }
+        };
         self.shared.handle.run(change).await.map_err(|stopped| stopped.to_string())?
+    }
+
+    pub(super) async fn is_rejoining(&self) -> bool {
+        self.shared.handle.run(|serf: &mut Serf, _, _: &mut Vec<Output>| serf.is_rejoining()).await.unwrap_or(false)
     }
 
     pub(super) async fn user_event(&self, name: String, payload: Bytes) -> Result<(), String> {

@@ -11,6 +11,7 @@ mod join;
 mod keys;
 mod member;
 mod record;
+mod tags;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -22,6 +23,7 @@ use futures_util::FutureExt as _;
 use gossip::io::Peer;
 use gossip::memberlist;
 use gossip::serf::consul::{self, AgentTags, Migrating, PoolKind, ServerTags};
+use gossip::serf::identity::{Allegiance, Identity};
 use gossip::serf::member::{MemberStatus, Tags};
 use net::gateways::Gateways;
 use state::coordinate::Coord;
@@ -30,6 +32,7 @@ use tokio::sync::{Notify, mpsc, watch};
 pub(crate) use self::join::resolve_servers;
 pub use self::keys::{KeyringOperation, KeyringResponse};
 use self::member::Pool;
+use self::tags::{adjusted, identity_of, set_identity};
 use crate::Agent;
 use crate::checkup::FINDINGS_TAG;
 use crate::migration::appearance;
@@ -132,15 +135,13 @@ pub struct GossipSettings {
 pub(crate) struct Pools {
     lan: Pool,
     wan: Option<Pool>,
-    /// The LAN pool's tags without a migration.
+    /// The LAN pool's tags without a migration and an identity.
     tags: Tags,
     migrating: watch::Sender<Option<Migrating>>,
-}
-
-fn adjusted(tags: &Tags, migrating: Option<Migrating>) -> Tags {
-    let mut tags = tags.clone();
-    migrating.into_iter().for_each(|migrating| migrating.adjust(&mut tags));
-    tags
+    /// What a server announces.
+    identity: watch::Sender<Identity>,
+    /// What a client agent followed before its restart.
+    saved: Allegiance,
 }
 
 /// Events that the pools send to the agent.
@@ -160,15 +161,26 @@ impl Agent {
     pub async fn start_gossip(&self, settings: GossipSettings) -> Result<(), String> {
         let (told, events) = mpsc::channel(EVENTS_MAX);
         let migrating = self.cluster().server().and_then(|server| appearance(server.stage(), 0));
+        let saved = if settings.server.is_none() { self.load_allegiance().await } else { Allegiance::default() };
+        // The first gossip has the identity: client agents may know this server from another side.
+        let identity = self.server_identity().unwrap_or(Identity { cluster: saved.cluster, ..Identity::default() });
         let tags = member::tags(&settings, PoolKind::Lan);
-        let lan = Pool::enter(&settings, &settings.lan, adjusted(&tags, migrating), told.clone(), None).await?;
+        let lan =
+            Pool::enter(&settings, &settings.lan, adjusted(&tags, migrating, identity), told.clone(), None).await?;
         let wan = match &settings.wan {
             Some(wan) => {
                 Some(Pool::enter(&settings, wan, member::tags(&settings, PoolKind::Wan), told, Some(&lan)).await?)
             }
             None => None,
         };
-        let pools = Arc::new(Pools { lan, wan, tags, migrating: watch::Sender::new(migrating) });
+        let pools = Arc::new(Pools {
+            lan,
+            wan,
+            tags,
+            migrating: watch::Sender::new(migrating),
+            identity: watch::Sender::new(identity),
+            saved,
+        });
         if self.shared.pools.set(Arc::clone(&pools)).is_err() {
             return Err("gossip has already been started".to_owned());
         }
@@ -183,9 +195,12 @@ impl Agent {
             {
                 let (joining, agent) = (pool.clone().keep_joining(settings.join.clone(), self.clone()), self.clone());
                 let is_wan = settings.kind == PoolKind::Wan;
+                let pool = pool.clone();
                 tokio::spawn(async move {
                     if is_wan {
                         agent.may_join_wan().await;
+                    } else if saved.cluster.is_some() {
+                        pool.wait_for_rejoin().await;
                     }
                     joining.await;
                 });
@@ -194,20 +209,48 @@ impl Agent {
         Ok(())
     }
 
-    /// Changes this server's tags if the stage of its migration asks for that.
+    fn server_identity(&self) -> Option<Identity> {
+        Some(identity_of(&self.cluster().server()?.position().borrow()))
+    }
+
+    /// What this client agent followed before its restart.
+    pub(crate) fn saved_allegiance(&self) -> Allegiance {
+        self.shared.pools.get().map(|pools| pools.saved).unwrap_or_default()
+    }
+
+    /// Changes this server's tags if its identity or the stage of its migration asks for that.
     pub(crate) async fn appear_as(&self, migrating: Option<Migrating>) {
-        let Some(pools) = self.shared.pools.get().filter(|pools| *pools.migrating.borrow() != migrating) else {
+        let Some(pools) = self.shared.pools.get() else { return };
+        let identity = self.server_identity().unwrap_or_default();
+        if *pools.migrating.borrow() == migrating && *pools.identity.borrow() == identity {
             return;
-        };
+        }
+
         // Outside the WAN pool, this server has seen a rotation of the keys only in the LAN pool.
         let was_outside = pools.migrating.borrow().is_some_and(|before| !before.joins_wan);
         let enters = was_outside && migrating.is_some_and(|now| now.joins_wan);
         if let Some(wan) = pools.wan.as_ref().filter(|wan| enters && wan.view().len() == 1) {
             wan.copy_keys_of(&pools.lan).await;
         }
-        match pools.lan.set_tags(adjusted(&pools.tags, migrating)).await {
-            Ok(()) => drop(pools.migrating.send_replace(migrating)),
-            Err(error) => tracing::error!(target: "agent.server.migration", error, "failed to change the gossip tags"),
+
+        let wanted = adjusted(&pools.tags, migrating, identity);
+        match pools.lan.edit_tags(|tags| *tags = wanted).await {
+            Ok(()) => {
+                pools.migrating.send_replace(migrating);
+                pools.identity.send_replace(identity);
+            }
+            // A server's identity may change after it has left the pool.
+            Err(_) if pools.lan.stop_token().is_cancelled() => {}
+            Err(error) => tracing::error!(target: "agent.server", error, "failed to change the gossip tags"),
+        }
+    }
+
+    /// Sets a client agent's tag with the ID of its cluster.
+    pub(crate) async fn gossip_cluster(&self, cluster: Option<u64>) {
+        let Some(lan) = self.pool(false) else { return };
+        let identity = Identity { cluster, ..Identity::default() };
+        if let Err(error) = lan.edit_tags(move |tags| set_identity(tags, identity)).await {
+            tracing::debug!(target: "agent", error, "failed to change the gossip tags");
         }
     }
 
@@ -216,9 +259,11 @@ impl Agent {
         let Some(pools) = self.shared.pools.get() else { return };
         let (members, name) = (pools.lan.view(), &self.settings().node_name);
         if members.iter().any(|own| own.name == *name && own.tag(FINDINGS_TAG) != codes) {
-            let mut tags = pools.tags.clone();
-            tags.extend((!codes.is_empty()).then(|| (FINDINGS_TAG.to_owned(), codes)));
-            if let Err(error) = pools.lan.set_tags(tags).await {
+            let edit = |tags: &mut Tags| {
+                tags.remove(FINDINGS_TAG);
+                tags.extend((!codes.is_empty()).then(|| (FINDINGS_TAG.to_owned(), codes)));
+            };
+            if let Err(error) = pools.lan.edit_tags(edit).await {
                 tracing::warn!(target: "agent.doctor", error, "failed to change the gossip tags");
             }
         }

@@ -21,6 +21,7 @@ mod catching_up;
 mod checks;
 mod cluster;
 mod cluster_acl;
+mod cluster_identity;
 mod cluster_net;
 mod commands;
 mod configuration;

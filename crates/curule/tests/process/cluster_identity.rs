@@ -1,0 +1,184 @@
+//! Agents keep two clusters apart, follow rebuilt servers, and stay with their side of a fork.
+
+use std::collections::BTreeMap;
+use std::fs;
+
+use conformance::{Agent, Value};
+use nix::sys::signal::Signal;
+use serde_json::json;
+
+use crate::cluster::{client, client_home, lan, leading, server, server_home, three};
+use crate::harness::{Home, Process, wait_until};
+
+const CLUSTER: &str = "curule_cluster";
+const SIDE: &str = "curule_side";
+
+/// The tags of the live members, by name.
+fn alive(agent: &Agent) -> BTreeMap<String, Value> {
+    let members = agent.get("/v1/agent/members").json();
+    let alive = members.as_array().expect("a list").iter().filter(|member| member["Status"] == 1);
+    alive.map(|member| (member["Name"].as_str().expect("a name").to_owned(), member["Tags"].clone())).collect()
+}
+
+/// Waits until the agent sees this tag of a member.
+fn tag(agent: &Agent, member: &str, tag: &str) -> String {
+    let mut found = None;
+    wait_until(&format!("{member} announces {tag}"), || {
+        found = alive(agent).get(member).and_then(|tags| tags[tag].as_str()).map(str::to_owned);
+        found.is_some()
+    });
+    found.unwrap_or_default()
+}
+
+fn write_owner(agent: &Agent, owner: &str) {
+    wait_until("the key is written", || agent.put("/v1/kv/owner", owner.to_owned()).send().code == 200);
+}
+
+fn reads(agent: &Agent, owner: &str) -> bool {
+    agent.get("/v1/kv/owner?raw&stale").send().text() == owner
+}
+
+fn known_servers(agent: &Agent) -> Value {
+    agent.get("/v1/agent/self").json()["Stats"]["consul"]["known_servers"].clone()
+}
+
+/// A cluster of one server, which has an ID.
+fn founded(node: &str) -> [(Home, Process); 1] {
+    let (home, process) = server(node, "", &["-bootstrap-expect=1"], &[]);
+    write_owner(&process, node);
+    tag(&process, node, CLUSTER);
+    [(home, process)]
+}
+
+fn wait_until_saved(home: &Home, id: &str) {
+    let number = u64::from_str_radix(id, 16).expect("a number").to_string();
+    let file = home.data_dir().join("serf/cluster.json");
+    wait_until("the agent has saved it", || fs::read_to_string(&file).is_ok_and(|text| text.contains(&number)));
+}
+
+/// Kills an agent. It gets the same gossip port at its next start.
+fn crashed((home, process): (Home, Process)) -> Home {
+    let address = lan(&process);
+    process.crash();
+    home.flag(format!("-serf-lan-port={}", address.rsplit(':').next().expect("a port")))
+}
+
+fn join(agent: &Agent, other: &Agent) {
+    let path = format!("/v1/agent/join/{}", lan(other));
+    wait_until("the join succeeds", || agent.put(path.clone(), "").send().code == 200);
+}
+
+#[test]
+fn a_killed_agent_with_another_retry_join_merges_no_clusters() {
+    let [(_a_home, a)] = founded("a");
+    let [(_b_home, b)] = founded("b");
+    let mover = client("mover", "", &[]);
+    join(&mover.1, &a);
+    wait_until_saved(&mover.0, &tag(&a, "a", CLUSTER));
+
+    let home = crashed(mover).flag(format!("-retry-join={}", lan(&b)));
+    let mut mover = home.start_alone();
+    let log = home.logged("refusing to merge two clusters");
+    assert!(log.contains(&tag(&a, "a", CLUSTER)) && log.contains(&tag(&b, "b", CLUSTER)), "{log}");
+    wait_until("it reads from its old cluster", || reads(&mover, "a"));
+    assert!(!alive(&a).contains_key("b") && !alive(&b).contains_key("a"));
+
+    // The way out that the log names.
+    mover.put("/v1/agent/leave", "").status(200);
+    assert_eq!(mover.wait(), 0);
+    fs::remove_file(home.data_dir().join("serf/local.snapshot")).unwrap();
+    let mover = home.start_alone();
+    wait_until("it reads from its new cluster", || reads(&mover, "b"));
+    assert!(!alive(&a).contains_key("b") && !alive(&b).contains_key("a"));
+    assert!(!a.get("/v1/agent/members?wan=1").send().text().contains(CLUSTER));
+}
+
+#[test]
+fn running_and_restarted_agents_follow_rebuilt_servers() {
+    let old = founded("old");
+    let (_home, running) = client("running", "", &old);
+    let stopped = client("stopped", "", &old);
+    let old_id = tag(&old[0].1, "running", CLUSTER);
+    wait_until_saved(&stopped.0, &old_id);
+    let stopped = crashed(stopped);
+
+    let [(_new_home, new)] = founded("new");
+    let new_id = tag(&new, "new", CLUSTER);
+    new.put(format!("/v1/agent/join/{}", lan(&running)), "").status(500);
+
+    drop(old);
+    let stopped = stopped.flag(format!("-retry-join={}", lan(&new)));
+    let restarted = stopped.start_alone();
+    for (name, agent) in [("running", &running), ("stopped", &restarted)] {
+        wait_until("it reads from the new server", || reads(agent, "new"));
+        wait_until("it announces the new ID", || tag(&new, name, CLUSTER) == new_id);
+    }
+}
+
+#[test]
+fn an_agent_follows_a_server_that_is_rebuilt_before_it_seems_to_fail() {
+    let old = founded("s1");
+    let home = client_home("c1", r#"gossip_lan { probe_interval = "1h" }"#, &old);
+    let agent = home.start_alone();
+    wait_until("it reads from the old server", || reads(&agent, "s1"));
+
+    let port = lan(&old[0].1).replace("127.0.0.1:", "-serf-lan-port=");
+    let [(_old_home, old)] = old;
+    agent.signal(Signal::SIGSTOP);
+    old.crash();
+    let new_home = server_home("s1", "", &["-bootstrap-expect=1", &port]);
+    let new = new_home.start();
+    write_owner(&new, "rebuilt");
+    tag(&new, "s1", CLUSTER);
+
+    agent.signal(Signal::SIGCONT);
+    join(&agent, &new);
+    wait_until("it reads from the new server", || reads(&agent, "rebuilt"));
+}
+
+/// Starts a stopped server as the only voter, while the others are frozen.
+fn recovered_alone(home: &Home) -> Process {
+    let id = fs::read_to_string(home.data_dir().join("node-id")).expect("the server has run");
+    home.write("data/raft/peers.json", &json!([{"id": id, "address": "127.0.0.1:1"}]).to_string());
+    home.start_alone()
+}
+
+#[test]
+fn agents_stay_with_their_side_while_it_has_a_live_server() {
+    let mut large = three();
+    write_owner(&large[0].1, "all");
+    wait_until("all have the key", || large.iter().all(|(_, server)| reads(server, "all")));
+    let home = crashed(large.remove(2));
+    write_owner(&large[0].1, "large");
+    wait_until("s3 has failed", || large.iter().all(|(_, server)| reads(server, "large") && alive(server).len() == 2));
+
+    large.iter().for_each(|(_, server)| server.signal(Signal::SIGSTOP));
+    let process = recovered_alone(&home);
+    write_owner(&process, "small");
+    let small = [(home, process)];
+    let loyal = client("loyal", "", &small);
+    wait_until_saved(&loyal.0, &tag(&small[0].1, "s3", SIDE));
+
+    let uses_only = |agent: &Agent, owner: &str, servers: &str| {
+        wait_until("it sees both sides", || tag(agent, "s1", SIDE) != tag(agent, "s3", SIDE));
+        wait_until("it knows the servers of its side", || known_servers(agent) == servers);
+        assert!(reads(agent, owner));
+    };
+    large.iter().for_each(|(_, server)| server.signal(Signal::SIGCONT));
+    join(&small[0].1, &large[0].1);
+    uses_only(&loyal.1, "small", "1");
+
+    let home = crashed(loyal);
+    let loyal = home.start_alone();
+    uses_only(&loyal, "small", "1");
+    let (_home, newcomer) = client("newcomer", "", &large);
+    uses_only(&newcomer, "large", "2");
+
+    // The large side loses its leader and its majority.
+    drop(large.remove(leading(&large)));
+    wait_until("one of its servers is left", || known_servers(&newcomer) == "1");
+    assert!(reads(&newcomer, "large"));
+
+    drop(large);
+    wait_until("it follows what is left", || reads(&newcomer, "small"));
+}
