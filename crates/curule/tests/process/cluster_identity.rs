@@ -166,6 +166,7 @@ fn agents_stay_with_their_side_while_it_has_a_live_server() {
     };
     large.iter().for_each(|(_, server)| server.signal(Signal::SIGCONT));
     join(&small[0].1, &large[0].1);
+    join(&loyal.1, &large[0].1);
     uses_only(&loyal.1, "small", "1");
 
     let home = crashed(loyal);

@@ -85,6 +85,8 @@ pub struct Memberlist {
     seq_no: u32,
     roster: Roster,
     strangers: Strangers,
+    /// The last member of another pool that a packet has reported.
+    refused: Option<Node>,
     suspicions: BTreeMap<String, Suspicion>,
     news: BroadcastQueue,
     tells: u64,
@@ -136,6 +138,7 @@ impl Memberlist {
             seq_no: 0,
             roster: Roster::default(),
             strangers: Strangers::default(),
+            refused: None,
             suspicions: BTreeMap::new(),
             news: BroadcastQueue::default(),
             tells: 0,

@@ -78,6 +78,7 @@ impl Memberlist {
         {
             // Not a warning: after a rebuild, each client agent has the old ID for a moment.
             self.complain(turn, Level::Debug, || format!("ignoring alive message: {refused}"));
+            self.refused = Some(told.node);
             return;
         }
         self.strangers.remove(told.node.address);
@@ -272,6 +273,11 @@ impl Memberlist {
             turn.delegate.left(now, &known.node, turn.outputs);
         }
         self.tell(&dead.node.clone(), Packet::Dead(dead).encode(), tell);
+
+        // News of rebuilt servers may come before the old ones are declared dead, and gossip does not repeat it.
+        if self.refused.take_if(|node| turn.delegate.allow_rumour(node).is_ok()).is_some() {
+            self.push_pull_at = self.push_pull_at.min(now + self.config.probe_interval);
+        }
     }
 
     /// Announces our real state with an incarnation above `accused`. That this is necessary suggests that our

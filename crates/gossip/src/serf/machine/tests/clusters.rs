@@ -1,8 +1,10 @@
 //! Two clusters on one network. Members are written as in `identity/tests.rs`.
 
-use super::{Network, S};
+use super::{Network, S, address};
+use crate::io::Input;
+use crate::memberlist::message::{Alive, Packet};
 use crate::serf::identity::tests::member;
-use crate::serf::member::MemberStatus;
+use crate::serf::member::{MemberStatus, encode_tags};
 use crate::serf::{Config, Open};
 
 impl Network {
@@ -65,4 +67,25 @@ fn a_refused_agent_joins_once_its_servers_are_gone() {
         network.run(S);
         assert_eq!(["a", "B"].map(|name| network.alive_at(name)), ["Bab", "Bab"]);
     }
+}
+
+#[test]
+fn news_that_came_before_the_old_servers_had_failed_is_fetched_again() {
+    let mut network = two_clusters();
+    network.members.remove("A");
+    network.join("m", "a");
+    network.run(S / 10);
+
+    // One agent has already given up the old server, and passes the new one on.
+    network.start_member("m:1");
+    network.join("m", "B");
+    let versions = Some(member("B").versions);
+    let meta = encode_tags(4, &member("B:2").tags);
+    let alive =
+        Alive { incarnation: 1, node: "B".into(), addr: Some(address("B").ip()), port: 8301, meta, vsn: versions };
+    network.post(address("a"), Input::Packet { from: address("m"), messages: vec![Packet::Alive(alive).encode()] });
+
+    network.until(60 * S, |network| !network.alive_at("a").contains('A'));
+    network.run(2 * S);
+    assert_eq!(network.alive_at("a"), "Babm");
 }
