@@ -150,8 +150,62 @@ class Seen(Event):
 
 
 @dataclass(frozen=True)
+class Lookup(Event):
+    """The healthy instances of a service. The answer `is_kept` if a client agent has given it without a leader."""
+
+    service: str
+    mode: str
+    addresses: tuple[str, ...]
+    is_stale: bool
+    is_kept: bool
+
+
+@dataclass(frozen=True)
+class Healthy(Event):
+    """The leader has this instance as passing. `host` is its agent, if it has one."""
+
+    service: str
+    address: str
+    host: str = ""
+    # Each agent that will be asked for it has shown it.
+    is_everywhere: bool = False
+
+
+@dataclass(frozen=True)
+class Redeployed(Event):
+    """An instance gets another ID, and keeps its address and port."""
+
+    address: str
+
+
+@dataclass(frozen=True)
+class Stopped(Event):
+    """A fault stops or restarts this agent."""
+
+
+@dataclass(frozen=True)
+class Split(Event):
+    """A fault drops packets of gossip. Any agent may then be declared failed."""
+
+
+@dataclass(frozen=True)
+class Entered(Event):
+    """A write of a new key to the ledger."""
+
+    number: int
+
+
+@dataclass(frozen=True)
+class Listed(Event):
+    """A consistent read of the ledger. It has the numbers from 1 to `highest`, except the `gaps`."""
+
+    highest: int
+    gaps: tuple[int, ...]
+
+
+@dataclass(frozen=True)
 class Dropped(Event):
-    """The cluster's check of an instance that is always healthy was not passing."""
+    """The cluster's check of an instance that is always healthy was missing or not passing."""
 
     name: str
     output: str

@@ -13,6 +13,8 @@ from api import HTTPS_PORT, Api, Problem, require
 from cluster import Cluster
 from history import Call, Dump, Recovered, now
 from load.external import external_entry, listen, tcp_check
+from load.ledger import read_ledger
+from load.permanent import find_everywhere
 from load.services import agent_entry, catalog_entry
 from load.tokens import TOKEN
 from load.worker import new_address
@@ -29,6 +31,7 @@ def await_recovery(cluster: Cluster, dead: frozenset[str] = frozenset()) -> None
     with cluster.within(LIMIT, "everything works again") as patience:
         cluster.catch_up(patience, first, cluster.agents)
         recovered = Recovered(Call(patience.start, now()))
+        patience.until(partial(read_ledger, cluster))
         last_index = patience.until(lambda: raft_figure(first.api, "applied_index"))
         patience.on_each(apis, partial(knows_all_members, cluster))
         patience.until(lambda: has_healthy_voters(cluster))
@@ -42,6 +45,7 @@ def await_recovery(cluster: Cluster, dead: frozenset[str] = frozenset()) -> None
         patience.on_each(apis, has_valid_certificates)
         patience.on_each(apis, partial(hides, "web", dead))
         patience.on_each((server.api for server in cluster.servers), partial(has_snapshot, last_index))
+        find_everywhere(cluster, patience)
         cluster.gate.admit_only([])
         try:
             for table in TABLES:

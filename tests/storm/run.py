@@ -14,16 +14,19 @@ import doctor
 import load
 from agent import Agent
 from api import require
+from checks import lookups
 from cluster import Cluster, Overdue
 from faults import FAULTS
 from faults.fault import Target
 from history import Call, Crash, Event, now, say
+from load.permanent import find_everywhere
 from recovery import await_recovery, hides
 from schedule import Schedule, Step
 from threads import Threads
 
 # The events without which a run does not count.
 NEEDED = {"Write", "Read", "Watch", "Pair", "Lease", "Acquire", "Holder", "Ended", "Seen", "Heartbeat", "Dump"}
+NEEDED |= {"Entered", "Listed"}
 
 
 def choose(cluster: Cluster, target: Target, rng: random.Random) -> list[Agent]:
@@ -46,6 +49,7 @@ def perform(cluster: Cluster, is_alone: bool, step: Step) -> None:
     fault = FAULTS[step.fault](cluster, choose(cluster, step.target, rng), step.variant, rng)
     title = f"{step.fault} {step.variant}".strip() + " on " + " ".join(agent.name for agent in fault.agents)
     say(f"start: {title}")
+    fault.announce()
     fault.start()
     time.sleep(step.seconds)
     # A brief fault stays brief.
@@ -65,7 +69,7 @@ def found(cluster: Cluster, founding_kill: float | None) -> None:
         with first.down():
             time.sleep(1)
     cluster.expect(
-        "the servers found one cluster", partial(cluster.require_voters, first), partial(load.prepare, first.api)
+        "the servers found one cluster", partial(cluster.require_voters, first), partial(load.prepare, cluster)
     )
     if not all(server.shim["syncs"] for server in cluster.servers):
         raise RuntimeError(
@@ -77,6 +81,7 @@ def found(cluster: Cluster, founding_kill: float | None) -> None:
         cluster.catch_up(patience, first, cluster.agents)
         for client in cluster.clients:
             patience.until(partial(hides, "web", frozenset(), client.api))
+        find_everywhere(cluster, patience)
 
 
 def run(seed: int, schedule: Schedule, home: Path, binary: Path, old: Path | None) -> list[str]:
@@ -108,6 +113,7 @@ def run(seed: int, schedule: Schedule, home: Path, binary: Path, old: Path | Non
     finally:
         keep_evidence(cluster)
     say(f"successful events: {dict(sorted(successes(cluster).items()))}")
+    (home / "lookups.txt").write_text(lookups.summary(cluster.history))
     return checks.violations(cluster.history, say)
 
 
@@ -118,6 +124,9 @@ def successes(cluster: Cluster) -> Counter[str]:
 def has_had_load(cluster: Cluster) -> None:
     missing = sorted(NEEDED - successes(cluster).keys())
     require(not missing, f"the history has no successful {', '.join(missing)}")
+
+    shortage = lookups.shortage(cluster.history)
+    require(not shortage, shortage)
 
 
 def keep_evidence(cluster: Cluster) -> None:

@@ -95,9 +95,9 @@ def run_in_namespaces(options: argparse.Namespace, seed: int) -> bool:
     if not verdict.exists():
         title, lines = f"{title}: the test itself has failed", (home / "journal.txt").read_text().splitlines()[-5:]
     elif lines := verdict.read_text().splitlines()[:VIOLATIONS_SHOWN]:
-        title += ": FAILED"
+        title += f": FAILED ({(home / 'lookups.txt').read_text()})"
     else:
-        print(f"{title}: passed\n", end="", flush=True)
+        print(f"{title}: passed ({(home / 'lookups.txt').read_text()})\n", end="", flush=True)
         if not options.keep:
             shutil.rmtree(home)
         return True

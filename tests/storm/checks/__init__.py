@@ -6,12 +6,14 @@ from itertools import islice
 from checks import (
     audit,
     bounds,
+    durable,
     ended,
     equal,
     external,
     heartbeats,
     linearizable,
     locks,
+    lookups,
     restores,
     stale,
     waits,
@@ -25,6 +27,20 @@ REPORTED_BY_EACH = 3
 
 def violations(history: History, note: Callable[[str], None]) -> list[str]:
     """No request may still be running."""
-    simple = (waits, bounds, restores, stale, watches, locks, ended, heartbeats, external, audit, equal)
+    simple = (
+        durable,
+        waits,
+        bounds,
+        restores,
+        stale,
+        watches,
+        locks,
+        ended,
+        lookups,
+        heartbeats,
+        external,
+        audit,
+        equal,
+    )
     found = [*(module.check(history) for module in simple), linearizable.check(history, note)]
     return [violation for of_one in found for violation in islice(of_one, REPORTED_BY_EACH)]

@@ -7,4 +7,4 @@ from history import Dropped, History
 
 def check(history: History) -> Iterator[str]:
     for dropped in history.of(Dropped):
-        yield f"the healthy instance {dropped.name} has failed its check at {dropped.call}: {dropped.output}"
+        yield f"the healthy instance {dropped.name} was dropped at {dropped.call}: {dropped.output}"

@@ -4,7 +4,7 @@ import math
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from history import History, Markers, Restore
+from history import Call, History, Markers, Restore
 
 
 @dataclass(frozen=True)
@@ -32,6 +32,11 @@ def resets(history: History) -> list[Reset]:
 
 def any_between(all_resets: list[Reset], start: float, end: float) -> bool:
     return any(reset.start <= end and start <= reset.end for reset in all_resets)
+
+
+def undo(all_resets: list[Reset], write: Call, until: float) -> bool:
+    """Whether a restore may have taken the write back by then."""
+    return any_between([reset for reset in all_resets if reset.restore.saved.start < write.end], write.start, until)
 
 
 def check(history: History) -> Iterator[str]:

@@ -8,6 +8,7 @@ from typing import ClassVar, Literal
 import doctor
 from agent import Agent
 from cluster import Cluster
+from history import Call, Split, Stopped, now
 
 # "leader" is one server; "minority" is one or two, and may include the leader; "servers" are all of them.
 Target = Literal["leader", "follower", "minority", "servers", "client", "agents"]
@@ -49,6 +50,22 @@ class Fault:
 
     def stop(self) -> None:
         raise NotImplementedError
+
+    def announce(self) -> None:
+        """Records why lookups may lack the instances of agents from now on."""
+        if self.splits_gossip:
+            self.cluster.history.add(Split(Call(now(), now())))
+        if self.stops_agents:
+            for agent in self.agents:
+                self.cluster.history.add(Stopped(Call(now(), now(), agent.name)))
+
+    @property
+    def stops_agents(self) -> bool:
+        return self.silences
+
+    @property
+    def splits_gossip(self) -> bool:
+        return False
 
     @property
     def hits_servers(self) -> bool:

@@ -25,6 +25,10 @@ def heal(table: str) -> None:
 class Firewall(Fault):
     """Drops the packets that match."""
 
+    @property
+    def splits_gossip(self) -> bool:
+        return not self.silences and self.variant != "rpc-port"
+
     def matches(self) -> list[str]:
         return [between(self.agents, self.others), between(self.others, self.agents)]
 

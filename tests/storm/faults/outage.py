@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import time
 from functools import partial
 
 from api import Api, Problem, require
 from cluster import Cluster
-from history import say
+from history import Call, Healthy, Redeployed, now, say
 from load.services import agent_entry
+from load.worker import look_up
 from patience import Patience
 from recovery import healthy
 
-SERVICE, ADDRESS = "known", "127.0.2.1"
+SERVICE, ADDRESS = "known", "127.0.3.1"
 
 
 class KnownService:
@@ -48,3 +50,25 @@ class KnownService:
                 partial(self.expect, addresses),
                 seconds=3,
             )
+        self.redeploy()
+
+    def redeploy(self) -> None:
+        """The instance gets another ID for a while. Its address serves throughout, so lookups must have it."""
+        record = self.cluster.history.add
+        record(Healthy(Call(now(), now()), SERVICE, ADDRESS, self.host.name, is_everywhere=True))
+        record(Redeployed(Call(now(), now(), self.host.name), ADDRESS))
+        self.change_id(ADDRESS, "successor")
+
+        for _ in range(6):
+            time.sleep(0.5)
+            for mode in self.modes:
+                record(look_up(self.cluster, self.asker, SERVICE, mode))
+
+        self.change_id("successor", ADDRESS)
+
+    def change_id(self, old: str, new: str) -> None:
+        self.cluster.expect(
+            "an agent takes a deployment without servers",
+            partial(self.host.put, "agent/service/register", agent_entry(SERVICE, ADDRESS, "1h") | {"ID": new}),
+            partial(self.host.put, f"agent/service/deregister/{old}"),
+        )

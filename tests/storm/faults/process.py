@@ -63,6 +63,10 @@ class Upgrade(Fault):
     name = "upgrade"
     targets = ("leader", "client", "agents")
 
+    @property
+    def stops_agents(self) -> bool:
+        return True
+
     def start(self) -> None:
         shuffled = self.rng.sample(self.agents, len(self.agents))
         for agent in sorted(shuffled, key=lambda agent: not agent.is_server):

@@ -47,7 +47,7 @@ def listen(port: int = 0) -> socket.socket:
 
 
 class SteadyInstances(Worker):
-    """These instances are always healthy."""
+    """These instances are always healthy. They are registered before the load begins, so each archive has them."""
 
     pause = 1
     ADDRESSES = tuple(f"127.0.2.{number}" for number in range(1, 6))
@@ -58,9 +58,7 @@ class SteadyInstances(Worker):
         checks = {check["CheckID"]: check for check in reply.json()}
         for address in self.ADDRESSES:
             if address not in checks:
-                self.send(
-                    "PUT", "catalog/register", external_entry("steady", address, "passing", tcp_check(STEADY_PORT))
-                )
+                self.record(Dropped(reply.call, address, "it is not in the catalog"))
             elif checks[address]["Status"] != "passing":
                 self.record(Dropped(reply.call, address, checks[address]["Output"]))
 

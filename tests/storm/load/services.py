@@ -5,7 +5,7 @@ from typing import Any
 
 from api import Api
 from cluster import Cluster
-from history import Ended, Heartbeat, Seen, now
+from history import Ended, Healthy, Heartbeat, Seen, now
 from load.worker import Worker, new_address
 
 
@@ -30,7 +30,9 @@ class CatalogInstances(Worker):
 
     def round(self) -> None:
         address, born = new_address(self.cluster), now()
-        if self.send("PUT", "catalog/register", catalog_entry("db", address), cut=True).status == 200:
+        registration = self.send("PUT", "catalog/register", catalog_entry("db", address), cut=True)
+        if registration.status == 200:
+            self.record(Healthy(registration.call, "db", address))
             body = {"Node": "outside", "NodeChecks": [], "ServiceChecks": [{"ID": address}], "TTL": "30s"}
             session = self.send("PUT", "session/create", body)
             self.look_for("db")

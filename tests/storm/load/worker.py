@@ -7,7 +7,7 @@ from typing import Any
 
 from api import Api, Cut, Reply
 from cluster import Cluster
-from history import Seen
+from history import Lookup, Seen
 
 
 class Worker:
@@ -35,19 +35,30 @@ class Worker:
     def look_for(self, service: str) -> None:
         """Records the healthy instances of a service, from DNS or from the API.
 
-        What a client agent answers without a leader may be as old as its last lookup, and is left out.
+        What a client agent answers without a leader may be as old as its last lookup, so it may have dead instances.
         """
-        mode = self.rng.choice(["dns", "dns", "", "consistent", "stale"])
+        mode = self.rng.choice(["dns", "dns", "default", "consistent", "stale"])
         with self.cluster.gate.enter(self.rng) as agent:
-            if mode == "dns":
-                call, addresses, is_offline = agent.resolve(service)
-            else:
-                reply = agent.send("GET", f"health/service/{service}?passing&{mode}", timeout=4)
-                call, is_offline = reply.call, not reply.has_leader
-                addresses = [entry["Service"]["Address"] for entry in reply.json()] if reply.status == 200 else []
-        is_stale = self.cluster.shape.is_dns_stale if mode == "dns" else mode == "stale"
-        if not (is_stale and is_offline) or any(server.name == agent.name for server in self.cluster.servers):
-            self.record(Seen(call, "instance", tuple(addresses), is_stale))
+            lookup = look_up(self.cluster, agent, service, mode)
+
+        self.record(lookup)
+        if not lookup.is_kept:
+            self.record(Seen(lookup.call, "instance", lookup.addresses, lookup.is_stale))
+
+
+def look_up(cluster: Cluster, agent: Api, service: str, mode: str) -> Lookup:
+    if mode == "dns":
+        call, addresses, is_offline = agent.resolve(service)
+    else:
+        query = "passing" if mode == "default" else f"passing&{mode}"
+        reply = agent.send("GET", f"health/service/{service}?{query}", timeout=4)
+        call = reply.call
+        addresses = [entry["Service"]["Address"] for entry in reply.json()] if reply.status == 200 else []
+        is_offline = not reply.has_leader
+
+    is_stale = cluster.shape.is_dns_stale if mode == "dns" else mode in ("stale", "cached")
+    is_kept = is_stale and is_offline and any(client.name == agent.name for client in cluster.clients)
+    return Lookup(call, service, mode, tuple(addresses), is_stale, is_kept)
 
 
 def new_address(cluster: Cluster) -> str:

@@ -1,0 +1,19 @@
+"""Only a restore takes an acknowledged write back. Nothing that is done to a minority does."""
+
+from collections.abc import Iterator
+
+from checks.restores import resets, undo
+from history import Entered, History, Listed
+
+
+def check(history: History) -> Iterator[str]:
+    all_resets = resets(history)
+    acknowledged = [entry for entry in history.of(Entered) if entry.call.outcome == "ok"]
+
+    for listed in history.of(Listed):
+        gaps = set(listed.gaps)
+        earlier = [entry for entry in acknowledged if entry.call.end < listed.call.start]
+        missing = [entry for entry in earlier if entry.number > listed.highest or entry.number in gaps]
+        if lost := [entry for entry in missing if not undo(all_resets, entry.call, listed.call.end)]:
+            first = f"the first is ledger/{lost[0].number} ({lost[0].call})"
+            yield f"{len(lost)} of {len(earlier)} acknowledged writes are lost at {listed.call}; {first}"

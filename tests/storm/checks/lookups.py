@@ -1,0 +1,107 @@
+"""Each successful lookup has the instances that were healthy throughout."""
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+
+from checks.restores import resets, undo
+from history import Ended, Healthy, History, Lookup, Redeployed, Split, Stopped
+
+# A run needs this many judged lookups over HTTP, and as many over DNS.
+JUDGED_MIN = 20
+
+
+@dataclass(frozen=True)
+class Demand:
+    """The lookup must have this instance. The flags say what has happened since it was last found healthy."""
+
+    lookup: Lookup
+    healthy: Healthy
+    is_split: bool
+    is_redeployed: bool
+
+    @property
+    def is_met(self) -> bool:
+        return self.healthy.address in self.lookup.addresses
+
+
+# In these cases, a client agent without a leader says that a service has no instances. That is wrong, but fails no run.
+# TODO: Remove each line when such an agent keeps the instance or returns an error.
+KNOWN: dict[str, Callable[[Demand], bool]] = {
+    "redeployment-empties-service": lambda demand: demand.is_redeployed,
+    "nxdomain-after-healed-partition": lambda demand: demand.is_split,
+}
+
+
+def check(history: History) -> Iterator[str]:
+    for demand in demands(history):
+        if not demand.is_met and not known_as(demand):
+            lookup = demand.lookup
+            yield (
+                f"the {lookup.mode} lookup {lookup.call} of {lookup.service} has {list(lookup.addresses)}, "
+                f"but {demand.healthy.address} has been healthy since {demand.healthy.call.end:.3f} s"
+            )
+
+
+def shortage(history: History) -> str:
+    """Empty if enough lookups were judged."""
+    counts = judged(history)
+    return f"too few lookups were judged: {counts}" if min(counts.values()) < JUDGED_MIN else ""
+
+
+def summary(history: History) -> str:
+    counts = judged(history)
+    known = Counter(known_as(demand) for demand in demands(history) if not demand.is_met)
+    listed = ", ".join(f"{known[name]} {name}" for name in KNOWN if known[name])
+    return f"{counts['HTTP']} HTTP and {counts['DNS']} DNS lookups judged; known violations: {listed or 'none'}"
+
+
+def judged(history: History) -> dict[str, int]:
+    lookups = {demand.lookup for demand in demands(history)}
+    over_dns = sum(lookup.mode == "dns" for lookup in lookups)
+    return {"HTTP": len(lookups) - over_dns, "DNS": over_dns}
+
+
+def known_as(demand: Demand) -> str | None:
+    if not demand.lookup.is_kept or demand.lookup.addresses:
+        return None
+    return next((name for name, applies in KNOWN.items() if applies(demand)), None)
+
+
+def demands(history: History) -> Iterator[Demand]:
+    all_resets = resets(history)
+    changes = [event for event in history.events[:] if isinstance(event, Stopped | Split | Redeployed)]
+    endings: dict[str, list[float]] = defaultdict(list)
+    for ended in history.of(Ended):
+        endings[ended.name].append(ended.call.start)
+
+    for lookup, healthy in _with_earlier_instances(history):
+        start = healthy.call.start
+        end = lookup.call.end
+        if any(start < at < end for at in endings[healthy.address]) or undo(all_resets, healthy.call, end):
+            continue
+
+        since = [change for change in changes if start < change.call.start < end]
+        if any(isinstance(change, Stopped) and change.call.agent == healthy.host for change in since):
+            continue
+
+        # An instance whose agent gossip has lost may be hidden. But only a server may say that none is left.
+        is_split = bool(healthy.host) and any(isinstance(change, Split) for change in since)
+        if is_split and not (lookup.is_kept and not lookup.addresses):
+            continue
+
+        is_redeployed = any(isinstance(change, Redeployed) and change.address == healthy.address for change in since)
+        yield Demand(lookup, healthy, is_split, is_redeployed)
+
+
+def _with_earlier_instances(history: History) -> Iterator[tuple[Lookup, Healthy]]:
+    """Each successful lookup, with the last time before it that each instance of its service was found healthy."""
+    by_service: dict[str, list[Healthy]] = defaultdict(list)
+    for healthy in history.of(Healthy):
+        by_service[healthy.service].append(healthy)
+
+    for lookup in history.of(Lookup):
+        if lookup.call.outcome == "ok":
+            earlier = (healthy for healthy in by_service[lookup.service] if healthy.call.end < lookup.call.start)
+            latest = {healthy.address: healthy for healthy in earlier if healthy.is_everywhere or not lookup.is_stale}
+            yield from ((lookup, healthy) for healthy in latest.values())
