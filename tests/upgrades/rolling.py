@@ -1,6 +1,6 @@
 """Upgrades three servers and a client agent under load, in every order. One more run goes back while the level is held.
 
-After each step, leadership moves to an upgraded server and back, so both versions write for the other.
+After each step, leadership moves to an upgraded server and back, so both versions write for the other. It needs python-consul.
 """
 
 import argparse
@@ -13,10 +13,12 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
 from agent import Agent, wait_until
+from application import Application
 from workload import Workload
 
 # The followers are alike, so these are all the orders.
@@ -64,7 +66,7 @@ class Cluster:
 
 
 class Load:
-    """Random writes, and writes whose acknowledgements are remembered."""
+    """Random writes, writes whose acknowledgements are remembered, and deployments."""
 
     def __init__(self, cluster: Cluster, seed: int) -> None:
         self.cluster, self.agents = cluster, itertools.cycle(cluster.agents)
@@ -75,8 +77,9 @@ class Load:
         self.session = server.put("session/create", {"Node": "holder", "NodeChecks": []})["ID"]
         assert server.put(f"kv/lock?acquire={self.session}") and server.put("kv/counter", b"0")
         assert cluster.client.put("agent/service/register", {"Name": "application"})
+        self.application = Application(cluster.client)
         self.pool = ThreadPoolExecutor()
-        self.running = [self.pool.submit(self.repeat, step) for step in (self.count, self.write_randomly)]
+        self.running = [self.pool.submit(self.repeat, step) for step in (self.count, self.write_randomly, self.application.deploy)]
 
     def repeat(self, step: Callable[[], None]) -> None:
         for _ in range(STEPS_MAX):
@@ -103,7 +106,15 @@ class Load:
 
     def await_progress(self) -> None:
         target = len(self.acknowledged) + 8
-        wait_until("writes succeed", lambda: len(self.acknowledged) >= target)
+        deployments = self.application.deployments + 2
+
+        def has_progressed() -> bool:
+            for running in self.running:
+                if running.done():
+                    running.result()
+            return len(self.acknowledged) >= target and self.application.deployments >= deployments
+
+        wait_until("writes and deployments succeed", has_progressed)
 
     def finish(self) -> None:
         self.stopped.set()
@@ -122,9 +133,10 @@ def roll(cluster: Cluster, load: Load, order: Sequence[str], binary: str, **conf
     for role in order:
         agent = followers.pop() if role == "follower" else leader if role == "leader" else cluster.client
         load.await_progress()
-        agent.stop()
-        agent.start(binary, **config)
-        cluster.await_health()
+        with load.application.without_agent() if role == "client" else nullcontext():
+            agent.stop()
+            agent.start(binary, **config)
+            cluster.await_health()
         if role != "client":
             cluster.elect(agent)
             load.await_progress()
@@ -160,7 +172,8 @@ def run(number: int, old: str, new: str) -> bool:
         for agent in cluster.agents:
             agent.stop(kill=True)
     shutil.rmtree(home)
-    print(f"passed: {name} ({len(load.acknowledged)} increments, {time.monotonic() - began:.0f} s)", flush=True)
+    discovery = f"{load.application.deployments} deployments, {load.application.failed_lookups} failed lookups"
+    print(f"passed: {name} ({len(load.acknowledged)} increments, {discovery}, {time.monotonic() - began:.0f} s)", flush=True)
     return True
 
 

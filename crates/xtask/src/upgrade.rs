@@ -6,6 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result};
 
+use crate::python::{CLIENTS, environment};
 use crate::step::{Steps, cargo, output, run};
 
 const DIR: &str = "target/upgrade";
@@ -13,12 +14,15 @@ const DIR: &str = "target/upgrade";
 pub(crate) fn from_commit(commit: &str) -> Result<()> {
     let resolve = ["rev-parse", "--verify", "--end-of-options", &format!("{commit}^{{commit}}")];
     let commit = output(Command::new("git").args(resolve)).context("this repository has no such commit")?;
+    let [(client, packages), _] = CLIENTS;
+    let python = environment(client, packages, "consul, requests")?;
+
     let mut steps = Steps::new(3);
     steps.announce(&format!("the binary of {commit}"));
     let old = build(&commit)?;
     steps.run(&mut cargo("build --workspace --quiet"))?;
     let new = std::env::current_exe()?.with_file_name("curule");
-    steps.run(Command::new("python3").args(["-B", "tests/upgrades/rolling.py"]).arg(old).arg(new))?;
+    steps.run(Command::new(python).args(["-B", "tests/upgrades/rolling.py"]).arg(old).arg(new))?;
     steps.done();
     Ok(())
 }
