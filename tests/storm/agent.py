@@ -24,7 +24,10 @@ CRASH_SIGNALS = (signal.SIGABRT, signal.SIGSEGV, signal.SIGBUS, signal.SIGILL)
 
 class Agent:
     def __init__(self, api: Api, home: Path, binary: Path, shim: Path, config: dict[str, Any], history: History):
-        self.api, self.name, self.address = api, api.name, api.address
+        self.api = api
+        # The history and the files keep this name, also after the node has got another one.
+        self.name = api.name
+        self.node_name = api.name
         self.binary, self.config, self.history = binary, config, history
         self.is_server = bool(config.get("server"))
         self.folder, self.log = home / self.name, home / f"{self.name}.log"
@@ -43,6 +46,14 @@ class Agent:
         fcntl.fcntl(self._output, fcntl.F_SETPIPE_SZ, 4096)
         threading.Thread(target=self._copy_log, args=(reader,), daemon=True).start()
 
+    @property
+    def address(self) -> str:
+        return self.api.address
+
+    @property
+    def is_held(self) -> bool:
+        return self._holds > 0
+
     def _copy_log(self, reader: int) -> None:
         with self.log.open("ab", buffering=0) as log:
             while text := os.read(reader, 4096):
@@ -50,7 +61,7 @@ class Agent:
                 log.write(text)
 
     def write_config(self) -> Path:
-        own = {"node_name": self.name, "bind_addr": self.address, "client_addr": self.address}
+        own = {"node_name": self.node_name, "bind_addr": self.address, "client_addr": self.address}
         new = self.folder / "config.new"
         with self._lock:
             new.write_text(json.dumps({**own, "data_dir": str(self.data), **self.config}, indent=1))

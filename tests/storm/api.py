@@ -63,8 +63,10 @@ def outcome(status: int, text: str) -> Outcome:
     return "refused" if text == "No cluster leader" or "space" in text else "unknown"
 
 
-@dataclass(frozen=True)
+@dataclass(eq=False)
 class Api:
+    """The address changes when the agent moves."""
+
     name: str
     address: str
 

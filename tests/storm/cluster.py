@@ -5,6 +5,7 @@ import itertools
 import subprocess
 import threading
 import time
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -17,6 +18,7 @@ from agent import Agent
 from api import HTTPS_PORT, RECOVERY_TOKEN, ROOT_TOKEN, Api, Problem, require
 from gate import Gate
 from history import Call, History, Usage, Wait, now, say
+from images import Images
 from patience import Patience
 
 BACKUP_SECONDS, BACKUPS_KEPT = 8, 3
@@ -31,6 +33,8 @@ class Shape:
     # With a short log, a server that was away needs a snapshot.
     trailing_logs: int = 32
     is_dns_stale: bool = True
+    # The first server begins alone, and the others join it.
+    is_grown: bool = False
 
 
 class Overdue(Exception):
@@ -94,31 +98,61 @@ class Cluster:
         self.authority = home / "consul-agent-ca.pem"
         for words in (["ca", "create"], ["cert", "create", "-server"]):
             subprocess.run([binary, "tls", *words], cwd=home, check=True, stdout=subprocess.DEVNULL)
-        library = shim.build(home)
+        self._library = shim.build(home)
         # Earlier releases refuse the setting.
         self.runs_external_checks = old is None
 
-        def agent(name: str, host: int, is_server: bool) -> Agent:
-            config = configuration(shape, home, name, is_server)
-            if self.runs_external_checks:
-                config["external_checks"] = {"enabled": True, "allowed_cidrs": [f"{EXTERNAL_HOST}/32"]}
-            return Agent(Api(name, f"127.0.0.{host}"), home, old or binary, library, config, self.history)
-
-        self.servers = [agent(f"s{n + 1}", 11 + n, True) for n in range(shape.servers)]
-        self.clients = [agent(f"c{n + 1}", 21 + n, False) for n in range(shape.clients)]
-        self.agents = self.servers + self.clients
+        first = old or binary
+        self.servers = [self._agent(f"s{n + 1}", f"127.0.0.{11 + n}", True, first) for n in range(shape.servers)]
+        self.clients = [self._agent(f"c{n + 1}", f"127.0.0.{21 + n}", False, first) for n in range(shape.clients)]
+        self.retired: list[Agent] = []
+        self.images = Images(home / "images")
         self.gate = Gate([agent.api for agent in self.agents])
         self.has_had_wrong_clocks = False
         self._numbers = itertools.count(1)
-        self._starved = dict.fromkeys(self.agents, 0.0)
+        self._starved = defaultdict[Agent, float](float)
+        self._unused_hosts = iter(range(100, 255))
+
+    def _agent(self, name: str, address: str, is_server: bool, binary: Path) -> Agent:
+        config = configuration(self.shape, self.home, name, is_server)
+        if self.runs_external_checks:
+            config["external_checks"] = {"enabled": True, "allowed_cidrs": [f"{EXTERNAL_HOST}/32"]}
+        return Agent(Api(name, address), self.home, binary, self._library, config, self.history)
+
+    @property
+    def agents(self) -> list[Agent]:
+        return self.servers + self.clients
+
+    def unused_address(self) -> str:
+        return f"127.0.0.{next(self._unused_hosts)}"
+
+    def add_server(self) -> Agent:
+        """The caller starts it."""
+        name = f"s{len(self.servers) + len(self.retired) + 1}"
+        server = self._agent(name, self.unused_address(), True, self.binary)
+        self.servers.append(server)
+        self.publish_servers()
+        return server
+
+    def retire(self, server: Agent) -> None:
+        server.hold()
+        self.servers.remove(server)
+        self.retired.append(server)
+        self.publish_servers()
+
+    def publish_servers(self) -> None:
+        """The load uses the current servers at once. An agent has them in `retry_join` at its next start."""
+        for agent in self.agents:
+            agent.config["retry_join"] = [server.address for server in self.servers]
+        self.gate.replace_all([agent.api for agent in self.agents])
 
     def number(self) -> int:
         """A number that the run has not used yet."""
         return next(self._numbers)
 
-    def start(self) -> None:
+    def start(self, servers: Sequence[Agent]) -> None:
         threading.Thread(target=self._supervise, daemon=True).start()
-        for server in self.servers:
+        for server in servers:
             server.start()
 
     def _supervise(self) -> None:
@@ -136,7 +170,7 @@ class Cluster:
                         self.history.add(Usage(Call(now(), now(), agent.name), resource, amount))
 
     def patience(self, seconds: float) -> Patience:
-        before = dict(self._starved)
+        before = self._starved.copy()
         return Patience(seconds, lambda: max(self._starved[agent] - before[agent] for agent in self.agents))
 
     @contextmanager
@@ -161,10 +195,12 @@ class Cluster:
         """The first server that names itself as the leader."""
         return next((server for server in self.servers if claims_to_lead(server, timeout=1)), None)
 
-    def require_voters(self, asked: Agent) -> None:
+    def require_voters(self, asked: Agent, voters: Sequence[Agent] = ()) -> None:
+        """By default, all servers must vote."""
         listed = asked.api.get("operator/raft/configuration")["Servers"]
-        found = sorted((server["Node"], server["Voter"]) for server in listed)
-        require(found == [(server.name, True) for server in self.servers], f"{asked.name} lists the voters {found}")
+        found = sorted((server["Node"], server["Address"], server["Voter"]) for server in listed)
+        expected = sorted((server.node_name, f"{server.address}:8300", True) for server in voters or self.servers)
+        require(found == expected, f"{asked.name} lists the voters {found}")
 
     def catch_up(self, patience: Patience, source: Agent, agents: Sequence[Agent]) -> None:
         """Waits until the agents' stale reads have everything that `source` has acknowledged."""

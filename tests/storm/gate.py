@@ -49,6 +49,10 @@ class Gate:
     def admit_all(self) -> None:
         self.admit_only(self._all)
 
+    def replace_all(self, agents: Sequence[Api]) -> None:
+        self._all = list(agents)
+        self.admit_all()
+
     def close(self) -> None:
         with self._changed:
             self._is_closed = True

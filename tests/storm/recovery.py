@@ -61,7 +61,7 @@ def raft_figure(api: Api, name: str) -> int:
 
 def knows_all_members(cluster: Cluster, api: Api) -> None:
     alive = sorted(member["Name"] for member in api.get("agent/members") if member["Status"] == 1)
-    require(alive == sorted(agent.name for agent in cluster.agents), f"{api.name}: only {alive} are alive")
+    require(alive == sorted(agent.node_name for agent in cluster.agents), f"{api.name}: only {alive} are alive")
 
 
 def has_healthy_voters(cluster: Cluster) -> None:

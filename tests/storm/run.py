@@ -35,7 +35,10 @@ def choose(cluster: Cluster, target: Target, rng: random.Random) -> list[Agent]:
     if target in ("leader", "follower"):
         leader = cluster.leader() or spare
         return [leader if target == "leader" else rng.choice([s for s in cluster.servers if s is not leader])]
+    if target == "pair":
+        return rng.sample(cluster.servers, 2)
     return {
+        "founder": cluster.servers[:1],
         "minority": rng.sample(cluster.servers, len(cluster.servers) // 2),
         "servers": cluster.servers,
         "client": [rng.choice(cluster.clients)],
@@ -61,9 +64,25 @@ def perform(cluster: Cluster, is_alone: bool, step: Step) -> None:
     fault.stop()
 
 
+def grow(cluster: Cluster) -> None:
+    first, *others = cluster.servers
+    first.config["bootstrap_expect"] = 1
+    cluster.start([first])
+    cluster.expect("the first server takes writes alone", partial(load.prepare, cluster))
+    cluster.images.take(first, is_sole=True)
+
+    # Otherwise it would found another cluster if it lost its disk during a partition. `blank-founder` has that case.
+    first.config["bootstrap_expect"] = cluster.shape.servers
+    for server in others:
+        server.start()
+
+
 def found(cluster: Cluster, founding_kill: float | None) -> None:
     first = cluster.servers[0]
-    cluster.start()
+    if cluster.shape.is_grown:
+        grow(cluster)
+    else:
+        cluster.start(cluster.servers)
     if founding_kill is not None:
         time.sleep(founding_kill)
         with first.down():
@@ -98,6 +117,9 @@ def run(seed: int, schedule: Schedule, home: Path, binary: Path, old: Path | Non
                 doctor.expect_silence(cluster)
             for number, episode in enumerate(schedule.episodes, 1):
                 say(f"episode {number}")
+                if schedule.needs_images:
+                    for server in cluster.servers:
+                        cluster.images.take(server)
                 steps = Threads()
                 for step in episode:
                     steps.start(partial(perform, cluster, len(episode) == 1), step)
@@ -134,7 +156,8 @@ def keep_evidence(cluster: Cluster) -> None:
     for agent in cluster.agents:
         agent.hold()
         agent.log_is_read.set()
-    for agent in cluster.agents:
+    shutil.rmtree(cluster.images.folder)
+    for agent in cluster.agents + cluster.retired:
         if agent.data.exists():
             shutil.copytree(agent.data, agent.folder / "data", ignore=shutil.ignore_patterns("reserve"))
         shutil.rmtree(agent.folder / "image", ignore_errors=True)

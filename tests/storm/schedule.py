@@ -5,7 +5,7 @@ A schedule is a list of episodes. The faults of an episode overlap, and the clus
 
 import random
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from cluster import Shape
 from faults import FAULTS
@@ -13,6 +13,9 @@ from faults.fault import Target
 
 # About the seconds that a recovery and its checks take.
 RECOVERY_SECONDS = 15
+# The share of the episodes that are operations, and of the clusters that grow from one server.
+OPERATIONS = 0.35
+GROWN = 0.5
 # Every release survives these.
 DURING_UPGRADES = ("kill", "pause", "partition", "loss")
 # The variants that `single` takes, where the first one is too mild.
@@ -41,6 +44,10 @@ class Schedule:
     founding_kill: float | None
     episodes: list[list[Step]]
 
+    @property
+    def needs_images(self) -> bool:
+        return any(step.fault == "past-image" for episode in self.episodes for step in episode)
+
     def __str__(self) -> str:
         lines = [f"{self.shape}, founding_kill={self.founding_kill}"]
         lines += [f"episode {n + 1}: {step}" for n, episode in enumerate(self.episodes) for step in episode]
@@ -56,8 +63,18 @@ def plan(seed: int, seconds: float, kinds: Sequence[str], has_old_binary: bool =
     if has_old_binary:
         upgrade = Step("upgrade", "agents", "", 2, 0, rng.getrandbits(32))
         episodes.append([upgrade, _step(rng, rng.choice(DURING_UPGRADES), rng.uniform(0, 10))])
+
+    # The operator has other random numbers, so that a new operation changes none of the other episodes.
+    operator = random.Random(f"operator {seed}")
+    shape = replace(shape, is_grown=operator.random() < GROWN)
+    operations = [kind for kind in kinds if FAULTS[kind].is_operation]
+    accidents = [kind for kind in kinds if kind not in operations]
+
     while seconds > 0:
-        episodes.append(_episode(rng, kinds))
+        if operations and (operator.random() < OPERATIONS or not accidents):
+            episodes.append(_operation(operator, operations, accidents))
+        else:
+            episodes.append(_episode(rng, accidents))
         seconds -= max(step.delay + step.seconds for step in episodes[-1]) + RECOVERY_SECONDS
     return Schedule(shape, founding_kill, episodes)
 
@@ -67,7 +84,16 @@ def single(seed: int, kind: str) -> Schedule:
     fault = FAULTS[kind]
     targets = [fault.targets[0], *(target for target in fault.targets if target == "client")]
     variant = SEVERE.get(kind, fault.variants[0])
-    return Schedule(Shape(), None, [[Step(kind, target, variant, 0, 4, seed)] for target in targets])
+    shape = Shape(is_grown="founder" in targets)
+    return Schedule(shape, None, [[Step(kind, target, variant, 0, 4, seed)] for target in targets])
+
+
+def _operation(rng: random.Random, operations: Sequence[str], accidents: Sequence[str]) -> list[Step]:
+    step = _step(rng, rng.choice(operations), 0)
+    overlapping = [kind for kind in accidents if not FAULTS[kind].is_alone]
+    if FAULTS[step.fault].is_alone or not overlapping or rng.random() < 0.5:
+        return [step]
+    return [step, *_episode(rng, overlapping)]
 
 
 def _episode(rng: random.Random, kinds: Sequence[str]) -> list[Step]:

@@ -50,9 +50,10 @@ pub(crate) fn with_options(options: &[&str]) -> Result<()> {
 
 /// What this machine lacks.
 fn obstacle() -> Option<&'static str> {
-    let needs: [(&[&str], &str); 4] = [
+    let needs: [(&[&str], &str); 5] = [
         (&["mount", "-t", "tmpfs", "disk", "tests/storm"], "it needs root, or user namespaces"),
         (&["nft", "add table ip probe"], "`nft` is missing, or the kernel lacks nftables"),
+        (&["tc", "qdisc", "add", "dev", "lo", "root", "htb"], "`tc` is missing, or the kernel lacks `htb`"),
         (&["curl", "--http2", "--version"], "`curl` is missing, or lacks HTTP/2"),
         (&["cc", "--version"], "there is no C compiler"),
     ];

@@ -1,12 +1,15 @@
 """All kinds of faults, by name."""
 
+from faults.bandwidth import SlowLink
 from faults.data import DamagedData, LostData, OldData
 from faults.disk import FailingDisk, FullDisk, HungDisk, LargeWrites, SlowDisk
 from faults.fault import Fault
-from faults.majority import LostMajority
+from faults.majority import CorrectedPeers, LostMajority
+from faults.membership import Move, Replace, Shrink
 from faults.network import Loss, Partition, PowerCut
 from faults.process import BlockedLog, ClockJump, Kill, Pause, Reload, Upgrade
 from faults.restore import InterruptedRestore, WholeRestore
+from faults.strays import BlankFounder, PastImage, StalePeers
 
 _ALL: list[type[Fault]] = [
     *(Kill, Pause, Upgrade, Reload, BlockedLog, ClockJump),
@@ -14,5 +17,7 @@ _ALL: list[type[Fault]] = [
     *(SlowDisk, HungDisk, FailingDisk, FullDisk, LargeWrites),
     *(LostData, DamagedData, OldData),
     *(WholeRestore, InterruptedRestore, LostMajority),
+    *(Shrink, Replace, Move, SlowLink),
+    *(PastImage, BlankFounder, StalePeers, CorrectedPeers),
 ]
 FAULTS = {fault.name: fault for fault in _ALL}

@@ -11,7 +11,8 @@ from cluster import Cluster
 from history import Call, Split, Stopped, now
 
 # "leader" is one server; "minority" is one or two, and may include the leader; "servers" are all of them.
-Target = Literal["leader", "follower", "minority", "servers", "client", "agents"]
+# "founder" is the oldest server, and "pair" are any two.
+Target = Literal["leader", "follower", "founder", "pair", "minority", "servers", "client", "agents"]
 MINORITY: tuple[Target, ...] = ("leader", "follower", "minority")
 
 
@@ -24,6 +25,8 @@ class Fault:
     variants: ClassVar[tuple[str, ...]] = ("",)
     # No other fault may overlap this one.
     is_alone: ClassVar[bool] = False
+    # An operator causes it. The schedule puts such episodes between the others.
+    is_operation: ClassVar[bool] = False
     # Faults of one family do not meet in an episode.
     family: ClassVar[str] = ""
     # The agents answer nothing while it lasts.

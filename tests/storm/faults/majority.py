@@ -1,57 +1,84 @@
-"""The majority is lost, an operator recovers the rest with `peers.json`, and the lost servers return after all."""
+"""Servers are lost, an operator recovers the rest with `peers.json`, and the lost servers return after all."""
 
-import json
 import time
+from typing import ClassVar
 
-from faults.fault import Fault
-from faults.network import between, drop, heal
+from api import require
+from faults.fault import MINORITY, Fault, Target
+from faults.sides import Sides, give_peers, make_current, peers_of
 
 
 class LostMajority(Fault):
-    """The target survives. The lost servers meet either each other first, or the survivors.
+    """The target survives. The lost servers meet the survivors first, or each other. Then they may take a write.
 
-    Two kinds of writes are lost by design, so the load does not make them: those that the survivors did not have, and
-    those that the old servers accept before they meet the recovered ones.
+    A recovery loses the writes that the survivors do not have, so the load makes none of those.
     """
 
     name = "peers-json"
-    targets = ("leader", "follower", "minority")
-    variants = ("each-other-first", "each-other-first", "survivors-first")
+    targets: ClassVar[tuple[Target, ...]] = MINORITY
+    variants: ClassVar[tuple[str, ...]] = ("own-writes", "each-other-first", "survivors-first")
     is_alone = True
 
+    @property
+    def splits_gossip(self) -> bool:
+        return self.variant in ("own-writes", "each-other-first")
+
     def start(self) -> None:
-        cluster, survivors = self.cluster, self.agents
-        self.lost = [agent for agent in self.others if agent.is_server]
-        cluster.gate.admit_only([])
-        with cluster.within(60, "the survivors are current") as patience:
-            cluster.catch_up(patience, survivors[0], survivors)
-        for server in cluster.servers:
+        self.sides = Sides(self.cluster, [agent for agent in self.others if agent.is_server])
+        make_current(self.cluster, self.agents)
+        for server in self.cluster.servers:
             server.hold()
-        peers = [{"id": (s.data / "node-id").read_text().strip(), "address": f"{s.address}:8300"} for s in survivors]
-        for server in survivors:
-            (server.data / "raft/peers.json").write_text(json.dumps(peers))
+
+        self.recover()
+        self.sides.serve_without_strays()
+
+    def recover(self) -> None:
+        for server in self.agents:
+            give_peers(server, peers_of(self.agents))
             server.release()
-        cluster.gate.admit_only([agent.api for agent in survivors + cluster.clients])
-        with cluster.within(60, "the recovered servers take writes") as patience:
-            cluster.catch_up(patience, survivors[0], survivors + cluster.clients)
 
     def symptoms(self) -> set[str]:
         return {"too_few_servers", "server_down"}
 
     def stop(self) -> None:
-        cluster, rest = self.cluster, self.agents + self.cluster.clients
-        # A client agent may ask an old server.
-        cluster.gate.admit_only([agent.api for agent in self.agents])
-        is_apart = self.variant == "each-other-first"
-        if is_apart:
-            drop("returning", [between(self.lost, rest), between(rest, self.lost)])
-        for server in self.lost:
+        if self.splits_gossip:
+            self.sides.cut()
+            self.sides.start_strays()
+            self.sides.await_stray_leader()
+            if self.variant == "own-writes":
+                self.sides.write_at_strays()
+            self.sides.connect()
+        else:
+            self.sides.start_strays()
+
+        self.sides.reunite()
+
+
+class CorrectedPeers(LostMajority):
+    """Two survivors first get a file with a wrong ID or address, or each a file that names only itself."""
+
+    name = "peers-typo"
+    targets = ("pair",)
+    variants = ("id", "address", "only-itself")
+    is_operation = True
+
+    def recover(self) -> None:
+        peers = peers_of(self.agents)
+        second = peers[1]
+        if self.variant == "id":
+            second["id"] = second["id"][:-1] + ("1" if second["id"].endswith("0") else "0")
+        elif self.variant == "address":
+            second["address"] = "127.0.0.97:8300"
+
+        for server in self.agents:
+            give_peers(server, peers_of([server]) if self.variant == "only-itself" else peers)
             server.release()
-        if is_apart:
-            for _ in range(30):
-                self.lost[0].api.send("PUT", "kv/probe/doomed", cluster.number(), timeout=0.5)
-                time.sleep(0.2)
-            heal("returning")
-        with cluster.within(60, "the old servers follow the recovered ones") as patience:
-            cluster.catch_up(patience, self.agents[0], cluster.agents)
-        cluster.gate.admit_all()
+
+        # The second server may refuse the file.
+        file = self.agents[0].data / "raft/peers.json"
+        self.cluster.expect("a server applies the wrong file", lambda: require(not file.exists(), "it is still there"))
+        time.sleep(self.rng.uniform(1, 6))
+
+        for server in self.agents:
+            server.hold()
+        super().recover()

@@ -22,7 +22,7 @@ class Kill(Fault):
 
     def verify(self) -> None:
         def is_failed(agent: Agent) -> None:
-            checks = self.others[0].api.get(f"health/node/{agent.name}")
+            checks = self.others[0].api.get(f"health/node/{agent.node_name}")
             is_passing = any(check["CheckID"] == "serfHealth" and check["Status"] == "passing" for check in checks)
             require(not is_passing, f"{agent.name} still counts as alive")
 

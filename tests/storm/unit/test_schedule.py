@@ -18,6 +18,17 @@ class Schedules(unittest.TestCase):
     def test_faults_can_be_restricted(self):
         self.assertEqual({step.fault for episode in plan(1, 300, ["kill"]).episodes for step in episode}, {"kill"})
 
+    def test_operations_change_no_other_episode(self) -> None:
+        accidents = [name for name, fault in FAULTS.items() if not fault.is_operation]
+        mixed = [episode for episode in plan(7, 600, list(FAULTS)).episodes if episode[0].fault in accidents]
+        self.assertTrue(mixed)
+        self.assertEqual(mixed, plan(7, 600, accidents).episodes[: len(mixed)])
+
+    def test_some_faults_overlap_no_others(self) -> None:
+        for episode in EPISODES:
+            if any(FAULTS[step.fault].is_alone for step in episode):
+                self.assertEqual(len(episode), 1)
+
     def test_majority_keeps_the_data(self):
         for episode in EPISODES:
             losses = [step for step in episode if step.fault in ("lost-data", "damaged-data", "old-data", "peers-json")]
