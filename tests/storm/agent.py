@@ -70,7 +70,7 @@ class Agent:
     def start(self) -> None:
         with self._lock, self.log.open("ab") as log:
             command = [str(self.binary), "agent", f"-config-file={self.write_config()}"]
-            environment = {**self.shim.environment, "TOKIO_WORKER_THREADS": "2"}
+            environment = {**self.shim.environment, "STORM_ADDRESS": self.address, "TOKIO_WORKER_THREADS": "2"}
             self.process = subprocess.Popen(command, env=environment, stdout=self._output, stderr=log)
             self._exited = None
 

@@ -4,12 +4,14 @@
 // fault also holds for a process that starts in the middle of it.
 
 #define _GNU_SOURCE
+#include <arpa/inet.h>
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <stdint.h>
 #include <stdlib.h>
 #include <sys/mman.h>
+#include <sys/socket.h>
 #include <sys/stat.h>
 #include <time.h>
 #include <unistd.h>
@@ -61,6 +63,17 @@ TRANSFER(write, writes_fail, (int file, const void *data, size_t size), (file, d
 TRANSFER(pwrite64, writes_fail, (int file, const void *data, size_t size, off64_t at), (file, data, size, at))
 TRANSFER(read, reads_fail, (int file, void *data, size_t size), (file, data, size))
 TRANSFER(pread64, reads_fail, (int file, void *data, size_t size, off64_t at), (file, data, size, at))
+
+// Gossip lets the system choose the source of its connections. On loopback that is 127.0.0.1, which no partition cuts.
+int connect(int file, const struct sockaddr *target, socklen_t size) {
+    REAL(connect);
+    if (target->sa_family == AF_INET && ntohs(((const struct sockaddr_in *)target)->sin_port) == 8301) {
+        struct sockaddr_in own = {.sin_family = AF_INET, .sin_addr.s_addr = inet_addr(getenv("STORM_ADDRESS"))};
+        // This fails if the socket has an address already.
+        bind(file, (struct sockaddr *)&own, sizeof own);
+    }
+    return real(file, target, size);
+}
 
 int clock_gettime(clockid_t clock, struct timespec *time) {
     REAL(clock_gettime);
