@@ -349,7 +349,9 @@ impl World {
             let seen = self.servers.iter().zip(&self.servers[at].sees).filter(|(_, sees)| **sees);
             let seen: Vec<_> = seen.map(|(server, _)| (server.id.clone(), server.id.clone())).collect();
             if seen.len() >= self.expect {
-                let attempt = Attempt::new(&self.servers[at].id, seen, self.now as u32);
+                // This bug needs the same ID in each attempt, as older founders have it.
+                let random = if self.planted == Planted::ReleasesAnything { 0 } else { self.now as u32 };
+                let attempt = Attempt::new(&self.servers[at].id, seen, random);
                 self.servers[at].trying = Some(Trying { attempt, asked: None });
                 self.figures.count(Counter::Attempts);
             }
