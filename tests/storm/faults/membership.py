@@ -36,7 +36,9 @@ class Shrink(MembershipChange):
         self.cluster.images.take(self.agents[0], is_sole=True)
 
     def symptoms(self) -> set[str]:
-        return {"too_few_servers"}
+        """The founder of a grown cluster may still run with `bootstrap_expect = 1`."""
+        expects_one = self.cluster.shape.is_grown and self.agents[0] is self.cluster.servers[0]
+        return set() if expects_one else {"too_few_servers"}
 
     def stop(self) -> None:
         for server in self.leaving:

@@ -104,7 +104,7 @@ class StalePeers(Stray):
 
 
 class BlankFounder(Stray):
-    """A server with `bootstrap_expect = 1` loses its disk."""
+    """A server with `bootstrap_expect = 1` loses its disk. Afterwards it restarts with the usual setting."""
 
     name = "blank-founder"
     targets = ("leader", "follower")
@@ -117,4 +117,5 @@ class BlankFounder(Stray):
 
     def stop(self) -> None:
         super().stop()
-        self.agents[0].config["bootstrap_expect"] = self.cluster.shape.servers
+        with self.agents[0].down():
+            self.agents[0].config["bootstrap_expect"] = self.cluster.shape.servers
