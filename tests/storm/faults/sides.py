@@ -40,6 +40,8 @@ class Sides:
         self.rest = [agent for agent in cluster.agents if agent not in strays]
         # The key that only the strays have, if they have taken a write.
         self.stray_key: str | None = None
+        # The strays stay apart until the operator decides. Otherwise they must join by themselves.
+        self.need_order = False
 
     def serve_without_strays(self) -> None:
         self.cluster.gate.admit_only([agent.api for agent in self.rest])
@@ -62,12 +64,12 @@ class Sides:
 
     def write_at_strays(self) -> None:
         self.stray_key = f"kv/probe/stray-{self.cluster.number()}"
+        self.need_order = True
         write = partial(self.strays[0].api.put, self.stray_key)
         self.cluster.expect("the strays take a write", write, self._have_their_write)
 
     def reunite(self) -> None:
-        """Strays that have taken a write need the operator. The others must join by themselves."""
-        if self.stray_key:
+        if self.need_order:
             self._expect_apart()
             self._discard()
 
@@ -88,7 +90,8 @@ class Sides:
 
         time.sleep(APART_SECONDS)
         self.serve_without_strays()
-        self.cluster.expect("the strays keep their write", self._have_their_write, seconds=10)
+        if self.stray_key:
+            self.cluster.expect("the strays keep their write", self._have_their_write, seconds=10)
 
     def _discard(self) -> None:
         key = f"kv/probe/serving-{self.cluster.number()}"

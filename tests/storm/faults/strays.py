@@ -102,6 +102,11 @@ class StalePeers(Stray):
     def change(self, server: Agent) -> None:
         give_peers(server, peers_of(self.agents))
 
+    def run_alone(self) -> None:
+        super().run_alone()
+        # No server can tell this from a real recovery, so a recovered side that has a leader goes on.
+        self.sides.need_order = True
+
 
 class BlankFounder(Stray):
     """A server with `bootstrap_expect = 1` loses its disk. Afterwards it restarts with the usual setting."""
