@@ -575,7 +575,9 @@ impl Replica {
             turn.changed = true;
             let is_write = is_piece
                 || is_step
-                || command.as_ref().is_some_and(|command| history::is_clients_write(command, &self.state));
+                || command
+                    .as_ref()
+                    .is_some_and(|command| history::is_clients_write(command, &self.state, self.wall.steady));
             let outcome = match command {
                 Some(command) if self.state.migration().is_some() => {
                     self.apply_for_consul(&entry.data, &command, now, turn)

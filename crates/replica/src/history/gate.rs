@@ -84,8 +84,9 @@ impl Replica {
         }
 
         let tip = parcel.history.as_ref().map(|note| note.0).unwrap_or_default();
-        if tip.0 > self.node.raft.raft_log.last_index() && own.is_sole_voter(self.me) {
-            // Nothing is committed without a sole voter. So its files are from before the cluster has grown.
+        let is_ahead = tip.0 > self.node.raft.raft_log.last_index() || is_from_leader(&parcel.message);
+        if is_ahead && own.is_sole_voter(self.me) {
+            // No other server leads or commits beside a sole voter. So its files are from before the cluster has grown.
             return false;
         }
 

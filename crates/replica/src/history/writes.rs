@@ -6,12 +6,14 @@
 //! Invariants: in doubt, an entry is a client's write.
 
 use raft::eraftpb::EntryType;
+use state::acl::AclCommand;
 use state::ca::CaCommand;
 use state::catalog::{NodeService, RegisterRequest, SERF_HEALTH};
 use state::health::{CRITICAL, external};
 use state::kv::history::Verb;
 use state::session::DESTROY;
 use state::{Command, Index, State, txn};
+use wire::time::GoTime;
 
 use super::lineage::{Lineage, epoch_of};
 use crate::{COMMITTED_BYTES_MAX, Replica, codec, migration, restore};
@@ -19,8 +21,8 @@ use crate::{COMMITTED_BYTES_MAX, Replica, codec, migration, restore};
 /// The ID of the service that each server has.
 const SERVER_SERVICE: &str = "consul";
 
-/// `state` is from before the command.
-pub(crate) fn is_clients_write(command: &Command, state: &State) -> bool {
+/// `state` is from before the command. Servers need not agree on the result.
+pub(crate) fn is_clients_write(command: &Command, state: &State, wall: GoTime) -> bool {
     match command {
         Command::CoordinateBatchUpdate(_)
         | Command::FeatureLevel(_)
@@ -39,6 +41,9 @@ pub(crate) fn is_clients_write(command: &Command, state: &State) -> bool {
         // The session expires in the other history too.
         Command::Session(request) if request.op == DESTROY => {
             state.session_by_id(&request.session.id).is_some_and(|session| session.ttl_ns() == 0)
+        }
+        Command::Acl(AclCommand::TokenDelete(request)) => {
+            request.token_ids.iter().filter_map(|id| state.acl_token(id)).any(|token| !token.is_expired(wall))
         }
         Command::Txn(request) => !is_external_result(&request.ops, state),
         _ => true,
@@ -74,6 +79,12 @@ fn is_from_agent(request: &RegisterRequest, state: &State) -> bool {
     let is_known =
         |new: &NodeService| state.service_on(&request.node, &new.id).is_some_and(|old| old.same_content(new));
     let keeps_services = || request.service.as_ref().is_none_or(|new| new.id == SERVER_SERVICE || is_known(new));
+
+    // A new server's agent may register its node before the leader adds the check.
+    let is_first_node = || state::usage::nodes(state) == usize::from(state.node_by_name(&request.node).is_some());
+    if !request.id.is_empty() && is_first_node() {
+        return true;
+    }
 
     (is_about_member || has_agent(&request.node, state)) && (keeps_services() || is_lone(state))
 }
@@ -121,7 +132,8 @@ impl Replica {
                 }
 
                 let command = if has_data { codec::decode(&entry.data).ok()? } else { None };
-                let is_write = command.as_ref().is_some_and(|command| is_clients_write(command, &state));
+                let is_write =
+                    command.as_ref().is_some_and(|command| is_clients_write(command, &state, self.wall.steady));
                 if let Some(command) = command {
                     state.apply(Index(entry.index + self.ahead), command);
                 }
@@ -140,6 +152,7 @@ mod tests {
     use state::health::HealthCheck;
     use state::txn::{CheckOp, Op, TxnRequest, Verb};
     use state::{Command, Index, State};
+    use wire::time::GoTime;
 
     use super::is_clients_write;
 
@@ -168,7 +181,9 @@ mod tests {
         let node = RegisterRequest { node: "db".into(), node_meta, check: Some(check("db:1")), ..Default::default() };
         state.apply(Index(1), Command::Register(node));
 
-        let is_write = |ops| is_clients_write(&Command::Txn(TxnRequest { ops, ..TxnRequest::default() }), &state);
+        let is_write = |ops| {
+            is_clients_write(&Command::Txn(TxnRequest { ops, ..TxnRequest::default() }), &state, GoTime::default())
+        };
         assert!(!is_write(vec![update("db:1")]));
         assert!(is_write(vec![update("db:2")]));
         assert!(is_write(vec![update("db:1"), Op { kv: Some(Default::default()), ..Op::default() }]));
@@ -176,7 +191,9 @@ mod tests {
 
     #[test]
     fn only_what_agents_repeat_is_no_write() {
+        let id = "00000000-0000-4000-8000-000000000001".into();
         let steps = [
+            (Command::Register(RegisterRequest { id, node: "server".into(), ..Default::default() }), false),
             (register("server", Some("consul"), Some(SERF_HEALTH)), false),
             (register("server", Some("exporter"), None), false),
             (register("client", None, Some(SERF_HEALTH)), false),
@@ -190,7 +207,7 @@ mod tests {
         ];
         let mut state = State::default();
         for (index, (command, is_write)) in (1..).zip(steps) {
-            assert_eq!(is_clients_write(&command, &state), is_write, "step {index}");
+            assert_eq!(is_clients_write(&command, &state, GoTime::default()), is_write, "step {index}");
             state.apply(Index(index), command);
         }
     }
