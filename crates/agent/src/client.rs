@@ -1,12 +1,14 @@
 //! Tells a client agent's cluster handle which servers to use: those of its side that gossip knows.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use cluster::Servers;
 use cluster::route::KnownServer;
+use futures_util::future::join_all;
 use gossip::serf::consul;
-use gossip::serf::identity::Choice;
+use gossip::serf::identity::{Choice, Identity};
 use gossip::serf::member::Member;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -19,6 +21,8 @@ use crate::server_versions::advertised;
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// A restarted agent may hear of the other side first. For this long, it returns to the side that it has saved.
 const STARTING: Duration = Duration::from_secs(10);
+/// While there are two sides, an agent checks this often that its own has a running server.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Agent {
     /// Keeps the list of servers in sync with gossip, and in a good order, until the agent stops.
@@ -38,7 +42,7 @@ impl Agent {
 
     async fn follow_servers(&self, servers: &Servers, followed: &watch::Sender<Followed>) {
         let started = Instant::now();
-        let saved = self.saved_allegiance();
+        let mut saved = self.saved_allegiance();
         let mut members_before = 0;
         let mut sides_before = 0;
         let mut up = BTreeSet::new();
@@ -61,14 +65,38 @@ impl Agent {
             sides_before = choice.sides;
 
             let known = servers_among(choice.servers, &self.settings().datacenter);
-            let names = known.iter().map(|server| server.name.clone()).collect();
+            let used: Vec<_> = known.iter().map(|server| server.address).collect();
+            let mut names: BTreeSet<_> = known.iter().map(|server| server.name.clone()).collect();
+            // Rebuilt servers keep their names, but lack this agent's services.
+            let all = members.iter().filter(|member| consul::server(member).is_some());
+            names.extend(all.filter_map(|server| Identity::read(&server.tags).cluster).map(|id| id.to_string()));
             self.cluster().versions().follow(&members.iter().filter_map(advertised).collect::<Vec<_>>());
             servers.follow(known);
             self.note_servers_up(&mut up, names);
             tokio::select! {
                 () = tokio::time::sleep(POLL_INTERVAL) => {}
                 () = self.shared.servers_changed.notified() => {}
+                () = all_have_stopped(&used), if sides_before > 1 => {
+                    let is_used = |member: &Member| consul::server(member).is_some_and(|it| used.contains(&it.address));
+                    let rest: Vec<_> = members.iter().filter(|member| !is_used(member)).cloned().collect();
+                    saved = choice.allegiance.choose(&rest).allegiance;
+                    followed.send_replace(Followed { allegiance: saved, members_before });
+                }
             }
+        }
+    }
+}
+
+/// After a recovery, gossip takes many seconds to give up the lost servers. Only a refused connection shows sooner that
+/// a server has stopped: silence does not.
+async fn all_have_stopped(servers: &[SocketAddr]) {
+    let refuses = |server: SocketAddr| async move {
+        net::dial::tcp(&server.to_string(), Some(PROBE_INTERVAL)).await.is_err_and(|error| error.is_refused())
+    };
+    loop {
+        tokio::time::sleep(PROBE_INTERVAL).await;
+        if join_all(servers.iter().copied().map(refuses)).await.into_iter().all(|has_stopped| has_stopped) {
+            return;
         }
     }
 }
