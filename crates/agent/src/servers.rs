@@ -5,6 +5,7 @@
 //! Not here: which servers join and vote (`server::leader`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use cluster::LocalServer;
 use gossip::serf::consul;
 use gossip::serf::member::MemberStatus;
 use rand::Rng;
-use server::{BootstrapOutcome, Server};
+use server::{BootstrapOutcome, ClusterView, Server};
 use wire::duration::GoDuration;
 
 use crate::Agent;
@@ -32,10 +33,14 @@ impl Agent {
         let (mut position, mut force_leaves) = (server.position(), server.force_leaves());
         let (mut reporter, mut told, mut up, mut led) = (Reporter::default(), String::new(), BTreeSet::new(), false);
         let (mut reminders, mut migration_knows) = (server.migration_reminders(), Arc::default());
+        let mut cluster = None;
         loop {
             let current = position.borrow_and_update().clone();
             let members = self.lan_view().unwrap_or_default();
             self.follow_migration(&server, &members, &mut migration_knows).await;
+            if current.identity.cluster.is_some_and(|id| cluster.replace(id).is_some_and(|before| before != id)) {
+                tokio::spawn(self.clone().join_pool_of(Arc::clone(&current)));
+            }
             let mut names = BTreeSet::new();
             for known in own_servers(&members, false) {
                 server.introduce(&known.id, &known.address.to_string());
@@ -69,6 +74,19 @@ impl Agent {
                 _ = reminders.changed() => {}
                 () = self.stopped() => return,
             }
+        }
+    }
+
+    /// This server has gone over to another cluster, whose pool has refused it so far. Raft knows no gossip ports, so it
+    /// tries its own.
+    async fn join_pool_of(self, view: Arc<ClusterView>) {
+        let others = view.configuration.peers.values().filter_map(|peer| peer.address.parse::<SocketAddr>().ok());
+        let members = self.lan_view().unwrap_or_default();
+        let Some(own) = members.iter().find(|member| member.name == self.settings().node_name) else { return };
+
+        let addresses: Vec<_> = others.map(|rpc| SocketAddr::new(rpc.ip(), own.address.port()).to_string()).collect();
+        if let Err(error) = self.join(&addresses, false).await {
+            tracing::warn!(target: "agent.server", %error, "failed to join the pool of the cluster: use `curule join`");
         }
     }
 

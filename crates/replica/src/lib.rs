@@ -575,9 +575,7 @@ impl Replica {
             turn.changed = true;
             let is_write = is_piece
                 || is_step
-                || command
-                    .as_ref()
-                    .is_some_and(|command| history::is_clients_write(command, &self.state, self.wall.steady));
+                || command.as_ref().is_some_and(|command| self.counts_as_write(command, &self.state));
             let outcome = match command {
                 Some(command) if self.state.migration().is_some() => {
                     self.apply_for_consul(&entry.data, &command, now, turn)

@@ -49,7 +49,11 @@ impl Replica {
             return Err(Error::Fatal(reason.clone()));
         }
         // Without a store, raft would acknowledge entries that cannot be stored.
-        if self.outage.is_some() || self.node.store().failure().is_some() || parcel.message.to != self.me {
+        if self.outage.is_some() || self.node.store().failure().is_some() {
+            return Ok(());
+        }
+        if parcel.message.to != self.me {
+            self.note_misdirected(&parcel, now);
             return Ok(());
         }
         match self.admit(&parcel, now) {

@@ -183,3 +183,32 @@ fn agents_stay_with_their_side_while_it_has_a_live_server() {
     drop(large);
     wait_until("it follows what is left", || reads(&newcomer, "small"));
 }
+
+#[test]
+fn an_agent_follows_a_recovery_before_gossip_gives_up_the_lost_servers() {
+    const NO_PROBES: &str = r#"gossip_lan { probe_interval = "1h" }"#;
+    let mut servers = crate::cluster::three_with(NO_PROBES);
+    let (_home, agent) = client("c1", NO_PROBES, &servers);
+    write_owner(&agent, "all");
+    wait_until("all have the key", || servers.iter().all(|(_, server)| reads(server, "all")));
+    tag(&agent, "s1", SIDE);
+
+    let home = crashed(servers.remove(2));
+    servers.into_iter().for_each(|(_, server)| server.crash());
+    let survivor = recovered_alone(&home);
+    write_owner(&survivor, "recovered");
+    join(&survivor, &agent);
+    wait_until("it reads from the survivor", || reads(&agent, "recovered"));
+}
+
+#[test]
+fn an_empty_server_that_only_agents_have_used_still_joins_a_cluster() {
+    let [(_old_home, old)] = founded("old");
+    let empty = [server("empty", "", &["-bootstrap-expect=1", "-retry-join=127.0.0.1:1"], &[])];
+    let (_home, agent) = client("c1", r#"service { name = "web" }"#, &empty);
+    let has_web = |server: &Agent| server.get("/v1/catalog/services").send().text().contains("web");
+    wait_until("the empty server has the service", || has_web(&empty[0].1));
+
+    join(&empty[0].1, &old);
+    wait_until("all are in the old cluster", || reads(&empty[0].1, "old") && reads(&agent, "old") && has_web(&old));
+}

@@ -277,6 +277,22 @@ fn server_takes_its_history_back_if_the_chosen_one_vanishes() {
 }
 
 #[test]
+fn second_cluster_at_the_address_of_a_lost_server_is_reported_on_both_sides() {
+    let (mut pool, ids) = Pool::started(&THREE);
+    pool.add("new", Some(Configuration { cluster: 8, ..founding(&["new"]) }));
+    pool.replica("new").settings.asks_first = true;
+    pool.replica("new").propose(ProposalId(1), set("k")).unwrap();
+    pool.pass(100);
+
+    let message = Message { from: number_of(ids[0]), to: number_of("lost"), term: 1, ..Message::default() };
+    let parcel = pool.replica(ids[0]).parcel(message);
+    let now = pool.now;
+    pool.replica("new").step(parcel, None, now).unwrap();
+    pool.pass(2000);
+    assert_eq!(["new", ids[0]].map(|id| pool.replica(id).rivals().len()), [1, 1]);
+}
+
+#[test]
 fn recovered_copy_does_not_displace_its_original() {
     let (mut pool, ids) = Pool::started(&THREE);
     let (known, index) = (pool.leader().configuration().clone(), pool.leader().stats().last_log_index);

@@ -66,6 +66,21 @@ impl Replica {
         is_own && hello.is_none()
     }
 
+    /// Another cluster looks for one of its servers at this address. This server may have lost that disk, and have
+    /// bootstrapped. Once it has writes, gossip keeps the two apart, so only a hello shows that to the operator.
+    pub(crate) fn note_misdirected(&mut self, parcel: &RaftMessage, now: Moment) {
+        let own = self.configuration();
+        let may_be_meant = self.settings.asks_first && own.is_sole_voter(self.me) && own.lineage.written > 0;
+        let sent = parcel.configuration.as_ref().filter(|sent| may_be_meant && sent.origin() != own.origin());
+
+        if let Some(peer) = sent.and_then(|sent| sent.peers.get(&parcel.message.from))
+            && let Some(contact) = self.histories.contact(parcel.message.from, now)
+        {
+            contact.peer = peer.clone();
+            contact.is_refused = true;
+        }
+    }
+
     /// The index of an entry that would replace a committed one.
     fn conflicting_entry(&self, message: &Message) -> Option<u64> {
         let log = &self.node.raft.raft_log;

@@ -63,6 +63,11 @@ impl Account {
         self.hello.lacks_data || self.log().has_writes_beyond(shared)
     }
 
+    /// Whether the other may have a client's write that is not even stored here. After a start, little is committed.
+    pub(super) fn lacks_writes_of(&self, other: &Account) -> bool {
+        other.has_writes_beyond(self) && (!self.is_related_to(other) || other.log().has_writes_beyond(self.log()))
+    }
+
     /// Whether it has had no leader since it was given a `peers.json`.
     pub(super) fn is_just_recovered(&self) -> bool {
         let recovery = self.configuration.recovery.as_ref();
@@ -88,7 +93,7 @@ impl Account {
         parts.push(if self.hello.serves { "has a leader" } else { "has no leader" }.to_owned());
         parts.push(if self.hello.lacks_data || self.log().is_empty() {
             "its entries are not known".to_owned()
-        } else if self.has_writes_beyond(other) {
+        } else if other.lacks_writes_of(self) {
             format!("has its own writes of clients up to entry {}", self.log().written)
         } else {
             "has no writes of clients that the other side lacks".to_owned()

@@ -29,7 +29,8 @@ impl Replica {
     #[must_use]
     pub fn identity(&self) -> Identity {
         let own = self.configuration();
-        let is_blank = own.peers.is_empty() || own.voters() == 1 && own.lineage.written == 0 && is_lone(&self.state);
+        let is_unused = own.voters() == 1 && own.lineage.written == 0 && is_lone(&self.state);
+        let is_blank = own.peers.is_empty() || is_unused || self.is_provisional();
 
         // An old image has the ID of the cluster that has outgrown it, but other voters.
         let mut others = self.histories.rivals().map(|(_, rival)| &rival.account);

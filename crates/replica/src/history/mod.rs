@@ -28,7 +28,6 @@ pub use self::lineage::Lineage;
 use self::lineage::Tip;
 pub(crate) use self::lineage::epoch_of;
 use self::rule::{Decision, Footing, Meeting, Reason};
-pub(crate) use self::writes::is_clients_write;
 use crate::leader::{Admission, Status};
 use crate::repair::Loss;
 use crate::{Configuration, Error, Moment, Outgoing, PEERS_MAX, Peer, RaftMessage, Replica, StoreError, number_of};
@@ -40,6 +39,8 @@ const CURRENT_NS: i64 = 2_000_000_000;
 const FORGOTTEN_NS: i64 = 15_000_000_000;
 /// See [`crate::Settings::asks_first`]. It is time for a join and a few hellos.
 const ASKING_NS: i64 = 3_000_000_000;
+/// For this long, an empty server that has bootstrapped expects the cluster that it was told to join.
+const EXPECTING_NS: i64 = 600_000_000_000;
 /// A server counts as gone from a history after this many election timeouts.
 const SILENT_ELECTIONS: i64 = 3;
 const CONTACTS_MAX: usize = 2 * PEERS_MAX;
@@ -53,6 +54,7 @@ pub(crate) struct Histories {
     has_company: bool,
     /// A sole voter does not lead before this time.
     asks_until: Option<Moment>,
+    expects_until: Option<Moment>,
     /// This server has led or had a leader since it started.
     has_served: bool,
     stays_out: bool,
@@ -107,7 +109,8 @@ impl Contact {
 
 impl Histories {
     pub(crate) fn new(asks_first: bool, now: Moment) -> Self {
-        Histories { asks_until: asks_first.then(|| now.after_ns(ASKING_NS)), ..Histories::default() }
+        let after = |span| asks_first.then(|| now.after_ns(span));
+        Histories { asks_until: after(ASKING_NS), expects_until: after(EXPECTING_NS), ..Histories::default() }
     }
 
     /// `None` if the table is full.
@@ -180,6 +183,12 @@ impl Replica {
         self.histories.stays_out || self.histories.asks_until.is_some() && self.configuration().is_sole_voter(self.me)
     }
 
+    /// Whether this cluster may only stand in for one whose servers start later. Agents alone do not make it real.
+    fn is_provisional(&self) -> bool {
+        let own = self.configuration();
+        self.histories.expects_until.is_some() && own.lineage.written == 0 && own.is_sole_voter(self.me)
+    }
+
     /// Greets other servers and applies the rule, if a round is due.
     pub(crate) fn compare_histories(&mut self, now: Moment) -> Result<(), Error> {
         self.histories.has_served |= self.leads || self.heard.is_some();
@@ -188,6 +197,7 @@ impl Replica {
         }
         self.histories.next_round = now.after_ns(HELLO_INTERVAL_NS);
         self.histories.asks_until.take_if(|until| *until <= now);
+        self.histories.expects_until.take_if(|until| *until <= now);
 
         if self.configuration().lineage.tip().1 != self.histories.saved_epoch {
             self.save_lineage();
@@ -256,7 +266,10 @@ impl Replica {
 
         let effect = if stays_out { ". This server stays out of elections" } else { "" };
         for rival in self.histories.contacts.values_mut().filter_map(|contact| contact.rival.as_mut()) {
-            rival.description = own.contrast(&rival.account) + effect;
+            // A first question lacks the stored entries. The answer to this round's hello has them.
+            if rival.account.hello.stored.is_some() || !rival.account.hello.asks {
+                rival.description = own.contrast(&rival.account) + effect;
+            }
         }
 
         let current = self.histories.rivals().filter(|(_, rival)| now.since_ns(rival.told_at) < CURRENT_NS);

@@ -89,12 +89,12 @@ fn gives_way(Meeting { own, other, footing, .. }: Meeting<'_>) -> bool {
 
     if !own.is_related_to(other) {
         // An empty server has bootstrapped beside a cluster that exists.
-        let exists = is_outgrown || other.has_writes_beyond(own);
+        let exists = is_outgrown || own.lacks_writes_of(other);
         return own.configuration.voters() == 1 && exists && (other.hello.serves || is_leaderless);
     }
     if own.configuration.cluster == other.configuration.cluster && is_outgrown {
         // An image from before the cluster has grown.
-        return other.hello.serves || is_leaderless || other.has_writes_beyond(own);
+        return other.hello.serves || is_leaderless || own.lacks_writes_of(other);
     }
     if other.hello.serves {
         return is_leaderless || other.configuration.is_recovered_from(&own.configuration);
@@ -135,12 +135,12 @@ fn is_needed_by_recovery(own: &Account, other: &Account) -> bool {
 pub(super) fn stays_out(own: &Account, other: &Account, other_has_served: bool) -> bool {
     if (have_same_file(own, other) || is_named_by_recovery(own, other)) && !own.has_writes_beyond(other) {
         // This server is about to follow the other. It must not outvote its writes meanwhile.
-        return other.has_writes_beyond(own);
+        return own.lacks_writes_of(other);
     }
 
     // If the voters are the same, only one side can have a majority.
     let may_both_serve = own.is_related_to(other) && !own.configuration.has_voters_of(&other.configuration);
-    may_both_serve && !other.hello.defers && (other_has_served || other.has_writes_beyond(own))
+    may_both_serve && !other.hello.defers && (other_has_served || own.lacks_writes_of(other))
 }
 
 /// Whether to trust a leader or candidate whose log cannot be compared. It must have the voters that this server knows.

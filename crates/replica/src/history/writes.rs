@@ -21,8 +21,8 @@ use crate::{COMMITTED_BYTES_MAX, Replica, codec, migration, restore};
 /// The ID of the service that each server has.
 const SERVER_SERVICE: &str = "consul";
 
-/// `state` is from before the command. Servers need not agree on the result.
-pub(crate) fn is_clients_write(command: &Command, state: &State, wall: GoTime) -> bool {
+/// Servers need not agree on the result.
+fn is_clients_write(command: &Command, state: &State, wall: GoTime) -> bool {
     match command {
         Command::CoordinateBatchUpdate(_)
         | Command::FeatureLevel(_)
@@ -99,6 +99,15 @@ fn has_agent(node: &str, state: &State) -> bool {
 }
 
 impl Replica {
+    /// `state` is from before the command.
+    pub(crate) fn counts_as_write(&self, command: &Command, state: &State) -> bool {
+        let is_agent = |node: &str| has_agent(node, state) || self.members.iter().any(|member| member.name == node);
+        match command {
+            Command::Register(request) if self.is_provisional() && is_agent(&request.node) => false,
+            _ => is_clients_write(command, state, self.wall.steady),
+        }
+    }
+
     /// The lineage of all stored entries. After a start, a server does not know which of them were acknowledged.
     pub(super) fn stored_lineage(&mut self) -> Lineage {
         let log = &self.node.raft.raft_log;
@@ -132,8 +141,7 @@ impl Replica {
                 }
 
                 let command = if has_data { codec::decode(&entry.data).ok()? } else { None };
-                let is_write =
-                    command.as_ref().is_some_and(|command| is_clients_write(command, &state, self.wall.steady));
+                let is_write = command.as_ref().is_some_and(|command| self.counts_as_write(command, &state));
                 if let Some(command) = command {
                     state.apply(Index(entry.index + self.ahead), command);
                 }

@@ -135,6 +135,10 @@ fn starting_server_stays_out_beside_a_side_that_serves_or_has_more() {
     assert!(!stays_out(&complete, &server("c", "Y").rebuilt(), true));
     assert!(!stays_out(&complete, &server("cab", "xY"), true));
 
+    let mut restarted = server("abc", "x");
+    restarted.hello.stored = Some(lineage("xXX"));
+    assert!(!stays_out(&restarted, &stale, false) && stays_out(&stale, &restarted, false));
+
     let corrected = server("cab", "xXXY").given("c").given("abc");
     assert!(stays_out(&complete, &corrected, false) && stays_out(&complete.clone().given("abc"), &corrected, false));
     assert!(!stays_out(&server("abc", "xXXX").given("abc"), &corrected, false), "the majority has its own writes");
