@@ -31,7 +31,7 @@ fn tag(agent: &Agent, member: &str, tag: &str) -> String {
 }
 
 fn write_owner(agent: &Agent, owner: &str) {
-    wait_until("the key is written", || agent.put("/v1/kv/owner", owner.to_owned()).send().code == 200);
+    wait_until("the key is written", || agent.put("/v1/kv/owner", owner).send().code == 200);
 }
 
 fn reads(agent: &Agent, owner: &str) -> bool {

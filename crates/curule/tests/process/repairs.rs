@@ -202,9 +202,7 @@ fn servers_that_return_after_a_recovery_join_the_recovered_cluster() {
     let survivor = stop_follower(&mut servers);
     let id = fs::read_to_string(survivor.data_dir().join("node-id")).unwrap();
     let peers = json!([{"id": id, "address": "127.0.0.1:1"}]).to_string();
-    // Without gossip's memory, it does not meet the others yet.
-    fs::remove_dir_all(survivor.data_dir().join("serf")).unwrap();
-    let survivor = survivor.flag("-retry-interval=1h").flag("-encrypt=AAAAAAAAAAAAAAAAAAAAAA==");
+    let lost: Vec<Home> = servers.into_iter().map(|(home, server)| stop(home, server)).collect();
     // The second run stands for a crash before the file was deleted.
     for value in ["first", "recovered"] {
         survivor.write("data/raft/peers.json", &peers);
@@ -212,11 +210,17 @@ fn servers_that_return_after_a_recovery_join_the_recovered_cluster() {
         put(&process, "k", value);
         process.crash();
     }
-    fs::remove_dir_all(survivor.data_dir().join("serf")).unwrap();
-    servers.push(rejoin(survivor.flag("-encrypt="), &servers));
+
+    let process = survivor.start();
+    let mut servers = vec![(survivor, process)];
+    for home in lost {
+        servers.push(rejoin(home, &servers));
+    }
     wait_until("all have the recovered data", || servers.iter().all(|(_, agent)| has(agent, "k", "recovered")));
     all_know_the_leader(&servers);
-    assert!(servers[..2].iter().all(|(home, _)| home.log().contains("follows the history of")));
+    for (home, _) in &servers[1..] {
+        home.logged("repaired from its peers");
+    }
 }
 
 /// The first server of a cluster of three is stopped. The directory `image` is from when it was alone.

@@ -165,7 +165,8 @@ mod tests {
     use super::is_clients_write;
 
     fn register(node: &str, service: Option<&str>, check: Option<&str>) -> Command {
-        let service = service.map(|id| NodeService { id: id.into(), service: id.into(), ..NodeService::default() });
+        let usual = NodeService { weights: Some(Default::default()), ..NodeService::default() };
+        let service = service.map(|id| NodeService { id: id.into(), service: id.into(), ..usual });
         let check = check.map(|id| HealthCheck { node: node.into(), check_id: id.into(), ..HealthCheck::default() });
         let node = RegisterRequest { node: node.into(), address: "10.0.0.1".into(), ..RegisterRequest::default() };
         Command::Register(RegisterRequest { service: service.map(Arc::new), check, ..node })
