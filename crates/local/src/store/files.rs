@@ -11,7 +11,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use sha2::{Digest, Sha256};
 use state::catalog::NodeService;
 use state::health::HealthCheck;
@@ -75,10 +75,19 @@ pub enum Content {
 #[serde(default, rename_all = "PascalCase")]
 pub struct StoredService {
     pub token: String,
+    #[serde(deserialize_with = "with_id")]
     pub service: Option<Arc<NodeService>>,
     pub source: String,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub locally_registered_as_sidecar: bool,
+}
+
+/// A service that has lost its ID has lost its checks too, and would pass for ever.
+fn with_id<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Arc<NodeService>>, D::Error> {
+    match Option::<Arc<NodeService>>::deserialize(deserializer)? {
+        Some(service) if service.id.is_empty() => Err(serde::de::Error::missing_field("ID")),
+        service => Ok(service),
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -178,7 +187,14 @@ impl Local {
 
 #[cfg(test)]
 mod tests {
-    use super::{Duration, FileId, Now, Status, StoredStatus};
+    use super::{Duration, FileId, Now, Status, StoredService, StoredStatus};
+
+    #[test]
+    fn service_without_its_id_is_damaged() {
+        let read = |text: &str| wire::json::from_slice::<StoredService>(text.as_bytes(), wire::json::Options::LENIENT);
+        assert!(read(r#"{"Service": {"ID": "web-1", "Service": "web"}}"#).is_ok());
+        assert!(read(r#"{"Service": {"IT": "web-1", "Service": "web"}}"#).is_err());
+    }
 
     #[test]
     fn names_and_statuses_are_as_in_consul() {
