@@ -89,7 +89,9 @@ impl Role {
         last_seen::check(runtime)?;
         warn_without_certificate(runtime);
         let tls = identities.internal_rpc.clone();
-        let config = server::Config { tasks, ..settings::server(runtime, node_id, tls.clone()) };
+        let mut config = server::Config { tasks, ..settings::server(runtime, node_id, tls.clone()) };
+        // Its `retry_join` leads to Consul's servers, and `migrate` expects a leader as soon as they answer.
+        config.joins_others &= !config.tasks.awaits_migration;
         let cluster_settings =
             settings::cluster(runtime, runtime.accepts_peers().then(|| identities.shown_to_peers.clone()))?;
         let server = tokio::task::spawn_blocking(move || Server::start(config))
