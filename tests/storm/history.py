@@ -107,6 +107,13 @@ class Expired(Event):
 
 
 @dataclass(frozen=True)
+class Alive(Event):
+    """The session or the key of a lease was found."""
+
+    name: str
+
+
+@dataclass(frozen=True)
 class Acquire(Event):
     key: str
     session: str
@@ -147,6 +154,8 @@ class Seen(Event):
     what: str
     names: tuple[str, ...]
     is_stale: bool = False
+    # The response would have these names if they were alive. Empty if the request has failed.
+    sought: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -204,10 +213,11 @@ class Listed(Event):
 
 
 @dataclass(frozen=True)
-class Dropped(Event):
-    """The cluster's check of an instance that is always healthy was missing or not passing."""
+class Steady(Event):
+    """The cluster's check of an instance that is always healthy. A missing check has the status "missing"."""
 
     name: str
+    status: str
     output: str
 
 
@@ -246,6 +256,11 @@ class Usage(Event):
 @dataclass(frozen=True)
 class Crash(Event):
     cause: str
+
+
+@dataclass(frozen=True)
+class OldRelease(Event):
+    """The agents begin with an earlier release, so the load has no external checks and no audited requests."""
 
 
 @dataclass(frozen=True)

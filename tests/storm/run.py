@@ -3,7 +3,6 @@
 import random
 import shutil
 import time
-from collections import Counter
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -18,15 +17,14 @@ from checks import lookups
 from cluster import Cluster, Overdue
 from faults import FAULTS
 from faults.fault import Target
-from history import Call, Crash, Event, now, say
+from history import Call, Crash, OldRelease, now, say
 from load.permanent import find_everywhere
 from recovery import await_recovery, hides
 from schedule import Schedule, Step
 from threads import Threads
 
-# The events without which a run does not count.
-NEEDED = {"Write", "Read", "Watch", "Pair", "Lease", "Acquire", "Holder", "Ended", "Seen", "Heartbeat", "Dump"}
-NEEDED |= {"Entered", "Listed"}
+# After the last episode, the load goes on for at most this long, until each check has its minimum of cases.
+EXTRA_LOAD_SECONDS = 120
 
 
 def choose(cluster: Cluster, target: Target, rng: random.Random) -> list[Agent]:
@@ -107,6 +105,9 @@ def run(seed: int, schedule: Schedule, home: Path, binary: Path, old: Path | Non
     """Returns the violations. It needs namespaces of its own, and leaves processes and mounts behind in them."""
     cluster = Cluster(schedule.shape, home, binary, old)
     clients = load.Load(cluster, random.Random(seed))
+    if old:
+        cluster.history.add(OldRelease(Call(now(), now())))
+
     try:
         is_well = False
         with suppress(Overdue):
@@ -126,7 +127,7 @@ def run(seed: int, schedule: Schedule, home: Path, binary: Path, old: Path | Non
                 steps.join()
                 await_recovery(cluster, frozenset(clients.dead))
             doctor.expect_silence(cluster)
-            cluster.expect("each check has something to read", partial(has_had_load, cluster))
+            cluster.expect("each check has judged enough", partial(has_had_load, cluster), seconds=EXTRA_LOAD_SECONDS)
             is_well = True
         clients.stop()
         if is_well:
@@ -134,21 +135,18 @@ def run(seed: int, schedule: Schedule, home: Path, binary: Path, old: Path | Non
                 backups.restore_newest(cluster)
     finally:
         keep_evidence(cluster)
-    say(f"successful events: {dict(sorted(successes(cluster).items()))}")
+
+    reports = checks.reports(cluster.history)
+    for report in reports:
+        say(f"judged by {report}")
+
     (home / "lookups.txt").write_text(lookups.summary(cluster.history))
-    return checks.violations(cluster.history, say)
-
-
-def successes(cluster: Cluster) -> Counter[str]:
-    return Counter(type(event).__name__ for event in cluster.history.of(Event) if event.call.outcome == "ok")
+    return checks.violations(reports)
 
 
 def has_had_load(cluster: Cluster) -> None:
-    missing = sorted(NEEDED - successes(cluster).keys())
-    require(not missing, f"the history has no successful {', '.join(missing)}")
-
-    shortage = lookups.shortage(cluster.history)
-    require(not shortage, shortage)
+    shortages = checks.shortages(checks.reports(cluster.history))
+    require(not shortages, "; ".join(shortages))
 
 
 def keep_evidence(cluster: Cluster) -> None:

@@ -1,7 +1,4 @@
-"""Each check reads a history, and yields its violations. A request with an unknown outcome is never one."""
-
-from collections.abc import Callable
-from itertools import islice
+"""Each check reads a history, and yields its verdicts. A request with an unknown outcome is never a violation."""
 
 from checks import (
     audit,
@@ -19,28 +16,40 @@ from checks import (
     waits,
     watches,
 )
+from checks.report import Check, Report
 from history import History
+
+CHECKS: tuple[Check, ...] = (
+    durable,
+    waits,
+    bounds,
+    restores,
+    stale,
+    watches,
+    locks,
+    ended,
+    lookups,
+    heartbeats,
+    external,
+    audit,
+    equal,
+    linearizable,
+)
 
 # One cause often has many effects.
 REPORTED_BY_EACH = 3
 
 
-def violations(history: History, note: Callable[[str], None]) -> list[str]:
-    """No request may still be running."""
-    simple = (
-        durable,
-        waits,
-        bounds,
-        restores,
-        stale,
-        watches,
-        locks,
-        ended,
-        lookups,
-        heartbeats,
-        external,
-        audit,
-        equal,
-    )
-    found = [*(module.check(history) for module in simple), linearizable.check(history, note)]
-    return [violation for of_one in found for violation in islice(of_one, REPORTED_BY_EACH)]
+def reports(history: History) -> list[Report]:
+    """Judges a copy, because other threads may still add events."""
+    copy = History(history.events)
+    return [Report(check, copy) for check in CHECKS]
+
+
+def shortages(all_reports: list[Report]) -> list[str]:
+    return [shortage for report in all_reports for shortage in report.shortages]
+
+
+def violations(all_reports: list[Report]) -> list[str]:
+    """The reports must be from a time when no request was running."""
+    return [violation for report in all_reports for violation in report.violations[:REPORTED_BY_EACH]]

@@ -2,16 +2,28 @@
 
 from collections.abc import Iterator
 
+from checks.rule import Rule, Verdict
 from history import Crash, History, Usage
 
 LIMITS = {"memory": 256 << 20, "disk": 52 << 20, "threads": 128, "files": 512}
 
+SAMPLES = {resource: Rule(f"samples of {resource}", 10) for resource in LIMITS}
+PROCESSES = Rule("probes of a process", 10)
+RULES = (*SAMPLES.values(), PROCESSES)
 
-def check(history: History) -> Iterator[str]:
+
+def judge(history: History) -> Iterator[Verdict]:
     reported = set()
     for usage in history.of(Usage):
-        if usage.amount > LIMITS[usage.resource] and (usage.call.agent, usage.resource) not in reported:
+        rule = SAMPLES[usage.resource]
+        limit = LIMITS[usage.resource]
+        if usage.amount <= limit:
+            yield Verdict(rule)
+        elif (usage.call.agent, usage.resource) not in reported:
             reported.add((usage.call.agent, usage.resource))
-            yield f"{usage.call} uses too much: {usage.resource} is {usage.amount}, above {LIMITS[usage.resource]}"
+            yield Verdict(rule, f"{usage.call} uses too much: {usage.resource} is {usage.amount}, above {limit}")
+
+    # The supervisor looks for a crash before each sample, and only a running process has threads.
+    yield from (Verdict(PROCESSES) for usage in history.of(Usage) if usage.resource == "threads")
     for crash in history.of(Crash):
-        yield f"{crash.call.agent} has crashed: {crash.cause}"
+        yield Verdict(PROCESSES, f"{crash.call.agent} has crashed: {crash.cause}")

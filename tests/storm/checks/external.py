@@ -2,9 +2,16 @@
 
 from collections.abc import Iterator
 
-from history import Dropped, History
+from checks.rule import Rule, Verdict, after_old_release
+from history import History, Steady
+
+STATUSES = Rule("statuses", 25, after_old_release)
+RULES = (STATUSES,)
 
 
-def check(history: History) -> Iterator[str]:
-    for dropped in history.of(Dropped):
-        yield f"the healthy instance {dropped.name} was dropped at {dropped.call}: {dropped.output}"
+def judge(history: History) -> Iterator[Verdict]:
+    for steady in history.of(Steady):
+        yield STATUSES.demands(
+            steady.status == "passing",
+            f"the healthy instance {steady.name} was dropped at {steady.call}: {steady.output}",
+        )

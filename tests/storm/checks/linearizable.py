@@ -4,13 +4,18 @@ The search goes through the history in the order of time, and keeps all states t
 """
 
 import math
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass
 
 from checks.restores import resets
+from checks.rule import Rule, Unjudged, Verdict
 from history import History, Read, Write
 
 STATES_MAX = 50_000
+
+READS = Rule("reads", 20)
+SWAPS = Rule("check-and-set writes", 5)
+RULES = (READS, SWAPS)
 
 
 class Undecided(Exception):
@@ -73,7 +78,7 @@ def _reachable(states: set[State], running: set[Operation]) -> set[State]:
     return reached
 
 
-def first_impossible(all_operations: list[Operation]) -> str | None:
+def first_impossible(all_operations: list[Operation]) -> Verdict | None:
     moments = [(operation.start, False, operation) for operation in all_operations]
     moments += [(operation.end, True, operation) for operation in all_operations if operation.end < math.inf]
     states: set[State] = {("", frozenset())}
@@ -86,14 +91,26 @@ def first_impossible(all_operations: list[Operation]) -> str | None:
         running.remove(operation)
         states = {(value, done - {operation}) for value, done in reached if operation in done}
         if not states:
-            return f"{operation.title} fits no order; the value can only be {sorted({value for value, _ in reached})}"
+            values = sorted({value for value, _ in reached})
+            return Verdict(_rule_of(operation), f"{operation.title} fits no order; the value can only be {values}")
     return None
 
 
-def check(history: History, note: Callable[[str], None] = print) -> Iterator[str]:
+def _rule_of(operation: Operation) -> Rule:
+    return READS if operation.sets is None else SWAPS
+
+
+def judge(history: History) -> Iterator[Verdict | Unjudged]:
     for key in sorted({read.key for read in history.of(Read)} | {write.key for write in history.of(Write)}):
+        of_key = operations(history, key)
         try:
-            if problem := first_impossible(operations(history, key)):
-                yield f"{key} is not linearizable: {problem}"
+            impossible = first_impossible(of_key)
         except Undecided:
-            note(f"too many requests overlap to decide whether {key} is linearizable")
+            yield Unjudged(f"too many requests overlap to decide whether {key} is linearizable")
+            continue
+
+        if impossible:
+            yield Verdict(impossible.rule, f"{key} is not linearizable: {impossible.violation}")
+        else:
+            # A plain write fits any order, and a key that nobody has written proves nothing.
+            yield from (Verdict(_rule_of(operation)) for operation in of_key if operation.expects)

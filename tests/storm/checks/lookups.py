@@ -3,12 +3,15 @@
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from itertools import groupby
 
 from checks.restores import resets, undo
+from checks.rule import Rule, Verdict
 from history import Ended, Healthy, History, Lookup, Redeployed, Split, Stopped
 
-# A run needs this many judged lookups over HTTP, and as many over DNS.
-JUDGED_MIN = 20
+HTTP = Rule("HTTP lookups", 20)
+DNS = Rule("DNS lookups", 20)
+RULES = (HTTP, DNS)
 
 
 @dataclass(frozen=True)
@@ -33,33 +36,25 @@ KNOWN: dict[str, Callable[[Demand], bool]] = {
 }
 
 
-def check(history: History) -> Iterator[str]:
-    for demand in demands(history):
-        if not demand.is_met and not known_as(demand):
-            lookup = demand.lookup
-            yield (
+def judge(history: History) -> Iterator[Verdict]:
+    for lookup, of_lookup in groupby(demands(history), lambda demand: demand.lookup):
+        rule = DNS if lookup.mode == "dns" else HTTP
+        binding = [demand for demand in of_lookup if not known_as(demand)]
+        if missing := [demand.healthy for demand in binding if not demand.is_met]:
+            yield Verdict(
+                rule,
                 f"the {lookup.mode} lookup {lookup.call} of {lookup.service} has {list(lookup.addresses)}, "
-                f"but {demand.healthy.address} has been healthy since {demand.healthy.call.end:.3f} s"
+                f"but {missing[0].address} has been healthy since {missing[0].call.end:.3f} s",
             )
-
-
-def shortage(history: History) -> str:
-    """Empty if enough lookups were judged."""
-    counts = judged(history)
-    return f"too few lookups were judged: {counts}" if min(counts.values()) < JUDGED_MIN else ""
+        elif binding:
+            yield Verdict(rule)
 
 
 def summary(history: History) -> str:
-    counts = judged(history)
+    counts = Counter(verdict.rule for verdict in judge(history))
     known = Counter(known_as(demand) for demand in demands(history) if not demand.is_met)
     listed = ", ".join(f"{known[name]} {name}" for name in KNOWN if known[name])
-    return f"{counts['HTTP']} HTTP and {counts['DNS']} DNS lookups judged; known violations: {listed or 'none'}"
-
-
-def judged(history: History) -> dict[str, int]:
-    lookups = {demand.lookup for demand in demands(history)}
-    over_dns = sum(lookup.mode == "dns" for lookup in lookups)
-    return {"HTTP": len(lookups) - over_dns, "DNS": over_dns}
+    return f"{counts[HTTP]} HTTP and {counts[DNS]} DNS lookups judged; known violations: {listed or 'none'}"
 
 
 def known_as(demand: Demand) -> str | None:

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator, Sequence
 from typing import TypeVar
 
-from history import Event
+from history import Event, Read
 
 E = TypeVar("E", bound=Event)
 
@@ -19,3 +19,8 @@ def with_highest_before(events: Sequence[E], number: Callable[[E], int]) -> Iter
                 highest = earlier
         if highest is not None:
             yield highest, event
+
+
+def highest_index(reads: Sequence[Read], before: float) -> int:
+    """0 if no read had ended by then."""
+    return max((read.index for read in reads if read.call.end < before), default=0)

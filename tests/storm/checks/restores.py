@@ -4,6 +4,7 @@ import math
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+from checks.rule import Rule, Verdict
 from history import Call, History, Markers, Restore
 
 
@@ -39,11 +40,23 @@ def undo(all_resets: list[Reset], write: Call, until: float) -> bool:
     return any_between([reset for reset in all_resets if reset.restore.saved.start < write.end], write.start, until)
 
 
-def check(history: History) -> Iterator[str]:
+def _without_outcome(history: History) -> str:
+    """The schedule cannot tell: another fault may prevent a restore, or hide its outcome."""
+    is_known = any(restore.call.outcome != "unknown" for restore in history.of(Restore))
+    return "" if is_known else "no restore was acknowledged or refused"
+
+
+OUTCOMES = Rule("outcomes", 1, _without_outcome)
+RULES = (OUTCOMES,)
+
+
+def judge(history: History) -> Iterator[Verdict]:
     """A restore that was refused, or cut off during the upload, has no effect. One that was acknowledged has."""
     for restore in history.of(Restore):
         after = (listing for listing in history.of(Markers) if listing.call.start > restore.call.end)
         if (first := next(after, None)) and restore.call.outcome != "unknown":
-            if (restore.marker in first.present) != (restore.call.outcome == "refused"):
-                found = f"{first.call} lists the markers {first.present}"
-                yield f"the restore {restore.call} of {restore.marker} was {restore.call.outcome}, but {found}"
+            found = f"{first.call} lists the markers {first.present}"
+            yield OUTCOMES.demands(
+                (restore.marker in first.present) == (restore.call.outcome == "refused"),
+                f"the restore {restore.call} of {restore.marker} was {restore.call.outcome}, but {found}",
+            )

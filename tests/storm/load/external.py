@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import Any
 
 from cluster import EXTERNAL_HOST
-from history import Dropped, Expired, Lease, now
+from history import Alive, Expired, Lease, Steady, now
 from load.worker import Worker, new_address
 
 STEADY_PORT = 7001
@@ -57,10 +57,8 @@ class SteadyInstances(Worker):
             return
         checks = {check["CheckID"]: check for check in reply.json()}
         for address in self.ADDRESSES:
-            if address not in checks:
-                self.record(Dropped(reply.call, address, "it is not in the catalog"))
-            elif checks[address]["Status"] != "passing":
-                self.record(Dropped(reply.call, address, checks[address]["Output"]))
+            check = checks.get(address, {"Status": "missing", "Output": "it is not in the catalog"})
+            self.record(Steady(reply.call, address, check["Status"], check["Output"]))
 
 
 class ExternalHeartbeats(Worker):
@@ -82,3 +80,5 @@ class ExternalHeartbeats(Worker):
             ):
                 self.record(Expired(reply.call, address))
                 return
+            if reply.status == 200:
+                self.record(Alive(reply.call, address))

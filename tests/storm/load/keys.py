@@ -8,7 +8,7 @@ import time
 from typing import Any
 
 from api import Reply
-from history import Expired, Lease, Markers, Pair, Read, Watch, Write, now
+from history import Alive, Expired, Lease, Markers, Pair, Read, Watch, Write, now
 from load.worker import Worker
 
 REGISTERS = ("r0", "r1", "r2")
@@ -106,6 +106,8 @@ class ExpiringKeys(Worker):
             if (reply := self.send("GET", f"kv/{key}")).status == 404:
                 self.record(Expired(reply.call, key))
                 return
+            if reply.status == 200:
+                self.record(Alive(reply.call, key))
 
 
 class Backups(Worker):

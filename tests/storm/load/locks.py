@@ -2,7 +2,7 @@
 
 import time
 
-from history import Acquire, Expired, Holder, Lease, Release
+from history import Acquire, Alive, Expired, Holder, Lease, Release
 from load.worker import Worker
 
 KEY, TTL, DELAY = "locks/leader", 4, 1
@@ -48,6 +48,8 @@ class Locker(Worker):
     def renew(self, session: str) -> None:
         reply = self.send("PUT", f"session/renew/{session}")
         self.record(Expired(reply.call, session) if reply.status == 404 else Lease(reply.call, session, TTL))
+        if reply.status == 200:
+            self.record(Alive(reply.call, session))
 
 
 class UndoneLocks(Worker):
@@ -66,3 +68,5 @@ class UndoneLocks(Worker):
             self.send("PUT", f"kv-rollback/undone/?recurse&to={before.index}", cut=True)
             if (reply := self.send("GET", f"kv/{key}")).status == 404:
                 self.record(Expired(reply.call, key))
+            elif reply.status == 200:
+                self.record(Alive(reply.call, key))

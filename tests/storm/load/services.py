@@ -30,6 +30,7 @@ class CatalogInstances(Worker):
 
     def round(self) -> None:
         address, born = new_address(self.cluster), now()
+        sought: tuple[str, ...] = ()
         registration = self.send("PUT", "catalog/register", catalog_entry("db", address), cut=True)
         if registration.status == 200:
             self.record(Healthy(registration.call, "db", address))
@@ -44,10 +45,11 @@ class CatalogInstances(Worker):
             self.record(Ended(call, "instance", address, born))
             if session.status == 200:
                 self.record(Ended(call, "session", session.json()["ID"], born))
+                sought = (session.json()["ID"],)
         for _ in range(3):
-            self.look_for("db")
+            self.look_for("db", address)
         if (reply := self.send("GET", "session/node/outside")).status == 200:
-            self.record(Seen(reply.call, "session", tuple(session["ID"] for session in reply.json())))
+            self.record(Seen(reply.call, "session", tuple(session["ID"] for session in reply.json()), sought=sought))
         # Failed requests and restores leave instances behind.
         if (reply := self.send("GET", "catalog/service/db")).status == 200:
             for entry in reply.json()[2:]:

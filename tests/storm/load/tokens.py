@@ -3,12 +3,19 @@
 import random
 from collections import deque
 
+from api import Reply
 from cluster import Cluster
 from history import Call, Ended, Seen, now
 from load.worker import Worker
 
 POLICY = {"Name": "reader", "Rules": 'key "secret" { policy = "read" } agent_prefix "" { policy = "read" }'}
 TOKEN = {"Policies": [{"Name": "reader"}]}
+
+
+def as_seen(reply: Reply, secret: str, is_stale: bool = False) -> Seen:
+    accepted = (secret,) if reply.status == 200 else ()
+    sought = (secret,) if reply.status in (200, 403) else ()
+    return Seen(reply.call, "token", accepted, is_stale, sought)
 
 
 class Tokens(Worker):
@@ -35,7 +42,7 @@ class Tokens(Worker):
     def use(self, secret: str) -> None:
         mode = self.rng.choice(["", "consistent", "stale"])
         reply = self.send("GET", f"kv/secret?{mode}", token=secret)
-        self.record(Seen(reply.call, "token", (secret,) if reply.status == 200 else (), mode == "stale"))
+        self.record(as_seen(reply, secret, mode == "stale"))
 
 
 class ExpiringTokens(Worker):
@@ -53,5 +60,5 @@ class ExpiringTokens(Worker):
         while now() < expiry + 15:
             use = self.send("GET", "agent/self", token=secret)
             if not self.cluster.has_had_wrong_clocks:
-                self.record(Seen(use.call, "token", (secret,) if use.status == 200 else ()))
+                self.record(as_seen(use, secret))
             self.rest()

@@ -32,7 +32,7 @@ class Worker:
         with self.cluster.gate.enter(self.rng, among) as agent:
             return agent.send(method, path, body, token=token, timeout=4, cut=how)
 
-    def look_for(self, service: str) -> None:
+    def look_for(self, service: str, *sought: str) -> None:
         """Records the healthy instances of a service, from DNS or from the API.
 
         What a client agent answers without a leader may be as old as its last lookup, so it may have dead instances.
@@ -42,8 +42,8 @@ class Worker:
             lookup = look_up(self.cluster, agent, service, mode)
 
         self.record(lookup)
-        if not lookup.is_kept:
-            self.record(Seen(lookup.call, "instance", lookup.addresses, lookup.is_stale))
+        if lookup.call.outcome == "ok" and not lookup.is_kept:
+            self.record(Seen(lookup.call, "instance", lookup.addresses, lookup.is_stale, sought))
 
 
 def look_up(cluster: Cluster, agent: Api, service: str, mode: str) -> Lookup:

@@ -5,6 +5,7 @@ import unittest
 import checks
 from api import Problem, outcome
 from checks import audit, bounds, ended, equal, heartbeats, locks, stale, waits, watches
+from checks.report import Report
 from history import (
     Acquire,
     Audited,
@@ -42,12 +43,12 @@ def restore(start, saved=0):
 
 class CheckTest(unittest.TestCase):
     def accepts(self, *events):
-        self.assertEqual(list(self.module.check(History(events))), [])
+        self.assertEqual(Report(self.module, History(events)).violations, [])
 
     def rejects(self, *events):
-        found = list(self.module.check(History(events)))
+        found = Report(self.module, History(events)).violations
         self.assertTrue(found)
-        self.assertIn(found[0], checks.violations(History(events), print))
+        self.assertIn(found[0], checks.violations(checks.reports(History(events))))
 
 
 class Stale(CheckTest):

@@ -6,6 +6,7 @@ from unittest.mock import patch
 
 from checks import linearizable, restores
 from checks.linearizable import Operation, first_impossible
+from checks.report import Report
 from history import Call, History, Markers, Read, Restore, Write
 
 
@@ -26,7 +27,7 @@ def markers(start, *present):
 
 
 def violations(*events):
-    return list(linearizable.check(History(events)))
+    return Report(linearizable, History(events)).violations
 
 
 class Registers(unittest.TestCase):
@@ -57,11 +58,13 @@ class Registers(unittest.TestCase):
         self.assertFalse(violations(*first, write(2, 5, "c", "refused", expects="a")))
         self.assertTrue(violations(*first, write(2, 5, "c", expects="a")))
 
-    def test_too_many_overlaps_are_no_violation(self):
-        notes = []
+    def test_too_many_overlaps_are_no_violation_and_do_not_count(self):
         with patch.object(linearizable, "STATES_MAX", 3):
-            found = linearizable.check(History(write(0, 1, value) for value in "abcd"), notes.append)
-            self.assertEqual((list(found), len(notes)), ([], 1))
+            report = Report(linearizable, History([*(write(0, 1, value) for value in "abcd"), read(2, 3, "a")]))
+
+        self.assertFalse(report.violations)
+        self.assertFalse(report.counts)
+        self.assertIn("too many requests overlap", str(report))
 
     def test_search_agrees_with_trying_every_order(self):
         def fits(order):
@@ -118,5 +121,5 @@ class Restores(unittest.TestCase):
             ("unknown", (), False),
             ("unknown", ("m",), False),
         ]:
-            found = list(restores.check(History([restore(6, 7, outcome), markers(8, *present)])))
+            found = Report(restores, History([restore(6, 7, outcome), markers(8, *present)])).violations
             self.assertEqual(bool(found), is_wrong, (outcome, present))

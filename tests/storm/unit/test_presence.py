@@ -3,7 +3,8 @@
 from dataclasses import replace
 
 from checks import durable, external, lookups
-from history import Call, Dropped, Ended, Entered, Healthy, History, Listed, Lookup, Redeployed, Split, Stopped
+from checks.report import Report
+from history import Call, Ended, Entered, Healthy, History, Listed, Lookup, Redeployed, Split, Steady, Stopped
 from unit.test_checks import CheckTest, at, restore
 
 IN_CATALOG = Healthy(at(1), "web", "a", is_everywhere=True)
@@ -37,7 +38,7 @@ class External(CheckTest):
     module = external
 
     def test_vanished_instance(self) -> None:
-        self.rejects(Dropped(at(1), "a", "it is not in the catalog"))
+        self.rejects(Steady(at(1), "a", "missing", "it is not in the catalog"))
 
 
 class Lookups(CheckTest):
@@ -87,8 +88,8 @@ class Lookups(CheckTest):
         self.rejects(AT_AGENT, Redeployed(at(2), "a"), lookup(3, "b", is_kept=True))
 
     def test_run_needs_judged_lookups_of_both_kinds(self) -> None:
-        http = [lookup(2 + n, "a") for n in range(lookups.JUDGED_MIN)]
+        http = [lookup(2 + n, "a") for n in range(lookups.HTTP.minimum)]
         dns = [replace(event, mode="dns") for event in http]
-        self.assertFalse(lookups.shortage(History([IN_CATALOG, *http, *dns])))
+        self.assertFalse(Report(lookups, History([IN_CATALOG, *http, *dns])).shortages)
         for events in ([IN_CATALOG, *http[1:], *dns], [IN_CATALOG, *http, *dns[1:]], [*http, *dns]):
-            self.assertTrue(lookups.shortage(History(events)))
+            self.assertTrue(Report(lookups, History(events)).shortages)
