@@ -7,13 +7,15 @@ use bytes::Bytes;
 use super::broadcast::transmit_limit;
 use super::message::{self, Ack, Alive, Packet};
 use super::relay::answer_to;
-use super::rules::Source;
+use super::rules::{Source, alive_of};
 use super::{Level, Memberlist, Turn, budget, peer_of};
 use crate::delegate::{Delegate, Node, NodeState};
 use crate::io::{Output, Peer};
 
 /// The first memberlist protocol version that supports checksums.
 const CHECKSUM_SINCE: u8 = 5;
+/// In a larger pool, each member repeats a message often enough for all to hear it.
+const SMALL_POOL: usize = 16;
 
 pub(super) fn takes_checksum(node: &Node) -> bool {
     node.versions[1] >= CHECKSUM_SINCE
@@ -67,6 +69,21 @@ impl Memberlist {
         messages.truncate(budget::COMPOUND_MESSAGES_MAX);
         let checksum = self.roster.get(&to.name).is_some_and(|entry| takes_checksum(&entry.node));
         turn.outputs.push(Output::Packet { to, messages, checksum });
+    }
+
+    /// Sends news about ourselves to each member of a small pool. A message is repeated only a few times there, partly
+    /// to dead members. A member that misses it would keep our old tags until its next push/pull.
+    pub(super) fn tell_small_pool<D>(&mut self, turn: &mut Turn<'_, D>) {
+        if !std::mem::take(&mut self.has_own_news) || self.leaving || self.roster.len() > SMALL_POOL {
+            return;
+        }
+        let Some(own) = self.roster.get(&self.config.name) else { return };
+        let message = alive_of(&own.node, own.incarnation);
+
+        for entry in self.roster.iter().filter(|entry| !entry.gone() && entry.node.name != own.node.name) {
+            let checksum = takes_checksum(&entry.node);
+            turn.outputs.push(Output::Packet { to: peer_of(&entry.node), messages: vec![message.clone()], checksum });
+        }
     }
 
     /// One round of gossip: sends broadcasts to a few random members. Members that died recently get them, too: one

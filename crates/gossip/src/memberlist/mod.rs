@@ -82,6 +82,8 @@ pub struct Memberlist {
     leaving: bool,
     /// Our last announced incarnation.
     incarnation: u32,
+    /// Some members may not know that incarnation yet.
+    has_own_news: bool,
     seq_no: u32,
     roster: Roster,
     strangers: Strangers,
@@ -135,6 +137,7 @@ impl Memberlist {
             begun: false,
             leaving: false,
             incarnation: 0,
+            has_own_news: false,
             seq_no: 0,
             roster: Roster::default(),
             strangers: Strangers::default(),
@@ -323,6 +326,7 @@ impl Memberlist {
         }
         if now >= self.gossip_at {
             self.gossip_at = next_after(self.gossip_at, self.config.gossip_interval, now);
+            self.tell_small_pool(turn);
             self.gossip(turn);
         }
         if now >= self.push_pull_at {

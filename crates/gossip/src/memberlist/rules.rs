@@ -45,6 +45,7 @@ impl Memberlist {
             versions: self.config.versions(),
         };
         self.tell(&own.name, alive_of(&own, incarnation), tell);
+        self.has_own_news = true;
         match self.roster.get_mut(&own.name) {
             None => {
                 self.roster.insert(&mut self.rng, Entry { node: own.clone(), incarnation, changed: now });
@@ -86,6 +87,7 @@ impl Memberlist {
         let now = turn.now;
         let Some(known) = self.roster.get(&told.node.name) else {
             if told.incarnation > 0 {
+                self.has_own_news |= source == Source::List;
                 self.add(turn, told);
             }
             return;
@@ -285,6 +287,7 @@ impl Memberlist {
     fn refute(&mut self, accused: u32) {
         // The maximum incarnation cannot be exceeded. Consul wraps to zero, which other members ignore too.
         self.incarnation = self.incarnation.max(accused).saturating_add(1);
+        self.has_own_news = true;
         self.awareness.worse_by(1);
         let incarnation = self.incarnation;
         let Some(own) = self.roster.get_mut(&self.config.name) else { return };
@@ -319,7 +322,7 @@ impl Memberlist {
     }
 }
 
-fn alive_of(node: &Node, incarnation: u32) -> Bytes {
+pub(super) fn alive_of(node: &Node, incarnation: u32) -> Bytes {
     let alive = Alive {
         incarnation,
         node: node.name.clone(),

@@ -115,6 +115,7 @@ impl Bench {
         for number in 1..=others {
             bench.packet(Packet::Alive(alive(number, 1)));
         }
+        bench.machine.has_own_news = false;
         bench.above.heard.clear();
         bench.outputs.clear();
         bench
@@ -192,6 +193,23 @@ fn a_new_member_joins_its_own_view_first() {
     assert_eq!(above.heard, ["joined m0"]);
     assert!(machine.deadline() > Duration::from_secs(5));
     assert_eq!(machine.members().count(), 1);
+}
+
+#[test]
+fn each_member_of_a_small_pool_gets_our_refutation_once() {
+    for (others, expected) in [(8, 8), (30, 0)] {
+        let mut bench = Bench::with(others, |config| {
+            config.gossip_interval = Duration::from_secs(1);
+            config.gossip_nodes = 0;
+        });
+
+        bench.packet(suspect("m0", 4, "m1"));
+        bench.tick();
+        bench.tick();
+
+        let is_refutation = |packets: &[Packet]| matches!(packets, [Packet::Alive(Alive { incarnation: 5, .. })]);
+        assert_eq!(bench.sent().iter().filter(|(_, packets)| is_refutation(packets)).count(), expected);
+    }
 }
 
 #[test]
