@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use wire::msgpack;
 
 use crate::history::Lineage;
-use crate::recovery::{FORMER_MAX, Recovery};
+use crate::recovery::Recovery;
 
 /// Maximum number of servers in a cluster.
 pub const PEERS_MAX: usize = 256;
@@ -128,7 +128,7 @@ impl Configuration {
         let configuration: Configuration = msgpack::from_slice(bytes).ok()?;
         let fits = configuration.peers.len() <= PEERS_MAX
             && configuration.lineage.is_sound()
-            && configuration.recovery.as_ref().is_none_or(|recovery| recovery.former.len() <= FORMER_MAX)
+            && configuration.recovery.as_ref().is_none_or(Recovery::is_sound)
             && configuration.peers.iter().all(|(number, peer)| peer.is_sound() && *number == number_of(&peer.id));
         fits.then_some(configuration)
     }

@@ -13,8 +13,9 @@ use state::Level;
 use crate::leadership::mix;
 use crate::{Configuration, Peer};
 
-/// How many earlier histories are remembered. The first one always is.
-pub(crate) const FORMER_MAX: usize = 4;
+/// Releases before 0.9.2 refuse a longer list.
+const FORMER_MAX: usize = 4;
+const RECENT_MAX: usize = 32;
 
 /// The last recovery of a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,8 +23,35 @@ pub(crate) const FORMER_MAX: usize = 4;
 pub struct Recovery {
     /// The last entry of the log at that time.
     pub(crate) index: u64,
-    /// The earlier histories, oldest first.
+    /// The earlier histories, oldest first. The first one always stays.
     pub(crate) former: Vec<Former>,
+    /// The last histories without a gap, once `former` has no room for all.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    recent: Vec<Former>,
+}
+
+impl Recovery {
+    pub(crate) fn is_sound(&self) -> bool {
+        self.former.len() <= FORMER_MAX && self.recent.len() <= RECENT_MAX
+    }
+
+    fn remember(&mut self, history: Former, has_writes: bool) {
+        if self.former.len() == FORMER_MAX {
+            if self.recent.is_empty() {
+                self.recent.clone_from(&self.former);
+            }
+            self.recent.push(history.clone());
+        }
+        if self.recent.len() > RECENT_MAX {
+            self.recent.remove(0);
+        }
+
+        self.former.push(history);
+        if self.former.len() > FORMER_MAX {
+            // A history without a client's write is probably from a wrong file.
+            self.former.remove(if has_writes { 1 } else { FORMER_MAX });
+        }
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,18 +70,14 @@ impl Configuration {
         let mut next = Configuration { index, peers, attempt: 0, ..self.clone() };
         next.lineage.truncate(index);
 
-        let mut former = self.former().to_vec();
+        let mut recovery = self.recovery.clone().unwrap_or_default();
         let leaves_out = self.peers.keys().any(|number| !next.peers.contains_key(number));
         if level >= Level::REPAIR && (leaves_out || !next.has_voters_of(self)) {
-            former.push(Former { cluster: self.cluster, survivors: next.peers.keys().copied().collect() });
-            if former.len() > FORMER_MAX {
-                // A history without a client's write is from a wrong file. No server is likely to return from it.
-                let is_unused = self.recovery.as_ref().is_some_and(|last| self.lineage.written <= last.index);
-                former.remove(if is_unused { FORMER_MAX } else { 1 });
-            }
+            let history = Former { cluster: self.cluster, survivors: next.peers.keys().copied().collect() };
+            recovery.remember(history, self.lineage.written > recovery.index);
             next.cluster = next.peers.keys().fold(self.cluster, |id, number| mix(id ^ number)).max(1);
         }
-        Configuration { recovery: Some(Recovery { index, former }), ..next }
+        Configuration { recovery: Some(Recovery { index, ..recovery }), ..next }
     }
 
     /// The id that the cluster had before any recovery.
@@ -64,11 +88,38 @@ impl Configuration {
 
     /// Whether a server of the earlier history was recovered into this one. A copy with another node id does not count.
     pub(crate) fn is_recovered_from(&self, earlier: &Configuration) -> bool {
-        let recoveries = self.former().iter().skip_while(|former| former.cluster != earlier.cluster);
+        let lists = self.recovery.iter().flat_map(|recovery| [&recovery.former, &recovery.recent]);
+        let recoveries = lists.flat_map(|list| list.iter().skip_while(|former| former.cluster != earlier.cluster));
         recoveries.flat_map(|former| &former.survivors).any(|number| earlier.peers.contains_key(number))
     }
 
     fn former(&self) -> &[Former] {
         self.recovery.as_ref().map_or(&[], |recovery| &recovery.former)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use state::Level;
+
+    use super::RECENT_MAX;
+    use crate::Configuration;
+
+    fn voters(other: usize) -> Configuration {
+        Configuration::founding(7, ["a".to_owned(), other.to_string()].map(|id| (id.clone(), id)))
+    }
+
+    #[test]
+    fn the_first_history_and_the_recent_ones_are_remembered() {
+        let mut histories = vec![voters(0)];
+
+        for number in 1..=2 * RECENT_MAX {
+            let next = histories[number - 1].recovered(voters(number).peers, 5, Level::LATEST);
+            let next = Configuration::decode(&next.encode()).unwrap();
+
+            let mut known = histories.iter().rev().take(RECENT_MAX).chain(histories.first());
+            assert!(known.all(|earlier| next.is_recovered_from(earlier)), "after {number} files");
+            histories.push(next);
+        }
     }
 }
