@@ -14,16 +14,21 @@ impl LocalServer {
     pub async fn catch_up_with_leader(&self, mode: ReadMode) -> Result<(), Error> {
         let (cluster, anonymous): (_, Arc<dyn Authorizer>) = (Cluster::local(self), Arc::new(AllowAll));
         let index = cluster.run(&LeaderIndex { require_consistent: mode == ReadMode::Consistent }, &anonymous).await?;
-        let applied = timeout(cluster.hold(), async {
-            loop {
-                let published = self.next_state();
-                if self.state().applied() >= index {
-                    return;
-                }
-                published.await;
-            }
-        });
+        let applied = timeout(cluster.hold(), self.await_state(|| self.state().applied() >= index));
         applied.await.map_err(|_| state::Error::failed("this server has not caught up with the leader").into())
+    }
+
+    /// Like [`LocalServer::resolve`]. A server that is still copying the leader's data waits before it refuses a token.
+    pub(crate) async fn resolve_after_start(&self, token: &Secret) -> Result<Arc<dyn Authorizer>, Error> {
+        let is_copying = !self.has_caught_up() && !self.relays() && self.leader().is_some();
+
+        match self.resolve(token).await {
+            Err(Error::Refused(_)) if is_copying => {
+                let _ = timeout(Cluster::local(self).hold(), self.await_state(|| self.has_caught_up())).await;
+                self.resolve(token).await
+            }
+            resolved => resolved,
+        }
     }
 
     /// Like [`LocalServer::resolve`]. A token is unknown only if the leader does not know it either.

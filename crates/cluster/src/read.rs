@@ -9,9 +9,9 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, TryFutureExt};
 use server::{AnyAnswer, CacheableResult, QueryResult, ReadMode, ReadOptions};
-use state::Found;
 use state::kv::{Entry, KvGet};
 use state::prepared_query::{Executed, PreparedQueryExecute};
+use state::{Found, Index};
 use tokio::time::Instant;
 
 use crate::cache::{CacheControl, CacheRead, Cached};
@@ -111,7 +111,11 @@ impl Cluster {
         mode: ReadMode,
         began: Instant,
     ) -> BoxFuture<'a, Result<Answered, Error>> {
-        let remaining = move || ReadOptions { mode, ..read.options.after(began.elapsed()) };
+        let remaining = move || {
+            let is_obsolete = self.server().is_some_and(|server| server.has_left_history_since(began));
+            let min_index = if is_obsolete { Index(0) } else { read.options.min_index };
+            ReadOptions { mode, min_index, ..read.options.after(began.elapsed()) }
+        };
         let attempt = move |attempt| async move {
             let options = remaining();
             match attempt {
@@ -124,6 +128,11 @@ impl Cluster {
                         return Ok(Answered::Held(held));
                     }
                     let result = unpack(read.query, &remote.read(read.query, &remaining()).await?, mode)?;
+                    let has_own_copy =
+                        |server: &&LocalServer| server.owner_of(read.query.spec()).is_none() && !server.relays();
+                    if let Some(server) = self.server().filter(|_| mode == ReadMode::Stale).filter(has_own_copy) {
+                        server.note_passed_on(result.meta.index);
+                    }
                     Ok(Answered::Result(CacheableResult::Uncacheable(result)))
                 }
             }

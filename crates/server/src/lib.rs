@@ -15,6 +15,7 @@ mod audience;
 mod change_times;
 #[cfg(test)]
 mod cluster_tests;
+mod continuity;
 mod digest;
 mod error;
 mod feature_level;
@@ -234,6 +235,7 @@ pub(crate) struct Shared {
     has_caught_up: AtomicBool,
     /// Decides `leads`, `has_caught_up`, `is_out` and `position`. Readers do not take the lock.
     standing: Mutex<standing::Standing>,
+    continuity: continuity::Continuity,
     /// The replica's thread is blocked, and other servers go on without it.
     is_out: AtomicBool,
     /// Rises when a turn begins, and when it ends.
@@ -468,6 +470,7 @@ impl Server {
             journal_changes: changing::Sender::new(()),
             has_caught_up: AtomicBool::new(false),
             standing: Mutex::default(),
+            continuity: continuity::Continuity::default(),
             is_out: AtomicBool::new(false),
             turn_edges: AtomicU64::new(0),
             has_failed: CancellationToken::new(),

@@ -367,6 +367,10 @@ impl Server {
     pub async fn prove(&self, mode: ReadMode) -> Result<bool, Error> {
         match mode {
             ReadMode::Stale if !self.has_caught_up() => Err(Error::NoLeader),
+            ReadMode::Stale if self.may_lack_passed_on() => {
+                Box::pin(self.await_passed_on()).await;
+                Ok(true)
+            }
             ReadMode::Stale => Ok(true),
             ReadMode::Default if self.holds_lease() => Ok(false),
             ReadMode::Default | ReadMode::Consistent => {

@@ -514,13 +514,15 @@ impl ReplicaLoop {
 
 /// Publishes what the replica says about itself. Its position is read only if that has `moved`.
 fn stand(shared: &Shared, replica: &Replica, moved: bool) {
+    if replica.is_departing() {
+        shared.continuity.note_departure();
+    }
+
     shared.stand(|standing| {
         if moved || standing.own.leads != replica.serves() || standing.own.identity != replica.identity() {
             standing.own = Arc::new(position(replica));
         }
-        let has_backlog = !replica.is_leader() && shared.queued_bytes.load(Ordering::Relaxed) > 0;
-        standing.note_readable(is_readable(replica), has_backlog);
-        standing.applied = replica.snapshot_meta().index;
+        (standing.is_readable, standing.applied) = (is_readable(replica), replica.snapshot_meta().index);
         standing.is_resting = replica.outage().is_some() || replica.awaits_repair();
     });
 }

@@ -13,9 +13,6 @@ use replica::Peer;
 
 use crate::{ClusterView, Shared};
 
-/// A busy server may never find its queue empty.
-const DEFERRALS_MAX: u32 = 16;
-
 /// The last heartbeat of a leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Heartbeat {
@@ -28,8 +25,6 @@ pub(crate) struct Standing {
     /// The replica's view, as of its last turn.
     pub own: Arc<ClusterView>,
     pub is_readable: bool,
-    /// The turns since the replica has caught up, while it is not readable yet.
-    deferrals: u32,
     pub applied: u64,
     /// The replica takes no part in raft: its store is out of use, or it waits for a repair.
     pub is_resting: bool,
@@ -43,14 +38,6 @@ pub(crate) struct Standing {
 }
 
 impl Standing {
-    /// The leader has answered stale reads until now. Catching up is a long turn, so the entries of those answers may
-    /// still wait in the queue. Reading before they are applied would go back in time.
-    pub(crate) fn note_readable(&mut self, has_caught_up: bool, has_backlog: bool) {
-        let defers = has_caught_up && !self.is_readable && has_backlog && self.deferrals < DEFERRALS_MAX;
-        self.deferrals = if defers { self.deferrals + 1 } else { 0 };
-        self.is_readable = has_caught_up && !defers;
-    }
-
     /// Whether a blocked thread matters. A server without peers cannot be overtaken.
     pub(crate) fn is_out(&self) -> bool {
         self.is_blocked && self.own.configuration.peers.len() > 1
@@ -93,6 +80,8 @@ impl Shared {
         if was_readable && !is_readable {
             // They move to another server.
             self.answers.touched(self.registry.interrupt().wake().answers);
+        }
+        if was_readable != is_readable {
             self.history.wake_readers();
         }
     }
@@ -139,17 +128,6 @@ mod tests {
     fn blocked_server_without_peers_goes_on() {
         let mut standing = Standing { is_blocked: true, ..leader_of(&["a"]) };
         assert_eq!(says(&mut standing), (true, Some("a".into()), true));
-    }
-
-    #[test]
-    fn first_read_waits_for_the_backlog_but_not_for_ever() {
-        let mut standing = Standing::default();
-        let mut turn = |has_caught_up, has_backlog| {
-            standing.note_readable(has_caught_up, has_backlog);
-            standing.is_readable
-        };
-        assert_eq!([turn(true, true), turn(true, false), turn(true, true)], [false, true, true]);
-        assert!(!turn(false, false) && (0..=super::DEFERRALS_MAX).any(|_| turn(true, true)));
     }
 
     #[test]

@@ -295,6 +295,27 @@ async fn identical_queries_share_a_response_until_it_changes() {
 }
 
 #[tokio::test]
+async fn a_stale_read_waits_for_an_answer_that_was_passed_on() {
+    let server = Server::start(config(None)).unwrap();
+    let stale = ReadOptions { mode: ReadMode::Stale, ..ReadOptions::default() };
+    put(&server, "a", b"0").await.unwrap();
+
+    server.note_passed_on(Index(server.state().applied().0 + 20));
+    let mut waiting = Box::pin(get(&server, "a", &stale));
+    assert!(waiting.as_mut().now_or_never().is_none());
+
+    for value in 1..=20 {
+        put(&server, "a", &[value]).await.unwrap();
+    }
+    assert_eq!(waiting.await.0, Some(vec![20]));
+
+    // These entries never come. Only the first read waits for them.
+    server.note_passed_on(Index(u64::MAX));
+    assert_eq!(get(&server, "a", &stale).await.0, Some(vec![20]));
+    assert!(get(&server, "a", &stale).now_or_never().is_some());
+}
+
+#[tokio::test]
 async fn a_parked_query_is_small() {
     let (server, may): (_, Arc<dyn Authorizer>) = (Server::start(config(None)).unwrap(), Arc::new(AllowAll));
     let size = size_of_val(&server.read_shared(&KvGet(KeyQuery::default()), &ReadOptions::default(), &may, None));

@@ -313,6 +313,12 @@ impl Replica {
         }
     }
 
+    /// Whether this server has given up its history, and has not begun to copy the other one.
+    #[must_use]
+    pub fn is_departing(&self) -> bool {
+        self.histories.departure.is_some()
+    }
+
     /// Stops raft, and waits for a repair by the other history.
     fn depart(&mut self, own: &Account, other: &Account, reason: Reason, now: Moment) -> Result<(), Error> {
         let address = self.histories.contacts.get(&other.number).map_or("", |contact| &contact.peer.address);
