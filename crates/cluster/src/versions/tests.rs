@@ -19,14 +19,19 @@ fn needs(method: &str, args: &impl serde::Serialize) -> i64 {
 }
 
 /// A new method belongs to a new level. If it declares a released one, it is sent to servers that lack it.
-///
-/// The two of level 9 are those of external checks, and some servers of that level lack them. Only the leader needs them,
-/// they write no new command, and their callers report an unknown method.
+/// A test with a real agent checks that each listed method is served.
 #[test]
+#[expect(clippy::disallowed_methods, reason = "tests may block")]
 fn released_levels_get_no_more_methods() {
+    let is_listed = |name: &str, level: Level| {
+        let list = std::fs::read_to_string(format!("methods/level-{level}.txt")).unwrap_or_default();
+        list.lines().any(|line| line == name)
+    };
+
     let methods = Methods::new(Vec::new());
-    let count = |level| methods.specs().filter(|spec| spec.level == Level(level)).count();
-    assert_eq!((1..=Level::LATEST.0).map(count).collect::<Vec<_>>(), [92, 22, 1, 4, 2, 13, 17, 0, 2]);
+    let unlisted = methods.specs().filter(|spec| !is_listed(spec.name, spec.level));
+    let unlisted: Vec<_> = unlisted.map(|spec| format!("{} of level {}", spec.name, spec.level)).collect();
+    assert!(unlisted.is_empty(), "the lists of released levels are frozen; open a new level for {unlisted:#?}");
 }
 
 #[test]
