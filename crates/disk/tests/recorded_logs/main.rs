@@ -6,53 +6,82 @@
 
 mod recording;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::mpsc;
 
 use replica::consul_log::Replay;
 use replica::{
-    Configuration, LogStore, MemoryLog, Moment, NoProbe, Replica, Settings, Timing, Unconnected, codec, restore,
+    Configuration, LogStore, MemoryLog, Moment, Probe, Replica, Settings, Timing, Unconnected, codec, restore,
 };
-use state::{Level, Limits, State};
+use state::{Applied, Level, Limits, State};
 use wire::log_entry;
 
 use crate::recording::{Program, Recording, difference};
 
-#[test]
-fn each_level_replays_its_own_log() {
+macro_rules! levels {
+    ($($test:ident: $level:literal,)*) => {
+        $(#[test]
+        fn $test() {
+            replay_level(Level($level));
+        })*
+
+        #[test]
+        fn each_level_has_a_test() {
+            assert_eq!(Vec::from_iter(Level::FIRST.0..=Level::LATEST.0), [$($level),*]);
+        }
+    };
+}
+
+levels! {
+    level_1_replays_its_own_log: 1,
+    level_2_replays_its_own_log: 2,
+    level_3_replays_its_own_log: 3,
+    level_4_replays_its_own_log: 4,
+    level_5_replays_its_own_log: 5,
+    level_6_replays_its_own_log: 6,
+    level_7_replays_its_own_log: 7,
+    level_8_replays_its_own_log: 8,
+    level_9_replays_its_own_log: 9,
+}
+
+fn replay_level(level: Level) {
     let mut faults = Vec::new();
-    for level in (Level::FIRST.0..=Level::LATEST.0).map(Level) {
-        for recording in Recording::all(&format!("level-{level}")) {
-            let log = disk::open(recording.dir()).unwrap();
-            for saved in recording.states() {
-                let state = state_at(&*log, saved.index);
-                assert_eq!(state.level(), level);
-                faults.extend(difference(
-                    Program::Curule,
-                    &state,
-                    &codec::read_state(&saved.bytes[..], Limits::default()).unwrap(),
-                    &saved.name,
-                ));
-            }
+    for recording in Recording::all(&format!("level-{level}")) {
+        let (sender, states) = mpsc::channel();
+        replay(&*disk::open(recording.dir()).expect("the log is intact"), States(sender));
+        let states: BTreeMap<u64, State> = states.try_iter().map(|state| (state.applied().0, state)).collect();
+
+        for saved in recording.states() {
+            let (_, state) = states.range(..=saved.index).next_back().expect("the replay has passed this index");
+            let expected = codec::read_state(&saved.bytes[..], Limits::default()).expect("the state is intact");
+
+            assert_eq!(state.level(), level);
+            faults.extend(difference(Program::Curule, state, &expected, &saved.name));
         }
     }
     assert!(faults.is_empty(), "{}", faults.concat());
 }
 
-/// The state that has this index. After a restore, that is ahead of the index in the log.
-fn state_at(log: &dyn LogStore, index: u64) -> State {
-    let last = index.min(log.last_index());
-    let state = open_at(log, last);
-    // A sole server begins a term when it starts, which adds one entry.
-    match state.applied().0 - (last + 1) {
-        0 => state,
-        ahead => open_at(log, index - ahead),
+/// Collects each state that a replica goes through. They share most of their memory.
+struct States(mpsc::Sender<State>);
+
+impl Probe for States {
+    fn changed(&mut self, state: &State, _: &Applied) {
+        self.replaced(state, 0);
+    }
+
+    fn replaced(&mut self, state: &State, _: u64) {
+        self.0.send(state.clone()).expect("the test listens");
     }
 }
 
-/// The state of a server that starts with the log up to this index.
-fn open_at(log: &dyn LogStore, index: u64) -> State {
-    let (mut store, mut hard_state) = (MemoryLog::default(), log.recovered().hard_state);
+/// Starts a server with this log.
+fn replay(log: &dyn LogStore, probe: States) {
+    let index = log.last_index();
+    let mut hard_state = log.recovered().hard_state;
     hard_state.commit = index;
+
+    let mut store = MemoryLog::default();
     store
         .append(&log.entries(1, index + 1, u64::MAX).expect("the log is intact"), Some(&hard_state))
         .expect("memory takes it");
@@ -65,8 +94,8 @@ fn open_at(log: &dyn LogStore, index: u64) -> State {
         founding,
         asks_first: false,
     };
-    let opened = Replica::open(Box::new(store), settings, Moment(1), Box::new(NoProbe), Box::new(Unconnected));
-    opened.expect("the log can be applied").0.state().clone()
+    Replica::open(Box::new(store), settings, Moment(1), Box::new(probe), Box::new(Unconnected))
+        .expect("the log can be applied");
 }
 
 #[test]
