@@ -12,7 +12,9 @@
 mod answer;
 mod call;
 mod dns;
+pub mod leash;
 mod port;
+mod skip;
 mod subject;
 
 pub use answer::Answer;
@@ -20,9 +22,9 @@ pub use call::Call;
 pub use dns::{Question, Reply};
 pub use port::free_port;
 pub use serde_json::{Value, json};
+pub use skip::{Missing, skipped};
 pub use subject::{Agent, agent, start, start_agent};
 
-use std::io::Write as _;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
@@ -46,15 +48,6 @@ pub fn eventually<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
         assert!(start.elapsed() < WAIT_TIMEOUT, "did not happen in {WAIT_TIMEOUT:?}: {what}");
         std::thread::sleep(Duration::from_millis(25));
     }
-}
-
-/// Reports that the calling test can't run on this machine; the test must return then.
-///
-/// The line bypasses the test runner's capture, and `cargo xtask test` lists and counts it.
-pub fn skipped(reason: &str) {
-    let thread = std::thread::current();
-    // If standard error is closed, there is nowhere to report this.
-    let _ = writeln!(std::io::stderr(), "SKIPPED {}: {reason}", thread.name().unwrap_or("a test"));
 }
 
 /// Runs its closure when dropped: what a test registered goes away even when it fails.

@@ -1,25 +1,15 @@
 //! The agent under test: one that is already running, or one of ours started for this test process.
-//!
-//! A started agent is the child of a small shell that waits for the end of its standard input. The test process holds
-//! the other end of that pipe and never closes it. The kernel closes it when the process ends, for whatever reason, and
-//! the shell then kills the agent. This needs no exit handler, so a panic, an abort or a SIGKILL leaves no orphan.
 
+use crate::leash::Leash;
 use crate::{Call, Question, Value, eventually, free_port, json};
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::os::fd::AsRawFd as _;
 use std::panic::Location;
-use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::{Mutex, OnceLock};
-use std::time::{Duration, Instant};
-
-/// How long an agent may take until it has a leader and is registered in the catalog.
-const READY_WITHIN: Duration = Duration::from_secs(20);
-/// Another process may take a free port before the agent binds it, so the start is repeated with other ports.
-const START_ATTEMPTS: u32 = 3;
-
-/// The shell around the agent; `$@` is the agent's command line.
-const LEASH: &str = r#""$@" & agent=$!; read -r line; kill -9 "$agent"; wait "$agent""#;
 
 /// A running agent.
 pub struct Agent {
@@ -27,17 +17,8 @@ pub struct Agent {
     pub http: SocketAddr,
     /// Where its DNS listens, if known.
     pub dns: Option<SocketAddr>,
-    leash: Option<Child>,
-}
-
-impl Drop for Agent {
-    fn drop(&mut self) {
-        if let Some(leash) = &mut self.leash {
-            drop(leash.stdin.take());
-            // The leash ends as soon as its input does; there is nothing to do about an error here.
-            let _ = leash.wait();
-        }
-    }
+    /// The process and its log, if it was started here.
+    started: Option<(Leash, File)>,
 }
 
 /// The agent that the tests of the caller's file share. Some files change settings that affect all others.
@@ -59,15 +40,12 @@ pub fn start_agent(flags: &[&str]) -> Agent {
 
 /// Starts a Curule agent with these flags on free ports. It stops when the returned value is dropped.
 pub fn start(flags: &[&str]) -> Agent {
-    let binary = binary();
-    let mut log = String::new();
-    for _ in 0..START_ATTEMPTS {
-        match try_start(&binary, flags) {
-            Ok(agent) => return agent,
-            Err(said) => log = said,
-        }
-    }
-    panic!("{} did not become ready in {START_ATTEMPTS} attempts; last: {log}", binary.display());
+    // The log has no name, because a shared agent is never dropped.
+    let log = tempfile::tempfile().expect("there is room for a file");
+    let path = PathBuf::from(format!("/proc/{}/fd/{}", std::process::id(), log.as_raw_fd()));
+
+    let (leash, agent) = Leash::start(|| launch(&path, flags), Agent::is_ready);
+    Agent { started: Some((leash, log)), ..agent }
 }
 
 fn binary() -> PathBuf {
@@ -80,36 +58,16 @@ fn binary() -> PathBuf {
     beside.expect("curule is not built: run `cargo build -p curule`, or set CURULE_BIN or CONFORMANCE_HTTP")
 }
 
-fn try_start(binary: &PathBuf, flags: &[&str]) -> Result<Agent, String> {
-    let ports: [u16; 5] = std::array::from_fn(|_| free_port());
-    let mut command = Command::new("sh");
-    command.args(["-c", LEASH, "leash"]).arg(binary).arg("agent");
-    for (flag, port) in
-        ["-http-port", "-dns-port", "-server-port", "-serf-lan-port", "-serf-wan-port"].iter().zip(&ports)
-    {
-        command.arg(flag).arg(port.to_string());
-    }
-    let leash = command
-        .args(["-grpc-port", "-1", "-grpc-tls-port", "-1"])
-        .args(flags)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn()
-        .map_err(|error| format!("sh: {error}"))?;
-    let agent = Agent {
-        http: SocketAddr::from(([127, 0, 0, 1], ports[0])),
-        dns: Some(SocketAddr::from(([127, 0, 0, 1], ports[1]))),
-        leash: Some(leash),
-    };
-    let start = Instant::now();
-    while start.elapsed() < READY_WITHIN {
-        if agent.is_ready() {
-            return Ok(agent);
-        }
-        std::thread::sleep(Duration::from_millis(50));
-    }
-    Err(format!("not ready after {READY_WITHIN:?} on {}", agent.http))
+fn launch(log: &Path, flags: &[&str]) -> (Leash, Agent) {
+    let names = ["-http-port", "-dns-port", "-server-port", "-serf-lan-port", "-serf-wan-port"];
+    let ports = names.map(|_| free_port());
+
+    let mut command = Command::new(binary());
+    command.args(["agent", "-grpc-port=-1", "-grpc-tls-port=-1"]);
+    command.args(names.iter().zip(ports).map(|(name, port)| format!("{name}={port}"))).args(flags);
+
+    let at = |port| SocketAddr::from(([127, 0, 0, 1], port));
+    (Leash::spawn(log, &[], &command), Agent::at(at(ports[0]), Some(at(ports[1]))))
 }
 
 fn resolve(address: &str) -> SocketAddr {
@@ -124,7 +82,7 @@ impl Agent {
     /// An agent that is already running. Dropping this value does not stop it.
     #[must_use]
     pub fn at(http: SocketAddr, dns: Option<SocketAddr>) -> Self {
-        Self { http, dns, leash: None }
+        Self { http, dns, started: None }
     }
 
     /// Whether it has a leader and its own node has reached the catalog with its health check.
@@ -144,6 +102,10 @@ impl Agent {
 
     /// A request with any method and path.
     pub fn call(&self, method: &str, path: &str) -> Call {
+        // Nothing else would look at the log of a shared agent.
+        if let Some((leash, _)) = self.started.as_ref().filter(|_| !std::thread::panicking()) {
+            leash.assert_no_panic();
+        }
         Call::new(self.http, method, path)
     }
 

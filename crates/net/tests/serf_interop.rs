@@ -33,7 +33,7 @@ const SECOND_KEY: [u8; 16] = *b"fedcba9876543210";
 fn no_serf() -> bool {
     let missing = Command::new("serf").arg("version").output().is_err();
     if missing {
-        conformance::skipped("there is no `serf` program");
+        conformance::skipped(conformance::Missing::Package("serf"));
     }
     missing
 }

@@ -3,7 +3,7 @@
 
 use conformance::{Agent, Value, free_port, json};
 
-use crate::cluster::{RECOVERY, client};
+use crate::fixture::{RECOVERY, client};
 use crate::harness::{Home, Process, wait_until};
 
 /// Turns off periodic writes.

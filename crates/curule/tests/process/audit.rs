@@ -4,12 +4,12 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
 
-use conformance::skipped;
+use conformance::{Missing, skipped};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use crate::cluster::{RECOVERY, client};
 use crate::commands::run;
+use crate::fixture::{RECOVERY, client};
 use crate::harness::{Home, files_in, wait_until};
 
 const ROOT: &str = "11111111-2222-3333-4444-555555555555";
@@ -205,7 +205,7 @@ fn housekeeping_fails_no_request_and_loses_no_event() {
 fn it_works_with_logrotate() {
     let Some(program) = ["logrotate", "/usr/sbin/logrotate"].into_iter().find(|it| Command::new(it).output().is_ok())
     else {
-        return skipped("there is no `logrotate` program");
+        return skipped(Missing::Package("logrotate"));
     };
     for directive in ["create", "nocreate", "copytruncate"] {
         let logs = Home::bare();

@@ -77,7 +77,7 @@ fn a_provider_of_consul_is_a_warning_beside_another_way_to_join() {
     let first = home.start();
     let with = |provider: &str| {
         let list =
-            format!(r#"retry_join = ["provider={provider} password=s3cret", "{}"]"#, crate::cluster::lan(&first));
+            format!(r#"retry_join = ["provider={provider} password=s3cret", "{}"]"#, crate::fixture::lan(&first));
         Home::dev().flag("-node=second").config(&list)
     };
     assert!(with("vspehre").refused().contains("provider=vspehre"));

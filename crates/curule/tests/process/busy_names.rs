@@ -3,9 +3,9 @@
 use conformance::{Agent, Answer, json};
 use nix::sys::signal::Signal;
 
-use crate::cluster::client;
 use crate::cluster_acl::{ACL, ROOT, token};
 use crate::datacenters::server;
+use crate::fixture::client;
 use crate::harness::{Home, Process, wait_until};
 
 const TOKEN: &str = "X-Consul-Token";

@@ -3,7 +3,7 @@
 
 use conformance::{Agent, base64};
 
-use crate::cluster::{all_know_the_leader, lan, leading, three_with};
+use crate::fixture::{Fixture, all_know_the_leader, lan, leading};
 use crate::harness::{Home, Process, wait_until};
 
 /// Frequent snapshots, so that a restarted server has an old state rather than none.
@@ -44,7 +44,7 @@ fn restart(homes: Vec<Home>, servers: &mut Vec<(Home, Process)>) {
 
 #[test]
 fn a_survivor_saves_snapshots_only_with_loaded_state() {
-    let mut servers = three_with(SNAPSHOTS);
+    let mut servers = Fixture::servers(3).config(SNAPSHOTS).start_for_faults();
     write(&servers[leading(&servers)].1, "v");
     wait_until("all have everything", || servers.iter().all(|(_, agent)| read(agent, "stale") == Some(all("v"))));
     let mut homes = Vec::new();
@@ -80,7 +80,7 @@ fn a_survivor_saves_snapshots_only_with_loaded_state() {
 
 #[test]
 fn no_older_state_is_served_after_a_full_restart() {
-    let mut servers = three_with(SNAPSHOTS);
+    let mut servers = Fixture::servers(3).config(SNAPSHOTS).start_for_faults();
     let mut homes = Vec::new();
     for round in 0..3 {
         let value = format!("round {round}");

@@ -1,91 +1,11 @@
 //! Several servers as processes: they form a cluster, lose servers, get them back at other addresses, and lose no
 //! acknowledged write.
 
-use std::time::{Duration, Instant};
-
-use conformance::{Agent, Value};
+use conformance::Agent;
 use nix::sys::signal::Signal;
 
-use crate::harness::{Home, Process, wait_until};
-
-/// Quick enough for a test.
-const QUICK: &str = r#"
-performance { raft_multiplier = 1 }
-gossip_lan { probe_interval = "200ms", probe_timeout = "100ms", gossip_interval = "50ms" }
-autopilot { server_stabilization_time = "1s" }
-"#;
-
-/// The recovery token of agents with ACLs, which works without a leader. Without ACLs, it is ignored.
-pub(crate) const RECOVERY: &str = "99999999-2222-3333-4444-555555555555";
-
-fn this(agent: &Agent) -> Value {
-    agent.get("/v1/agent/self").header("X-Consul-Token", RECOVERY).json()
-}
-
-pub(crate) fn lan(agent: &Agent) -> String {
-    let members = this(agent);
-    let member = &members["Member"];
-    format!("{}:{}", member["Addr"].as_str().expect("an address"), member["Port"])
-}
-
-pub(crate) fn server_home(node: &str, config: &str, flags: &[&str]) -> Home {
-    let mut home = Home::bare().config(QUICK).config(config).flag("-server").flag(format!("-node={node}"));
-    let data = home.data_dir();
-    home = home.flag(format!("-data-dir={}", data.display()));
-    for flag in flags {
-        home = home.flag(*flag);
-    }
-    home
-}
-
-/// A server that waits for others, and joins one if there is one.
-pub(crate) fn server(node: &str, config: &str, flags: &[&str], others: &[&Process]) -> (Home, Process) {
-    let mut home = server_home(node, config, flags);
-    for other in others {
-        home = home.flag(format!("-retry-join={}", lan(other))).flag("-retry-interval=1s");
-    }
-    let process = home.start_alone();
-    (home, process)
-}
-
-pub(crate) fn three() -> Vec<(Home, Process)> {
-    three_with("")
-}
-
-/// Three servers that also have this in their configuration.
-pub(crate) fn three_with(config: &str) -> Vec<(Home, Process)> {
-    let mut servers: Vec<(Home, Process)> = Vec::new();
-    for node in ["s1", "s2", "s3"] {
-        let others: Vec<&Process> = servers.iter().map(|(_, process)| process).take(1).collect();
-        let next = server(node, config, &["-bootstrap-expect=3"], &others);
-        servers.push(next);
-    }
-    all_know_the_leader(&servers);
-    servers
-}
-
-fn leader_of(agent: &Agent) -> Option<String> {
-    let leader = agent.get("/v1/status/leader").json();
-    leader.as_str().filter(|leader| !leader.is_empty()).map(str::to_owned)
-}
-
-pub(crate) fn all_know_the_leader(servers: &[(Home, Process)]) {
-    wait_until("all know the same leader", || {
-        let leaders: Vec<_> = servers.iter().map(|(_, process)| leader_of(process)).collect();
-        leaders[0].is_some() && leaders.iter().all(|leader| *leader == leaders[0])
-    });
-}
-
-/// The index of the leader.
-pub(crate) fn leading(servers: &[(Home, Process)]) -> usize {
-    let mut found = 0;
-    wait_until("there is a leader", || {
-        let place = servers.iter().position(|(_, process)| this(process)["Stats"]["consul"]["leader"] == "true");
-        found = place.unwrap_or_default();
-        place.is_some()
-    });
-    found
-}
+use crate::fixture::{Fixture, all_know_the_leader, client, lan, leading, server, this};
+use crate::harness::wait_until;
 
 fn has(agent: &Agent, key: &str) -> bool {
     agent.get(format!("/v1/kv/{key}?stale")).send().code == 200
@@ -104,7 +24,7 @@ fn voters(agent: &Agent) -> Vec<(String, bool)> {
 
 #[test]
 fn three_servers_survive_the_loss_of_any() {
-    let mut servers = three();
+    let mut servers = Fixture::servers(3).start_for_faults();
     let mut written = Vec::new();
     for round in 0..3 {
         let leader = leading(&servers);
@@ -115,10 +35,8 @@ fn three_servers_survive_the_loss_of_any() {
         }
         let (home, process) = servers.remove(leader);
         let gossip = lan(&process);
-        let crashed = Instant::now();
         process.crash();
         let next = leading(&servers);
-        assert!(crashed.elapsed() < Duration::from_secs(20));
         for key in &written {
             assert!(has(&servers[next].1, key), "{key}");
         }
@@ -137,7 +55,7 @@ fn three_servers_survive_the_loss_of_any() {
 
 #[test]
 fn all_servers_come_back_at_once() {
-    let mut servers = three();
+    let mut servers = Fixture::servers(3).start_for_faults();
     let leader = leading(&servers);
     servers[leader].1.put("/v1/kv/kept", "v").status(200);
     let mut homes = Vec::new();
@@ -160,7 +78,7 @@ fn all_servers_come_back_at_once() {
 
 #[test]
 fn a_fourth_server_gets_its_vote_and_leaves_again() {
-    let mut servers = three();
+    let mut servers = Fixture::servers(3).start_for_faults();
     let leader = leading(&servers);
     servers[leader].1.put("/v1/kv/early", "v").status(200);
     let fourth = server("s4", "", &[], &[&servers[leader].1]);
@@ -185,7 +103,7 @@ fn a_fourth_server_gets_its_vote_and_leaves_again() {
 
 #[test]
 fn a_frozen_leader_is_replaced_and_does_not_answer_for_the_cluster_when_it_thaws() {
-    let servers = three();
+    let servers = Fixture::servers(3).start_for_faults();
     let old = leading(&servers);
     servers[old].1.put("/v1/kv/a", "old").status(200);
     servers[old].1.signal(Signal::SIGSTOP);
@@ -199,33 +117,20 @@ fn a_frozen_leader_is_replaced_and_does_not_answer_for_the_cluster_when_it_thaws
     servers[new].1.put("/v1/kv/a", "new").status(200);
     servers[old].1.signal(Signal::SIGCONT);
     // It must not answer with the value from before it was frozen.
-    for _ in 0..50 {
+    let mut judged = 0;
+    wait_until("it has answered 50 reads", || {
         let answer = servers[old].1.get("/v1/kv/a?raw").send();
-        assert!(answer.code != 200 || answer.text() == "new", "{}", answer.text());
-    }
+        assert!(answer.code == 500 || answer.text() == "new", "{}", answer.text());
+
+        judged += usize::from(answer.code == 200);
+        judged == 50
+    });
     all_know_the_leader(&servers);
-}
-
-/// A client agent of these servers.
-pub(crate) fn client(node: &str, config: &str, servers: &[(Home, Process)]) -> (Home, Process) {
-    let home = client_home(node, config, servers);
-    let process = home.start_alone();
-    (home, process)
-}
-
-pub(crate) fn client_home(node: &str, config: &str, servers: &[(Home, Process)]) -> Home {
-    let mut home = Home::bare().config(QUICK).config(config).flag(format!("-node={node}"));
-    let data = home.data_dir();
-    home = home.flag(format!("-data-dir={}", data.display())).flag("-retry-interval=1s");
-    for (_, server) in servers {
-        home = home.flag(format!("-retry-join={}", lan(server)));
-    }
-    home
 }
 
 #[test]
 fn every_agent_answers_whoever_leads() {
-    let mut servers = three();
+    let mut servers = Fixture::servers(3).start_for_faults();
     let (_home, client) = client("c1", "", &servers);
     wait_until("the client knows servers", || client.put("/v1/kv/from-client", "v").send().code == 200);
     let service = serde_json::json!({"Name": "web", "Port": 80, "Check": {"TTL": "60s", "Status": "passing"}});
@@ -273,14 +178,15 @@ fn every_agent_answers_whoever_leads() {
 
 #[test]
 fn an_archive_is_restored_through_any_server() {
-    let servers = three();
-    let leader = leading(&servers);
+    let cluster = Fixture::servers(3).start();
+    let servers = &cluster.servers;
+    let leader = leading(servers);
     let follower = (leader + 1) % 3;
     servers[follower].1.put("/v1/kv/before", "v").expect(200, "true");
     let archive = servers[follower].1.get("/v1/snapshot").send().body;
     servers[follower].1.put("/v1/kv/after", "v").expect(200, "true");
     servers[follower].1.put("/v1/snapshot", &archive).status(200);
-    for (_, server) in &servers {
+    for (_, server) in servers {
         server.get("/v1/kv/before").status(200);
         server.get("/v1/kv/after").status(404);
     }

@@ -4,8 +4,8 @@
 use conformance::{Agent, Value, json};
 use nix::sys::signal::Signal;
 
-use crate::cluster::{RECOVERY, client, leading, three_with};
-use crate::harness::{Home, Process, wait_until};
+use crate::fixture::{Cluster, Fixture, RECOVERY, client, leading};
+use crate::harness::wait_until;
 
 /// The initial management token.
 pub(crate) const ROOT: &str = "11111111-2222-3333-4444-555555555555";
@@ -33,25 +33,18 @@ pub(crate) fn token(agent: &Agent, name: &str, rules: &str) -> String {
     token["SecretID"].as_str().expect("a token has a secret").to_owned()
 }
 
-fn cluster() -> (Vec<(Home, Process)>, (Home, Process)) {
-    let servers = three_with(ACL);
-    let client = client("c1", ACL, &servers);
-    wait_until("all agents know the first token", || {
-        let agents = servers.iter().map(|(_, server)| server).chain([&client.1]);
-        agents
-            .into_iter()
-            .all(|agent| agent.get("/v1/acl/token/self").header("X-Consul-Token", ROOT).send().code == 200)
-    });
-    (servers, client)
+fn cluster() -> Cluster {
+    Fixture::servers(3).clients(1).acls().start()
 }
 
 #[test]
 fn a_new_token_is_good_everywhere_at_once() {
-    let (servers, (_home, client)) = cluster();
-    let leader = leading(&servers);
+    let Cluster { servers, clients, .. } = &cluster();
+    let client = &clients[0].1;
+    let leader = leading(servers);
     let rules = r#"key_prefix "" { policy = "write" } operator = "read" service_prefix "" { policy = "write" }"#;
     for round in 0..8 {
-        for (at, agent) in servers.iter().map(|(_, server)| &**server).chain([&*client]).enumerate() {
+        for (at, agent) in servers.iter().map(|(_, server)| &**server).chain([&**client]).enumerate() {
             let what = format!("{round}-{at}");
             let token = token(&servers[leader].1, &what, rules);
             let ask = |call: conformance::Call| call.header("X-Consul-Token", &token).status(200);
@@ -68,7 +61,7 @@ fn a_new_token_is_good_everywhere_at_once() {
 #[test]
 fn a_server_that_has_not_caught_up_calls_no_token_unknown() {
     let config = format!(r#"{ACL} performance {{ rpc_hold_timeout = "200ms" }}"#);
-    let servers = [crate::cluster::server("s1", &config, &["-bootstrap-expect=3"], &[])];
+    let servers = [crate::fixture::server("s1", &config, &["-bootstrap-expect=3"], &[])];
     let (_home, client) = client("c1", &config, &servers);
     for agent in [&servers[0].1, &client] {
         for path in ["/v1/kv/a?stale", "/v1/acl/token/self?stale"] {
@@ -80,16 +73,33 @@ fn a_server_that_has_not_caught_up_calls_no_token_unknown() {
 }
 
 #[test]
+fn a_new_server_that_knows_the_leader_accepts_its_tokens() {
+    let cluster = Fixture::servers(1).acls().start();
+    let leader = &cluster.servers[0].1;
+    for number in 0..40 {
+        leader.put(format!("/v1/kv/{number}"), "v".repeat(500_000)).header("X-Consul-Token", ROOT).status(200);
+    }
+    let last = token(leader, "last", r#"agent_prefix "" { policy = "read" }"#);
+
+    let config = format!(r#"{ACL} performance {{ rpc_hold_timeout = "1m" }}"#);
+    let (_home, new) = crate::fixture::server("s2", &config, &[], &[leader]);
+    wait_until("it knows the leader", || new.get("/v1/status/leader").json() != "");
+
+    new.get("/v1/agent/self").header("X-Consul-Token", &last).status(200);
+}
+
+#[test]
 fn all_agents_return_the_same_denial() {
-    let (servers, (_home, client)) = cluster();
-    let leader = leading(&servers);
+    let Cluster { servers, clients, .. } = &cluster();
+    let client = &clients[0].1;
+    let leader = leading(servers);
     let token = token(&servers[leader].1, "some", r#"key "a" { policy = "read" }"#);
     let alike = |method: &str, path: &str, secret: &str| {
         let call = |agent: &Agent| agent.call(method, path).header("X-Consul-Token", secret).send();
         let said = call(&servers[leader].1);
         assert_eq!(said.code, 403, "{method} {path}: {}", said.text());
         let others = (0..servers.len()).filter(|at| *at != leader).map(|at| &servers[at].1);
-        for other in others.chain([&client]) {
+        for other in others.chain([client]) {
             let answer = call(other);
             assert_eq!((answer.code, answer.text()), (403, said.text()), "{method} {path}");
         }
@@ -105,8 +115,8 @@ fn all_agents_return_the_same_denial() {
 
 #[test]
 fn dns_fails_on_all_agents_if_its_token_is_unknown() {
-    let (servers, client) = cluster();
-    for (_, agent) in servers.iter().chain([&client]) {
+    let Cluster { servers, clients, .. } = &cluster();
+    for (_, agent) in servers.iter().chain(clients) {
         let code = || agent.dig("consul.service.consul", "A").ask().code;
         let set = |token: &str| {
             agent.put_json("/v1/agent/token/dns", &json!({"Token": token})).header("X-Consul-Token", ROOT).status(200);
@@ -120,12 +130,12 @@ fn dns_fails_on_all_agents_if_its_token_is_unknown() {
 
 #[test]
 fn dns_runs_a_prepared_query_with_its_stored_token_on_all_agents() {
-    let (servers, client) = cluster();
+    let Cluster { servers, clients, .. } = &cluster();
     for (name, token) in [("known", ROOT), ("unknown", "77777777-2222-3333-4444-555555555555")] {
         let query = json!({"Name": name, "Token": token, "Service": {"Service": "consul"}});
-        client.1.post("/v1/query", query.to_string()).header("X-Consul-Token", ROOT).status(200);
+        clients[0].1.post("/v1/query", query.to_string()).header("X-Consul-Token", ROOT).status(200);
     }
-    for (_, agent) in servers.iter().chain([&client]) {
+    for (_, agent) in servers.iter().chain(clients) {
         let code = |name: &str| agent.dig(format!("{name}.query.consul"), "A").ask().code;
         wait_until("the query finds the servers", || code("known") == 0);
         wait_until("the other query gets SERVFAIL", || code("unknown") == 2);
@@ -134,7 +144,8 @@ fn dns_runs_a_prepared_query_with_its_stored_token_on_all_agents() {
 
 #[test]
 fn without_servers_a_client_agent_uses_cached_tokens() {
-    let (servers, (_home, client)) = cluster();
+    let mut servers = Fixture::servers(3).clients(1).acls().start_for_faults();
+    let (_home, client) = servers.remove(3);
     let status = |secret: &str| client.get("/v1/agent/self").header("X-Consul-Token", secret).send().code;
     assert_eq!([ROOT, RECOVERY, "nobody's", ""].map(status), [200, 200, 403, 403]);
     for (_, server) in servers {

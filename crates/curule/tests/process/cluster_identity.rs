@@ -7,7 +7,7 @@ use conformance::{Agent, Value};
 use nix::sys::signal::Signal;
 use serde_json::json;
 
-use crate::cluster::{client, client_home, lan, leading, server, server_home, three};
+use crate::fixture::{Fixture, client, client_home, lan, leading, server, server_home, settle};
 use crate::harness::{Home, Process, wait_until};
 
 const CLUSTER: &str = "curule_cluster";
@@ -145,7 +145,7 @@ fn recovered_alone(home: &Home) -> Process {
 
 #[test]
 fn agents_stay_with_their_side_while_it_has_a_live_server() {
-    let mut large = three();
+    let mut large = Fixture::servers(3).start_for_faults();
     write_owner(&large[0].1, "all");
     wait_until("all have the key", || large.iter().all(|(_, server)| reads(server, "all")));
     let home = crashed(large.remove(2));
@@ -187,7 +187,7 @@ fn agents_stay_with_their_side_while_it_has_a_live_server() {
 #[test]
 fn an_agent_follows_a_recovery_before_gossip_gives_up_the_lost_servers() {
     const NO_PROBES: &str = r#"gossip_lan { probe_interval = "1h" }"#;
-    let mut servers = crate::cluster::three_with(NO_PROBES);
+    let mut servers = Fixture::servers(3).config(NO_PROBES).start_for_faults();
     let (_home, agent) = client("c1", NO_PROBES, &servers);
     write_owner(&agent, "all");
     wait_until("all have the key", || servers.iter().all(|(_, server)| reads(server, "all")));
@@ -199,6 +199,29 @@ fn an_agent_follows_a_recovery_before_gossip_gives_up_the_lost_servers() {
     write_owner(&survivor, "recovered");
     join(&survivor, &agent);
     wait_until("it reads from the survivor", || reads(&agent, "recovered"));
+}
+
+#[test]
+fn a_blocking_query_ends_when_its_server_gives_up_the_history() {
+    let [(_old_home, old)] = founded("old");
+    let metrics = r#"telemetry { prometheus_retention_time = "1h" disable_hostname = true }"#;
+    let (_home, empty) = server("empty", metrics, &["-bootstrap-expect=1", "-retry-join=127.0.0.1:1"], &[]);
+    settle([&empty].into_iter());
+
+    let parked = || {
+        let text = empty.get("/v1/agent/metrics?format=prometheus").send().text();
+        text.lines().find_map(|line| line.strip_prefix("consul_rpc_queries_blocking ")?.parse::<usize>().ok())
+    };
+    let modes = ["stale", "consistent"].repeat(20);
+
+    std::thread::scope(|scope| {
+        for mode in &modes {
+            let read = empty.get(format!("/v1/kv/?keys&{mode}&index=9999"));
+            scope.spawn(|| read.status(200));
+        }
+        wait_until("the queries wait", || parked() >= Some(modes.len()));
+        join(&empty, &old);
+    });
 }
 
 #[test]

@@ -2,12 +2,12 @@
 
 use conformance::Agent;
 
+use crate::fixture::{FAST, settle};
 use crate::harness::{Home, Process, wait_until};
 use crate::netns::{Net, Node, in_own_network};
 
-const QUICK: &str = r#"
-performance { raft_multiplier = 1, rpc_hold_timeout = "2s" }
-gossip_lan { probe_interval = "200ms", probe_timeout = "100ms", gossip_interval = "50ms" }
+const CONFIG: &str = r#"
+performance { rpc_hold_timeout = "2s" }
 autopilot { cleanup_dead_servers = false }
 "#;
 
@@ -24,8 +24,12 @@ fn three(net: &Net) -> Vec<Server> {
         .into_iter()
         .enumerate()
         .map(|(at, node)| {
-            let home =
-                Home::bare().config(QUICK).flag("-server").flag("-bootstrap-expect=3").flag(format!("-node=s{at}"));
+            let home = Home::bare()
+                .config(FAST)
+                .config(CONFIG)
+                .flag("-server")
+                .flag("-bootstrap-expect=3")
+                .flag(format!("-node=s{at}"));
             let data = home.data_dir();
             let home = home.flag(format!("-data-dir={}", data.display())).flag("-retry-interval=1s");
             let home = node.houses(home.flag(format!("-retry-join={first}")));
@@ -33,7 +37,7 @@ fn three(net: &Net) -> Vec<Server> {
             Server { node, process, _home: home }
         })
         .collect();
-    leading(&servers.iter().collect::<Vec<_>>());
+    settle(servers.iter().map(|server| &server.process));
     servers
 }
 

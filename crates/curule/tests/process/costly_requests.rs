@@ -81,7 +81,7 @@ fn a_filter_has_few_wide_classes_that_ignore_case() {
 #[test]
 fn large_ordinary_bodies_are_accepted_through_a_client_agent() {
     let server = crate::datacenters::server("dc1", "s1", ACL, None);
-    let (_home, client) = crate::cluster::client("c1", ACL, std::slice::from_ref(&server));
+    let (_home, client) = crate::fixture::client("c1", ACL, std::slice::from_ref(&server));
     let put = |path: &str, body| client.put_json(path, &body).header("X-Consul-Token", ROOT);
     wait_until("the agent reaches a leader", || put("/v1/kv/a", json!(1)).send().code == 200);
     let many = |item: fn(usize) -> Value| (0..10_000).map(item).collect::<Vec<_>>();

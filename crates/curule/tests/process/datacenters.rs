@@ -2,20 +2,13 @@
 
 use conformance::{Agent, Value, json};
 
-use crate::cluster::RECOVERY;
 use crate::commands::run;
+use crate::fixture::{CALM, FAST, RECOVERY};
 use crate::harness::{Home, Process, wait_until};
-
-/// Quick enough for a test.
-const QUICK: &str = r#"
-performance { raft_multiplier = 1 }
-gossip_lan { probe_interval = "200ms", probe_timeout = "100ms", gossip_interval = "50ms" }
-gossip_wan { probe_interval = "200ms", probe_timeout = "100ms", gossip_interval = "50ms" }
-"#;
 
 /// Starts a server that bootstraps its datacenter, or joins `lan`.
 pub(crate) fn server(datacenter: &str, node: &str, config: &str, lan: Option<&Agent>) -> (Home, Process) {
-    let home = Home::bare().config(QUICK).config(config).flag("-server");
+    let home = Home::bare().config(CALM).config(config).flag("-server");
     let data = home.data_dir();
     let home = home
         .flag(format!("-data-dir={}", data.display()))
@@ -55,7 +48,7 @@ fn datacenters(agent: &Agent) -> Value {
 
 #[test]
 fn one_join_brings_all_servers_together() {
-    let key = r#"encrypt = "cg8StVXbQJ0gPvMd9o7yrg==""#;
+    let key = &format!(r#"{FAST} encrypt = "cg8StVXbQJ0gPvMd9o7yrg==""#);
     let (_home, first) = server("dc1", "a1", key, None);
     let (_home, second) = server("dc1", "a2", key, Some(&first));
     let (_home, other) = server("dc2", "b1", &format!("{key} start_join_wan = [{:?}]", pool(&second, true)), None);
@@ -67,7 +60,7 @@ fn one_join_brings_all_servers_together() {
     assert_eq!(datacenters(&first), serde_json::json!(["dc1", "dc2"]));
     assert_eq!(datacenters(&other), serde_json::json!(["dc2", "dc1"]));
     let (_home, client) = {
-        let home = Home::bare().config(QUICK).config(key).flag("-node=c1").flag("-datacenter=dc1");
+        let home = Home::bare().config(CALM).config(key).flag("-node=c1").flag("-datacenter=dc1");
         let data = home.data_dir();
         let home = home.flag(format!("-data-dir={}", data.display()));
         let home = home.flag(format!("-retry-join={}", pool(&first, false)));
@@ -119,7 +112,7 @@ fn two(config: &str) -> ((Home, Process), (Home, Process)) {
 }
 
 pub(crate) fn client(datacenter: &str, node: &str, server: &Agent) -> (Home, Process) {
-    let home = Home::bare().config(QUICK).flag(format!("-node={node}")).flag(format!("-datacenter={datacenter}"));
+    let home = Home::bare().config(CALM).flag(format!("-node={node}")).flag(format!("-datacenter={datacenter}"));
     let data = home.data_dir();
     let home = home.flag(format!("-data-dir={}", data.display())).flag(format!("-retry-join={}", pool(server, false)));
     let process = home.start_alone();

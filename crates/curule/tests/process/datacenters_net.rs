@@ -5,15 +5,13 @@ use std::time::Duration;
 
 use conformance::{Agent, json};
 
-use crate::cluster::RECOVERY;
+use crate::fixture::{FAST, RECOVERY};
 use crate::harness::{Home, Process, wait_until, wait_within};
 use crate::netns::{Net, Node, in_own_network, reunite, separate};
 
 const ROOT: &str = "9b4c5f0e-6d0a-4d3a-8f0e-2f6f1f2c7a11";
-const QUICK: &str = r#"
-performance { raft_multiplier = 1, rpc_hold_timeout = "2s" }
-gossip_lan { probe_interval = "200ms", probe_timeout = "100ms", gossip_interval = "50ms" }
-gossip_wan { probe_interval = "200ms", probe_timeout = "100ms", gossip_interval = "50ms" }
+const CONFIG: &str = r#"
+performance { rpc_hold_timeout = "2s" }
 # The second server of dc2 gets no vote, so the first one can do without it.
 autopilot { server_stabilization_time = "1h" }
 primary_datacenter = "dc1"
@@ -26,7 +24,7 @@ fn home(node: &Node, datacenter: &str, name: &str, lan: Option<&Node>, wan: Opti
     let acl = format!(
         "acl {{ enabled = true default_policy = \"deny\" enable_token_replication = true tokens {{ {first} {tokens} }} }}"
     );
-    let home = Home::bare().config(QUICK).config(&acl).flag("-server");
+    let home = Home::bare().config(FAST).config(CONFIG).config(&acl).flag("-server");
     let data = home.data_dir();
     let mut home = home
         .flag(format!("-data-dir={}", data.display()))

@@ -9,8 +9,8 @@ use tonic::{Code, Request};
 use xds::dataplane::{BootstrapParams, BootstrapRequest, Features};
 
 use crate::ca::enrollment::jwt;
-use crate::cluster::RECOVERY;
 use crate::datacenters::{pool, server};
+use crate::fixture::RECOVERY;
 use crate::harness::{Home, Process, WAIT_TIMEOUT, wait_until};
 
 const ROOT: &str = "11111111-2222-3333-4444-555555555555";

@@ -2,10 +2,10 @@
 
 use conformance::{Agent, json};
 
-use crate::cluster::client;
 use crate::cluster_acl::{ACL, ROOT, token};
 use crate::commands::run;
 use crate::datacenters::{federate, server};
+use crate::fixture::client;
 use crate::harness::{Home, wait_until};
 
 const PATH: &str = "/v1/agent/service/deregister/web-1";

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 
 use conformance::{Agent, Value, json};
 
-use crate::cluster::{RECOVERY, client, lan, leading, server, three_with};
 use crate::cluster_acl::{ACL, ROOT, token};
 use crate::commands::run;
+use crate::fixture::{Fixture, RECOVERY, client, lan, leading, server};
 use crate::harness::{Home, Process, files_in, wait_until};
 
 const TOKEN: &str = "X-Consul-Token";
@@ -113,7 +113,7 @@ fn split(mut working: Vec<(Home, Process)>) -> Split {
 
 #[test]
 fn discarded_writes_are_reported_until_the_operator_has_moved_them() {
-    let Split { working, home, stray } = split(three_with(""));
+    let Split { working, home, stray } = split(Fixture::servers(3).start_for_faults());
     let (_client_home, client) = client("c1", "", &working);
     let (leader_home, leader) = &working[leading(&working)];
     let follow = rpc_address(leader);
@@ -155,7 +155,7 @@ fn discarded_writes_are_reported_until_the_operator_has_moved_them() {
 
 #[test]
 fn a_server_without_a_leader_checks_the_token_itself() {
-    let servers = three_with(ACL);
+    let servers = Fixture::servers(3).acls().start_for_faults();
     put(&servers[0].1, "first");
     let reader = token(&servers[0].1, "reader", r#"operator = "read" agent_prefix "" { policy = "write" }"#);
     let writer = token(&servers[0].1, "writer", r#"operator = "write""#);

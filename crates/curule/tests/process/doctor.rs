@@ -8,9 +8,9 @@ use std::time::Duration;
 use conformance::{Agent, Value, free_port, json};
 use nix::sys::signal::Signal;
 
-use crate::cluster::{RECOVERY, client, client_home, leading, three_with};
 use crate::cluster_acl::{ACL, ROOT, token};
 use crate::commands::run;
+use crate::fixture::{FAST, Fixture, RECOVERY, client, client_home, leading};
 use crate::harness::{Home, Process, wait_until};
 use crate::netns::in_own_network;
 use crate::tls::{Authority, STRICT};
@@ -101,7 +101,7 @@ fn a_dev_agent_is_healthy_and_errors_have_their_own_exit_code() {
 #[test]
 fn a_secure_cluster_is_silent_until_its_servers_fail() {
     let authority = Authority::new();
-    let mut servers = three_with(&format!("{ACL}\n{KEEPS_DEAD_SERVERS}\n{}", authority.config("server", STRICT)));
+    let mut servers = Fixture::servers(3).acls().tls(&authority).config(KEEPS_DEAD_SERVERS).start_for_faults();
     let (_home, client) = client("c1", &format!("{ACL}\n{}", authority.config("client", STRICT)), &servers);
     for agent in servers.iter().map(|(_, server)| server).chain([&client]) {
         await_silence(agent);
@@ -149,7 +149,7 @@ fn a_secure_cluster_is_silent_until_its_servers_fail() {
 
 #[test]
 fn a_server_that_was_removed_is_still_named() {
-    let mut servers = three_with(KEEPS_DEAD_SERVERS);
+    let mut servers = Fixture::servers(3).config(KEEPS_DEAD_SERVERS).start_for_faults();
     await_silence(&servers[0].1);
     servers.pop();
     await_findings(&servers[0].1, &["server_down@s3"]);
@@ -162,13 +162,12 @@ fn a_server_that_was_removed_is_still_named() {
 fn closed_ports_are_named() {
     in_own_network("doctor::closed_ports_are_named", |net| {
         let nodes = [1, 2].map(|number| net.node(number));
-        let quick = r#"gossip_lan { probe_interval = "200ms", probe_timeout = "100ms", gossip_interval = "50ms" }"#;
-        let home = nodes[0].houses(Home::durable().config(quick).flag("-node=s"));
+        let home = nodes[0].houses(Home::durable().config(FAST).flag("-node=s"));
         let servers = [{
             let server = home.start();
             (home, server)
         }];
-        let home = nodes[1].houses(client_home("c", "", &servers));
+        let home = nodes[1].houses(client_home("c", FAST, &servers));
         let client = home.start_alone();
         await_silence(&client);
 
@@ -186,7 +185,7 @@ fn closed_ports_are_named() {
 
 #[test]
 fn a_wrong_clock_is_named_by_every_agent() {
-    let (mut servers, clock) = (three_with(TELEMETRY), WrongClock::new());
+    let (mut servers, clock) = (Fixture::servers(3).config(TELEMETRY).start_for_faults(), WrongClock::new());
     let home = clock.rules(client_home("s4", "", &servers).flag("-server"));
     let fourth = home.start_alone();
     servers.push((home, fourth));

@@ -9,7 +9,7 @@ use nix::unistd::Pid;
 
 use crate::commands::run;
 use crate::harness::{Home, wait_until};
-use crate::{cluster, datacenters};
+use crate::{datacenters, fixture};
 
 const ENABLED: &str = "disable_remote_exec = false";
 /// Generous, since the command gives up on a node that is silent for this long.
@@ -20,7 +20,7 @@ fn selected_nodes_run_a_job_if_they_allow_it() {
     let home = Home::durable();
     let server = home.start();
     let servers = [(home, server)];
-    let (_home, client) = cluster::client("c1", ENABLED, &servers);
+    let (_home, client) = fixture::client("c1", ENABLED, &servers);
     let (home, server) = &servers[0];
     client.put_json("/v1/agent/service/register", &json!({ "Name": "web", "ID": "w1" })).status(200);
     wait_until("the client has joined", || server.get("/v1/catalog/service/web").json() != json!([]));

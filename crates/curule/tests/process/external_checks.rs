@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use conformance::{Agent, Value, json};
 
-use crate::cluster::{client, leading, server, three_with};
 use crate::commands::run;
+use crate::fixture::{Fixture, client, leading, server};
 use crate::harness::{Home, Process, wait_until, wait_within};
 
 const CHECKER: &str = r#"external_checks { enabled = true allowed_cidrs = ["127.0.0.1/32"] }"#;
@@ -86,7 +86,8 @@ fn await_check(agent: &Agent, id: &str, status: &str, text: &str) {
 
 #[test]
 fn checks_move_when_the_leader_dies_and_a_failure_is_confirmed() {
-    let (mut servers, target) = (three_with(CHECKER), Target::start("127.0.0.1", OK));
+    let (mut servers, target) =
+        (Fixture::servers(3).config(CHECKER).start_for_faults(), Target::start("127.0.0.1", OK));
     let (_home, asker) = client("c1", "", &servers);
     (0..30).for_each(|number| register(&asker, &format!("web{number}"), "", &target.check()));
     let count = |status, text: &str| checks(&asker, "far").iter().filter(|check| says(check, status, text)).count();
@@ -230,7 +231,9 @@ fn a_node_is_pinged_if_it_asks_for_that() {
     wait_within(PATIENCE, "it has a result", || !checks(&agent, "far").is_empty());
     let check = &checks(&agent, "far")[0];
     if says(check, "critical", "ping_group_range") {
-        return conformance::skipped("this user may not ping");
+        return conformance::skipped(conformance::Missing::Other(
+            "this user may not ping; run `sudo sysctl net.ipv4.ping_group_range='0 2147483647'`",
+        ));
     }
     assert!(check["CheckID"] == "externalNodeHealth" && says(check, "passing", "the node answers"), "{check}");
 }

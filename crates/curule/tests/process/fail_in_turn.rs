@@ -4,14 +4,11 @@
 //! New servers must wait an hour to become voters here. So the cluster loses quorum if a restarted server is treated as
 //! new or was demoted.
 
-use std::collections::HashSet;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{scope, sleep};
+use std::thread::sleep;
 use std::time::Duration;
 
-use conformance::{Agent, Value};
-
 use crate::harness::{Home, Process, wait_until};
+use crate::ledger::assert_no_write_is_lost;
 use crate::netns::{Net, Node, in_own_network};
 use crate::upkeep::{Server, three, voters, writes};
 
@@ -35,13 +32,8 @@ fn client(net: &Net, servers: &[Server]) -> (Node, Home, Process) {
 fn kill_in_turn(net: &Net, pause: Duration) {
     let mut servers = three(net);
     let (_node, _home, client) = client(net, &servers);
-    let (http, stop) = (client.http, AtomicBool::new(false));
-    let written: Vec<String> = scope(|scope| {
-        let writer = scope.spawn(|| {
-            let agent = Agent::at(http, None);
-            let keys = (0..).map(|at| format!("load/{at}")).take_while(|_| !stop.load(Ordering::Relaxed));
-            keys.filter(|key| agent.put(format!("/v1/kv/{key}"), "v").send().text() == "true").collect()
-        });
+
+    assert_no_write_is_lost(&[&client], |await_writes| {
         let mut down: Option<(Node, Home)> = None;
         for _ in 0..3 {
             let Server { node, home, process } = servers.remove(0);
@@ -50,17 +42,11 @@ fn kill_in_turn(net: &Net, pause: Duration) {
                 let process = home.start_alone();
                 servers.push(Server { node, home, process });
             }
-            wait_until("the other two go on", || writes(&client, "on"));
+            await_writes();
             sleep(pause);
         }
-        stop.store(true, Ordering::Relaxed);
-        writer.join().expect("it writes on")
     });
     assert_eq!(voters(&servers[0].process).len(), 3, "no server has lost its vote");
-    let kept = client.get("/v1/kv/load?keys").json();
-    let kept: HashSet<&str> = kept.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-    let lost: Vec<&String> = written.iter().filter(|key| !kept.contains(key.as_str())).collect();
-    assert!(lost.is_empty() && !written.is_empty(), "of {} writes these are lost: {lost:?}", written.len());
 }
 
 #[test]

@@ -1,38 +1,19 @@
 //! How machine failures affect clients that write or hold locks.
 
-use std::collections::HashSet;
-use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
-
-use conformance::{Agent, Value, json};
+use conformance::{Value, json};
 use nix::sys::signal::Signal;
 
-use crate::cluster::{all_know_the_leader, client, lan, leading, three};
+use crate::fixture::{Fixture, all_know_the_leader, client, lan, leading};
 use crate::harness::wait_until;
-
-/// Writes one key after another until it is told to stop; returns the acknowledged keys.
-fn write_on(http: SocketAddr, name: &str, stop: &AtomicBool) -> Vec<String> {
-    let agent = Agent::at(http, None);
-    let keys = (0..).map(|at| format!("load/{name}/{at}")).take_while(|_| !stop.load(Ordering::Relaxed));
-    keys.filter(|key| agent.put(format!("/v1/kv/{key}"), "v").send().text() == "true").collect()
-}
+use crate::ledger::assert_no_write_is_lost;
 
 /// Each server is restarted in turn on new ports while clients write through client agents.
 #[test]
 fn a_rolling_restart_under_load_loses_no_write() {
-    let mut servers = three();
-    let agents = ["c1", "c2"].map(|node| client(node, "", &servers));
-    let writes =
-        |key: &str| agents.iter().all(|(_, agent)| agent.put(format!("/v1/kv/{key}"), "v").send().text() == "true");
-    wait_until("the clients know servers", || writes("ready"));
-    let stop = AtomicBool::new(false);
-    let written: Vec<String> = std::thread::scope(|scope| {
-        let stop = &stop;
-        let writers = ["1", "2"].iter().zip(&agents).map(|(name, (_, agent))| {
-            let http = agent.http;
-            scope.spawn(move || write_on(http, name, stop))
-        });
-        let writers: Vec<_> = writers.collect();
+    let mut servers = Fixture::servers(3).clients(2).start_for_faults();
+    let clients = servers.split_off(3);
+
+    assert_no_write_is_lost(&[&clients[0].1, &clients[1].1], |await_writes| {
         for _ in 0..3 {
             let (home, process) = servers.remove(0);
             let gossip = lan(&process);
@@ -43,23 +24,18 @@ fn a_rolling_restart_under_load_loses_no_write() {
             let process = home.start_alone();
             servers.push((home, process));
             all_know_the_leader(&servers);
-            wait_until("the clients write on", || writes("on"));
+            await_writes();
         }
-        stop.store(true, Ordering::Relaxed);
-        writers.into_iter().flat_map(|writer| writer.join().expect("it writes on")).collect()
     });
-    let kept = agents[0].1.get("/v1/kv/load?keys").json();
-    let kept: HashSet<&str> = kept.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-    let lost: Vec<&String> = written.iter().filter(|key| !kept.contains(key.as_str())).collect();
-    assert!(lost.is_empty() && !written.is_empty(), "of {} writes these are lost: {lost:?}", written.len());
 }
 
 /// A lock is released when its holder's node fails, unless the session has no node checks.
 #[test]
 fn a_node_that_fails_lets_go_of_its_locks() {
-    let servers = three();
+    let cluster = Fixture::servers(3).start();
+    let servers = &cluster.servers;
     let server = &servers[0].1;
-    let (_home, agent) = client("c1", "services = [{ name = \"web\" }]", &servers);
+    let (_home, agent) = client("c1", "services = [{ name = \"web\" }]", servers);
     wait_until("its service is there", || server.get("/v1/catalog/service/web").send().text() != "[]");
     let session = |definition: Value| {
         let mut created = Value::Null;
@@ -92,7 +68,7 @@ fn a_node_that_fails_lets_go_of_its_locks() {
 
 #[test]
 fn blocking_queries_of_client_agents_outlast_the_leader() {
-    let mut servers = three();
+    let mut servers = Fixture::servers(3).start_for_faults();
     // Each client picks a server at random, so some of them reach the leader through a follower.
     let clients = ["c1", "c2", "c3", "c4"].map(|name| client(name, "", &servers));
     for (_, client) in &clients {

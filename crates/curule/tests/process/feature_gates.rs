@@ -2,8 +2,8 @@
 
 use conformance::{Agent, Value, json};
 
-use crate::cluster::client;
 use crate::commands::run;
+use crate::fixture::client;
 use crate::harness::{Home, wait_until};
 
 const GATE: &str = "/v1/operator/feature/consul-ai";

@@ -5,7 +5,7 @@ use std::time::Duration;
 use conformance::{Agent, Value, json};
 use state::Level;
 
-use crate::cluster::{lan, leading, three};
+use crate::fixture::{Fixture, lan, leading};
 use crate::harness::{Home, unpack, wait_until, wait_within};
 
 fn level(agent: &Agent) -> Value {
@@ -51,7 +51,7 @@ fn the_version_names_the_feature_level() {
 
 #[test]
 fn a_server_with_other_data_is_reported() {
-    let mut servers = three();
+    let mut servers = Fixture::servers(3).start_for_faults();
     let follower = (leading(&servers) + 1) % 3;
     let (home, process) = servers.remove(follower);
     process.put("/v1/kv/key", "the right value").status(200);
@@ -89,4 +89,14 @@ fn falsify(home: &Home, from: &[u8], to: &[u8]) {
         }
     }
     log.append(&entries, None).expect("the log can be rewritten");
+}
+
+#[test]
+fn a_server_has_exactly_the_methods_that_the_levels_list() {
+    let lists = (1..=Level::LATEST.0).map(|level| format!("../cluster/methods/level-{level}.txt"));
+    let text: String = lists.map(|path| std::fs::read_to_string(path).unwrap()).collect();
+    let mut listed: Vec<&str> = text.lines().filter(|line| !line.starts_with('#')).collect();
+    listed.sort_unstable();
+
+    assert_eq!(Home::dev().start().get("/v1/internal/rpc/methods").json(), Value::from(listed));
 }

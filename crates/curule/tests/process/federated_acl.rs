@@ -2,8 +2,8 @@
 
 use conformance::{Agent, Value, json};
 
-use crate::cluster::RECOVERY;
 use crate::datacenters::{federate, server};
+use crate::fixture::RECOVERY;
 use crate::harness::{Home, Process, wait_until};
 
 pub(crate) const ROOT: &str = "9b4c5f0e-6d0a-4d3a-8f0e-2f6f1f2c7a11";

@@ -138,7 +138,7 @@ fn a_persisted_token_overriding_the_configured_one_is_logged() {
 #[test]
 fn a_second_client_agent_in_a_data_directory_warns() {
     const WARNING: &str = "another agent uses this data directory";
-    let home = crate::cluster::client_home("c1", "", &[]);
+    let home = crate::fixture::client_home("c1", "", &[]);
     home.start_alone().crash();
     let _first = home.start_alone();
     let other = Home::bare().flag(format!("-data-dir={}", home.data_dir().display()));

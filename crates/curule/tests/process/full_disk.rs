@@ -6,7 +6,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::Command;
 
-use conformance::skipped;
+use conformance::{Missing, skipped};
 
 use crate::harness::{Home, Process, wait_until};
 
@@ -37,7 +37,7 @@ pub(crate) fn fill(path: PathBuf) {
 #[test]
 fn a_full_disk_refuses_writes_keeps_reads_and_recovers() {
     if !can_mount() {
-        return skipped("`unshare -rm` cannot mount a tmpfs");
+        return skipped(Missing::Namespaces);
     }
     let home = Home::durable();
     let data = home.data_dir();
@@ -74,5 +74,6 @@ fn a_full_disk_refuses_writes_keeps_reads_and_recovers() {
     for key in 0..acknowledged {
         agent.get(format!("/v1/kv/k{key}?raw")).expect(200, &value);
     }
+    agent.get("/v1/kv/before?raw").expect(200, &value);
     agent.get("/v1/kv/after?raw").expect(200, &value);
 }

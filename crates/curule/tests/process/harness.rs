@@ -1,47 +1,28 @@
 //! Runs agents as processes. A [`Home`] outlives its agents; a [`Process`] is one run of an agent.
-//!
-//! An agent is the child of a small shell, its leash. The test holds the leash's standard input; when that closes,
-//! because the test is done, panicked or was killed, the leash kills the agent. The leash ends with the agent's exit
-//! code.
 
 use std::fs::{self, File};
-use std::io::{BufRead, BufReader};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use conformance::leash::Leash;
 use conformance::{Agent, free_port};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tempfile::TempDir;
 
-/// Timeout for an agent to start or exit.
-pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
-const POLL: Duration = Duration::from_millis(10);
-/// Free ports are released before the agent opens them, so another process may take one: try again.
-const START_ATTEMPTS: u32 = 3;
-
-/// Prints the agent's process ID, then waits until it ends. If the standard input closes, the agent is killed.
-/// `$1` is the agent's log, the rest its command line.
-pub(crate) const LEASH: &str = r#"
-log=$1; shift
-exec 3<&0
-"$@" </dev/null >>"$log" 2>&1 3<&- &
-agent=$!
-echo "$agent"
-{ read -r _ <&3; kill -9 "$agent"; } 2>/dev/null &
-watcher=$!
-wait "$agent"
-code=$?
-kill "$watcher" 2>/dev/null
-exit "$code"
-"#;
+/// Long enough for several elections with the default timers.
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_MIN: Duration = Duration::from_millis(10);
+/// Waiting tests must leave the cores to the others.
+const POLL_MAX: Duration = Duration::from_millis(200);
 
 /// A data directory, configuration files and flags: what stays when an agent ends.
 pub(crate) struct Home {
-    dir: TempDir,
+    dir: Arc<TempDir>,
     flags: Vec<String>,
     /// A command prefix for running the agent.
     prefix: Vec<String>,
@@ -69,7 +50,7 @@ impl Home {
     /// Only the flags that every test agent needs.
     pub(crate) fn bare() -> Self {
         let dir = tempfile::Builder::new().prefix("curule-").tempdir().expect("there is room for a directory");
-        Self { dir, flags: Vec::new(), prefix: Vec::new(), client: Ipv4Addr::LOCALHOST, files: 0 }
+        Self { dir: Arc::new(dir), flags: Vec::new(), prefix: Vec::new(), client: Ipv4Addr::LOCALHOST, files: 0 }
     }
 
     /// Adds a flag.
@@ -132,29 +113,13 @@ impl Home {
     /// Starts an agent and waits until it serves.
     #[track_caller]
     pub(crate) fn start(&self) -> Process {
-        for _ in 0..START_ATTEMPTS {
-            let mut process = self.launch();
-            if process.becomes_ready() {
-                return process;
-            }
-        }
-        panic!("the agent did not become ready; it said:\n{}", self.log())
+        self.process(Leash::start(|| self.run_agent(), Agent::is_ready))
     }
 
     /// Starts a server that may have to wait for others: ready when its API answers.
     #[track_caller]
     pub(crate) fn start_alone(&self) -> Process {
-        for _ in 0..START_ATTEMPTS {
-            let mut process = self.launch();
-            let start = Instant::now();
-            while start.elapsed() < WAIT_TIMEOUT && process.has_ended().is_none() {
-                if TcpStream::connect(process.agent.http).is_ok() {
-                    return process;
-                }
-                std::thread::sleep(POLL);
-            }
-        }
-        panic!("the agent did not become ready; it said:\n{}", self.log())
+        self.process(Leash::start(|| self.run_agent(), |agent| TcpStream::connect(agent.http).is_ok()))
     }
 
     /// Starts an agent that must refuse to run; returns its output.
@@ -170,40 +135,28 @@ impl Home {
 
     /// Starts an agent without waiting for anything.
     pub(crate) fn launch(&self) -> Process {
+        self.process(self.run_agent())
+    }
+
+    fn run_agent(&self) -> (Leash, Agent) {
         let given: [u16; 5] = std::array::from_fn(|_| free_port());
         let names = ["-http-port", "-dns-port", "-server-port", "-serf-lan-port", "-serf-wan-port"];
         let ports: Vec<String> = names.iter().zip(given).map(|(name, port)| format!("{name}={port}")).collect();
         let client = |port: u16| SocketAddr::from((self.client, port));
         let agent = Agent::at(client(given[0]), Some(client(given[1])));
-        self.spawn(
-            agent,
-            Command::new(env!("CARGO_BIN_EXE_curule"))
-                .args(["agent", "-bind=127.0.0.1", "-node=n1"])
-                .args(["-grpc-port=-1", "-grpc-tls-port=-1"])
-                .args(ports)
-                .args(&self.flags),
-        )
+
+        let mut command = Command::new(env!("CARGO_BIN_EXE_curule"));
+        command.args(["agent", "-bind=127.0.0.1", "-node=n1", "-grpc-port=-1", "-grpc-tls-port=-1"]);
+        (Leash::spawn(&self.log_path(), &self.prefix, command.args(ports).args(&self.flags)), agent)
     }
 
     /// Runs the program and the arguments of a command on a leash. It writes to the log of this home.
     pub(crate) fn spawn(&self, agent: Agent, command: &Command) -> Process {
-        let mut leash = Command::new("sh")
-            .args(["-c", LEASH, "leash"])
-            .arg(self.log_path())
-            .args(&self.prefix)
-            .arg(command.get_program())
-            .args(command.get_args())
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            // The shell reports every killed process.
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("there is a shell");
-        let mut said = String::new();
-        let out = leash.stdout.take().expect("it is piped");
-        BufReader::new(out).read_line(&mut said).expect("the leash speaks");
-        let pid = said.trim().parse().expect("the leash says the agent's id");
-        Process { agent, pid: Pid::from_raw(pid), leash }
+        self.process((Leash::spawn(&self.log_path(), &self.prefix, command), agent))
+    }
+
+    fn process(&self, (leash, agent): (Leash, Agent)) -> Process {
+        Process { agent, pid: Pid::from_raw(leash.pid()), leash, _dir: Arc::clone(&self.dir) }
     }
 }
 
@@ -215,11 +168,13 @@ impl Drop for Home {
     }
 }
 
-/// A running agent. It is killed when this is dropped.
+/// A running agent. It is killed when this is dropped. If it has panicked or ended by itself, the test fails then.
 pub(crate) struct Process {
     agent: Agent,
     pub pid: Pid,
-    leash: Child,
+    leash: Leash,
+    /// The data and the log stay until the agent has ended.
+    _dir: Arc<TempDir>,
 }
 
 impl Deref for Process {
@@ -231,25 +186,11 @@ impl Deref for Process {
 }
 
 impl Process {
-    /// Waits until the agent serves clients. `false` if it ends first, or takes too long.
-    fn becomes_ready(&mut self) -> bool {
-        let start = Instant::now();
-        while start.elapsed() < WAIT_TIMEOUT && self.has_ended().is_none() {
-            if TcpStream::connect(self.agent.http).is_ok() && self.agent.is_ready() {
-                return true;
-            }
-            std::thread::sleep(POLL);
-        }
-        false
-    }
-
-    fn has_ended(&mut self) -> Option<i32> {
-        let status = self.leash.try_wait().expect("the leash is our child")?;
-        Some(status.code().expect("the shell is not killed by a signal"))
-    }
-
     /// `SIGSTOP` reaches one thread first. The others can still answer requests, so this waits until all have stopped.
     pub(crate) fn signal(&self, signal: Signal) {
+        if matches!(signal, Signal::SIGKILL | Signal::SIGTERM | Signal::SIGINT) {
+            self.leash.expect_end();
+        }
         kill(self.pid, signal).expect("the agent runs");
         if signal == Signal::SIGSTOP {
             wait_until("all threads have stopped", || self.is_stopped());
@@ -265,14 +206,7 @@ impl Process {
     /// Waits for the agent to exit. Returns the exit code, or 128 plus the signal number.
     #[track_caller]
     pub(crate) fn wait(&mut self) -> i32 {
-        let start = Instant::now();
-        loop {
-            if let Some(code) = self.has_ended() {
-                return code;
-            }
-            assert!(start.elapsed() < WAIT_TIMEOUT, "the agent has not ended after {WAIT_TIMEOUT:?}");
-            std::thread::sleep(POLL);
-        }
+        self.leash.wait()
     }
 
     /// Sends a signal and waits for the agent to exit.
@@ -289,14 +223,6 @@ impl Process {
     }
 }
 
-impl Drop for Process {
-    fn drop(&mut self) {
-        // Without its input the leash kills the agent; an error here means that both are gone.
-        drop(self.leash.stdin.take());
-        let _ = self.leash.wait();
-    }
-}
-
 /// Waits for a condition, with a timeout.
 #[track_caller]
 pub(crate) fn wait_until(what: &str, is_so: impl FnMut() -> bool) {
@@ -309,7 +235,7 @@ pub(crate) fn wait_within(patience: Duration, what: &str, mut is_so: impl FnMut(
     let start = Instant::now();
     while !is_so() {
         assert!(start.elapsed() < patience, "did not happen in {patience:?}: {what}");
-        std::thread::sleep(POLL);
+        std::thread::sleep((start.elapsed() / 8).clamp(POLL_MIN, POLL_MAX));
     }
 }
 

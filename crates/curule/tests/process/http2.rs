@@ -10,7 +10,7 @@ pub(crate) fn has_curl() -> bool {
     let version = Command::new("curl").arg("--version").output();
     let has_http2 = version.is_ok_and(|version| String::from_utf8_lossy(&version.stdout).contains("HTTP2"));
     if !has_http2 {
-        conformance::skipped("needs curl with HTTP/2");
+        conformance::skipped(conformance::Missing::Package("curl"));
     }
     has_http2
 }

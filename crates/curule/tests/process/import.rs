@@ -7,8 +7,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::cluster::RECOVERY;
 use crate::datacenters::federate;
+use crate::fixture::RECOVERY;
 use crate::harness::{Home, files_in, unpack, wait_until};
 use crate::netns::in_own_network;
 

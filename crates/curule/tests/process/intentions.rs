@@ -2,10 +2,10 @@
 
 use conformance::{Agent, Call, Value, json};
 
-use crate::cluster::client;
 use crate::cluster_acl::{ACL, ROOT, token};
 use crate::commands::run;
 use crate::datacenters::{federate, server};
+use crate::fixture::client;
 use crate::harness::{Home, Process, wait_until};
 
 const TOKEN: &str = "X-Consul-Token";

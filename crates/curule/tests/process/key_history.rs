@@ -2,9 +2,9 @@
 
 use conformance::{Call, Value, json};
 
-use crate::cluster::{client, leading, three_with};
 use crate::cluster_acl::{ACL, ROOT, token};
 use crate::commands::run;
+use crate::fixture::{Fixture, client, leading};
 use crate::harness::{Home, after_crash_and_restore, wait_until};
 use crate::wrong_clock::WrongClock;
 
@@ -14,7 +14,7 @@ fn by(token: &str, call: Call) -> Call {
 
 #[test]
 fn a_new_leader_undoes_a_delete_for_those_who_may_write() {
-    let mut servers = three_with(ACL);
+    let mut servers = Fixture::servers(3).acls().start_for_faults();
     let (_home, agent) = client("c1", ACL, &servers);
     wait_until("the client knows servers", || by(ROOT, agent.put("/v1/kv-retention/app/", "")).send().code == 200);
     let writer = token(&agent, "writer", r#"key_prefix "app/" { policy = "write" }"#);

@@ -5,9 +5,9 @@ use std::net::TcpStream;
 
 use conformance::{Agent, json};
 
-use crate::cluster::client;
 use crate::cluster_acl::{ACL, ROOT, token};
 use crate::datacenters::server;
+use crate::fixture::client;
 use crate::harness::{WAIT_TIMEOUT, wait_until};
 
 const READ: &str = r#"key_prefix "app/" { policy = "read" }"#;

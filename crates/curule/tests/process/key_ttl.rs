@@ -4,13 +4,13 @@ use std::time::{Duration, Instant};
 
 use conformance::json;
 
-use crate::cluster::{client, leading, three};
 use crate::commands::run;
+use crate::fixture::{Fixture, client, leading};
 use crate::harness::{Home, after_crash_and_restore, wait_until};
 
 #[test]
 fn a_key_outlives_its_leader_and_watchers_see_a_delete() {
-    let mut servers = three();
+    let mut servers = Fixture::servers(3).start_for_faults();
     let (_home, agent) = client("c1", "", &servers);
     wait_until("the client knows servers", || agent.put("/v1/kv/app/stays?ttl=1s", "").send().code == 200);
     agent.put("/v1/kv/app/stays", "a plain write ends the TTL").status(200);

@@ -10,10 +10,11 @@ use std::time::Duration;
 
 use conformance::base64;
 
-use crate::harness::{Home, SeededRng, files_in};
+use crate::harness::{Home, SeededRng, files_in, wait_until};
 
 const WRITERS: u64 = 4;
 const ROUNDS: u64 = 8;
+const WRITES_PER_ROUND: u64 = 20;
 /// Few enough that keys are overwritten and deleted often.
 const KEYS: u64 = 40;
 /// Reproduces a failure: `PROCESS_SEED=<seed>`.
@@ -120,9 +121,8 @@ fn rounds(home: &Home) {
         assert!(index >= newest, "{context}: the index went from {newest} back to {index}");
         writers.iter_mut().for_each(|writer| writer.settle(&found, &context));
         if round == ROUNDS {
-            // A short run on a busy machine may make no write at all, but all runs together make many.
             let count: u64 = writers.iter().map(|writer| writer.count).sum();
-            assert!(count > ROUNDS * WRITERS, "{context}: only {count} writes were made");
+            assert!(count >= ROUNDS * WRITES_PER_ROUND, "{context}: only {count} writes were made");
             return;
         }
         let life = Duration::from_millis(20 + rng.below(400));
@@ -131,6 +131,8 @@ fn rounds(home: &Home) {
                 let to = agent.http;
                 scope.spawn(move || writer.write_on(to));
             }
+            // The agent writes a few entries of its own.
+            wait_until("there are enough writes", || read(&agent).1 >= index + 2 * WRITES_PER_ROUND);
             std::thread::sleep(life);
             // After the crash, the index must not be lower than this one.
             newest = index.max(read(&agent).1);
@@ -154,4 +156,21 @@ fn acknowledged_writes_survive_snapshots_and_compaction() {
     rounds(&home);
     let snapshots = files_in(&home.data_dir().join("raft/snapshots"));
     assert!(!snapshots.is_empty(), "no snapshot was ever taken");
+}
+
+#[test]
+fn lost_changed_and_invented_values_are_found() {
+    let passes = |found: &[(&str, &str)]| {
+        let mut writer = Writer::new(0, SEED);
+        writer.acknowledged.insert("w0/a".into(), Some("acknowledged".into()));
+        writer.cut_off = Some(("w0/a".into(), Some("interrupted".into())));
+
+        let found = found.iter().map(|&(key, value)| (key.into(), value.into())).collect();
+        std::panic::catch_unwind(move || writer.settle(&found, "")).is_ok()
+    };
+
+    assert!(passes(&[("w0/a", "acknowledged")]) && passes(&[("w0/a", "interrupted")]));
+    assert!(!passes(&[]));
+    assert!(!passes(&[("w0/a", "older")]));
+    assert!(!passes(&[("w0/a", "acknowledged"), ("w0/b", "invented")]));
 }

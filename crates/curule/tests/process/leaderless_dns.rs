@@ -2,14 +2,14 @@
 
 use nix::sys::signal::Signal;
 
-use crate::cluster::{leading, three};
+use crate::fixture::{Fixture, leading};
 use crate::harness::wait_until;
 
 const SERVICE: &str = "kept.service.consul";
 
 #[test]
 fn names_do_not_vanish_with_the_leader() {
-    let mut servers = three();
+    let mut servers = Fixture::servers(3).start_for_faults();
     let leader = leading(&servers);
     let service = r#"{"Node": "far", "Address": "10.0.0.9", "Service": {"Service": "kept"}}"#;
     servers[leader].1.put("/v1/catalog/register", service).status(200);

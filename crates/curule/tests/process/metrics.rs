@@ -5,10 +5,10 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use conformance::{Agent, Value, free_port, json, skipped};
+use conformance::{Agent, Missing, Value, free_port, json, skipped};
 
-use crate::cluster::{leading, three_with};
-use crate::harness::{Home, LEASH, wait_until};
+use crate::fixture::{Fixture, leading};
+use crate::harness::{Home, wait_until};
 
 const TELEMETRY: &str = r#"telemetry { prometheus_retention_time = "5m" disable_hostname = true }"#;
 const DAY: f64 = 86_400.0;
@@ -118,7 +118,7 @@ impl Prometheus {
         home.write("alerts.yml", &example("alerts.yml"));
         let address = SocketAddr::from(([127, 0, 0, 1], free_port()));
         let leash = Command::new("sh")
-            .args(["-c", LEASH, "leash", "log"])
+            .args(["-c", conformance::leash::SCRIPT, "leash", "log"])
             .arg(program)
             .args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"])
             .arg(format!("--web.listen-address={address}"))
@@ -160,12 +160,13 @@ fn every_panel_has_data_and_failures_raise_alerts() {
     let unpacked = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/prometheus/usr/bin/prometheus");
     let runs = |program: &&Path| Command::new(program).arg("--version").output().is_ok();
     let Some(program) = [&unpacked, Path::new("prometheus")].into_iter().find(runs) else {
-        return skipped("there is no `prometheus` program");
+        return skipped(Missing::Tool("Prometheus"));
     };
     let home = Home::bare();
     let store = home.path().join("backups");
     let backups = format!(r#"backups {{ snapshot {{ interval = "5s" }} local_storage {{ path = {store:?} }} }}"#);
-    let mut servers = three_with(&format!("{TELEMETRY}\n{backups}\n{}", certificate(&home, 2200)));
+    let mut servers =
+        Fixture::servers(3).config(&format!("{TELEMETRY}\n{backups}\n{}", certificate(&home, 2200))).start_for_faults();
     let targets: Vec<String> = servers.iter().map(|(_, server)| server.http.to_string()).collect();
     let prometheus = Prometheus::start(program, &home, &targets);
     let dashboard: Value = serde_json::from_str(&example("dashboard.json")).unwrap();

@@ -2,8 +2,8 @@
 
 use conformance::{Agent, json};
 
-use crate::cluster::client;
 use crate::commands::run;
+use crate::fixture::client;
 use crate::harness::{Home, wait_until};
 
 fn definition(admin_port: u16) -> String {

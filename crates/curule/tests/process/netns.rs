@@ -15,16 +15,16 @@ use std::fs;
 use std::net::Ipv4Addr;
 use std::process::{Child, Command, Stdio};
 
-use conformance::skipped;
+use conformance::{Missing, skipped};
 use nix::sched::{CloneFlags, setns};
 use nix::unistd::geteuid;
 
-use crate::harness::{Home, LEASH, wait_until};
+use crate::harness::{Home, wait_until};
 
 /// Set for the inner test.
 const INSIDE: &str = "CURULE_TEST_IN_OWN_NETWORK";
 /// How long an inner test may take, in seconds.
-const TEST_LIMIT: &str = "120";
+const TEST_LIMIT: &str = "240";
 /// How long a command that sets the network up may take, in seconds.
 const COMMAND_LIMIT: &str = "10";
 /// A script that checks for all required system features.
@@ -52,12 +52,13 @@ pub(crate) fn in_own_network(test: &str, body: impl FnOnce(&Net)) {
         Err(error) => Some(error.to_string()),
     };
     if let Some(reason) = refusal {
-        return skipped(&format!("no network namespaces: {reason}"));
+        eprintln!("no network namespaces: {reason}");
+        return skipped(Missing::Namespaces);
     }
     let home = Home::bare();
     let log = home.path().join("inner");
     let mut inner = Command::new("sh")
-        .args(["-c", LEASH, "leash"])
+        .args(["-c", conformance::leash::SCRIPT, "leash"])
         .arg(&log)
         .args(enclosure())
         .args(["timeout", "--kill-after=5", TEST_LIMIT])

@@ -8,7 +8,7 @@ use conformance::{Agent, Answer, free_port, json};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use crate::cluster::{RECOVERY, all_know_the_leader, client, client_home, leading, server, server_home, three};
+use crate::fixture::{FAST, Fixture, RECOVERY, all_know_the_leader, client, client_home, leading, server, server_home};
 use crate::harness::{Home, Process, wait_until, wait_within};
 use crate::wrong_clock::WrongClock;
 
@@ -43,6 +43,7 @@ fn host(number: usize, servers: &[Node]) -> Node {
             check {{ id = "up" ttl = "1h" status = "passing" }} }}"#
     );
     let home = client_home(&format!("h{number}"), &service, servers)
+        .config(FAST)
         .config(PERSISTENT)
         .flag(format!("-serf-lan-port={}", free_port()));
     let process = home.start_alone();
@@ -83,7 +84,10 @@ fn await_instances(agent: &Agent, expected: &str) {
 /// An agent that has looked up `web`, and these hosts.
 fn asker_and_hosts<const N: usize>(servers: &[Node]) -> (Node, [Node; N]) {
     let hosts: [Node; N] = std::array::from_fn(|at| host(at + 1, servers));
-    let home = client_home("asker", "", servers).config(PERSISTENT).flag(format!("-serf-lan-port={}", free_port()));
+    let home = client_home("asker", "", servers)
+        .config(FAST)
+        .config(PERSISTENT)
+        .flag(format!("-serf-lan-port={}", free_port()));
     let asker = home.start_alone();
     wait_until("the asker has joined", || asker.get(WEB).send().code == 200);
     await_instances(&asker, &"123456"[..N]);
@@ -115,7 +119,7 @@ impl Drop for Stop<'_> {
 
 #[test]
 fn no_lookup_fails_and_none_keeps_a_dead_instance() {
-    let servers = three();
+    let servers = Fixture::servers(3).start_for_faults();
     let ((home, asker), [one, two, three]) = asker_and_hosts(&servers);
     let query = json!({"Name": "find", "Service": {"Service": "web"}});
     asker.call("POST", "/v1/query").body(query.to_string()).status(200);
@@ -257,7 +261,7 @@ fn a_watcher_misses_no_change_during_or_after_an_outage() {
 
 #[test]
 fn frozen_servers_and_servers_without_a_leader_are_down_too() {
-    let mut servers = three();
+    let mut servers = Fixture::servers(3).start_for_faults();
     let ((_home, asker), [one, _two]) = asker_and_hosts(&servers);
     servers.iter().for_each(|(_, server)| server.signal(Signal::SIGSTOP));
     assert_eq!(by_dns(&asker, "web.service.consul"), "12");

@@ -3,9 +3,9 @@
 use conformance::{Agent, Answer, json};
 use nix::sys::signal::Signal;
 
-use crate::cluster::{client, leading, three_with};
 use crate::cluster_acl::{ACL, ROOT, token};
 use crate::datacenters::{federate, server};
+use crate::fixture::{FAST, Fixture, client, leading};
 use crate::harness::{Home, wait_until};
 
 const TOKEN: &str = "X-Consul-Token";
@@ -76,12 +76,13 @@ fn send(agent: &Agent, token: &str, request: &str, body: &str, datacenter: &str)
 
 #[test]
 fn every_agent_returns_the_same_status_and_text() {
-    let servers = three_with(&format!("{ACL} primary_datacenter = \"dc1\""));
-    let (_home, near_client) = client("c1", ACL, &servers);
+    let cluster = Fixture::servers(3).config(&format!("{ACL} primary_datacenter = \"dc1\"")).start();
+    let servers = &cluster.servers;
+    let (_home, near_client) = client("c1", ACL, servers);
     let secondary = [server("dc2", "b1", &format!("{ACL} primary_datacenter = \"dc1\""), None)];
     federate(&secondary[0].1, &servers[0].1);
     let (_home, remote_client) = client("c2", &format!("{ACL} datacenter = \"dc2\""), &secondary);
-    let first = leading(&servers);
+    let first = leading(servers);
     let (leader, follower) = (&servers[first].1, &servers[(first + 1) % 3].1);
     let others =
         [("follower", follower), ("client", &near_client), ("dc2", &secondary[0].1), ("dc2 client", &remote_client)];
@@ -91,7 +92,7 @@ fn every_agent_returns_the_same_status_and_text() {
     let some = token(leader, "some", r#"key "a" { policy = "read" }"#);
     let web = json!({"Node": "x", "Address": "10.0.0.1", "Service": {"Service": "web"}});
     leader.put_json("/v1/catalog/register", &web).header(TOKEN, ROOT).status(200);
-    for (_, server) in &servers {
+    for (_, server) in servers {
         wait_until("all servers know the token", || send(server, &some, "GET /v1/kv/a?stale", "", "dc1").code == 200);
     }
 
@@ -122,7 +123,7 @@ fn every_agent_returns_the_same_status_and_text() {
 fn watchers_leave_a_frozen_leader() {
     // With the default number of transmissions, gossip now and then misses an agent when it announces the new leader.
     let blind = r#"gossip_lan { probe_interval = "1h" retransmit_mult = 12 }"#;
-    let servers = three_with(blind);
+    let servers = Fixture::servers(3).config(blind).start_for_faults();
     // Each client picks a server at random, so some of them are connected to the leader itself.
     let clients = ["c1", "c2", "c3", "c4"].map(|name| client(name, blind, &servers));
     for (_, agent) in servers.iter().chain(&clients) {
@@ -149,7 +150,7 @@ fn watchers_leave_a_frozen_leader() {
 /// A frozen server accepts connections and never answers, so asking it would outlast the test.
 #[test]
 fn failover_skips_a_datacenter_that_is_down() {
-    for (gossip_notices, config) in [(true, ""), (false, r#"gossip_wan { probe_interval = "1h" }"#)] {
+    for (gossip_notices, config) in [(true, FAST), (false, r#"gossip_wan { probe_interval = "1h" }"#)] {
         let [(_one, here), (_two, down), (_three, spare)] =
             ["dc1", "dc2", "dc3"].map(|name| server(name, name, config, None));
         federate(&here, &down);
@@ -183,7 +184,7 @@ fn all_connections_between_servers_come_from_the_bind_address() {
     let start = |node: &str, address: &str, join: Option<&Agent>| {
         let home = Home::durable().flag("-bootstrap-expect=2").config("performance { raft_multiplier = 1 }");
         let home = home.flag(format!("-node={node}")).flag(format!("-bind={address}"));
-        let home = home.config(&format!("retry_join = {:?}", Vec::from_iter(join.map(crate::cluster::lan))));
+        let home = home.config(&format!("retry_join = {:?}", Vec::from_iter(join.map(crate::fixture::lan))));
         let process = home.start_alone();
         (home, process)
     };

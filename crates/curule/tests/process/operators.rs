@@ -4,7 +4,7 @@ use std::process::{Command, Output};
 
 use conformance::Agent;
 
-use crate::cluster::{client, leading, three};
+use crate::fixture::{Fixture, client, leading};
 use crate::harness::wait_until;
 
 fn run(agent: &Agent, arguments: &[&str]) -> Output {
@@ -21,7 +21,7 @@ fn leader(agent: &Agent) -> String {
 
 #[test]
 fn every_server_lists_the_peers_as_the_leader_sees_them() {
-    let mut servers = three();
+    let mut servers = Fixture::servers(3).start_for_faults();
     let at = leading(&servers);
     servers[at].1.put("/v1/kv/a", "v").status(200);
     for (_, server) in &servers {
@@ -43,7 +43,7 @@ fn every_server_lists_the_peers_as_the_leader_sees_them() {
 
 #[test]
 fn a_transfer_is_over_when_it_is_answered() {
-    let mut servers = three();
+    let mut servers = Fixture::servers(3).start_for_faults();
     for _ in 0..4 {
         let at = leading(&servers);
         let asked = &servers[at].1;
@@ -64,8 +64,9 @@ fn a_transfer_is_over_when_it_is_answered() {
 
 #[test]
 fn a_member_that_is_alive_is_not_shown_as_leaving() {
-    let servers = three();
-    let (_home, client) = client("c1", "", &servers);
+    let cluster = Fixture::servers(3).start();
+    let servers = &cluster.servers;
+    let (_home, client) = client("c1", "", servers);
     let agents = || servers.iter().map(|(_, server)| &**server).chain([&*client]);
     let is_alive = |agent: &Agent| {
         let members = agent.get("/v1/agent/members").json();
@@ -74,7 +75,7 @@ fn a_member_that_is_alive_is_not_shown_as_leaving() {
     for agent in agents() {
         wait_until("all know the client", || is_alive(agent));
     }
-    for (_, asked) in &servers {
+    for (_, asked) in servers {
         asked.put("/v1/agent/force-leave/c1", "").status(200);
         assert!(agents().all(is_alive));
     }

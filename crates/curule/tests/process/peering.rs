@@ -5,7 +5,7 @@ use std::process::Command;
 use conformance::{Agent, free_port};
 use serde_json::{Value, json};
 
-use crate::cluster::{all_know_the_leader, client, leading, server};
+use crate::fixture::{all_know_the_leader, client, leading, server};
 use crate::harness::{Home, Process, wait_until};
 
 /// The management token of the tests that use ACLs.

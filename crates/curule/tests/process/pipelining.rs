@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 
-use crate::cluster::{client, three};
+use crate::fixture::{Fixture, client};
 use crate::harness::{Home, Process, WAIT_TIMEOUT, wait_until};
 
 /// Requests, each with the status and the end of its response.
@@ -145,8 +145,9 @@ fn heads_that_consul_refuses_end_the_connection() {
 
 #[test]
 fn a_half_closed_connection_gets_its_answer() {
-    let servers = three();
-    let (_home, client) = client("client", "", &servers);
+    let cluster = Fixture::servers(3).start();
+    let servers = &cluster.servers;
+    let (_home, client) = client("client", "", servers);
     wait_until("the client knows servers", || client.put("/v1/kv/a", "v").send().code == 200);
     for agent in servers.iter().map(|(_, server)| server).chain([&client]) {
         for query in ["index=0", "index=1", "index=1&consistent", "index=999999&wait=500ms"] {

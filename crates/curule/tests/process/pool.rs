@@ -5,13 +5,11 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Child, Command};
 
-use conformance::{Agent, free_port, skipped};
+use conformance::{Agent, Missing, free_port, skipped};
 use nix::sys::signal::Signal;
 
+use crate::fixture::FAST;
 use crate::harness::{Home, Process, wait_until};
-
-/// Quick enough for a test: a failure is known within a few seconds.
-const QUICK: &str = r#"gossip_lan { probe_interval = "200ms", probe_timeout = "100ms", gossip_interval = "50ms" }"#;
 
 fn lan(agent: &Agent) -> String {
     let own = &agent.get("/v1/agent/members").json()[0];
@@ -31,14 +29,14 @@ fn is_health(agent: &Agent, node: &str, status: Option<&str>) -> bool {
 }
 
 fn joins(home: Home, node: &str, other: &Agent) -> (Home, Process) {
-    let home = home.config(QUICK).flag(format!("-node={node}")).flag(format!("-retry-join={}", lan(other)));
+    let home = home.config(FAST).flag(format!("-node={node}")).flag(format!("-retry-join={}", lan(other)));
     let process = home.start();
     (home, process)
 }
 
 #[test]
 fn the_catalog_tracks_joins_and_failures() {
-    let first = Home::dev().config(QUICK).flag("-node=first").start();
+    let first = Home::dev().config(FAST).flag("-node=first").start();
     let (_home, second) = joins(Home::durable(), "second", &first);
     wait_until("the second is registered", || is_health(&first, "second", Some("passing")));
     wait_until("and knows the first", || is_health(&second, "first", Some("passing")));
@@ -48,7 +46,7 @@ fn the_catalog_tracks_joins_and_failures() {
 
 #[test]
 fn a_member_that_leaves_is_deregistered() {
-    let first = Home::dev().config(QUICK).flag("-node=first").start();
+    let first = Home::dev().config(FAST).flag("-node=first").start();
     let (home, mut second) = joins(Home::durable(), "second", &first);
     wait_until("the second is registered", || is_health(&first, "second", Some("passing")));
     wait_until("and knows whom to tell", || is_health(&second, "first", Some("passing")));
@@ -65,7 +63,7 @@ fn a_member_that_leaves_is_deregistered() {
 
 #[test]
 fn a_frozen_agent_fails_and_refutes_once_it_is_thawed() {
-    let first = Home::dev().config(QUICK).flag("-node=first").start();
+    let first = Home::dev().config(FAST).flag("-node=first").start();
     let (_home, second) = joins(Home::durable(), "second", &first);
     wait_until("the second is registered", || is_health(&first, "second", Some("passing")));
     second.signal(Signal::SIGSTOP);
@@ -76,7 +74,7 @@ fn a_frozen_agent_fails_and_refutes_once_it_is_thawed() {
 
 #[test]
 fn events_reach_all_members_once() {
-    let first = Home::dev().config(QUICK).flag("-node=first").start();
+    let first = Home::dev().config(FAST).flag("-node=first").start();
     let (_home, second) = joins(Home::durable(), "second", &first);
     wait_until("the second is registered", || is_health(&first, "second", Some("passing")));
     second.put("/v1/event/fire/deploy", "now").status(200);
@@ -117,7 +115,7 @@ fn port_in_use_errors_match_consul() {
 /// A service on another node survives a restart of the server.
 #[test]
 fn a_restart_takes_no_member_out() {
-    let home = Home::durable().config(QUICK).flag("-node=first");
+    let home = Home::durable().config(FAST).flag("-node=first");
     let first = home.start();
     let (_home, _second) = joins(Home::durable(), "second", &first);
     wait_until("the second is registered", || is_health(&first, "second", Some("passing")));
@@ -145,7 +143,7 @@ fn changed_keys_outlive_a_restart() {
     const OLD: &str = "cg8StVXbQJ0gPvMd9o7yrg==";
     const NEW: &str = "AAECAwQFBgcICQoLDA0ODw==";
     let encrypted = |home: Home| home.flag(format!("-encrypt={OLD}"));
-    let first = encrypted(Home::dev()).config(QUICK).flag("-node=first").start();
+    let first = encrypted(Home::dev()).config(FAST).flag("-node=first").start();
     let (_second_home, second) = joins(encrypted(Home::durable()), "second", &first);
     let (third_home, mut third) = joins(encrypted(Home::durable()), "third", &second);
     for node in ["second", "third"] {
@@ -181,9 +179,9 @@ fn changed_keys_outlive_a_restart() {
 #[test]
 fn the_serf_program_is_a_member() {
     if Command::new("serf").arg("version").output().is_err() {
-        return skipped("there is no `serf` program");
+        return skipped(Missing::Package("serf"));
     }
-    let first = Home::dev().config(QUICK).flag("-node=first").start();
+    let first = Home::dev().config(FAST).flag("-node=first").start();
     let start = |node: &str, tags: &[&str]| {
         let [port, rpc] = std::array::from_fn(|_| SocketAddr::from((Ipv4Addr::LOCALHOST, free_port())));
         let serf = Command::new("serf")

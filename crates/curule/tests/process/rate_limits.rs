@@ -1,6 +1,6 @@
 //! `limits.request_limits`, `limits.rpc_rate` and `cache`. The rates are so low that no bucket refills during a test.
 
-use crate::cluster::client;
+use crate::fixture::client;
 use crate::harness::{Home, Process, wait_until};
 
 /// Replaces a configuration file of the agent, and reloads.

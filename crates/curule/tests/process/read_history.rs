@@ -9,8 +9,8 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use conformance::{Agent, json};
 
-use crate::cluster::{client, leading, three};
-use crate::harness::wait_until;
+use crate::fixture::{Fixture, leading};
+use crate::harness::{Home, wait_until};
 
 const VERSIONS: u64 = 12;
 /// Paths, with the place of the version in their responses. The first is never answered from the cache.
@@ -55,17 +55,15 @@ fn check_reads(agent: &Agent, mode: &str, begun: &AtomicU64, ended: &AtomicU64) 
 
 #[test]
 fn default_reads_are_linearizable_and_stale_reads_never_go_back() {
-    let servers = three();
-    let [(_home, client), (_other_home, other_client)] = ["c1", "c2"].map(|name| client(name, "", &servers));
-    let node = json!({"Node": "a", "Address": "127.0.0.9"});
-    for client in [&client, &other_client] {
-        wait_until("the client reaches the leader", || {
-            client.put_json("/v1/catalog/register", &node).send().code == 200
-        });
-    }
-    let at = leading(&servers);
+    let cluster = Fixture::servers(3).clients(2).start();
+    let servers = &cluster.servers;
+    let [client, other_client] = [0, 1].map(|at| &cluster.clients[at].1);
+    client.put_json("/v1/catalog/register", &json!({"Node": "a", "Address": "127.0.0.9"})).status(200);
+
+    let at = leading(servers);
     let (leader, follower) = (&servers[at].1, &servers[(at + 1) % 3].1);
     let [begun, ended, ended_on_follower] = &[1; 3].map(AtomicU64::new);
+    let rounds = &[0; 5].map(AtomicU64::new);
     write(leader, 1, begun);
     wait_until("the follower has a version", || follower.get("/v1/kv/version?stale").send().code == 200);
     std::thread::scope(|scope| {
@@ -73,18 +71,37 @@ fn default_reads_are_linearizable_and_stale_reads_never_go_back() {
             for version in 2..=VERSIONS {
                 write(leader, version, begun);
                 ended.fetch_max(version, SeqCst);
+                wait_until("each reader has judged a round for each version", || {
+                    rounds.iter().all(|rounds| rounds.load(SeqCst) >= version)
+                });
             }
         }));
         // Two readers at the same client agent make it share calls.
-        let linearizable = [leader, &client, &client, &other_client].map(|agent| (agent, "", ended));
-        for (agent, mode, ended) in linearizable.into_iter().chain([(follower, "&stale", ended_on_follower)]) {
+        let linearizable = [leader, client, client, other_client].map(|agent| (agent, "", ended));
+        let readers = linearizable.into_iter().chain([(follower, "&stale", ended_on_follower)]);
+        for ((agent, mode, ended), rounds) in readers.zip(rounds) {
             let writer = std::sync::Arc::clone(&writer);
             scope.spawn(move || {
                 while !writer.is_finished() {
                     check_reads(agent, mode, begun, ended);
+                    rounds.fetch_add(1, SeqCst);
                 }
             });
         }
     });
     assert_eq!(ended.load(SeqCst), VERSIONS);
+}
+
+#[test]
+#[should_panic(expected = "has version 1, not one of 2..=2")]
+fn a_read_that_goes_back_is_found() {
+    let agent = Home::dev().start();
+    agent.put_json("/v1/catalog/register", &json!({"Node": "a", "Address": "127.0.0.9"})).status(200);
+    let [begun, ended] = &[0; 2].map(AtomicU64::new);
+
+    write(&agent, 2, begun);
+    check_reads(&agent, "", begun, ended);
+
+    write(&agent, 1, &AtomicU64::new(0));
+    check_reads(&agent, "", begun, ended);
 }

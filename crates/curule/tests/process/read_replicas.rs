@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::cluster::{leading, server};
+use crate::fixture::{leading, server};
 use crate::harness::wait_until;
 
 #[test]

@@ -5,10 +5,10 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use conformance::{Agent, Value, free_port, json, skipped};
+use conformance::{Agent, Missing, Value, free_port, json, skipped};
 use nix::sys::signal::Signal;
 
-use crate::cluster::{RECOVERY, client, client_home};
+use crate::fixture::{RECOVERY, client, client_home};
 use crate::full_disk::{SMALL_DISK, can_mount, fill, inside};
 use crate::harness::{Home, Process, files_in, wait_until};
 
@@ -100,7 +100,7 @@ fn the_request_after_an_answer_sees_the_change() {
 #[test]
 fn a_full_disk_hides_no_failure() {
     if !can_mount() {
-        return skipped("`unshare -rm` cannot mount a tmpfs");
+        return skipped(Missing::Namespaces);
     }
     let servers = server("");
     let (server, home) = (&servers[0].1, client_home("c1", "", &servers));

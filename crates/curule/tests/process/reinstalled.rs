@@ -3,7 +3,7 @@
 
 use conformance::{Agent, Value};
 
-use crate::cluster::client;
+use crate::fixture::client;
 use crate::harness::{Home, Process, wait_until};
 
 fn server() -> [(Home, Process); 1] {
@@ -30,7 +30,7 @@ fn a_reinstalled_machine_replaces_its_old_record() {
     let (_home, old) = client("c1", &config("old", "old-web"), &servers);
     wait_until("the machine is registered", || record(server).1 == "old" && record(server).2 == ["old-web"]);
     let old_id = record(server).0;
-    let lan = crate::cluster::lan(&old);
+    let lan = crate::fixture::lan(&old);
     let port = lan.rsplit(':').next().expect("an address has a port").to_owned();
     old.crash();
     let again = format!("{}\nports {{ serf_lan = {port} }}", config("new", "new-web"));
@@ -50,7 +50,7 @@ fn another_living_machine_cannot_take_the_name() {
         .config(&config("second", "second-web"))
         .flag("-node=c1")
         .flag("-bind=127.0.0.2")
-        .flag(format!("-retry-join={}", crate::cluster::lan(server)));
+        .flag(format!("-retry-join={}", crate::fixture::lan(server)));
     let data = format!("-data-dir={}", second.data_dir().display());
     let second = second.flag(data);
     let _process = second.start_alone();

@@ -2,7 +2,7 @@
 
 use nix::sys::signal::Signal;
 
-use crate::cluster::client;
+use crate::fixture::client;
 use crate::harness::{Home, wait_until};
 
 #[test]

@@ -6,10 +6,10 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use conformance::{Agent, skipped};
+use conformance::{Agent, Missing, skipped};
 use serde_json::json;
 
-use crate::cluster::{all_know_the_leader, lan, leading, three_with};
+use crate::fixture::{Fixture, all_know_the_leader, lan, leading};
 use crate::full_disk::{SMALL_DISK, can_mount, fill, inside};
 use crate::harness::{Home, Process, files_in, open_to_write, wait_until};
 
@@ -86,7 +86,7 @@ fn copy(from: &Path, to: &Path) {
 
 #[test]
 fn server_without_its_raft_directory_catches_up() {
-    let mut servers = three_with("");
+    let mut servers = Fixture::servers(3).start_for_faults();
     let home = stop_follower(&mut servers);
     fs::remove_dir_all(home.data_dir().join("raft")).unwrap();
     // Without the third server, the repair waits.
@@ -100,7 +100,7 @@ fn server_without_its_raft_directory_catches_up() {
 
 #[test]
 fn damaged_files_are_set_aside_only_when_a_majority_has_the_data() {
-    let mut servers = three_with("");
+    let mut servers = Fixture::servers(3).start_for_faults();
     let home = stop_follower(&mut servers);
     let segment = files_in(&home.data_dir().join("raft/log")).remove(0);
     damage(&segment);
@@ -129,7 +129,7 @@ fn damaged_files_are_set_aside_only_when_a_majority_has_the_data() {
 
 #[test]
 fn server_that_is_killed_during_its_repair_starts_it_again() {
-    let mut servers = three_with("");
+    let mut servers = Fixture::servers(3).start_for_faults();
     let mut home = stop_follower(&mut servers);
     for number in 0..20 {
         put(&servers[0].1, &format!("large/{number}"), &"v".repeat(400_000));
@@ -151,7 +151,7 @@ fn server_that_is_killed_during_its_repair_starts_it_again() {
 
 #[test]
 fn server_from_an_old_image_serves_no_old_data() {
-    let mut servers = three_with("");
+    let mut servers = Fixture::servers(3).start_for_faults();
     let home = stop_follower(&mut servers);
     let (raft, image) = (home.data_dir().join("raft"), home.path().join("image"));
     copy(&raft, &image);
@@ -197,7 +197,7 @@ fn running_server_writes_its_id_again_into_an_emptied_directory() {
 
 #[test]
 fn servers_that_return_after_a_recovery_join_the_recovered_cluster() {
-    let mut servers = three_with("");
+    let mut servers = Fixture::servers(3).start_for_faults();
     wait_until("the cluster has its feature level", || servers.iter().any(|(home, _)| home.log().contains("is now 9")));
     let survivor = stop_follower(&mut servers);
     let id = fs::read_to_string(survivor.data_dir().join("node-id")).unwrap();
@@ -225,13 +225,13 @@ fn servers_that_return_after_a_recovery_join_the_recovered_cluster() {
 
 /// The first server of a cluster of three is stopped. The directory `image` is from when it was alone.
 fn grown_from_one() -> (Home, Servers) {
-    let (home, first) = crate::cluster::server("s1", "", &["-bootstrap-expect=1"], &[]);
+    let (home, first) = crate::fixture::server("s1", "", &["-bootstrap-expect=1"], &[]);
     put(&first, "k", "alone");
     let home = stop(home, first);
     copy(&home.data_dir(), &home.data_dir().with_file_name("image"));
 
     let first = home.start();
-    let others = Servers::from(["s2", "s3"].map(|node| crate::cluster::server(node, "", &[], &[&first])));
+    let others = Servers::from(["s2", "s3"].map(|node| crate::fixture::server(node, "", &[], &[&first])));
     wait_until("all three vote", || {
         first.get("/v1/operator/raft/configuration").send().text().matches(r#""Voter":true"#).count() == 3
     });
@@ -266,7 +266,7 @@ fn empty_server_that_would_bootstrap_joins_the_cluster() {
 fn on_small_disks(size: &str) -> Servers {
     let mut servers: Servers = Vec::new();
     for node in ["s1", "s2", "s3"] {
-        let mut home = crate::cluster::server_home(node, "", &["-bootstrap-expect=3"]);
+        let mut home = crate::fixture::server_home(node, "", &["-bootstrap-expect=3"]);
         fs::create_dir_all(home.data_dir()).expect("the directory is ours");
         let data = home.data_dir().display().to_string();
         home = home.under(&["unshare", "-rm", "sh", "-c", SMALL_DISK, "small-disk", &data, size]);
@@ -283,7 +283,7 @@ fn on_small_disks(size: &str) -> Servers {
 #[test]
 fn archive_that_does_not_fit_is_refused_with_the_cause() {
     if !can_mount() {
-        return skipped("`unshare -rm` cannot mount a tmpfs");
+        return skipped(Missing::Namespaces);
     }
     let home = Home::durable();
     let source = home.start();
@@ -301,7 +301,7 @@ fn archive_that_does_not_fit_is_refused_with_the_cause() {
 #[test]
 fn full_disks_refuse_new_data_and_still_read_delete_and_elect() {
     if !can_mount() {
-        return skipped("`unshare -rm` cannot mount a tmpfs");
+        return skipped(Missing::Namespaces);
     }
     let mut servers = on_small_disks("size=64m");
     // More than a disk holds.
@@ -355,13 +355,13 @@ impl Drop for BadSyncs {
 
 #[test]
 fn bad_disk_is_named_serves_no_frozen_data_and_recovers() {
-    let servers = three_with("");
+    let servers = Fixture::servers(3).start_for_faults();
     for (how, code) in
         [("error=EIO", "disk_failing"), ("delay_enter=300s", "disk_hung"), ("delay_enter=300ms", "disk_slow")]
     {
         let leader = leading(&servers);
         let (victim, other) = (&servers[leader].1, &servers[(leader + 1) % 3].1);
-        let Some(fault) = BadSyncs::start(victim, how) else { return skipped("strace cannot attach to a process") };
+        let Some(fault) = BadSyncs::start(victim, how) else { return skipped(Missing::Package("strace")) };
         (0..6).for_each(|_| put(other, "k", code));
         await_finding(other, code, true);
         wait_until("the server does not answer from its frozen state", || has(victim, "k", code));

@@ -4,8 +4,9 @@ use std::io::Write as _;
 use std::net::TcpStream;
 
 use conformance::Agent;
+use state::Level;
 
-use crate::cluster::{client, leading, three_with};
+use crate::fixture::{Fixture, client, leading};
 use crate::harness::{SeededRng, wait_until};
 
 fn raft(agent: &Agent, name: &str) -> u64 {
@@ -28,10 +29,11 @@ fn archive(agent: &Agent) -> Vec<u8> {
 
 #[test]
 fn a_restore_counts_only_if_the_whole_archive_arrives() {
-    let servers = three_with(r#"raft_snapshot_interval = "5s""#);
-    let leader = leading(&servers);
+    let cluster = Fixture::servers(3).config(r#"raft_snapshot_interval = "5s""#).start();
+    let servers = &cluster.servers;
+    let leader = leading(servers);
     let (home, leader, follower) = (&servers[leader].0, &servers[leader].1, &servers[(leader + 1) % 3].1);
-    let (_home, client) = client("c1", "", &servers);
+    let (_home, client) = client("c1", "", servers);
     wait_until("the client has a server", || client.get("/v1/catalog/nodes").send().code == 200);
     let archive = archive(leader);
     for (earlier, agent) in [leader, follower, &client].into_iter().enumerate() {
@@ -49,7 +51,7 @@ fn a_restore_counts_only_if_the_whole_archive_arrives() {
 
     let before = raft(leader, "applied_index");
     client.put("/v1/snapshot", &archive).expect(200, "");
-    for (_, server) in &servers {
+    for (_, server) in servers {
         wait_until("it takes a snapshot", || raft(server, "last_snapshot_index") > before);
         server.get("/v1/kv/state?raw&stale").expect(200, "archived");
     }
@@ -57,16 +59,18 @@ fn a_restore_counts_only_if_the_whole_archive_arrives() {
 
 #[test]
 fn a_cluster_below_level_9_restores_an_archive() {
-    let servers = three_with("max_feature_level = 8");
-    let follower = &servers[(leading(&servers) + 1) % 3].1;
+    let cluster = Fixture::servers(3).level(Level(8)).start();
+    let servers = &cluster.servers;
+    let follower = &servers[(leading(servers) + 1) % 3].1;
     follower.put("/v1/snapshot", archive(follower)).expect(200, "");
     follower.get("/v1/kv/state?raw").expect(200, "archived");
 }
 
 #[test]
 fn client_agents_remove_the_instances_that_a_restore_has_revived() {
-    let servers = three_with("");
-    let (_home, agent) = client("c1", "", &servers);
+    let cluster = Fixture::servers(3).start();
+    let servers = &cluster.servers;
+    let (_home, agent) = client("c1", "", servers);
     let is_listed = || agent.get("/v1/catalog/service/web").send().text().contains("c1");
     agent.put("/v1/agent/service/register", r#"{"Name": "web"}"#).status(200);
     wait_until("the instance is in the catalog", is_listed);

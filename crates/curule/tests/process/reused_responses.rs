@@ -3,9 +3,9 @@
 use conformance::{Agent, Answer, Value, json};
 use nix::sys::signal::Signal;
 
-use crate::cluster::{client, leading, three_with};
 use crate::cluster_acl::{ACL, ROOT, token};
 use crate::datacenters::server;
+use crate::fixture::{Fixture, client, leading};
 use crate::harness::{SeededRng, wait_until};
 
 const TOKEN: &str = "X-Consul-Token";
@@ -167,7 +167,7 @@ fn dns_replies_follow_a_reload_of_the_settings() {
 #[test]
 fn a_busy_client_calls_the_leader_directly_and_leaves_it_when_it_freezes() {
     let blind = r#"gossip_lan { probe_interval = "1h" } telemetry { prometheus_retention_time = "1h" }"#;
-    let servers = three_with(blind);
+    let servers = Fixture::servers(3).config(blind).start_for_faults();
     // Each client picks a server at random, so most of them start with a follower.
     let clients = ["c1", "c2", "c3"].map(|name| client(name, blind, &servers));
     let at = leading(&servers);

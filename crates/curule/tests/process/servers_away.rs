@@ -4,7 +4,7 @@
 use conformance::{Agent, Answer, free_port, json};
 use nix::sys::signal::Signal;
 
-use crate::cluster::{RECOVERY, client};
+use crate::fixture::{RECOVERY, client};
 use crate::harness::{Home, Process, wait_until};
 
 /// With this, a call that waits for a server does not end, and its test fails.

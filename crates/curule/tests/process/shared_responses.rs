@@ -2,9 +2,9 @@
 
 use conformance::{Agent, Value, json};
 
-use crate::cluster::client;
 use crate::cluster_acl::{ACL, ROOT, token};
 use crate::datacenters::server;
+use crate::fixture::client;
 use crate::harness::wait_until;
 
 /// The keys that a blocking query returns, and the highest index among them.

@@ -9,7 +9,7 @@ use conformance::{Agent, free_port, json};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::cluster::lan;
+use crate::fixture::lan;
 use crate::harness::{Home, wait_until};
 
 /// Moves the standard input and output to the descriptors of the protocol. The agent ends with the test at the latest.

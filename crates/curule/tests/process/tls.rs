@@ -6,13 +6,8 @@ use std::process::Command;
 use nix::sys::signal::Signal;
 
 use crate::datacenters;
+use crate::fixture::CALM;
 use crate::harness::{Home, Process, wait_until};
-
-const QUICK: &str = r#"
-performance { raft_multiplier = 1 }
-gossip_lan { probe_interval = "200ms", probe_timeout = "100ms", gossip_interval = "50ms" }
-autopilot { server_stabilization_time = "1s" }
-"#;
 
 /// Enables all peer verification.
 pub(crate) const STRICT: &str = "verify_incoming = true verify_outgoing = true verify_server_hostname = true";
@@ -64,7 +59,7 @@ impl Authority {
 }
 
 pub(crate) fn agent(node: &str, flags: &[&str], tls: &str, other: Option<&Process>) -> (Home, Process) {
-    let mut home = Home::bare().config(QUICK).config(tls).flag(format!("-node={node}"));
+    let mut home = Home::bare().config(CALM).config(tls).flag(format!("-node={node}"));
     let data = home.data_dir();
     home = home.flag(format!("-data-dir={}", data.display()));
     for flag in flags {

@@ -8,12 +8,12 @@ use std::fs;
 use conformance::{Agent, Value};
 use nix::sys::signal::Signal;
 
+use crate::fixture::{FAST, settle};
 use crate::harness::{Home, Process, wait_until};
 use crate::netns::{Net, Node, in_own_network};
 
 const CONFIG: &str = r#"
-performance { raft_multiplier = 1, rpc_hold_timeout = "1s" }
-gossip_lan { probe_interval = "200ms", probe_timeout = "100ms", gossip_interval = "50ms" }
+performance { rpc_hold_timeout = "1s" }
 autopilot { server_stabilization_time = "1h" }
 "#;
 const FAILED: i64 = 4;
@@ -25,7 +25,12 @@ pub(crate) struct Server {
 }
 
 fn home(node: &Node, name: &str, others: &[&Node]) -> Home {
-    let home = Home::bare().config(CONFIG).flag("-server").flag("-bootstrap-expect=3").flag(format!("-node={name}"));
+    let home = Home::bare()
+        .config(FAST)
+        .config(CONFIG)
+        .flag("-server")
+        .flag("-bootstrap-expect=3")
+        .flag(format!("-node={name}"));
     let data = home.data_dir();
     let mut home = home.flag(format!("-data-dir={}", data.display())).flag("-retry-interval=1s");
     for other in others {
@@ -51,7 +56,7 @@ pub(crate) fn three_with(net: &Net, config: &str) -> Vec<Server> {
         Server { node, home, process }
     });
     let servers: Vec<Server> = servers.collect();
-    wait_until("all three vote", || voters(&servers[0].process).len() == 3);
+    settle(servers.iter().map(|server| &server.process));
     servers
 }
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use conformance::{Agent, free_port, json, skipped};
+use conformance::{Agent, Missing, free_port, json, skipped};
 use nix::sys::signal::Signal;
 
 use super::{PATIENCE, assert_restores, await_new_backup, every_second, last_error, write_megabytes};
@@ -61,7 +61,7 @@ impl Seaweed {
 
 #[test]
 fn encrypted_backups_survive_an_outage_of_the_bucket() {
-    let Some(seaweed) = Seaweed::find() else { return skipped("there is no `weed` program (SeaweedFS)") };
+    let Some(seaweed) = Seaweed::find() else { return skipped(Missing::Tool("SeaweedFS")) };
     let (bucket, files) = (seaweed.start(), Home::dev());
     let other = files.start();
     let [identity, fetched] = ["identity", "fetched"].map(|name| files.path().join(name).display().to_string());
@@ -111,7 +111,7 @@ fn encrypted_backups_survive_an_outage_of_the_bucket() {
 /// The faults of the simulation in the `backup` crate, with real processes.
 #[test]
 fn crashes_wrong_clocks_and_foreign_files_leave_the_right_backups() {
-    let Some(seaweed) = Seaweed::find() else { return skipped("there is no `weed` program (SeaweedFS)") };
+    let Some(seaweed) = Seaweed::find() else { return skipped(Missing::Tool("SeaweedFS")) };
     let (mut bucket, files, clock) = (seaweed.start(), Home::dev(), WrongClock::new());
     let (other, endpoint) = (files.start(), seaweed.endpoint());
     let stored = |words: &[&str]| {

@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use conformance::{Agent, Value, skipped};
+use conformance::{Agent, Missing, Value, skipped};
 use nix::sys::signal::Signal;
 
-use crate::cluster::{client, leading, three_with};
 use crate::cluster_acl::{ACL, ROOT};
 use crate::commands::run;
+use crate::fixture::{Fixture, client, leading};
 use crate::full_disk::{SMALL_DISK, can_mount, fill};
 use crate::harness::{Home, Process, SeededRng, files_in, wait_until, wait_within};
 
@@ -106,7 +106,7 @@ fn a_crash_during_a_backup_keeps_the_last_one() {
 #[test]
 fn a_full_disk_keeps_the_last_backup() {
     if !can_mount() {
-        return skipped("`unshare -rm` cannot mount a tmpfs");
+        return skipped(Missing::Namespaces);
     }
     let store = tempfile::tempdir().unwrap();
     let small_disk =
@@ -133,7 +133,7 @@ fn a_full_disk_keeps_the_last_backup() {
 #[test]
 fn the_next_leader_continues() {
     let store = tempfile::tempdir().unwrap();
-    let mut servers = three_with(&every_second(0, &directory(store.path())));
+    let mut servers = Fixture::servers(3).config(&every_second(0, &directory(store.path()))).start_for_faults();
     await_new_backup(&servers[0].1);
     let first = status(&servers[0].1)["Server"].take();
     servers.remove(leading(&servers)).1.crash();

@@ -81,7 +81,7 @@ fn a_valid_leaf_is_kept_while_the_leader_signs_for_the_future() {
         let server = home.start();
         (home, server)
     }];
-    let (client_home, client) = crate::cluster::client("c", "", &servers);
+    let (client_home, client) = crate::fixture::client("c", "", &servers);
     let leaf = get(&client, WEB);
     clock.set_ahead(MONTH);
     super::rotate(&servers[0].1);

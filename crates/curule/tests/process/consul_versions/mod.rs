@@ -12,7 +12,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
 use std::time::Duration;
 
-use conformance::{Agent, Answer, Value, free_port, json, skipped};
+use conformance::{Agent, Answer, Missing, Value, free_port, json, skipped};
 
 use crate::harness::{Home, Process, wait_until, wait_within};
 use crate::tls::Authority;
@@ -37,7 +37,12 @@ impl Program {
         };
         let path = std::env::var_os(variable);
         if path.is_none() {
-            skipped(&format!("{variable} is not set"));
+            skipped(Missing::Other(match self {
+                Program::Consul1_7 => {
+                    "no Consul 1.7.3; run `cargo xtask tools; export CONSUL_1_7=$PWD/target/consul-1.7/bin/consul`"
+                }
+                _ => "no Consul 1.16.3; if you have one, run `export CONSUL_ORACLE=/path/to/consul`",
+            }));
         }
         path
     }

@@ -26,7 +26,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use conformance::{Agent, skipped};
+use conformance::{Agent, Missing, skipped};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
@@ -47,7 +47,7 @@ fn with_envoy(test: &str, body: impl FnOnce(&Net)) {
     if envoy_binary().exists() {
         in_own_network(&format!("mesh::{test}"), body)
     } else {
-        skipped("Envoy is not installed")
+        skipped(Missing::Tool("Envoy"))
     }
 }
 

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 use std::process::Command;
 
-use conformance::skipped;
+use conformance::{Missing, skipped};
 use nix::unistd::{Uid, geteuid, setfsuid};
 use serde_json::json;
 
@@ -24,7 +24,7 @@ fn with_firewall(test: &str, body: impl FnOnce(&Net)) {
     {
         with_envoy(&format!("transparent::{test}"), body)
     } else {
-        skipped("this needs root and iptables with NAT")
+        skipped(Missing::Other("no NAT; run `sudo apt-get install iptables`, and run the tests as root"))
     }
 }
 

@@ -3,9 +3,9 @@
 use conformance::{Agent, Value, json};
 
 use super::{Stream, delete, put, register};
-use crate::cluster::{all_know_the_leader, client, leading, three};
 use crate::cluster_acl::{ACL, ROOT, token};
 use crate::datacenters::{federate, server};
+use crate::fixture::{Fixture, all_know_the_leader, client, leading};
 use crate::harness::{Home, Process, wait_until};
 
 const METRICS: &str = r#"telemetry { prometheus_retention_time = "1m", disable_hostname = true }"#;
@@ -120,7 +120,7 @@ fn a_stream_follows_the_permissions_of_its_token() {
 
 #[test]
 fn streams_survive_the_loss_of_the_leader() {
-    let mut servers = three();
+    let mut servers = Fixture::servers(3).start_for_faults();
     let (_home, client) = client("c1", "", &servers);
     wait_for_servers(&client, "");
     let (_leader_home, leader) = servers.remove(leading(&servers));
@@ -149,7 +149,7 @@ fn a_client_agent_waits_for_its_server_to_restart() {
     let home = home
         .flag(format!("-serf-lan-port={}", ports["SerfPortLAN"]))
         .flag(format!("-server-port={}", ports["ServerPort"]));
-    let home = home.flag(format!("-retry-join={}", crate::cluster::lan(&client)));
+    let home = home.flag(format!("-retry-join={}", crate::fixture::lan(&client)));
     let server = home.start();
     delete(&server, "kv/a");
     stream.expect(&["synced", "key put a", "key delete a"]);
