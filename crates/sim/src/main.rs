@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use sim::cluster::figures::{Outcome, run_seeds};
 use sim::cluster::plan::{Plan as ClusterPlan, Planted};
-use sim::cluster::{find_breach, founding, mistakes, upkeep, world};
+use sim::cluster::{breaches, founding, mistakes, upkeep, world};
 use sim::gossip::experiment::{
     Anomaly, Detection, FalsePositives, count_false_positives, detect, with_lifeguard, without_lifeguard,
 };
@@ -104,7 +104,7 @@ fn cluster(flags: &[String]) -> Result<()> {
     let is_wanted =
         |planted: &Planted| rules.is_some_and(|word| word == "all" || format!("{planted:?}").contains(word));
     for planted in Planted::ALL.into_iter().filter(is_wanted) {
-        match find_breach(planted) {
+        match breaches(planted, 1).next() {
             Some((seed, breach)) => println!("{planted:?}: noticed by seed {seed}: {breach:.160}"),
             None => {
                 missed += 1;

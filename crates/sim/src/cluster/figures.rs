@@ -10,6 +10,12 @@ use std::sync::{Mutex, PoisonError};
 pub enum Counter {
     /// Client operations that got a response.
     Answered,
+    /// The cases that each invariant has really judged.
+    OperationsJudged,
+    AcknowledgementsJudged,
+    StaleReadsJudged,
+    StatesJudged,
+    LeasesJudged,
     /// Operations with an unknown outcome.
     Lost,
     Refused,

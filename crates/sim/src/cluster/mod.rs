@@ -19,15 +19,14 @@ const UPKEEP_RULE_SEEDS: u64 = 24;
 /// Runs in which a cluster is created are short, and a failure needs two faults at the same moment.
 const FOUNDING_RULE_SEEDS: u64 = 1500;
 
-/// The first seed that notices a planted bug, and the broken guarantee.
-#[must_use]
-pub fn find_breach(planted: Planted) -> Option<(u64, String)> {
+/// The seeds from `first` on that notice a planted bug, each with the broken guarantee.
+pub fn breaches(planted: Planted, first: u64) -> impl Iterator<Item = (u64, String)> {
     let seeds = match planted.shows() {
         RunKind::InLife | RunKind::InMistakes => RULE_SEEDS,
         RunKind::AtFounding => FOUNDING_RULE_SEEDS,
         RunKind::InUpkeep => UPKEEP_RULE_SEEDS,
     };
-    (1..=seeds).find_map(|seed| {
+    (first..first + seeds).filter_map(move |seed| {
         let outcome = match planted.shows() {
             RunKind::InLife => world::run(Plan::of_planted(planted, seed)),
             RunKind::AtFounding => founding::run(seed, planted),

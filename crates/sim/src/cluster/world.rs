@@ -397,6 +397,7 @@ impl World {
                 holders.push(at);
             }
         }
+        self.figures.count_many(Counter::LeasesJudged, holders.len() as u64);
         self.judge(leases::look(&holders));
     }
 

@@ -10,17 +10,24 @@ fn no_seed_breaks_a_promise() {
     let (wrong, figures) = run_seeds(1, 6, |seed| world::run(Plan { seconds: 15, ..Plan::of_seed(seed) }));
     assert_eq!(wrong, [], "{figures}");
     // Make sure that the runs actually exercised these events.
-    for what in [
-        Counter::Elections,
-        Counter::Crashes,
-        Counter::Partitions,
-        Counter::Pauses,
-        Counter::SnapshotsTaken,
-        Counter::LocksGiven,
-    ] {
+    for what in [Counter::Elections, Counter::Crashes, Counter::Partitions, Counter::Pauses, Counter::SnapshotsTaken] {
         assert!(figures.of(what) > 0, "{what:?}\n{figures}");
     }
-    assert!(figures.of(Counter::Answered) > 1000, "{figures}");
+
+    for (judged, minimum) in [
+        (Counter::Answered, 1000),
+        (Counter::OperationsJudged, 1000),
+        (Counter::AcknowledgementsJudged, 300),
+        (Counter::StaleReadsJudged, 100),
+        (Counter::StatesJudged, 30),
+        (Counter::LeasesJudged, 1000),
+        (Counter::Woken, 300),
+        (Counter::SessionsExpired, 10),
+        (Counter::LocksGiven, 10),
+        (Counter::LocksDelayed, 10),
+    ] {
+        assert!(figures.of(judged) > minimum, "{judged:?}\n{figures}");
+    }
 }
 
 #[test]
@@ -94,6 +101,7 @@ fn a_majority_that_runs_has_a_leader() {
     for what in all {
         assert!(figures.of(what) > 0, "{what:?}\n{figures}");
     }
+    assert!(figures.of(Counter::Changes) > 100, "too few configurations were judged\n{figures}");
 }
 
 #[test]
@@ -106,4 +114,11 @@ fn nothing_done_to_a_minority_loses_an_acknowledged_write() {
         assert!(figures.of(what) >= 3, "{what:?}\n{figures}");
     }
     assert!(figures.of(Counter::Answered) > 300, "{figures}");
+}
+
+#[test]
+fn servers_join_a_recovery_after_many_wrong_files() {
+    let outcome = mistakes::run(78, Planted::Nothing);
+    assert_eq!(outcome.breaches, [""; 0]);
+    assert!(outcome.figures.of(Counter::WrongFiles) > 4, "the seed has changed its meaning");
 }

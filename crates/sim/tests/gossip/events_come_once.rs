@@ -69,3 +69,14 @@ fn across_absences_and_restarts() {
         check(seed, &world, 2);
     }
 }
+
+#[test]
+#[should_panic(expected = "was told")]
+fn an_event_that_comes_twice_is_found() {
+    let mut world = World::pool(0, MEMBERS);
+    world.fire(0, "000");
+    world.fire(0, "000");
+
+    world.run_for(Duration::from_secs(5));
+    check(0, &world, 1);
+}

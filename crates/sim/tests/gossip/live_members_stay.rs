@@ -77,3 +77,11 @@ fn while_others_join_leave_and_die() {
         }
     }
 }
+
+#[test]
+#[should_panic(expected = "subject:")]
+fn a_false_death_is_found() {
+    let mut network = Network::losing(1.0);
+    (0..3).for_each(|place| network.cut_streams(place));
+    check(0, 3, network);
+}

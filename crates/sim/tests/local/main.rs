@@ -7,6 +7,7 @@ use sim::local::{Planted, run};
 fn promises_are_kept() {
     let (wrong, figures) = run_seeds(1, 100, |seed| run(seed, Planted::Nothing));
     assert!(wrong.is_empty(), "{wrong:#?}");
+    assert!(figures.of(Counter::Answered) > 1000, "{figures}");
     // Make sure that the runs have really met these events.
     for counter in [
         Counter::Refused,

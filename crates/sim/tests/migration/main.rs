@@ -43,7 +43,12 @@ fn one_side_acknowledges_writes_and_has_all_earlier_ones() {
 #[test]
 fn broken_rules_are_noticed() {
     for planted in Planted::ALL {
-        assert!(planted.find_breach().is_some(), "{planted:?}");
+        let expected = match planted {
+            Planted::WritesWhileRollingBack => "but lacks write",
+            _ => "has committed another entry",
+        };
+        let found = planted.find_breach();
+        assert!(found.as_ref().is_some_and(|(_, breach)| breach.contains(expected)), "{planted:?}: {found:?}");
     }
 }
 

@@ -16,3 +16,8 @@ fn reports_arrive_although_packets_are_lost() {
         );
     }
 }
+
+#[test]
+fn agents_that_get_no_reports_are_found_wrong() {
+    assert!(run(1, 30, 1.0).wrong > 0);
+}

@@ -94,3 +94,84 @@ impl KeptKeys {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use state::kv::history::{HistoryRequest, Retention, Verb};
+    use state::kv::{Entry, KvsRequest, Octets, Op};
+    use state::{Command, Index, Level, State};
+    use wire::duration::GoDuration;
+
+    use super::{Event, Figures, KeptKeys, PREFIX, Verdict};
+
+    const SECOND: u64 = 1_000_000_000;
+
+    fn history(op: Verb) -> HistoryRequest {
+        HistoryRequest { op, key: PREFIX.into(), recurse: true, ..HistoryRequest::default() }
+    }
+
+    fn write(value: u8) -> Command {
+        let value = Octets::copied(&[value]);
+        let dir_ent = Entry { key: "kept/a".into(), value, ttl: GoDuration::from_secs(10), ..Entry::default() };
+        Command::Kvs(KvsRequest { op: Op::Set, dir_ent, ..KvsRequest::default() })
+    }
+
+    fn apply(check: &mut KeptKeys, state: &mut State, command: Command) -> Verdict {
+        let before = state.clone();
+        let applied = state.apply(Index(before.applied().0 + 1), command.clone());
+
+        let outcome = Some(applied.outcome);
+        let event =
+            Event { at: 0, command: Some(command), outcome, effects: applied.effects, is_restored: false, before };
+        check.applied(&event, state, &mut Figures::default())
+    }
+
+    /// One key was written at the indexes 2 and 3.
+    fn written() -> (KeptKeys, State) {
+        let mut check = KeptKeys::default();
+        let mut state = State::default();
+        state.raise_level(Level::LATEST);
+
+        let limits = Retention {
+            max_versions: 9,
+            max_bytes: 20_000,
+            max_age: GoDuration::from_secs(60),
+            ..Retention::default()
+        };
+        let keep = Command::KeyHistory(HistoryRequest { limits: Some(limits), ..history(Verb::SetRetention) });
+        for command in [keep, write(1), write(2)] {
+            apply(&mut check, &mut state, command).unwrap();
+        }
+        (check, state)
+    }
+
+    #[test]
+    fn a_wrong_history_and_a_wrong_rollback_are_found() {
+        let rollback = Command::KeyHistory(HistoryRequest { to: Index(2), ..history(Verb::Rollback) });
+
+        for (command, text) in [(write(3), "the history has"), (rollback, "the rollback to")] {
+            let (mut check, mut state) = written();
+            check.past.get_mut(&Index(2)).unwrap().clear();
+            assert!(apply(&mut check, &mut state, command).unwrap_err().starts_with(text));
+        }
+    }
+
+    #[test]
+    fn an_early_and_a_missing_expiry_are_found() {
+        let (check, state) = written();
+        let expires_at = |at| {
+            let event = Event {
+                at,
+                command: None,
+                outcome: None,
+                effects: Vec::new(),
+                is_restored: false,
+                before: state.clone(),
+            };
+            check.expired(&event, &State::default(), &mut Figures::default())
+        };
+
+        assert!(expires_at(5 * SECOND).is_err() && expires_at(10 * SECOND).is_ok());
+        assert!(KeptKeys::settled(&state, 10 * SECOND).is_err());
+    }
+}

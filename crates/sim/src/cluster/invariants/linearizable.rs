@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use super::Verdict;
+use crate::cluster::figures::{Counter, Figures};
 
 /// What a client did to a key, and the response.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,10 +62,11 @@ impl Linearizable {
     }
 
     /// Checks that there is such an order for each key.
-    pub fn settled(&self) -> Verdict {
+    pub fn settled(&self, figures: &mut Figures) -> Verdict {
         // Only restores can make a history too long.
         let known = self.by_key.iter().filter(|(_, operations)| operations.len() <= LENGTH_MAX);
         for (key, operations) in known {
+            figures.count_many(Counter::OperationsJudged, operations.len() as u64);
             if !is_linearizable(operations) {
                 return Err(format!("{key} is not linearizable: {operations:?}"));
             }

@@ -111,6 +111,7 @@ impl World {
                     other => other,
                 };
                 if let Action::Write(Some(value)) | Action::Replace { new: Some(value), done: true, .. } = &action {
+                    self.figures.count(Counter::AcknowledgementsJudged);
                     self.judge(self.acknowledged.answered(*value));
                 }
                 self.operation(&key, pending.began, Some(self.now), action);
@@ -208,6 +209,7 @@ impl World {
             [WatchedQuery::Key(format!("key-{}-0", self.generation)), WatchedQuery::Prefix("lock-".to_owned())];
         let begun = questions.map(|question| server.watches.begin(question, &server.published));
         self.figures.count(Counter::Answered);
+        self.figures.count(Counter::StaleReadsJudged);
         let answered = self.stale.answered(at, index, told_ns, heard_ns);
         for verdict in begun.into_iter().chain([answered]) {
             self.judge(verdict);

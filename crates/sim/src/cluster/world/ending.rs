@@ -23,7 +23,8 @@ impl World {
         if !self.is_planted(Planted::Nothing) {
             // The bug may have shown already, so check at once.
             self.forget_pending();
-            self.judge(self.linearizable.settled());
+            let verdict = self.linearizable.settled(&mut self.figures);
+            self.judge(verdict);
         }
         self.pass(QUIET);
         self.forget_pending();
@@ -55,7 +56,8 @@ impl World {
             let (value, _) = super::clients::look_up(&self.servers[leader].published, &key);
             self.operation(&key, self.now, Some(self.now + 1), Action::Read(value));
         }
-        self.judge(self.linearizable.settled());
+        let verdict = self.linearizable.settled(&mut self.figures);
+        self.judge(verdict);
     }
 
     /// Clients stop waiting for their pending requests.

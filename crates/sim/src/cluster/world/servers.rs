@@ -292,6 +292,7 @@ impl World {
         }
         if let Some(state) = state {
             self.servers[at].unseen_states = 0;
+            self.figures.count_many(Counter::StatesJudged, self.chronicle.state_at(applied).is_some().into());
             self.judge(equal_states::look(&self.chronicle, at, applied, &state));
         }
     }
