@@ -144,7 +144,7 @@ pub(crate) fn environment(name: &str, packages: &[&str], modules: &str) -> Resul
         return Ok(python);
     }
     let is_made = succeeds(Command::new("python3").args(["-m", "venv", "--clear"]).arg(&dir));
-    ensure!(is_made, "`python3 -m venv` fails; on Debian it needs the package python3-venv");
+    ensure!(is_made, "`python3 -m venv` fails; run `sudo apt-get install python3-venv`");
     let install = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-cache-dir"];
     run(Command::new(&python).args(install).args(packages))
         .context("the Python packages cannot be installed; is PyPI reachable?")?;

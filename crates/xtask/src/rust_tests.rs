@@ -1,4 +1,6 @@
 //! Builds the Rust tests, and runs their programs side by side. `cargo test` would run one after the other.
+//!
+//! Tests with agents mostly wait. So the programs that only compute run beside them, in the time that they leave.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -9,18 +11,18 @@ use std::time::Instant;
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 
-use crate::step::{Steps, cargo};
+use crate::step::{Steps, at_low_priority, cargo};
 use crate::tally::Tally;
 
-pub(crate) const STEPS: usize = 3;
+pub(crate) const STEPS: usize = 4;
 
-/// The program whose tests start agents and wait for them. It runs alone, so that others do not delay the agents.
+/// The program whose tests start agents. It runs after the others that open ports, which could take those of its agents.
 const PROCESS_TESTS: &str = "curule/process";
-const PROCESS_TESTS_PER_CORE: usize = 2;
-/// Real agents depend on timing and on random gossip, so a few of their tests may get a second run. The report names them.
-const FLAKY_MAX: usize = 3;
-/// Each of these takes a minute or more. They start first, so that no core is idle at the end.
-const SLOWEST: [&str; 3] = ["bench/bench", "sim/cluster", "disk/recorded_logs"];
+const PROCESS_TESTS_PER_CORE: usize = 4;
+/// These programs take long, but have no timeouts, so they can run at a low priority. The longest start first.
+const COMPUTING: [&str; 5] = ["sim/cluster", "disk/recorded_logs", "sim/", "fuzzing/", "state/"];
+/// This program has one long test, and opens no fixed port.
+const LONG_TEST: &str = "bench/bench";
 
 struct Program {
     /// Its crate and its target.
@@ -31,19 +33,32 @@ struct Program {
 
 pub(crate) fn check(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
     steps.announce("building the tests");
-    let (process, mut others): (Vec<_>, Vec<_>) =
-        build()?.into_iter().partition(|program| program.name == PROCESS_TESTS);
-    others.sort_by_key(|program| !SLOWEST.contains(&&*program.name));
+    let mut programs = build()?;
+    programs.sort_by_key(Program::computing_rank);
+
+    let process =
+        programs.extract_if(.., |it| it.name == PROCESS_TESTS).next().context("no process tests were built")?;
+    let long = programs.extract_if(.., |it| it.name == LONG_TEST || it.computing_rank().is_some()).collect();
     let cores = thread::available_parallelism().map_or(1, usize::from);
-    steps.announce("unit tests, simulations, conformance and recorded logs");
-    let mut failed = run_side_by_side(others, cores + 1, tally);
-    steps.announce("tests with real agents");
-    let program = process.first().context("the process tests were not built")?;
-    let result = tally.with_second_chance(FLAKY_MAX, |tally, only| {
-        let threads = if only.is_empty() { PROCESS_TESTS_PER_CORE * cores } else { 1 };
-        tally.run(program.command().arg(format!("--test-threads={threads}")).arg("--exact").args(only))
+
+    let mut of_long = Tally::default();
+    let failed = thread::scope(|scope| {
+        let background = scope.spawn(|| run_side_by_side(long, cores + 1, &mut of_long));
+
+        steps.announce("unit tests and conformance");
+        let mut failed = run_side_by_side(programs, cores + 1, tally);
+
+        steps.announce("tests with real agents");
+        let result = tally.run(process.command().arg(format!("--test-threads={}", PROCESS_TESTS_PER_CORE * cores)));
+        failed.extend(result.err().map(|_| process.name));
+
+        steps.announce("waiting for the simulations and the recorded logs");
+        failed.extend(background.join().expect("no thread panics"));
+        failed
     });
-    failed.extend(result.err().map(|_| program.name.clone()));
+
+    tally.add(of_long);
+    tally.report_slowest();
     ensure!(failed.is_empty(), "tests have failed in {}", failed.join(", "));
     Ok(())
 }
@@ -85,9 +100,18 @@ impl Program {
         Some(Program { name, path: path.into(), crate_dir })
     }
 
+    fn computing_rank(&self) -> Option<usize> {
+        COMPUTING.iter().position(|start| self.name.starts_with(start))
+    }
+
     fn command(&self) -> Command {
         let mut command = Command::new(&self.path);
-        command.arg("--quiet").current_dir(&self.crate_dir);
+        if self.computing_rank().is_some() {
+            command = at_low_priority(&command);
+        }
+
+        // The runner has no stable option that prints the time of each test.
+        command.env("RUSTC_BOOTSTRAP", "1").args(["-Zunstable-options", "--report-time"]).current_dir(&self.crate_dir);
         command
     }
 }

@@ -5,7 +5,7 @@ use std::process::Command;
 use anyhow::{Result, bail};
 
 use crate::moving::in_own_network;
-use crate::step::{Steps, cargo, run, succeeds};
+use crate::step::{Steps, cargo, output, run, succeeds};
 use crate::tally::Tally;
 
 pub(crate) const STEPS: usize = 3;
@@ -28,7 +28,8 @@ pub(crate) fn check(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
         if let Some(reason) = obstacle() {
             tally.skip(name, reason);
         } else {
-            run(Command::new("python3").args(SCRIPT).args(options))?;
+            // An error has the output, so the summary at the end names the violations.
+            println!("{}", output(Command::new("python3").args(SCRIPT).args(options))?);
             tally.pass(name);
         }
     }

@@ -3,6 +3,7 @@
 //! A test that needs something this machine lacks writes a line `SKIPPED <test>: <reason>` to standard error and
 //! returns. The test runner counts it as passed, so it is counted here.
 
+use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Read, Write};
 use std::process::{Command, Stdio};
 use std::thread;
@@ -15,6 +16,7 @@ use crate::step::line;
 const SKIPPED: &str = "SKIPPED ";
 /// The prefix of the Rust test runner's summary line.
 const SUMMARY: &str = "test result: ";
+const SLOWEST_SHOWN: usize = 20;
 
 /// Tests counted so far.
 #[derive(Default, Debug, PartialEq)]
@@ -24,34 +26,16 @@ pub(crate) struct Tally {
     ignored: usize,
     /// One line `<test>: <reason>` for each skipped test.
     skipped: Vec<String>,
-    /// The names in the last list of failures. The Rust test runner prints it when all tests have run.
-    failures: Option<Vec<String>>,
-    /// Tests that failed, and passed when they ran again.
-    flaky: Vec<String>,
+    /// The names of the Rust tests that have failed.
+    failures: Vec<String>,
+    /// The seconds that each Rust test has taken, and its name.
+    times: Vec<(f64, String)>,
 }
 
 impl Tally {
     /// Runs the tests that this command starts; fails if the command does.
     pub(crate) fn run(&mut self, command: &mut Command) -> Result<()> {
         self.run_to(command, std::io::stdout(), std::io::stderr())
-    }
-
-    /// If at most `flaky_max` Rust tests fail, they get a second run. `run` gets their names, or none for all tests.
-    pub(crate) fn with_second_chance(
-        &mut self,
-        flaky_max: usize,
-        run: impl Fn(&mut Tally, &[String]) -> Result<()>,
-    ) -> Result<()> {
-        let (mut first, mut second) = (Self::default(), Self::default());
-        let mut result = run(&mut first, &[]);
-        let failures = first.failures.take().unwrap_or_default();
-        let may_repeat = result.is_err() && (1..=flaky_max).contains(&failures.len());
-        if may_repeat && run(&mut second, &failures).is_ok() && second.passed == failures.len() {
-            (first.flaky, first.failed, result) = (failures, 0, Ok(()));
-            first.add(second);
-        }
-        self.add(first);
-        result
     }
 
     /// Like `run`, but the output is only part of an error.
@@ -105,17 +89,33 @@ impl Tally {
         self.skipped.push(format!("{tests}: {reason}"));
     }
 
-    /// Lists the skipped and the flaky tests, then prints one line with the counts.
+    pub(crate) fn report_slowest(&mut self) {
+        self.times.sort_by(|one, other| other.0.total_cmp(&one.0));
+
+        println!("\nthe slowest tests:");
+        for (seconds, test) in self.times.iter().take(SLOWEST_SHOWN) {
+            println!("{seconds:5.0} s  {test}");
+        }
+    }
+
     pub(crate) fn report(&self) {
-        let mut all: Vec<_> = self.skipped.iter().collect();
-        all.sort();
-        for skipped in all {
-            println!("skipped: {skipped}");
+        println!("{}", self.summary().join("\n"));
+    }
+
+    /// One line for each reason to skip, one for each failed test, and one with the counts.
+    fn summary(&self) -> Vec<String> {
+        let mut by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for skipped in &self.skipped {
+            let (test, reason) = skipped.split_once(": ").unwrap_or((skipped, ""));
+            by_reason.entry(reason).or_default().push(test);
         }
-        for flaky in &self.flaky {
-            println!("flaky: {flaky} passed only in its second run; its failure is printed above");
-        }
-        println!("{}", self.counts());
+
+        let skipped = by_reason.iter().map(|(reason, tests)| {
+            let more = if tests.len() > 1 { ", …" } else { "" };
+            format!("{} skipped: {reason} ({}{more})", tests.len(), tests[0])
+        });
+        let failed = self.failures.iter().map(|test| format!("failed: {test}"));
+        skipped.chain(failed).chain([self.counts()]).collect()
     }
 
     pub(crate) fn counts(&self) -> String {
@@ -134,12 +134,27 @@ impl Tally {
         let mut from = BufReader::new(from);
         let mut bytes = Vec::new();
         while from.read_until(b'\n', &mut bytes)? > 0 {
-            to.write_all(&bytes)?;
+            let line = String::from_utf8_lossy(&bytes);
+            let is_passed_test = self.note_test(line.trim_end()).is_some();
+            self.count(line.trim_end());
+
+            to.write_all(if is_passed_test { b"." } else { &bytes })?;
             to.flush()?;
-            self.count(String::from_utf8_lossy(&bytes).trim_end());
             bytes.clear();
         }
         Ok(())
+    }
+
+    /// Reads a line such as `test a::b ... ok <1.5s>`. Returns the time of a test that has passed.
+    fn note_test(&mut self, line: &str) -> Option<f64> {
+        let (test, outcome) = line.strip_prefix("test ")?.split_once(" ... ")?;
+        if outcome.starts_with("FAILED <") {
+            self.failures.push(test.to_owned());
+        }
+
+        let seconds = outcome.strip_prefix("ok <")?.strip_suffix("s>")?.parse().ok()?;
+        self.times.push((seconds, test.to_owned()));
+        Some(seconds)
     }
 
     fn count(&mut self, line: &str) {
@@ -148,11 +163,6 @@ impl Tally {
             self.skipped.push(skipped.to_owned());
         }
         self.count_python(line);
-        match (line, &mut self.failures) {
-            ("failures:", list) => *list = Some(Vec::new()),
-            (_, Some(list)) => list.extend(line.strip_prefix("    ").map(str::to_owned)),
-            (_, None) => {}
-        }
         let Some((_, summary)) = line.split_once(SUMMARY) else { return };
         for part in summary.split([';', '.']) {
             let mut words = part.split_whitespace();
@@ -190,7 +200,8 @@ impl Tally {
         self.failed += other.failed;
         self.ignored += other.ignored;
         self.skipped.extend(other.skipped);
-        self.flaky.extend(other.flaky);
+        self.failures.extend(other.failures);
+        self.times.extend(other.times);
     }
 }
 
@@ -221,31 +232,17 @@ mod tests {
         assert_eq!(tally.counts(), "46 passed, 3 failed, 2 skipped");
     }
 
-    /// The first run fails these tests. The second run is the shell command `again`.
-    fn second_chance(failing: &str, again: &str) -> (bool, String, Vec<String>) {
-        let (names, count) = (failing.replace(' ', "\n    "), failing.split(' ').count());
-        let first = format!(
-            "echo 'failures:\n    a line of a backtrace\nfailures:\n    {names}\n\ntest result: FAILED. 5 passed; {count} failed;'; false"
-        );
-        let run = |tally: &mut Tally, only: &[String]| {
-            let script = if only.is_empty() { &first } else { again };
-            tally.run_quietly(Command::new("sh").args(["-c", script, "sh"]).args(only))
-        };
-        let mut tally = Tally::default();
-        (tally.with_second_chance(2, run).is_ok(), tally.counts(), tally.flaky)
-    }
-
     #[test]
-    fn a_few_failed_tests_run_again_and_are_named() {
-        let pass = "echo test result: ok. $# passed";
-        assert_eq!(
-            second_chance("a b", pass),
-            (true, "7 passed, 0 failed, 0 skipped".into(), vec!["a".into(), "b".into()])
-        );
-        assert_eq!(second_chance("a b c", pass), (false, "5 passed, 3 failed, 0 skipped".into(), vec![]));
-        for again in ["false", "echo test result: ok. 0 passed"] {
-            assert_eq!(second_chance("a", again), (false, "5 passed, 1 failed, 0 skipped".into(), vec![]));
-        }
+    fn the_summary_has_one_line_for_each_reason_and_each_failure() {
+        let output = "SKIPPED m::a: run x\nSKIPPED p::b: run y\nSKIPPED m::c: run x\n\
+                      test k::d ... ok <1.5s>\ntest k::e ... FAILED <2.0s>\ntest result: FAILED. 4 passed; 1 failed;\n";
+        let mut tally = Tally::default();
+        tally.copy(output.as_bytes(), &mut Vec::new()).unwrap();
+
+        let lines =
+            ["2 skipped: run x (m::a, …)", "1 skipped: run y (p::b)", "failed: k::e", "1 passed, 1 failed, 3 skipped"];
+        assert_eq!(tally.summary(), lines);
+        assert_eq!(tally.times, [(1.5, "k::d".to_owned())]);
     }
 
     #[test]
