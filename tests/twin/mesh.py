@@ -14,7 +14,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from deployment import START_TIMEOUT_S, TIMEOUT_S, Broken, Response
+from deployment import START_TIMEOUT_S, TIMEOUT_S, Broken, Response, crashes
 from features import ORDER, Entries
 
 APPS = {"api-v1": 8001, "api-v2": 8002, "other": 8003, "api-far": 8004, "other-far": 8006, "web": 8005}
@@ -76,6 +76,7 @@ class Mesh:
         self.binary, self.folder, self.near, self.far = os.path.abspath(binary), folder, f"{network}.1", f"{network}.2"
         self._written: list[str] = []
         self._has_failed = False
+        self._processes: dict[str, subprocess.Popen[bytes]] = {}
         folder.mkdir()
         for datacenter, address in (("near", self.near), ("far", self.far)):
             self._start_server(datacenter, address)
@@ -89,7 +90,10 @@ class Mesh:
 
     def _spawn(self, name: str, *arguments: str) -> None:
         with (self.folder / f"{name}.log").open("wb") as log:
-            subprocess.Popen([self.binary, *arguments], stdout=log, stderr=log)
+            self._processes[name] = subprocess.Popen([self.binary, *arguments], stdout=log, stderr=log)
+
+    def crashes(self) -> list[str]:
+        return crashes(self._processes, self.folder)
 
     def _start_server(self, datacenter: str, address: str) -> None:
         config = self.folder / f"{datacenter}.json"
@@ -158,8 +162,11 @@ class Mesh:
 
     def chain(self, service: str, overrides: dict[str, str]) -> Any:
         response = send(self.near, "POST", f"discovery-chain/{service}", overrides)
+        if response.status != 200:
+            raise Broken(f"{self.folder.name} has no chain of {service}: {response.status} {response.body[:200]!r}")
+
         text = response.body.decode().replace(self.trust_domain, "<domain>")
-        return json.loads(text)["Chain"] if response.status == 200 else response.status
+        return json.loads(text)["Chain"]
 
     def traffic(self) -> set[str]:
         """The different answers that `web` gets."""

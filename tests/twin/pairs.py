@@ -8,101 +8,121 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from collections.abc import Iterator
 from typing import Any
 
+from compare import Difference, differences
 from deployment import isolate
-from features import API, LOCAL_INSTANCES_FAIL, OTHER, Entries, case
+from features import LOCAL_INSTANCES_FAIL, Entries, case
+from known.chains import RULES
 from mesh import Mesh, start_apps
+from minimum import shortfalls
+from operations import Op
 
 OVERRIDES: tuple[dict[str, str], ...] = ({}, {"OverrideProtocol": "tcp"}, {"OverrideConnectTimeout": "3s"})
 SETTLE_S = 0.3
 PATIENCE_S = 12.0
 RESET_S = 2.0
 SHOWN_MAX = 20
-EQUAL, UNEXPLAINED = "equal", "unexplained"
 
-
-def paths_that_differ(one: Any, other: Any, path: str = "") -> Iterator[str]:
-    if isinstance(one, dict) and isinstance(other, dict):
-        for key in sorted(one.keys() | other.keys()):
-            yield from paths_that_differ(one.get(key), other.get(key), f"{path}/{key}")
-    elif one != other:
-        yield f"{path}: {one!r:.80} | {other!r:.80}"
+EQUAL_CHAINS = "cases with accepted entries and equal chains"
+EQUAL_TRAFFIC = "cases with equal traffic that passes"
+CASES_MIN = 100
+"""For both counts; half of `--cases` if that is less."""
+EXTRA_CASES_MAX = 300
+"""Further seeds, for as long as a minimum is not reached."""
 
 
 def without_free_values(chain: Any) -> Any:
     """Virtual IPs depend on earlier cases. A peer's target has no subset, but Consul shows the one that led to it."""
-    if isinstance(chain, dict):
-        for field in ("AutoVirtualIPs", "ManualVirtualIPs"):
-            chain.pop(field, None)
-        for target in (target for target in chain["Targets"].values() if target.get("Peer")):
-            for field in ("ServiceSubset", "Subset"):
-                target.pop(field, None)
+    for field in ("AutoVirtualIPs", "ManualVirtualIPs"):
+        chain.pop(field, None)
+    for target in (target for target in chain["Targets"].values() if target.get("Peer")):
+        for field in ("ServiceSubset", "Subset"):
+            target.pop(field, None)
     return chain
 
 
-def explanation(entries: Entries) -> str:
-    """Why Curule's chains differ on purpose for these entries; empty if they do not."""
-    api, other = entries.get(API, {}), entries.get(OTHER, {})
-    is_redirected = any(resolver.get("Redirect", {}).get("Peer") for resolver in (api, other))
-    leads_on = api.get("Redirect", {}).get("Service") == "other"
-    if is_redirected and {"DefaultSubset", "Failover"} & api.keys() or leads_on and "far" in str(other):
-        return "Consul applies the local resolver's redirect, subset or failover to a peer's service of that name"
-    if "far" in str(other.get("Failover")) and "ConnectTimeout" in api:
-        return "for a failover to a peer, Consul has the local resolver's timeout only if the chain has that service"
-    renaming = api if leads_on else other
-    if renaming.get("Redirect", {}).get("Peer") and "RequestTimeout" in renaming:
-        return "Consul drops the timeouts of a resolver that redirects to a peer's service of another name"
-    return ""
+def compared(route: str, entries: Entries, bodies: list[Any]) -> list[Difference]:
+    op = Op("mesh", "GET", f"/v1/{route}", body=entries)
+    return differences(op, {"body": bodies[0]}, {"body": bodies[1]}, [op])
 
 
-def compare_chains(meshes: tuple[Mesh, Mesh], entries: Entries) -> list[str]:
-    """Returns the differences."""
-    statuses = [mesh.write(entries) for mesh in meshes]
-    if statuses[0] != statuses[1]:
-        return [f"writes of {list(entries)}: {statuses[0]} | {statuses[1]}"]
-    for service in ("api", "other"):
-        for overrides in OVERRIDES:
-            chains = [without_free_values(mesh.chain(service, overrides)) for mesh in meshes]
-            if found := list(paths_that_differ(chains[0], chains[1], service)):
-                return found
-    return []
+def unexplained(found: list[Difference]) -> list[Difference]:
+    return [difference for difference in found if not any(rule.applies(difference) for rule in RULES)]
 
 
-def settled_traffic(meshes: tuple[Mesh, Mesh], entries: Entries) -> tuple[str, set[str], set[str]]:
-    """Waits until both programs agree. Returns the verdict, and the last answers of Consul and of Curule."""
-    api, deadline = entries.get(API, {}), time.monotonic() + PATIENCE_S
-    has_subset_and_peer = "Subsets" in api and "far" in str(api)
-    while True:
-        time.sleep(SETTLE_S)
-        reference, subject = (mesh.traffic() for mesh in meshes)
-        if reference == subject:
-            return EQUAL, reference, subject
-        if has_subset_and_peer and passed(reference) < passed(subject) == subject and passed(reference) != reference:
-            return "Consul fails the requests for a subset that leads to a peer", reference, subject
-        if time.monotonic() > deadline:
-            return UNEXPLAINED, reference, subject
+class Pairs:
+    def __init__(self, meshes: tuple[Mesh, Mesh], has_proxies: bool) -> None:
+        self.meshes = meshes
+        self.has_proxies = has_proxies
+        self.counts: Counter[str] = Counter()
+        self.faults: list[str] = []
 
+    def go(self, first_seed: int, cases: int, seconds: float) -> None:
+        least = max(1, min(cases // 2, CASES_MIN))
+        minimums = {EQUAL_CHAINS: least, EQUAL_TRAFFIC: least if self.has_proxies else 0}
+        deadline = time.monotonic() + seconds
 
-def compare_traffic(meshes: tuple[Mesh, Mesh], names: list[str], entries: Entries) -> tuple[str, list[str]]:
-    """Returns the verdict and the differences."""
-    for mesh in meshes:
-        mesh.fail_local_instances(LOCAL_INSTANCES_FAIL in names)
-    verdict, reference, subject = settled_traffic(meshes, entries)
-    if verdict == UNEXPLAINED:
-        # Only Consul gets a second try.
-        meshes[0].write({})
-        time.sleep(RESET_S)
-        meshes[0].write(entries)
-        second, _, unchanged = settled_traffic(meshes, entries)
-        if second != UNEXPLAINED and unchanged == subject:
-            verdict = "Consul's proxy follows the entries only after they were written again"
-    return verdict, [f"traffic: {sorted(reference)} | {sorted(subject)}"]
+        for at in range(cases + EXTRA_CASES_MAX):
+            is_extra = at >= cases or time.monotonic() > deadline
+            if is_extra and (self.faults or not shortfalls(self.counts, minimums)):
+                break
+            self.one_case(first_seed + at)
 
+        self.faults += shortfalls(self.counts, minimums)
 
-def passed(answers: set[str]) -> set[str]:
-    return {answer for answer in answers if answer.startswith("200")}
+    def one_case(self, seed: int) -> None:
+        names, entries = case(seed)
+        found = self.compare_chains(entries)
+        if self.has_proxies and not found:
+            found = self.compare_traffic(names, entries)
+
+        self.counts["cases"] += 1
+        self.counts.update(rule.name for rule in RULES if any(map(rule.applies, found)))
+        if wrong := unexplained(found):
+            self.faults.append(f"seed {seed}: {', '.join(names)}: {wrong[0].op.path}\n{wrong[0]}")
+
+    def compare_chains(self, entries: Entries) -> list[Difference]:
+        statuses = [mesh.write(entries) for mesh in self.meshes]
+        if found := compared("config", entries, statuses):
+            return found
+
+        for service in ("api", "other"):
+            for overrides in OVERRIDES:
+                chains = [without_free_values(mesh.chain(service, overrides)) for mesh in self.meshes]
+                found += compared(f"discovery-chain/{service}", entries, chains)
+
+        self.counts[EQUAL_CHAINS] += not found and set(statuses[0]) == {200}
+        return found
+
+    def settled_traffic(self, entries: Entries) -> tuple[list[Difference], list[str]]:
+        """Waits until both programs agree. Also returns the last answers of Curule."""
+        op = Op("mesh", "GET", "traffic", body=entries)
+        deadline = time.monotonic() + PATIENCE_S
+        while True:
+            time.sleep(SETTLE_S)
+            reference, subject = (sorted(mesh.traffic()) for mesh in self.meshes)
+            found = [] if reference == subject else [Difference(op, "answers", reference, subject, ({}, {}), [op])]
+            if not unexplained(found) or time.monotonic() > deadline:
+                return found, subject
+
+    def compare_traffic(self, names: list[str], entries: Entries) -> list[Difference]:
+        for mesh in self.meshes:
+            mesh.fail_local_instances(LOCAL_INSTANCES_FAIL in names)
+
+        found, subject = self.settled_traffic(entries)
+        if unexplained(found):
+            # Only Consul gets a second try.
+            self.meshes[0].write({})
+            time.sleep(RESET_S)
+            self.meshes[0].write(entries)
+            second, unchanged = self.settled_traffic(entries)
+            if not unexplained(second) and unchanged == subject:
+                self.counts["Consul's proxy follows the entries only after they were written again"] += 1
+                found = second
+
+        self.counts[EQUAL_TRAFFIC] += not found and any(answer.startswith("200") for answer in subject)
+        return found
 
 
 def main() -> int:
@@ -112,7 +132,7 @@ def main() -> int:
     parser.add_argument("--envoy", help="also compare the traffic")
     parser.add_argument("--seed", type=int, default=1, help="the first seed")
     parser.add_argument("--cases", type=int, default=2000)
-    parser.add_argument("--seconds", type=float, default=7200, help="start no case after this time")
+    parser.add_argument("--seconds", type=float, default=7200, help="then start only the cases that a minimum needs")
     options, scratch = parser.parse_args(), isolate()
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     meshes = Mesh(options.consul, scratch / "consul", "127.0.1"), Mesh(options.curule, scratch / "curule", "127.0.2")
@@ -120,22 +140,17 @@ def main() -> int:
         start_apps()
         for mesh in meshes:
             mesh.start_proxies(options.envoy)
-    results: Counter[str] = Counter()
-    deadline = time.monotonic() + options.seconds
-    for seed in range(options.seed, options.seed + options.cases):
-        if time.monotonic() > deadline:
-            break
-        names, entries = case(seed)
-        if found := compare_chains(meshes, entries):
-            verdict = explanation(entries) or UNEXPLAINED
-        else:
-            verdict, found = compare_traffic(meshes, names, entries) if options.envoy else (EQUAL, [])
-        results[verdict] += 1
-        if verdict == UNEXPLAINED and results[verdict] <= SHOWN_MAX:
-            print(f"seed {seed}: {', '.join(names)}", *found[:4], sep="\n    ", flush=True)
-    for verdict, count in results.most_common():
-        print(f"{count:7} {verdict}")
-    return 1 if results[UNEXPLAINED] else 0
+
+    pairs = Pairs(meshes, has_proxies=bool(options.envoy))
+    try:
+        pairs.go(options.seed, options.cases, options.seconds)
+    finally:
+        faults = [fault for mesh in meshes for fault in mesh.crashes()] + pairs.faults
+        for name, count in pairs.counts.most_common():
+            print(f"{count:7} {name}")
+        print(f"{len(faults):7} faults", *faults[:SHOWN_MAX], sep="\n")
+
+    return 1 if faults else 0
 
 
 if __name__ == "__main__":
