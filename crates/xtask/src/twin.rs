@@ -2,6 +2,7 @@
 
 use std::ffi::OsStr;
 use std::path::absolute;
+use std::process::Command;
 
 use anyhow::Result;
 
@@ -9,9 +10,13 @@ use crate::moving::in_own_network;
 use crate::step::{Steps, run, succeeds};
 use crate::tally::Tally;
 
-pub(crate) const STEPS: usize = 5;
+pub(crate) const STEPS: usize = 7;
 
 pub(crate) fn check(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
+    steps.announce("the known differences from Consul are narrow and documented");
+    let unit_tests = ["-B", "-m", "unittest", "discover", "-s", "tests/twin/unit", "-t", "tests/twin"];
+    tally.run(Command::new("python3").args(unit_tests))?;
+
     let curule = absolute("target/debug/curule")?.into_os_string();
     let consul = std::env::var_os("CONSUL_ORACLE").filter(|path| !path.is_empty());
     let mut script = |name: &str, file: &str, programs: Option<&[&OsStr]>, flags: &str| -> Result<()> {
@@ -28,6 +33,7 @@ pub(crate) fn check(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
         }
         Ok(())
     };
+    script("the twin's checks find planted faults", "tests/twin/planted", Some(&[&curule]), "--buffer")?;
     let name = "a client agent answers like its server";
     script(name, "tests/twin/twin.py", Some(&[&curule, &curule]), "--paths --runs 4 --shrink 0")?;
     script(
