@@ -37,6 +37,13 @@ class WholeRestore(Fault):
             say(f"no restore: {problem}")
             self.saved = None
 
+    def verify(self) -> None:
+        """No other fault is in the way, so the run must have a restore to judge."""
+        if not self.saved:
+            with self.cluster.within(60, "an archive is saved") as patience:
+                self.saved = patience.until(self.save)
+                patience.until(self.mark)
+
     def save(self) -> Reply:
         return self.agents[0].api.must("GET", "snapshot", timeout=20)
 
