@@ -631,7 +631,10 @@ impl Delegate for Pool {
         let left: BTreeSet<&String> = all.left_members.iter().collect();
         for node in &left {
             let joined = all.status_times.get(*node).copied().unwrap_or_default();
-            self.leave_heard(now, &Leave { time: joined.next(), node: (*node).clone(), prune: false });
+            // The leave of an unknown member is over. Keeping its intent would show it as leaving when it returns.
+            if self.roster.get(node).is_some() {
+                self.leave_heard(now, &Leave { time: joined.next(), node: (*node).clone(), prune: false });
+            }
         }
         for (node, time) in &all.status_times {
             if !left.contains(node) {

@@ -74,10 +74,7 @@ fn left_and_failed_members_can_return() {
             world.run_for(Duration::from_secs(40));
             assert!(all_say(LEAVER, MemberStatus::Left)(&world), "seed {seed}");
             assert!(all_say(VICTIM, MemberStatus::Failed)(&world), "seed {seed}");
-            // Compat: one after the other. A member that learns of a leave through push/pull dates it one tick after
-            // the member's last status, as Consul does. If the return has that same tick, a member that learns
-            // of both in this order, for example a newly started one, sees the returned member as leaving for as long
-            // as it stays.
+            // The restarted member knows the other one only from a list of those that have left.
             world.restart(VICTIM);
             assert!(world.run_until(Duration::from_secs(60), World::all_agree), "seed {seed}");
             world.restart(LEAVER);

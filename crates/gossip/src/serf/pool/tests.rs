@@ -244,7 +244,7 @@ fn a_push_pull_brings_everything() {
     assert_eq!((pool.clock.time(), pool.events.clock.time(), pool.queries.clock.time()), (T(50), T(20), T(30)));
     assert_eq!(queued(&mut pool), [], "what came by push/pull is not gossiped");
     pool.joined(S, &node("later", 2, &[]), &mut vec![]);
-    assert_eq!(pool.roster.get("later").unwrap().status, MemberStatus::Leaving);
+    assert_eq!(pool.roster.get("later").unwrap().status, MemberStatus::Alive, "it has returned");
     // Merging again changes nothing.
     pool.out.clear();
     pool.merge_remote_state(S, &raw, true, &mut vec![]);
