@@ -129,16 +129,16 @@ impl Tally {
         )
     }
 
-    /// Copies the output as it arrives, and counts what its lines report.
+    /// Copies the output as it arrives, and counts what its lines report. A passed or skipped test shows as a dot.
     fn copy(&mut self, from: impl Read, to: &mut impl Write) -> std::io::Result<()> {
         let mut from = BufReader::new(from);
         let mut bytes = Vec::new();
         while from.read_until(b'\n', &mut bytes)? > 0 {
             let line = String::from_utf8_lossy(&bytes);
-            let is_passed_test = self.note_test(line.trim_end()).is_some();
+            let is_routine = self.note_test(line.trim_end()).is_some() || line.starts_with(SKIPPED);
             self.count(line.trim_end());
 
-            to.write_all(if is_passed_test { b"." } else { &bytes })?;
+            to.write_all(if is_routine { b"." } else { &bytes })?;
             to.flush()?;
             bytes.clear();
         }
@@ -248,10 +248,10 @@ mod tests {
     #[test]
     fn both_streams_count_and_a_failed_command_is_an_error() {
         let (mut tally, mut errors) = (Tally::default(), Vec::new());
-        let script = "echo 'test result: ok. 1 passed; 0 failed;'; echo 'SKIPPED a: b' >&2; exit 3";
+        let script = "echo 'test result: ok. 1 passed; 0 failed;'; echo 'SKIPPED a: b' >&2; echo why >&2; exit 3";
         let failure =
             tally.run_to(Command::new("sh").args(["-c", script]), Vec::new(), &mut errors).unwrap_err().to_string();
-        assert_eq!(errors, b"SKIPPED a: b\n");
+        assert_eq!(errors, b".why\n");
         assert!(failure.contains("exit status: 3"), "{failure}");
         assert_eq!(tally.counts(), "0 passed, 0 failed, 1 skipped");
     }
