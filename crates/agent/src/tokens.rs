@@ -321,6 +321,14 @@ impl Agent {
         self.cluster().authorizer(token).await
     }
 
+    /// Like `authorizer`, for a request that no other server can answer. It may wait until this server has its data.
+    pub async fn patient_authorizer(&self, token: &Secret) -> Result<Arc<dyn Authorizer>, Error> {
+        match self.cluster().server().filter(|_| !self.is_recovery_token(token)) {
+            Some(server) => server.resolve_after_start(token).await,
+            None => self.authorizer(token).await,
+        }
+    }
+
     /// Whether this is the agent's `acl.tokens.agent_recovery`.
     #[must_use]
     pub fn is_recovery_token(&self, token: &Secret) -> bool {

@@ -19,7 +19,7 @@ impl LocalServer {
     }
 
     /// Like [`LocalServer::resolve`]. A server that is still copying the leader's data waits before it refuses a token.
-    pub(crate) async fn resolve_after_start(&self, token: &Secret) -> Result<Arc<dyn Authorizer>, Error> {
+    pub async fn resolve_after_start(&self, token: &Secret) -> Result<Arc<dyn Authorizer>, Error> {
         let is_copying = !self.has_caught_up() && !self.relays() && self.leader().is_some();
 
         match self.resolve(token).await {

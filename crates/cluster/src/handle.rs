@@ -244,7 +244,7 @@ impl Cluster {
     /// Resolves a token, fetching it if necessary. Used for permission checks that this agent makes itself.
     pub async fn authorizer(&self, token: &Secret) -> Result<Arc<dyn Authorizer>, Error> {
         match &self.role {
-            Role::Server(server) => server.resolve_after_start(token).await,
+            Role::Server(server) => server.resolve(token).await,
             Role::Client { tokens, .. } => Box::pin(tokens.authorizer(self, token)).await,
             Role::OtherDatacenter(_) => self.with_own_token(token),
         }
