@@ -14,8 +14,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tempfile::TempDir;
 
-/// Long enough for several elections with the default timers.
-pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+/// With a longer one, the periodic syncs of gossip and anti-entropy would hide a lost update.
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_MIN: Duration = Duration::from_millis(10);
 /// Waiting tests must leave the cores to the others.
 const POLL_MAX: Duration = Duration::from_millis(200);

@@ -182,7 +182,7 @@ fn failover_skips_a_datacenter_that_is_down() {
 #[test]
 fn all_connections_between_servers_come_from_the_bind_address() {
     let start = |node: &str, address: &str, join: Option<&Agent>| {
-        let home = Home::durable().flag("-bootstrap-expect=2").config("performance { raft_multiplier = 1 }");
+        let home = Home::durable().flag("-bootstrap-expect=2");
         let home = home.flag(format!("-node={node}")).flag(format!("-bind={address}"));
         let home = home.config(&format!("retry_join = {:?}", Vec::from_iter(join.map(crate::fixture::lan))));
         let process = home.start_alone();
