@@ -6,7 +6,7 @@ use conformance::{Agent, Value};
 use state::Level;
 
 use crate::cluster_acl::{ACL, ROOT};
-use crate::harness::{Home, Process, wait_until};
+use crate::harness::{Home, Process, WAIT_TIMEOUT, wait_until, wait_within};
 use crate::tls::{Authority, STRICT};
 
 /// The default timeouts. Only news travels faster.
@@ -134,7 +134,8 @@ fn settle_at<'p>(level: Level, agents: impl Iterator<Item = &'p Process>) {
 
     for agent in &agents {
         let until = |what: &str, path: &str, holds: &dyn Fn(&Value) -> bool| {
-            wait_until(what, || {
+            // An agent whose token did not exist yet syncs again after 15 seconds.
+            wait_within(2 * WAIT_TIMEOUT, what, || {
                 let answer = agent.get(path).header("X-Consul-Token", ROOT).send();
                 answer.code == 200 && holds(&answer.json())
             });

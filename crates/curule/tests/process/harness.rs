@@ -18,7 +18,7 @@ use tempfile::TempDir;
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_MIN: Duration = Duration::from_millis(10);
 /// Waiting tests must leave the cores to the others.
-const POLL_MAX: Duration = Duration::from_millis(200);
+const POLL_MAX: Duration = Duration::from_millis(50);
 
 /// A data directory, configuration files and flags: what stays when an agent ends.
 pub(crate) struct Home {

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::fixture::{Fixture, all_know_the_leader, lan, leading};
 use crate::full_disk::{SMALL_DISK, can_mount, fill, inside};
-use crate::harness::{Home, Process, files_in, open_to_write, wait_until};
+use crate::harness::{Home, Process, WAIT_TIMEOUT, files_in, open_to_write, wait_until, wait_within};
 
 type Servers = Vec<(Home, Process)>;
 
@@ -176,7 +176,8 @@ fn running_server_replaces_a_damaged_file() {
     put(&agent, "k", "v");
     let segment = files_in(&home.data_dir().join("raft/log")).remove(0);
     damage(&segment);
-    wait_until("the segment is gone", || !segment.exists());
+    // The server verifies its files every 20 seconds.
+    wait_within(2 * WAIT_TIMEOUT, "the segment is gone", || !segment.exists());
     home.logged("a stored file is damaged");
     agent.crash();
     home.start().get("/v1/kv/k?raw").expect(200, "v");
