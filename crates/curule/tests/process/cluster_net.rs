@@ -2,44 +2,14 @@
 
 use conformance::Agent;
 
-use crate::fixture::{FAST, settle};
-use crate::harness::{Home, Process, wait_until};
-use crate::netns::{Net, Node, in_own_network};
+use crate::harness::wait_until;
+use crate::netns::in_own_network;
+use crate::upkeep::{Server, three_with};
 
 const CONFIG: &str = r#"
 performance { rpc_hold_timeout = "2s" }
-autopilot { cleanup_dead_servers = false }
+autopilot { cleanup_dead_servers = false, server_stabilization_time = "10s" }
 "#;
-
-struct Server {
-    node: Node,
-    process: Process,
-    _home: Home,
-}
-
-fn three(net: &Net) -> Vec<Server> {
-    let nodes: Vec<Node> = (1..=3).map(|number| net.node(number)).collect();
-    let first = nodes[0].address();
-    let servers: Vec<Server> = nodes
-        .into_iter()
-        .enumerate()
-        .map(|(at, node)| {
-            let home = Home::bare()
-                .config(FAST)
-                .config(CONFIG)
-                .flag("-server")
-                .flag("-bootstrap-expect=3")
-                .flag(format!("-node=s{at}"));
-            let data = home.data_dir();
-            let home = home.flag(format!("-data-dir={}", data.display())).flag("-retry-interval=1s");
-            let home = node.houses(home.flag(format!("-retry-join={first}")));
-            let process = home.start_alone();
-            Server { node, process, _home: home }
-        })
-        .collect();
-    settle(servers.iter().map(|server| &server.process));
-    servers
-}
 
 fn leads(agent: &Agent) -> bool {
     agent.get("/v1/agent/self").json()["Stats"]["consul"]["leader"] == "true"
@@ -63,7 +33,7 @@ fn write(agent: &Agent, key: &str, value: &str) -> bool {
 #[test]
 fn a_leader_that_is_cut_off_speaks_for_nobody() {
     in_own_network("cluster_net::a_leader_that_is_cut_off_speaks_for_nobody", |net| {
-        let servers = three(net);
+        let servers = three_with(net, CONFIG);
         let all: Vec<&Server> = servers.iter().collect();
         let old = leading(&all);
         assert!(write(&all[old].process, "a", "old"));
@@ -94,7 +64,7 @@ fn a_leader_that_is_cut_off_speaks_for_nobody() {
 #[test]
 fn lost_packets_lose_no_writes() {
     in_own_network("cluster_net::lost_packets_lose_no_writes", |net| {
-        let servers = three(net);
+        let servers = three_with(net, CONFIG);
         let all: Vec<&Server> = servers.iter().collect();
         for server in &all {
             server.node.lose(5);

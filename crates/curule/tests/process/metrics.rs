@@ -3,12 +3,12 @@
 use std::fs;
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
 use conformance::{Agent, Missing, Value, free_port, json, skipped};
 
 use crate::fixture::{Fixture, leading};
-use crate::harness::{Home, wait_until};
+use crate::harness::{Home, Process, wait_until};
 
 const TELEMETRY: &str = r#"telemetry { prometheus_retention_time = "5m" disable_hostname = true }"#;
 const DAY: f64 = 86_400.0;
@@ -106,29 +106,22 @@ fn example(name: &str) -> String {
 
 /// A Prometheus with the shipped configuration. It ends when this is dropped.
 struct Prometheus {
-    api: Agent,
-    leash: Child,
+    api: Process,
 }
 
 impl Prometheus {
     fn start(program: &Path, home: &Home, targets: &[String]) -> Self {
         let config = example("prometheus.yml").replace(r#"["127.0.0.1:8500"]"#, &format!("{targets:?}"));
         let config = config.replace("10s", "1s") + "global: { evaluation_interval: 1s }\n";
-        home.write("prometheus.yml", &config);
+        let file = home.write("prometheus.yml", &config);
         home.write("alerts.yml", &example("alerts.yml"));
         let address = SocketAddr::from(([127, 0, 0, 1], free_port()));
-        let leash = Command::new("sh")
-            .args(["-c", conformance::leash::SCRIPT, "leash", "log"])
-            .arg(program)
-            .args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"])
-            .arg(format!("--web.listen-address={address}"))
-            .current_dir(home.path())
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("there is a shell");
-        let prometheus = Prometheus { api: Agent::at(address, None), leash };
+
+        let mut command = Command::new(program);
+        command.arg("--config.file").arg(file).arg("--storage.tsdb.path").arg(home.data_dir());
+        command.arg(format!("--web.listen-address={address}"));
+
+        let prometheus = Prometheus { api: home.spawn(Agent::at(address, None), &command) };
         wait_until("Prometheus is ready", || {
             TcpStream::connect(address).is_ok() && prometheus.api.get("/-/ready").send().code == 200
         });
@@ -144,13 +137,6 @@ impl Prometheus {
             .expect("the result is a list")
             .iter()
             .any(|series| series["value"][1] != "NaN")
-    }
-}
-
-impl Drop for Prometheus {
-    fn drop(&mut self) {
-        // Waiting closes the leash's input first, which ends Prometheus.
-        let _ = self.leash.wait();
     }
 }
 
