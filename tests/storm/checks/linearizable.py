@@ -112,5 +112,6 @@ def judge(history: History) -> Iterator[Verdict | Unjudged]:
         if impossible:
             yield Verdict(impossible.rule, f"{key} is not linearizable: {impossible.violation}")
         else:
-            # A plain write fits any order, and a key that nobody has written proves nothing.
+            # Count only the requests whose result depends on a written value.
+            # Plain writes and reads of a missing key would also pass if the server stored nothing.
             yield from (Verdict(_rule_of(operation)) for operation in of_key if operation.expects)
