@@ -61,6 +61,8 @@ pub enum Contact {
 
 #[derive(Debug, Clone)]
 pub struct Answer {
+    /// The node ID of the server that has answered, if it was asked for it.
+    pub id: Option<String>,
     /// The address of the leader that it names; empty if it knows none.
     pub leader: String,
     pub clock: Option<Clock>,

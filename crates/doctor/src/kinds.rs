@@ -46,6 +46,7 @@ pub const ALL: &[&Kind] = &[
     &TOO_FEW_SERVERS,
     &SERVER_DOWN,
     &SERVER_UNREACHABLE,
+    &SERVER_REPLACED,
     &GOSSIP_BLOCKED,
     &SERVER_NOT_MEMBER,
     &SERVER_BEHIND,
@@ -188,6 +189,16 @@ pub(crate) const SERVER_UNREACHABLE: Kind = Kind {
     summary: "A server's RPC port does not answer",
     remedy: "Open the port in both directions, and check the certificates. If the process is paused or overloaded, \
              resume or restart it.",
+    manual: "docs/operate/doctor.md#ports",
+    is_logged_elsewhere: false,
+};
+
+pub(crate) const SERVER_REPLACED: Kind = Kind {
+    code: "server_replaced",
+    severity: Warning,
+    summary: "This agent has not joined a server that was rebuilt",
+    remedy: "Wait for the agent's next full sync of gossip, or run `curule join` on it with that server's address. \
+             The new servers may lack this agent's services until then.",
     manual: "docs/operate/doctor.md#ports",
     is_logged_elsewhere: false,
 };

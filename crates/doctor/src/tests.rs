@@ -16,7 +16,7 @@ fn healthy() -> Facts {
         let leader = (n == 1).then(|| LeaderFacts { level: 9, ..LeaderFacts::default() });
         let server = ServerFacts { leads: n == 1, peers: [1, 2, 3].map(peer).into(), leader, ..ServerFacts::default() };
         let facts = Ok(AgentFacts { server: Some(server), ..own.clone() });
-        let answer = Answer { leader: peer(1).address, clock: Some(Clock::default()), facts };
+        let answer = Answer { id: None, leader: peer(1).address, clock: Some(Clock::default()), facts };
         Server {
             id: peer(n).id,
             name: format!("s{n}"),
@@ -321,6 +321,27 @@ fn neither_of_two_clusters_is_called_foreign() {
     check("several_leaders", |facts| {
         server(facts, 1).peers.truncate(1);
         server(facts, 2).leads = true;
+    });
+}
+
+#[test]
+fn a_rebuilt_server_counts_although_gossip_has_its_old_id() {
+    let outdated = |server: &Server, gossip| {
+        let mut old = Server { id: format!("old-{}", server.id), gossip, ..server.clone() };
+        if let Contact::Answered(answer) = &mut old.contact {
+            answer.id = Some(server.id.clone());
+        }
+        old
+    };
+
+    check("server_replaced@s1 server_replaced@s2 server_replaced@s3", |facts| {
+        facts.servers = facts.servers.iter().map(|server| outdated(server, Gossip::Alive)).collect();
+    });
+    check("server_down@s3 server_down@10.0.0.3:8300", |facts| {
+        facts.servers[2] = outdated(&facts.servers[2], Gossip::Failed);
+    });
+    check("server_unreachable@old", |facts| {
+        facts.servers.insert(0, Server { name: "old".into(), ..outdated(&facts.servers[2], Gossip::Alive) });
     });
 }
 

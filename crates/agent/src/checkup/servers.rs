@@ -94,18 +94,15 @@ impl Agent {
             server
         });
         let calls: Vec<_> = calls.collect();
-        let mut servers = join_all(calls).await;
-        // A server that comes back under another name leaves its old entry behind.
-        let mut seen = std::collections::BTreeSet::new();
-        servers.retain(|server| seen.insert(server.id.clone()));
-        servers
+        join_all(calls).await
     }
 }
 
 /// Fills in the server in this process.
 pub(super) fn add_own(servers: &mut Vec<Server>, server: &LocalServer, facts: AgentFacts) {
     let leader = server.leader_address().unwrap_or_default();
-    let contact = Contact::Answered(Box::new(Answer { leader, clock: Some(Clock::default()), facts: Ok(facts) }));
+    let answer = Answer { id: None, leader, clock: Some(Clock::default()), facts: Ok(facts) };
+    let contact = Contact::Answered(Box::new(answer));
     let server::Config { node_id, node_name, address, .. } = server.config();
     match servers.iter_mut().find(|known| known.id == *node_id) {
         Some(known) => known.contact = contact,
@@ -150,14 +147,13 @@ async fn call(
     let leader = within(CONTACT_WAIT, prober.leader_named_by(tags.address)).await?;
     // The connection is open now, so its setup does not count towards the round trip.
     let time = if is_current { within(CLOCK_WAIT, ask_time(prober, tags.address)).await.ok() } else { None };
-    if let Some((other, _)) = time.as_ref().filter(|(id, _)| !id.eq_ignore_ascii_case(&tags.id)) {
-        return Err(format!("another server answers there, with the node ID {other}"));
-    }
+    let (id, clock) = time.unzip();
+
     let facts = match token {
         Ok(may) => within(FACTS_WAIT, prober.ask(tags.address, &EXAMINE, may)).await,
         Err(reason) => Err(reason),
     };
-    Ok(Answer { leader, clock: time.map(|(_, clock)| clock), facts })
+    Ok(Answer { id, leader, clock, facts })
 }
 
 async fn ask_time(prober: &Prober, address: SocketAddr) -> Result<(String, Clock), Error> {

@@ -4,6 +4,7 @@ mod agent;
 mod clients;
 mod clocks;
 mod histories;
+mod identities;
 mod leader;
 mod servers;
 
@@ -11,15 +12,16 @@ use std::cmp::Reverse;
 
 use wire::duration::GoDuration;
 
-use crate::facts::{AgentFacts, Answer, Contact, Facts, Gossip, Server, ServerFacts};
+use crate::facts::{AgentFacts, Answer, Contact, Facts, Server, ServerFacts};
 use crate::kinds::Kind;
 use crate::{Finding, Report, Status, Unchecked};
 
 /// Applies all rules.
 #[must_use]
 pub fn examine(facts: &Facts) -> Report {
-    let facts = &facts.without_old_names();
     let mut report = Report { datacenter: facts.datacenter.clone(), node: facts.node.clone(), ..Report::default() };
+    let facts = &identities::resolve(facts, &mut report);
+
     servers::check_quorum(facts, &mut report);
     servers::check_contacts(facts, &mut report);
     if let Some(own) = &facts.client {
@@ -98,16 +100,6 @@ impl Server {
 }
 
 impl Facts {
-    /// Gossip also lists a renamed server under its old name, as failed or left.
-    fn without_old_names(&self) -> Facts {
-        let alive = || self.servers.iter().filter(|server| server.gossip == Gossip::Alive);
-        let is_renamed = |old: &Server| alive().any(|server| server.id.eq_ignore_ascii_case(&old.id));
-
-        let mut facts = self.clone();
-        facts.servers.retain(|server| server.gossip == Gossip::Alive || !is_renamed(server));
-        facts
-    }
-
     fn server(&self, id: &str) -> Option<&Server> {
         self.servers.iter().find(|server| server.id.eq_ignore_ascii_case(id))
     }
