@@ -15,7 +15,7 @@ pub(super) const DISCARD_HISTORY: Command = Command {
     shape: "[options] -follow=IP:PORT",
     about: "Decides between two histories when `{name} doctor` reports histories_differ. Run it against\neach server \
             that shall give up its history. That server sets its files aside, and copies the\ndata of the other \
-            side. If it has no leader and does not know your token, use its\nacl.tokens.agent_recovery.",
+            side. If it is alone or has no leader, and does not know your token, use its\nacl.tokens.agent_recovery.",
     flags: &[&[Flag::new("follow", Kind::Text, "RPC address of a server whose history stays.")], CLIENT],
     run: Some(discard_history),
 };

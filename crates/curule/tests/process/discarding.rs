@@ -7,7 +7,7 @@ use conformance::{Agent, Value, json};
 
 use crate::cluster_acl::{ACL, ROOT, token};
 use crate::commands::run;
-use crate::fixture::{Fixture, RECOVERY, client, lan, leading, server};
+use crate::fixture::{Fixture, RECOVERY, client, lan, leading, server, server_home};
 use crate::harness::{Home, Process, files_in, wait_until};
 
 const TOKEN: &str = "X-Consul-Token";
@@ -86,7 +86,6 @@ struct Split {
 
 /// One server is recovered alone and takes the key `stray`, while the others take `kept`. It then restarts beside them.
 fn split(mut working: Vec<(Home, Process)>) -> Split {
-    wait_until("the cluster has its feature level", || working.iter().any(|(home, _)| home.log().contains("is now 9")));
     put(&working[0].1, "common");
     let (home, stray) = working.remove((leading(&working) + 1) % 3);
     wait_until("the follower has the key", || has(&stray, "common"));
@@ -172,6 +171,34 @@ fn a_server_without_a_leader_checks_the_token_itself() {
     assert!(discard(&stray, &writer, &rpc_address(&stray)).1.contains("is not a server with another history"));
 
     assert_eq!(discard(&stray, RECOVERY, &follow).0, 0);
+    wait_until("it has the other history", || has(&stray, "kept") && !has(&stray, "stray"));
+}
+
+#[test]
+fn a_server_that_has_bootstrapped_alone_accepts_its_recovery_token() {
+    let mut working =
+        Fixture::servers(3).acls().config("autopilot { cleanup_dead_servers = false }").start_for_faults();
+    put(&working[0].1, "kept");
+    let (_lost_home, lost) = working.remove((leading(&working) + 1) % 3);
+    let port = rpc_address(&lost).replace("127.0.0.1:", "-server-port=");
+    lost.crash();
+
+    let own_token = "77777777-2222-3333-4444-555555555555";
+    let flags = ["-bootstrap-expect=1", "-retry-join=127.0.0.1:1", &port];
+    let stray = server_home("empty", &ACL.replace(ROOT, own_token), &flags).start_alone();
+    wait_until("it takes a write", || stray.put("/v1/kv/stray", "v").header(TOKEN, own_token).send().code == 200);
+
+    let (_, leader) = &working[leading(&working)];
+    let follow = rpc_address(leader);
+    await_cause(&stray, RECOVERY, "histories_differ", &format!("-follow={follow}"));
+    await_cause(leader, ROOT, "histories_differ", &format!("-follow={follow}"));
+
+    assert!(discard(leader, RECOVERY, &rpc_address(&stray)).1.contains("403"));
+    assert!(discard(&stray, ROOT, &follow).1.contains("403"));
+    assert_eq!(discard(&stray, RECOVERY, &follow).0, 0);
+
+    let join = format!("/v1/agent/join/{}", lan(leader));
+    wait_until("it joins", || stray.put(join.clone(), "").header(TOKEN, RECOVERY).send().code == 200);
     wait_until("it has the other history", || has(&stray, "kept") && !has(&stray, "stray"));
 }
 

@@ -5,6 +5,7 @@
 use std::net::SocketAddr;
 
 use acl::{Need, Resource};
+use server::{Server, TroubleKind};
 
 use crate::Api;
 use crate::http::{Caller, Facts, Failure, Guard, Reply, Request, Route};
@@ -15,7 +16,9 @@ pub(super) fn route() -> Route {
     Route {
         pattern: "/v1/operator/raft/discard-history",
         methods: &["PUT"],
-        guard: Guard::Handler("operator:write; or the recovery token, if the server has no leader or is behind"),
+        guard: Guard::Handler(
+            "operator:write; or the recovery token, if the server has no leader, is behind, or is alone with its history",
+        ),
         facts: Facts::PLAIN.writing_only_with(&[("PUT", "follow")]),
         handler: |api, req, caller| Box::pin(discard_history(api, req, caller)),
     }
@@ -25,9 +28,7 @@ async fn discard_history(api: &Api, req: &mut Request, caller: &Caller) -> Resul
     let server = api.cluster.server().filter(|_| caller.elsewhere.is_none());
     let server = server.ok_or_else(|| Failure::bad_request(NOT_FORWARDED))?;
 
-    // Such a server may lack every token that the operator has, and cannot get a new one.
-    let is_stranded = !server.has_caught_up() || server.leader().is_none();
-    if !(is_stranded && caller.may.secret().is_some_and(|token| api.agent.is_recovery_token(token))) {
+    if !(is_stranded(server) && caller.may.secret().is_some_and(|token| api.agent.is_recovery_token(token))) {
         caller.may.require(Need::write(Resource::Operator))?;
     }
 
@@ -37,4 +38,11 @@ async fn discard_history(api: &Api, req: &mut Request, caller: &Caller) -> Resul
 
     server.discard_history(&follow.to_string()).await.map_err(cluster::Error::from)?;
     Ok(Reply::json(&true))
+}
+
+/// Such a server may lack every token that the operator has.
+fn is_stranded(server: &Server) -> bool {
+    let has_rival = server.troubles().iter().any(|trouble| trouble.kind == TroubleKind::HistoriesDiffer);
+
+    !server.has_caught_up() || server.leader().is_none() || has_rival && !server.has_peers()
 }
