@@ -2,6 +2,8 @@
 //!
 //! Timers are calm, so a busy machine causes no election and no false failure. A test that waits for one asks for [`FAST`].
 
+use std::convert::identity;
+
 use conformance::{Agent, Value};
 use state::Level;
 
@@ -36,6 +38,7 @@ pub(crate) struct Fixture<'a> {
     configs: Vec<&'a str>,
     authority: Option<&'a Authority>,
     level: Option<Level>,
+    adapt_server: Option<&'a dyn Fn(Home) -> Home>,
 }
 
 /// A cluster whose servers get no faults. If it has an election, the test fails when this is dropped.
@@ -72,6 +75,11 @@ impl<'a> Fixture<'a> {
         Fixture { level: Some(level), ..self }
     }
 
+    /// For settings that differ between the servers, such as ports.
+    pub(crate) fn each_server(self, adapt: &'a dyn Fn(Home) -> Home) -> Self {
+        Fixture { adapt_server: Some(adapt), ..self }
+    }
+
     pub(crate) fn start(self) -> Cluster {
         let mut servers = self.start_all();
         let clients = servers.split_off(self.servers);
@@ -85,13 +93,15 @@ impl<'a> Fixture<'a> {
         self.start_all()
     }
 
-    fn start_all(&self) -> Vec<Member> {
+    /// Keeps the timers as they are, and allows elections. The servers come first.
+    pub(crate) fn start_all(&self) -> Vec<Member> {
         let expect = format!("-bootstrap-expect={}", self.servers);
         let mut members: Vec<Member> = Vec::new();
 
         for number in 1..=self.servers {
             let home = server_home(&format!("s{number}"), "", &[&expect]);
             let home = joining(home, members.first().map(|(_, first)| first));
+            let home = self.adapt_server.unwrap_or(&identity)(home);
             members.push(started(self.configure(home, "server")));
         }
         for number in 1..=self.clients {

@@ -108,15 +108,6 @@ fn await_saved(home: &Home, answers: usize) {
     wait_until("the answers are saved", || String::from_utf8_lossy(&file()).matches("expires").count() >= answers);
 }
 
-/// Stops the loop of another thread, also if the test fails.
-struct Stop<'a>(&'a AtomicBool);
-
-impl Drop for Stop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
 #[test]
 fn no_lookup_fails_and_none_keeps_a_dead_instance() {
     let servers = Fixture::servers(3).start_for_faults();
@@ -133,7 +124,7 @@ fn no_lookup_fails_and_none_keeps_a_dead_instance() {
     assert_eq!(asker.dig("web.service.consul", "A").edns(1232).ask().options, [0; 0]);
     let is_done = AtomicBool::new(false);
     let _homes = std::thread::scope(|scope| {
-        let _stop = Stop(&is_done);
+        let _stop = conformance::cleanup(|| is_done.store(true, Ordering::Relaxed));
         scope.spawn(|| {
             for _ in (0..100_000).take_while(|_| !is_done.load(Ordering::Relaxed)) {
                 assert!(by_dns(&asker, "web.service.consul").contains('3'));

@@ -5,7 +5,7 @@ use std::process::Command;
 use conformance::{Agent, free_port};
 use serde_json::{Value, json};
 
-use crate::fixture::{all_know_the_leader, client, leading, server};
+use crate::fixture::{Fixture, leading};
 use crate::harness::{Home, Process, wait_until};
 
 /// The management token of the tests that use ACLs.
@@ -170,18 +170,9 @@ fn bad_tokens_change_nothing() {
 #[test]
 fn each_side_follows_the_leader_of_the_other() {
     let three = || {
-        let mut servers: Vec<(Home, Process)> = Vec::new();
-        for node in ["s1", "s2", "s3"] {
-            let port = format!("-grpc-tls-port={}", free_port());
-            let others: Vec<_> = servers.iter().map(|(_, process)| process).take(1).collect();
-            servers.push(server(node, "", &["-bootstrap-expect=3", &port], &others));
-        }
-        all_know_the_leader(&servers);
-        let client = client("c", "", &servers);
-        wait_until("all servers are in the catalog", || {
-            let answer = client.1.get("/v1/catalog/service/consul").send();
-            answer.code == 200 && answer.json()[2].is_object()
-        });
+        let with_port = |home: Home| home.flag(format!("-grpc-tls-port={}", free_port()));
+        let mut servers = Fixture::servers(3).each_server(&with_port).clients(1).start_for_faults();
+        let client = servers.remove(3);
         (servers, client)
     };
     let ((mut near_servers, (_near_home, near)), (mut far_servers, (_far_home, far))) = (three(), three());

@@ -265,20 +265,14 @@ fn empty_server_that_would_bootstrap_joins_the_cluster() {
 }
 
 fn on_small_disks(size: &str) -> Servers {
-    let mut servers: Servers = Vec::new();
-    for node in ["s1", "s2", "s3"] {
-        let mut home = crate::fixture::server_home(node, "", &["-bootstrap-expect=3"]);
+    let mount = |home: Home| {
         fs::create_dir_all(home.data_dir()).expect("the directory is ours");
         let data = home.data_dir().display().to_string();
-        home = home.under(&["unshare", "-rm", "sh", "-c", SMALL_DISK, "small-disk", &data, size]);
-        servers.push(if servers.is_empty() {
-            let process = home.start_alone();
-            (home, process)
-        } else {
-            rejoin(home, &servers)
-        });
-    }
-    servers
+        home.under(&["unshare", "-rm", "sh", "-c", SMALL_DISK, "small-disk", &data, size])
+    };
+
+    // These tests move the leader, but their large writes need calm timers.
+    Fixture::servers(3).each_server(&mount).start_all()
 }
 
 #[test]
@@ -292,7 +286,6 @@ fn archive_that_does_not_fit_is_refused_with_the_cause() {
     let archive = source.get("/v1/snapshot").status(200).body;
     let servers = on_small_disks("size=16m");
     put(&servers[0].1, "kept", "v");
-    wait_until("the cluster has its feature level", || servers.iter().any(|(home, _)| home.log().contains("is now 9")));
     let refusal = servers[leading(&servers)].1.put("/v1/snapshot", archive).status(500);
     assert!(refusal.text().contains("no space"), "{}", refusal.text());
     put(&servers[0].1, "next", "v");

@@ -6,7 +6,7 @@ use std::process::Command;
 use nix::sys::signal::Signal;
 
 use crate::datacenters;
-use crate::fixture::CALM;
+use crate::fixture::{CALM, Fixture};
 use crate::harness::{Home, Process, wait_until};
 
 /// Enables all peer verification.
@@ -81,17 +81,13 @@ fn reads(agent: &Process, key: &str) -> bool {
 #[test]
 fn agents_without_a_valid_certificate_are_rejected() {
     let (ours, theirs) = (Authority::new(), Authority::new());
-    let strict = ours.config("server", STRICT);
-    let mut servers: Vec<(Home, Process)> = Vec::new();
-    for node in ["s1", "s2", "s3"] {
-        let other = servers.first().map(|(_, process)| process);
-        let next = agent(node, &["-server", "-bootstrap-expect=3"], &strict, other);
-        servers.push(next);
-    }
+    let cluster = Fixture::servers(3).clients(1).tls(&ours).start();
+    let servers = &cluster.servers;
     let first = &servers[0].1;
-    let (_client_home, client) = agent("c1", &[], &ours.config("client", STRICT), Some(first));
-    wait_until("the cluster takes a write through its client", || client.put("/v1/kv/a", "1").send().code == 200);
-    for (_, server) in &servers {
+    let client = &cluster.clients[0].1;
+
+    client.put("/v1/kv/a", "1").status(200);
+    for (_, server) in servers {
         wait_until("it is replicated", || server.get("/v1/kv/a?stale").send().code == 200);
     }
     let members = first.get("/v1/agent/members").json();
@@ -115,7 +111,7 @@ fn agents_without_a_valid_certificate_are_rejected() {
 
     // Agents reload certificates from a new CA one by one.
     ours.renew();
-    for agent in servers.iter().map(|(_, process)| process).chain([&client]) {
+    for agent in servers.iter().map(|(_, process)| process).chain([client]) {
         agent.signal(Signal::SIGHUP);
     }
     let (_late_home, late) = agent("c4", &[], &ours.config("client", STRICT), Some(first));
