@@ -96,6 +96,12 @@ struct World {
 
 /// Runs one seed; the error names the violated invariant.
 pub fn run(seed: u64, reads: Reads) -> Result<Figures, String> {
+    let mut world = after_steps(seed, reads)?;
+    world.settle()?;
+    Ok(world.figures)
+}
+
+fn after_steps(seed: u64, reads: Reads) -> Result<World, String> {
     let mut world = World {
         dice: StdRng::seed_from_u64(seed),
         reads,
@@ -119,8 +125,7 @@ pub fn run(seed: u64, reads: Reads) -> Result<Figures, String> {
             world.revoked_tokens_stay_away()?;
         }
     }
-    world.settle()?;
-    Ok(world.figures)
+    Ok(world)
 }
 
 impl World {
@@ -322,6 +327,10 @@ impl World {
                 }
             }
         }
+        self.has_converged()
+    }
+
+    fn has_converged(&self) -> Result<(), String> {
         for table in Table::copied(true, true) {
             let (here, there) = (table.rows(&self.copy.state), table.rows(&self.primary.state));
             if here.digest() != there.digest() {
@@ -392,4 +401,31 @@ fn changes(table: Table, here: &State, listed: &State, fetched: &State) -> (Vec<
     });
     let plan = table.plan(here, difference.surplus.clone(), objects.collect(), true);
     (plan.commands, plan.problems)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Reads, State, World, after_steps};
+
+    #[track_caller]
+    fn check(breach: &str, plant: impl FnOnce(&mut World)) {
+        let mut world = after_steps(1, Reads::Leader).unwrap();
+        world.settle().unwrap();
+
+        plant(&mut world);
+        let found = world.has_converged().unwrap_err();
+        assert!(found.contains(breach), "{found}");
+    }
+
+    #[test]
+    fn each_breach_is_noticed() {
+        let missing = || [("x".to_owned(), "y".to_owned())];
+
+        check("differ", |world| world.copy.state = State::default());
+        check("the local token x is gone", |world| world.local.extend(missing()));
+        check("the local auth method x", |world| world.local_methods.extend(missing()));
+        check("is still valid", |world| world.revoked.extend(world.tokens.pop_first()));
+        check("the acknowledged token x", |world| world.tokens.extend(missing()));
+        check("the acknowledged policy x", |world| world.policies.extend(missing()));
+    }
 }

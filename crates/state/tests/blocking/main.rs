@@ -143,3 +143,25 @@ fn a_changed_answer_wakes_its_watcher_with_a_higher_index() {
     let unchanged: Vec<String> = unchanged.into_iter().map(|at| queries[at].name()).collect();
     assert!(unchanged.is_empty(), "no command has changed these answers:\n{}", unchanged.join("\n"));
 }
+
+#[test]
+fn each_broken_promise_is_noticed() {
+    let query: state::kv::KvGet = decode(serde_json::json!({"Key": "never/written"}));
+    let mut state = commands::first_state();
+    let command = commands::Dice::new(1).command(&state);
+    let applied = state.apply(Index(state.applied().0 + 1), command);
+
+    let absent = || query.respond(&state, &AllowAll).found.expect("a missing key is no error").1;
+    let changed = || Box::new("another answer") as Box<dyn Any>;
+    let asleep = || Some(ReadSet::default());
+
+    for (seen, found, fault) in [
+        (asleep(), None, "it fails now, and its watcher sleeps"),
+        (asleep(), Some((Index(6), changed())), "its answer has changed, and its watcher sleeps"),
+        (None, Some((Index(5), changed())), "its answer has changed, and its index has not risen"),
+        (None, Some((Index(4), absent())), "its index has fallen"),
+    ] {
+        let mut watcher = Watcher { last: Some((Index(5), absent())), seen };
+        assert_eq!(watcher.follow(&query, Response { found, seen: ReadSet::default() }, &applied), Err(fault));
+    }
+}
