@@ -3,6 +3,7 @@
 A majority keeps the data: an episode has one of these faults, on a minority, and ends when all servers have caught up.
 """
 
+import json
 import re
 import shutil
 import time
@@ -11,6 +12,8 @@ from pathlib import Path
 from agent import Agent
 from faults.fault import MINORITY, Fault
 from history import Call, DataLoss, now, say
+
+FLIPPED_BIT = 0x10
 
 
 class DataFault(Fault):
@@ -56,7 +59,20 @@ def flip(file: Path, offset: int) -> None:
         opened.seek(offset)
         [byte] = opened.read(1)
         opened.seek(offset)
-        opened.write(bytes([byte ^ 0x10]))
+        opened.write(bytes([byte ^ FLIPPED_BIT]))
+
+
+def breaking_offsets(file: Path) -> list[int]:
+    """Where a flip leaves invalid JSON. These files have no checksum, so other flips look like an operator's edit."""
+    text = file.read_bytes()
+    offsets = []
+
+    for offset, byte in enumerate(text):
+        try:
+            json.loads(text[:offset] + bytes([byte ^ FLIPPED_BIT]) + text[offset + 1 :])
+        except ValueError:
+            offsets.append(offset)
+    return offsets
 
 
 class DamagedData(DataFault):
@@ -97,7 +113,8 @@ class DamagedData(DataFault):
         found = sorted(file for pattern in patterns for file in agent.data.glob(pattern))
         if files := [file for file in found if file.is_file() and file.stat().st_size]:
             file = self.rng.choice(files)
-            flip(file, self.rng.randrange(file.stat().st_size))
+            is_json = file.parent.name in ("services", "checks")
+            flip(file, self.rng.choice(breaking_offsets(file) if is_json else range(file.stat().st_size)))
 
 
 class OldData(DataFault):
