@@ -1,5 +1,7 @@
 //! Single rules of the owner. `sim` has overlapping requests and faults at random.
 
+mod timers;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +12,7 @@ use state::catalog::{CatalogNodeServiceList, Node, NodeQuery};
 use state::health::HealthNodeChecks;
 use state::{Index, Query, ReadSet, State};
 
-use super::{Effect, Input, Owner, Request, Run};
+use super::{Effect, Input, Notice, Owner, Request, Run};
 use crate::change::Change;
 use crate::check::{Status, Verdict};
 use crate::store::files::{Content, FileId, StoredStatus};
@@ -33,6 +35,7 @@ struct Rig {
     started: Vec<Run>,
     answers: BTreeMap<u64, String>,
     tickets: u64,
+    notices: Vec<Notice>,
 }
 
 fn settings() -> Settings {
@@ -79,6 +82,7 @@ impl Rig {
             started: Vec::new(),
             answers: BTreeMap::new(),
             tickets: 0,
+            notices: Vec::new(),
         };
         rig.restart(settings, |_| {});
         rig.writes.clear();
@@ -161,7 +165,8 @@ impl Rig {
                     if matches!(applied, state::Outcome::Failed(_)) { Outcome::Rejected } else { Outcome::Done };
                 return Some(Input::Written { number: call.number, outcome });
             }
-            Effect::Stop { .. } | Effect::StoreStatus { .. } | Effect::Log(_) => {}
+            Effect::Log(notice) => self.notices.push(notice),
+            Effect::Stop { .. } | Effect::StoreStatus { .. } => {}
         }
         None
     }
@@ -347,6 +352,11 @@ fn a_restart_takes_a_missing_or_worse_status_from_the_catalog() {
         (rig.listed(), rig.take_writes()),
         ("db ok web db-ttl=critical ok-ttl=passing tcp=passing".into(), vec![])
     );
+    assert!(rig.started[1].is_urgent, "the status from the catalog may be old");
+
+    rig.disk_fault = None;
+    rig.restart(settings(), |_| {});
+    assert_eq!(rig.statuses["db-ttl"].status, "critical");
 }
 
 #[test]
@@ -420,4 +430,84 @@ fn leaving_maintenance_removes_a_check_that_only_the_catalog_has() {
     assert_eq!(rig.listed(), "web _service_maintenance:web=critical");
     assert_eq!(rig.ask(Change::LeaveMaintenance { service_id }), "ok");
     assert_eq!(rig.listed(), "web");
+}
+
+#[test]
+fn the_versions_count_what_has_changed() {
+    let mut rig = Rig::new();
+    let mut changes = |change| {
+        let before = (rig.owner.version(), rig.owner.services_version());
+        rig.ask(change);
+        (rig.owner.version() > before.0, rig.owner.services_version() > before.1)
+    };
+
+    assert_eq!(changes(with_ttl("web")), (true, true));
+    assert_eq!(changes(beat("web-ttl", Status::Passing, "")), (true, false));
+    assert_eq!(changes(deregister("web")), (true, true));
+}
+
+#[test]
+fn the_first_status_of_a_ttl_check_is_stored_until_the_check_goes() {
+    let mut rig = Rig::new();
+    let passing = |id| json!({"Name": id, "Check": {"CheckID": id, "TTL": "1h", "Status": "passing"}});
+    rig.ask(register(passing("web")));
+    rig.ask(reload(json!([passing("configured")])));
+    rig.ask(with_ttl("critical"));
+    assert!(rig.statuses.keys().eq(["web"]), "{:?}", rig.statuses);
+
+    rig.ask(deregister("web"));
+    assert!(rig.statuses.is_empty());
+}
+
+#[test]
+fn a_registration_is_not_acknowledged_while_its_file_is_in_doubt() {
+    let mut rig = Rig::new();
+    let web = |port: u16| register(json!({"Name": "web", "Port": port}));
+    rig.ask(web(1));
+    rig.disk_fault = Some(None);
+    rig.ask(web(2));
+    rig.input(Input::Committed(Err(Failure { reason: "broken".into(), may_persist: true })));
+
+    assert_eq!(rig.ask(web(1)), "waits", "the disk may have the refused port");
+}
+
+#[test]
+fn the_queue_for_the_disk_has_a_limit() {
+    let mut rig = Rig::new();
+    rig.disk_fault = Some(None);
+    rig.ask(with_ttl("web"));
+
+    let refusal = (0..10_000).map(|_| rig.ask(with_ttl("db"))).find(|answer| answer != "waits");
+    assert_eq!(refusal.as_deref(), Some("failed to persist: too many changes are waiting for the disk"));
+}
+
+#[test]
+fn a_failing_disk_is_logged_once_and_recovers_only_with_a_new_file() {
+    let mut rig = Rig::new();
+    rig.ask(with_ttl("old"));
+    rig.disk_fault = Some(Some("full"));
+    for id in ["a", "b", "c"] {
+        rig.ask(with_ttl(id));
+    }
+
+    rig.disk_fault = None;
+    rig.ask(deregister("old"));
+    assert_eq!(rig.notices, [Notice::DiskFailed { reason: "full".into() }]);
+
+    rig.ask(with_ttl("a"));
+    assert_eq!(rig.notices[1..], [Notice::DiskRecovered]);
+}
+
+#[test]
+fn a_removal_gets_its_own_commit_after_one_with_new_files_has_failed() {
+    let mut rig = Rig::new();
+    rig.ask(with_ttl("web"));
+    rig.disk_fault = Some(Some("full"));
+    rig.ask(Change::EnterMaintenance { service_id: None, reason: String::new(), token: String::new() });
+    rig.disk_fault = Some(None);
+    rig.ask(deregister("web"));
+
+    rig.disk_fault = None;
+    rig.input(Input::Committed(Err(Failure { reason: "full".into(), may_persist: false })));
+    assert_eq!((rig.answer(rig.tickets), rig.files.len()), ("ok".into(), 0));
 }

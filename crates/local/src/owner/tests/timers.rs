@@ -1,0 +1,87 @@
+//! What the owner does without an input. It is woken only at the deadlines that it names.
+
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::{Rig, beat, deregister, register, settings, with_ttl};
+use crate::Settings;
+use crate::check::Status;
+use crate::owner::Input;
+
+impl Rig {
+    fn idle(&mut self, seconds: u64) {
+        let end = self.now.uptime + Duration::from_secs(seconds);
+
+        while let Some(deadline) = self.owner.deadline().filter(|deadline| *deadline <= end) {
+            assert!(deadline > self.now.uptime, "the owner would spin");
+            self.now.uptime = deadline;
+            self.pass(0);
+        }
+        self.now.uptime = end;
+    }
+}
+
+#[test]
+fn a_ttl_expires_on_time_and_a_registration_restarts_it() {
+    let mut rig = Rig::new();
+    let web = || register(json!({"Name": "web", "Check": {"CheckID": "c", "TTL": "7s"}}));
+    rig.ask(web());
+    rig.ask(beat("c", Status::Passing, ""));
+    rig.idle(6);
+
+    rig.ask(web());
+    rig.idle(6);
+    assert_eq!(rig.listed(), "web c=passing");
+    rig.idle(1);
+    assert_eq!((rig.listed(), &*rig.statuses["c"].status), ("web c=critical".into(), "critical"));
+
+    rig.idle(100);
+    assert_eq!(rig.notices.len(), 1, "it expires once");
+}
+
+#[test]
+fn a_critical_service_is_reaped_but_not_while_a_registration_is_stored() {
+    let mut rig = Rig::new();
+    let check = json!({"CheckID": "c", "TTL": "1h", "DeregisterCriticalServiceAfter": "80s"});
+    rig.ask(register(json!({"Name": "web", "Check": check})));
+    rig.idle(85);
+
+    rig.disk_fault = Some(None);
+    rig.ask(register(json!({"Name": "db"})));
+    rig.idle(10);
+    assert_eq!(rig.listed(), "web c=critical");
+
+    rig.disk_fault = None;
+    rig.input(Input::Committed(Ok(())));
+    assert_eq!(rig.listed(), "db");
+}
+
+#[test]
+fn a_hung_commit_is_given_up_and_its_files_are_written_later() {
+    let mut rig = Rig::new();
+    rig.ask(with_ttl("web"));
+    rig.disk_fault = Some(None);
+    rig.ask(deregister("web"));
+    rig.idle(19);
+    assert_eq!((rig.answer(rig.tickets), rig.owner.backlog().unstored_files), ("waits".into(), 2));
+
+    rig.idle(1);
+    assert!(rig.answer(rig.tickets).contains("has not answered"));
+
+    rig.disk_fault = None;
+    rig.input(Input::Committed(Ok(())));
+    rig.idle(5);
+    assert_eq!((rig.files.len(), rig.owner.backlog().unstored_files), (0, 0));
+}
+
+#[test]
+fn a_stored_removal_is_deleted_once_the_catalog_has_it() {
+    let mut rig = Rig::with(Settings { has_acls: true, ..settings() });
+    rig.ask(with_ttl("web"));
+    rig.ask(deregister("web"));
+    assert!(!rig.files.is_empty());
+
+    rig.idle(5);
+    assert!(rig.files.is_empty());
+}
