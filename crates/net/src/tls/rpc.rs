@@ -14,7 +14,7 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::client::{ResolvesClientCert, verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, DigitallySignedStruct, RootCertStore, ServerConnection, SignatureScheme};
+use rustls::{CertificateError, DigitallySignedStruct, ServerConnection, SignatureScheme};
 use rustls_webpki::KeyUsage;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -333,13 +333,11 @@ impl Rules {
 #[derive(Debug)]
 pub(super) struct AnyName {
     by_name: GoVerifier,
-    authorities: RootCertStore,
 }
 
 impl AnyName {
     pub(super) fn new(by_name: GoVerifier) -> AnyName {
-        let authorities = issuers::anchors(&by_name.roots);
-        AnyName { by_name, authorities }
+        AnyName { by_name }
     }
 }
 
@@ -352,13 +350,24 @@ impl ServerCertVerifier for AnyName {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let (roots, algorithms) = (&self.authorities, self.by_name.algorithms.all);
+        let anchors = &self.by_name.anchors;
+        let algorithms = self.by_name.algorithms.all;
         let intermediates = &issuers::among(intermediates);
         let verdict = match Version1::parse(end_entity) {
-            Some(old) => old.verify(KeyUsage::server_auth(), roots, intermediates, now, algorithms),
+            Some(old) => old.verify(KeyUsage::server_auth(), anchors, intermediates, now, algorithms),
             None => {
                 let certificate = ParsedCertificate::try_from(end_entity)?;
-                verify_server_cert_signed_by_trust_anchor(&certificate, roots, intermediates, now, algorithms)
+                let verdict = verify_server_cert_signed_by_trust_anchor(
+                    &certificate,
+                    &anchors.store,
+                    intermediates,
+                    now,
+                    algorithms,
+                );
+                if verdict.is_ok() {
+                    anchors.confirm(end_entity, intermediates, KeyUsage::server_auth(), now, algorithms)?;
+                }
+                verdict
             }
         };
         if may_be_root(&verdict) {

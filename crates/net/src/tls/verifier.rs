@@ -21,6 +21,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::ExtendedKeyUsage;
 use x509_parser::time::ASN1Time;
 
+use super::issuers::Anchors;
 use super::version_1::{Version1, readable};
 use super::{SettingsError, issuers};
 use crate::dial::is_domain_name;
@@ -31,6 +32,7 @@ pub(super) struct GoVerifier {
     /// Absent if no root may issue certificates.
     webpki: Option<Arc<WebPkiServerVerifier>>,
     pub(super) roots: Vec<CertificateDer<'static>>,
+    pub(super) anchors: Anchors,
     pub(super) algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -39,17 +41,17 @@ impl GoVerifier {
         roots: Vec<CertificateDer<'static>>,
         provider: Arc<CryptoProvider>,
     ) -> Result<GoVerifier, SettingsError> {
-        let store = issuers::anchors(&roots);
+        let anchors = Anchors::new(&roots);
         let algorithms = provider.signature_verification_algorithms;
-        let webpki = if store.is_empty() {
+        let webpki = if anchors.store.is_empty() {
             None
         } else {
-            let built = WebPkiServerVerifier::builder_with_provider(Arc::new(store), provider)
+            let built = WebPkiServerVerifier::builder_with_provider(Arc::clone(&anchors.store), provider)
                 .build()
                 .map_err(|error| SettingsError::Identity(error.to_string()))?;
             Some(built)
         };
-        Ok(GoVerifier { webpki, roots, algorithms })
+        Ok(GoVerifier { webpki, roots, anchors, algorithms })
     }
 }
 
@@ -68,6 +70,9 @@ impl ServerCertVerifier for GoVerifier {
             Some(webpki) => webpki.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now),
             None => Err(without_issuer(end_entity, now)),
         };
+        if verdict.is_ok() {
+            self.anchors.confirm(end_entity, intermediates, KeyUsage::server_auth(), now, self.algorithms.all)?;
+        }
         // rustls refuses a certificate that is marked as an authority before it checks the name. Go checks the name
         // first, then the chain, and accepts a certificate that is itself a root.
         if !may_be_root(&verdict) {
@@ -111,7 +116,7 @@ pub(super) struct GoClientVerifier {
     /// The names of all roots. A client chooses its certificate by them.
     hints: Vec<DistinguishedName>,
     roots: Vec<CertificateDer<'static>>,
-    store: Arc<RootCertStore>,
+    anchors: Anchors,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -123,15 +128,15 @@ impl GoClientVerifier {
         let mut trusted = RootCertStore::empty();
         trusted.add_parsable_certificates(roots.iter().cloned());
 
-        let store = Arc::new(issuers::anchors(&roots));
+        let anchors = Anchors::new(&roots);
         let algorithms = provider.signature_verification_algorithms;
-        let webpki = match WebPkiClientVerifier::builder_with_provider(Arc::clone(&store), provider).build() {
+        let webpki = match WebPkiClientVerifier::builder_with_provider(Arc::clone(&anchors.store), provider).build() {
             Ok(webpki) => Some(webpki),
             Err(VerifierBuilderError::NoRootAnchors) if !trusted.is_empty() => None,
             Err(error) => return Err(SettingsError::Identity(error.to_string())),
         };
 
-        Ok(GoClientVerifier { webpki, hints: trusted.subjects(), roots, store, algorithms })
+        Ok(GoClientVerifier { webpki, hints: trusted.subjects(), roots, anchors, algorithms })
     }
 }
 
@@ -149,9 +154,21 @@ impl ClientCertVerifier for GoClientVerifier {
         let intermediates = &issuers::among(intermediates);
         let verdict = match (Version1::parse(end_entity), &self.webpki) {
             (Some(old), _) => old
-                .verify(KeyUsage::client_auth(), &self.store, intermediates, now, self.algorithms.all)
+                .verify(KeyUsage::client_auth(), &self.anchors, intermediates, now, self.algorithms.all)
                 .map(|()| ClientCertVerified::assertion()),
-            (None, Some(webpki)) => webpki.verify_client_cert(end_entity, intermediates, now),
+            (None, Some(webpki)) => {
+                let verdict = webpki.verify_client_cert(end_entity, intermediates, now);
+                if verdict.is_ok() {
+                    self.anchors.confirm(
+                        end_entity,
+                        intermediates,
+                        KeyUsage::client_auth(),
+                        now,
+                        self.algorithms.all,
+                    )?;
+                }
+                verdict
+            }
             (None, None) => Err(without_issuer(end_entity, now)),
         };
         if !may_be_root(&verdict) {

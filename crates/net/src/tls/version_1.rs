@@ -10,9 +10,11 @@
 use rustls::pki_types::{
     AlgorithmIdentifier, CertificateDer, InvalidSignature, SignatureVerificationAlgorithm, UnixTime,
 };
-use rustls::{CertificateError, Error, RootCertStore};
-use rustls_webpki::{EndEntityCert, KeyUsage};
+use rustls::{CertificateError, Error};
+use rustls_webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 use yasna::Tag;
+
+use super::issuers::Anchors;
 
 /// Serial number, signature algorithm, issuer, validity, subject and key. Later versions begin with their number.
 const FIELDS: usize = 6;
@@ -43,7 +45,7 @@ impl Version1 {
     pub(super) fn verify(
         &self,
         usage: KeyUsage,
-        roots: &RootCertStore,
+        anchors: &Anchors,
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
         algorithms: &[&dyn SignatureVerificationAlgorithm],
@@ -51,7 +53,10 @@ impl Version1 {
         let algorithms: Vec<_> = algorithms.iter().map(|inner| OverOriginal { inner: *inner, of: self }).collect();
         let algorithms: Vec<&dyn SignatureVerificationAlgorithm> = algorithms.iter().map(|each| each as _).collect();
         let copy = EndEntityCert::try_from(&self.copy).map_err(|_| CertificateError::BadEncoding)?;
-        let reason = match copy.verify_for_usage(&algorithms, &roots.roots, intermediates, now, usage, None, None) {
+        let roots = &anchors.store.roots;
+        let fits = |path: &VerifiedPath<'_>| anchors.check_length(path);
+
+        let reason = match copy.verify_for_usage(&algorithms, roots, intermediates, now, usage, None, Some(&fits)) {
             Ok(_) => return Ok(()),
             Err(rustls_webpki::Error::CertExpired { time, not_after }) => {
                 CertificateError::ExpiredContext { time, not_after }

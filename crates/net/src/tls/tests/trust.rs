@@ -79,6 +79,19 @@ fn only_authorities_issue_certificates() {
 }
 
 #[test]
+fn a_trusted_authority_limits_the_intermediates_below_it() {
+    let root = made("root", None, |params| params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1)));
+    let first = made("first", Some(&root), authority);
+    let second = made("second", Some(&first), authority);
+    let chain = |issuer| [made("peer", Some(issuer), leaf).pem(), second.pem(), first.pem(), root.pem()].concat();
+
+    check(&root.pem(), &chain(&root), true);
+    check(&root.pem(), &chain(&first), true);
+    check(&root.pem(), &chain(&second), false);
+    check(&[root.pem(), first.pem()].concat(), &chain(&second), true);
+}
+
+#[test]
 fn a_root_of_version_1_issues_certificates() {
     let root = made("root", None, authority);
     check(&as_version_1(root.der(), root.key()), &made("peer", Some(&root), leaf).pem(), true);
