@@ -1,6 +1,7 @@
 //! `raft/applied`: an index that the log is known to have reached.
 //!
 //! A log that has lost its end looks like one that a crash has cut short. This file tells the two apart.
+//! It also shows that the last entries were committed, so no leader may replace them.
 //!
 //! Invariants: it is written after the entry was synced, and is not synced itself. So it may be behind the log, but
 //! never ahead of it. A file that cannot be read says nothing.

@@ -45,6 +45,8 @@ pub(crate) struct Store {
     compacts_to: Option<u64>,
     /// The index in `raft/applied`.
     noted: u64,
+    /// The index that this log had applied before the start. The commit index in the log lags behind it.
+    reached: u64,
 }
 
 impl Store {
@@ -68,6 +70,7 @@ impl Store {
             discards_through: None,
             compacts_to: None,
             noted: 0,
+            reached: 0,
         };
         store.with_room(0, |store| repair::preserve_old(&store.data_dir))?;
 
@@ -77,6 +80,7 @@ impl Store {
                 let last = store.last_index();
                 store.set_loss(Some(&format!("the raft log ends at entry {last}, but had reached {reached}")))?;
             }
+            Ok(()) if store.repair.is_none() => store.reached = reached,
             Ok(()) | Err(StoreError::Damaged(_)) => {}
             Err(error) => return Err(error),
         }
@@ -156,7 +160,9 @@ impl Store {
 
 impl LogStore for Store {
     fn recovered(&self) -> Recovered {
-        self.log().map(LogStore::recovered).unwrap_or_default()
+        let mut recovered = self.log().map(LogStore::recovered).unwrap_or_default();
+        recovered.hard_state.commit = recovered.hard_state.commit.max(self.reached);
+        recovered
     }
 
     fn append(&mut self, entries: &[Entry], hard_state: Option<&HardState>) -> Result<(), StoreError> {
@@ -241,6 +247,7 @@ impl LogStore for Store {
             None => repair::end(&store.data_dir),
         })?;
         (self.repair, self.noted) = (cause.map(str::to_owned), 0);
+        self.reached = 0;
         Ok(())
     }
 

@@ -277,3 +277,20 @@ fn files_of_an_older_release_are_judged_by_their_cause() {
         assert_eq!(survivors(dir.path()), kept, "{name}: {cause}");
     }
 }
+
+#[test]
+fn applied_entries_are_committed_after_a_restart_until_a_repair() {
+    let dir = tempfile::tempdir().unwrap();
+    filled(dir.path()).note_applied(9);
+
+    let mut store = open(dir.path());
+    assert_eq!(store.recovered().hard_state.commit, 9);
+
+    store.set_loss(Some("old files")).unwrap();
+    store.set_aside().unwrap();
+    append(&mut store, 10, 10);
+    assert_eq!(store.recovered().hard_state.commit, 0);
+
+    drop(store);
+    assert_eq!(open(dir.path()).recovered().hard_state.commit, 0);
+}
