@@ -350,6 +350,10 @@ fn the_old_name_of_a_renamed_server_is_no_finding() {
     for gossip in [Gossip::Failed, Gossip::Left] {
         check("", |facts| facts.servers.insert(0, Server { name: "old".into(), gossip, ..facts.servers[0].clone() }));
     }
+    check("", |facts| {
+        let removed = |gossip| Server { id: "removed".into(), gossip, ..Server::default() };
+        facts.servers.extend([Gossip::Failed, Gossip::Left].map(removed));
+    });
 }
 
 #[test]

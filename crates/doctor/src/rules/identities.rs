@@ -24,9 +24,9 @@ pub(super) fn resolve(gossiped: &Facts, report: &mut Report) -> Facts {
         }
     }
 
-    // A server that comes back under another name leaves its old entry behind.
+    // A server that comes back under another name leaves its old entry behind, as failed.
     let mut seen = BTreeSet::new();
-    facts.servers.sort_by_key(|server| server.gossip != Gossip::Alive);
+    facts.servers.sort_by_key(|server| (server.gossip != Gossip::Alive, server.gossip == Gossip::Failed));
     facts.servers.retain(|server| seen.insert(server.id.to_ascii_lowercase()));
     facts
 }
