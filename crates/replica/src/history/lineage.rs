@@ -121,9 +121,14 @@ impl Lineage {
 
     /// The last index up to which both logs are known to be equal.
     pub(crate) fn common(&self, other: &Lineage) -> u64 {
-        let ends = self.spans.iter().chain(&other.spans).map(|(first, _)| first - 1);
-        let is_shared = |index: &u64| self.epoch_at(*index).is_some_and(|own| other.epoch_at(*index) == Some(own));
-        ends.chain([self.through, other.through]).filter(is_shared).max().unwrap_or(0)
+        let starts = self.spans.iter().chain(&other.spans).map(|(first, _)| *first);
+        let agree_at = |index: u64| Some(self.epoch_at(index)? == other.epoch_at(index)?);
+
+        // Two leaders with one term share an epoch until they write their numbers. That does not undo an earlier difference.
+        let parting = starts.clone().filter(|index| agree_at(*index) == Some(false)).min().unwrap_or(u64::MAX);
+
+        let ends = starts.map(|first| first - 1).chain([self.through, other.through]);
+        ends.filter(|index| *index < parting && agree_at(*index) == Some(true)).max().unwrap_or(0)
     }
 
     /// Whether this log may have a client's write that the other lacks.
@@ -168,6 +173,11 @@ pub(super) mod tests {
         check("aab", "a___a", Relation::Parted, 2);
         check("aabbcc", "a___c", Relation::Same, 5);
         assert_eq!([lineage("aAa").written, lineage("a__aa").written], [2, 4]);
+    }
+
+    #[test]
+    fn a_repeated_epoch_hides_no_earlier_write() {
+        assert!(lineage("aAb").has_writes_beyond(&lineage("abbc")));
     }
 
     #[test]
