@@ -11,13 +11,16 @@ use std::time::Duration;
 
 use cluster::LocalServer;
 use gossip::serf::consul;
-use gossip::serf::member::MemberStatus;
+use gossip::serf::identity::{Identity, Side};
+use gossip::serf::member::{Member, MemberStatus};
 use rand::Rng;
-use server::{BootstrapOutcome, ClusterView, Server};
+use server::{BootstrapOutcome, ClusterView, Peer, Server};
+use tokio::task::JoinSet;
 use wire::duration::GoDuration;
 
 use crate::Agent;
 use crate::membership::{Reporter, own_servers};
+use crate::server_versions::runs_consul;
 
 /// How often the member list is checked, even without a change.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,6 +37,7 @@ impl Agent {
         let (mut reporter, mut told, mut up, mut led) = (Reporter::default(), String::new(), BTreeSet::new(), false);
         let (mut reminders, mut migration_knows) = (server.migration_reminders(), Arc::default());
         let mut cluster = None;
+        let mut asking = JoinSet::new();
         loop {
             let current = position.borrow_and_update().clone();
             let members = self.lan_view().unwrap_or_default();
@@ -47,6 +51,7 @@ impl Agent {
                 names.insert(known.name);
             }
             self.note_servers_up(&mut up, names);
+            ask_older_servers(&server, &members, &current, &mut asking);
             reporter.report(&server, &members, &current);
             if current.leads && !led {
                 self.announce_leadership().await;
@@ -207,5 +212,22 @@ impl Agent {
         let servers = members.iter().chain(alive).filter_map(consul::any_server).map(|server| (server.id, server.name));
         let settings = self.settings();
         servers.chain([(settings.node_id.clone(), settings.node_name.clone())]).collect()
+    }
+}
+
+/// While this server has bootstrapped and has no data, asks the servers that announce no side for their cluster.
+fn ask_older_servers(server: &Server, members: &[Member], view: &ClusterView, asking: &mut JoinSet<()>) {
+    while asking.try_join_next().is_some() {}
+    if !asking.is_empty() || view.identity.cluster.is_some() || view.configuration.voters() != 1 {
+        return;
+    }
+
+    let alive = members.iter().filter(|member| member.status == MemberStatus::Alive && !runs_consul(member));
+    let older = alive.filter(|member| Identity::read(&member.tags).side == Side::Unknown);
+
+    for other in older.filter_map(consul::server).filter(|other| view.configuration.peer(&other.id).is_none()) {
+        let server = server.clone();
+        let peer = Peer { id: other.id, address: other.address.to_string(), voter: false };
+        asking.spawn(async move { server.meet_older_server(peer).await });
     }
 }

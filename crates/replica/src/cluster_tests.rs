@@ -2,8 +2,11 @@
 
 mod feature_level;
 mod repair;
+mod repair_steps;
 mod replication;
 mod restore;
+mod sides;
+mod store;
 mod unreadable;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use wire::msgpack;
 
 use crate::history::Lineage;
+use crate::history::Memory;
 use crate::recovery::Recovery;
 
 /// Maximum number of servers in a cluster.
@@ -59,6 +60,8 @@ pub struct Configuration {
     /// The committed entries. On the disk it lags behind the log, and older releases drop it.
     #[serde(skip_serializing_if = "Lineage::is_empty")]
     pub lineage: Lineage,
+    #[serde(skip_serializing_if = "Memory::is_empty")]
+    pub memory: Memory,
 }
 
 fn is_zero(number: &u64) -> bool {
@@ -128,6 +131,7 @@ impl Configuration {
         let configuration: Configuration = msgpack::from_slice(bytes).ok()?;
         let fits = configuration.peers.len() <= PEERS_MAX
             && configuration.lineage.is_sound()
+            && configuration.memory.is_sound()
             && configuration.recovery.as_ref().is_none_or(Recovery::is_sound)
             && configuration.peers.iter().all(|(number, peer)| peer.is_sound() && *number == number_of(&peer.id));
         fits.then_some(configuration)

@@ -336,6 +336,7 @@ impl Replica {
         {
             return Err(Error::Fatal(error.to_string()));
         }
+        replica.ask_known_agents();
         if replica.is_alone() && !replica.is_failing() && !replica.holds_back() {
             replica.campaign(now, &mut turn)?;
         }

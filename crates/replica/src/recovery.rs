@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use state::Level;
 
+use crate::history::Memory;
 use crate::leadership::mix;
 use crate::{Configuration, Peer};
 
@@ -67,7 +68,7 @@ impl Configuration {
     /// the same id. It stays the same if the file changes only addresses, or if some server may be too old to change it.
     #[must_use]
     pub fn recovered(&self, peers: BTreeMap<u64, Peer>, index: u64, level: Level) -> Self {
-        let mut next = Configuration { index, peers, attempt: 0, ..self.clone() };
+        let mut next = Configuration { index, peers, attempt: 0, memory: Memory::default(), ..self.clone() };
         next.lineage.truncate(index);
 
         let mut recovery = self.recovery.clone().unwrap_or_default();
@@ -75,7 +76,8 @@ impl Configuration {
         if level >= Level::REPAIR && (leaves_out || !next.has_voters_of(self)) {
             let history = Former { cluster: self.cluster, survivors: next.peers.keys().copied().collect() };
             recovery.remember(history, self.lineage.written > recovery.index);
-            next.cluster = next.peers.keys().fold(self.cluster, |id, number| mix(id ^ number)).max(1);
+            let computed = next.peers.keys().fold(self.cluster, |id, number| mix(id ^ number)).max(1);
+            next.cluster = self.memory.unused_id(computed);
         }
         Configuration { recovery: Some(Recovery { index, ..recovery }), ..next }
     }
@@ -93,6 +95,16 @@ impl Configuration {
         recoveries.flat_map(|former| &former.survivors).any(|number| earlier.peers.contains_key(number))
     }
 
+    /// Whether both were recovered from one history, with different files.
+    pub(crate) fn is_sibling_of(&self, other: &Configuration) -> bool {
+        let parent = |of: &Configuration| {
+            let recovery = of.recovery.as_ref()?;
+            Some(recovery.recent.last().or(recovery.former.last())?.cluster)
+        };
+
+        self.cluster != other.cluster && parent(self).is_some() && parent(self) == parent(other)
+    }
+
     fn former(&self) -> &[Former] {
         self.recovery.as_ref().map_or(&[], |recovery| &recovery.former)
     }
@@ -102,11 +114,35 @@ impl Configuration {
 mod tests {
     use state::Level;
 
-    use super::RECENT_MAX;
+    use super::{FORMER_MAX, Former, RECENT_MAX, Recovery};
     use crate::Configuration;
 
     fn voters(other: usize) -> Configuration {
         Configuration::founding(7, ["a".to_owned(), other.to_string()].map(|id| (id.clone(), id)))
+    }
+
+    #[test]
+    fn a_file_that_changes_a_vote_or_drops_a_learner_begins_a_history() {
+        let both = voters(0);
+        let mut with_learner = both.clone();
+        with_learner.peers.first_entry().unwrap().get_mut().voter = false;
+        let mut alone = with_learner.peers.clone();
+        alone.pop_first();
+
+        for file in [both.peers, alone] {
+            let next = with_learner.recovered(file, 5, Level::LATEST);
+            assert_ne!(next.cluster, with_learner.cluster);
+            assert_eq!(next.index, 5, "earlier changes in the log must not undo the file");
+        }
+    }
+
+    #[test]
+    fn a_list_over_its_limit_is_refused() {
+        for (former, recent) in [(FORMER_MAX + 1, 0), (0, RECENT_MAX + 1)] {
+            let list = |length| vec![Former::default(); length];
+            let recovery = Some(Recovery { index: 1, former: list(former), recent: list(recent) });
+            assert_eq!(Configuration::decode(&Configuration { recovery, ..voters(0) }.encode()), None);
+        }
     }
 
     #[test]

@@ -110,7 +110,8 @@ impl Replica {
             Loss::Reported(cause) => (Some(cause), now.after_ns(pause_ns)),
         };
         let is_only_voter = configuration.is_sole_voter(self.me);
-        let would_bootstrap = configuration.peers.is_empty() && self.settings.founding.is_some();
+        let would_bootstrap =
+            configuration.peers.is_empty() && self.settings.founding.is_some() && !self.is_departing();
         if let Some(cause) = cause.as_ref().filter(|_| is_only_voter || would_bootstrap) {
             return Err(self.fence(format!(
                 "{cause}. No other server has the data, as far as this one knows, so it refuses to start. Move the \
@@ -226,8 +227,10 @@ impl Replica {
     ) -> Result<bool, Error> {
         let Some(Repair { cause, step }) = &mut self.repair else { return Ok(false) };
         let Step::Waiting { store, .. } = step else { return Ok(false) };
-        let emptied = store
-            .set_loss(Some(cause.as_deref().unwrap_or("this server has not finished joining")))
+        let departure = self.histories.departure();
+        let emptied = departure
+            .map_or(Ok(()), |departure| departure.record(configuration.cluster, &mut **store))
+            .and_then(|()| store.set_loss(Some(cause.as_deref().unwrap_or("this server has not finished joining"))))
             .and_then(|()| self.histories.discarded().map_or(Ok(()), |about| store.keep_discarded(about)))
             .and_then(|()| store.set_aside())
             .and_then(|()| store.set_configuration(configuration.encode()))

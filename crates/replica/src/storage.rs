@@ -24,6 +24,7 @@ impl Replica {
         let missing = lacks_configuration.then(|| Loss::Proven("found a raft log but no cluster configuration".into()));
         if let Some(loss) = store.loss().map(Loss::Reported).or(missing) {
             let configuration = stored.and_then(|bytes| Configuration::decode(&bytes)).unwrap_or_default();
+            let configuration = self.resume_departure(configuration, &store.loss().unwrap_or_default(), now);
             return self.await_repair(store, configuration, loss, now);
         }
         let (mut state, applied) = match store.recovered().snapshot {
@@ -41,6 +42,10 @@ impl Replica {
             store.reset_after(applied).map_err(fatal)?;
         }
         let mut configuration = recover_configuration(&mut *store, &self.settings)?;
+        if configuration.memory.destination.take().is_some() {
+            // No file was moved yet, so the restart takes the departure back.
+            store.set_configuration(configuration.encode()).map_err(fatal)?;
+        }
         configuration.lineage.truncate(store.last_index());
         configuration.lineage.note(applied.index, epoch_of(&state, applied.term), true);
         // A server with no term yet cannot have supported a leader, so it may vote immediately.

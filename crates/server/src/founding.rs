@@ -2,6 +2,7 @@
 //!
 //! Invariants: only one attempt runs at a time, so a promise to this server always refers to its latest attempt.
 
+use replica::Peer;
 use replica::founding::{Attempt, BootstrapOutcome, BootstrapRequest, BootstrapStatus, Promise, Step};
 use tokio::sync::oneshot;
 
@@ -46,6 +47,15 @@ impl Server {
         if status.is_ok_and(|status| status.cluster == self.standing().cluster && !status.stands_by(promise)) {
             // The leader asks again as long as the server is not admitted.
             let _ = ask(config, address, BootstrapRequest::Release(promise)).await;
+        }
+    }
+
+    /// If this empty server has bootstrapped and that one has a cluster, this one joins it.
+    pub async fn meet_older_server(&self, peer: Peer) {
+        let status = ask(&self.shared.config, &peer.address, BootstrapRequest::BootstrapStatus).await;
+
+        if let Ok(BootstrapStatus { is_member: true, cluster, .. }) = status {
+            self.inbox.offer(Request::OlderServer { peer, cluster });
         }
     }
 

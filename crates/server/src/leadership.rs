@@ -98,6 +98,9 @@ impl Server {
         let own = self.shared.position.borrow().configuration.cluster;
         match ask(&self.shared.config, address, BootstrapRequest::BootstrapStatus).await {
             Ok(other) if other.is_member && other.cluster == own => Admission::Returning,
+            Ok(other) if other.cluster == 0 && self.shared.position.borrow().identity.is_outnumbered => {
+                Admission::Refused("a larger side of this cluster is serving; see `curule doctor`".to_owned())
+            }
             Ok(other) if other.cluster == 0 || other.cluster == own => Admission::New,
             Ok(other) if other.is_member => {
                 Admission::Refused("it belongs to another cluster, or has another history".to_owned())

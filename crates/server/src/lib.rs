@@ -303,6 +303,11 @@ pub(crate) enum Request {
         follow: String,
         answer: oneshot::Sender<Result<(), Error>>,
     },
+    /// A server that answers no hello is a member of this cluster.
+    OlderServer {
+        peer: Peer,
+        cluster: u64,
+    },
     /// A peer cannot be reached.
     Unreachable {
         number: u64,

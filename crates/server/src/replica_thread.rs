@@ -152,6 +152,13 @@ impl ReplicaLoop {
                 let replica = self.replica.as_mut().ok_or(replica::Error::NotLeader);
                 let _ = answer.send(replica.and_then(|replica| replica.discard_history(&follow, at)).map_err(failed));
             }
+            Request::OlderServer { peer, cluster } => {
+                if let Some(Err(error)) =
+                    self.replica.as_mut().map(|replica| replica.meet_older_server(peer, cluster, at))
+                {
+                    self.fence(error);
+                }
+            }
             Request::Unreachable { number } => {
                 if let Some(replica) = &mut self.replica {
                     replica.unreachable(number);

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use acl::{Authorizer, Need, Resource};
 use serde::{Deserialize, Serialize};
 
+use crate::catalog::SERF_HEALTH;
 use crate::catalog::{NodesQuery, index};
 use crate::{Error, Found, Query, ReadSet, State, Topic};
 
@@ -59,6 +60,12 @@ pub fn keys(state: &State) -> usize {
 #[must_use]
 pub fn nodes(state: &State) -> usize {
     state.catalog.node_count()
+}
+
+/// Whether more than one node has an agent.
+#[must_use]
+pub fn has_several_agents(state: &State) -> bool {
+    state.catalog.nodes().filter(|(name, _)| state.check_on(name, SERF_HEALTH).is_some()).nth(1).is_some()
 }
 
 /// Number of config entries of each kind.

@@ -6,10 +6,10 @@ use state::Level;
 use super::{Pool, founding, set};
 use crate::{Configuration, LogStore, MemoryLog, ProposalId, RepairStep, Replica, Room, number_of};
 
-const THREE: [&str; 3] = ["a", "b", "c"];
+pub(super) const THREE: [&str; 3] = ["a", "b", "c"];
 
 impl Pool {
-    fn started(ids: &[&'static str]) -> (Pool, Vec<&'static str>) {
+    pub(super) fn started(ids: &[&'static str]) -> (Pool, Vec<&'static str>) {
         let mut pool = Pool::new(ids);
         pool.pass(3000);
         let (mut ids, leader) = (ids.to_vec(), pool.leaders()[0]);
@@ -17,19 +17,19 @@ impl Pool {
         (pool, ids)
     }
 
-    fn write(&mut self, key: &str) {
+    pub(super) fn write(&mut self, key: &str) {
         let reachable = self.replicas.iter_mut().filter(|(number, _)| !self.cut.contains(number));
         let leader = reachable.map(|(_, replica)| replica).find(|replica| replica.is_leader());
         leader.unwrap().propose(ProposalId(1), set(key)).unwrap();
         self.pass(300);
     }
 
-    fn keys(&mut self, id: &str) -> usize {
+    pub(super) fn keys(&mut self, id: &str) -> usize {
         state::usage::keys(self.replica(id).state())
     }
 
     /// A copy of a server's store.
-    fn image(&mut self, id: &str) -> Box<MemoryLog> {
+    pub(super) fn image(&mut self, id: &str) -> Box<MemoryLog> {
         let (store, mut image) = (&self.replica(id).node.store().store, MemoryLog::default());
         let entries: Vec<Entry> = store.entries(1, store.last_index() + 1, u64::MAX).unwrap();
         image.append(&entries, Some(&store.recovered().hard_state)).unwrap();
@@ -38,21 +38,21 @@ impl Pool {
     }
 
     /// Starts a server again as `peers.json` would.
-    fn recover(&mut self, id: &str, survivors: &[&str]) {
+    pub(super) fn recover(&mut self, id: &str, survivors: &[&str]) {
         let (mut image, known) = (self.image(id), self.replica(id).configuration().clone());
         let recovered = known.recovered(founding(survivors).peers, image.last_index(), Level::REPAIR);
         image.set_configuration(recovered.encode()).unwrap();
         self.add_on(id, None, image);
     }
 
-    fn add_learner(&mut self, leader: &str, id: &str) {
+    pub(super) fn add_learner(&mut self, leader: &str, id: &str) {
         let peer = crate::Peer { id: id.to_owned(), address: format!("{id}:8300"), voter: false };
         self.replica(leader).change(ProposalId(2), &crate::Change::Put(peer)).unwrap();
         self.pass(100);
     }
 }
 
-fn is_waiting(replica: &Replica) -> bool {
+pub(super) fn is_waiting(replica: &Replica) -> bool {
     matches!(replica.repair(), Some(RepairStep::Waiting(_)))
 }
 

@@ -1,64 +1,13 @@
 //! Read errors while raft fetches old log entries. The raft library panics on storage errors, so it must never see one.
 
-use std::io::Read;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
-use raft::eraftpb::{Entry, HardState};
 use state::kv::{Entry as KvEntry, KvsRequest, Octets, Op};
 use state::{Command, Limits};
 
+use super::store::Store;
 use super::{Pool, founding, set};
-use crate::{
-    Error, LogStore, MemoryLog, Moment, NoProbe, ProposalId, Recovered, Replica, Settings, SnapshotMeta, StoreError,
-    Timing, Unconnected, codec,
-};
-
-/// A store that outlives its replica and can be told to fail reads.
-#[derive(Clone, Default)]
-struct Store {
-    log: Arc<Mutex<MemoryLog>>,
-    fails: Arc<Mutex<Option<StoreError>>>,
-}
-
-impl LogStore for Store {
-    fn recovered(&self) -> Recovered {
-        self.log.lock().unwrap().recovered()
-    }
-    fn append(&mut self, entries: &[Entry], hard_state: Option<&HardState>) -> Result<(), StoreError> {
-        self.log.lock().unwrap().append(entries, hard_state)
-    }
-    fn entries(&self, low: u64, high: u64, max_bytes: u64) -> Result<Vec<Entry>, StoreError> {
-        self.fails.lock().unwrap().clone().map_or(Ok(()), Err)?;
-        self.log.lock().unwrap().entries(low, high, max_bytes)
-    }
-    fn term(&self, index: u64) -> Result<Option<u64>, StoreError> {
-        self.log.lock().unwrap().term(index)
-    }
-    fn first_index(&self) -> u64 {
-        self.log.lock().unwrap().first_index()
-    }
-    fn last_index(&self) -> u64 {
-        self.log.lock().unwrap().last_index()
-    }
-    fn reset_after(&mut self, meta: SnapshotMeta) -> Result<(), StoreError> {
-        self.log.lock().unwrap().reset_after(meta)
-    }
-    fn snapshot_taken(&mut self, meta: SnapshotMeta) -> Result<(), StoreError> {
-        self.log.lock().unwrap().snapshot_taken(meta)
-    }
-    fn compact(&mut self, index: u64) -> Result<(), StoreError> {
-        self.log.lock().unwrap().compact(index)
-    }
-    fn open_snapshot(&self) -> Result<Box<dyn Read + Send>, StoreError> {
-        self.log.lock().unwrap().open_snapshot()
-    }
-    fn configuration(&self) -> Option<Vec<u8>> {
-        self.log.lock().unwrap().configuration()
-    }
-    fn set_configuration(&mut self, bytes: Vec<u8>) -> Result<(), StoreError> {
-        self.log.lock().unwrap().set_configuration(bytes)
-    }
-}
+use crate::{Error, Moment, NoProbe, ProposalId, Replica, Settings, StoreError, Timing, Unconnected, codec};
 
 /// Three servers on such stores, one of which lacks more entries than the leader has in memory.
 fn one_behind() -> (Pool, Store, u64) {

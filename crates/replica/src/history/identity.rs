@@ -11,6 +11,8 @@ pub struct Identity {
     pub side: Side,
     /// Another history with the same ID and more voters is serving. This one is probably from an old image.
     pub is_outgrown: bool,
+    /// Another history of this cluster is serving with more voters. Empty servers belong there.
+    pub is_outnumbered: bool,
 }
 
 /// Tells the servers of different histories apart.
@@ -32,13 +34,13 @@ impl Replica {
         let is_unused = own.voters() == 1 && own.lineage.written == 0 && is_lone(&self.state);
         let is_blank = own.peers.is_empty() || is_unused || self.is_provisional();
 
+        let serving = self.histories.rivals().map(|(_, rival)| &rival.account).filter(|other| other.hello.serves);
+        let larger: Vec<_> =
+            serving.map(|other| &other.configuration).filter(|other| other.voters() > own.voters()).collect();
+        let is_outnumbered = larger.iter().any(|other| other.origin() == own.origin());
+
         // An old image has the ID of the cluster that has outgrown it, but other voters.
-        let mut others = self.histories.rivals().map(|(_, rival)| &rival.account);
-        let is_outgrown = others.any(|other| {
-            other.hello.serves
-                && other.configuration.cluster == own.cluster
-                && other.configuration.voters() > own.voters()
-        });
+        let is_outgrown = larger.iter().any(|other| other.cluster == own.cluster);
         let voters = own.voter_numbers().filter(|_| own.voters() == 1 || is_outgrown);
 
         let side = if self.histories.stays_out {
@@ -48,6 +50,6 @@ impl Replica {
         } else {
             Side::Of(voters.fold(own.cluster, |side, voter| mix(side ^ voter)))
         };
-        Identity { cluster: (!is_blank).then(|| own.origin()), side, is_outgrown }
+        Identity { cluster: (!is_blank).then(|| own.origin()), side, is_outgrown, is_outnumbered }
     }
 }

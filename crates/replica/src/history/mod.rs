@@ -13,6 +13,7 @@ mod gate;
 mod hello;
 mod identity;
 mod lineage;
+mod memory;
 mod rule;
 mod writes;
 
@@ -27,6 +28,7 @@ pub use self::identity::{Identity, Side};
 pub use self::lineage::Lineage;
 use self::lineage::Tip;
 pub(crate) use self::lineage::epoch_of;
+pub(crate) use self::memory::Memory;
 use self::rule::{Decision, Footing, Meeting, Reason};
 use crate::leader::{Admission, Status};
 use crate::repair::Loss;
@@ -37,13 +39,17 @@ const HELLO_INTERVAL_NS: i64 = 500_000_000;
 const CURRENT_NS: i64 = 2_000_000_000;
 /// A silent server is forgotten after this time.
 const FORGOTTEN_NS: i64 = 15_000_000_000;
-/// See [`crate::Settings::asks_first`]. It is time for a join and a few hellos.
-const ASKING_NS: i64 = 3_000_000_000;
+/// See [`crate::Settings::asks_first`]. It is time for a join and a few hellos. Rounds begin once the log is replayed.
+const ASKING_ROUNDS: u8 = 6;
+/// The same for a sole voter that only remembers client agents, unless they know another server.
+const ASKING_AGENTS_ROUNDS: u8 = 2;
 /// For this long, an empty server that has bootstrapped expects the cluster that it was told to join.
 const EXPECTING_NS: i64 = 600_000_000_000;
 /// A server counts as gone from a history after this many election timeouts.
 const SILENT_ELECTIONS: i64 = 3;
 const CONTACTS_MAX: usize = 2 * PEERS_MAX;
+const OLDER_RIVAL: &str = ". The other runs a release without discard-history: to give up its history, stop it and \
+                           move `raft` out of its data directory";
 
 /// What this server knows about the histories of others.
 #[derive(Debug, Default)]
@@ -52,8 +58,9 @@ pub(crate) struct Histories {
     next_round: Moment,
     /// The last round had a server to greet.
     has_company: bool,
-    /// A sole voter does not lead before this time.
-    asks_until: Option<Moment>,
+    /// A sole voter does not lead until this many rounds have passed.
+    asks_for: Option<u8>,
+    rounds: u8,
     expects_until: Option<Moment>,
     /// This server has led or had a leader since it started.
     has_served: bool,
@@ -92,7 +99,7 @@ struct Rival {
 
 /// This server has given up its history, and still has its files.
 #[derive(Debug)]
-struct Departure {
+pub(crate) struct Departure {
     began: Moment,
     /// Describes the files, if they may have writes of clients that the new history lacks.
     discarded: Option<String>,
@@ -109,8 +116,11 @@ impl Contact {
 
 impl Histories {
     pub(crate) fn new(asks_first: bool, now: Moment) -> Self {
-        let after = |span| asks_first.then(|| now.after_ns(span));
-        Histories { asks_until: after(ASKING_NS), expects_until: after(EXPECTING_NS), ..Histories::default() }
+        Histories {
+            asks_for: asks_first.then_some(ASKING_ROUNDS),
+            expects_until: asks_first.then(|| now.after_ns(EXPECTING_NS)),
+            ..Histories::default()
+        }
     }
 
     /// `None` if the table is full.
@@ -131,6 +141,10 @@ impl Histories {
         self.contacts.get(&number).is_some_and(|contact| contact.rival.is_some())
     }
 
+    pub(crate) fn departure(&self) -> Option<&Departure> {
+        self.departure.as_ref()
+    }
+
     /// What to note beside the files, if they must be kept for the operator.
     pub(crate) fn discarded(&self) -> Option<&str> {
         self.departure.as_ref()?.discarded.as_deref()
@@ -143,7 +157,7 @@ impl Histories {
     }
 
     pub(crate) fn deadline(&self) -> Option<Moment> {
-        (self.has_company || self.asks_until.is_some()).then_some(self.next_round)
+        (self.has_company || self.asks_for.is_some()).then_some(self.next_round)
     }
 }
 
@@ -178,9 +192,43 @@ impl Replica {
         self.meet(&own, &other, true, now).map(drop)
     }
 
+    /// Compat: a server before 0.9.2 answers no hello, but says which cluster it is in. An empty server that has
+    /// bootstrapped beside it joins that one.
+    pub fn meet_older_server(&mut self, peer: Peer, cluster: u64, now: Moment) -> Result<(), Error> {
+        if !self.is_provisional() || self.outage.is_some() || cluster == self.configuration().cluster {
+            return Ok(());
+        }
+        let number = number_of(&peer.id);
+        if let Some(contact) = self.histories.contact(number, now) {
+            contact.peer = peer;
+        }
+
+        // Its entries are not known, so it may have writes.
+        let hello = Hello { serves: true, lacks_data: true, ..Hello::default() };
+        let other = Account { number, configuration: Configuration { cluster, ..Configuration::default() }, hello };
+        let own = self.account(true, now);
+        self.meet(&own, &other, false, now).map(drop)
+    }
+
+    /// Call it at the start. The files of a sole voter may be an old image, and its agents would know of newer servers.
+    pub(crate) fn ask_known_agents(&mut self) {
+        if self.is_alone() && state::usage::has_several_agents(&self.state) {
+            self.histories.asks_for.get_or_insert(ASKING_AGENTS_ROUNDS);
+        }
+    }
+
+    fn count_asking_round(&mut self) {
+        let Some(planned) = self.histories.asks_for else { return };
+        let has_company = self.gossiping_servers().any(|(number, _)| number != self.me);
+        let needed = if has_company { ASKING_ROUNDS } else { planned };
+
+        self.histories.asks_for = (self.histories.rounds < needed).then_some(needed);
+        self.histories.rounds += 1;
+    }
+
     /// Whether this server must not stand for election now.
     pub(crate) fn holds_back(&self) -> bool {
-        self.histories.stays_out || self.histories.asks_until.is_some() && self.configuration().is_sole_voter(self.me)
+        self.histories.stays_out || self.histories.asks_for.is_some() && self.configuration().is_sole_voter(self.me)
     }
 
     /// Whether this cluster may only stand in for one whose servers start later. Agents alone do not make it real.
@@ -196,7 +244,7 @@ impl Replica {
             return Ok(());
         }
         self.histories.next_round = now.after_ns(HELLO_INTERVAL_NS);
-        self.histories.asks_until.take_if(|until| *until <= now);
+        self.count_asking_round();
         self.histories.expects_until.take_if(|until| *until <= now);
 
         if self.configuration().lineage.tip().1 != self.histories.saved_epoch {
@@ -259,16 +307,20 @@ impl Replica {
             return Ok(());
         }
         let own = self.account(true, now);
+        self.remember_strays(&own);
 
         let keeps_out = |(_, rival): (_, &Rival)| rule::stays_out(&own, &rival.account, rival.has_served);
         let stays_out = !self.histories.has_served && self.histories.rivals().any(keeps_out);
         self.histories.stays_out = stays_out;
 
         let effect = if stays_out { ". This server stays out of elections" } else { "" };
-        for rival in self.histories.contacts.values_mut().filter_map(|contact| contact.rival.as_mut()) {
+        for contact in self.histories.contacts.values_mut() {
+            let Some(rival) = &mut contact.rival else { continue };
+            let caveat = if contact.tip.is_none() { OLDER_RIVAL } else { "" };
+
             // A first question lacks the stored entries. The answer to this round's hello has them.
             if rival.account.hello.stored.is_some() || !rival.account.hello.asks {
-                rival.description = own.contrast(&rival.account) + effect;
+                rival.description = own.contrast(&rival.account) + effect + caveat;
             }
         }
 

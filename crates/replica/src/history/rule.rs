@@ -96,6 +96,11 @@ fn gives_way(Meeting { own, other, footing, .. }: Meeting<'_>) -> bool {
         // An image from before the cluster has grown.
         return other.hello.serves || is_leaderless || own.lacks_writes_of(other);
     }
+    let are_alone = own.configuration.voters() == 1 && other.configuration.voters() == 1;
+    if are_alone && own.configuration.is_sibling_of(&other.configuration) && other.hello.serves != is_leaderless {
+        // Each was given a file that names only itself. Both lead, or neither does.
+        return own.lacks_writes_of(other) || own.number < other.number;
+    }
     if other.hello.serves {
         return is_leaderless || other.configuration.is_recovered_from(&own.configuration);
     }
@@ -140,7 +145,8 @@ pub(super) fn stays_out(own: &Account, other: &Account, other_has_served: bool) 
 
     // If the voters are the same, only one side can have a majority.
     let may_both_serve = own.is_related_to(other) && !own.configuration.has_voters_of(&other.configuration);
-    may_both_serve && !other.hello.defers && (other_has_served || own.lacks_writes_of(other))
+    let is_known_stray = own.configuration.memory.has_served_beside(other.configuration.cluster);
+    may_both_serve && !is_known_stray && !other.hello.defers && (other_has_served || own.lacks_writes_of(other))
 }
 
 /// Whether to trust a leader or candidate whose log cannot be compared. It must have the voters that this server knows.

@@ -153,3 +153,19 @@ fn leader_without_a_lineage_needs_the_known_voters() {
     assert!(check("apq", "abc") && check("bcp", "abc") && check("b", "ab"));
     assert!(!check("b", "abc") && !check("bc", "abcde") && !check("abc", "a"));
 }
+
+#[test]
+fn of_two_servers_that_were_each_recovered_alone_one_gives_way() {
+    let moves = |one: &Account, other: &Account, footing| one.meets(other, footing) == GiveUp(NothingIsLost);
+    let [a, b] = [server("abc", "xX").given("a"), server("bac", "xX").given("b")];
+    let [leading_a, leading_b] = [a.clone().leading("a"), b.clone().leading("b")];
+
+    assert_ne!(moves(&a, &b, Leaderless), moves(&b, &a, Leaderless));
+    assert_ne!(moves(&leading_a, &leading_b, Leads), moves(&leading_b, &leading_a, Leads));
+    for (first, later) in [(&leading_a, &b), (&leading_b, &a)] {
+        assert!(moves(later, first, Leaderless) && !moves(first, later, Leads));
+    }
+
+    let longer = server("cab", "xXX").given("c");
+    assert!(moves(&a, &longer, Leaderless) && moves(&b, &longer, Leaderless) && !moves(&longer, &a, Leaderless));
+}

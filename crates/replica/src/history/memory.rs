@@ -1,0 +1,101 @@
+//! What a server must still know about other histories after a restart. It is stored with raft's configuration.
+
+use serde::{Deserialize, Serialize};
+
+use super::Departure;
+use super::hello::Account;
+use crate::leadership::mix;
+use crate::{Configuration, LogStore, Moment, Replica, StoreError};
+
+const STRAYS_MAX: usize = 8;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Memory {
+    /// The IDs of the histories with fewer voters beside which this one has served, oldest first.
+    strays: Vec<u64>,
+    /// Only on the disk, while the files of this history are set aside.
+    pub(crate) destination: Option<Destination>,
+}
+
+/// The history for which a server has given up its own.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct Destination {
+    cluster: u64,
+    /// The old files may have writes of clients that it lacks.
+    lacks_writes: bool,
+    /// Where the old log ends.
+    last_index: u64,
+}
+
+impl Memory {
+    /// For files that were set aside: the index at which their log ended then, if it is known.
+    #[must_use]
+    pub fn last_discarded(&self) -> Option<u64> {
+        Some(self.destination?.last_index)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        *self == Memory::default()
+    }
+
+    pub(crate) fn is_sound(&self) -> bool {
+        self.strays.len() <= STRAYS_MAX
+    }
+
+    pub(super) fn has_served_beside(&self, cluster: u64) -> bool {
+        self.strays.contains(&cluster)
+    }
+
+    /// The same `peers.json` gives the same ID again. The new history must not pass for an earlier stray, or delete
+    /// its backups.
+    pub(crate) fn unused_id(&self, computed: u64) -> u64 {
+        (0..STRAYS_MAX).fold(computed, |id, _| if self.has_served_beside(id) { mix(id).max(1) } else { id })
+    }
+
+    fn note_stray(&mut self, cluster: u64) {
+        if !self.has_served_beside(cluster) {
+            self.strays.push(cluster);
+            self.strays.drain(..self.strays.len().saturating_sub(STRAYS_MAX));
+        }
+    }
+}
+
+impl Departure {
+    /// Call it before the loss is recorded. Without it, a restart would look for a repair in the old history.
+    pub(crate) fn record(&self, cluster: u64, store: &mut dyn LogStore) -> Result<(), StoreError> {
+        let Some(mut stored) = store.configuration().and_then(|bytes| Configuration::decode(&bytes)) else {
+            return Ok(());
+        };
+
+        stored.memory.destination =
+            Some(Destination { cluster, lacks_writes: self.discarded.is_some(), last_index: store.last_index() });
+        store.set_configuration(stored.encode())
+    }
+}
+
+impl Replica {
+    /// Goes on with a departure that a crash has interrupted. Returns the configuration in which to wait for a repair.
+    pub(crate) fn resume_departure(&mut self, stored: Configuration, cause: &str, now: Moment) -> Configuration {
+        let Some(Destination { cluster, lacks_writes, .. }) = stored.memory.destination else { return stored };
+
+        self.histories.departure = Some(Departure { began: now, discarded: lacks_writes.then(|| cause.to_owned()) });
+        Configuration { cluster, ..Configuration::default() }
+    }
+
+    /// Otherwise a restart of the majority would hand the cluster to a stray server.
+    pub(super) fn remember_strays(&mut self, own: &Account) {
+        let mut memory = own.configuration.memory.clone();
+
+        for (_, rival) in self.histories.rivals().filter(|(_, rival)| own.hello.serves && rival.has_served) {
+            if rival.account.configuration.voters() < own.configuration.voters() {
+                memory.note_stray(rival.account.configuration.cluster);
+            }
+        }
+        if memory != own.configuration.memory {
+            self.node.mut_store().configuration.memory = memory;
+            self.save_lineage();
+        }
+    }
+}
