@@ -39,7 +39,10 @@ pub fn list_discarded(data_dir: &Path, activity: &Activity) -> io::Result<Vec<Di
         let mut paths = Vec::new();
         for entry in fs::read_dir(std::path::absolute(raft_dir(data_dir))?)? {
             let entry = entry?;
-            if entry.file_name().to_string_lossy().starts_with(PREFIX) && entry.path().is_dir() {
+            if entry.file_name().to_string_lossy().starts_with(PREFIX)
+                && entry.path().is_dir()
+                && has_parts(&entry.path()).unwrap_or(true)
+            {
                 paths.push(entry.path());
             }
         }

@@ -3,6 +3,7 @@
 //!
 //! Invariants: the archive is renamed to its final name only when it is complete and verified.
 
+use std::fs::File;
 use std::io::{BufWriter, Write as _};
 use std::path::Path;
 
@@ -29,7 +30,7 @@ fn extract(invocation: &mut Invocation<'_>) -> Exit {
     };
     let (data_dir, path) = (data_dir.to_owned(), path.to_owned());
     let unverified = format!("{path}.unverified");
-    let extracted = write(Path::new(&data_dir), &unverified).and_then(|extracted| {
+    let extracted = write_until_interrupted(data_dir, unverified.clone()).and_then(|extracted| {
         keep(&unverified, &path)?;
         Ok(extracted)
     });
@@ -51,13 +52,36 @@ fn extract(invocation: &mut Invocation<'_>) -> Exit {
     Ok(0)
 }
 
-fn write(data_dir: &Path, path: &str) -> Result<Extracted, String> {
-    let file = platform::files::with_mode(FILE_MODE).write(true).create(true).truncate(true).open(path);
-    let mut out = BufWriter::new(file.map_err(|error| opening(path, &error))?);
-    let extracted = if disk::is_set_aside(data_dir) {
-        crate::set_aside::extract(data_dir, &mut out)?
-    } else {
-        server::extract_consul_archive(data_dir, &mut out)?
+/// An interrupt must not leave a copy of the cluster's data in the temporary directory.
+fn write_until_interrupted(data_dir: String, path: String) -> Result<Extracted, String> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| format!("cannot start a runtime: {error}"))?;
+
+    let result = runtime.block_on(async {
+        let interrupted = platform::signals::ended_by();
+        let file = platform::files::with_mode(FILE_MODE).write(true).create(true).truncate(true).open(&path);
+        let file = file.map_err(|error| opening(&path, &error))?;
+
+        let copy = disk::is_set_aside(Path::new(&data_dir)).then(tempfile::tempdir).transpose();
+        let copy = copy.map_err(|error| format!("cannot create a temporary directory: {error}"))?;
+        let room = copy.as_ref().map(|copy| copy.path().to_owned());
+
+        let writing = tokio::task::spawn_blocking(move || write(Path::new(&data_dir), room.as_deref(), file, &path));
+        tokio::select! {
+            written = writing => written.map_err(|error| error.to_string())?,
+            _ = interrupted => Err("Interrupted; nothing was saved".to_owned()),
+        }
+    });
+    runtime.shutdown_background();
+    result
+}
+
+/// Files that were set aside need `room` for a copy.
+fn write(data_dir: &Path, room: Option<&Path>, file: File, path: &str) -> Result<Extracted, String> {
+    let mut out = BufWriter::new(file);
+    let extracted = match room {
+        Some(room) => crate::set_aside::extract(data_dir, room, &mut out)?,
+        None => server::extract_consul_archive(data_dir, &mut out)?,
     };
     let written = out.flush().and_then(|()| out.get_ref().sync_all());
     written.map_err(|error| format!("write {path}: {error}"))?;

@@ -12,14 +12,21 @@ use server::{Archive, Extracted};
 
 use crate::export::StoppedServer;
 
-pub(crate) fn extract(dir: &Path, out: &mut dyn Write) -> Result<Extracted, String> {
-    let copy = tempfile::tempdir().map_err(|error| format!("cannot create a temporary directory: {error}"))?;
-    let known = disk::copy_set_aside(dir, copy.path()).map_err(|error| error.to_string())?;
-    let store = disk::open(copy.path()).map_err(|error| format!("cannot read a copy of {}: {error}", dir.display()))?;
+/// `copy` is an empty directory.
+pub(crate) fn extract(dir: &Path, copy: &Path, out: &mut dyn Write) -> Result<Extracted, String> {
+    let known = disk::copy_set_aside(dir, copy).map_err(|error| error.to_string())?;
+    let store = disk::open(copy).map_err(|error| format!("cannot read a copy of {}: {error}", dir.display()))?;
 
     let last = store.last_index();
     if last == 0 {
         return Err(format!("{} has no entries", dir.display()));
+    }
+    if let Some(end) = known.as_ref().and_then(|known| known.memory.last_discarded()).filter(|end| last < *end) {
+        return Err(format!(
+            "{} is incomplete: its log ends at entry {last}, but had reached {end}. To extract what is left, move its \
+             file `configuration` away",
+            dir.display()
+        ));
     }
     let snapshot = store.recovered().snapshot;
 

@@ -1,9 +1,14 @@
 //! The operator decides between two histories, and gets the discarded writes back.
 
 use std::fs;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
+use conformance::leash::Leash;
 use conformance::{Agent, Value, json};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 
 use crate::cluster_acl::{ACL, ROOT, token};
 use crate::commands::run;
@@ -78,6 +83,42 @@ fn assert_restores(dir: &Path, key: &str) {
     assert!(code == 0 && has(&agent, key), "{said}");
 }
 
+fn assert_refuses_a_cut_log(agent: &Process, dir: &Path) {
+    let segment = files_in(&dir.join("log")).into_iter().max().expect("the log has a segment");
+    let whole = fs::read(&segment).expect("the file is ours");
+    let cut = whole.iter().rposition(|byte| *byte != 0).expect("it has a record") / 2;
+
+    fs::write(&segment, &whole[..cut]).expect("the file is ours");
+    let archive = dir.with_file_name("cut.snap");
+    let (code, said) = run(agent, "", &["snapshot", "extract", &dir.to_string_lossy(), &archive.to_string_lossy()]);
+    assert!(code == 1 && said.contains("is incomplete") && !archive.exists(), "{said}");
+    fs::write(&segment, whole).expect("the file is ours");
+}
+
+#[test]
+fn an_interrupted_extraction_leaves_no_files() {
+    let home = Home::bare();
+    let dir = home.path().join("set-aside-1");
+    let room = home.path().join("room");
+    fs::create_dir_all(dir.join("log")).unwrap();
+    fs::create_dir(&room).unwrap();
+    // The command blocks when it reads this file.
+    nix::unistd::mkfifo(&dir.join("configuration"), nix::sys::stat::Mode::S_IRWXU).unwrap();
+
+    let mut command = Command::new("env");
+    command.arg(format!("TMPDIR={}", room.display())).args([env!("CARGO_BIN_EXE_curule"), "snapshot", "extract"]);
+    let mut leash = Leash::spawn(&home.path().join("said"), &[], command.arg(&dir).arg(room.join("out.snap")));
+    let mut pipe = None;
+    wait_until("it reads", || {
+        pipe = fs::File::options().write(true).custom_flags(nix::libc::O_NONBLOCK).open(dir.join("configuration")).ok();
+        pipe.is_some()
+    });
+    assert_eq!(files_in(&room).len(), 2);
+
+    kill(Pid::from_raw(leash.pid()), Signal::SIGTERM).unwrap();
+    assert_eq!((leash.wait(), files_in(&room).len()), (1, 0));
+}
+
 struct Split {
     working: Vec<(Home, Process)>,
     home: Home,
@@ -144,8 +185,10 @@ fn discarded_writes_are_reported_until_the_operator_has_moved_them() {
     await_cause(&stray, "", "entries_discarded", &format!("follows the history of {follow}"));
 
     let moved = home.path().join("moved");
-    fs::rename(dir, &moved).unwrap();
+    fs::rename(&dir, &moved).unwrap();
+    fs::create_dir(dir).unwrap();
     await_end(&stray, "entries_discarded");
+    assert_refuses_a_cut_log(&stray, &moved);
 
     // Older releases did not keep the configuration.
     fs::remove_file(moved.join("configuration")).unwrap();
