@@ -8,7 +8,7 @@ use cluster::Servers;
 use cluster::route::KnownServer;
 use futures_util::future::join_all;
 use gossip::serf::consul;
-use gossip::serf::identity::{Choice, Identity};
+use gossip::serf::identity::{Allegiance, Choice, Identity};
 use gossip::serf::member::Member;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -22,7 +22,17 @@ const POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// A restarted agent may hear of the other side first. For this long, it returns to the side that it has saved.
 const STARTING: Duration = Duration::from_secs(10);
 /// While there are two sides, an agent checks this often that its own has a running server.
-const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+/// A side that has served beside another gets its agents back if it returns within this time.
+const HOME_PATIENCE: Duration = Duration::from_secs(300);
+
+/// What an agent finds out about its side when a second one appears.
+enum Fate {
+    /// The other side is a recovery.
+    Stopped,
+    /// The other side may be a mistake.
+    Serves,
+}
 
 impl Agent {
     /// Keeps the list of servers in sync with gossip, and in a good order, until the agent stops.
@@ -45,15 +55,21 @@ impl Agent {
         let mut saved = self.saved_allegiance();
         let mut members_before = 0;
         let mut sides_before = 0;
+        let mut home: Option<(Allegiance, Instant)> = None;
         let mut up = BTreeSet::new();
         loop {
             let members = self.lan_view().unwrap_or_default();
             let before = followed.borrow().allegiance;
-            let choice = if started.elapsed() < STARTING {
-                before.choose_after_restart(saved, &members)
-            } else {
-                before.choose(&members)
+            home.take_if(|(side, used_at)| used_at.elapsed() > HOME_PATIENCE || !side.is_announced_by(&members));
+
+            let choice = match home {
+                Some((side, _)) => before.choose_preferring(side, &members),
+                None if started.elapsed() < STARTING => before.choose_preferring(saved, &members),
+                None => before.choose(&members),
             };
+            if let Some((_, used_at)) = home.as_mut().filter(|(side, _)| *side == choice.allegiance) {
+                *used_at = Instant::now();
+            }
 
             if choice.allegiance != before {
                 followed.send_replace(Followed { allegiance: choice.allegiance, members_before });
@@ -76,7 +92,12 @@ impl Agent {
             tokio::select! {
                 () = tokio::time::sleep(POLL_INTERVAL) => {}
                 () = self.shared.servers_changed.notified() => {}
-                () = all_have_stopped(&used), if sides_before > 1 => {
+                fate = self.fate_of(&used), if sides_before > 1 && home.is_none() => {
+                    if matches!(fate, Fate::Serves) {
+                        tracing::info!(target: "agent", "this agent stays: its side has a leader beside the other");
+                        home = Some((choice.allegiance, Instant::now()));
+                        continue;
+                    }
                     let is_used = |member: &Member| consul::server(member).is_some_and(|it| used.contains(&it.address));
                     let rest: Vec<_> = members.iter().filter(|member| !is_used(member)).cloned().collect();
                     saved = choice.allegiance.choose(&rest).allegiance;
@@ -85,20 +106,30 @@ impl Agent {
             }
         }
     }
+
+    async fn fate_of(&self, servers: &[SocketAddr]) -> Fate {
+        let prober = &self.cluster().prober();
+        let has_leader = |server| async move {
+            let named = tokio::time::timeout(PROBE_INTERVAL, prober.leader_named_by(server)).await;
+            matches!(named, Ok(Ok(leader)) if !leader.is_empty())
+        };
+
+        loop {
+            tokio::time::sleep(PROBE_INTERVAL).await;
+            if !join_all(servers.iter().copied().map(has_stopped)).await.contains(&false) {
+                return Fate::Stopped;
+            }
+            if join_all(servers.iter().copied().map(has_leader)).await.contains(&true) {
+                return Fate::Serves;
+            }
+        }
+    }
 }
 
 /// After a recovery, gossip takes many seconds to give up the lost servers. Only a refused connection shows sooner that
 /// a server has stopped: silence does not.
-async fn all_have_stopped(servers: &[SocketAddr]) {
-    let refuses = |server: SocketAddr| async move {
-        net::dial::tcp(&server.to_string(), Some(PROBE_INTERVAL)).await.is_err_and(|error| error.is_refused())
-    };
-    loop {
-        tokio::time::sleep(PROBE_INTERVAL).await;
-        if join_all(servers.iter().copied().map(refuses)).await.into_iter().all(|has_stopped| has_stopped) {
-            return;
-        }
-    }
+pub(crate) async fn has_stopped(server: SocketAddr) -> bool {
+    net::dial::tcp(&server.to_string(), Some(PROBE_INTERVAL)).await.is_err_and(|error| error.is_refused())
 }
 
 /// Not a warning: a cluster that grows from one voter has two sides for a moment.

@@ -39,7 +39,7 @@ mod sync;
 pub mod telemetry;
 mod tokens;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -97,6 +97,8 @@ struct Shared {
     has_failed_reload: AtomicBool,
     /// The findings of the regular examinations.
     confirmed: Mutex<checkup::Confirmed>,
+    /// The members of the WAN pool that refuse connections, in datacenters with two sides.
+    stopped_remote_servers: Mutex<BTreeSet<String>>,
     answers_file: outage::AnswersFile,
     /// Set once gossip has started.
     pools: OnceLock<Arc<Pools>>,
@@ -144,6 +146,7 @@ impl Agent {
             logbook: OnceLock::new(),
             has_failed_reload: AtomicBool::new(false),
             confirmed: Mutex::default(),
+            stopped_remote_servers: Mutex::default(),
             answers_file: outage::AnswersFile::default(),
             pools: OnceLock::new(),
             servers_changed: Notify::new(),

@@ -1,6 +1,7 @@
 //! The datacenters that the servers see in the WAN pool, and where their servers are in the network.
 
 mod distance;
+mod sides;
 
 use std::collections::BTreeMap;
 
@@ -35,15 +36,16 @@ impl Agent {
     pub(crate) async fn follow_datacenters(&self) {
         let Some(own) = self.cluster().server() else { return };
         let members = self.wan_view().unwrap_or_default();
-        let mut datacenters: BTreeMap<String, Vec<KnownServer>> = BTreeMap::new();
         let servers = members.iter().filter(|member| member.status != MemberStatus::Left).filter_map(consul::server);
-        let mut names = BTreeMap::new();
-        for server in servers {
-            names.insert((server.datacenter.clone(), server.address), server.short_name);
+        let names = servers.map(|server| ((server.datacenter, server.address), server.short_name)).collect();
+
+        let known = |server: consul::Server| {
             let is_alive = matches!(server.status, MemberStatus::Alive | MemberStatus::Leaving);
-            let known = KnownServer::new(server.name, server.address, is_alive);
-            datacenters.entry(server.datacenter).or_default().push(known);
-        }
+            KnownServer::new(server.name, server.address, is_alive)
+        };
+        let usable = self.usable_servers(&members).into_iter();
+        let datacenters = usable.map(|(name, servers)| (name, servers.into_iter().map(known).collect())).collect();
+
         let mut called: Vec<_> = members.iter().filter_map(advertised).collect();
         called.retain(|server| server.datacenter != self.settings().datacenter);
         // During an upgrade, this server may forward to an older leader.

@@ -32,7 +32,7 @@ use tokio::sync::{Notify, mpsc, watch};
 pub(crate) use self::join::resolve_servers;
 pub use self::keys::{KeyringOperation, KeyringResponse};
 use self::member::Pool;
-use self::tags::{adjusted, identity_of, set_identity};
+use self::tags::{adjusted, identity_of, set_identity, set_side};
 use crate::Agent;
 use crate::checkup::FINDINGS_TAG;
 use crate::migration::appearance;
@@ -169,7 +169,9 @@ impl Agent {
             Pool::enter(&settings, &settings.lan, adjusted(&tags, migrating, identity), told.clone(), None).await?;
         let wan = match &settings.wan {
             Some(wan) => {
-                Some(Pool::enter(&settings, wan, member::tags(&settings, PoolKind::Wan), told, Some(&lan)).await?)
+                let mut tags = member::tags(&settings, PoolKind::Wan);
+                set_side(&mut tags, identity);
+                Some(Pool::enter(&settings, wan, tags, told, Some(&lan)).await?)
             }
             None => None,
         };
@@ -188,6 +190,10 @@ impl Agent {
         tokio::spawn(self.clone().handle_pool_events(events, Arc::clone(&flood)));
         tokio::spawn(self.clone().keep_flooding(flood));
         tokio::spawn(self.clone().report_coordinates());
+        // The addresses behind mesh gateways belong to other networks.
+        if settings.wan.as_ref().is_some_and(|wan| wan.gateways.is_none()) {
+            tokio::spawn(self.clone().watch_remote_sides());
+        }
         tokio::spawn(self.clone().join_through_gateways(settings.primary_gateways));
         for (pool, settings) in [(Some(&pools.lan), Some(&settings.lan)), (pools.wan.as_ref(), settings.wan.as_ref())] {
             if let (Some(pool), Some(settings)) = (pool, settings)
@@ -231,6 +237,12 @@ impl Agent {
         let enters = was_outside && migrating.is_some_and(|now| now.joins_wan);
         if let Some(wan) = pools.wan.as_ref().filter(|wan| enters && wan.view().len() == 1) {
             wan.copy_keys_of(&pools.lan).await;
+        }
+
+        if let Some(wan) = &pools.wan
+            && let Err(error) = wan.edit_tags(move |tags| set_side(tags, identity)).await
+        {
+            tracing::debug!(target: "agent.server", error, "failed to change the tags in the WAN pool");
         }
 
         let wanted = adjusted(&pools.tags, migrating, identity);

@@ -1,4 +1,4 @@
-//! The tags of the LAN pool that change while the agent runs.
+//! The gossip tags that change while the agent runs.
 
 use gossip::serf::consul::Migrating;
 use gossip::serf::identity::{Identity, Side};
@@ -21,6 +21,11 @@ pub(super) fn set_identity(tags: &mut Tags, identity: Identity) {
     if !identity.write(tags) {
         tracing::warn!(target: "agent", "the gossip tags have no room for the cluster's ID: the datacenter's name is too long");
     }
+}
+
+/// For the WAN pool. With their IDs, the clusters would refuse to join it.
+pub(super) fn set_side(tags: &mut Tags, identity: Identity) {
+    set_identity(tags, Identity { cluster: None, ..identity });
 }
 
 pub(super) fn identity_of(view: &ClusterView) -> Identity {

@@ -7,7 +7,8 @@ use conformance::{Agent, Value};
 use nix::sys::signal::Signal;
 use serde_json::json;
 
-use crate::fixture::{Fixture, client, client_home, lan, leading, server, server_home, settle};
+use crate::datacenters;
+use crate::fixture::{FAST, Fixture, client, client_home, lan, leading, server, server_home, settle};
 use crate::harness::{Home, Process, wait_until};
 
 const CLUSTER: &str = "curule_cluster";
@@ -36,6 +37,10 @@ fn write_owner(agent: &Agent, owner: &str) {
 
 fn reads(agent: &Agent, owner: &str) -> bool {
     agent.get("/v1/kv/owner?raw&stale").send().text() == owner
+}
+
+fn reads_from_dc1(agent: &Agent, owner: &str) -> bool {
+    agent.get("/v1/kv/owner?raw&stale&dc=dc1").send().text() == owner
 }
 
 fn known_servers(agent: &Agent) -> Value {
@@ -143,8 +148,8 @@ fn recovered_alone(home: &Home) -> Process {
     home.start_alone()
 }
 
-#[test]
-fn agents_stay_with_their_side_while_it_has_a_live_server() {
+/// Two sides that serve. The large one is frozen.
+fn forked() -> (Vec<(Home, Process)>, [(Home, Process); 1]) {
     let mut large = Fixture::servers(3).start_for_faults();
     write_owner(&large[0].1, "all");
     wait_until("all have the key", || large.iter().all(|(_, server)| reads(server, "all")));
@@ -155,7 +160,62 @@ fn agents_stay_with_their_side_while_it_has_a_live_server() {
     large.iter().for_each(|(_, server)| server.signal(Signal::SIGSTOP));
     let process = recovered_alone(&home);
     write_owner(&process, "small");
-    let small = [(home, process)];
+    (large, [(home, process)])
+}
+
+#[test]
+fn another_datacenter_uses_the_larger_side_until_that_has_stopped() {
+    let (large, [(_small_home, small)]) = forked();
+    let (_home, remote) = datacenters::server("dc2", "r1", FAST, None);
+    let uses = |owner: &str| reads_from_dc1(&remote, owner);
+
+    datacenters::federate(&remote, &small);
+    wait_until("it uses the only side that it knows", || uses("small"));
+
+    large.iter().for_each(|(_, server)| server.signal(Signal::SIGCONT));
+    large.iter().for_each(|(_, server)| datacenters::federate(&remote, server));
+    wait_until("it uses the larger side", || uses("large"));
+
+    let members = remote.get("/v1/agent/members?wan=1").send().text();
+    assert!(members.contains(SIDE) && !members.contains(CLUSTER), "{members}");
+
+    drop(large);
+    wait_until("it follows what is left", || uses("small"));
+}
+
+#[test]
+fn the_larger_side_gets_new_servers_and_gets_its_agents_back() {
+    let (large, [(small_home, small)]) = forked();
+    let signal = |signal| large.iter().for_each(|(_, server)| server.signal(signal));
+    signal(Signal::SIGCONT);
+    join(&small, &large[0].1);
+    join(&small, &large[1].1);
+
+    let (home, agent) = client("c1", FAST, &large);
+    home.logged("its side has a leader beside the other");
+    assert!(reads(&agent, "large"));
+
+    wait_until("the small side sees that the other serves", || {
+        let report = small.get("/v1/operator/doctor").json();
+        let mut own = report["Findings"].as_array().into_iter().flatten().filter(|finding| finding["Node"] == "s3");
+        own.any(|finding| finding["Cause"].to_string().matches("has a leader").count() == 2)
+    });
+    signal(Signal::SIGSTOP);
+    let (_new_home, new) = server("s4", FAST, &[], &[&small]);
+    small_home.logged("a larger side of this cluster is serving");
+    drop(new);
+
+    wait_until("it follows what is left", || reads(&agent, "small"));
+    signal(Signal::SIGCONT);
+    wait_until("it returns", || {
+        join(&agent, &large[0].1);
+        reads(&agent, "large")
+    });
+}
+
+#[test]
+fn agents_stay_with_their_side_while_it_has_a_live_server() {
+    let (mut large, small) = forked();
     let loyal = client("loyal", "", &small);
     wait_until_saved(&loyal.0, &tag(&small[0].1, "s3", SIDE));
 
@@ -186,19 +246,26 @@ fn agents_stay_with_their_side_while_it_has_a_live_server() {
 
 #[test]
 fn an_agent_follows_a_recovery_before_gossip_gives_up_the_lost_servers() {
-    const NO_PROBES: &str = r#"gossip_lan { probe_interval = "1h" }"#;
+    const NO_PROBES: &str = r#"gossip_lan { probe_interval = "1h" } gossip_wan { probe_interval = "1h" }"#;
     let mut servers = Fixture::servers(3).config(NO_PROBES).start_for_faults();
     let (_home, agent) = client("c1", NO_PROBES, &servers);
     write_owner(&agent, "all");
     wait_until("all have the key", || servers.iter().all(|(_, server)| reads(server, "all")));
     tag(&agent, "s1", SIDE);
 
-    let home = crashed(servers.remove(2));
+    let (_remote_home, remote) = datacenters::server("dc2", "r1", NO_PROBES, None);
+    servers.iter().for_each(|(_, server)| datacenters::federate(&remote, server));
+    let wan_port = datacenters::pool(&servers[2].1, true).replace("127.0.0.1:", "-serf-wan-port=");
+
+    let home = crashed(servers.remove(2)).flag(wan_port);
     servers.into_iter().for_each(|(_, server)| server.crash());
     let survivor = recovered_alone(&home);
     write_owner(&survivor, "recovered");
     join(&survivor, &agent);
     wait_until("it reads from the survivor", || reads(&agent, "recovered"));
+
+    datacenters::federate(&remote, &survivor);
+    wait_until("the other datacenter does too", || reads_from_dc1(&remote, "recovered"));
 }
 
 #[test]

@@ -26,9 +26,15 @@ pub struct Choice<'m> {
 }
 
 impl Allegiance {
+    /// Whether a member has this side, even a failed one.
+    #[must_use]
+    pub fn is_announced_by(self, members: &[Member]) -> bool {
+        members.iter().any(|member| Some(Identity::read(&member.tags).side) == self.side.map(Side::Of))
+    }
+
     /// Like [`Allegiance::choose`], but returns to the saved side if a live server announces it.
     #[must_use]
-    pub fn choose_after_restart(self, saved: Allegiance, members: &[Member]) -> Choice<'_> {
+    pub fn choose_preferring(self, saved: Allegiance, members: &[Member]) -> Choice<'_> {
         let choice = saved.choose(members);
         if choice.sides > 0 && choice.allegiance.side == saved.side { choice } else { self.choose(members) }
     }

@@ -2,11 +2,13 @@
 //!
 //! Servers announce both. Client agents repeat the ID of their cluster, so that another cluster can tell them from its
 //! own. `merge` keeps the pools of two clusters apart, and `choice` picks a client agent's servers within one pool.
+//! `remote` picks the servers of another datacenter.
 //!
-//! Invariants: an ID binds only while a live server announces it. The WAN pool has none of these tags.
+//! Invariants: an ID binds only while a live server announces it. The WAN pool joins clusters, so it has only sides.
 
 mod choice;
 pub(super) mod merge;
+pub mod remote;
 #[cfg(test)]
 pub(super) mod tests;
 

@@ -20,7 +20,7 @@ pub(crate) fn member(text: &str) -> Member {
     }
 }
 
-fn pool(text: &str) -> Vec<Member> {
+pub(super) fn pool(text: &str) -> Vec<Member> {
     text.split_whitespace().map(member).collect()
 }
 
@@ -114,11 +114,11 @@ fn an_agent_takes_the_id_of_rebuilt_servers() {
 #[test]
 fn a_restarted_agent_returns_to_its_side_if_it_has_heard_of_the_other_first() {
     let saved = follows(&[("A:1:5", "A")]);
-    let early = saved.choose_after_restart(saved, &pool("B:1:6")).allegiance;
+    let early = saved.choose_preferring(saved, &pool("B:1:6")).allegiance;
     assert_eq!(early.side, Some(6));
 
-    assert_eq!(early.choose_after_restart(saved, &pool("A:1:5 B:1:6")).allegiance, saved);
-    assert_eq!(early.choose_after_restart(saved, &pool("B:1:6 C:1:7 D:1:7")).allegiance, early);
+    assert_eq!(early.choose_preferring(saved, &pool("A:1:5 B:1:6")).allegiance, saved);
+    assert_eq!(early.choose_preferring(saved, &pool("B:1:6 C:1:7 D:1:7")).allegiance, early);
 }
 
 fn longest_tags(datacenter_length: usize) -> Tags {
