@@ -150,7 +150,7 @@ fn starting_server_stays_out_beside_a_side_that_serves_or_has_more() {
 #[test]
 fn leader_without_a_lineage_needs_the_known_voters() {
     let check = |sent, own| is_plausible(&voters(sent), &voters(own), number_of("a"));
-    assert!(check("apq", "abc") && check("bcp", "abc") && check("b", "ab"));
+    assert!(check("apq", "abc") && check("bcp", "abc") && check("b", "ab") && check("bcd", "abcde"));
     assert!(!check("b", "abc") && !check("bc", "abcde") && !check("abc", "a"));
 }
 
@@ -168,4 +168,27 @@ fn of_two_servers_that_were_each_recovered_alone_one_gives_way() {
 
     let longer = server("cab", "xXX").given("c");
     assert!(moves(&a, &longer, Leaderless) && moves(&b, &longer, Leaderless) && !moves(&longer, &a, Leaderless));
+    assert!(!moves(&server("abc", "xX").given("ab").leading("ab"), &longer.leading("c"), Leads), "it is not alone");
+}
+
+#[test]
+fn image_gives_way_to_a_cluster_without_a_leader_only_if_it_does_not_lead_or_lacks_writes() {
+    let image = server("a", "xXy");
+
+    assert_eq!(image.meets(&server("bca", "xXx"), Leaderless), GiveUp(NothingIsLost));
+    assert_eq!(image.meets(&server("bca", "xXX"), Leads), GiveUp(NothingIsLost));
+    assert_eq!(image.meets(&server("bca", "xXx"), Leads), StayApart);
+}
+
+#[test]
+fn server_follows_a_recovery_without_a_leader_only_if_a_new_file_names_it() {
+    let own = server("abcde", "xX");
+    let survivor = |file| server("bacde", "xX").given(file);
+    let mut earlier = survivor("abc").leading("bc");
+    earlier.hello = Hello::default();
+
+    assert_eq!(own.meets(&survivor("abc"), Leaderless), GiveUp(NothingIsLost));
+    assert_eq!(own.meets(&survivor("abc"), Leads), StayApart);
+    assert_eq!(own.meets(&survivor("bcd"), Leaderless), StayApart);
+    assert_eq!(own.meets(&earlier, Leaderless), StayApart);
 }
