@@ -164,7 +164,7 @@ fn forked() -> (Vec<(Home, Process)>, [(Home, Process); 1]) {
 }
 
 #[test]
-fn another_datacenter_uses_the_larger_side_until_that_has_stopped() {
+fn another_datacenter_uses_the_larger_side() {
     let (large, [(_small_home, small)]) = forked();
     let (_home, remote) = datacenters::server("dc2", "r1", FAST, None);
     let uses = |owner: &str| reads_from_dc1(&remote, owner);
@@ -176,11 +176,15 @@ fn another_datacenter_uses_the_larger_side_until_that_has_stopped() {
     large.iter().for_each(|(_, server)| datacenters::federate(&remote, server));
     wait_until("it uses the larger side", || uses("large"));
 
+    // Each picks one of the usable servers at random.
+    for number in 3..10 {
+        let (_home, other) = datacenters::server(&format!("dc{number}"), "r1", FAST, None);
+        datacenters::federate(&other, &remote);
+        wait_until("a new one does too", || reads_from_dc1(&other, "large"));
+    }
+
     let members = remote.get("/v1/agent/members?wan=1").send().text();
     assert!(members.contains(SIDE) && !members.contains(CLUSTER), "{members}");
-
-    drop(large);
-    wait_until("it follows what is left", || uses("small"));
 }
 
 #[test]

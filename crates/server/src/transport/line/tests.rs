@@ -60,10 +60,15 @@ async fn small_messages_pass_entries_that_are_not_read() {
         for _ in 0..16 {
             ends.send(MessageType::MsgAppend, 1);
         }
-        let _unread = ends.accept().await;
+        let (mut unread, _) = ends.accept().await;
 
         ends.send(kind, 1);
         assert_eq!(ends.accept().await.1.get_msg_type(), kind);
+
+        // The message did not just wait until the sender gave the entries up.
+        for _ in 1..16 {
+            within(PATIENCE, read_frame(&mut unread, &mut Vec::new(), message::BYTES_MAX)).await.unwrap();
+        }
     }
 }
 
