@@ -23,11 +23,20 @@ pub struct Call {
     headers: Vec<(String, String)>,
     body: Option<Vec<u8>>,
     chunked: bool,
+    patience: Duration,
 }
 
 impl Call {
     pub(crate) fn new(to: SocketAddr, method: &str, path: &str) -> Self {
-        Self { to, method: method.into(), path: path.into(), headers: Vec::new(), body: None, chunked: false }
+        Self {
+            to,
+            method: method.into(),
+            path: path.into(),
+            headers: Vec::new(),
+            body: None,
+            chunked: false,
+            patience: CALL_TIMEOUT,
+        }
     }
 
     /// Adds a header line.
@@ -46,6 +55,11 @@ impl Call {
     pub fn chunked(mut self) -> Self {
         self.chunked = true;
         self
+    }
+
+    /// For a response that takes seconds of CPU time.
+    pub fn patience(self, patience: Duration) -> Self {
+        Self { patience, ..self }
     }
 
     fn bytes(&self) -> Vec<u8> {
@@ -79,7 +93,7 @@ impl Call {
         let mut stream =
             TcpStream::connect_timeout(&self.to, CALL_TIMEOUT).unwrap_or_else(|error| fail("connect", error));
         stream
-            .set_read_timeout(Some(CALL_TIMEOUT))
+            .set_read_timeout(Some(self.patience))
             .and_then(|()| stream.set_nodelay(true))
             .unwrap_or_else(|error| fail("socket options", error));
         // A server may respond and close before it has read a body that it refuses. Only the response matters.

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
 use crate::commands::run;
-use crate::harness::{Home, wait_until};
+use crate::harness::{Home, WAIT_TIMEOUT, wait_until};
 
 #[test]
 fn a_cpu_profile_names_the_functions_that_ran() {
@@ -13,7 +13,9 @@ fn a_cpu_profile_names_the_functions_that_ran() {
     let agent = home.start();
     wait_until("a sample hits a request", || {
         std::thread::scope(|scope| {
-            let profile = scope.spawn(|| agent.get("/debug/pprof/profile?seconds=1").status(200).gunzip());
+            // The first profile reads all symbols of a large debug build.
+            let request = agent.get("/debug/pprof/profile?seconds=1").patience(3 * WAIT_TIMEOUT);
+            let profile = scope.spawn(|| request.status(200).gunzip());
             while !profile.is_finished() {
                 agent.get("/v1/agent/self").status(200);
             }
