@@ -41,6 +41,8 @@ class Agent:
         self.process: subprocess.Popen[bytes] | None = None
         self._lock = threading.RLock()
         self._holds = 0
+        # A fault of this episode asks the agent to exit, or may keep it from starting.
+        self.may_exit = False
         self._exited: float | None = None
         reader, self._output = os.pipe()
         fcntl.fcntl(self._output, fcntl.F_SETPIPE_SZ, 4096)
@@ -84,6 +86,8 @@ class Agent:
                 say(f"{self.name} has exited with {code}")
                 if -code in CRASH_SIGNALS:
                     self.history.add(Crash(Call(now(), now(), self.name), signal.Signals(-code).name))
+                elif not self.may_exit:
+                    self.history.add(Crash(Call(now(), now(), self.name), f"it has exited with {code}"))
             elif now() > self._exited + RESTART_PAUSE:
                 self.start()
 

@@ -16,6 +16,8 @@ from run import run
 from schedule import Schedule, plan, single
 
 NAMESPACES = ["unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
+# A run ends with this program, even after a SIGKILL.
+LEASH = ["setpriv", "--pdeathsig=KILL"]
 WITH_LOOPBACK = ["sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
 VIOLATIONS_SHOWN = 8
 
@@ -88,7 +90,7 @@ def run_in_namespaces(options: argparse.Namespace, seed: int) -> bool:
     again = shlex.join(["cargo", "xtask", "storm", *flags])
     (home / "schedule.txt").write_text(f"{again}\n{schedule_of(options, seed)}\n")
     with (home / "journal.txt").open("w") as journal:
-        command = [*NAMESPACES, *WITH_LOOPBACK, sys.executable, "-B", __file__, *flags, f"--inside={home}"]
+        command = [*LEASH, *NAMESPACES, *WITH_LOOPBACK, sys.executable, "-B", __file__, *flags, f"--inside={home}"]
         subprocess.run(command, stdout=journal, stderr=journal, check=False)
     name = options.faults[0] if options.each else f"seed {seed}"
     title, verdict = f"{name}, {time.monotonic() - start:.0f} s", home / "violations.txt"

@@ -71,6 +71,7 @@ class HungDisk(ShimFault):
 
 class FailingDisk(ShimFault):
     name = "failing-disk"
+    prevents_start = True
     variants = ("syncs", "writes", "everything")
 
     def settings(self) -> dict[Setting, int]:
@@ -88,6 +89,7 @@ class FullDisk(Fault):
     """Another program takes all free space. Large writes then use up what the log has allocated."""
 
     name = "full-disk"
+    prevents_start = True
     targets = ("leader", "minority", "servers", "servers", "client")
     FILLER = 200_000
 

@@ -29,6 +29,8 @@ class Fault:
     is_operation: ClassVar[bool] = False
     # Faults of one family do not meet in an episode.
     family: ClassVar[str] = ""
+    # An agent that starts during this fault may exit with an error.
+    prevents_start: ClassVar[bool] = False
     # The agents answer nothing while it lasts.
     silences: ClassVar[bool] = False
 

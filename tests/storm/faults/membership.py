@@ -29,6 +29,7 @@ class Shrink(MembershipChange):
         self.leaving = [agent for agent in self.others if agent.is_server]
         self.rng.shuffle(self.leaving)
         for count, server in enumerate(self.leaving, 1):
+            server.may_exit = True
             server.api.send("PUT", "agent/leave", timeout=60)
             server.hold(signal.SIGTERM)
             self.expect_voters(self.agents + self.leaving[count:])

@@ -82,6 +82,7 @@ class Reload(Fault):
     """An agent with an invalid configuration keeps running, but cannot start again."""
 
     name = "reload"
+    prevents_start = True
     targets = ("leader", "client", "agents")
     variants = ("valid", "invalid")
 
@@ -136,6 +137,7 @@ class ClockJump(Fault):
     """Only the wall clock jumps. Its variants are the offsets in seconds."""
 
     name = "clock"
+    prevents_start = True
     targets = ("leader", "minority", "client", "agents")
     variants = tuple(str(days * 86_400 + hours * 3600) for days, hours in [(0, 1), (0, -1), (30, 0), (-400, 0)])
 
