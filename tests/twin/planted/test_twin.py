@@ -88,6 +88,15 @@ class Twin(ProgramTest):
         self.replace(promises, "patience", lambda _: 0)
         self.finds([PUT, WATCH, CHANGE], "a blocking query misses a change")
 
+    def test_a_watch_that_does_not_wait(self):
+        self.plant(Side, "target", lambda target, *_: target.replace("index=", "ignored="))
+        self.replace(promises, "BRIEF_WAIT_MS", 600_000)
+        self.finds([PUT, WATCH], "a blocking query does not wait")
+
+    def test_a_list_that_hides_what_the_related_route_shows(self):
+        self.change_responses("/catalog/services", emptied)
+        self.finds([dataclasses.replace(CACHED, query={})], "catalog.services body", "the related route shows")
+
     def watch_returns(self, change, fault):
         class Changed:
             @staticmethod
