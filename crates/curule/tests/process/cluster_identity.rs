@@ -8,7 +8,7 @@ use nix::sys::signal::Signal;
 use serde_json::json;
 
 use crate::datacenters;
-use crate::fixture::{FAST, Fixture, client, client_home, lan, leading, server, server_home, settle};
+use crate::fixture::{FAST, Fixture, Member, client, client_home, lan, leading, server, server_home, settle};
 use crate::harness::{Home, Process, wait_until};
 
 const CLUSTER: &str = "curule_cluster";
@@ -149,7 +149,7 @@ fn recovered_alone(home: &Home) -> Process {
 }
 
 /// Two sides that serve. The large one is frozen.
-fn forked() -> (Vec<(Home, Process)>, [(Home, Process); 1]) {
+fn forked() -> (Vec<Member>, [Member; 1]) {
     let mut large = Fixture::servers(3).start_for_faults();
     write_owner(&large[0].1, "all");
     wait_until("all have the key", || large.iter().all(|(_, server)| reads(server, "all")));
