@@ -67,8 +67,9 @@ impl Agent {
                 None if started.elapsed() < STARTING => before.choose_preferring(saved, &members),
                 None => before.choose(&members),
             };
-            if let Some((_, used_at)) = home.as_mut().filter(|(side, _)| *side == choice.allegiance) {
-                *used_at = Instant::now();
+            if choice.sides > 0 && home.is_some_and(|(side, _)| side == choice.allegiance) {
+                // Once the other side is gone, the next one may be a real recovery.
+                home = (choice.sides > 1).then(|| (choice.allegiance, Instant::now()));
             }
 
             if choice.allegiance != before {
