@@ -58,6 +58,7 @@ class CorrectedPeers(LostMajority):
     """Two survivors first get a file with a wrong ID or address, or each a file that names only itself."""
 
     name = "peers-typo"
+    prevents_start = True
     targets = ("pair",)
     variants = ("id", "address", "only-itself")
     is_operation = True
