@@ -4,6 +4,7 @@ import fcntl
 import json
 import os
 import signal
+import socket
 import subprocess
 import threading
 import time
@@ -41,8 +42,9 @@ class Agent:
         self.process: subprocess.Popen[bytes] | None = None
         self._lock = threading.RLock()
         self._holds = 0
-        # A fault of this episode asks the agent to exit, or may keep it from starting.
+        # This process was asked to exit, or has started during a fault that may prevent that.
         self.may_exit = False
+        self._start_may_fail = False
         self._exited: float | None = None
         reader, self._output = os.pipe()
         fcntl.fcntl(self._output, fcntl.F_SETPIPE_SZ, 4096)
@@ -75,6 +77,19 @@ class Agent:
             environment = {**self.shim.environment, "STORM_ADDRESS": self.address, "TOKIO_WORKER_THREADS": "2"}
             self.process = subprocess.Popen(command, env=environment, stdout=self._output, stderr=log)
             self._exited = None
+            self.may_exit = self._start_may_fail
+
+    def allow_failed_starts(self) -> None:
+        """A process that already serves must still keep running."""
+        self._start_may_fail = True
+        try:
+            socket.create_connection((self.address, 8500), timeout=0.2).close()
+        except OSError:
+            self.may_exit = True
+
+    def forbid_exits(self) -> None:
+        self._start_may_fail = False
+        self.may_exit = False
 
     def supervise(self) -> None:
         """Starts the process again if it has exited by itself a while ago."""

@@ -50,8 +50,9 @@ def perform(cluster: Cluster, is_alone: bool, step: Step) -> None:
     fault = FAULTS[step.fault](cluster, choose(cluster, step.target, rng), step.variant, rng)
     title = f"{step.fault} {step.variant}".strip() + " on " + " ".join(agent.name for agent in fault.agents)
     say(f"start: {title}")
-    for agent in fault.agents:
-        agent.may_exit |= fault.prevents_start
+    if fault.prevents_start:
+        for agent in fault.agents:
+            agent.allow_failed_starts()
     fault.announce()
     fault.start()
     time.sleep(step.seconds)
@@ -129,7 +130,7 @@ def run(seed: int, schedule: Schedule, home: Path, binary: Path, old: Path | Non
                 steps.join()
                 await_recovery(cluster, frozenset(clients.dead))
                 for agent in cluster.agents:
-                    agent.may_exit = False
+                    agent.forbid_exits()
             doctor.expect_silence(cluster)
             cluster.expect("each check has judged enough", partial(has_had_load, cluster), seconds=EXTRA_LOAD_SECONDS)
             is_well = True
