@@ -44,6 +44,16 @@ class Race(ProgramTest):
         self.replace(race, "OVERTIME_S", 0)
         self.finds("too few: read: client DNS (0 of", "too few: write: restore (0 of")
 
+    def test_queries_that_do_not_wait(self):
+        real = Deployment.request
+
+        def without_index(own, method, target, *rest, **named):
+            return real(own, method, target.replace("&index=", "&ignored="), *rest, **named)
+
+        self.replace(Deployment, "request", without_index)
+        self.replace(race, "BRIEF_WAIT_S", 600)
+        self.finds("client blocking: it does not wait", "server blocking: it does not wait")
+
     def test_a_panic(self):
         self.plant(Deployment, "start", lambda _, own: log_panic(own.folder, "client"))
         self.replace(race, "MINIMUMS", {})
