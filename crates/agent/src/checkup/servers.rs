@@ -149,7 +149,10 @@ async fn call(
     let time = if is_current { within(CLOCK_WAIT, ask_time(prober, tags.address)).await.ok() } else { None };
     let (id, clock) = time.unzip();
 
+    // The address of a failed server may belong to another cluster now, which must not get the caller's token.
+    let is_other = id.as_ref().is_some_and(|id| !id.eq_ignore_ascii_case(&tags.id));
     let facts = match token {
+        _ if is_other && tags.status != MemberStatus::Alive => Err("it is another server".to_owned()),
         Ok(may) => within(FACTS_WAIT, prober.ask(tags.address, &EXAMINE, may)).await,
         Err(reason) => Err(reason),
     };
