@@ -7,16 +7,16 @@
 mod any_certificate;
 mod cbc;
 mod configs;
+mod connector;
 pub mod enrolled;
 mod error;
 mod identity;
-mod issuers;
 pub mod mesh;
 mod p521;
 pub mod rpc;
 pub mod server;
 mod verifier;
-mod version_1;
+pub mod x509;
 
 use std::fs;
 use std::io;
@@ -24,17 +24,15 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use any_certificate::AnyCertificate;
 use arc_swap::ArcSwap;
-use error::x509_text;
+use connector::Connector;
 use p521::P521;
+use rustls::SupportedProtocolVersion;
 use rustls::client::ResolvesClientCert;
-use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::{CryptoProvider, SupportedKxGroup, aws_lc_rs};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{RootCertStore, SupportedProtocolVersion};
-use tokio_rustls::TlsConnector;
-use verifier::GoVerifier;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use verifier::{Name, Verifier};
+use x509::{Certificate, Demand, Purpose, Roots};
 use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo};
 
 use self::identity::read_identity;
@@ -77,7 +75,7 @@ pub struct ClientConfig {
     protocols: &'static [&'static [u8]],
 }
 
-type Read = Result<Arc<rustls::ClientConfig>, SettingsError>;
+type Read = Result<Connector, SettingsError>;
 
 /// The settings and the configuration loaded from them, cached until [`ClientConfig::reload`].
 #[derive(Debug)]
@@ -144,18 +142,13 @@ impl Settings {
         }
     }
 
-    fn read(&self) -> Result<Arc<rustls::ClientConfig>, SettingsError> {
+    fn read(&self) -> Result<Connector, SettingsError> {
         let mut provider = aws_lc_rs::default_provider();
         provider.kx_groups.push(&P521);
         if self.offers_cbc {
             provider.cipher_suites.extend(cbc::suites());
         }
-        let provider = Arc::new(provider);
-        let verifier: Arc<dyn ServerCertVerifier> = if self.skip_verify {
-            Arc::new(AnyCertificate)
-        } else {
-            Arc::new(GoVerifier::new(self.roots()?, Arc::clone(&provider))?)
-        };
+        let verifier = if self.skip_verify { None } else { Some(Verifier::of_servers(&self.roots()?, Name::Dialled)) };
         let identity: Option<Arc<dyn ResolvesClientCert>> = match (&self.cert_file, &self.key_file, &self.identity_pem)
         {
             (None, None, None) => None,
@@ -163,7 +156,7 @@ impl Settings {
             (Some(cert), Some(key), _) => Some(read_identity(cert, key)?),
             _ => return Err(SettingsError::HalfIdentity),
         };
-        Ok(Arc::new(configs::client(provider, versions(self.is_tls13_only), verifier, identity)?))
+        Ok(Connector::new(Arc::new(provider), self.is_tls13_only, verifier, identity)?)
     }
 
     #[expect(clippy::disallowed_methods, reason = "runs at start-up, or in a lane")]
@@ -297,9 +290,7 @@ pub fn check_certificates(pem: &str) -> Result<(), &'static str> {
     if found.is_empty() {
         return Err("data does not contain any valid RSA or ECDSA certificates");
     }
-    // CA certificates may be X.509 v1, which has no extensions.
-    let mut known = RootCertStore::empty();
-    if found.into_iter().all(|certificate| known.add(certificate).is_ok()) {
+    if found.iter().all(|certificate| Certificate::parse(certificate).is_ok()) {
         Ok(())
     } else {
         Err("x509: malformed certificate")
@@ -327,14 +318,10 @@ pub fn public_key(pem: &str) -> Option<Vec<u8>> {
 pub fn verify(authority: &str, certificate: &str, name: &str) -> Result<(), String> {
     let certificate = certificates(certificate.as_bytes());
     let certificate = certificate.first().ok_or("failed to parse certificate")?;
-    let expected = ServerName::try_from(name.to_owned()).map_err(|_| TlsError::Name(name.to_owned()).to_string())?;
-    let provider = Arc::new(aws_lc_rs::default_provider());
-    let verifier = GoVerifier::new(certificates(authority.as_bytes()), provider).map_err(|error| error.to_string())?;
-    match verifier.verify_server_cert(certificate, &[], &expected, &[], UnixTime::now()) {
-        Ok(_) => Ok(()),
-        Err(rustls::Error::InvalidCertificate(reason)) => Err(x509_text(&reason, name)),
-        Err(other) => Err(other.to_string()),
-    }
+    let roots = Roots::new(&certificates(authority.as_bytes()));
+    let demand = Demand { purpose: Purpose::Server, host: Some(name), now: error::seconds(UnixTime::now()) };
+
+    roots.verify(certificate, &[] as &[&[u8]], demand).map_err(|refusal| refusal.to_string())
 }
 
 impl ClientConfig {
@@ -359,18 +346,14 @@ impl ClientConfig {
         let host = host.split_once('%').map_or(host, |(address, _)| address);
         let expected = self.server_name.as_deref().unwrap_or(host);
         let socket = Socket::from(stream);
-        let name = ServerName::try_from(expected.to_owned()).map_err(|_| TlsError::Name(expected.to_owned()))?;
         let handshake = async {
-            let mut config = self.rustls().await.map_err(|error| TlsError::Io(error.to_string()))?;
-            if !self.protocols.is_empty() {
-                let protocols = self.protocols.iter().map(|protocol| protocol.to_vec()).collect();
-                Arc::make_mut(&mut config).alpn_protocols = protocols;
-            }
-            let connecting = TlsConnector::from(config).connect(name, socket);
-            connecting
+            let connector = self.rustls().await.map_err(|error| TlsError::Io(error.to_string()))?;
+            connector
+                .offering(self.protocols)
+                .connect(expected, socket)
                 .into_fallible()
                 .await
-                .map_err(|(error, socket)| TlsError::from_handshake(&error, socket.first_bytes(), expected))
+                .map_err(|(error, socket)| TlsError::from_handshake(&error, socket.first_bytes()))
         };
         let shaken = match timeout {
             Some(limit) => tokio::time::timeout(limit, handshake).await.map_err(|_| TlsError::Timeout)?,
@@ -379,7 +362,7 @@ impl ClientConfig {
         Ok(Stream::Tls(Box::new(shaken?)))
     }
 
-    async fn rustls(&self) -> Result<Arc<rustls::ClientConfig>, SettingsError> {
+    async fn rustls(&self) -> Result<Connector, SettingsError> {
         let cached = self.shared.cached.load_full();
         if let Some(read) = cached.read.get() {
             return read.clone();

@@ -13,10 +13,10 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
-use x509_parser::extensions::GeneralName;
 
 use super::identity::private_key;
-use super::verifier::GoClientVerifier;
+use super::verifier::Verifier;
+use super::x509::Certificate;
 use super::{SettingsError, certificates, provider};
 
 /// An agent's part in enrollment.
@@ -67,12 +67,12 @@ impl ResolvesClientCert for IssuedIdentity {
 
 /// The current roots of the mesh, by which a server verifies client agents. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct MeshRoots(Arc<ArcSwapOption<GoClientVerifier>>);
+pub struct MeshRoots(Arc<ArcSwapOption<Verifier>>);
 
 impl MeshRoots {
     /// New connections are verified against these roots.
     pub fn set(&self, pem: &str) -> Result<(), SettingsError> {
-        self.0.store(Some(Arc::new(GoClientVerifier::new(certificates(pem.as_bytes()), provider(&[], &[]))?)));
+        self.0.store(Some(Arc::new(Verifier::of_clients(&certificates(pem.as_bytes()))?)));
         Ok(())
     }
 }
@@ -80,7 +80,7 @@ impl MeshRoots {
 /// Accepts what the configured authorities have signed, and the mesh's certificates for client agents.
 #[derive(Debug)]
 pub(super) struct AgentVerifier {
-    pub configured: GoClientVerifier,
+    pub configured: Verifier,
     pub mesh: MeshRoots,
 }
 
@@ -127,10 +127,8 @@ impl ClientCertVerifier for AgentVerifier {
 
 /// Whether a certificate has the SPIFFE ID of a client agent.
 pub(super) fn is_client_agent(leaf: &CertificateDer<'_>) -> bool {
-    let Ok((_, parsed)) = x509_parser::parse_x509_certificate(leaf) else { return false };
-    let Ok(Some(names)) = parsed.subject_alternative_name() else { return false };
-    names.value.general_names.iter().any(|name| {
-        let GeneralName::URI(uri) = name else { return false };
+    let Ok(parsed) = Certificate::parse(leaf) else { return false };
+    parsed.uris().iter().any(|uri| {
         let host_and_path = uri.strip_prefix("spiffe://").and_then(|rest| rest.split_once('/'));
         host_and_path.is_some_and(|(_, path)| path.starts_with("agent/client/"))
     })

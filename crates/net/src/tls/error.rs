@@ -8,7 +8,7 @@ use std::io;
 use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription, CertificateError, PeerIncompatible, PeerMisbehaved};
 
-use super::verifier::CommonNameOnly;
+use super::x509::{Fault, Refusal};
 
 /// A failed handshake. The messages match Go's.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,14 +22,13 @@ pub enum TlsError {
     Alert(String),
     Closed,
     Timeout,
-    Name(String),
     Io(String),
 }
 
 impl TlsError {
-    pub(super) fn from_handshake(error: &io::Error, first: &[u8], expected: &str) -> TlsError {
+    pub(super) fn from_handshake(error: &io::Error, first: &[u8]) -> TlsError {
         if let Some(inner) = rustls_error(error) {
-            return TlsError::from_rustls(inner, first, expected);
+            return TlsError::from_rustls(inner, first);
         }
         if error.kind() == io::ErrorKind::UnexpectedEof {
             return TlsError::Closed;
@@ -37,10 +36,10 @@ impl TlsError {
         TlsError::Io(error.to_string())
     }
 
-    fn from_rustls(error: &rustls::Error, first: &[u8], expected: &str) -> TlsError {
+    fn from_rustls(error: &rustls::Error, first: &[u8]) -> TlsError {
         match error {
             rustls::Error::InvalidMessage(_) => TlsError::NotTls { http: first.starts_with(b"HTTP/") },
-            rustls::Error::InvalidCertificate(reason) => TlsError::Verification(x509_text(reason, expected)),
+            rustls::Error::InvalidCertificate(reason) => TlsError::Verification(x509_text(reason)),
             rustls::Error::AlertReceived(alert) => {
                 let text = alert_text(*alert);
                 match hello_refusal(*alert).filter(|_| first.first() == Some(&ALERT_RECORD)) {
@@ -101,7 +100,6 @@ impl fmt::Display for TlsError {
             TlsError::Alert(reason) => write!(f, "remote error: tls: {reason}"),
             TlsError::Closed => f.write_str("EOF"),
             TlsError::Timeout => f.write_str("context deadline exceeded"),
-            TlsError::Name(name) => write!(f, "tls: invalid server name {}", go::quote(name)),
             TlsError::Io(text) => f.write_str(text),
         }
     }
@@ -113,7 +111,7 @@ impl std::error::Error for TlsError {}
 /// its side of the handshake.
 pub fn io_error_text(error: &io::Error) -> String {
     match rustls_error(error) {
-        Some(inner) => TlsError::from_rustls(inner, &[], "").to_string(),
+        Some(inner) => TlsError::from_rustls(inner, &[]).to_string(),
         None => error.to_string(),
     }
 }
@@ -122,81 +120,34 @@ fn rustls_error(error: &io::Error) -> Option<&rustls::Error> {
     error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>())
 }
 
-pub(super) fn x509_text(reason: &CertificateError, expected: &str) -> String {
-    match reason {
-        CertificateError::UnknownIssuer => "x509: certificate signed by unknown authority".to_owned(),
-        CertificateError::Expired => "x509: certificate has expired or is not yet valid".to_owned(),
-        CertificateError::ExpiredContext { time, not_after } => format!(
-            "x509: certificate has expired or is not yet valid: current time {} is after {}",
-            rfc3339(*time),
-            rfc3339(*not_after)
-        ),
-        CertificateError::NotValidYet => "x509: certificate has expired or is not yet valid".to_owned(),
-        CertificateError::NotValidYetContext { time, not_before } => format!(
-            "x509: certificate has expired or is not yet valid: current time {} is before {}",
-            rfc3339(*time),
-            rfc3339(*not_before)
-        ),
-        CertificateError::NotValidForName => {
-            format!("x509: certificate is not valid for any names, but wanted to match {expected}")
-        }
-        CertificateError::NotValidForNameContext { presented, .. } => name_mismatch_text(presented, expected),
-        CertificateError::BadEncoding => "x509: malformed certificate".to_owned(),
-        CertificateError::BadSignature => "x509: certificate signed by unknown authority".to_owned(),
-        CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
-            "x509: certificate specifies an incompatible key usage".to_owned()
-        }
-        CertificateError::Revoked => "x509: certificate is revoked".to_owned(),
-        CertificateError::UnhandledCriticalExtension => "x509: unhandled critical extension".to_owned(),
-        CertificateError::UnsupportedSignatureAlgorithmContext { .. }
-        | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
-            "x509: certificate uses a signature algorithm that is not supported".to_owned()
-        }
-        CertificateError::Other(cause) if cause.0.is::<CommonNameOnly>() => format!("x509: {cause}"),
-        // The cause is a variant without a string of its own.
-        CertificateError::Other(cause) => format!("x509: {}", words(&cause.to_string())),
-        other => format!("x509: {}", words(&format!("{other:?}"))),
+/// The same error with a readable message, if it is about the peer's certificate.
+pub(super) fn explained(error: io::Error) -> io::Error {
+    match rustls_error(&error) {
+        Some(rustls::Error::InvalidCertificate(_)) => io::Error::new(error.kind(), io_error_text(&error)),
+        _ => error,
     }
 }
 
-/// `presented` holds entries such as `DnsName("a.example")` and `IpAddress(127.0.0.1)`, the verifier's debug form.
-fn name_mismatch_text(presented: &[String], expected: &str) -> String {
-    let inside = |entry: &String, kind: &str| {
-        let rest = entry.strip_prefix(kind)?.strip_prefix('(')?.strip_suffix(')')?;
-        Some(rest.trim_matches('"').to_owned())
+fn x509_text(reason: &CertificateError) -> String {
+    let fault = match reason {
+        CertificateError::UnknownIssuer => Fault::UnknownAuthority,
+        CertificateError::InvalidPurpose => Fault::Purpose,
+        CertificateError::BadEncoding => Fault::Malformed("encoding"),
+        CertificateError::ExpiredContext { time, not_after } => {
+            Fault::Expired { now: seconds(*time), end: seconds(*not_after) }
+        }
+        CertificateError::NotValidYetContext { time, not_before } => {
+            Fault::NotYetValid { now: seconds(*time), start: seconds(*not_before) }
+        }
+        CertificateError::Other(cause) if cause.0.is::<Refusal>() => return cause.to_string(),
+        // The libraries check nothing else, so all their errors mean this.
+        _ => return "the handshake is not signed with the certificate's key".to_owned(),
     };
-    let (names, nothing) = if expected.parse::<std::net::IpAddr>().is_ok() {
-        let ips: Vec<String> = presented.iter().filter_map(|entry| inside(entry, "IpAddress")).collect();
-        let nothing =
-            format!("x509: cannot validate certificate for {expected} because it doesn't contain any IP SANs");
-        (ips, nothing)
-    } else {
-        let names: Vec<String> = presented.iter().filter_map(|entry| inside(entry, "DnsName")).collect();
-        let nothing = format!("x509: certificate is not valid for any names, but wanted to match {expected}");
-        (names, nothing)
-    };
-    if names.is_empty() {
-        nothing
-    } else {
-        format!("x509: certificate is valid for {}, not {expected}", names.join(", "))
-    }
+    Refusal::from(fault).to_string()
 }
 
-/// Seconds since 1970 as `2006-01-02T15:04:05Z`.
-fn rfc3339(time: UnixTime) -> String {
-    let seconds = time.as_secs();
-    let (days, rest) = (seconds / 86_400, seconds % 86_400);
-    // Civil date from a day count: years that start in March put the leap day last.
-    let shifted = days + 719_468;
-    let era = shifted / 146_097;
-    let day_of_era = shifted % 146_097;
-    let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let march_month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * march_month + 2) / 5 + 1;
-    let month = if march_month < 10 { march_month + 3 } else { march_month - 9 };
-    let year = era * 400 + year_of_era + u64::from(month <= 2);
-    format!("{year:04}-{month:02}-{day:02}T{:02}:{:02}:{:02}Z", rest / 3600, rest / 60 % 60, rest % 60)
+pub(super) fn seconds(time: UnixTime) -> i64 {
+    time.as_secs().try_into().unwrap_or(i64::MAX)
 }
 
 fn alert_text(alert: AlertDescription) -> String {

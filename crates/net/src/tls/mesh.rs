@@ -12,9 +12,9 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
+use super::error::explained;
 use super::identity::private_key;
-use super::rpc::AnyName;
-use super::verifier::{GoClientVerifier, GoVerifier};
+use super::verifier::{Name, Verifier};
 use super::{SettingsError, certificates, configs, provider, versions};
 
 /// The certificate of a service, and the roots that it trusts.
@@ -32,7 +32,7 @@ impl MeshTls {
         let key = private_key(key.as_bytes()).map_err(|reason| SettingsError::Identity(reason.to_owned()))?;
         let identity = Arc::new(SingleCertAndKey::from(CertifiedKey::from_der(chain, key, &provider)?));
 
-        let clients = Arc::new(GoClientVerifier::new(roots.clone(), Arc::clone(&provider))?);
+        let clients = Arc::new(Verifier::of_clients(&roots)?);
         let server = configs::server(
             Arc::clone(&provider),
             versions(false),
@@ -40,7 +40,7 @@ impl MeshTls {
             Arc::<SingleCertAndKey>::clone(&identity),
         )?;
 
-        let servers = Arc::new(AnyName::new(GoVerifier::new(roots, Arc::clone(&provider))?));
+        let servers = Arc::new(Verifier::of_servers(&roots, Name::Any));
         let client = configs::client(provider, versions(false), servers, Some(identity))?;
 
         Ok(MeshTls { acceptor: Arc::new(server).into(), connector: Arc::new(client).into() })
@@ -51,7 +51,7 @@ impl MeshTls {
         &self,
         stream: S,
     ) -> io::Result<(TlsStream<S>, CertificateDer<'static>)> {
-        with_peer(self.acceptor.accept(stream).await?.into())
+        with_peer(self.acceptor.accept(stream).await.map_err(explained)?.into())
     }
 
     /// Returns the connection and the server's certificate.
@@ -61,7 +61,7 @@ impl MeshTls {
     ) -> io::Result<(TlsStream<S>, CertificateDer<'static>)> {
         // With an address as the name, no SNI is sent.
         let name = ServerName::from(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
-        with_peer(self.connector.connect(name, stream).await?.into())
+        with_peer(self.connector.connect(name, stream).await.map_err(explained)?.into())
     }
 }
 

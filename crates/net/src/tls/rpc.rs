@@ -10,25 +10,19 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{ResolvesClientCert, verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, DigitallySignedStruct, ServerConnection, SignatureScheme};
-use rustls_webpki::KeyUsage;
+use rustls::ServerConnection;
+use rustls::client::ResolvesClientCert;
+use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio_rustls::TlsAcceptor;
 use tokio_rustls::client::TlsStream;
-use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use super::any_certificate::AnyCertificate;
+use super::connector::Connector;
 use super::enrolled::{Part, is_client_agent};
-use super::error::x509_text;
-use super::verifier::{GoVerifier, is_root, may_be_root};
-use super::version_1::Version1;
-use super::{
-    SettingsError, TlsError, authorities, certificates, configs, issuers, provider, read_identity, server, versions,
-};
+use super::verifier::{Name, Verifier};
+use super::x509::{Certificate, Refusal, check_host};
+use super::{SettingsError, TlsError, authorities, certificates, provider, read_identity, server};
 
 /// TLS settings for RPC.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -76,10 +70,7 @@ impl Settings {
 
     fn read(&self, part: &Part) -> Result<Rules, SettingsError> {
         let name = match &self.outgoing {
-            Outgoing::Named(name) => {
-                let unfit = |_| SettingsError::Identity(TlsError::Name(name.clone()).to_string());
-                Some(ServerName::try_from(name.clone()).map_err(unfit)?)
-            }
+            Outgoing::Named(name) => Some(name.clone()),
             Outgoing::Plain | Outgoing::Verified => None,
         };
         let is_plain = self.outgoing == Outgoing::Plain && !matches!(part, Part::Client { .. });
@@ -97,7 +88,7 @@ impl Settings {
     }
 
     /// Both ends are verified, whatever the other settings say.
-    fn for_gateways(&self) -> Result<Option<(TlsConnector, TlsAcceptor)>, SettingsError> {
+    fn for_gateways(&self) -> Result<Option<(Connector, TlsAcceptor)>, SettingsError> {
         let Some(acceptor) = self.acceptor(true, &Part::None)? else { return Ok(None) };
         let mut config = rustls::ServerConfig::clone(acceptor.config());
         config.alpn_protocols = crate::gateways::PROTOCOLS.map(|(_, name)| name.to_vec()).into();
@@ -128,7 +119,7 @@ impl Settings {
         Ok(Some(TlsAcceptor::from(Arc::new(settings.read(part)?))))
     }
 
-    fn connector(&self, checks_name: bool, part: &Part) -> Result<TlsConnector, SettingsError> {
+    fn connector(&self, checks_name: bool, part: &Part) -> Result<Connector, SettingsError> {
         let provider = provider(&self.cipher_suites, &self.ecdh_curves);
         let trusted = match part {
             Part::Client { authorities, .. } if !self.has_authorities() => {
@@ -136,20 +127,15 @@ impl Settings {
             }
             _ => Some(self.authorities()?),
         };
-        let by_name = trusted.map(|trusted| GoVerifier::new(trusted, Arc::clone(&provider))).transpose()?;
-        let verifier: Arc<dyn ServerCertVerifier> = match by_name {
-            Some(by_name) if checks_name => Arc::new(by_name),
-            Some(by_name) => Arc::new(AnyName::new(by_name)),
-            // Compat: `auto_encrypt` works without a CA file. The configuration warns about this.
-            None => Arc::new(AnyCertificate),
-        };
+        let name = if checks_name { Name::Dialled } else { Name::Any };
+        // Compat: `auto_encrypt` works without a CA file, and then has no verifier. The configuration warns about this.
+        let verifier = trusted.map(|trusted| Verifier::of_servers(&trusted, name));
         let identity: Option<Arc<dyn ResolvesClientCert>> = match (part, &self.identity) {
             (Part::Client { identity, .. }, _) => Some(Arc::new(identity.clone())),
             (_, None) => None,
             (_, Some((cert, key))) => Some(read_identity(cert, key)?),
         };
-        let config = configs::client(provider, versions(self.is_tls13_only), verifier, identity)?;
-        Ok(TlsConnector::from(Arc::new(config)))
+        Ok(Connector::new(provider, self.is_tls13_only, verifier, identity)?)
     }
 }
 
@@ -169,9 +155,9 @@ struct Rules {
     enrollment: Option<TlsAcceptor>,
     authorities: Vec<CertificateDer<'static>>,
     part: Part,
-    connector: Option<TlsConnector>,
-    name: Option<ServerName<'static>>,
-    gateways: Option<(TlsConnector, TlsAcceptor)>,
+    connector: Option<Connector>,
+    name: Option<String>,
+    gateways: Option<(Connector, TlsAcceptor)>,
 }
 
 impl fmt::Debug for Policy {
@@ -212,7 +198,7 @@ impl Policy {
         self.datacenter.as_deref()
     }
 
-    fn for_gateways(&self) -> io::Result<(TlsConnector, TlsAcceptor)> {
+    fn for_gateways(&self) -> io::Result<(Connector, TlsAcceptor)> {
         self.rules
             .load()
             .gateways
@@ -227,11 +213,8 @@ impl Policy {
         server: &str,
         protocol: &[u8],
     ) -> io::Result<TlsStream<TcpStream>> {
-        let mut config = rustls::ClientConfig::clone(self.for_gateways()?.0.config());
-        config.alpn_protocols = vec![protocol.to_vec()];
-        let name =
-            ServerName::try_from(server.to_owned()).map_err(|_| io::Error::other(TlsError::Name(server.to_owned())))?;
-        Caller { connector: Arc::new(config).into(), name: Some(name) }.connect(socket).await
+        let connector = self.for_gateways()?.0.offering(&[protocol]);
+        Caller { connector, name: Some(server.to_owned()) }.connect(socket).await
     }
 
     pub(crate) async fn accept_from_gateway<S: AsyncRead + AsyncWrite + Unpin>(
@@ -250,8 +233,7 @@ impl Policy {
     pub(crate) fn caller(&self) -> Option<Caller> {
         let rules = self.rules.load();
         let name = match (&rules.name, &self.datacenter) {
-            // An invalid name cannot match any certificate. The address is compared instead, which fails too.
-            (Some(own), Some(datacenter)) => name_in(own, datacenter),
+            (Some(own), Some(datacenter)) => Some(name_in(own, datacenter)),
             (own, _) => own.clone(),
         };
         Some(Caller { connector: rules.connector.clone()?, name })
@@ -272,27 +254,24 @@ impl Policy {
 }
 
 /// Derives another datacenter's server name from the local one.
-fn name_in(own: &ServerName<'_>, datacenter: &str) -> Option<ServerName<'static>> {
-    let own = own.to_str();
-    let (kind, rest) = own.split_once('.')?;
-    let (_, domain) = rest.split_once('.')?;
-    ServerName::try_from(format!("{kind}.{datacenter}.{domain}")).ok()
+fn name_in(own: &str, datacenter: &str) -> String {
+    let labels = own.split('.').enumerate().map(|(at, label)| if at == 1 { datacenter } else { label });
+    labels.collect::<Vec<_>>().join(".")
 }
 
 /// Calls servers with TLS.
 pub(crate) struct Caller {
-    connector: TlsConnector,
-    name: Option<ServerName<'static>>,
+    connector: Connector,
+    name: Option<String>,
 }
 
 impl Caller {
     /// Performs the client side of the handshake.
     pub(crate) async fn connect(self, socket: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         // IP addresses are not sent in SNI.
-        let name = self.name.clone().unwrap_or(ServerName::from(socket.peer_addr()?.ip()));
-        let expected = name.to_str().into_owned();
-        self.connector.connect(name, socket).await.map_err(|error| {
-            let error = match TlsError::from_handshake(&error, &[], &expected) {
+        let name = self.name.clone().unwrap_or(socket.peer_addr()?.ip().to_string());
+        self.connector.connect(&name, socket).await.map_err(|error| {
+            let error = match TlsError::from_handshake(&error, &[]) {
                 // Compat: Consul verifies such a chain after the handshake, so its error has no prefix.
                 TlsError::Verification(reason) if self.name.is_none() => TlsError::Io(reason),
                 other => other,
@@ -310,107 +289,24 @@ impl Rules {
             return Err("the certificate is that of a client agent".to_owned());
         }
         let Some(name) = self.name.as_ref().filter(|_| self.verify_incoming) else { return Ok(()) };
-        let name_text = name.to_str();
-        let verdict = match shown.map(ParsedCertificate::try_from) {
-            Some(Ok(certificate)) => verify_server_name(&certificate, name),
-            Some(Err(error)) => Err(error),
-            None => Err(rustls::Error::NoCertificatesPresented),
-        };
-        verdict.map_err(|error| {
-            let reason = match error {
-                rustls::Error::InvalidCertificate(reason) => x509_text(&reason, &name_text),
-                other => other.to_string(),
-            };
+        let shown = shown.ok_or("the client has sent no certificate")?;
+        let verdict = Certificate::parse(shown).and_then(|certificate| check_host(&certificate, name));
+        verdict.map_err(Refusal::from).map_err(|reason| {
             format!(
-                "AuthorizeServerConn failed certificate validation for certificate with a SAN.DNSName of {name_text}: \
+                "AuthorizeServerConn failed certificate validation for certificate with a SAN.DNSName of {name}: \
                  {reason}"
             )
         })
     }
 }
 
-/// Accepts any certificate signed by our CAs, regardless of its name.
-#[derive(Debug)]
-pub(super) struct AnyName {
-    by_name: GoVerifier,
-}
-
-impl AnyName {
-    pub(super) fn new(by_name: GoVerifier) -> AnyName {
-        AnyName { by_name }
-    }
-}
-
-impl ServerCertVerifier for AnyName {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        _server_name: &ServerName<'_>,
-        _ocsp_response: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        let anchors = &self.by_name.anchors;
-        let algorithms = self.by_name.algorithms.all;
-        let intermediates = &issuers::among(intermediates);
-        let verdict = match Version1::parse(end_entity) {
-            Some(old) => old.verify(KeyUsage::server_auth(), anchors, intermediates, now, algorithms),
-            None => {
-                let certificate = ParsedCertificate::try_from(end_entity)?;
-                let verdict = verify_server_cert_signed_by_trust_anchor(
-                    &certificate,
-                    &anchors.store,
-                    intermediates,
-                    now,
-                    algorithms,
-                );
-                if verdict.is_ok() {
-                    anchors.confirm(end_entity, intermediates, KeyUsage::server_auth(), now, algorithms)?;
-                }
-                verdict
-            }
-        };
-        if may_be_root(&verdict) {
-            // As with name verification, a directly trusted certificate needs no issuer.
-            let is_trusted = is_root(&self.by_name.roots, end_entity, now, |purposes| purposes.server_auth)?;
-            return is_trusted.then(ServerCertVerified::assertion).ok_or(CertificateError::UnknownIssuer.into());
-        }
-        verdict.map(|()| ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.by_name.verify_tls12_signature(message, cert, dss)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.by_name.verify_tls13_signature(message, cert, dss)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.by_name.supported_verify_schemes()
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use rustls::pki_types::ServerName;
-
     use super::name_in;
 
     #[test]
     fn server_name_includes_the_datacenter() {
-        let own = ServerName::try_from("server.dc1.example.org").unwrap();
-        assert_eq!(name_in(&own, "dc-2"), ServerName::try_from("server.dc-2.example.org").ok());
-        assert_eq!(name_in(&own, "no name"), None);
+        assert_eq!(name_in("server.dc1.example.org", "dc-2"), "server.dc-2.example.org");
+        assert_eq!(name_in("server.dc1.consul", "dc-"), "server.dc-.consul");
     }
 }

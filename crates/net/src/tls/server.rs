@@ -16,7 +16,8 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::enrolled::{AgentVerifier, IssuedIdentity, Part};
-use super::verifier::GoClientVerifier;
+use super::error::explained;
+use super::verifier::Verifier;
 use super::{SettingsError, authorities, configs, provider, read_identity, versions};
 
 /// The certificate of a listener, and what it requires of clients.
@@ -54,7 +55,7 @@ impl Settings {
         let provider = provider(&self.cipher_suites, &self.ecdh_curves);
         let verifier: Arc<dyn ClientCertVerifier> = if self.verify_incoming {
             let roots = authorities(self.ca_file.as_deref(), self.ca_path.as_deref())?;
-            let configured = GoClientVerifier::new(roots, Arc::clone(&provider))?;
+            let configured = Verifier::of_clients(&roots)?;
             match part {
                 Part::Server(mesh) => Arc::new(AgentVerifier { configured, mesh: mesh.clone() }),
                 _ => Arc::new(configured),
@@ -91,6 +92,6 @@ impl Acceptor {
 
     /// Performs the TLS handshake on a new connection.
     pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> io::Result<TlsStream<S>> {
-        TlsAcceptor::from(self.config.load_full()).accept(stream).await
+        TlsAcceptor::from(self.config.load_full()).accept(stream).await.map_err(explained)
     }
 }

@@ -1,6 +1,7 @@
 //! Handshakes with unusual peers: old certificates, old cipher suites, authorities as clients.
 
 mod trust;
+mod version_1;
 
 use std::sync::Arc;
 
@@ -244,7 +245,7 @@ async fn a_client_may_show_the_authority_itself() {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     })
     .await;
-    assert_eq!(known, refusal, "it is for servers only");
+    assert_eq!(known, "remote error: tls: unsupported certificate", "it is for servers only");
     let (known, _) = admitted(|params| {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.not_after = rcgen::date_time_ymd(2002, 1, 1);

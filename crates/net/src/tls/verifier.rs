@@ -1,88 +1,110 @@
-//! Verifies certificates with rustls, and accepts the exceptions that Go's `crypto/x509` accepts.
+//! The one verifier that rustls gets, for servers and for clients. The rules for certificates are in `x509`.
 //!
-//! Invariants: a certificate that is itself among the authorities is trusted, even if it is marked as an authority,
-//! for the purposes that it names and as long as it is valid. It vouches for others only if it may issue them
-//! (`issuers.rs`).
+//! Invariants: the peer proves that it has the key of the certificate that was verified. rustls sees only that key.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::crypto::{WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls13_signature_with_raw_key};
+use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{ParsedCertificate, VerifierBuilderError, WebPkiClientVerifier};
 use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, RootCertStore, SignatureScheme,
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, PeerMisbehaved, SignatureScheme,
 };
-use rustls_webpki::KeyUsage;
-use x509_parser::certificate::X509Certificate;
-use x509_parser::extensions::ExtendedKeyUsage;
-use x509_parser::time::ASN1Time;
+use rustls_webpki::RawPublicKeyEntity;
 
-use super::issuers::Anchors;
-use super::version_1::{Version1, readable};
-use super::{SettingsError, issuers};
-use crate::dial::is_domain_name;
+use super::SettingsError;
+use super::error::seconds;
+use super::x509::{Certificate, Demand, Fault, Purpose, Refusal, Roots};
 
-/// Verifies servers.
-#[derive(Debug)]
-pub(super) struct GoVerifier {
-    /// Absent if no root may issue certificates.
-    webpki: Option<Arc<WebPkiServerVerifier>>,
-    pub(super) roots: Vec<CertificateDer<'static>>,
-    pub(super) anchors: Anchors,
-    pub(super) algorithms: WebPkiSupportedAlgorithms,
+/// Go has no such keys. A peer with several certificates must not be invited to show that one.
+const NOT_OFFERED: [SignatureScheme; 3] =
+    [SignatureScheme::ML_DSA_44, SignatureScheme::ML_DSA_65, SignatureScheme::ML_DSA_87];
+
+#[derive(Clone, Debug)]
+pub(super) struct Verifier {
+    roots: Arc<Roots>,
+    name: Name,
+    /// The names of the roots, by which a client chooses its certificate.
+    hints: Vec<DistinguishedName>,
+    algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl GoVerifier {
-    pub(super) fn new(
-        roots: Vec<CertificateDer<'static>>,
-        provider: Arc<CryptoProvider>,
-    ) -> Result<GoVerifier, SettingsError> {
-        let anchors = Anchors::new(&roots);
-        let algorithms = provider.signature_verification_algorithms;
-        let webpki = if anchors.store.is_empty() {
-            None
-        } else {
-            let built = WebPkiServerVerifier::builder_with_provider(Arc::clone(&anchors.store), provider)
-                .build()
-                .map_err(|error| SettingsError::Identity(error.to_string()))?;
-            Some(built)
-        };
-        Ok(GoVerifier { webpki, roots, anchors, algorithms })
+/// The name that a server's certificate must have.
+#[derive(Clone, Debug)]
+pub(super) enum Name {
+    Any,
+    /// The one that rustls was given for the connection.
+    Dialled,
+    /// One that rustls cannot hold.
+    Given(String),
+}
+
+impl Verifier {
+    pub(super) fn of_servers(roots: &[CertificateDer<'_>], name: Name) -> Verifier {
+        let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms;
+        Verifier { roots: Arc::new(Roots::new(roots)), name, hints: Vec::new(), algorithms }
+    }
+
+    /// Fails if no client could ever be accepted.
+    pub(super) fn of_clients(roots: &[CertificateDer<'_>]) -> Result<Verifier, SettingsError> {
+        let mut verifier = Verifier::of_servers(roots, Name::Dialled);
+        verifier.hints = verifier.roots.subjects().cloned().map(DistinguishedName::from).collect();
+
+        if verifier.hints.is_empty() {
+            let cause = verifier.roots.first_malformed().map(|refusal| format!(": {refusal}")).unwrap_or_default();
+            return Err(SettingsError::Identity(format!("no CA certificate can be used to verify clients{cause}")));
+        }
+        Ok(verifier)
+    }
+
+    pub(super) fn expecting(&self, name: &str) -> Verifier {
+        Verifier { name: Name::Given(name.to_owned()), ..self.clone() }
+    }
+
+    fn check_tls12(
+        &self,
+        message: &[u8],
+        certificate: &[u8],
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let key = key_of(certificate)?;
+        let key = RawPublicKeyEntity::try_from(&key).map_err(|_| CertificateError::BadEncoding)?;
+
+        // In TLS 1.2, a scheme does not name the curve. Only the algorithm that fits the key does any work.
+        let offered = self.algorithms.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
+        let (_, algorithms) = offered.ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
+
+        if algorithms.iter().any(|algorithm| key.verify_signature(*algorithm, message, signed.signature()).is_ok()) {
+            return Ok(HandshakeSignatureValid::assertion());
+        }
+        Err(CertificateError::BadSignature.into())
+    }
+
+    fn schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes().into_iter().filter(|scheme| !NOT_OFFERED.contains(scheme)).collect()
     }
 }
 
-impl ServerCertVerifier for GoVerifier {
+impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         server_name: &ServerName<'_>,
-        ocsp_response: &[u8],
+        _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        refuse_nameless(end_entity, server_name, now)?;
-        let intermediates = &issuers::among(intermediates);
-        let verdict = match &self.webpki {
-            Some(webpki) => webpki.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now),
-            None => Err(without_issuer(end_entity, now)),
+        let host = match &self.name {
+            Name::Any => None,
+            Name::Dialled => Some(server_name.to_str()),
+            Name::Given(name) => Some(name.into()),
         };
-        if verdict.is_ok() {
-            self.anchors.confirm(end_entity, intermediates, KeyUsage::server_auth(), now, self.algorithms.all)?;
-        }
-        // rustls refuses a certificate that is marked as an authority before it checks the name. Go checks the name
-        // first, then the chain, and accepts a certificate that is itself a root.
-        if !may_be_root(&verdict) {
-            return verdict;
-        }
-        rustls::client::verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)?;
-        if is_root(&self.roots, end_entity, now, |purposes| purposes.server_auth)? {
-            return Ok(ServerCertVerified::assertion());
-        }
-        verdict.map_err(as_unknown_issuer)
+        let demand = Demand { purpose: Purpose::Server, host: host.as_deref(), now: seconds(now) };
+
+        self.roots.verify(end_entity, intermediates, demand).map_err(with_text)?;
+        Ok(ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -91,7 +113,7 @@ impl ServerCertVerifier for GoVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        rustls::crypto::verify_tls12_signature(message, &readable(cert), dss, &self.algorithms)
+        self.check_tls12(message, cert, dss)
     }
 
     fn verify_tls13_signature(
@@ -100,47 +122,15 @@ impl ServerCertVerifier for GoVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        rustls::crypto::verify_tls13_signature(message, &readable(cert), dss, &self.algorithms)
+        verify_tls13_signature_with_raw_key(message, &key_of(cert)?, dss, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+        self.schemes()
     }
 }
 
-/// Verifies clients (`verify_incoming`).
-#[derive(Debug)]
-pub(super) struct GoClientVerifier {
-    /// Absent if no root may issue certificates.
-    webpki: Option<Arc<dyn ClientCertVerifier>>,
-    /// The names of all roots. A client chooses its certificate by them.
-    hints: Vec<DistinguishedName>,
-    roots: Vec<CertificateDer<'static>>,
-    anchors: Anchors,
-    algorithms: WebPkiSupportedAlgorithms,
-}
-
-impl GoClientVerifier {
-    pub(super) fn new(
-        roots: Vec<CertificateDer<'static>>,
-        provider: Arc<CryptoProvider>,
-    ) -> Result<GoClientVerifier, SettingsError> {
-        let mut trusted = RootCertStore::empty();
-        trusted.add_parsable_certificates(roots.iter().cloned());
-
-        let anchors = Anchors::new(&roots);
-        let algorithms = provider.signature_verification_algorithms;
-        let webpki = match WebPkiClientVerifier::builder_with_provider(Arc::clone(&anchors.store), provider).build() {
-            Ok(webpki) => Some(webpki),
-            Err(VerifierBuilderError::NoRootAnchors) if !trusted.is_empty() => None,
-            Err(error) => return Err(SettingsError::Identity(error.to_string())),
-        };
-
-        Ok(GoClientVerifier { webpki, hints: trusted.subjects(), roots, anchors, algorithms })
-    }
-}
-
-impl ClientCertVerifier for GoClientVerifier {
+impl ClientCertVerifier for Verifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &self.hints
     }
@@ -151,33 +141,10 @@ impl ClientCertVerifier for GoClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let intermediates = &issuers::among(intermediates);
-        let verdict = match (Version1::parse(end_entity), &self.webpki) {
-            (Some(old), _) => old
-                .verify(KeyUsage::client_auth(), &self.anchors, intermediates, now, self.algorithms.all)
-                .map(|()| ClientCertVerified::assertion()),
-            (None, Some(webpki)) => {
-                let verdict = webpki.verify_client_cert(end_entity, intermediates, now);
-                if verdict.is_ok() {
-                    self.anchors.confirm(
-                        end_entity,
-                        intermediates,
-                        KeyUsage::client_auth(),
-                        now,
-                        self.algorithms.all,
-                    )?;
-                }
-                verdict
-            }
-            (None, None) => Err(without_issuer(end_entity, now)),
-        };
-        if !may_be_root(&verdict) {
-            return verdict;
-        }
-        if is_root(&self.roots, end_entity, now, |purposes| purposes.client_auth)? {
-            return Ok(ClientCertVerified::assertion());
-        }
-        verdict.map_err(as_unknown_issuer)
+        let demand = Demand { purpose: Purpose::Client, host: None, now: seconds(now) };
+
+        self.roots.verify(end_entity, intermediates, demand).map_err(with_alert)?;
+        Ok(ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -186,7 +153,7 @@ impl ClientCertVerifier for GoClientVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        rustls::crypto::verify_tls12_signature(message, &readable(cert), dss, &self.algorithms)
+        self.check_tls12(message, cert, dss)
     }
 
     fn verify_tls13_signature(
@@ -195,99 +162,41 @@ impl ClientCertVerifier for GoClientVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        rustls::crypto::verify_tls13_signature(message, &readable(cert), dss, &self.algorithms)
+        verify_tls13_signature_with_raw_key(message, &key_of(cert)?, dss, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+        self.schemes()
     }
 }
 
-/// Whether this refusal does not apply to a certificate that is itself trusted. Such a certificate may be an authority,
-/// and needs no issuer. Its signature seems wrong if another root has the name of its issuer.
-pub(super) fn may_be_root<T>(verdict: &Result<T, Error>) -> bool {
-    matches!(
-        verdict,
-        Err(Error::InvalidCertificate(
-            CertificateError::UnknownIssuer
-                | CertificateError::BadSignature
-                | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. }
-                | CertificateError::Other(_)
-        ))
-    )
+fn key_of(certificate: &[u8]) -> Result<SubjectPublicKeyInfoDer<'_>, Error> {
+    let key = Certificate::parse(certificate).map_err(|fault| with_text(fault.into()))?.key;
+
+    key.check_supported().map_err(|fault| with_text(fault.into()))?;
+    Ok(key.der.into())
 }
 
-/// Whether a certificate is itself one of these roots and allows the given key usage. One that lists no usages allows
-/// all. Fails for a root that is not valid now.
-pub(super) fn is_root(
-    roots: &[CertificateDer<'static>],
-    certificate: &CertificateDer<'_>,
-    now: UnixTime,
-    serves: impl Fn(&ExtendedKeyUsage<'_>) -> bool,
-) -> Result<bool, Error> {
-    let known = roots.iter().find(|root| root.as_ref() == certificate.as_ref());
-    let Some(root) = known.and_then(parsed) else { return Ok(false) };
-    check_period(&root, now)?;
+/// Keeps the whole message, which may name an authority.
+fn with_text(refusal: Refusal) -> Error {
+    if refusal.authority.is_some() { as_other(refusal) } else { with_alert(refusal) }
+}
 
-    Ok(match root.extended_key_usage() {
-        Ok(None) => true,
-        Ok(Some(purposes)) => purposes.value.any || serves(purposes.value),
-        Err(_) => false,
+/// A refused client sees only an alert. rustls chooses it by its own errors, which cannot name an authority.
+fn with_alert(refusal: Refusal) -> Error {
+    let time = |seconds: i64| UnixTime::since_unix_epoch(Duration::from_secs(seconds.try_into().unwrap_or(0)));
+
+    Error::InvalidCertificate(match refusal.fault {
+        Fault::UnknownAuthority => CertificateError::UnknownIssuer,
+        Fault::Purpose => CertificateError::InvalidPurpose,
+        Fault::Expired { now, end } => CertificateError::ExpiredContext { time: time(now), not_after: time(end) },
+        Fault::NotYetValid { now, start } => {
+            CertificateError::NotValidYetContext { time: time(now), not_before: time(start) }
+        }
+        _ => return as_other(refusal),
     })
 }
 
-/// The refusal if no root may issue certificates. Like Go, it names a wrong period first.
-fn without_issuer(certificate: &CertificateDer<'_>, now: UnixTime) -> Error {
-    let wrong_period = parsed(certificate).and_then(|certificate| check_period(&certificate, now).err());
-    wrong_period.unwrap_or_else(|| CertificateError::UnknownIssuer.into())
-}
-
-fn check_period(certificate: &X509Certificate<'_>, now: UnixTime) -> Result<(), Error> {
-    let moment = |time: ASN1Time| {
-        let seconds = u64::try_from(time.timestamp()).unwrap_or(0);
-        UnixTime::since_unix_epoch(Duration::from_secs(seconds))
-    };
-    let not_before = moment(certificate.validity().not_before);
-    let not_after = moment(certificate.validity().not_after);
-
-    if now < not_before {
-        return Err(CertificateError::NotValidYetContext { time: now, not_before }.into());
-    }
-    if now > not_after {
-        return Err(CertificateError::ExpiredContext { time: now, not_after }.into());
-    }
-    Ok(())
-}
-
-/// Go has this error for everything that is wrong with a chain.
-fn as_unknown_issuer(error: Error) -> Error {
-    match error {
-        Error::InvalidCertificate(CertificateError::Other(_)) => CertificateError::UnknownIssuer.into(),
-        other => other,
-    }
-}
-
-/// Rejects a certificate without a subject alternative name extension, which early X.509 versions lack. Go checks this
-/// before the chain, and rustls cannot parse such certificates.
-fn refuse_nameless(end_entity: &CertificateDer<'_>, name: &ServerName<'_>, now: UnixTime) -> Result<(), Error> {
-    // If it cannot be read here, rustls reports the error.
-    let Some(certificate) = parsed(end_entity) else { return Ok(()) };
-    if !matches!(certificate.subject_alternative_name(), Ok(None)) {
-        return Ok(());
-    }
-    check_period(&certificate, now)?;
-    let mut common_names = certificate.subject().iter_common_name().filter_map(|name| name.as_str().ok());
-    if matches!(name, ServerName::DnsName(_)) && common_names.any(is_domain_name) {
-        return Err(CertificateError::Other(OtherError(Arc::new(CommonNameOnly))).into());
-    }
-    Err(CertificateError::NotValidForNameContext { expected: name.to_owned(), presented: Vec::new() }.into())
-}
-
-/// The certificate has a host name only in its common name, as old certificates do.
-#[derive(Debug, thiserror::Error)]
-#[error("certificate relies on legacy Common Name field, use SANs instead")]
-pub(super) struct CommonNameOnly;
-
-fn parsed<'a>(certificate: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
-    x509_parser::parse_x509_certificate(certificate).ok().map(|(_, certificate)| certificate)
+fn as_other(refusal: Refusal) -> Error {
+    CertificateError::Other(OtherError(Arc::new(refusal))).into()
 }

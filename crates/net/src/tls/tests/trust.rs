@@ -2,21 +2,26 @@
 
 use std::sync::Arc;
 
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, KeyUsagePurpose};
+use rcgen::{
+    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, GeneralSubtree, IsCa, KeyPair, KeyUsagePurpose,
+    NameConstraints, SanType,
+};
 use rustls::client::Resumption;
 use rustls::client::danger::ServerCertVerifier as _;
 use rustls::pki_types::{ServerName, UnixTime};
 use rustls::server::ServerSessionMemoryCache;
 use rustls::server::danger::ClientCertVerifier as _;
-use rustls::{ClientConfig, HandshakeKind, ServerConfig};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, HandshakeKind, ServerConfig, SupportedProtocolVersion};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
+use super::version_1::as_version_1;
 use crate::tls::any_certificate::AnyCertificate;
-use crate::tls::rpc::AnyName;
-use crate::tls::verifier::{GoClientVerifier, GoVerifier};
-use crate::tls::version_1::tests::as_version_1;
-use crate::tls::{PemIdentity, certificates, configs, provider};
+use crate::tls::connector::Connector;
+use crate::tls::identity::private_key;
+use crate::tls::verifier::{Name, Verifier};
+use crate::tls::{PemIdentity, certificates, configs, io_error_text, provider};
 
 type Made = CertifiedIssuer<'static, KeyPair>;
 
@@ -47,7 +52,7 @@ fn leaf(params: &mut CertificateParams) {
 
 fn unmarked(_: &mut CertificateParams) {}
 
-/// Asks all three verifiers.
+/// Asks the verifier in all three roles.
 #[track_caller]
 fn check(trusted: &str, chain: &str, is_accepted: bool) {
     let roots = certificates(trusted.as_bytes());
@@ -55,12 +60,12 @@ fn check(trusted: &str, chain: &str, is_accepted: bool) {
     let name = ServerName::try_from("localhost").unwrap();
     let now = UnixTime::now();
 
-    let clients = GoClientVerifier::new(roots.clone(), provider(&[], &[])).unwrap();
-    let servers = GoVerifier::new(roots, provider(&[], &[])).unwrap();
+    let clients = Verifier::of_clients(&roots).unwrap();
+    let servers = Verifier::of_servers(&roots, Name::Dialled);
     let verdicts = [
         clients.verify_client_cert(&chain[0], &chain[1..], now).err(),
         servers.verify_server_cert(&chain[0], &chain[1..], &name, &[], now).err(),
-        AnyName::new(servers).verify_server_cert(&chain[0], &chain[1..], &name, &[], now).err(),
+        Verifier::of_servers(&roots, Name::Any).verify_server_cert(&chain[0], &chain[1..], &name, &[], now).err(),
     ];
     assert!(verdicts.iter().all(|error| error.is_none() == is_accepted), "{verdicts:?}");
 }
@@ -110,6 +115,100 @@ fn a_trusted_certificate_admits_itself_while_it_is_valid() {
 
     let expired = made("peer", None, |params| params.not_after = rcgen::date_time_ymd(2002, 1, 1)).pem();
     check(&expired, &expired, false);
+}
+
+#[test]
+fn a_root_vouches_only_while_it_is_valid() {
+    let expired = made("root", None, |params| {
+        authority(params);
+        params.not_after = rcgen::date_time_ymd(2002, 1, 1);
+    });
+    let peer = made("peer", Some(&expired), leaf).pem();
+    check(&expired.pem(), &peer, false);
+
+    let reason = crate::tls::verify(&expired.pem(), &peer, "localhost").unwrap_err();
+    assert!(reason.ends_with(r#"is after 2002-01-01T00:00:00Z (authority "root")"#), "{reason}");
+
+    let mut renewed = CertificateParams::default();
+    renewed.distinguished_name.push(DnType::CommonName, "root");
+    authority(&mut renewed);
+    check(&(expired.pem() + &renewed.self_signed(expired.key()).unwrap().pem()), &peer, true);
+}
+
+fn excluding(params: &mut CertificateParams, excluded_subtrees: Vec<GeneralSubtree>) {
+    authority(params);
+    params.name_constraints = Some(NameConstraints { permitted_subtrees: Vec::new(), excluded_subtrees });
+}
+
+#[test]
+fn an_excluded_address_is_also_refused_in_the_form_of_ipv6() {
+    let root = made("root", None, |it| excluding(it, vec![GeneralSubtree::IpAddress("10.0.0.0/8".parse().unwrap())]));
+    let peer = made("peer", Some(&root), |params| {
+        params.subject_alt_names.push(SanType::IpAddress("::ffff:10.0.0.1".parse().unwrap()));
+    });
+
+    check(&root.pem(), &made("peer", Some(&root), leaf).pem(), true);
+    check(&root.pem(), &peer.pem(), false);
+}
+
+#[test]
+fn comparisons_of_names_have_a_limit() {
+    let root = made("root", None, |params| excluding(params, vec![GeneralSubtree::DnsName("other".into()); 500]));
+    let most = made("peer", Some(&root), |it| it.subject_alt_names = vec![it.subject_alt_names[0].clone(); 500]);
+    let more = made("peer", Some(&root), |it| it.subject_alt_names = vec![it.subject_alt_names[0].clone(); 501]);
+
+    check(&root.pem(), &most.pem(), true);
+    check(&root.pem(), &more.pem(), false);
+}
+
+/// Both sides trust and show `shown`. They sign with `keys`, of which the first is the client's.
+async fn handshake(
+    version: &'static SupportedProtocolVersion,
+    shown: &Made,
+    keys: [&KeyPair; 2],
+    name: &str,
+) -> Result<(), String> {
+    let roots = vec![shown.der().clone()];
+    let [client, server] = keys.map(|key| {
+        let key = private_key(key.serialize_pem().as_bytes()).unwrap();
+        let key = provider(&[], &[]).key_provider.load_private_key(key).unwrap();
+        Arc::new(SingleCertAndKey::from(CertifiedKey::new(roots.clone(), key)))
+    });
+
+    let of_clients = Arc::new(Verifier::of_clients(&roots).unwrap());
+    let server = configs::server(provider(&[], &[]), &[version], of_clients, server).unwrap();
+    let of_servers = Verifier::of_servers(&roots, Name::Dialled);
+    let client = Connector::new(provider(&[], &[]), false, Some(of_servers), Some(client)).unwrap();
+
+    let (near, far) = tokio::io::duplex(1 << 16);
+    let both = tokio::try_join!(client.connect(name, near), TlsAcceptor::from(Arc::new(server)).accept(far));
+    both.map(drop).map_err(|error| io_error_text(&error))
+}
+
+#[tokio::test]
+async fn a_certificate_is_useless_without_its_key() {
+    let own = made("peer", None, leaf);
+    let other = KeyPair::generate().unwrap();
+
+    for version in rustls::ALL_VERSIONS {
+        assert_eq!(handshake(version, &own, [own.key(); 2], "localhost").await, Ok(()));
+        for keys in [[own.key(), &other], [&other, own.key()]] {
+            let reason = handshake(version, &own, keys, "localhost").await.unwrap_err();
+            assert!(reason.ends_with("not signed with the certificate's key"), "{version:?}: {reason}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_name_that_rustls_cannot_send_is_still_verified() {
+    let own = made("peer", None, |params| {
+        *params = CertificateParams::new(["web.1", "0.0.0.0"].map(String::from)).unwrap();
+    });
+
+    for (name, is_accepted) in [("web.1", true), ("web.2", false), ("*.1", false), ("", false)] {
+        let verdict = handshake(&rustls::version::TLS13, &own, [own.key(); 2], name).await;
+        assert_eq!(verdict.is_ok(), is_accepted, "{name}: {verdict:?}");
+    }
 }
 
 /// Whether the second of two connections is resumed.

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SigningKey as _};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::{FIELDS, elements, sequence};
+use super::sequence;
 use crate::tls::rpc::{Outgoing, Policy, Settings};
 use crate::tls::{PemIdentity, io_error_text};
 
@@ -29,13 +29,15 @@ fn authority(name: &str, parent: Option<&Authority>) -> Authority {
 }
 
 /// The certificate without its version and extensions, signed again, as PEM.
-pub(in crate::tls) fn as_version_1(certificate: &[u8], signer: &KeyPair) -> String {
-    let [signed, algorithm, _] = elements(certificate).unwrap();
-    let [_version, fields @ .., _extensions] = elements::<{ FIELDS + 2 }>(&signed).unwrap();
-    let signed = sequence(fields.iter());
+pub(super) fn as_version_1(certificate: &[u8], signer: &KeyPair) -> String {
+    let elements = |der| yasna::parse_der(der, |list| list.collect_sequence_of(|item| item.read_der())).unwrap();
+    let parts = elements(certificate);
+    let fields = elements(&parts[0]);
+
+    let signed = sequence(&fields[1..fields.len() - 1].concat());
     let signature = signer.sign(&signed).unwrap();
     let signature = yasna::construct_der(|der| der.write_bitvec_bytes(&signature, signature.len() * 8));
-    let der = sequence([&signed, &algorithm, &signature].into_iter());
+    let der = sequence(&[signed, parts[1].clone(), signature].concat());
     format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", STANDARD.encode(der))
 }
 
@@ -80,7 +82,7 @@ async fn version_1_needs_a_valid_chain_like_any_other() {
         (issued(&root, 2002, ""), "certificate has expired"),
         (issued(&forger, 2200, &forger.pem()), "unknown authority"),
         (issued(&middle, 2200, ""), "unknown authority"),
-        (issued(&middle, 2200, &as_version_1(middle.der(), root.key())), "unknown authority"),
+        (issued(&middle, 2200, &as_version_1(middle.der(), root.key())), "it lacks CA:TRUE"),
     ] {
         let other = policy(&identity);
         for said in [handshake(&other, &good).await, handshake(&good, &other).await] {
