@@ -26,3 +26,4 @@ mod snapshot;
 mod status;
 mod traffic;
 mod txn;
+mod unusual_targets;
