@@ -8,6 +8,7 @@
 
 mod bodies;
 mod calls;
+mod certificates;
 mod commands;
 mod configuration;
 mod headers;
@@ -30,7 +31,7 @@ pub struct Target {
 }
 
 /// All targets.
-pub const TARGETS: [Target; 20] = [
+pub const TARGETS: [Target; 21] = [
     Target { name: "config_files", run: config_files },
     Target { name: "consul_raft_calls", run: consul_raft_calls },
     Target { name: "dns_packets", run: dns_packets },
@@ -51,10 +52,12 @@ pub const TARGETS: [Target; 20] = [
     Target { name: "raft_messages", run: raft_messages },
     Target { name: "rpc_connections", run: rpc_connections },
     Target { name: "snapshot_archives", run: snapshot_archives },
+    Target { name: "x509_certificates", run: x509_certificates },
 ];
 
 pub use bodies::json_bodies;
 pub use calls::rpc_connections;
+pub use certificates::x509_certificates;
 pub use commands::{log_entries, msgpack_values, snapshot_archives};
 pub use configuration::{config_files, hcl_texts};
 pub use headers::grpc_headers;

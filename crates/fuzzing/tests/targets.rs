@@ -193,4 +193,5 @@ targets! {
     raft_messages: 9_000,
     rpc_connections: 3_500,
     snapshot_archives: 10_000,
+    x509_certificates: 20_000,
 }
