@@ -40,6 +40,7 @@ pub use self::identity::{PemIdentity, check_authorities};
 use crate::blocking::{CREDENTIALS, Lane};
 use crate::dial::{Socket, Stream};
 
+pub(crate) use error::explained;
 pub use error::{TlsError, io_error_text};
 
 /// The size limit for CA data, far above what a few certificates need.

@@ -134,7 +134,7 @@ async fn handshake(mut stream: BoxedStream, tls: Option<Acceptors>) -> io::Resul
         }
         let acceptor = if port == Port::Peering { tls.for_peers } else { tls.configured };
         let acceptor = acceptor.ok_or_else(|| io::Error::other("no certificate is configured for gRPC"))?;
-        stream = Box::new(hello.into_stream(acceptor.config()).await?);
+        stream = Box::new(hello.into_stream(acceptor.config()).await.map_err(crate::tls::explained)?);
     }
     let mut preface = [0; PREFACE_BYTES];
     stream.read_exact(&mut preface).await?;

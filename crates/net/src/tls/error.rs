@@ -121,7 +121,7 @@ fn rustls_error(error: &io::Error) -> Option<&rustls::Error> {
 }
 
 /// The same error with a readable message, if it is about the peer's certificate.
-pub(super) fn explained(error: io::Error) -> io::Error {
+pub(crate) fn explained(error: io::Error) -> io::Error {
     match rustls_error(&error) {
         Some(rustls::Error::InvalidCertificate(_)) => io::Error::new(error.kind(), io_error_text(&error)),
         _ => error,
