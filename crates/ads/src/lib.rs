@@ -7,6 +7,7 @@
 //! Not here: what to send, and in which order (the `xds` crate).
 
 mod access;
+mod contact;
 mod dataplane;
 mod proxyless;
 mod registration;

@@ -32,8 +32,12 @@ use tokio::sync::watch;
 use wire::duration::GoDuration;
 use xds::input::{Content, Input, Reading};
 
-/// How long a query blocks. This bounds how long a server that is cut off from its leader can hide a change.
+use crate::contact::Contact;
+
+/// How long a query blocks. This bounds how long a server that is cut off from its leader can hide a change from a proxy.
 const WAIT: Duration = Duration::from_secs(60);
+/// The same for gRPC clients and another datacenter. A probe might reach another server there than the query has.
+const REMOTE_WAIT: Duration = Duration::from_secs(10);
 /// Once there is a value, only a server that has heard from the leader within this time may replace it.
 pub(crate) const STALE_MAX: Duration = Duration::from_secs(10);
 /// The interval for inputs without blocking queries.
@@ -74,6 +78,7 @@ impl Value {
 
 pub(crate) struct Source {
     pub agent: Agent,
+    pub contact: Arc<Contact>,
     /// `None` reads for all proxies: see [`Source::can_share`].
     pub token: Option<Secret>,
     pub input: Input,
@@ -267,18 +272,27 @@ impl Source {
 
     /// Like `block`, but a client agent answers from its memory if no server can.
     fn discover<Q: RpcQuery>(&self, query: Q, content: fn(Q::Answer) -> Content) -> Following<'_> {
+        let is_remote = self.other_datacenter().is_some();
+        let wait = if is_remote { REMOTE_WAIT } else { WAIT };
+
         self.repeat(Duration::ZERO, move |index| {
-            let (query, options) =
-                (query.clone(), ReadOptions::blocking(index, Some(WAIT), ReadMode::Stale, &mut rand::rng()));
+            let query = query.clone();
+            let options = ReadOptions::blocking(index, Some(wait), ReadMode::Stale, &mut rand::rng());
             async move {
                 let (cluster, may) = self.cluster().await?;
                 // A client gives up on its first response after 15 s.
                 let cluster = if cluster.outage().is_some_and(Outage::is_on) { cluster.prompt() } else { cluster };
                 let read = cluster::Read { query: &query, options: &options, may: &may, key: None };
-                let found = match cluster.read_for_client(&read, None).await {
+                let mut found = match cluster.read_for_client(&read, None).await {
                     Ok(found) => found.answer.decoded(&query)?.of::<Q>(),
                     Err(error) => return Ok((Index(0), (known(self.without_feature(error)?), None))),
                 };
+
+                if is_remote && !found.meta.known_leader && found.meta.index <= index {
+                    // That server may be cut off. A read that needs the leader also moves later reads to another one.
+                    found = cluster.read(&query, &ReadOptions::default(), &may).await.unwrap_or(found);
+                }
+
                 let reading = if found.meta.known_leader { Reading::Known } else { Reading::Stale };
                 Ok((found.meta.index, (reading(Arc::new(content(found.answer))), None)))
             }
@@ -324,8 +338,16 @@ impl Source {
     {
         Box::pin(async move {
             let mut follow = Follow::new(BACKOFF).pausing(pause);
+            let is_probed = self.input.is_discovery() && self.other_datacenter().is_none();
+            let mut moves = if is_probed { self.contact.subscribe(self.agent.cluster()) } else { None };
+
             loop {
-                match follow.next(&read).await {
+                let result = tokio::select! {
+                    biased;
+                    result = follow.next(&read) => result,
+                    Some(()) = async { moves.as_mut()?.changed().await.ok() } => continue,
+                };
+                match result {
                     Ok((reading, permission)) => self.publish(reading, permission),
                     Err(Failure { error, count, .. }) => self.fail(&error, count == 1),
                 }

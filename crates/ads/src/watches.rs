@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use xds::input::{Input, Readings};
 
+use crate::contact::Contact;
 use crate::source::{Source, Value};
 
 /// A watch without a token is for all proxies.
@@ -25,13 +26,14 @@ type Key = (Option<String>, Input);
 /// The watches of all proxies.
 pub(crate) struct Watches {
     agent: Agent,
+    contact: Arc<Contact>,
     /// The lock also orders a new subscriber and the end of a watch.
     running: Mutex<BTreeMap<Key, watch::Sender<Value>>>,
 }
 
 impl Watches {
     pub(crate) fn new(agent: Agent) -> Arc<Self> {
-        Arc::new(Watches { agent, running: Mutex::default() })
+        Arc::new(Watches { contact: Arc::default(), agent, running: Mutex::default() })
     }
 
     fn subscribe(self: &Arc<Self>, token: Option<&Secret>, input: &Input) -> Subscription {
@@ -39,8 +41,13 @@ impl Watches {
         let key = (token.map(|token| token.expose().to_owned()), input.clone());
         let sender = running.entry(key).or_insert_with_key(|key| {
             let value = watch::Sender::default();
-            let source =
-                Source { agent: self.agent.clone(), token: token.cloned(), input: input.clone(), value: value.clone() };
+            let source = Source {
+                agent: self.agent.clone(),
+                contact: Arc::clone(&self.contact),
+                token: token.cloned(),
+                input: input.clone(),
+                value: value.clone(),
+            };
             tokio::spawn(Arc::clone(self).run(key.clone(), source));
             value
         });

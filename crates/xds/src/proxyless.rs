@@ -5,6 +5,8 @@
 //! - A response with listeners or clusters deletes those that it lacks. So a resource that has left the plan is repeated
 //!   until the client drops it, and no such response is sent while the client may hold one that is not known yet.
 //! - What the client has rejected is not sent again until it changes.
+//! - A placeholder does not replace what the client has from an earlier stream. It does replace what this stream has sent:
+//!   the agent still knows those instances, and has left them out for a reason.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,6 +28,7 @@ const NAME_BYTES_MAX: usize = 1024;
 struct Encoded {
     version: u64,
     bytes: Bytes,
+    is_placeholder: bool,
 }
 
 /// The resources of one listener. They are encoded once for all streams.
@@ -39,7 +42,10 @@ impl Offer {
             for (name, resource) in resources.of(kind) {
                 let bytes = proto::encode(kind.message(), &resource.json);
                 let bytes = bytes.map_err(|cause| Fault::Encoding { name: name.clone(), cause })?;
-                encoded.insert(name.clone(), Encoded { version: resource.version, bytes: bytes.into() });
+                encoded.insert(
+                    name.clone(),
+                    Encoded { version: resource.version, bytes: bytes.into(), is_placeholder: resource.is_placeholder },
+                );
             }
         }
         Ok(offer)
@@ -65,8 +71,9 @@ pub fn announcing(old: &Resources, new: &Resources) -> Option<Resources> {
     let mut both = Resources::default();
     both.add(Kind::Listener, &listener);
     for kind in [Kind::Cluster, Kind::Endpoints] {
-        for resource in new.of(kind).values().chain(old.of(kind).values()) {
-            both.add(kind, &serde_json::from_str(&resource.json).ok()?);
+        let dropped = old.of(kind).iter().filter(|(name, _)| !new.of(kind).contains_key(*name));
+        for (_, resource) in new.of(kind).iter().chain(dropped) {
+            both.add(kind, &serde_json::from_str(&resource.json).ok()?).is_placeholder = resource.is_placeholder;
         }
     }
     Some(both)
@@ -158,7 +165,11 @@ impl Subscription {
         nonce: u64,
     ) -> Option<Vec<Bytes>> {
         let news = |name: &String, held: &Held| {
-            offered.get(name).filter(|new| !matches!(held, Held::Sent(old) if old.version == new.version))
+            offered.get(name).filter(|new| match held {
+                Held::Nothing => true,
+                Held::Unknown => !new.is_placeholder,
+                Held::Sent(old) => old.version != new.version,
+            })
         };
         let would_delete = |(name, held): &(String, Held)| matches!(held, Held::Unknown) && !offered.contains_key(name);
         let must_wait = kind.is_listed() && !is_complete && self.names.iter().any(would_delete);
@@ -187,10 +198,11 @@ mod tests {
     use super::*;
     use crate::message::ErrorDetail;
 
-    /// Each word is a resource of all kinds: its name, and a digit for its version.
+    /// Each word is a resource of all kinds: its name, and a digit for its version. Version 0 is a placeholder.
     fn offer(words: &str) -> Option<Arc<Offer>> {
         let resource = |word: &str| {
-            (word[..1].to_owned(), Encoded { version: word[1..].parse().unwrap(), bytes: word.to_owned().into() })
+            let version = word[1..].parse().unwrap();
+            (word[..1].to_owned(), Encoded { version, bytes: word.to_owned().into(), is_placeholder: version == 0 })
         };
         (!words.is_empty()).then(|| Arc::new(Offer(KINDS.map(|_| words.split(' ').map(resource).collect()))))
     }
@@ -242,6 +254,19 @@ mod tests {
             assert_eq!(sent(&mut stream, &["a1", ""]), expected);
             stream.handle(request(Kind::Listener, "ab", "1")).unwrap();
             assert_eq!(sent(&mut stream, &["a1", "b1"]).unwrap(), "a1b1");
+        }
+    }
+
+    #[test]
+    fn a_placeholder_spares_only_what_an_earlier_stream_has_sent() {
+        for (version, expected) in [("7", "a1"), ("", "a1b0")] {
+            let mut stream = Stream::default();
+            let first = DiscoveryRequest { version_info: version.into(), ..request(Kind::Endpoints, "ab", "") };
+            stream.handle(first).unwrap();
+            assert_eq!(sent(&mut stream, &["a1 b0"]).unwrap(), expected);
+
+            stream.handle(request(Kind::Endpoints, "ab", "1")).unwrap();
+            assert_eq!(sent(&mut stream, &["a0 b1"]).unwrap(), "a0b1");
         }
     }
 

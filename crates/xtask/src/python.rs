@@ -20,7 +20,9 @@ pub(crate) const CLIENTS: [(&str, &[&str]); 2] =
 
 /// A client has a step for its environment, and one for each of three agents.
 pub(crate) const MAIN_JOB_STEPS: usize = 4;
-pub(crate) const OTHER_STEPS: usize = MAIN_JOB_STEPS + 1;
+pub(crate) const OTHER_STEPS: usize = MAIN_JOB_STEPS + 2;
+
+const GRPC_LIBRARIES: &str = "tests/python/proxyless/libraries";
 
 /// The management token of the agent with access control.
 const ROOT: &str = "11111111-2222-3333-4444-555555555555";
@@ -61,12 +63,55 @@ pub(crate) fn grpc(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
     tally.run(tests.env("no_proxy", "*").env_remove("CONSUL_HTTP_ADDR").env_remove("CONSUL_HTTP_TOKEN"))
 }
 
-/// The main job with py-consul, and on a bad disk.
+/// The xDS clients of Python, Node and Go, also while servers are lost.
+fn grpc_libraries(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
+    let name = "the gRPC libraries of three languages";
+    steps.announce(name);
+    if !succeeds(in_own_network().arg("true")) {
+        tally.skip(name, "it needs root, or user namespaces");
+        return Ok(());
+    }
+
+    let mut tests = in_own_network();
+    tests.arg(grpc_environment()?).args(["-B", "-m", "unittest", "discover", "-s", GRPC_LIBRARIES]);
+    tests.env("CURULE_BINARY", absolute("target/debug/curule")?).env("GRPC_VERBOSITY", "NONE");
+    for (variable, installed) in [("NODE_PATH", grpc_for_node()), ("GO_CALLER", grpc_for_go())] {
+        match installed {
+            Ok(path) => {
+                tests.env(variable, path);
+            }
+            Err(error) => {
+                tests.env_remove(variable);
+                tally.skip("one of the gRPC libraries", &format!("{error:#}"));
+            }
+        }
+    }
+    tally.run(tests.env("no_proxy", "*").env_remove("CONSUL_HTTP_ADDR").env_remove("CONSUL_HTTP_TOKEN"))
+}
+
+fn grpc_for_node() -> Result<PathBuf> {
+    let dir = absolute(".venv/grpc-node")?;
+    let install = ["install", "--silent", "--no-audit", "--no-fund", "--ignore-scripts", "--prefix"];
+    run(Command::new("npm").args(install).arg(&dir).args(["@grpc/grpc-js@1.14.7", "@grpc/grpc-js-xds@1.14.1"]))
+        .context("`npm` cannot install gRPC")?;
+    Ok(dir.join("node_modules"))
+}
+
+fn grpc_for_go() -> Result<PathBuf> {
+    let program = absolute(".venv/grpc-go/caller")?;
+    let source = Path::new(GRPC_LIBRARIES).join("go");
+    run(Command::new("go").current_dir(source).args(["build", "-buildvcs=false", "-o"]).arg(&program))
+        .context("`go` cannot build the gRPC client")?;
+    Ok(program)
+}
+
+/// The main job with py-consul and on a bad disk, and the gRPC libraries.
 pub(crate) fn others(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
     let [_, (name, packages)] = CLIENTS;
     steps.announce(&format!("the Python environment of {name}"));
     with_each_agent(steps, tally, name, &environment(name, packages, "consul, requests")?)?;
-    on_bad_disk(steps, tally)
+    on_bad_disk(steps, tally)?;
+    grpc_libraries(steps, tally)
 }
 
 fn with_each_agent(steps: &mut Steps, tally: &mut Tally, name: &str, python: &Path) -> Result<()> {

@@ -11,9 +11,10 @@ use acl::{ForwardedToken, Secret};
 use agent::Agent;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 use xds::Resources;
+use xds::input::{Input, Reading, Readings};
 use xds::plan::Plan;
 use xds::proxyless::{Offer, announcing};
 
@@ -26,6 +27,8 @@ const OFFERS_MAX: usize = 10_000;
 const TICK: Duration = Duration::from_secs(2);
 /// How long clients get to connect to a new cluster before calls go there.
 const ANNOUNCEMENT: Duration = Duration::from_millis(500);
+/// How long the first read of one target may keep the others waiting. A client gives up on its listener after 15 s.
+const PATIENCE: Duration = Duration::from_secs(3);
 
 /// `None` until the resources are known.
 pub(super) type Subscription = watch::Receiver<Option<Arc<Offer>>>;
@@ -66,6 +69,7 @@ impl Offers {
     async fn plan(&self, (own_token, listener): &Key, publisher: &Publisher) -> Infallible {
         let (mut watches, mut warnings, mut is_due) = (WatchSet::default(), BTreeSet::new(), true);
         let mut last = None;
+        let mut awaited = Awaited::default();
         loop {
             let token = match own_token.as_str() {
                 "" => self.agent.with_own_tokens(|own| own.for_dns().clone()),
@@ -73,12 +77,16 @@ impl Offers {
             };
             if token != watches.token {
                 (watches, is_due) = (WatchSet::new(token), true);
+                awaited = Awaited::default();
             }
             let may = self.agent.cluster().with_own_token(&watches.token);
             let may = may.unwrap_or_else(|_| Arc::new(ForwardedToken::undecided(watches.token.clone())));
             is_due |= watches.refresh(&self.watches, may);
+            is_due |= awaited.expire(Instant::now());
             if std::mem::take(&mut is_due) {
-                let plan = Plan::proxyless(&self.agent.settings().datacenter, listener, &watches.readings());
+                let readings = watches.readings();
+                let plan = Plan::proxyless(&self.agent.settings().datacenter, listener, &readings, &awaited.overdue);
+                awaited.follow(&plan.inputs, &readings, Instant::now());
                 watches.keep(&self.watches, plan.inputs, plan.is_pending);
                 let mut found = plan.warnings;
                 if let Some(resources) = plan.resources {
@@ -92,12 +100,47 @@ impl Offers {
                     tracing::warn!(target: "agent.grpc", service = listener, "{warning}");
                 }
                 warnings = found;
-                if !plan.is_pending {
+                if awaited.deadlines.is_empty() {
                     sleep(PLAN_PAUSE).await;
                 }
             }
-            let _ = timeout(TICK, watches.changed()).await;
+            let _ = timeout(awaited.pause(Instant::now()), watches.changed()).await;
         }
+    }
+}
+
+/// The inputs whose first read has not ended.
+#[derive(Default)]
+struct Awaited {
+    deadlines: BTreeMap<Input, Instant>,
+    overdue: BTreeSet<Input>,
+}
+
+impl Awaited {
+    /// Gives each new input a deadline, and forgets those that have arrived or are no longer needed.
+    fn follow(&mut self, inputs: &BTreeSet<Input>, readings: &Readings, now: Instant) {
+        let is_pending =
+            |input: &Input| inputs.contains(input) && matches!(readings.get(input), None | Some(Reading::Pending));
+        self.deadlines.retain(|input, _| is_pending(input));
+        self.overdue.retain(is_pending);
+
+        for input in inputs.difference(&self.overdue).filter(|input| is_pending(input)) {
+            self.deadlines.entry(input.clone()).or_insert(now + PATIENCE);
+        }
+    }
+
+    /// Returns whether another input has become overdue.
+    fn expire(&mut self, now: Instant) -> bool {
+        let before = self.overdue.len();
+        let late = self.deadlines.iter().filter(|(_, deadline)| **deadline <= now);
+        self.overdue.extend(late.map(|(input, _)| input.clone()));
+        self.deadlines.retain(|_, deadline| *deadline > now);
+        self.overdue.len() > before
+    }
+
+    /// The time until the next deadline or tick.
+    fn pause(&self, now: Instant) -> Duration {
+        self.deadlines.values().map(|deadline| deadline.saturating_duration_since(now)).fold(TICK, Duration::min)
     }
 }
 

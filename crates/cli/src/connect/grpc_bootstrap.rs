@@ -32,7 +32,8 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
     if !invocation.parsed.arguments.is_empty() {
         return Err("This command takes no arguments".into());
     }
-    let mut node = json!({"id": invocation.parsed.text("node-id")});
+    // Node's library requires a locality.
+    let mut node = json!({"id": invocation.parsed.text("node-id"), "locality": {}});
     let token = invocation.connect()?.token();
     match (invocation.parsed.bool("include-token"), token.is_empty()) {
         (true, true) => return Err("-include-token needs a token: set -token or CONSUL_HTTP_TOKEN".into()),

@@ -98,19 +98,23 @@ impl<'r> Reader<'r> {
 
     /// Adds the central defaults to a proxy of this service, and returns them.
     pub(super) fn complete(&mut self, service: &str, proxy: &mut Proxy) -> Option<&'r ServiceConfig> {
-        let services = proxy.upstreams.iter().filter(|upstream| upstream.destination_type != super::upstream::QUERY);
-        let input = Input::Defaults {
-            service: service.to_owned(),
-            mode: proxy.mode.clone(),
-            gateway_mode: proxy.mesh_gateway.mode.clone(),
-            upstreams: services
-                .map(|upstream| (upstream.destination_peer.clone(), upstream.destination_name.clone()))
-                .collect(),
-        };
-        let Content::Defaults(defaults) = self.get(input)? else { return None };
+        let Content::Defaults(defaults) = self.get(defaults_of(service, proxy))? else { return None };
         let own = std::mem::take(&mut proxy.envoy_extensions);
         defaults.clone().complete(proxy);
         proxy.envoy_extensions.extend(own);
         Some(defaults)
+    }
+}
+
+/// The central defaults for a proxy of this service.
+pub(super) fn defaults_of(service: &str, proxy: &Proxy) -> Input {
+    let services = proxy.upstreams.iter().filter(|upstream| upstream.destination_type != super::upstream::QUERY);
+    Input::Defaults {
+        service: service.to_owned(),
+        mode: proxy.mode.clone(),
+        gateway_mode: proxy.mesh_gateway.mode.clone(),
+        upstreams: services
+            .map(|upstream| (upstream.destination_peer.clone(), upstream.destination_name.clone()))
+            .collect(),
     }
 }

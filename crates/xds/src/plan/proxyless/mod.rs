@@ -3,7 +3,8 @@
 //! Invariants:
 //! - gRPC rejects a whole resource for one value that it does not support, so no such value is sent.
 //! - A service without instances has all its resources, so that calls fail at once, and work when it is registered.
-//! - There are no resources while the instances are unknown. A client then keeps those that it has.
+//! - There are no resources while a first read is awaited. A client then keeps those that it has.
+//! - A target that cannot be read in time holds back no other. Its endpoints are an empty placeholder.
 
 mod routes;
 #[cfg(test)]
@@ -20,23 +21,25 @@ use state::discovery_chain::{Chain, Node, Target};
 use super::Plan;
 use super::cluster::{balance, cluster_name, usable};
 use super::endpoints::{Endpoint, Endpoints};
-use super::reader::Reader;
+use super::reader::{Reader, defaults_of};
 use super::route::Routing;
 use crate::envoy::{HTTP_PROXY, extension, if_set, router, routes_for_any_host, typed, with};
 use crate::input::{Content, Input, Reading, Readings};
 use crate::{Kind, Resources};
 
 impl Plan {
-    /// `listener` is what the client has written after `xds:///`.
+    /// `listener` is what the client has written after `xds:///`. The plan does not wait for `overdue` instances.
     #[must_use]
-    pub fn proxyless(datacenter: &str, listener: &str, readings: &Readings) -> Self {
+    pub fn proxyless(datacenter: &str, listener: &str, readings: &Readings, overdue: &BTreeSet<Input>) -> Self {
         let mut builder = Builder {
             datacenter,
             reader: Reader::new(readings),
+            overdue,
             warnings: BTreeSet::new(),
             resources: Resources::default(),
             is_offline: false,
             is_denied: false,
+            has_unread: false,
         };
         let is_complete = builder.add_service(listener).is_some();
         let Builder { reader, warnings, resources, .. } = builder;
@@ -57,12 +60,15 @@ fn service_of(listener: &str) -> &str {
 struct Builder<'a> {
     datacenter: &'a str,
     reader: Reader<'a>,
+    overdue: &'a BTreeSet<Input>,
     warnings: BTreeSet<String>,
     resources: Resources,
     /// The agent answers from its memory. That has no empty lists and no default chains.
     is_offline: bool,
     /// The token may not read the chain. Instances that it may read must not be offered without their routes.
     is_denied: bool,
+    /// A cluster has no endpoints because of [`Missing::Unread`].
+    has_unread: bool,
 }
 
 /// Why the instances of a target are not known.
@@ -72,6 +78,8 @@ enum Missing {
     Awaited,
     /// Their datacenter cannot be reached, so a failover target may be used.
     Unreachable,
+    /// A read in this datacenter has failed. That is no reason to send the calls elsewhere.
+    Unread,
 }
 
 impl<'a> Builder<'a> {
@@ -81,6 +89,14 @@ impl<'a> Builder<'a> {
         // All are looked up before any is required.
         let added: Vec<_> = resolvers.map(|node| self.add_resolver(&chain, node)).collect();
         added.into_iter().collect::<Option<()>>()?;
+
+        // If no call could succeed, calls wait for this datacenter's servers. They do not wait for another datacenter: a
+        // listener that is withheld delays the others of a resumed stream.
+        let endpoints = self.resources.of(Kind::Endpoints);
+        if self.has_unread && !self.is_offline && endpoints.values().all(|own| own.is_placeholder) {
+            return None;
+        }
+
         let routes = routes::adapt(Routing { warnings: &mut self.warnings }.routes(&chain)?, &mut self.warnings);
         let manager = with(json!({"http_filters": [router()]}), "route_config", routes_for_any_host(listener, routes));
         let api = with(json!({}), "api_listener", typed(HTTP_PROXY, manager));
@@ -119,12 +135,17 @@ impl<'a> Builder<'a> {
         let ids = [&resolver.target].into_iter().chain(resolver.failover.iter().flat_map(|failover| &failover.targets));
         let targets: Vec<_> =
             ids.filter_map(|id| chain.targets.get(id)).map(|own| (own, self.endpoints(own))).collect();
-        let is_unreachable = matches!(targets.first(), Some((_, Err(Missing::Unreachable))));
+        let mut is_unknown = matches!(targets.first(), Some((_, Err(_))));
         let cluster = cluster(&name, usable(node.load_balancer.as_ref()));
         let (mut localities, mut priority, mut given) = (Vec::new(), 0, BTreeSet::new());
         for (target, endpoints) in targets {
             let mut endpoints = match endpoints {
                 Err(Missing::Awaited) if priority == 0 => return None,
+                Err(Missing::Unread) if priority == 0 => {
+                    self.has_unread = true;
+                    is_unknown = true;
+                    break;
+                }
                 endpoints => endpoints.unwrap_or_default(),
             };
             endpoints.retain(|one| given.insert((one.host.parse::<IpAddr>().ok(), one.port)));
@@ -133,10 +154,9 @@ impl<'a> Builder<'a> {
                 priority += 1;
             }
         }
-        if is_unreachable && priority == 0 {
-            return None;
-        }
-        self.resources.add(Kind::Endpoints, &with(json!({"cluster_name": name}), "endpoints", localities));
+
+        let assignment = with(json!({"cluster_name": name}), "endpoints", localities);
+        self.resources.add(Kind::Endpoints, &assignment).is_placeholder = is_unknown && priority == 0;
         self.resources.add(Kind::Cluster, &cluster);
         Some(())
     }
@@ -172,11 +192,22 @@ impl<'a> Builder<'a> {
     }
 
     fn rows(&mut self, input: Input, datacenter: &str) -> Result<&'a [CheckServiceNode], Missing> {
-        let instances = self.reader.instances(input).ok_or(Missing::Awaited)?;
-        match instances.is_unknown {
-            true if datacenter != self.datacenter => Err(Missing::Unreachable),
-            true if !self.is_offline => Err(Missing::Awaited),
-            _ => Ok(instances.rows),
+        let is_local = datacenter == self.datacenter;
+        let is_overdue = self.overdue.contains(&input);
+        let is_mesh = matches!(input, Input::ProxylessInstances { is_mesh: true, .. });
+        let missing = if is_local { Missing::Unread } else { Missing::Unreachable };
+
+        match self.reader.instances(input) {
+            Some(instances) if !instances.is_unknown => Ok(instances.rows),
+            Some(_) if is_local && self.is_offline && is_mesh => Ok(&[]),
+            Some(_) if self.is_offline => Err(Missing::Unreachable),
+            Some(_) => Err(missing),
+            None if is_overdue => {
+                self.warnings
+                    .insert(format!("a target is left out: the servers of {datacenter} have not answered yet"));
+                Err(missing)
+            }
+            None => Err(Missing::Awaited),
         }
     }
 
@@ -190,7 +221,11 @@ impl<'a> Builder<'a> {
         if guarded.is_empty() {
             return Ok(guarded);
         }
-        let defaults = self.reader.complete(service, &mut Proxy::default()).ok_or(Missing::Awaited)?;
+
+        let input = defaults_of(service, &Proxy::default());
+        let is_pending = matches!(self.reader.reading(&input), None | Some(Reading::Pending));
+        let missing = if is_pending && !self.overdue.contains(&input) { Missing::Awaited } else { Missing::Unread };
+        let Some(Content::Defaults(defaults)) = self.reader.get(input) else { return Err(missing) };
         Ok(if defaults.is_permissive() { BTreeSet::new() } else { guarded })
     }
 }

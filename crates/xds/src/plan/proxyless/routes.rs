@@ -4,8 +4,10 @@
 
 use std::collections::BTreeSet;
 
+use regex::Regex;
 use serde_json::{Value, json};
 
+use crate::envoy::named_matcher;
 use crate::plan::route::WHOLE;
 
 const MILLION: u64 = 1_000_000;
@@ -18,7 +20,7 @@ const HEADER_CHANGES: [&str; 4] =
 
 pub(super) fn adapt(mut routes: Vec<Value>, warnings: &mut BTreeSet<String>) -> Vec<Value> {
     make_fractions_independent(&mut routes);
-    routes.retain_mut(|route| adapt_match(&mut route["match"]));
+    routes.retain_mut(|route| adapt_match(&mut route["match"], warnings));
     for route in &mut routes {
         if !route["route"].is_object() {
             // Java rejects a direct response. With this action, the call fails as unavailable.
@@ -54,19 +56,58 @@ fn make_fractions_independent(routes: &mut [Value]) {
 }
 
 /// Returns whether a call can match. Each one is a POST without parameters, but the libraries do not see its method.
-fn adapt_match(matcher: &mut Value) -> bool {
+fn adapt_match(matcher: &mut Value, warnings: &mut BTreeSet<String>) -> bool {
     let mut can_match = matcher["query_parameters"].as_array().is_none_or(Vec::is_empty);
     let Some(headers) = matcher.get_mut("headers").and_then(Value::as_array_mut) else { return can_match };
-    headers.retain_mut(|header| {
+
+    let mut kept = Vec::new();
+    for mut header in std::mem::take(headers) {
         let name = header["name"].as_str().unwrap_or_default().to_ascii_lowercase();
-        if let (":method", Some(methods)) = (&*name, header["string_match"]["safe_regex"]["regex"].as_str()) {
-            can_match &= methods.split('|').any(|method| method == "POST") != (header["invert_match"] == true);
-            return false;
+        let is_inverted = header["invert_match"] == true;
+        let condition = &header["string_match"];
+        if name == ":method" {
+            can_match &= accepts(condition, "POST") != is_inverted;
+            continue;
+        }
+        if name == ":path" && !is_inverted && matcher["prefix"] == "/" {
+            match_path(matcher, condition);
+            continue;
+        }
+
+        if name.starts_with(':') {
+            warnings.insert(format!("a route may take no calls: not all gRPC clients see the header {name}"));
+        }
+        if is_inverted && condition.is_object() {
+            // In Node, an inverted condition would also match a call without the header.
+            kept.push(named_matcher(&name, None));
         }
         header["name"] = name.into();
-        true
-    });
+        kept.push(header);
+    }
+
+    matcher["headers"] = kept.into();
     can_match
+}
+
+/// A condition on a header's value, as a regular expression for all of it. Without a condition, any value matches.
+fn pattern_of(condition: &Value) -> String {
+    let literal = |field: &str| condition[field].as_str().map(regex::escape);
+    literal("exact")
+        .or_else(|| literal("prefix").map(|prefix| format!("{prefix}.*")))
+        .or_else(|| literal("suffix").map(|suffix| format!(".*{suffix}")))
+        .unwrap_or_else(|| condition["safe_regex"]["regex"].as_str().unwrap_or(".*").to_owned())
+}
+
+fn accepts(condition: &Value, value: &str) -> bool {
+    Regex::new(&format!("^(?:{})$", pattern_of(condition))).is_ok_and(|regex| regex.is_match(value))
+}
+
+/// Turns a route for any path into one for the paths that meet a condition.
+fn match_path(matcher: &mut Value, condition: &Value) {
+    if let Some(fields) = matcher.as_object_mut() {
+        fields.retain(|field, _| field != "prefix" && field != "case_sensitive");
+    }
+    matcher["safe_regex"] = json!({"regex": pattern_of(condition)});
 }
 
 fn adapt_action(action: &mut Value) {

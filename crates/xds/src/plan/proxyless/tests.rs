@@ -10,7 +10,7 @@ use super::routes::adapt;
 use crate::input::{Content, Input, Reading, Readings};
 use crate::plan::Plan;
 use crate::proxyless::announcing;
-use crate::{Kind, proto};
+use crate::{Kind, Resources, proto};
 
 fn known(content: Content) -> Reading {
     Reading::Known(Arc::new(content))
@@ -63,10 +63,10 @@ impl World {
     fn offered(&self) -> Option<String> {
         let mut readings = Readings::new();
         for _ in 0..3 {
-            let inputs = Plan::proxyless("dc1", "web:50051", &readings).inputs;
+            let inputs = Plan::proxyless("dc1", "web:50051", &readings, &BTreeSet::new()).inputs;
             readings = inputs.into_iter().map(|input| (input.clone(), self.read(&input))).collect();
         }
-        let resources = Plan::proxyless("dc1", "web:50051", &readings).resources?;
+        let resources = Plan::proxyless("dc1", "web:50051", &readings, &BTreeSet::new()).resources?;
         for kind in Kind::ALL {
             for resource in resources.of(kind).values() {
                 proto::encode(kind.message(), &resource.json).unwrap();
@@ -140,13 +140,81 @@ fn a_new_cluster_is_announced_behind_the_old_routes() {
             known(Content::default_chain(service, "dc1").unwrap()),
         );
         readings.extend(super::inputs_of(service, "dc1").map(|input| (input, known(rows(&[])))));
-        Plan::proxyless("dc1", "web", &readings).resources.unwrap()
+        Plan::proxyless("dc1", "web", &readings, &BTreeSet::new()).resources.unwrap()
     };
     assert!(announcing(&resources("web"), &resources("web")).is_none());
     let both = announcing(&resources("web"), &resources("next")).unwrap();
     let listener = &both.of(Kind::Listener)["web"].json;
     assert!(listener.find("\"web.default").unwrap() < listener.find("\"next.default").unwrap(), "{listener}");
     assert_eq!([Kind::Cluster, Kind::Endpoints].map(|kind| both.of(kind).len()), [2, 2]);
+}
+
+/// The plan for a chain with a second cluster, for the service `other`. All inputs of `web` are known.
+fn beside_other(datacenter: &str, is_overdue: bool, read: impl Fn(&Input) -> Reading) -> Option<Resources> {
+    let Some(Content::Chain(mut chain)) = Content::default_chain("web", "dc1") else { panic!("no chain") };
+    let Some(Content::Chain(other)) = Content::default_chain("other", datacenter) else { panic!("no chain") };
+    chain.nodes.extend(other.nodes);
+    chain.targets.extend(other.targets);
+
+    let mut readings = Readings::from(super::inputs_of("web", "dc1").map(|input| (input, known(rows(&[])))));
+    readings.insert(Input::ProxylessChain { service: "web".into() }, known(Content::Chain(chain)));
+    for _ in 0..3 {
+        for input in Plan::proxyless("dc1", "web", &readings, &BTreeSet::new()).inputs {
+            readings.entry(input).or_insert_with_key(&read);
+        }
+    }
+
+    let overdue = readings.keys().filter(|_| is_overdue).cloned().collect();
+    Plan::proxyless("dc1", "web", &readings, &overdue).resources
+}
+
+fn placeholders(resources: &Resources) -> Vec<bool> {
+    resources.of(Kind::Endpoints).values().map(|resource| resource.is_placeholder).collect()
+}
+
+#[test]
+fn a_target_that_fails_or_is_overdue_holds_back_no_other() {
+    for (datacenter, lacks_only_defaults) in [("dc2", false), ("dc1", false), ("dc1", true)] {
+        let plan = |reading: Reading, is_overdue| {
+            let read = |input: &Input| match input {
+                Input::ProxylessInstances { .. } if lacks_only_defaults => {
+                    known(rows(&[json!({"Kind": "connect-proxy"})]))
+                }
+                _ => reading.clone(),
+            };
+            beside_other(datacenter, is_overdue, read).as_ref().map(placeholders)
+        };
+
+        assert_eq!(plan(Reading::Pending, false), None);
+        assert_eq!(plan(Reading::Pending, true), Some(vec![true, false]));
+        assert_eq!(plan(Reading::Failed, false), Some(vec![true, false]));
+    }
+}
+
+#[test]
+fn a_service_that_is_only_in_a_lost_datacenter_has_its_listener() {
+    let mut readings = Readings::from(super::inputs_of("web", "dc2").map(|input| (input, Reading::Failed)));
+    let chain = Content::default_chain("web", "dc2").unwrap();
+    readings.insert(Input::ProxylessChain { service: "web".into() }, known(chain));
+
+    let resources = Plan::proxyless("dc1", "web", &readings, &BTreeSet::new()).resources.unwrap();
+    assert_eq!(placeholders(&resources), [true]);
+}
+
+#[test]
+fn an_announcement_keeps_its_placeholders() {
+    let [old, new] = ["dc2", "dc3"].map(|datacenter| beside_other(datacenter, false, |_| Reading::Failed).unwrap());
+    assert_eq!(placeholders(&announcing(&old, &new).unwrap()), [true, true, false]);
+}
+
+#[test]
+fn a_header_that_clients_may_not_see_causes_a_warning() {
+    for (name, prefix, expected) in [(":authority", "/", 1), (":path", "/a", 1), (":path", "/", 0), (":method", "/", 0)]
+    {
+        let mut warnings = BTreeSet::new();
+        adapt(vec![json!({"match": {"prefix": prefix, "headers": [{"name": name}]}})], &mut warnings);
+        assert_eq!(warnings.len(), expected, "{name} {prefix}");
+    }
 }
 
 fn adapted(routes: &Value) -> Value {
