@@ -48,14 +48,14 @@ class Agent:
             self.wait()
 
     @staticmethod
-    def cluster(size: int) -> list[Agent]:
+    def cluster(size: int, *flags: str, token: str = "") -> list[Agent]:
         """Servers that form one cluster."""
         mode = ("-server", f"-bootstrap-expect={size}", "-bind=127.0.0.1")
         servers: list[Agent] = []
         for number in range(1, size + 1):
             join = [f"-retry-join=127.0.0.1:{other.serf}" for other in servers[:1]]
             ui = [] if os.environ.get("UI_DIR") else ["-ui"]
-            servers.append(Agent(*join, *ui, "-retry-interval=1s", node=f"server-{number}", mode=mode))
+            servers.append(Agent(*join, *ui, *flags, "-retry-interval=1s", token=token, node=f"server-{number}", mode=mode))
         for server in servers:
             server.wait()
         return servers

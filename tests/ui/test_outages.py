@@ -1,12 +1,12 @@
-"""A page that is already open says when its data may be old, although its blocking queries notice nothing."""
+"""A page says when its data may be old, although its blocking queries notice nothing. It needs no leader to show it."""
 
 from __future__ import annotations
 
 import os
 import signal
 
-from agent import Agent
-from browser import Tests
+from agent import ROOT, Agent
+from browser import ACLS, Tests
 from deployment import TwoDatacenters
 from playwright.sync_api import Page, expect
 
@@ -58,6 +58,40 @@ class WithoutLeader(Tests):
         self.assert_fits_a_phone()
         for server in servers[1:]:
             server.launch()
+        expect(self.view.get_by_text(OLD)).to_have_count(0)
+
+    def test_a_new_tab_logs_in_and_shows_the_lists_with_a_warning(self) -> None:
+        servers = Agent.cluster(3, ACLS, token=ROOT)
+        for server in servers:
+            self.addCleanup(server.stop)
+        type(self).agent = servers[0]
+        self.agent.register_many("payments", 1)
+        self.agent.call("PUT", "/v1/config", {"Kind": "service-defaults", "Name": "billing"})
+        self.agent.put_keys(["motto"])
+        written = self.agent.call("GET", "/v1/kv/motto")[0]["ModifyIndex"]
+        self.agent.call("GET", f"/v1/kv/motto?stale&index={written - 1}")
+        for server in servers[1:]:
+            server.stop()
+
+        self.go("services")
+        expect(self.view.get_by_text(OLD)).to_be_visible()
+        self.log_in(ROOT)
+        expect(self.link("payments")).to_be_visible()
+        lists = {"nodes": "192.0.2.1", "kv/": "motto", "config": "billing", "acls/policies": "global-management", "servers": "server-3"}
+        lists["overview"] = "Too few servers"
+        others = ["services/payments", "queries", "intentions", "gateways", "certificates", "history", "sessions"]
+        for place in [*lists, *others]:
+            with self.subTest(place):
+                self.go(place)
+                expect(self.view).to_contain_text(f"have no leader. {OLD}")
+                expect(self.view).to_contain_text(lists.get(place, OLD))
+
+        self.go("services")
+        for server in servers[1:]:
+            server.launch()
+        self.agent.wait()
+        self.agent.register_many("returned", 1)
+        expect(self.link("returned")).to_be_visible()
         expect(self.view.get_by_text(OLD)).to_have_count(0)
 
 

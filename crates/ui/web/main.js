@@ -6,6 +6,7 @@ import { redirectOf } from "./lib/bookmarks.js";
 import { glyphs } from "./lib/icons.js";
 import { current, html, live, render, repeat } from "./lib/lit.js";
 import { Live } from "./lib/live.js";
+import { readToShow } from "./lib/probe.js";
 import { go, here, start, to } from "./lib/router.js";
 import { beginSignOn, endSignOn, finishSignOn, isSignOnCallback, signOnMethods } from "./lib/sign_on.js";
 import "./views/acl.js";
@@ -206,7 +207,7 @@ function changeDatacenter(event) {
 async function identify() {
   if (user === "off" || !token.value) return;
   try {
-    const { data } = await call(path("acl", "token", "self"), { params: { dc: null } });
+    const { data } = await readToShow(path("acl", "token", "self"), { params: { dc: null } });
     user = data.Description || data.AccessorID;
     accessor = data.AccessorID;
   } catch {
@@ -248,7 +249,7 @@ async function login() {
     const before = { value: token.value, isRemembered: token.isRemembered };
     token.set(secret, remember);
     try {
-      await call(path("acl", "token", "self"));
+      await readToShow(path("acl", "token", "self"));
     } catch (error) {
       token.clear();
       if (before.value) token.set(before.value, before.isRemembered);

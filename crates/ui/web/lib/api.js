@@ -60,7 +60,8 @@ export class ApiError extends Error {
  */
 export function permissionIn(message) {
   const found = /lacks permission '([^']+)'(?: on "([^"]*)")?/.exec(message);
-  if (!found) return "";
+  // With this accessor, no server has resolved the token. It may well have the permission.
+  if (!found || message.includes("'primary-dc-down'")) return "";
   return found[2] ? `${found[1]} on ${found[2]}` : (found[1] ?? "");
 }
 

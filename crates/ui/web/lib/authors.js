@@ -1,8 +1,9 @@
 /** Shows which token made a change or a request. Users with `acl:read` also see the token's description. */
 
-import { ApiError, asker, call, hasAcls, path } from "./api.js";
+import { ApiError, asker, hasAcls, path } from "./api.js";
 import { html } from "./lit.js";
 import { shortId } from "./parts.js";
+import { readToShow } from "./probe.js";
 
 /** Each token is a request, so a page describes only this many. */
 const ASKED_MAX = 20;
@@ -20,7 +21,7 @@ export class Authors {
       if (!id || this.descriptions.has(id)) continue;
       this.descriptions.set(id, "");
       try {
-        this.descriptions.set(id, (await call(path("acl", "token", id))).data.Description);
+        this.descriptions.set(id, (await readToShow(path("acl", "token", id))).data.Description);
         done();
       } catch (error) {
         // A token that was deleted keeps only its ID.

@@ -6,6 +6,7 @@
  */
 
 import { ApiError, asker, call, find } from "./api.js";
+import { readToShow } from "./probe.js";
 
 /** How long the agent may hold a query before it answers without a change. */
 const WAIT = "55s";
@@ -54,7 +55,7 @@ export class Live {
     this.failures = 0;
     /** @type {ApiError | null} */
     this.error = null;
-    /** The time of the last response; 0 before the first. */
+    /** When the data of the last response was current; 0 before the first. */
     this.updated = 0;
     /** Whether this query has had a response, rather than only cached data. */
     this.isAnswered = false;
@@ -143,16 +144,13 @@ export class Live {
     }, PATIENCE_MS);
     const blocking = this.isBlocking ? { index: this.index, wait: WAIT } : {};
     try {
-      const { data, index, filtered, headers, size } = await this.ask(this.address, {
-        params: { ...this.params, ...blocking },
-        signal: request.signal,
-        as: this.as,
-      });
+      const options = { params: { ...this.params, ...blocking }, signal: request.signal, as: this.as };
+      const { data, index, filtered, headers, size } = await readToShow(this.address, options, this.ask);
       if (this.stopped.signal.aborted) return false;
       const isNews = !this.isAnswered || this.error !== null || index !== this.index || this.everyMs > 0;
       // An index that runs backwards means that the state was replaced: begin again.
       this.index = index < this.index ? 0 : index;
-      this.updated = Date.now();
+      this.updated = Date.now() - Number(headers.get("X-Consul-LastContact") ?? 0);
       this.isAnswered = true;
       this.size = size;
       this.error = null;

@@ -63,3 +63,22 @@ class Probe {
 
 export const probe = new Probe();
 document.addEventListener("visibilitychange", () => probe.ask());
+
+/**
+ * Reads something to show. While the page warns that it may be out of date, a server without a leader may answer.
+ * A read that a write depends on must use `call` instead.
+ * @param {string} address
+ * @param {import("./api.js").Options} [options]
+ * @param {typeof call} [ask]
+ */
+export async function readToShow(address, options = {}, ask = call) {
+  if (!probe.trouble) {
+    try {
+      return await ask(address, options);
+    } catch (error) {
+      if (!probe.trouble || !(error instanceof ApiError) || error.status < 500) throw error;
+    }
+  }
+
+  return ask(address, { ...options, params: { ...options.params, stale: true } });
+}

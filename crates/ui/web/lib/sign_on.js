@@ -1,6 +1,7 @@
 /** Logs in with an `oidc` auth method. The browser leaves for the provider, and returns to `<base>/oidc/callback`. */
 
 import { base, call, path, token } from "./api.js";
+import { readToShow } from "./probe.js";
 
 /** @typedef {{ Name: string, DisplayName: string }} Method */
 /** @typedef {{ method: string, nonce: string, datacenter: string, address: string, remember: boolean }} Pending */
@@ -13,7 +14,7 @@ const MADE = "curule-sign-on-token";
 
 /** The methods of the current datacenter. Older servers have none. @returns {Promise<Method[]>} */
 export const signOnMethods = () =>
-  call(path("internal", "ui", "oidc-auth-methods")).then(
+  readToShow(path("internal", "ui", "oidc-auth-methods")).then(
     ({ data }) => data,
     () => [],
   );

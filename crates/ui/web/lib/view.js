@@ -2,11 +2,11 @@
  * What all views share: live data, and one way to show that it is loading, empty, forbidden, failing or stale.
  */
 
-import { call, token } from "./api.js";
+import { token } from "./api.js";
 import { html, render } from "./lit.js";
 import { Live } from "./live.js";
 import { header, icon } from "./parts.js";
-import { causeOf, probe } from "./probe.js";
+import { causeOf, probe, readToShow } from "./probe.js";
 
 /** @typedef {import("./api.js").ApiError} ApiError */
 
@@ -43,8 +43,13 @@ export class View extends HTMLElement {
   }
 
   probed = () => {
-    // After an outage, a query may still wait on a dead connection, or for its next try.
-    if (!probe.trouble) this.refresh();
+    if (probe.trouble) {
+      // These would wait for a leader, although a stale read could answer them.
+      for (const live of [...this.lives, ...this.parts.values()]) if (!live.isAnswered) live.refresh();
+    } else {
+      // After an outage, a query may still wait on a dead connection, or for its next try.
+      this.refresh();
+    }
     this.update();
   };
 
@@ -121,7 +126,7 @@ export class View extends HTMLElement {
 
   /** Reads once, without watching. @param {string} name @param {string} address @param {import("./api.js").Options} [options] */
   async load(name, address, options) {
-    this.data[name] = (await call(address, options)).data;
+    this.data[name] = (await readToShow(address, options)).data;
     this.update();
   }
 

@@ -1,10 +1,11 @@
 /** The config entries of all kinds. */
 
-import { call, path } from "../lib/api.js";
+import { path } from "../lib/api.js";
 import { ask } from "../lib/ask.js";
 import { Filtered } from "../lib/filtered.js";
 import { html } from "../lib/lit.js";
 import { header } from "../lib/parts.js";
+import { readToShow } from "../lib/probe.js";
 import { go, to } from "../lib/router.js";
 import { rows } from "../lib/rows.js";
 import { nothing } from "../lib/view.js";
@@ -42,7 +43,7 @@ class ConfigEntries extends Filtered {
 
   async read() {
     const lists = ENTRY_KINDS.map(async (kind) => {
-      const { data, filtered } = await call(path("config", kind)).catch(() => ({ data: [], filtered: true }));
+      const { data, filtered } = await readToShow(path("config", kind)).catch(() => ({ data: [], filtered: true }));
       return { kind, filtered, entries: /** @type {{ Name?: string }[]} */ (data).map(({ Name = "mesh" }) => ({ kind, name: Name })) };
     });
     const all = await Promise.all(lists);

@@ -5,6 +5,7 @@ import { ask, attempt, confirmed, report } from "../lib/ask.js";
 import { counted } from "../lib/format.js";
 import { html } from "../lib/lit.js";
 import { header, icon, search } from "../lib/parts.js";
+import { readToShow } from "../lib/probe.js";
 import { go, remember, to } from "../lib/router.js";
 import { rows } from "../lib/rows.js";
 import { View, nothing, partly, problem } from "../lib/view.js";
@@ -114,7 +115,7 @@ class Keys extends View {
     }
     try {
       const address = path("kv", this.folder) + (after ? `?after=${after}` : "");
-      const { data, headers } = await call(address, { params: { search: text, limit: MATCHES_MAX } });
+      const { data, headers } = await readToShow(address, { params: { search: text, limit: MATCHES_MAX } });
       if (text !== this.text) return;
       const before = after ? (this.found?.Matches ?? []) : [];
       this.found = { Matches: [...before, ...data.Matches], next: headers.get("X-Curule-Next") ?? "" };

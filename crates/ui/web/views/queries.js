@@ -5,6 +5,7 @@ import { attempt, confirmed } from "../lib/ask.js";
 import { Filtered } from "../lib/filtered.js";
 import { html, repeat } from "../lib/lit.js";
 import { copyable, header, shortId, tags } from "../lib/parts.js";
+import { readToShow } from "../lib/probe.js";
 import { to } from "../lib/router.js";
 import { nothing, partly } from "../lib/view.js";
 import { address } from "./service.js";
@@ -33,7 +34,7 @@ class Queries extends Filtered {
   /** @param {Query} query */
   async execute(query) {
     await attempt("Executed.", async () => {
-      this.results[query.ID] = (await call(path("query", query.ID, "execute"))).data.Nodes ?? [];
+      this.results[query.ID] = (await readToShow(path("query", query.ID, "execute"))).data.Nodes ?? [];
     });
     this.update();
   }

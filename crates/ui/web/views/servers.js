@@ -25,7 +25,7 @@ class Servers extends View {
   start() {
     this.watch("raft", path("operator", "raft", "configuration"), { everyMs: EVERY_MS });
     // The health route returns 429 while a server is unhealthy, so use the state route.
-    this.watch("autopilot", path("operator", "autopilot", "state"), { everyMs: EVERY_MS });
+    this.watchPart("autopilot", path("operator", "autopilot", "state"), { everyMs: EVERY_MS });
     this.watch("datacenters", path("catalog", "datacenters"), { everyMs: 30_000 });
   }
 
@@ -46,6 +46,10 @@ class Servers extends View {
     const servers = /** @type {Server[]} */ (this.data["raft"].Servers);
     servers.sort((one, other) => one.Node.localeCompare(other.Node));
     const state = this.data["autopilot"];
+    const lacksHealth = this.parts.get("autopilot")?.error || (!state && this.doubt);
+    if (lacksHealth) return html`${header(this.heading)}${withoutHealth(servers)}`;
+    if (!state) return header(this.heading);
+
     const health = /** @type {Record<string, { Server: any }>} */ (state.Servers ?? {});
     const voters = servers.filter((server) => server.Voter).length;
     const newest = Math.max(...servers.map((server) => server.LastIndex));
@@ -96,6 +100,25 @@ class Servers extends View {
     `;
   }
 }
+
+/** What any server knows about the others. @param {Server[]} servers */
+const withoutHealth = (servers) => html`
+  <p class="lead">No leader has reported the health of these servers. The <a href=${to("overview")}>overview</a> shows which ones are down.</p>
+  <div class="panel scroll">
+    <table>
+      <thead>
+        <tr><th>Server</th><th>Role</th><th>Address</th></tr>
+      </thead>
+      <tbody>
+        ${servers.map((server) => html`<tr>
+          <td><a class="name" href=${to("nodes", server.Node)}>${server.Node}</a></td>
+          <td>${server.Voter ? "voter" : "non-voter"}</td>
+          <td>${copyable(server.Address)}</td>
+        </tr>`)}
+      </tbody>
+    </table>
+  </div>
+`;
 
 /** @param {{ Version?: string, Curule?: { Build: string, MaxFeatureLevel: number | null } }} server */
 function version({ Version, Curule }) {
