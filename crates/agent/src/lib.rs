@@ -195,7 +195,7 @@ impl Agent {
         }
     }
 
-    /// Returns when the LAN pool was joined, by `retry_join` or through the API.
+    /// Returns when the LAN pool was joined, in whichever way.
     pub async fn joined(&self) {
         self.shared.joined.notified().await;
     }

@@ -323,9 +323,19 @@ impl Agent {
 
     /// Like `authorizer`, for a request that no other server can answer. It may wait until this server has its data.
     pub async fn patient_authorizer(&self, token: &Secret) -> Result<Arc<dyn Authorizer>, Error> {
-        match self.cluster().server().filter(|_| !self.is_recovery_token(token)) {
-            Some(server) => server.resolve_after_start(token).await,
-            None => self.authorizer(token).await,
+        let Some(server) = self.cluster().server().filter(|_| !self.is_recovery_token(token)) else {
+            return self.authorizer(token).await;
+        };
+
+        let may_lack_it = || self.cluster().answering_server().is_some_and(|server| !server.has_caught_up());
+        match server.resolve_after_start(token).await {
+            Err(error) if error.is_unknown_token() && may_lack_it() => {
+                // Compat: clients recognize an unknown token by the last words.
+                let text = "this server has not caught up with a leader, so it may lack the token; \
+                            use its recovery token (acl.tokens.agent_recovery): ACL not found";
+                Err(Error::Refused(acl::Denied::unknown_token_as(text.to_owned()).into()))
+            }
+            resolved => resolved,
         }
     }
 

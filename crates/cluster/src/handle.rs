@@ -260,6 +260,13 @@ impl Cluster {
         }
     }
 
+    /// Whether this client agent has answers that it would give while no server does.
+    #[must_use]
+    pub fn answers_without_servers(&self) -> bool {
+        let Role::Client { tokens, .. } = &self.role else { return false };
+        self.outage().is_some_and(Outage::has_answers) && tokens.require_access_while_down().is_ok()
+    }
+
     /// How many servers are known.
     #[must_use]
     pub fn known_servers(&self) -> usize {

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use agent::Agent;
 use agent::logbook::{Level, Logbook};
@@ -16,6 +16,7 @@ use go::flags::Fault;
 use net::blocking::Lane;
 use parking_lot::Mutex;
 use platform::signals::Signal;
+use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::definitions::Definitions;
@@ -32,6 +33,9 @@ use crate::{
     COMPATIBLE_VERSION, auto_reload, banner, data_lock, definitions, initial_config, node_id, rate_limits, settings,
     usage, watches,
 };
+
+/// How long readiness waits for the join. By default, systemd stops a unit that is not ready after 90 s.
+const JOIN_WAIT: Duration = Duration::from_secs(20);
 
 /// Runs an agent until it is told to stop; returns the exit code.
 #[expect(clippy::disallowed_macros, reason = "prints before the agent runs")]
@@ -218,7 +222,7 @@ impl Running {
         tracing::info!(target: "agent", "Consul agent running!");
         let monitoring = Monitoring::start(role.agent(), &in_use, &telemetry, &identities);
         let mut systemd = Systemd::of_environment();
-        // Compat: an agent that has others to join is ready after it has joined.
+        // Compat: an agent that has others to join waits for that before it is ready.
         if in_use.joining.lan.addresses.is_empty() {
             systemd.ready();
         }
@@ -245,12 +249,20 @@ impl Running {
 
     /// Handles signals and API commands until one stops the agent; returns the exit code.
     async fn serve(mut self, mut orders: Inbox) -> u8 {
+        let ready_at = Instant::now() + JOIN_WAIT;
+        let mut is_joining = !self.systemd.is_ready();
+
         let (graceful, left) = loop {
             let agent = self.role.agent();
             let order = tokio::select! {
                 order = orders.next() => order,
-                () = agent.joined(), if !self.systemd.is_ready() => {
-                    self.systemd.ready();
+                () = agent.joined(), if is_joining => {
+                    is_joining = false;
+                    self.systemd.joined();
+                    continue;
+                }
+                () = sleep_until(ready_at), if !self.systemd.is_ready() => {
+                    self.systemd.ready_alone();
                     continue;
                 }
                 // Compat: an agent stops if all its attempts to join others have failed.

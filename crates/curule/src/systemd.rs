@@ -23,7 +23,7 @@ impl Systemd {
         Systemd { socket: socket.filter(|socket| !socket.is_empty()), is_ready: false }
     }
 
-    /// Whether [`Systemd::ready`] was called.
+    /// Whether readiness was reported.
     pub(crate) fn is_ready(&self) -> bool {
         self.is_ready
     }
@@ -32,6 +32,21 @@ impl Systemd {
     pub(crate) fn ready(&mut self) {
         self.is_ready = true;
         self.send("READY=1");
+    }
+
+    /// The agent serves requests, although it has not joined its cluster.
+    pub(crate) fn ready_alone(&mut self) {
+        self.is_ready = true;
+        self.send("READY=1\nSTATUS=Serving, but still trying to join the cluster");
+    }
+
+    /// Reports readiness, or clears the status of [`Systemd::ready_alone`].
+    pub(crate) fn joined(&mut self) {
+        if self.is_ready {
+            self.send("STATUS=");
+        } else {
+            self.ready();
+        }
     }
 
     /// Reports the start of a reload. Call [`Systemd::ready`] afterwards, even if it failed.

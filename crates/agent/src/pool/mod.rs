@@ -152,6 +152,23 @@ pub(crate) enum PoolEvent {
 }
 
 impl Agent {
+    /// Whether this agent has begun to leave the LAN pool.
+    #[must_use]
+    pub fn is_leaving(&self) -> bool {
+        let members = self.lan_view().unwrap_or_default();
+        let own = members.iter().find(|member| member.name == self.settings().node_name);
+        own.is_some_and(|own| matches!(own.status, MemberStatus::Leaving | MemberStatus::Left))
+    }
+
+    /// Serf also joins the members from before a restart by itself, and other agents may join this one.
+    fn announce_if_joined(&self) {
+        let members = self.lan_view().unwrap_or_default();
+        let own = &self.settings().node_name;
+        if members.iter().any(|member| member.status == MemberStatus::Alive && member.name != *own) {
+            self.shared.joined.notify_one();
+        }
+    }
+
     /// The key that encrypts LAN gossip now, as base64.
     pub(crate) fn gossip_key(&self) -> Option<acl::Secret> {
         self.pool(false)?.primary_key()
@@ -434,6 +451,7 @@ impl Agent {
                     Some(PoolEvent::Members(PoolKind::Lan)) => {
                         self.shared.servers_changed.notify_one();
                         flood.notify_one();
+                        self.announce_if_joined();
                     }
                     Some(PoolEvent::Members(PoolKind::Wan)) => self.follow_datacenters().await,
                     Some(PoolEvent::User(event)) => self.take_user_event(&event),

@@ -93,6 +93,7 @@ mod netns;
 mod offline;
 mod old_formats;
 mod one_route;
+mod operating_in_outages;
 mod operators;
 mod partition;
 mod peering;

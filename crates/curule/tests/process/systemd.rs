@@ -6,7 +6,8 @@ use std::os::unix::net::UnixDatagram;
 use conformance::free_port;
 use nix::sys::signal::Signal;
 
-use crate::harness::{Home, WAIT_TIMEOUT};
+use crate::fixture::{client, client_home, lan};
+use crate::harness::{Home, WAIT_TIMEOUT, wait_until};
 
 /// The socket on which systemd would listen.
 struct Notify(UnixDatagram);
@@ -16,7 +17,7 @@ impl Notify {
     fn for_agent(home: Home) -> (Self, Home) {
         let path = home.path().join("notify");
         let socket = UnixDatagram::bind(&path).expect("the home can be written");
-        socket.set_read_timeout(Some(WAIT_TIMEOUT)).expect("the socket takes a timeout");
+        socket.set_read_timeout(Some(WAIT_TIMEOUT * 2)).expect("the socket takes a timeout");
         let variable = format!("NOTIFY_SOCKET={}", path.display());
         (Notify(socket), home.under(&["env", &variable]))
     }
@@ -68,5 +69,38 @@ fn an_agent_with_retry_join_is_ready_after_joining() {
     assert!(notify.is_silent(), "the agent says that it is ready before it has joined");
     let server = Home::durable().flag(format!("-serf-lan-port={port}"));
     let _server = server.start();
+    assert_eq!(notify.next(), "READY=1");
+}
+
+/// A client agent whose `retry_join` names a port on which nothing listens.
+fn without_servers() -> (Notify, Home) {
+    Notify::for_agent(client_home("c1", "", &[]).flag(format!("-retry-join=127.0.0.1:{}", free_port())))
+}
+
+#[test]
+fn an_agent_that_cannot_join_is_ready_all_the_same_and_says_so() {
+    let (notify, home) = without_servers();
+    let agent = home.start_alone();
+    assert_eq!(notify.next(), "READY=1\nSTATUS=Serving, but still trying to join the cluster");
+
+    let (_home, peer) = client("c2", "", &[]);
+    peer.put(format!("/v1/agent/join/{}", lan(&agent)), "").status(200);
+    assert_eq!(notify.next(), "STATUS=");
+}
+
+#[test]
+fn an_agent_that_rejoins_after_a_crash_is_ready() {
+    let (_home, peer) = client("c2", "", &[]);
+    let (notify, home) = without_servers();
+    let home = home.flag(format!("-serf-lan-port={}", free_port()));
+    let agent = home.start_alone();
+    agent.put(format!("/v1/agent/join/{}", lan(&peer)), "").status(200);
+    assert_eq!(notify.next(), "READY=1");
+
+    let snapshot = home.data_dir().join("serf/local.snapshot");
+    wait_until("the peer is saved", || std::fs::read_to_string(&snapshot).is_ok_and(|text| text.contains("alive: c2")));
+    agent.crash();
+
+    let _agent = home.start_alone();
     assert_eq!(notify.next(), "READY=1");
 }
